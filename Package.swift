@@ -1,8 +1,8 @@
 // swift-tools-version: 6.2
 import PackageDescription
 
-// The table of all modules, each after the modules that it uses. A module may import only the modules in its row. The build checks
-// this with `--explicit-target-dependency-import-check error`, and Tests/Unit/Tidy checks the other rules.
+// The table of all modules, each after the modules that it uses. A module may import only the modules in its row. The
+// build checks this with `--explicit-target-dependency-import-check error`, and Tests/Unit/Tidy checks the other rules.
 
 enum Kind {
   /// Uses no socket, file, clock, thread, random source or logger.
@@ -37,20 +37,34 @@ let modules: [Module] = [
   Module(path: "Sources/Edge/Access", kind: .pure, imports: ["Core", "JSON", "Security", "COpenSSL"]),
   Module(path: "Sources/Base/Feeds", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Edge/Reading", kind: .pure, imports: ["Core", "Feeds"]),
-  Module(path: "Sources/Edge/EdgeKit", kind: .pure, imports: ["Core", "Clocks", "Hosting", "JSON", "Security", "Access", "Feeds", "Reading"]),
-  Module(path: "Sources/Broker/FeatureKit", kind: .pure, imports: ["Core", "Feeds"]),
-  Module(path: "Sources/Features/Consumers", kind: .plugin, imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
   Module(
-    path: "Sources/Features/Presence", kind: .plugin, imports: ["Core", "Clocks", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
-  Module(path: "Sources/Features/SubscriberCounts", kind: .plugin, imports: ["Core", "Clocks", "Security", "Feeds", "EdgeKit", "FeatureKit"]),
-  Module(path: "Sources/Features/SharedSubscriptions", kind: .plugin, imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
-  Module(path: "Sources/Features/Sessions", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit", "MQTT", "SharedSubscriptions"]),
+    path: "Sources/Edge/EdgeKit", kind: .pure,
+    imports: ["Core", "Clocks", "Hosting", "JSON", "Security", "Access", "Feeds", "Reading"]),
+  Module(path: "Sources/Broker/FeatureKit", kind: .pure, imports: ["Core", "Feeds"]),
+  Module(
+    path: "Sources/Features/Consumers", kind: .plugin, imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
+  Module(
+    path: "Sources/Features/Presence", kind: .plugin,
+    imports: ["Core", "Clocks", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
+  Module(
+    path: "Sources/Features/SubscriberCounts", kind: .plugin,
+    imports: ["Core", "Clocks", "Security", "Feeds", "EdgeKit", "FeatureKit"]),
+  Module(
+    path: "Sources/Features/SharedSubscriptions", kind: .plugin,
+    imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
+  Module(
+    path: "Sources/Features/Sessions", kind: .plugin,
+    imports: ["Core", "Feeds", "FeatureKit", "MQTT", "SharedSubscriptions"]),
   Module(
     path: "Sources/Features/Inspection", kind: .plugin,
     imports: ["Core", "Clocks", "Feeds", "Reading", "EdgeKit", "FeatureKit", "Consumers", "SharedSubscriptions"]),
   Module(path: "Sources/Features/Streams", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit"]),
-  Module(path: "Sources/Features/ManagedAccess", kind: .plugin, imports: ["Core", "Clocks", "JSON", "Access", "Feeds", "EdgeKit", "FeatureKit"]),
-  Module(path: "Sources/Features/Webhooks", kind: .plugin, imports: ["Core", "JSON", "Feeds", "Reading", "EdgeKit", "FeatureKit", "COpenSSL"]),
+  Module(
+    path: "Sources/Features/ManagedAccess", kind: .plugin,
+    imports: ["Core", "Clocks", "JSON", "Access", "Feeds", "EdgeKit", "FeatureKit"]),
+  Module(
+    path: "Sources/Features/Webhooks", kind: .plugin,
+    imports: ["Core", "JSON", "Feeds", "Reading", "EdgeKit", "FeatureKit", "COpenSSL"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
@@ -58,21 +72,23 @@ let modules: [Module] = [
   Module(path: "Sources/Broker/GroupLogs", kind: .pure, imports: ["Core", "Journal"]),
   Module(path: "Sources/Cluster/Raft", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/Shard", kind: .pure, imports: ["Core", "Feeds", "FeatureKit", "COpenSSL"]),
-  Module(path: "Sources/Edge/Edge", kind: .pure, imports: ["Core", "Clocks", "Security", "Access", "Feeds", "Reading", "EdgeKit"]),
+  Module(
+    path: "Sources/Edge/Edge", kind: .pure,
+    imports: ["Core", "Clocks", "Security", "Access", "Feeds", "Reading", "EdgeKit"]),
   Module(
     path: "Sources/Protocols/HTTPServer", kind: .plugin,
     imports: ["Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "HTTP", "HTTP2", "SSE", "WebSocket"]),
   Module(
     path: "Sources/Protocols/API", kind: .plugin,
     imports: [
-      "Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "SharedSubscriptions", "SubscriberCounts", "HTTP",
-      "SSE", "HTTPServer",
+      "Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence",
+      "SharedSubscriptions", "SubscriberCounts", "HTTP", "SSE", "HTTPServer",
     ]),
   Module(
     path: "Sources/Protocols/WebSocketAPI", kind: .plugin,
     imports: [
-      "Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "SharedSubscriptions", "HTTP", "WebSocket", "HTTPServer",
-      "API",
+      "Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "SharedSubscriptions", "HTTP",
+      "WebSocket", "HTTPServer", "API",
     ]),
   Module(
     path: "Sources/Protocols/DurableStreams", kind: .plugin,
@@ -80,67 +96,86 @@ let modules: [Module] = [
   Module(
     path: "Sources/Protocols/MQTTServer", kind: .plugin,
     imports: [
-      "Core", "Clocks", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Sessions", "SharedSubscriptions", "MQTT", "HTTP", "WebSocket",
-      "HTTPServer",
+      "Core", "Clocks", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Sessions", "SharedSubscriptions",
+      "MQTT", "HTTP", "WebSocket", "HTTPServer",
     ]),
-  Module(path: "Sources/Protocols/Redis", kind: .plugin, imports: ["Core", "Security", "Access", "Feeds", "Reading", "EdgeKit", "SubscriberCounts"]),
+  Module(
+    path: "Sources/Protocols/Redis", kind: .plugin,
+    imports: ["Core", "Security", "Access", "Feeds", "Reading", "EdgeKit", "SubscriberCounts"]),
   Module(
     path: "Sources/Protocols/Admin", kind: .plugin,
     imports: [
-      "Core", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Consumers", "Sessions", "SharedSubscriptions", "HTTP", "SSE", "HTTPServer", "API",
-      "CWeb", "ManagedAccess", "FeatureKit", "Inspection",
+      "Core", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Consumers", "Sessions", "SharedSubscriptions", "HTTP",
+      "SSE", "HTTPServer", "API", "CWeb", "ManagedAccess", "FeatureKit", "Inspection",
     ]),
   Module(
     path: "Sources/Protocols/ClientAdmin", kind: .plugin,
-    imports: ["Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Sessions", "ManagedAccess", "MQTT", "HTTP", "HTTPServer", "API"]),
+    imports: [
+      "Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Sessions", "ManagedAccess", "MQTT", "HTTP",
+      "HTTPServer", "API",
+    ]),
   Module(
     path: "Sources/Protocols/WebhookAPI", kind: .plugin,
-    imports: ["Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Webhooks", "HTTP", "HTTPServer", "API"]),
-  Module(path: "Sources/Broker/Replica", kind: .pure, imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "FeatureKit", "Placement"]),
+    imports: [
+      "Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Webhooks", "HTTP", "HTTPServer", "API",
+    ]),
+  Module(
+    path: "Sources/Broker/Replica", kind: .pure,
+    imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "FeatureKit", "Placement"]),
   Module(
     path: "Sources/Programs/Restore", kind: .pure,
     imports: [
-      "Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions", "SharedSubscriptions", "Streams",
-      "Access", "ManagedAccess", "Webhooks",
+      "Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions",
+      "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks",
     ]),
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Raft", "Gossip", "Placement"]),
-  Module(path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
+  Module(
+    path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
   Module(path: "Sources/Broker/Disks", kind: .pure, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
   Module(
     path: "Sources/Broker/Broker", kind: .pure,
-    imports: ["Core", "Hosting", "Feeds", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks", "FeatureKit"]),
+    imports: [
+      "Core", "Hosting", "Feeds", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks",
+      "FeatureKit",
+    ]),
   Module(
     path: "Sources/Node", kind: .pure,
     imports: [
-      "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft", "Replica", "Gossip",
-      "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer", "API", "WebSocketAPI", "DurableStreams",
-      "MQTTServer", "Redis", "Admin", "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts",
-      "ManagedAccess", "Inspection", "ClientAdmin",
+      "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft",
+      "Replica", "Gossip", "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer",
+      "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "FeatureKit", "Consumers", "Presence",
+      "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts", "ManagedAccess", "Inspection", "ClientAdmin",
       "Webhooks", "WebhookAPI",
     ]),
   Module(
     path: "Tests/World", kind: .pure,
     imports: [
-      "Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs", "Disks", "Shard", "Feeds", "Reading",
-      "Raft", "Sealing", "Links", "EdgeKit", "MQTTServer", "Replica", "Broker", "Node", "Sessions", "CNGHTTP2",
+      "Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs",
+      "Disks", "Shard", "Feeds", "Reading", "Raft", "Sealing", "Links", "EdgeKit", "MQTTServer", "Replica", "Broker",
+      "Node", "Sessions", "CNGHTTP2",
     ]),
   Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
   Module(path: "Sources/System/Client", kind: .shell, imports: ["Core", "JSON", "HTTP", "SSE", "CCurl"]),
-  Module(path: "Sources/System/SecureLinks", kind: .shell, imports: ["Core", "Sealing", "TLS", "Hosting", "Linux", "Links"]),
+  Module(
+    path: "Sources/System/SecureLinks", kind: .shell, imports: ["Core", "Sealing", "TLS", "Hosting", "Linux", "Links"]),
   Module(
     path: "Sources/System/Server", kind: .shell,
-    imports: ["Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "EdgeKit", "Node", "Linux", "TLS", "Client", "SecureLinks"]),
-  Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
+    imports: [
+      "Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "EdgeKit", "Node", "Linux", "TLS",
+      "Client", "SecureLinks",
+    ]), Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
   Module(path: "Sources/Programs/Terminal", kind: .shell, imports: ["Core", "Node"]),
   Module(
     path: "Sources/Programs/tidings", kind: .program,
     imports: [
-      "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access", "Security", "Node", "Client",
-      "Terminal",
+      "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access",
+      "Security", "Node", "Client", "Terminal",
       "Restore", "EdgeKit", "COpenSSL",
     ]),
-  Module(path: "Sources/Programs/tidings-lab", kind: .program, imports: ["Core", "Linux", "Node", "Terminal", "Bench", "World"]),
+  Module(
+    path: "Sources/Programs/tidings-lab", kind: .program,
+    imports: ["Core", "Linux", "Node", "Terminal", "Bench", "World"]),
 ]
 
 let strict: [SwiftSetting] = [
@@ -150,12 +185,16 @@ let strict: [SwiftSetting] = [
   .enableExperimentalFeature("Lifetimes"),
 ]
 
-/// Release builds omit assertions and the checks of exclusive access, which cost time. With `WITH_CHECKS=1` they keep them, and the unit tests can use
-/// the same optimised modules as the programs. `Tests/run` builds this way, so it compiles everything once.
-let checks = Context.environment["WITH_CHECKS"] == nil ? ["-enforce-exclusivity=unchecked"] : ["-assert-config", "Debug", "-enable-testing"]
+/// Release builds omit assertions and the checks of exclusive access, which cost time. With `WITH_CHECKS=1` they keep
+/// them, and the unit tests can use the same optimised modules as the programs. `Tests/run` builds this way, so it
+/// compiles everything once.
+let checks =
+  Context.environment["WITH_CHECKS"] == nil
+  ? ["-enforce-exclusivity=unchecked"] : ["-assert-config", "Debug", "-enable-testing"]
 let release: [SwiftSetting] = [.unsafeFlags(checks + ["-cross-module-optimization"], .when(configuration: .release))]
 
-/// Without optimisation, the compiler would by default write the module in a second process, which repeats part of the work.
+/// Without optimisation, the compiler would by default write the module in a second process, which repeats part of the
+/// work.
 let unoptimised = ["-Onone", "-no-emit-module-separately-wmo"]
 
 func dependencies(_ names: [String]) -> [Target.Dependency] {
@@ -163,15 +202,21 @@ func dependencies(_ names: [String]) -> [Target.Dependency] {
 }
 
 let cTargets: [Target] =
-  ["CLinux", "CChecksum", "CWeb"].map { .target(name: $0, path: "Sources/System/C/\($0)", cSettings: [.define("_GNU_SOURCE")]) } + [
+  ["CLinux", "CChecksum", "CWeb"].map {
+    .target(name: $0, path: "Sources/System/C/\($0)", cSettings: [.define("_GNU_SOURCE")])
+  } + [
     .systemLibrary(name: "CZlib", path: "Sources/System/C/CZlib", pkgConfig: "zlib", providers: [.apt(["zlib1g-dev"])]),
-    .systemLibrary(name: "CNGHTTP2", path: "Sources/System/C/CNGHTTP2", pkgConfig: "libnghttp2", providers: [.apt(["libnghttp2-dev"])]),
-    .systemLibrary(name: "CCurl", path: "Sources/System/C/CCurl", pkgConfig: "libcurl", providers: [.apt(["libcurl4-openssl-dev"])]),
-    .systemLibrary(name: "COpenSSL", path: "Sources/System/C/COpenSSL", pkgConfig: "openssl", providers: [.apt(["libssl-dev"])]),
+    .systemLibrary(
+      name: "CNGHTTP2", path: "Sources/System/C/CNGHTTP2", pkgConfig: "libnghttp2",
+      providers: [.apt(["libnghttp2-dev"])]),
+    .systemLibrary(
+      name: "CCurl", path: "Sources/System/C/CCurl", pkgConfig: "libcurl", providers: [.apt(["libcurl4-openssl-dev"])]),
+    .systemLibrary(
+      name: "COpenSSL", path: "Sources/System/C/COpenSSL", pkgConfig: "openssl", providers: [.apt(["libssl-dev"])]),
   ]
 
-/// With `TIDINGS_MODULE=Journal`, the package contains only that module, its dependencies and its tests. Building and testing then
-/// takes seconds. Without the variable, the package contains everything.
+/// With `TIDINGS_MODULE=Journal`, the package contains only that module, its dependencies and its tests. Building and
+/// testing then takes seconds. Without the variable, the package contains everything.
 let chosenModule = Context.environment["TIDINGS_MODULE"]
 
 /// Returns the module and all its direct and indirect dependencies.
@@ -183,7 +228,8 @@ func closure(of name: String) -> Set<String> {
 let moduleTargets: [Target] = modules.map { module in
   let settings = strict + release
   if module.kind == .program {
-    return .executableTarget(name: module.name, dependencies: dependencies(module.imports), path: module.path, swiftSettings: settings)
+    return .executableTarget(
+      name: module.name, dependencies: dependencies(module.imports), path: module.path, swiftSettings: settings)
   }
   return .target(
     name: module.name,
@@ -197,12 +243,14 @@ let moduleTargets: [Target] = modules.map { module in
 /// The modules that all tests can import.
 let testSupport = ["Core", "TestSupport"]
 /// The tests of shards, replicas and the wire run with all features.
-let features = ["FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts"]
+let features = [
+  "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts",
+]
 
 /// Optimising the tests themselves only pays if they run long simulations.
 ///
-/// The tests of Raft are called AboutRaft. SwiftPM starts targets in descending order of their names, so it builds all tests after the product, and
-/// while a large module occupies only one core.
+/// The tests of Raft are called AboutRaft. SwiftPM starts targets in descending order of their names, so it builds all
+/// tests after the product, and while a large module occupies only one core.
 func tests(_ folder: String, _ imports: [String], exclude: [String] = [], isOptimised: Bool = false) -> Target {
   .testTarget(
     name: "About" + folder.split(separator: "/").last!,
@@ -214,7 +262,8 @@ func tests(_ folder: String, _ imports: [String], exclude: [String] = [], isOpti
 
 let testTargets: [Target] =
   [
-    .target(name: "TestSupport", dependencies: ["Core"], path: "Tests/Unit/TestSupport", swiftSettings: strict + release),
+    .target(
+      name: "TestSupport", dependencies: ["Core"], path: "Tests/Unit/TestSupport", swiftSettings: strict + release),
     tests("Unit/Base/Core", ["Core"]),
     tests("Unit/Base/Clocks", ["Clocks"], isOptimised: true),
     tests("Unit/Base/JSON", ["JSON"]),
@@ -242,17 +291,21 @@ let testTargets: [Target] =
     tests("Unit/Cluster/Wire", ["Wire", "Feeds", "Journal", "Raft", "Replica", "Placement"] + features),
     tests("Scenarios", ["World"]),
     tests("Unit/System/Linux", ["Hosting", "Linux", "Clocks"]),
-    tests("Unit/Cluster/Links", ["Links", "Clocks", "Wire", "Feeds", "Placement", "Gossip", "Sealing", "Hosting", "Linux", "TLS", "SecureLinks"]),
+    tests(
+      "Unit/Cluster/Links",
+      ["Links", "Clocks", "Wire", "Feeds", "Placement", "Gossip", "Sealing", "Hosting", "Linux", "TLS", "SecureLinks"]),
     tests("Unit/Broker/Disks", ["Disks", "Hosting", "Linux", "GroupLogs", "Journal"]),
     tests(
       "Unit/Edge/Edge",
       [
-        "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Access", "Clocks", "HTTP", "JSON",
-        "MQTT",
+        "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin",
+        "Access", "Clocks", "HTTP", "JSON", "MQTT",
         "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting",
         "Linux", "Consumers", "SharedSubscriptions", "Streams", "SubscriberCounts", "Inspection",
       ]),
-    tests("Unit/Node", ["Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
+    tests(
+      "Unit/Node",
+      ["Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
     tests("Unit/Programs/Bench", ["Bench", "JSON"]),
     tests("Unit/Tidy", []),
@@ -273,7 +326,8 @@ let testTargets: [Target] =
 
 let package = Package(
   name: "tidings",
-  products: chosenModule == nil ? modules.filter { $0.kind == .program }.map { .executable(name: $0.name, targets: [$0.name]) } : [],
+  products: chosenModule == nil
+    ? modules.filter { $0.kind == .program }.map { .executable(name: $0.name, targets: [$0.name]) } : [],
   targets: targets(),
   swiftLanguageModes: [.v6]
 )

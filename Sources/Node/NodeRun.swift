@@ -78,7 +78,9 @@ final class NodeRun {
       return .joinedCluster(cluster)
     }
     let now = plan.machine.monotonicTime()
-    if signal == .hangup || now - filesCheckedAt >= Self.fileCheckInterval { checkFiles(at: now, isRequested: signal == .hangup) }
+    if signal == .hangup || now - filesCheckedAt >= Self.fileCheckInterval {
+      checkFiles(at: now, isRequested: signal == .hangup)
+    }
     return continueStopping(signal, at: now)
   }
 
@@ -88,7 +90,8 @@ final class NodeRun {
     while let poller = unstarted.first {
       do throws(SystemError) {
         try poller.start { [plan, index = running.count] in
-          let loop = EventLoop<NodeReactor>(index: index, machine: plan.machine, poller: poller, mailbox: plan.mailboxes[index])
+          let loop = EventLoop<NodeReactor>(
+            index: index, machine: plan.machine, poller: poller, mailbox: plan.mailboxes[index])
           return loop.begin(NodeReactor(plan: plan, loop: loop))
         }
       } catch { throw NodeStartError(threadFailure: error) }
@@ -100,8 +103,11 @@ final class NodeRun {
     if plan.hasCluster, let store = plan.store {
       do throws(DataDirectoryError) {
         // The shards have stored their members when they were opened. From now on, these can change.
-        let origin: DataDirectory.ShardOrigin = plan.clusterPlan.awaitsBrokers ? .growing : plan.configuration.isClustered ? .cluster : .standalone
-        if try store.directory.read(.shardsCreated) != origin.rawValue { try store.directory.write(.shardsCreated, origin.rawValue) }
+        let origin: DataDirectory.ShardOrigin =
+          plan.clusterPlan.awaitsBrokers ? .growing : plan.configuration.isClustered ? .cluster : .standalone
+        if try store.directory.read(.shardsCreated) != origin.rawValue {
+          try store.directory.write(.shardsCreated, origin.rawValue)
+        }
       } catch { throw NodeStartError(event: "data-directory", message: error.description) }
     }
     isServing = true
@@ -115,14 +121,19 @@ final class NodeRun {
     let addresses = listenerProtocols.map { ($0.option, boundAddresses(of: $0, isEncrypted: false)) }
     guard plan.hasCluster, !plan.clusterPlan.awaitsBrokers else {
       let port = [("cluster-port", LogValue(plan.clusterPlan.port?.advertisedAddress.description ?? ""))]
-      return log.write(.info, "started", "The node is not in a cluster yet. It refuses clients until it has joined one.", node + addresses + port)
+      return log.write(
+        .info, "started", "The node is not in a cluster yet. It refuses clients until it has joined one.",
+        node + addresses + port)
     }
     let cluster = [("cluster", LogValue(plan.cluster))]
     let storage = [
-      ("data", LogValue(plan.store == nil ? "none" : plan.configuration.dataDirectory)), ("shards", LogValue(plan.shardCount)),
+      ("data", LogValue(plan.store == nil ? "none" : plan.configuration.dataDirectory)),
+      ("shards", LogValue(plan.shardCount)),
       ("reactors", LogValue(plan.reactors)),
     ]
-    log.write(.info, "started", "The node accepts clients. Its dashboard is at http://\(plan.httpAddress)/", node + cluster + addresses + storage)
+    log.write(
+      .info, "started", "The node accepts clients. Its dashboard is at http://\(plan.httpAddress)/",
+      node + cluster + addresses + storage)
     if plan.configuration.usesTLS {
       let encrypted = listenerProtocols.map { ($0.tlsOption, boundAddresses(of: $0, isEncrypted: true)) }
       log.write(.info, "tls", "The node accepts encrypted connections.", encrypted)
@@ -140,7 +151,8 @@ final class NodeRun {
   }
 
   private func boundAddresses(of listener: ListenerProtocol, isEncrypted: Bool) -> LogValue {
-    let named = bootstrap.addresses.filter { $0.speaks == listener && $0.isEncrypted == isEncrypted }.map(\.endpoint.description)
+    let named = bootstrap.addresses.filter { $0.speaks == listener && $0.isEncrypted == isEncrypted }.map(
+      \.endpoint.description)
     let list = listener == .http && !isEncrypted ? bootstrap.httpSockets : named
     return LogValue(list.isEmpty ? "off" : list.joined(separator: ","))
   }
@@ -158,7 +170,8 @@ final class NodeRun {
         log.info("certificate", "The node has loaded its certificates again. New connections use them.")
         logCertificateProblems()
       } catch {
-        log.error("certificate", "The new certificates cannot be used, so the node continues with the earlier ones: \(error)")
+        log.error(
+          "certificate", "The new certificates cannot be used, so the node continues with the earlier ones: \(error)")
       }
     }
     guard let access = plan.access else { return }
@@ -178,7 +191,9 @@ final class NodeRun {
 
   private func logCertificateProblems() {
     for summary in plan.certificates?.summaries ?? [] {
-      if let problem = summary.problem(at: plan.machine.systemTime()) { log.warning("certificate", "Renew a certificate: \(problem).") }
+      if let problem = summary.problem(at: plan.machine.systemTime()) {
+        log.warning("certificate", "Renew a certificate: \(problem).")
+      }
     }
   }
 
@@ -203,7 +218,8 @@ final class NodeRun {
     case .hangup, nil: break
     }
     if state.hasLeftCluster, drainEnds == nil, closeEnds == nil {
-      log.info("left", "The node has left the cluster and stops now. Other nodes have taken over its shards and clients.")
+      log.info(
+        "left", "The node has left the cluster and stops now. Other nodes have taken over its shards and clients.")
       drain(at: now)
     }
     if let ends = drainEnds, closeEnds == nil, now >= ends || state.idleCount == plan.reactors { close(at: now) }
@@ -223,7 +239,8 @@ final class NodeRun {
   }
 
   private func abandon(_ reason: String) -> Outcome {
-    log.warning("stopped", "The node exits without closing its shards, because \(reason). The next start recovers them.")
+    log.warning(
+      "stopped", "The node exits without closing its shards, because \(reason). The next start recovers them.")
     return .abandoned
   }
 

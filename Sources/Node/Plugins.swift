@@ -22,14 +22,15 @@ internal import Webhooks
 
 /// The features of every shard. Brokers, routers and links know them only by this list.
 public let shardFeatures: [any ShardFeature.Type] = [
-  ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self, StreamFeature.self,
-  ListFeature<StoredRevocation>.self, ListFeature<Device>.self, ListFeature<Sighting>.self,
+  ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
+  StreamFeature.self, ListFeature<StoredRevocation>.self, ListFeature<Device>.self, ListFeature<Sighting>.self,
   inspectionFeature,
   WebhookFeature.self,
 ]
 
 extension NodeConfiguration {
-  /// The protocols and features of every edge, each after those that it uses. Options, addresses and the edge know them only by this list.
+  /// The protocols and features of every edge, each after those that it uses. Options, addresses and the edge know them
+  /// only by this list.
   private func makePlugins(_ pluginValues: OptionValues) -> [any Plugin] {
     var httpSettings = HTTPSettings()
     httpSettings.origins = origins
@@ -63,7 +64,9 @@ extension NodeConfiguration {
     return makePlugins(values).map(adjustPlugin)
   }
 
-  fileprivate static var defaultPlugins: [any Plugin] { NodeConfiguration(name: "", reactors: 1).makePlugins(OptionValues()) }
+  fileprivate static var defaultPlugins: [any Plugin] {
+    NodeConfiguration(name: "", reactors: 1).makePlugins(OptionValues())
+  }
 }
 
 let pluginTypes: [any Plugin.Type] = NodeConfiguration.defaultPlugins.map { type(of: $0) }

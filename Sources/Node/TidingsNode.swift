@@ -24,14 +24,17 @@ public final class TidingsNode {
     for notice in configuration.notices { log.warning("configuration", notice) }
   }
 
-  /// Does the work of the main thread: starts the node, loads changed files, and stops it. Call this for each signal, and some ten times a second.
-  /// Returns the exit code when the process must end.
+  /// Does the work of the main thread: starts the node, loads changed files, and stops it. Call this for each signal,
+  /// and some ten times a second. Returns the exit code when the process must end.
   public func step(_ signal: Signal?) -> Int32? {
     let code: Int32
     do throws(NodeStartError) {
       let bootstrap = if let existing = self.bootstrap { existing } else { try NodeBootstrap(configuration, host, log) }
       self.bootstrap = bootstrap
-      let run = if let existing = self.run { existing } else { try NodeRun(bootstrap, loops: configuration.reactors, on: host.machine) }
+      let run =
+        if let existing = self.run { existing } else {
+          try NodeRun(bootstrap, loops: configuration.reactors, on: host.machine)
+        }
       self.run = run
       switch try run.step(signal) {
       case nil: return nil

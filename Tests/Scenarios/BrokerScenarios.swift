@@ -13,7 +13,8 @@ struct BrokerScenarios {
   @Test("A power cut does not bring back the index of truncated entries", arguments: UInt64(1)...8)
   func deletedIndex(seed: UInt64) throws {
     let disk = SimulatedDisk(capacity: 1 << 20)
-    let journal = JournalDisk(directory: try DirectoryHandle(path: "/", in: SimulatedFileSystem(disk: disk, operatorFiles: OperatorFiles())))
+    let journal = JournalDisk(
+      directory: try DirectoryHandle(path: "/", in: SimulatedFileSystem(disk: disk, operatorFiles: OperatorFiles())))
     try journal.perform(.replace(.index(Offset(1)), header: Bytes("entries"), body: Bytes()))
     try journal.perform(.delete(.index(Offset(1))))
     var random = SeededGenerator(seed: seed)
@@ -25,7 +26,8 @@ struct BrokerScenarios {
   func restartWhileCopying(milliseconds: Int) {
     scenario(with: { $0.payloadBytes = 10_000 }) { cluster in
       for number in 0..<100 {
-        try cluster.require(200, "POST", "/v1/topics/h/\(number)", body: String(repeating: "x", count: cluster.plan.payloadBytes))
+        try cluster.require(
+          200, "POST", "/v1/topics/h/\(number)", body: String(repeating: "x", count: cluster.plan.payloadBytes))
       }
       let broker = cluster.brokers[2]
       cluster.kill(broker)
@@ -44,7 +46,8 @@ struct BrokerScenarios {
 
   @Test("A new broker gets a snapshot even if sending it takes as long as several intervals between snapshots")
   func slowSnapshot() {
-    scenario(with: { ($0.shards, $0.publishers, $0.thinkMilliseconds, $0.sizes.snapshotEveryEntries) = (1, 8, 10, 5) }) { cluster in
+    scenario(with: { ($0.shards, $0.publishers, $0.thinkMilliseconds, $0.sizes.snapshotEveryEntries) = (1, 8, 10, 5) })
+    { cluster in
       try cluster.wait(until: "the state is large") { cluster.ledger.acknowledgedCount >= 1500 }
       let broker = cluster.brokers[2]
       cluster.kill(broker)
@@ -55,7 +58,9 @@ struct BrokerScenarios {
     }
   }
 
-  @Test("A broker that returns empty at a new address replaces its predecessor, whether that was killed or stopped", arguments: [true, false])
+  @Test(
+    "A broker that returns empty at a new address replaces its predecessor, whether that was killed or stopped",
+    arguments: [true, false])
   func newAddress(isKilled: Bool) {
     scenario { cluster in
       let broker = try cluster.requireLeader()
@@ -72,7 +77,9 @@ struct BrokerScenarios {
     }
   }
 
-  @Test("An empty broker takes nothing from shards that need its old data, says so, and the old data repairs the cluster", arguments: [true, false])
+  @Test(
+    "An empty broker takes nothing from shards that need its old data, says so, and the old data repairs the cluster",
+    arguments: [true, false])
   func emptiedTooEarly(atNewAddress: Bool) {
     scenario { cluster in
       let (first, second) = (cluster.brokers[0], cluster.brokers[1])
@@ -105,7 +112,9 @@ struct BrokerScenarios {
       cluster.kill(cluster.brokers[2])
       try cluster.require(202, "POST", "/v1/cluster/nodes/\(leaving.name)/leave?confirm=true")
       try cluster.wait(.seconds(15))
-      try cluster.wait(until: "every shard has a leader", within: .seconds(5)) { (0..<4).allSatisfy { cluster.leader(of: $0) != nil } }
+      try cluster.wait(until: "every shard has a leader", within: .seconds(5)) {
+        (0..<4).allSatisfy { cluster.leader(of: $0) != nil }
+      }
       try cluster.waitForAcknowledgements(within: .seconds(5))
       #expect(leaving.isUp)
       cluster.start(cluster.brokers[2])
@@ -120,7 +129,9 @@ struct BrokerScenarios {
     var plan = SimulationPlan(scenario: 1)
     (plan.brokers, plan.edges, plan.publishers, plan.subscribers) = (5, 1, 1, 1)
     let cluster = SimulatedCluster(plan)
-    func hasPromised(_ broker: SimulatedMachine) -> Bool { broker.disk.folder(at: SimulationPlan.dataPath)?.entries["birth"] != nil }
+    func hasPromised(_ broker: SimulatedMachine) -> Bool {
+      broker.disk.folder(at: SimulationPlan.dataPath)?.entries["birth"] != nil
+    }
     cluster.network.conditions.delayMicroseconds = 3000
     try cluster.run {
       try cluster.wait(until: "a broker proposes") { cluster.brokers.contains(where: hasPromised) }
@@ -147,13 +158,16 @@ struct BrokerScenarios {
     scenario { cluster in
       let leader = try cluster.requireLeader()
       leader.diskStalledUntil = cluster.now + .seconds(4)
-      try cluster.wait(until: "it is behind") { cluster.leader(of: 0).map { $0.status.raft.durable < $0.status.committed } == true }
+      try cluster.wait(until: "it is behind") {
+        cluster.leader(of: 0).map { $0.status.raft.durable < $0.status.committed } == true
+      }
       try cluster.require(200, "GET", "/readyz/cluster")
       #expect(cluster.now >= leader.diskStalledUntil)
     }
   }
 
-  @Test("A node that is restarted after a failed sync loses nothing in a later power cut", arguments: [0, 70, 400, 1100])
+  @Test(
+    "A node that is restarted after a failed sync loses nothing in a later power cut", arguments: [0, 70, 400, 1100])
   func restartAfterFailedSync(milliseconds: Int) {
     scenario(with: { $0.makeStandalone() }) { cluster in
       let node = cluster.brokers[0]
@@ -235,7 +249,9 @@ struct BrokerScenarios {
     }
   }
 
-  @Test("Two of five brokers that restart alone do not use their wrong clocks", arguments: [3_600_000, 21_600_000] as [Int64])
+  @Test(
+    "Two of five brokers that restart alone do not use their wrong clocks",
+    arguments: [3_600_000, 21_600_000] as [Int64])
   func wrongClocksStartFirst(secondError: Int64) {
     scenario(with: { ($0.brokers, $0.shards) = (5, 1) }) { cluster in
       let pair = cluster.replicas(of: 0).prefix(2).map(\.machine)
@@ -254,7 +270,9 @@ struct BrokerScenarios {
     scenario(with: { $0.makeStandalone() }) { cluster in
       let node = cluster.brokers[0]
       func publish() throws -> String {
-        try cluster.ask(node, "PUT", "/v1/topics/h/value", headers: ["Idempotency-Key: one", "Tidings-TTL: 30m"], body: "1").text
+        try cluster.ask(
+          node, "PUT", "/v1/topics/h/value", headers: ["Idempotency-Key: one", "Tidings-TTL: 30m"], body: "1"
+        ).text
       }
       func complaint() throws -> String { try cluster.ask(node, "GET", "/v1/cluster").text }
       #expect(try !publish().contains("\"duplicate\":true"))
@@ -321,9 +339,13 @@ struct BrokerScenarios {
       let broker = try cluster.requireLeader()
       let node = try #require(broker.disk.nodeID)
       cluster.kill(broker)
-      try cluster.wait(until: "shard 0 has other members") { cluster.leader(of: 0)?.status.raft.membership.contains(node) == false }
+      try cluster.wait(until: "shard 0 has other members") {
+        cluster.leader(of: 0)?.status.raft.membership.contains(node) == false
+      }
       cluster.start(broker)
-      try cluster.wait(until: "it votes again") { (0..<2).contains { cluster.leader(of: $0)?.status.raft.membership.isVoter(node) == true } }
+      try cluster.wait(until: "it votes again") {
+        (0..<2).contains { cluster.leader(of: $0)?.status.raft.membership.isVoter(node) == true }
+      }
     }
   }
 
@@ -332,7 +354,9 @@ struct BrokerScenarios {
     scenario { cluster in
       let leader = try cluster.requireLeader()
       cluster.separate([leader], from: cluster.machines, for: .seconds(15))
-      try cluster.wait(until: "another broker leads", within: .seconds(3)) { cluster.leader(of: 0).map { $0.machine !== leader } ?? false }
+      try cluster.wait(until: "another broker leads", within: .seconds(3)) {
+        cluster.leader(of: 0).map { $0.machine !== leader } ?? false
+      }
       try cluster.waitForAcknowledgements(within: .seconds(10))
     }
   }
@@ -343,7 +367,8 @@ struct BrokerScenarios {
       for broker in cluster.brokers[1...] { cluster.kill(broker) }
       try cluster.require(503, "POST", "/v1/topics/h/probe", body: "x")
       try cluster.require(503, "GET", "/readyz/cluster")
-      try cluster.wait(until: cluster.brokers[0], logs: "publishing is stopped: too few brokers answer; start broker-2 or broker-3")
+      try cluster.wait(
+        until: cluster.brokers[0], logs: "publishing is stopped: too few brokers answer; start broker-2 or broker-3")
       cluster.start(cluster.brokers[1])
       try cluster.wait(until: cluster.brokers[0], logs: "majority-again")
       try cluster.waitForAcknowledgements()

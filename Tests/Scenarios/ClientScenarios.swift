@@ -29,7 +29,9 @@ struct ClientScenarios {
     }
   }
 
-  @Test("A polling consumer is told when a full disk has no room for its progress, and neither misses nor repeats a message")
+  @Test(
+    "A polling consumer is told when a full disk has no room for its progress, and neither misses nor repeats a message"
+  )
   func consumerOnFullDisk() {
     scenario(with: { $0.makeStandalone() }) { cluster in
       let (node, poll) = (cluster.brokers[0], "/v1/events?consumer=billing&topic=h/0&since=earliest&limit=1")
@@ -71,11 +73,15 @@ struct ClientScenarios {
       #expect(try !cluster.ask(asked, "GET", "/v1/clients").text.contains("missing"))
       cluster.pause(silent, for: .seconds(4))
       let page = try cluster.ask(asked, "GET", "/v1/clients?search=guest").text
-      #expect(visitor.isConnected && page.contains(#""clientId":"guest""#) && page.hasSuffix(#""missing":["edge-2"]}"#), "\(page)")
+      #expect(
+        visitor.isConnected && page.contains(#""clientId":"guest""#) && page.hasSuffix(#""missing":["edge-2"]}"#),
+        "\(page)")
     }
   }
 
-  @Test("A webhook posts each topic in order, and several at once, while its node dies, hangs and is replaced, and stores its progress")
+  @Test(
+    "A webhook posts each topic in order, and several at once, while its node dies, hangs and is replaced, and stores its progress"
+  )
   func webhook() {
     let report = scenario(with: { $0.hasWebhook = true }) { cluster in
       try cluster.wait(.seconds(8))
@@ -106,7 +112,9 @@ struct ClientScenarios {
     #expect(report.redisAcknowledged > 0 && report.redisDeliveries > 0, "\(report)")
   }
 
-  @Test("Unstored messages continue after a leader has died, and slow subscribers with 'newest' end with the last ones", arguments: [true, false])
+  @Test(
+    "Unstored messages continue after a leader has died, and slow subscribers with 'newest' end with the last ones",
+    arguments: [true, false])
   func unstored(isByRule: Bool) {
     let (topic, headers) = isByRule ? ("n/redis/typing", []) : ("h/typing", ["Tidings-Stored: false"])
     let report = scenario(with: { $0.hasTicker = true }) { cluster in
@@ -122,14 +130,20 @@ struct ClientScenarios {
     #expect(report.unstoredDeliveries > 0)
   }
 
-  @Test("The unstored messages of a Redis client keep their order across shards, and those that a transfer of leadership loses are counted")
+  @Test(
+    "The unstored messages of a Redis client keep their order across shards, and those that a transfer of leadership loses are counted"
+  )
   func unstoredRedis() {
     scenario(with: { ($0.hasTicker, $0.shards, $0.network.delayMicroseconds) = (true, 4, 600) }) { cluster in
-      try cluster.wait(until: "the listeners receive") { cluster.ticker?.redis.listeners.allSatisfy { !$0.received.isEmpty } == true }
+      try cluster.wait(until: "the listeners receive") {
+        cluster.ticker?.redis.listeners.allSatisfy { !$0.received.isEmpty } == true
+      }
       let ticker = try #require(cluster.ticker).redis
       (ticker.isNetworkEven, ticker.isStopped) = (true, true)
       ticker.publish(to: (0..<120).map { $0 % SimulatedRedisTicker.channels.count }, cluster)
-      try cluster.wait(until: "the last message arrives") { ticker.listeners.allSatisfy { $0.received.last == ticker.sent.count - 1 } }
+      try cluster.wait(until: "the last message arrives") {
+        ticker.listeners.allSatisfy { $0.received.last == ticker.sent.count - 1 }
+      }
 
       let (first, shard) = (ticker.sent.count, ticker.sent[ticker.sent.count - 1].shard)
       var discarded: Int { cluster.replicas(of: shard).reduce(0) { $0 + Int($1.status.counters.unstoredDiscarded) } }
@@ -150,25 +164,35 @@ struct ClientScenarios {
         try cluster.require(202, "POST", "/v1/cluster/nodes/\(leader.name)/resume")
         try cluster.wait(.milliseconds(1500))
         // If placement moves the shard once more, the publisher waits again for its replies.
-        try cluster.wait(until: "the last message arrives") { ticker.listeners.allSatisfy { $0.received.last == ticker.sent.count - 1 } }
+        try cluster.wait(until: "the last message arrives") {
+          ticker.listeners.allSatisfy { $0.received.last == ticker.sent.count - 1 }
+        }
       }
       let lost = ticker.listeners.map { ticker.sent.count - first - $0.received.count { $0 >= first } }
-      #expect(lost == [discarded - before, discarded - before] && lost[0] < 20, "\(lost) are lost, and \(discarded - before) were counted")
+      #expect(
+        lost == [discarded - before, discarded - before] && lost[0] < 20,
+        "\(lost) are lost, and \(discarded - before) were counted")
     }
   }
 
   @Test("MQTT sessions, wills, presence and durable streams survive the death of every edge")
   func edgesDie() {
-    let report = scenario(with: { ($0.clients, $0.workers, $0.members, $0.streamWriters, $0.clientMilliseconds) = (2, 2, 2, 1, 400) }) { cluster in
+    let report = scenario(with: {
+      ($0.clients, $0.workers, $0.members, $0.streamWriters, $0.clientMilliseconds) = (2, 2, 2, 1, 400)
+    }) { cluster in
       for edge in cluster.edges {
         try cluster.wait(.seconds(3))
         cluster.restart(edge)
       }
     }
-    #expect(report.mqttAcknowledged > 0 && report.mqttDeliveries > 0 && report.wills > 0 && report.streamReads > 0, "\(report)")
+    #expect(
+      report.mqttAcknowledged > 0 && report.mqttDeliveries > 0 && report.wills > 0 && report.streamReads > 0,
+      "\(report)")
   }
 
-  @Test("A publish that is called refused is not stored, even if the disks are slow and it would be accepted later", arguments: [true, false])
+  @Test(
+    "A publish that is called refused is not stored, even if the disks are slow and it would be accepted later",
+    arguments: [true, false])
   func refusalWithSlowDisks(isStandalone: Bool) {
     scenario(with: { if isStandalone { $0.makeStandalone() } }) { cluster in
       let node = cluster.machines[cluster.machines.count - 1]
@@ -232,16 +256,25 @@ struct ClientScenarios {
 
   enum Trouble: CaseIterable { case edgeDies, edgeHangs, leaderDies, leaderDiesWhileEdgeHangs }
 
-  @Test("Workers that share a subscription move to another edge, and neither lose nor repeat a message", arguments: Trouble.allCases)
+  @Test(
+    "Workers that share a subscription move to another edge, and neither lose nor repeat a message",
+    arguments: Trouble.allCases)
   func workersMove(trouble: Trouble) {
-    let report = scenario(with: { ($0.clients, $0.workers, $0.hasHTTPWorker, $0.clientMilliseconds) = (1, 4, true, 100) }) { cluster in
-      try cluster.wait(until: "the workers have joined") { cluster.clients.allSatisfy { !$0.isWorker || $0.hasJoinedGroup } }
+    let report = scenario(with: {
+      ($0.clients, $0.workers, $0.hasHTTPWorker, $0.clientMilliseconds) = (1, 4, true, 100)
+    }) { cluster in
+      try cluster.wait(until: "the workers have joined") {
+        cluster.clients.allSatisfy { !$0.isWorker || $0.hasJoinedGroup }
+      }
       for edge in cluster.edges {
         try cluster.waitForAcknowledgements()
-        // An edge that hangs has not reported its deliveries, misses the end of its connections, and hears of a new leader late.
+        // An edge that hangs has not reported its deliveries, misses the end of its connections, and hears of a new
+        // leader late.
         if trouble == .edgeHangs || trouble == .leaderDiesWhileEdgeHangs { cluster.pause(edge, for: .seconds(8)) }
         if trouble == .edgeDies { cluster.restart(edge) }
-        if trouble == .leaderDies || trouble == .leaderDiesWhileEdgeHangs { cluster.restart(try cluster.requireLeader()) }
+        if trouble == .leaderDies || trouble == .leaderDiesWhileEdgeHangs {
+          cluster.restart(try cluster.requireLeader())
+        }
         for worker in cluster.clients where worker.isWorker { cluster.breakConnection(of: worker) }
         try cluster.wait(.seconds(9))
       }
@@ -259,7 +292,9 @@ struct ClientScenarios {
     }
   }
 
-  @Test("A revocation ends connections within two seconds, reaches a node that was cut off, and a node without the list admits no user")
+  @Test(
+    "A revocation ends connections within two seconds, reaches a node that was cut off, and a node without the list admits no user"
+  )
   func outcast() {
     scenario(with: { $0.hasAccessRules = true }) { cluster in
       let (near, away) = (cluster.machines[3], cluster.machines[4])
@@ -280,7 +315,9 @@ struct ClientScenarios {
       try cluster.wait(.seconds(3))
       cluster.restart(away)
       try cluster.wait(.seconds(2))
-      statuses += [try status(at: away), try status(at: away, of: "/readyz"), try cluster.ask(away, "GET", "/v1/cluster").status]
+      statuses += [
+        try status(at: away), try status(at: away, of: "/readyz"), try cluster.ask(away, "GET", "/v1/cluster").status,
+      ]
       try cluster.waitForAcknowledgements()
       try cluster.require(200, "DELETE", "/v1/revocations?user=eve")
       try cluster.wait(.seconds(2))
@@ -299,7 +336,9 @@ struct ClientScenarios {
   @Test("A user who loses a grant receives nothing newer, also over HTTP/2")
   func revocation() {
     let report = scenario(with: { ($0.hasAccessRules, $0.http2Percent) = (true, 100) }) { cluster in
-      try cluster.wait(until: "the guest loses its grant") { cluster.report.guestDeliveries > 0 && cluster.report.revocations > 1 }
+      try cluster.wait(until: "the guest loses its grant") {
+        cluster.report.guestDeliveries > 0 && cluster.report.revocations > 1
+      }
       try cluster.wait(.seconds(5))
     }
     #expect(report.http2Connections > 0)

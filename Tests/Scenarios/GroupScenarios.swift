@@ -29,10 +29,13 @@ struct GroupScenarios {
     }
   }
 
-  @Test("After its edge is killed, a persistent member completes its QoS 2 messages elsewhere, and no other member receives them")
+  @Test(
+    "After its edge is killed, a persistent member completes its QoS 2 messages elsewhere, and no other member receives them"
+  )
   func memberCompletesElsewhere() {
     scenario { cluster in
-      let first = try ScriptedMQTTClient("kept", at: cluster.edges[0], isPersistent: true, window: 10, cluster).subscribe(Self.filter, .exactlyOnce)
+      let first = try ScriptedMQTTClient("kept", at: cluster.edges[0], isPersistent: true, window: 10, cluster)
+        .subscribe(Self.filter, .exactlyOnce)
       first.workTime = nil
       let other = try ScriptedMQTTClient("other", at: cluster.edges[1], cluster).subscribe(Self.filter, .exactlyOnce)
       try cluster.publish(jobs(0..<200))
@@ -51,7 +54,9 @@ struct GroupScenarios {
   @Test("Members keep their unacknowledged messages under a new leader, and no message is delivered twice")
   func groupAtNewLeader() {
     scenario { cluster in
-      let members = try (0..<4).map { try ScriptedMQTTClient("member-\($0)", at: cluster.edges[$0 % 2], window: 10, cluster).subscribe(Self.filter) }
+      let members = try (0..<4).map {
+        try ScriptedMQTTClient("member-\($0)", at: cluster.edges[$0 % 2], window: 10, cluster).subscribe(Self.filter)
+      }
       members[0].workTime = nil
       try cluster.publish(jobs(0..<1000))
       try cluster.wait(until: "a member holds messages") { members[0].messages.count == 10 }
@@ -85,14 +90,17 @@ struct GroupScenarios {
   func groupResumes() {
     scenario { cluster in
       func join(_ name: String, toReceive expected: [String]) throws -> ScriptedMQTTClient {
-        let member = try ScriptedMQTTClient(name, at: cluster.edges[0], isPersistent: name == "first", cluster).subscribe(Self.filter)
+        let member = try ScriptedMQTTClient(name, at: cluster.edges[0], isPersistent: name == "first", cluster)
+          .subscribe(Self.filter)
         try cluster.publish(expected)
         try cluster.wait(Self.detection)
         #expect(member.payloads.sorted() == expected)
         return member
       }
       func waitForEnd() throws {
-        try cluster.retry(until: "the group has ended") { try cluster.brokers.allSatisfy { try cluster.metric("tidings_shard_groups", of: $0) == 0 } }
+        try cluster.retry(until: "the group has ended") {
+          try cluster.brokers.allSatisfy { try cluster.metric("tidings_shard_groups", of: $0) == 0 }
+        }
       }
       let first = try join("first", toReceive: jobs(0..<16))
       first.send(MQTTDisconnect())

@@ -8,7 +8,9 @@ struct InspectionScenarios {
   @Test("A new leader knows the rate of a topic, and the rate ends with its messages")
   func rates() {
     scenario { cluster in
-      func rate() throws -> Double? { try cluster.list("/v1/cluster/topics?topic=h/busy").first?["rate"].flatMap { Double($0) } }
+      func rate() throws -> Double? {
+        try cluster.list("/v1/cluster/topics?topic=h/busy").first?["rate"].flatMap { Double($0) }
+      }
       for _ in 0..<200 {
         cluster.request("POST", "/v1/topics/h/busy", body: "x", to: cluster.machines[3])
         try cluster.wait(.milliseconds(100))
@@ -32,7 +34,9 @@ struct InspectionScenarios {
       cluster.brokers[0].disk.foreignBytes += cluster.brokers[0].disk.freeBytes / 2
       try cluster.wait(.seconds(62))
       let lines = try cluster.require(200, "GET", "/metrics").text.split(separator: "\n")
-      func largest(_ name: String) -> Double { lines.filter { $0.hasPrefix(name) }.compactMap { Double($0.split(separator: " ")[1]) }.max() ?? 0 }
+      func largest(_ name: String) -> Double {
+        lines.filter { $0.hasPrefix(name) }.compactMap { Double($0.split(separator: " ")[1]) }.max() ?? 0
+      }
       #expect(["consumer", "group"].allSatisfy { (50...63).contains(largest("tidings_\($0)_lag_seconds")) })
       // Half of the space went in about a minute.
       #expect((30...80).contains(largest("tidings_disk_full_in_seconds")))

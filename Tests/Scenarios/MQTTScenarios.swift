@@ -18,7 +18,9 @@ struct MQTTScenarios {
       }
       func waitUntilAcknowledged(_ count: Int) throws {
         try cluster.wait(until: "\(count) messages are acknowledged") {
-          publishers.allSatisfy { $0.client.steps[$0.qos == .exactlyOnce ? .complete : .acknowledged, default: []].count >= count }
+          publishers.allSatisfy {
+            $0.client.steps[$0.qos == .exactlyOnce ? .complete : .acknowledged, default: []].count >= count
+          }
         }
       }
       var sent: [String] = []
@@ -27,7 +29,8 @@ struct MQTTScenarios {
         if number == 50 { cluster.kill(try cluster.requireLeader(ofTopic: "h/0")) }
         for (client, qos) in publishers {
           sent.append("message \(sent.count)")
-          client.publish(sent[sent.count - 1], to: "h/\(number % 4)", MQTTPublishHead(qos: qos, packetIdentifier: UInt16(number)))
+          client.publish(
+            sent[sent.count - 1], to: "h/\(number % 4)", MQTTPublishHead(qos: qos, packetIdentifier: UInt16(number)))
         }
       }
       try waitUntilAcknowledged(150)
@@ -36,11 +39,14 @@ struct MQTTScenarios {
     }
   }
 
-  @Test("Without brokers, subscribers stay connected, and their new subscriptions are confirmed when the brokers are back")
+  @Test(
+    "Without brokers, subscribers stay connected, and their new subscriptions are confirmed when the brokers are back")
   func subscribersWithoutBrokers() {
     scenario { cluster in
       try cluster.require(200, "PUT", "/v1/topics/h/value", body: "kept")
-      let clients = try [MQTTVersion.v31, .v311, .v5].map { try ScriptedMQTTClient("\($0)", $0, at: cluster.edges[1], cluster).subscribe("h/live") }
+      let clients = try [MQTTVersion.v31, .v311, .v5].map {
+        try ScriptedMQTTClient("\($0)", $0, at: cluster.edges[1], cluster).subscribe("h/live")
+      }
       for broker in cluster.brokers { cluster.kill(broker) }
       try cluster.require(503, "GET", "/v1/topics/h/value")
       let ping = Bytes([0xc0, 0])
@@ -51,7 +57,9 @@ struct MQTTScenarios {
       try cluster.wait(.seconds(20))
       for client in clients { #expect(client.packets.dropFirst(2) == [.pingResponse] && client.payloads == []) }
       for broker in cluster.brokers { cluster.start(broker) }
-      try cluster.wait(until: "the value arrives") { clients.allSatisfy { $0.subscriptions == 2 && $0.payloads == ["kept"] } }
+      try cluster.wait(until: "the value arrives") {
+        clients.allSatisfy { $0.subscriptions == 2 && $0.payloads == ["kept"] }
+      }
       try cluster.require(200, "POST", "/v1/topics/h/live", body: "again")
       try cluster.wait(until: "the message arrives") { clients.allSatisfy { $0.payloads == ["kept", "again"] } }
     }
@@ -60,12 +68,16 @@ struct MQTTScenarios {
   @Test("An edge that hung until its clients' wills were sent disconnects them, because others may use their names now")
   func sessionsOfHangingEdge() {
     scenario { cluster in
-      let clients = try ["plain", "kept"].map { try ScriptedMQTTClient($0, at: cluster.edges[0], isPersistent: $0 == "kept", willDelay: 0, cluster) }
+      let clients = try ["plain", "kept"].map {
+        try ScriptedMQTTClient($0, at: cluster.edges[0], isPersistent: $0 == "kept", willDelay: 0, cluster)
+      }
       let wills = try cluster.watchWills()
       cluster.pause(cluster.edges[0], for: .seconds(15))
       try cluster.wait(.seconds(15))
       #expect(wills.payloads.sorted() == ["kept", "plain"])
-      try cluster.wait(until: "both are disconnected", within: .seconds(10)) { clients.allSatisfy { $0.disconnectReason == .sessionTakenOver } }
+      try cluster.wait(until: "both are disconnected", within: .seconds(10)) {
+        clients.allSatisfy { $0.disconnectReason == .sessionTakenOver }
+      }
     }
   }
 
@@ -73,7 +85,9 @@ struct MQTTScenarios {
   func sessionsOfHiddenLeader(delay: Int) {
     scenario { cluster in
       try cluster.require(200, "GET", "/readyz/cluster")
-      let clients = try (0..<8).map { try ScriptedMQTTClient("client-\($0)", at: cluster.edges[0], willDelay: 0, cluster) }
+      let clients = try (0..<8).map {
+        try ScriptedMQTTClient("client-\($0)", at: cluster.edges[0], willDelay: 0, cluster)
+      }
       let wills = try cluster.watchWills()
       try cluster.wait(.milliseconds(2000 + delay))
       cluster.separate([try cluster.requireLeader()], from: cluster.edges, for: .seconds(60))
@@ -86,7 +100,9 @@ struct MQTTScenarios {
   @Test("A node that is stopped gives its clients time to reconnect before their wills are sent")
   func willsOfStoppedEdge() {
     scenario { cluster in
-      let clients = try ["stays", "moves"].map { try ScriptedMQTTClient($0, at: cluster.edges[0], willDelay: 0, cluster) }
+      let clients = try ["stays", "moves"].map {
+        try ScriptedMQTTClient($0, at: cluster.edges[0], willDelay: 0, cluster)
+      }
       let (wills, began) = (try cluster.watchWills(), cluster.now)
       cluster.edges[0].process?.signal(.terminate)
       try cluster.wait(until: "a client is asked to move") { clients.contains { $0.disconnectReason != nil } }
@@ -105,18 +121,26 @@ struct MQTTScenarios {
       let state = try ScriptedMQTTClient("state", at: cluster.edges[1], cluster).subscribe("$SYS/cluster/state")
       try cluster.wait(until: "three brokers are alive") { alive.payloads.last == "3" }
       cluster.kill(cluster.brokers[0])
-      try cluster.wait(until: "two are alive", within: .seconds(40)) { alive.payloads.last == "2" && state.payloads.last != "healthy" }
+      try cluster.wait(until: "two are alive", within: .seconds(40)) {
+        alive.payloads.last == "2" && state.payloads.last != "healthy"
+      }
       cluster.start(cluster.brokers[0])
-      try cluster.wait(until: "all are back", within: .seconds(30)) { alive.payloads.last == "3" && state.payloads.last == "healthy" }
+      try cluster.wait(until: "all are back", within: .seconds(30)) {
+        alive.payloads.last == "3" && state.payloads.last == "healthy"
+      }
     }
   }
 
-  @Test("When all brokers restart with clocks that are hours apart, the status says so, and no key, session or will expires")
+  @Test(
+    "When all brokers restart with clocks that are hours apart, the status says so, and no key, session or will expires"
+  )
   func clocksApart() {
     scenario(with: { $0.shards = 4 }) { cluster in
       let names = (0..<32).map { "device-\($0)" }
       try cluster.publish(names)
-      for name in names { try ScriptedMQTTClient(name, at: cluster.edges[0], isPersistent: true, willDelay: 1200, cluster).close() }
+      for name in names {
+        try ScriptedMQTTClient(name, at: cluster.edges[0], isPersistent: true, willDelay: 1200, cluster).close()
+      }
       try cluster.wait(.seconds(1))
       // Two brokers can elect leaders before they know the third clock. So only one clock may be ahead.
       for (broker, hours) in zip(cluster.brokers, [2, 0, -1] as [Int64]) {
@@ -130,7 +154,9 @@ struct MQTTScenarios {
       try cluster.publish(names)
       #expect(try cluster.stored("h/#").sorted() == (names + later).sorted())
       #expect(try cluster.stored("w/#") == [])
-      for name in names { #expect(try ScriptedMQTTClient(name, at: cluster.edges[1], isPersistent: true, cluster).isSessionPresent) }
+      for name in names {
+        #expect(try ScriptedMQTTClient(name, at: cluster.edges[1], isPersistent: true, cluster).isSessionPresent)
+      }
       for broker in cluster.brokers { broker.clockError = 0 }
       try cluster.waitForStatus(#""state":"healthy""#)
     }

@@ -23,9 +23,13 @@ struct MembershipScenarios {
         rounds += 1
         // A node ends its connections when it joins.
         let nodes = cluster.machines.filter { $0 !== broker || $0.process?.checker.hasStarted == true }
-        healthy = try nodes.map { try cluster.ask($0, "GET", "/v1/cluster").text }.filter { $0.contains(#""state":"healthy""#) }
+        healthy = try nodes.map { try cluster.ask($0, "GET", "/v1/cluster").text }.filter {
+          $0.contains(#""state":"healthy""#)
+        }
         for shard in try healthy.flatMap({ try SimulatedCluster.list("shards", in: $0) }) {
-          let voters = try ReceivedJSON.elements(of: shard["replicas"] ?? "").map(ReceivedJSON.members).filter { $0["role"] == "voter" }
+          let voters = try ReceivedJSON.elements(of: shard["replicas"] ?? "").map(ReceivedJSON.members).filter {
+            $0["role"] == "voter"
+          }
           #expect(voters.count == 3 && !voters.contains { $0["node"] == old }, "\(shard)")
         }
       }
@@ -43,8 +47,12 @@ struct MembershipScenarios {
       for (node, _) in others { try cluster.wait(until: node, logs: "node-died") }
       cluster.start(cluster.brokers[0])
       for (node, links) in others {
-        try cluster.retry(until: "\(node.name) learns of it", within: .seconds(10)) { try cluster.metric("tidings_members_alive", of: node) == 4 }
-        try cluster.retry(until: "\(node.name) connects", within: .milliseconds(500)) { try cluster.metric("tidings_links", of: node) == links }
+        try cluster.retry(until: "\(node.name) learns of it", within: .seconds(10)) {
+          try cluster.metric("tidings_members_alive", of: node) == 4
+        }
+        try cluster.retry(until: "\(node.name) connects", within: .milliseconds(500)) {
+          try cluster.metric("tidings_links", of: node) == links
+        }
       }
     }
   }
@@ -53,7 +61,9 @@ struct MembershipScenarios {
   func stoppedEdge() {
     scenario { cluster in
       let edge = cluster.edges[0]
-      func isListed() throws -> Bool { try cluster.ask(cluster.brokers[0], "GET", "/v1/cluster").text.contains(edge.name) }
+      func isListed() throws -> Bool {
+        try cluster.ask(cluster.brokers[0], "GET", "/v1/cluster").text.contains(edge.name)
+      }
       try cluster.retry(until: "it is listed", isListed)
       try cluster.stop(edge)
       try cluster.retry(until: "it disappears", within: .seconds(15)) { try !isListed() }
@@ -111,7 +121,9 @@ struct MembershipScenarios {
       cluster.replaceDisk(of: broker, atNewAddress: false)
       cluster.start(broker)
       try cluster.wait(until: "it has its first vote") {
-        (0..<8).contains { shard in broker.disk.nodeID.flatMap { cluster.leader(of: shard)?.status.raft.membership.isVoter($0) } == true }
+        (0..<8).contains { shard in
+          broker.disk.nodeID.flatMap { cluster.leader(of: shard)?.status.raft.membership.isVoter($0) } == true
+        }
       }
       cluster.restart(broker)
       try cluster.wait(until: "it has its share") { replicas == 6 }

@@ -10,7 +10,9 @@ struct PresenceScenarios {
   func membersOfKilledEdge() {
     scenario { cluster in
       let (lost, other) = (cluster.edges[0], cluster.edges[1])
-      for (name, edge) in [("lost", lost), ("back", lost), ("stays", other), ("both", lost), ("both", other)] { try cluster.enter(name, at: edge) }
+      for (name, edge) in [("lost", lost), ("back", lost), ("stays", other), ("both", lost), ("both", other)] {
+        try cluster.enter(name, at: edge)
+      }
       let watcher = try cluster.watch(at: other, until: ["back", "both", "lost", "stays"])
       cluster.kill(lost)
       try cluster.wait(.seconds(1))
@@ -76,7 +78,9 @@ struct PresenceScenarios {
       for node in cluster.running { #expect(try cluster.completeList(at: node) == Set(names[1...])) }
       try cluster.wait(.seconds(2))
       for presence in try watchers.map({ try $0.presence() }) {
-        #expect(presence.members == Set(names[1...]) && presence.left == [names[0]] && Set(presence.joined).count == presence.joined.count)
+        #expect(
+          presence.members == Set(names[1...]) && presence.left == [names[0]]
+            && Set(presence.joined).count == presence.joined.count)
       }
     }
   }
@@ -94,12 +98,16 @@ struct PresenceScenarios {
         try cluster.require(200, "GET", "/readyz/cluster")
       }
       for room in rooms { #expect(try cluster.completeList(of: room, at: cluster.edges[1]) == ["ann"]) }
-      for presence in try watchers.map({ try $0.presence() }) { #expect(presence.members == ["ann"] && presence.left == []) }
+      for presence in try watchers.map({ try $0.presence() }) {
+        #expect(presence.members == ["ann"] && presence.left == [])
+      }
     }
   }
 }
 
-private func ids(_ name: String, in object: String) throws -> [String] { try SimulatedCluster.list(name, in: object).compactMap { $0["id"] } }
+private func ids(_ name: String, in object: String) throws -> [String] {
+  try SimulatedCluster.list(name, in: object).compactMap { $0["id"] }
+}
 
 extension ScriptedEventSource {
   /// What the events have said so far.
@@ -117,10 +125,15 @@ extension ScriptedEventSource {
 }
 
 extension SimulatedCluster {
-  @discardableResult fileprivate func enter(_ name: String, _ rooms: [String] = ["r/0"], at node: SimulatedMachine) throws -> ScriptedConnection {
+  @discardableResult fileprivate func enter(_ name: String, _ rooms: [String] = ["r/0"], at node: SimulatedMachine)
+    throws -> ScriptedConnection
+  {
     let member = ScriptedConnection(to: node, self)
     try member.call(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1"), until: "welcome")
-    for room in rooms { try member.call(WebSocketInput.frame(#"{"op":"presence","topic":"\#(room)","member":{"id":"\#(name)"}}"#), until: "entered") }
+    for room in rooms {
+      try member.call(
+        WebSocketInput.frame(#"{"op":"presence","topic":"\#(room)","member":{"id":"\#(name)"}}"#), until: "entered")
+    }
     sendPongs(through: member)
     return member
   }
@@ -132,7 +145,9 @@ extension SimulatedCluster {
     after(.seconds(5)) { self.sendPongs(through: member) }
   }
 
-  fileprivate func watch(_ room: String = "r/0", at node: SimulatedMachine, until members: Set<String>) throws -> ScriptedEventSource {
+  fileprivate func watch(_ room: String = "r/0", at node: SimulatedMachine, until members: Set<String>) throws
+    -> ScriptedEventSource
+  {
     let watcher = ScriptedEventSource("topic=h/nothing&presence=\(room)", at: [node], self)
     #expect(try completeList(of: room, at: node) == members)
     try retry(until: "the watcher knows \(members)") { try watcher.presence().members == members }

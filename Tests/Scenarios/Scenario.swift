@@ -7,11 +7,13 @@ import Testing
 
 @testable import World
 
-/// It decides the timing of networks, disks and elections. `TIDINGS_SCENARIO_SEED` runs the same scripts with another one.
+/// It decides the timing of networks, disks and elections. `TIDINGS_SCENARIO_SEED` runs the same scripts with another
+/// one.
 private let seed = getenv("TIDINGS_SCENARIO_SEED").map { UInt64(String(cString: $0))! } ?? 1
 
-/// Runs a script on three whole brokers and two edges, in virtual time, while clients publish and subscribe. The simulator checks all guarantees
-/// during the script, and afterwards that the cluster recovers and survives a power cut.
+/// Runs a script on three whole brokers and two edges, in virtual time, while clients publish and subscribe. The
+/// simulator checks all guarantees during the script, and afterwards that the cluster recovers and survives a power
+/// cut.
 @discardableResult
 func scenario(
   with change: (inout SimulationPlan) -> Void = { _ in }, sourceLocation: SourceLocation = #_sourceLocation,
@@ -34,7 +36,9 @@ func scenario(
 }
 
 extension SimulationPlan {
-  mutating func makeStandalone() { (brokers, replicas, edges, isClustered, brokersServeClients) = (1, 1, 0, false, true) }
+  mutating func makeStandalone() {
+    (brokers, replicas, edges, isClustered, brokersServeClients) = (1, 1, 0, false, true)
+  }
 }
 
 extension SimulatedCluster {
@@ -55,16 +59,20 @@ extension SimulatedCluster {
     try retry(until: "the status says '\(text)'") { try require(200, "GET", "/v1/cluster").text.contains(text) }
   }
 
-  /// Publishes a message. Returns whether its time is so many milliseconds ahead of the correct one, give or take five seconds.
+  /// Publishes a message. Returns whether its time is so many milliseconds ahead of the correct one, give or take five
+  /// seconds.
   func stampsMessage(to topic: String, ahead: Int64) throws -> Bool {
     let time = try #require(ReceivedJSON.members(of: require(200, "POST", "/v1/topics/\(topic)", body: "x"))["time"])
     let expected = SimulatedMachine.correctTime(now).milliseconds + ahead
-    return (WallTime(milliseconds: expected - 5000).timestamp...WallTime(milliseconds: expected + 5000).timestamp).contains(time)
+    return (WallTime(milliseconds: expected - 5000).timestamp...WallTime(milliseconds: expected + 5000).timestamp)
+      .contains(time)
   }
 
   /// The sum of a metric over its labels.
   func metric(_ name: String, of machine: SimulatedMachine) throws -> Int {
-    let lines = try ask(machine, "GET", "/metrics").text.split(separator: "\n").filter { $0.hasPrefix(name + " ") || $0.hasPrefix(name + "{") }
+    let lines = try ask(machine, "GET", "/metrics").text.split(separator: "\n").filter {
+      $0.hasPrefix(name + " ") || $0.hasPrefix(name + "{")
+    }
     try #require(!lines.isEmpty)
     return try lines.reduce(0) { sum, line in try sum + #require(Int(line.split(separator: " ").last ?? "")) }
   }
@@ -72,17 +80,23 @@ extension SimulatedCluster {
   func pause(_ machine: SimulatedMachine, for span: TimeSpan) { machine.process?.pausedUntil = now + span }
 
   func wait(until machine: SimulatedMachine, logs text: String) throws {
-    try wait(until: "\(machine.name) logs '\(text)'") { machine.process?.logLines.contains { $0.contains(text) } == true }
+    try wait(until: "\(machine.name) logs '\(text)'") {
+      machine.process?.logLines.contains { $0.contains(text) } == true
+    }
   }
 
   func waitUntilVoter(_ broker: SimulatedMachine) throws {
-    try wait(until: "\(broker.name) votes") { broker.disk.nodeID.flatMap { leader(of: 0)?.status.raft.membership.isVoter($0) } == true }
+    try wait(until: "\(broker.name) votes") {
+      broker.disk.nodeID.flatMap { leader(of: 0)?.status.raft.membership.isVoter($0) } == true
+    }
   }
 
   /// The response of one node to one request.
-  func ask(_ machine: SimulatedMachine, _ method: String, _ target: String, headers: [String] = [], body: String = "") throws -> (
-    status: Int, text: String
-  ) {
+  func ask(_ machine: SimulatedMachine, _ method: String, _ target: String, headers: [String] = [], body: String = "")
+    throws -> (
+      status: Int, text: String
+    )
+  {
     var result: SimulatedRequest.Response??
     request(method, target, headers: headers, body: body, to: machine) { result = $0 }
     try wait(until: "the request ends") { result != nil }
@@ -110,7 +124,9 @@ extension SimulatedCluster {
     try wait(until: "more messages are acknowledged", within: limit) { ledger.acknowledgedCount >= before + 5 }
   }
 
-  func requireLeader(ofTopic topic: String) throws -> SimulatedMachine { try requireLeader(of: plan.shardMap.shard(of: Bytes(topic)).index) }
+  func requireLeader(ofTopic topic: String) throws -> SimulatedMachine {
+    try requireLeader(of: plan.shardMap.shard(of: Bytes(topic)).index)
+  }
 
   func requireLeader(of shard: Int = 0) throws -> SimulatedMachine {
     try wait(until: "shard \(shard) has a leader") { leader(of: shard) != nil }

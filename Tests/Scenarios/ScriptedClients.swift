@@ -59,7 +59,8 @@ final class ScriptedEventSource: SimulatedClient {
     let socket = cluster.connect(self, to: nodes[0])
     self.socket = socket
     nodes.append(nodes.removeFirst())
-    cluster.send(HTTPExchange.request("GET", description, ["Accept: text/event-stream"] + resumeHeaders), through: socket)
+    cluster.send(
+      HTTPExchange.request("GET", description, ["Accept: text/event-stream"] + resumeHeaders), through: socket)
   }
 
   func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
@@ -98,8 +99,9 @@ final class ScriptedMQTTClient: ScriptedConnection {
 
   /// Returns when the client is connected. Its will has its name as the payload.
   init(
-    _ name: String, _ version: MQTTVersion = .v5, at node: SimulatedMachine, isPersistent: Bool = false, window: UInt16? = nil,
-    willDelay: UInt32? = nil, _ cluster: SimulatedCluster, with change: (inout MQTTConnect) -> Void = { _ in }
+    _ name: String, _ version: MQTTVersion = .v5, at node: SimulatedMachine, isPersistent: Bool = false,
+    window: UInt16? = nil, willDelay: UInt32? = nil, _ cluster: SimulatedCluster,
+    with change: (inout MQTTConnect) -> Void = { _ in }
   ) throws {
     self.version = version
     decoder = MQTTDecoder(client: version)
@@ -116,7 +118,9 @@ final class ScriptedMQTTClient: ScriptedConnection {
     change(&connect)
     send(connect)
     try cluster.wait(until: "\(name) is connected") { !packets.isEmpty }
-    guard case .connectAck(let ack) = packets[0], ack.reasonCode == .success else { throw CheckError("\(name) receives \(packets[0])") }
+    guard case .connectAck(let ack) = packets[0], ack.reasonCode == .success else {
+      throw CheckError("\(name) receives \(packets[0])")
+    }
     isSessionPresent = ack.isSessionPresent
   }
 
@@ -153,7 +157,9 @@ final class ScriptedMQTTClient: ScriptedConnection {
       case .tooLarge, .failed: throw CheckError("\(description) receives an invalid packet")
       case .packet(.publish(let message)):
         messages.append((all.slice(message.payload).text, message.packetIdentifier))
-        if message.qos != .atMostOnce { answer(message.qos == .exactlyOnce ? .received : .acknowledged, message.packetIdentifier) }
+        if message.qos != .atMostOnce {
+          answer(message.qos == .exactlyOnce ? .received : .acknowledged, message.packetIdentifier)
+        }
       case .packet(let packet): handle(packet)
       }
     }
@@ -180,14 +186,16 @@ final class ScriptedMQTTClient: ScriptedConnection {
 extension SimulatedCluster {
   /// The elements of a list in a JSON object.
   static func list(_ name: String, in object: String) throws -> [[String: String]] {
-    try ReceivedJSON.elements(of: #require(ReceivedJSON.members(of: Bytes(object))[name], "\(object)")).map(ReceivedJSON.members)
+    try ReceivedJSON.elements(of: #require(ReceivedJSON.members(of: Bytes(object))[name], "\(object)")).map(
+      ReceivedJSON.members)
   }
 
   /// The data of the stored messages.
   func stored(_ filter: String) throws -> [String] {
     var (found, start) = ([String](), "since=earliest")
     while true {
-      let body = try require(200, "GET", "/v1/events?topic=\(SimulationPlan.encode(filter))&limit=\(plan.eventsPerPoll)&\(start)")
+      let body = try require(
+        200, "GET", "/v1/events?topic=\(SimulationPlan.encode(filter))&limit=\(plan.eventsPerPoll)&\(start)")
       let events = try Self.list("events", in: body.text)
       guard !events.isEmpty, let cursor = try ReceivedJSON.members(of: body)["cursor"] else { return found }
       found += events.compactMap { $0["data"] }

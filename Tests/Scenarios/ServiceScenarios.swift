@@ -5,26 +5,36 @@ import Testing
 
 @testable import World
 
-/// In each of these, the simulator also requires that clients are served in time and that the status of every node is true.
+/// In each of these, the simulator also requires that clients are served in time and that the status of every node is
+/// true.
 @Suite("Staying in service")
 struct ServiceScenarios {
-  @Test("A fault that stays on the broker that leads shard 0 stops nobody, and the status names it", arguments: LastingFault.allCases)
+  @Test(
+    "A fault that stays on the broker that leads shard 0 stops nobody, and the status names it",
+    arguments: LastingFault.allCases)
   func lastingFault(kind: LastingFault) {
     scenario(with: { $0.shards = 4 }) { cluster in
       try cluster.requireService(during: LastingFaults(kinds: [kind]), on: [cluster.requireLeader()])
     }
   }
 
-  @Test("A leader that cannot do its work hands over within six seconds, and logs why", arguments: [LastingFault.hungDisk, .cutFromEdges])
+  @Test(
+    "A leader that cannot do its work hands over within six seconds, and logs why",
+    arguments: [LastingFault.hungDisk, .cutFromEdges])
   func handOver(kind: LastingFault) {
     scenario { cluster in
       try cluster.require(200, "GET", "/readyz/cluster")
       let leader = try cluster.requireLeader()
-      if kind == .hungDisk { leader.isDiskHung = true } else { cluster.separate([leader], from: cluster.edges, for: .seconds(60)) }
+      if kind == .hungDisk {
+        leader.isDiskHung = true
+      } else {
+        cluster.separate([leader], from: cluster.edges, for: .seconds(60))
+      }
       try cluster.wait(until: "others lead", within: .seconds(6)) {
         (0..<cluster.plan.shards).allSatisfy { cluster.leader(of: $0).map { $0.machine !== leader } == true }
       }
-      try cluster.wait(until: leader, logs: kind == .hungDisk ? "because the disk of \(leader.name) hangs" : "because edge-")
+      try cluster.wait(
+        until: leader, logs: kind == .hungDisk ? "because the disk of \(leader.name) hangs" : "because edge-")
     }
   }
 
@@ -83,7 +93,9 @@ struct ServiceScenarios {
       func folders() -> Int { broker.disk.folder(at: "\(SimulationPlan.dataPath)/shards")?.entries.count ?? -1 }
       #expect(folders() == 3)
       broker.disk.lacksDescriptors = true
-      try cluster.wait(until: "its replicas have moved") { (0..<4).allSatisfy { broker.process?.checker.status(of: $0) == nil } }
+      try cluster.wait(until: "its replicas have moved") {
+        (0..<4).allSatisfy { broker.process?.checker.status(of: $0) == nil }
+      }
       try cluster.wait(.seconds(1))
       #expect(folders() == 3)
       broker.disk.lacksDescriptors = false

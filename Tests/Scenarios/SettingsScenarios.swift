@@ -25,10 +25,14 @@ struct SettingsScenarios {
       plan.sizes.snapshotEveryEntries = 10
       plan.shortenRetention(to: "10s")
     }) { cluster in
-      try cluster.wait(until: "all replicas have deleted messages") { cluster.replicas(of: 0).allSatisfy { $0.status.first.value > 1 } }
+      try cluster.wait(until: "all replicas have deleted messages") {
+        cluster.replicas(of: 0).allSatisfy { $0.status.first.value > 1 }
+      }
       let leader = try cluster.requireLeader()
       let follower = try #require(cluster.brokers.first { $0 !== leader })
-      let ways = cluster.machines.flatMap { [SimulatedNetwork.Way(from: $0.index, to: follower.index), .init(from: follower.index, to: $0.index)] }
+      let ways = cluster.machines.flatMap {
+        [SimulatedNetwork.Way(from: $0.index, to: follower.index), .init(from: follower.index, to: $0.index)]
+      }
       cluster.network.partitions.append((0, Set(ways)))
       try cluster.change(#"{"retention":"1h"}"#)
       try cluster.wait(.seconds(2))
@@ -59,11 +63,15 @@ struct SettingsScenarios {
   func replicas() {
     scenario(with: { $0.brokers = 5 }) { cluster in
       try cluster.require(200, "GET", "/readyz/cluster")
-      #expect(try cluster.require(409, "POST", "/v1/settings", body: #"{"replicas":7}"#).text.contains("7 replicas need 7 brokers"))
+      #expect(
+        try cluster.require(409, "POST", "/v1/settings", body: #"{"replicas":7}"#).text.contains(
+          "7 replicas need 7 brokers"))
       for count in [5, 3] {
         try cluster.change(#"{"replicas":\#(count)}"#)
         try cluster.wait(until: "each shard has \(count) replicas") {
-          (0..<2).allSatisfy { cluster.replicas(of: $0).map(\.status.raft.membership.voters.count) == Array(repeating: count, count: count) }
+          (0..<2).allSatisfy {
+            cluster.replicas(of: $0).map(\.status.raft.membership.voters.count) == Array(repeating: count, count: count)
+          }
         }
       }
     }
@@ -96,7 +104,8 @@ struct SettingsScenarios {
       for node in cluster.running { cluster.restart(node, cuttingPower: true) }
       #expect(try cluster.require(200, "GET", "/v1/settings").text.contains("2MiB"))
       try cluster.retry(until: "the change is refused") {
-        try cluster.require(503, "POST", "/v1/settings", body: #"{"max-message":"3MiB"}"#).text.contains("Nothing was changed")
+        try cluster.require(503, "POST", "/v1/settings", body: #"{"max-message":"3MiB"}"#).text.contains(
+          "Nothing was changed")
       }
       for broker in cluster.brokers { cluster.start(broker) }
       try cluster.require(200, "GET", "/readyz/cluster")
@@ -120,5 +129,7 @@ struct SettingsScenarios {
 }
 
 extension SimulatedCluster {
-  fileprivate func change(_ settings: String) throws { try require(200, "POST", "/v1/settings?confirm=true", body: settings) }
+  fileprivate func change(_ settings: String) throws {
+    try require(200, "POST", "/v1/settings?confirm=true", body: settings)
+  }
 }

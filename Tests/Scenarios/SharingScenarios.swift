@@ -7,7 +7,9 @@ import Testing
 struct SharingScenarios {
   private static let kilobyte = String(repeating: "x", count: 1000)
 
-  @Test("A busy neighbour does not delete the history of a rule, and a rule does not delete that of others", arguments: ["c/#", "m/#"])
+  @Test(
+    "A busy neighbour does not delete the history of a rule, and a rule does not delete that of others",
+    arguments: ["c/#", "m/#"])
   func busyNeighbour(rule: String) {
     scenario(with: { plan in
       (plan.shards, plan.sizes.logBytes, plan.poolLimits) = (1, 128 << 10, "30d")
@@ -20,7 +22,9 @@ struct SharingScenarios {
         try cluster.wait(.milliseconds(100))
       }
       try cluster.wait(.seconds(3))
-      #expect(try !cluster.require(200, "GET", "/v1/events?topic=m/1&since=earliest&limit=1").text.contains("the first value"))
+      #expect(
+        try !cluster.require(200, "GET", "/v1/events?topic=m/1&since=earliest&limit=1").text.contains("the first value")
+      )
       #expect(try cluster.require(200, "GET", "/v1/events?topic=c/%23&since=earliest").text.contains("hello"))
     }
   }
@@ -31,7 +35,9 @@ struct SharingScenarios {
       (plan.hasAccessRules, plan.retentionAge, plan.poolLimits) = (true, "1h", "20s:4KiB/user")
       plan.divide(pools: ["c/#"])
     }) { cluster in
-      func publish() throws -> Int { try cluster.ask(cluster.machines[3], "POST", "/v1/topics/c/1", body: Self.kilobyte).status }
+      func publish() throws -> Int {
+        try cluster.ask(cluster.machines[3], "POST", "/v1/topics/c/1", body: Self.kilobyte).status
+      }
       try cluster.require(200, "GET", "/readyz/cluster")
       #expect(try (0..<5).map { _ in try publish() } == [200, 200, 200, 200, 507])
       for broker in cluster.brokers { cluster.restart(broker, cuttingPower: true) }
@@ -41,9 +47,13 @@ struct SharingScenarios {
     }
   }
 
-  @Test("An edge lists all nodes of a large cluster, and the traffic of a broker grows with the edges, not with their square")
+  @Test(
+    "An edge lists all nodes of a large cluster, and the traffic of a broker grows with the edges, not with their square"
+  )
   func manyEdges() throws {
-    let (some, twice) = (try ScaleReport(brokers: 3, edges: 17, shards: 2), try ScaleReport(brokers: 3, edges: 33, shards: 2))
+    let (some, twice) = (
+      try ScaleReport(brokers: 3, edges: 17, shards: 2), try ScaleReport(brokers: 3, edges: 33, shards: 2)
+    )
     #expect(twice.broker.linkBytes < some.broker.linkBytes * 5 / 2)
     #expect(twice.failover < .seconds(3))
   }

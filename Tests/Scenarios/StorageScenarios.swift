@@ -8,7 +8,8 @@ import Testing
 
 @Suite("Disks that fail for a while, and damage to old files")
 struct StorageScenarios {
-  /// One shard that is idle after the script has filled it. Its files are not checked again, unless the scenario says so.
+  /// One shard that is idle after the script has filled it. Its files are not checked again, unless the scenario says
+  /// so.
   private func quietShard(_ plan: inout SimulationPlan) {
     plan.shards = 1
     plan.edges = min(plan.edges, 1)
@@ -23,7 +24,9 @@ struct StorageScenarios {
     plan.sizes.checkPause = .seconds(5)
   }
 
-  @Test("A shortage of descriptors on all brokers is reported, damages nothing, and ends without a restart", arguments: [true, false])
+  @Test(
+    "A shortage of descriptors on all brokers is reported, damages nothing, and ends without a restart",
+    arguments: [true, false])
   func shortage(isStandalone: Bool) {
     scenario(with: {
       if isStandalone { $0.makeStandalone() }
@@ -35,7 +38,8 @@ struct StorageScenarios {
       let processes = cluster.brokers.map(\.process)
       for broker in cluster.brokers { broker.disk.lacksDescriptors = true }
       for broker in cluster.brokers { try cluster.wait(until: broker, logs: "Writes to the disk wait") }
-      cluster.request("GET", "/v1/events?topic=h/%23&since=earliest", to: cluster.machines[cluster.machines.count - 1]) { _ in }
+      cluster.request("GET", "/v1/events?topic=h/%23&since=earliest", to: cluster.machines[cluster.machines.count - 1])
+      { _ in }
       try cluster.wait(.seconds(5))
       for broker in cluster.brokers { broker.disk.lacksDescriptors = false }
       try cluster.waitForAcknowledgements(within: .seconds(5))
@@ -104,7 +108,9 @@ struct StorageScenarios {
     }
   }
 
-  @Test("A leader that finds damage while a new broker copies keeps the shard in service, and is repaired afterwards", arguments: [0, 1])
+  @Test(
+    "A leader that finds damage while a new broker copies keeps the shard in service, and is repaired afterwards",
+    arguments: [0, 1])
   func damageWhileCopying(segment: Int) {
     scenario(with: quietShard) { cluster in
       try cluster.fillSegments()
@@ -160,7 +166,9 @@ extension SimulatedCluster {
 
   /// Publishes enough for several segments and snapshots, and waits until the group logs no longer have it.
   fileprivate func fillSegments() throws {
-    for round in 0..<Self.filledMessages / 8 { try publish((0..<8).map { "\(round)-\($0)-" + String(repeating: "x", count: 240) }) }
+    for round in 0..<Self.filledMessages / 8 {
+      try publish((0..<8).map { "\(round)-\($0)-" + String(repeating: "x", count: 240) })
+    }
     try wait(.seconds(2))
   }
 
@@ -178,7 +186,9 @@ extension SimulatedCluster {
 
   /// Damages an old segment or the newest snapshot. Returns the name of the file.
   @discardableResult
-  fileprivate func damageFile(_ suffix: String, of broker: SimulatedMachine, byDeleting: Bool, skipping: Int = 0) throws -> String {
+  fileprivate func damageFile(_ suffix: String, of broker: SimulatedMachine, byDeleting: Bool, skipping: Int = 0) throws
+    -> String
+  {
     let folder = try #require(broker.disk.folder(at: "\(SimulationPlan.dataPath)/shards/0"))
     let files = folder.files.filter { $0.name.hasSuffix(suffix) }.sorted { $0.name < $1.name }
     let (name, file) = try #require(suffix == ".log" ? files.dropLast().dropFirst(skipping).first : files.last)

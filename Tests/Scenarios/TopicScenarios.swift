@@ -9,7 +9,9 @@ struct TopicScenarios {
   @Test("A topic is closed while its leader and an edge are killed. Subscribers get all of it once, and then the end")
   func closing() {
     scenario { cluster in
-      let readers = [cluster.edges, cluster.edges.reversed()].map { ScriptedEventSource("topic=h/run&since=earliest", at: $0, cluster) }
+      let readers = [cluster.edges, cluster.edges.reversed()].map {
+        ScriptedEventSource("topic=h/run&since=earliest", at: $0, cluster)
+      }
       for number in 0..<400 {
         let headers = ["Idempotency-Key: \(number)", "Tidings-Close: \(number == 399)"]
         try cluster.require(200, "POST", "/v1/topics/h/run", headers: headers, body: "\(number)")
@@ -17,7 +19,9 @@ struct TopicScenarios {
         if number == 200 || number == 398 { cluster.restart(try cluster.requireLeader(ofTopic: "h/run")) }
       }
       try cluster.wait(until: "the readers know of the end", within: .seconds(30)) { readers.allSatisfy(\.hasEnded) }
-      for reader in readers { #expect(reader.events.map { "\($0) \($1)" } == (0..<400).map { "message \($0)" } + ["tidings.closed h/run"]) }
+      for reader in readers {
+        #expect(reader.events.map { "\($0) \($1)" } == (0..<400).map { "message \($0)" } + ["tidings.closed h/run"])
+      }
       let late = try cluster.ask(cluster.edges[1], "POST", "/v1/topics/h/run", body: "too late")
       #expect(late.status == 409 && late.text.contains(#""outcome":"refused""#))
     }
@@ -29,7 +33,9 @@ struct TopicScenarios {
       func upload(to topic: String, at node: SimulatedMachine) -> ScriptedConnection {
         let upload = ScriptedConnection(to: node, cluster)
         upload.send(
-          HTTPExchange.request("POST", "/v1/topics/\(topic)", ["Transfer-Encoding: chunked", "Tidings-Split: chunks", "Tidings-Lease: 5s"]))
+          HTTPExchange.request(
+            "POST", "/v1/topics/\(topic)", ["Transfer-Encoding: chunked", "Tidings-Split: chunks", "Tidings-Lease: 5s"])
+        )
         return upload
       }
       let (lost, other, topics) = (cluster.edges[0], cluster.edges[1], ["h/gone", "h/moved"])
@@ -47,7 +53,9 @@ struct TopicScenarios {
     }
   }
 
-  @Test("Without a majority, the outcome of a publish is 'unknown' or 'refused', and a refused message is never stored", arguments: [true, false])
+  @Test(
+    "Without a majority, the outcome of a publish is 'unknown' or 'refused', and a refused message is never stored",
+    arguments: [true, false])
   func outcomes(leaderSurvives: Bool) {
     scenario { cluster in
       try cluster.require(200, "POST", "/v1/topics/h/0", body: "before")
@@ -57,7 +65,9 @@ struct TopicScenarios {
       let refused = try (0..<12).map { "message \($0)" }.filter { text in
         let response = try ScriptedConnection(to: cluster.edges[0], cluster).call(
           HTTPExchange.request("POST", "/v1/topics/h/0", body: text), until: "}")
-        let outcome = ["unknown", "refused"].first { response.contains("Tidings-Outcome: \($0)") && response.contains("\"outcome\":\"\($0)\"") }
+        let outcome = ["unknown", "refused"].first {
+          response.contains("Tidings-Outcome: \($0)") && response.contains("\"outcome\":\"\($0)\"")
+        }
         #expect(response.hasPrefix("HTTP/1.1 503") && outcome != nil, "\(response)")
         return outcome == "refused"
       }
@@ -83,9 +93,11 @@ struct TopicScenarios {
       let socket = ScriptedConnection(to: edge, cluster)
       try socket.call(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1", as: "socket"), until: "welcome")
       for (number, qos) in [(UInt16(1), MQTTQoS.atLeastOnce), (2, .exactlyOnce)] {
-        try cluster.require(200, "POST", "/v1/publish", headers: headers("batch"), body: "[{\(fields("u/batch/\(number)"))}]")
+        try cluster.require(
+          200, "POST", "/v1/publish", headers: headers("batch"), body: "[{\(fields("u/batch/\(number)"))}]")
         socket.send(WebSocketInput.frame(#"{"op":"publish",\#(fields("u/socket/\(number)"))}"#))
-        try connect("device", number).publish(value, to: "u/device/\(number)", MQTTPublishHead(qos: qos, isRetained: true, packetIdentifier: number))
+        try connect("device", number).publish(
+          value, to: "u/device/\(number)", MQTTPublishHead(qos: qos, isRetained: true, packetIdentifier: number))
         var will = MQTTWill(topic: Bytes("u/mortal/\(number)"), payload: Bytes(value))
         (will.qos, will.isRetained) = (qos, true)
         try connect("mortal", number, will: will).close()
@@ -96,11 +108,14 @@ struct TopicScenarios {
       // An owner has room for this only if it has nothing else.
       let large = String(repeating: "x", count: 260_000)
       #expect(
-        try users.map { try cluster.ask(edge, "PUT", "/v1/topics/u/more", headers: headers($0), body: large).status } == [507, 507, 507, 507, 200])
+        try users.map { try cluster.ask(edge, "PUT", "/v1/topics/u/more", headers: headers($0), body: large).status }
+          == [507, 507, 507, 507, 200])
     }
   }
 
-  @Test("The subscribers of an edge stop counting soon after it hangs or is killed, and no count is too low at a new leader")
+  @Test(
+    "The subscribers of an edge stop counting soon after it hangs or is killed, and no count is too low at a new leader"
+  )
   func countsOfFailingEdge() {
     scenario { cluster in
       let (near, far) = (cluster.edges[0], cluster.edges[1])
@@ -138,12 +153,15 @@ struct TopicScenarios {
   func redisPipeline() {
     scenario(with: { $0.shards = 4 }) { cluster in
       let channels = (0..<8).map { "h/room.\($0)" }
-      let subscribers = try [("SUBSCRIBE " + channels.joined(separator: " "), 8), ("PSUBSCRIBE h/room.*", 1)].map { command, count in
+      let subscribers = try [("SUBSCRIBE " + channels.joined(separator: " "), 8), ("PSUBSCRIBE h/room.*", 1)].map {
+        command, count in
         let subscriber = ScriptedConnection(to: cluster.edges[1], speaking: .redis, cluster)
         try subscriber.call(Bytes(command + "\r\n"), until: ":\(count)\r\n")
         return subscriber
       }
-      let (publisher, payloads) = (ScriptedConnection(to: cluster.edges[0], speaking: .redis, cluster), (0..<6000).map { "#\($0)" })
+      let (publisher, payloads) = (
+        ScriptedConnection(to: cluster.edges[0], speaking: .redis, cluster), (0..<6000).map { "#\($0)" }
+      )
       publisher.send(Bytes(payloads.enumerated().map { "PUBLISH \(channels[$0 % 8]) \($1)\r\n" }.joined()))
       try cluster.wait(until: "the first replies arrive") { !publisher.text.isEmpty }
       let replies = String(repeating: ":2\r\n", count: payloads.count)
@@ -151,7 +169,9 @@ struct TopicScenarios {
       cluster.kill(try cluster.requireLeader(ofTopic: channels[0]))
       try cluster.wait(until: "the last message arrives") { subscribers.allSatisfy { $0.text.hasSuffix("#5999\r\n") } }
       try cluster.wait(until: "each publish has counted two subscribers") { publisher.text == replies }
-      for subscriber in subscribers { #expect(subscriber.text.split(separator: "\r\n").filter { $0.hasPrefix("#") }.map(String.init) == payloads) }
+      for subscriber in subscribers {
+        #expect(subscriber.text.split(separator: "\r\n").filter { $0.hasPrefix("#") }.map(String.init) == payloads)
+      }
     }
   }
 }

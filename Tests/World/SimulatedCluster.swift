@@ -1,15 +1,16 @@
 public import Core
 internal import Hosting
 
-/// A whole cluster with its clients in one thread. Its nodes are the ones that production runs; the machines around them are simulated.
+/// A whole cluster with its clients in one thread. Its nodes are the ones that production runs; the machines around
+/// them are simulated.
 ///
 /// ```
 /// clients ═ sockets ═ TidingsNode ═ sockets ═ TidingsNode ═ disk       faults ─▶ all of these
 ///                                                                      ledger ◀── commits, acknowledgements, deliveries
 /// ```
 ///
-/// Everything that happens is an event with a time, and the seed determines all random decisions. The same seed therefore always gives
-/// the same run.
+/// Everything that happens is an event with a time, and the seed determines all random decisions. The same seed
+/// therefore always gives the same run.
 public final class SimulatedCluster {
   private struct Event: Comparable {
     let time: Instant
@@ -70,10 +71,12 @@ public final class SimulatedCluster {
     clientRandom = SeededGenerator(seed: plan.seed ^ 0x6d71_7474)
     network.conditions = plan.network
     ledger = Ledger(
-      shards: plan.shards, topicMessages: plan.topics, clients: plan.clients + plan.workers, removesExpiredTopics: plan.hasShortRetention)
+      shards: plan.shards, topicMessages: plan.topics, clients: plan.clients + plan.workers,
+      removesExpiredTopics: plan.hasShortRetention)
     if plan.changesSettings {
       administrator = SimulatedAdministrator(seed: plan.seed)
-      retentionCheck = RetentionCheck(firstAge: plan.retentionAge == nil ? .seconds(365 * 86_400) : SimulationPlan.changingAge)
+      retentionCheck = RetentionCheck(
+        firstAge: plan.retentionAge == nil ? .seconds(365 * 86_400) : SimulationPlan.changingAge)
     }
     for index in 0..<plan.brokers + plan.edges {
       let isBroker = index < plan.brokers
@@ -86,7 +89,9 @@ public final class SimulatedCluster {
       machines.append(machine)
     }
     // Only the first publisher uses the last topic. It publishes there on a condition.
-    publishers = (0..<plan.publishers).map { SimulatedPublisher(index: $0, conditionalTopic: $0 == 0 ? plan.topics - 1 : nil) }
+    publishers = (0..<plan.publishers).map {
+      SimulatedPublisher(index: $0, conditionalTopic: $0 == 0 ? plan.topics - 1 : nil)
+    }
     subscribers = (0..<plan.subscribers).map { index in
       let one = index % plan.topics
       let other = (index + 2) % plan.topics
@@ -118,7 +123,9 @@ public final class SimulatedCluster {
     return up.isEmpty ? nil : up[clientRandom.below(up.count)]
   }
 
-  func machine(at address: SocketAddress) -> SimulatedMachine? { machines.first { $0.address.v6Bits == address.v6Bits } }
+  func machine(at address: SocketAddress) -> SimulatedMachine? {
+    machines.first { $0.address.v6Bits == address.v6Bits }
+  }
 
   func nextAddress() -> SocketAddress {
     lastAddress &+= 1
@@ -130,7 +137,8 @@ public final class SimulatedCluster {
     return lastDescriptor
   }
 
-  /// Runs the cluster with random faults for the planned time. Then it must serve with faults that stay, and recover when they end.
+  /// Runs the cluster with random faults for the planned time. Then it must serve with faults that stay, and recover
+  /// when they end.
   public func run() throws(Violation) {
     try run {
       if plan.hasOperator { after(.seconds(3)) { self.simulatedOperator.begin(self) } }
@@ -177,7 +185,9 @@ public final class SimulatedCluster {
       lodgers = SimulatedLodgers(seed: plan.seed)
       soon { self.lodgers?.performNextAction(self) }
     }
-    if plan.hasHostileClient { soon { HostileClient(random: SeededGenerator(seed: self.clientRandom.next())).performNextAction(self) } }
+    if plan.hasHostileClient {
+      soon { HostileClient(random: SeededGenerator(seed: self.clientRandom.next())).performNextAction(self) }
+    }
     if plan.workers > 0, plan.hasHTTPWorker { soon { SimulatedWorker(index: self.clients.count).poll(self) } }
     if plan.managesClients { soon(disconnectRandomStream) }
     if plan.managesClients { soon(traceEverything) }

@@ -9,8 +9,8 @@ internal import Raft
 internal import Reading
 internal import Replica
 
-/// Everything that a seed determines: the size of the cluster, its load and its faults. Each seed has its own mix of faults, so that
-/// rare combinations of a few faults also occur without others.
+/// Everything that a seed determines: the size of the cluster, its load and its faults. Each seed has its own mix of
+/// faults, so that rare combinations of a few faults also occur without others.
 public struct SimulationPlan: Sendable {
   public let seed: UInt64
   /// The simulated time until all faults end.
@@ -70,8 +70,8 @@ public struct SimulationPlan: Sendable {
   var payloadBytes = 40
   /// How often a subscriber disconnects, and how often it stalls, in percent of its actions.
   var disconnectPercent = 10
-  /// While there are faults, a publisher does not repeat a message after this time, because the shard may have removed its idempotency
-  /// key.
+  /// While there are faults, a publisher does not repeat a message after this time, because the shard may have removed
+  /// its idempotency key.
   let retrySeconds = 120
   /// The largest `limit` that a polling client asks for.
   let eventsPerPoll = 40
@@ -100,7 +100,8 @@ public struct SimulationPlan: Sendable {
   var ambushPercent = 0
   /// Brokers whose disks may be damaged: a minority, unless `damagesMajority`.
   var damageableBrokers: [Int] = []
-  /// The disks of all brokers may be damaged, each once. Shards may then stop, but must not lose or change anything silently.
+  /// The disks of all brokers may be damaged, each once. Shards may then stop, but must not lose or change anything
+  /// silently.
   var damagesMajority = false
   /// Whether an operator restarts and replaces brokers, as the documentation describes.
   var hasOperator = false
@@ -108,8 +109,8 @@ public struct SimulationPlan: Sendable {
   var changesSettings = false
   /// In half of those runs, the retention changes between this and a year.
   static let changingAge = TimeSpan.seconds(8)
-  /// How far the system clocks of all brokers are ahead at the start, in milliseconds. They are corrected after 20 s. Stored messages then
-  /// have times in the future.
+  /// How far the system clocks of all brokers are ahead at the start, in milliseconds. They are corrected after 20 s.
+  /// Stored messages then have times in the future.
   var clocksStartAhead: Int64 = 0
 
   /// Three brokers and two edges with some clients, and no faults. A scenario changes what it needs.
@@ -170,8 +171,8 @@ public struct SimulationPlan: Sendable {
     sizes.groupLog = draw(16 << 10, 40 << 10, 128 << 10)
     sizes.checkpointAfter = .seconds(draw(1, 10, 60))
     network = NetworkConditions(
-      loss: draw(0, 0, 10, 100, 1000), duplication: draw(0, 0, 50, 500), stragglers: draw(0, 0, 20, 200), delayMicroseconds: draw(100, 500, 5000),
-      jitterMicroseconds: draw(100, 1000, 20_000))
+      loss: draw(0, 0, 10, 100, 1000), duplication: draw(0, 0, 50, 500), stragglers: draw(0, 0, 20, 200),
+      delayMicroseconds: draw(100, 500, 5000), jitterMicroseconds: draw(100, 1000, 20_000))
     lateThreadsPerThousand = draw(0, 2, 50)
   }
 
@@ -217,7 +218,8 @@ public struct SimulationPlan: Sendable {
     interruptedStartPercent = draw(0, 10, 30)
     if draw.one(in: 8) { clocksStartAhead = draw(3_600_000, 86_400_000) }
     for kind in FaultKind.allCases { faults += repeatElement(kind, count: draw(0, 0, 0, 1, 3, 8)) }
-    damageableBrokers = Array((0..<brokers).map { ($0 + Int(seed % 7)) % brokers }.prefix(draw.random.below((replicas + 1) / 2)))
+    damageableBrokers = Array(
+      (0..<brokers).map { ($0 + Int(seed % 7)) % brokers }.prefix(draw.random.below((replicas + 1) / 2)))
     guard replicas >= 3 else { return }
     switch draw.random.below(16) {
     case 0, 1:
@@ -227,19 +229,24 @@ public struct SimulationPlan: Sendable {
       network.delayMicroseconds = draw(500, 5000, 20_000)
       network.jitterMicroseconds = draw(1000, 30_000)
       setFaults([
-        .kill: 4, .powerCut: 4, .newLeaderKill: draw(0, 6), .pause: 2, .isolation: 4, .oneWayPartition: 3, .partition: 2, .stalledDisk: 3, .drain: 1,
+        .kill: 4, .powerCut: 4, .newLeaderKill: draw(0, 6), .pause: 2, .isolation: 4, .oneWayPartition: 3,
+        .partition: 2, .stalledDisk: 3, .drain: 1,
       ])
     case 2, 3:
       damageableBrokers = [draw.random.below(brokers)]
       meanFaultMilliseconds = draw(500, 1500)
       faultDurationPercent = draw(20, 50)
-      setFaults([.kill: 2, .allPowerCut: 4, .powerCut: 2, .isolation: 3, .shortFile: 4, .bitRot: 4, .damagedGroupLog: 4, .stalledDisk: 1])
+      setFaults([
+        .kill: 2, .allPowerCut: 4, .powerCut: 2, .isolation: 3, .shortFile: 4, .bitRot: 4, .damagedGroupLog: 4,
+        .stalledDisk: 1,
+      ])
     case 4:
       // The disks of all brokers are damaged, one after another, between power cuts.
       damagesMajority = true
       damageableBrokers = Array(0..<brokers)
       sizes.logBytes = nil
-      // If shard 0 stops, a node that starts lacks the revocations and admits no user, so the other shards could not be checked.
+      // If shard 0 stops, a node that starts lacks the revocations and admits no user, so the other shards could not be
+      // checked.
       hasAccessRules = false
       clients = 0
       workers = 0
@@ -250,7 +257,8 @@ public struct SimulationPlan: Sendable {
       meanFaultMilliseconds = draw(500, 2000)
       faultDurationPercent = draw(20, 50)
       setFaults([
-        .kill: 2, .allPowerCut: 3, .powerCut: 2, .isolation: 3, .shortFile: 1, .missingFile: 1, .bitRot: 2, .lostVote: 1, .damagedSnapshot: 1,
+        .kill: 2, .allPowerCut: 3, .powerCut: 2, .isolation: 3, .shortFile: 1, .missingFile: 1, .bitRot: 2,
+        .lostVote: 1, .damagedSnapshot: 1,
         .damagedGroupLog: 3,
       ])
     case 5...8:
@@ -304,20 +312,26 @@ public struct SimulationPlan: Sendable {
     clocksStartAhead = 0
   }
 
-  private mutating func setFaults(_ weights: KeyValuePairs<FaultKind, Int>) { faults = weights.flatMap { repeatElement($0.key, count: $0.value) } }
+  private mutating func setFaults(_ weights: KeyValuePairs<FaultKind, Int>) {
+    faults = weights.flatMap { repeatElement($0.key, count: $0.value) }
+  }
 
   /// Whether retention deletes messages that subscribers have not read yet.
   var hasShortRetention: Bool { retentionAge != nil || sizes.logBytes != nil }
 
   func shard(ofTopic topic: Int) -> Int { shardMap.shard(of: Bytes("t\(topic)")).index }
 
-  /// The filter for all numbered topics. Those of durable streams and of scripts have several levels, so `+` does not select them.
+  /// The filter for all numbered topics. Those of durable streams and of scripts have several levels, so `+` does not
+  /// select them.
   var wildcard: String {
-    duration == .zero || lasting != nil || streamWriters > 0 || hasHostileClient || hasPipeliningProducer || hasTicker ? "+" : "#"
+    duration == .zero || lasting != nil || streamWriters > 0 || hasHostileClient || hasPipeliningProducer || hasTicker
+      ? "+" : "#"
   }
 
   /// A topic filter as it is written in an address.
-  static func encode(_ filter: String) -> String { filter.map { $0 == "#" ? "%23" : $0 == "+" ? "%2B" : "\($0)" }.joined() }
+  static func encode(_ filter: String) -> String {
+    filter.map { $0 == "#" ? "%23" : $0 == "+" ? "%2B" : "\($0)" }.joined()
+  }
 
   // MARK: The configuration of a node
 
@@ -337,9 +351,13 @@ public struct SimulationPlan: Sendable {
     text += hasAccessRules ? " --access \(Self.rulesPath) --jwt-secret-file \(Self.tokenSecretPath)" : " --auth none"
     if machine.isBroker { text += " " + brokerOptions }
     // Edges learn these from the brokers.
-    if machine.isBroker, !shardMap.prefixes.isEmpty { text += " --shard-by " + shardMap.prefixes.map(\.description).joined(separator: ",") }
+    if machine.isBroker, !shardMap.prefixes.isEmpty {
+      text += " --shard-by " + shardMap.prefixes.map(\.description).joined(separator: ",")
+    }
     if machine.isBroker, !shardMap.pools.isEmpty {
-      text += " --topic-retention " + shardMap.pools.map { "\($0.filter)=\(poolLimits):\($0.shardCount)shards" }.joined(separator: ",")
+      text +=
+        " --topic-retention "
+        + shardMap.pools.map { "\($0.filter)=\(poolLimits):\($0.shardCount)shards" }.joined(separator: ",")
     }
     if managesClients { text += " --client-events stored" }
     if hasTicker { text += " --unstored n/rule,\(redisPrefix)n/redis/+" }
@@ -355,7 +373,8 @@ public struct SimulationPlan: Sendable {
   }
 }
 
-/// The sizes and times of a node that no option sets, or not as small. With these, every buffer is full and every file is replaced within seconds.
+/// The sizes and times of a node that no option sets, or not as small. With these, every buffer is full and every file
+/// is replaced within seconds.
 struct NodeSizes {
   var page = 8 << 10
   var cache = 8 << 10
@@ -378,7 +397,8 @@ struct NodeSizes {
   var checkPause = TimeSpan.seconds(20)
   var segment = 32 << 10
 
-  /// With the small sizes, most rounds of the writer begin a segment or empty the group log, which takes dozens of syncs. No real broker does that.
+  /// With the small sizes, most rounds of the writer begin a segment or empty the group log, which takes dozens of
+  /// syncs. No real broker does that.
   mutating func makeRoomForSlowDisks() {
     segment = 512 << 10
     groupLog = 1 << 20

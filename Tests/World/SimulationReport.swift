@@ -3,7 +3,8 @@ public import Core
 /// The counters of one run, or the sum of several.
 public struct SimulationReport: Sendable {
   public var faults: [FaultKind: Int] = [:]
-  /// For each kind of fault that stayed: how often, and the longest time until clients were served again on disks of normal speed.
+  /// For each kind of fault that stayed: how often, and the longest time until clients were served again on disks of
+  /// normal speed.
   public var lastingFaults: [LastingFault: (count: Int, longestPause: TimeSpan)] = [:]
   /// Starts during which the process or the power stopped at an operation of the disk.
   public var interruptedStarts = 0
@@ -18,7 +19,8 @@ public struct SimulationReport: Sendable {
   public var wills = 0
   public var redisAcknowledged = 0
   public var redisDeliveries = 0
-  /// Durable streams: how many were created, closed, deleted and had expired, and how many responses to readers were checked.
+  /// Durable streams: how many were created, closed, deleted and had expired, and how many responses to readers were
+  /// checked.
   public var streamsCreated = 0
   public var streamsClosed = 0
   public var streamsDeleted = 0
@@ -28,7 +30,8 @@ public struct SimulationReport: Sendable {
   public var erasedBytes = 0
   public var damageFound = 0
   public var repaired = 0
-  /// What the operator did: restarted brokers, replaced their disks, removed and added brokers, and restored backups of the cluster.
+  /// What the operator did: restarted brokers, replaced their disks, removed and added brokers, and restored backups of
+  /// the cluster.
   public var restarts = 0
   public var replacements = 0
   public var removals = 0
@@ -63,10 +66,12 @@ public struct SimulationReport: Sendable {
     simulatedTime = simulatedTime + other.simulatedTime
     recoveryTime = max(recoveryTime, other.recoveryTime)
     let counters: [WritableKeyPath<SimulationReport, Int>] = [
-      \.interruptedStarts, \.acknowledged, \.deliveries, \.gaps, \.mqttAcknowledged, \.mqttDeliveries, \.wills, \.streamsCreated, \.streamsClosed,
-      \.streamsDeleted, \.streamsExpired, \.streamReads, \.erasedBytes, \.damageFound, \.repaired, \.restarts, \.replacements, \.removals,
-      \.restores, \.stoppedShards, \.forks, \.revocations, \.outcasts, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
-      \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.webhookOvertakings, \.unstoredDeliveries, \.roomsLost,
+      \.interruptedStarts, \.acknowledged, \.deliveries, \.gaps, \.mqttAcknowledged, \.mqttDeliveries, \.wills,
+      \.streamsCreated, \.streamsClosed, \.streamsDeleted, \.streamsExpired, \.streamReads, \.erasedBytes,
+      \.damageFound, \.repaired, \.restarts, \.replacements, \.removals, \.restores, \.stoppedShards, \.forks,
+      \.revocations, \.outcasts, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
+      \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.webhookOvertakings, \.unstoredDeliveries,
+      \.roomsLost,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
   }

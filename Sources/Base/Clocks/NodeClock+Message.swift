@@ -37,6 +37,7 @@ extension NodeClock.Finding {
   private func text(_ milliseconds: Int64) -> String {
     let seconds = (abs(milliseconds) + 500) / 1000
     return seconds < 120
-      ? "\(seconds) s" : seconds < 7200 ? "\(seconds / 60) min" : seconds < 172_800 ? "\(seconds / 3600) h" : "\(seconds / 86400) days"
+      ? "\(seconds) s"
+      : seconds < 7200 ? "\(seconds / 60) min" : seconds < 172_800 ? "\(seconds / 3600) h" : "\(seconds / 86400) days"
   }
 }

@@ -8,8 +8,8 @@ public import Core
 ///   the other brokers' clocks ─┴─▶ majority? ─ small difference: adjust slowly ─ jump: wait, then adopt it
 /// ```
 ///
-/// The system clock is never used directly, so nothing changes when it jumps. This is a state machine without a clock of
-/// its own: call `compare` about once a second.
+/// The system clock is never used directly, so nothing changes when it jumps. This is a state machine without a clock
+/// of its own: call `compare` about once a second.
 public struct NodeClock: Sendable {
   /// Clocks that differ by at most this many milliseconds agree.
   public static let tolerance: Int64 = 5_000
@@ -51,8 +51,9 @@ public struct NodeClock: Sendable {
   public private(set) var offset: Int64
   /// Whether the initial time is determined. Until then, the earliest known clock counts.
   public private(set) var isSettled = false
-  /// Whether entries may get this time. It can be ahead until the clocks of half the brokers are known: if a majority is correct, one of
-  /// these is correct as well, and the earliest one counts. If too few brokers can be reached for a minute, the time is used anyway.
+  /// Whether entries may get this time. It can be ahead until the clocks of half the brokers are known: if a majority
+  /// is correct, one of these is correct as well, and the earliest one counts. If too few brokers can be reached for a
+  /// minute, the time is used anyway.
   public private(set) var isUsable = false
   public private(set) var finding = Finding.agrees
   /// Whether a majority has confirmed the time at least once.
@@ -67,7 +68,8 @@ public struct NodeClock: Sendable {
 
   /// Creates a clock that starts with the system clock of this node.
   ///
-  /// `slept` is the total time for which the machine was suspended since it was started. Monotonic time does not include it.
+  /// `slept` is the total time for which the machine was suspended since it was started. Monotonic time does not
+  /// include it.
   public init(system: WallTime, at now: Instant, suspendedTime: TimeSpan = .zero) {
     offset = NodeClock.offset(of: system, at: now)
     self.suspendedTime = suspendedTime
@@ -84,8 +86,8 @@ public struct NodeClock: Sendable {
 
   /// Compares the current system clocks and updates the time.
   ///
-  /// `brokers` is the number of brokers in the cluster, including this node if it is one, or 0 while it is unknown. Only the
-  /// clocks of brokers count.
+  /// `brokers` is the number of brokers in the cluster, including this node if it is one, or 0 while it is unknown.
+  /// Only the clocks of brokers count.
   public mutating func compare(
     system: WallTime, at now: Instant, slept: TimeSpan = .zero, peers: [Peer], brokers: Int, isBroker: Bool
   ) {
@@ -93,15 +95,19 @@ public struct NodeClock: Sendable {
     addSuspendedTime(slept)
     if isSettled {
       let middle = majority(of: peers.map(\.clock) + (isBroker ? [own] : []), among: brokers)
-      // A broker that was restarted after a jump back does not wait for it. A node that stayed ahead of it would take its new messages for expired.
-      if let middle, middle < offset - NodeClock.tolerance, peers.contains(where: { abs(($0.time ?? $0.clock) - middle) <= NodeClock.tolerance }) {
+      // A broker that was restarted after a jump back does not wait for it. A node that stayed ahead of it would take
+      // its new messages for expired.
+      if let middle, middle < offset - NodeClock.tolerance,
+        peers.contains(where: { abs(($0.time ?? $0.clock) - middle) <= NodeClock.tolerance })
+      {
         offset = middle
       }
       adjust(toward: middle, at: now)
     } else {
       settle(own, peers, among: brokers, isBroker, at: now)
       let known = peers.count + (isBroker ? 1 : 0)
-      isUsable = isUsable || isSettled || (brokers > 0 && known * 2 >= brokers) || now - startedAt >= NodeClock.jumpDelay
+      isUsable =
+        isUsable || isSettled || (brokers > 0 && known * 2 >= brokers) || now - startedAt >= NodeClock.jumpDelay
     }
     finding = currentFinding(own, peers)
   }
@@ -121,11 +127,13 @@ public struct NodeClock: Sendable {
   /// Until one of them is available, the earliest clock counts, so that nothing expires early.
   private mutating func settle(_ own: Int64, _ peers: [Peer], among brokers: Int, _ isBroker: Bool, at now: Instant) {
     if isBroker, brokers == 1 {
-      // No other broker can confirm the time. Keep the time of the start, because the system clock may have jumped since.
+      // No other broker can confirm the time. Keep the time of the start, because the system clock may have jumped
+      // since.
       isSettled = true
       return adjust(toward: own, at: now)
     }
-    // A time that is ahead of all known clocks is about to be given up. Other brokers may already have written entries with the earlier one.
+    // A time that is ahead of all known clocks is about to be given up. Other brokers may already have written entries
+    // with the earlier one.
     let latest = (peers.map(\.clock) + (isBroker ? [own] : [])).max() ?? own
     let times = peers.map { peer in peer.time.flatMap { $0 <= latest + NodeClock.tolerance ? $0 : nil } }
     let clocks = zip(times, peers).map { $0 ?? $1.clock } + (isBroker ? [own] : [])
@@ -192,7 +200,9 @@ public struct NodeClock: Sendable {
       guard group.count * 2 > brokers else { continue }
       let middle = group[group.startIndex + (group.count - 1) / 2]
       if let best {
-        guard group.count > best.count || (group.count == best.count && abs(middle - offset) < abs(best.middle - offset)) else { continue }
+        guard
+          group.count > best.count || (group.count == best.count && abs(middle - offset) < abs(best.middle - offset))
+        else { continue }
       }
       best = (group.count, middle)
     }
@@ -202,7 +212,8 @@ public struct NodeClock: Sendable {
   private func currentFinding(_ own: Int64, _ peers: [Peer]) -> Finding {
     if let pendingJump { return .jumped(by: pendingJump.offset - offset) }
     if isConfirmed { return abs(own - offset) > NodeClock.tolerance ? .isOff(by: own - offset) : .agrees }
-    guard isSettled || disagreeSince != nil, let furthest = peers.max(by: { abs($0.clock - own) < abs($1.clock - own) }),
+    guard isSettled || disagreeSince != nil,
+      let furthest = peers.max(by: { abs($0.clock - own) < abs($1.clock - own) }),
       abs(furthest.clock - own) > NodeClock.tolerance
     else { return .agrees }
     return .differs(from: furthest.name, ahead: furthest.clock - own)

@@ -2,12 +2,13 @@ public import Core
 
 /// The time of one shard. It is stamped on new entries and decides when something in the shard expires or is due.
 ///
-/// It is the time of the node, unless the newest entry of the shard is later. This happens after most clocks were wrong, or
-/// if the data comes from another cluster. The time then continues from that entry at nine tenths of the normal speed until
-/// the time of the node has caught up. So it never goes backwards and never stands still, and a lifetime of one minute can
-/// take up to 67 seconds.
+/// It is the time of the node, unless the newest entry of the shard is later. This happens after most clocks were
+/// wrong, or if the data comes from another cluster. The time then continues from that entry at nine tenths of the
+/// normal speed until the time of the node has caught up. So it never goes backwards and never stands still, and a
+/// lifetime of one minute can take up to 67 seconds.
 ///
-/// A shard that is behind jumps instead. Usually that time has really passed, and running faster would give messages wrong times for days.
+/// A shard that is behind jumps instead. Usually that time has really passed, and running faster would give messages
+/// wrong times for days.
 public struct ShardClock: Sendable {
   @usableFromInline var time: WallTime
   private var timeSetAt: Instant

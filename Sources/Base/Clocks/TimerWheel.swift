@@ -20,18 +20,19 @@ public struct TimerID: Hashable, Sendable {
   public static let none = TimerID(index: .max, generation: 0)
 }
 
-/// A hierarchical timer wheel for millions of timers: eight levels of 64 slots. Each slot is a linked list in one array.
+/// A hierarchical timer wheel for millions of timers: eight levels of 64 slots. Each slot is a linked list in one
+/// array.
 ///
-/// A tick is 2^20 ns, a little more than a millisecond. The level of a timer is the highest six-bit digit in which its tick
-/// differs from the current one. Timers on lower levels are therefore due earlier, and within a level, the lowest
+/// A tick is 2^20 ns, a little more than a millisecond. The level of a timer is the highest six-bit digit in which its
+/// tick differs from the current one. Timers on lower levels are therefore due earlier, and within a level, the lowest
 /// occupied slot is due first. Eight levels cover every `Instant`, so deadlines never wrap and are never truncated.
 ///
 ///     level 2   . . . [digit 2 of the tick] . .      moves down when the wheel reaches its first tick
 ///     level 1   . [digit 1] . . . . .
 ///     level 0   . . . . [digit 0] . .                due, in the order scheduled
 ///
-/// `schedule` and `cancel` are O(1). `advance` is O(due) and moves each timer at most once per level. A timer is never early,
-/// and at most one tick late.
+/// `schedule` and `cancel` are O(1). `advance` is O(due) and moves each timer at most once per level. A timer is never
+/// early, and at most one tick late.
 public struct TimerWheel: ~Copyable {
   static let tickBits: UInt64 = 20
   static let digitBits: UInt64 = 6

@@ -20,7 +20,9 @@ public enum Base64 {
       let sextet = Int(group >> UInt32(18 - 6 * index)) & 63
       out.storeBytes(of: alphabet[sextet], toByteOffset: index, as: UInt8.self)
     }
-    @inline(__always) func octet(_ offset: Int) -> UInt32 { UInt32(source.load(fromByteOffset: offset, as: UInt8.self)) }
+    @inline(__always) func octet(_ offset: Int) -> UInt32 {
+      UInt32(source.load(fromByteOffset: offset, as: UInt8.self))
+    }
     var at = 0
     while bytes.count - at >= 3 {
       let group = octet(at) << 16 | octet(at + 1) << 8 | octet(at + 2)
@@ -76,8 +78,12 @@ public enum Base64 {
   /// The digit for the lowest six bits.
   static func urlSafeDigit(_ number: UInt64) -> UInt8 { urlSafeAlphabet.utf8Start[Int(number & 63)] }
 
-  private static var urlSafeAlphabet: StaticString { "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_" }
-  private static var standardAlphabet: StaticString { "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/" }
+  private static var urlSafeAlphabet: StaticString {
+    "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
+  }
+  private static var standardAlphabet: StaticString {
+    "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
+  }
   private static var padding: UInt8 { UInt8(ascii: "=") }
 
   @inline(__always) static func value(of character: UInt8, _ variant: Variant) -> UInt32? {

@@ -131,7 +131,8 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
     used &+= 8 &- zeroes
   }
 
-  /// One digit in each byte, the first in the lowest. Each step divides all parts of the word at once, by a multiplication and a shift.
+  /// One digit in each byte, the first in the lowest. Each step divides all parts of the word at once, by a
+  /// multiplication and a shift.
   @inline(__always) private static func eightDigits(_ value: UInt64) -> UInt64 {
     let halves = value / 10_000 | (value % 10_000) << 32
     let hundreds = (halves &* 10_486) >> 20 & 0x7f_0000_007f

@@ -2,8 +2,8 @@
 ///
 /// Keys can have a numeric scope, so that one table serves all nodes of a trie. The table uses open addressing with
 /// linear probing. Insertion, lookup and removal are expected O(1). Iteration follows the order of insertion until the
-/// first removal. A removal moves the last entry to the index of the removed one, so the order never depends on the random
-/// key of the hash.
+/// first removal. A removal moves the last entry to the index of the removed one, so the order never depends on the
+/// random key of the hash.
 public struct ByteKeyTable<Value> {
   @usableFromInline struct Entry {
     @usableFromInline var scope: UInt32
@@ -21,8 +21,8 @@ public struct ByteKeyTable<Value> {
 
   /// One slot of the hash table: the entry it refers to, and part of the entry's hash.
   ///
-  /// The low 32 bits are the index into `entries` plus one, or 0 for an empty slot. The high 32 bits are the low half of
-  /// the entry's hash. Most lookups can skip an entry with another key without reading it.
+  /// The low 32 bits are the index into `entries` plus one, or 0 for an empty slot. The high 32 bits are the low half
+  /// of the entry's hash. Most lookups can skip an entry with another key without reading it.
   @usableFromInline struct Slot {
     @usableFromInline var bits: UInt64
 
@@ -73,7 +73,9 @@ public struct ByteKeyTable<Value> {
 
   /// Returns the index of the entry with this key. It is valid until the next removal.
   @inlinable public func index(of key: UnsafeRawBufferPointer, scope: UInt32 = 0) -> Int? {
-    guard !isEmpty, let slotIndex = slot(of: key, scope: scope, hash: KeyedHash.of(key, scope: scope)) else { return nil }
+    guard !isEmpty, let slotIndex = slot(of: key, scope: scope, hash: KeyedHash.of(key, scope: scope)) else {
+      return nil
+    }
     return slots[slotIndex].number - 1
   }
 
@@ -90,7 +92,9 @@ public struct ByteKeyTable<Value> {
 
   @inlinable public func withKey<R>(at index: Int, _ body: (UnsafeRawBufferPointer) -> R) -> R {
     let entry = entries[index]
-    return keys.withUnsafeBytes { body(UnsafeRawBufferPointer(rebasing: $0[entry.start..<entry.start + Int(entry.length)])) }
+    return keys.withUnsafeBytes {
+      body(UnsafeRawBufferPointer(rebasing: $0[entry.start..<entry.start + Int(entry.length)]))
+    }
   }
 
   @inlinable public func scope(at index: Int) -> UInt32 { entries[index].scope }

@@ -69,7 +69,8 @@ public struct Bytes: @unchecked Sendable {
 
   var isCompact: Bool { (storage?.size ?? 0) <= 2 * count + Self.acceptedWaste }
 
-  /// The same bytes, to be kept for a long time. A small slice is copied, because it would keep all memory of its parent.
+  /// The same bytes, to be kept for a long time. A small slice is copied, because it would keep all memory of its
+  /// parent.
   public var compacted: Bytes { isCompact ? self : Bytes(copying: bytes) }
 
   public init(joining pieces: some Collection<Bytes>) {
@@ -106,7 +107,8 @@ extension Bytes: Equatable, Hashable {
   }
 }
 
-/// The memory that `Bytes` values share. The header is its address: a block that a buffer has given up, or the end of this object.
+/// The memory that `Bytes` values share. The header is its address: a block that a buffer has given up, or the end of
+/// this object.
 @usableFromInline final class ByteStorage: ManagedBuffer<UnsafeMutableRawPointer?, UInt8> {
   @inlinable var base: UnsafeMutableRawPointer? { header }
   private var ownMemory: UnsafeMutableRawPointer { withUnsafeMutablePointerToElements { UnsafeMutableRawPointer($0) } }
@@ -133,7 +135,8 @@ extension Bytes: Equatable, Hashable {
 }
 
 /// A valid address for zero bytes.
-@usableFromInline nonisolated(unsafe) let emptyBytesAddress = UnsafeMutableRawPointer.allocate(byteCount: 16, alignment: 16)
+@usableFromInline nonisolated(unsafe) let emptyBytesAddress = UnsafeMutableRawPointer.allocate(
+  byteCount: 16, alignment: 16)
 
 extension UnsafeRawBufferPointer {
   /// Compares several bytes at a time, unlike `elementsEqual`.
@@ -149,7 +152,8 @@ extension UnsafeRawPointer {
   @inlinable @inline(__always) public func isEqual(to other: UnsafeRawPointer, count: Int) -> Bool {
     if count < 8 { return StableHash.tail(self, count: count) == StableHash.tail(other, count: count) }
     func isSame(at index: Int) -> Bool {
-      loadUnaligned(fromByteOffset: index, as: UInt64.self) == other.loadUnaligned(fromByteOffset: index, as: UInt64.self)
+      loadUnaligned(fromByteOffset: index, as: UInt64.self)
+        == other.loadUnaligned(fromByteOffset: index, as: UInt64.self)
     }
     var index = count &- 8
     while index > 0, isSame(at: index) { index &-= 8 }

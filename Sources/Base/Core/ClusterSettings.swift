@@ -1,4 +1,5 @@
-/// What must be the same on all nodes, and can change while they run. The log of shard 0 decides each change, and a higher version always wins.
+/// What must be the same on all nodes, and can change while they run. The log of shard 0 decides each change, and a
+/// higher version always wins.
 public struct ClusterSettings: Hashable, Sendable {
   /// How much a shard keeps.
   public struct Limits: Hashable, Sendable {
@@ -59,7 +60,8 @@ public struct ClusterSettings: Hashable, Sendable {
     return settings
   }
 
-  /// The limits of a pool's shards, or of the general ones. What a rule leaves out is taken from `retention`; what that leaves out has no limit.
+  /// The limits of a pool's shards, or of the general ones. What a rule leaves out is taken from `retention`; what that
+  /// leaves out has no limit.
   public func limits(ofPool pool: Int?) -> Limits {
     guard let pool, pool < rules.count else { return retention }
     let own = rules[pool].limits
@@ -70,7 +72,8 @@ public struct ClusterSettings: Hashable, Sendable {
   public func keepsLess(than old: ClusterSettings, inPool pool: Int?) -> Bool {
     let before = old.limits(ofPool: pool)
     let after = limits(ofPool: pool)
-    return (after.age?.nanoseconds ?? .max) < (before.age?.nanoseconds ?? .max) || (after.bytes ?? .max) < (before.bytes ?? .max)
+    return (after.age?.nanoseconds ?? .max) < (before.age?.nanoseconds ?? .max)
+      || (after.bytes ?? .max) < (before.bytes ?? .max)
   }
 
   public func isUnstored(_ topic: UnsafeRawBufferPointer) -> Bool { unstored.contains { $0.matches(topic) } }
@@ -105,8 +108,12 @@ extension ClusterSettings: Coded {
     var settings = self
     settings.version = c.number(version)
     settings.retention = limits(retention)
-    settings.rules = c.list(rules, atMost: ShardMap.maximumRules, blank: Rule(.blank, Limits())) { Rule(c.value($0.filter), limits($0.limits)) }
-    settings.timesToLive = c.list(timesToLive, atMost: Self.maximumFilters, blank: TopicTimeToLive(.blank, milliseconds: 0)) {
+    settings.rules = c.list(rules, atMost: ShardMap.maximumRules, blank: Rule(.blank, Limits())) {
+      Rule(c.value($0.filter), limits($0.limits))
+    }
+    settings.timesToLive = c.list(
+      timesToLive, atMost: Self.maximumFilters, blank: TopicTimeToLive(.blank, milliseconds: 0)
+    ) {
       TopicTimeToLive(c.value($0.filter), milliseconds: c.number($0.milliseconds))
     }
     settings.unstored = c.list(unstored, atMost: Self.maximumFilters)
@@ -115,12 +122,16 @@ extension ClusterSettings: Coded {
     settings.replaceAfter = time(replaceAfter)
     settings.waitsForDisk = c.flag(waitsForDisk)
     c.require(settings.version < UInt64(Int.max), .outOfBounds)
-    c.require(Self.messageRange.contains(settings.maximumMessage) && Self.replicaRange.contains(settings.replicas), .outOfBounds)
+    c.require(
+      Self.messageRange.contains(settings.maximumMessage) && Self.replicaRange.contains(settings.replicas), .outOfBounds
+    )
     return settings
   }
 
   /// Settings were checked when they were parsed or decoded, so this cannot fail.
   public var bytes: Bytes {
-    do throws(CodingError) { return try encoded() } catch { preconditionFailure("the settings exceed their limits: \(error)") }
+    do throws(CodingError) { return try encoded() } catch {
+      preconditionFailure("the settings exceed their limits: \(error)")
+    }
   }
 }

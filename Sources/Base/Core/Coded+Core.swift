@@ -77,7 +77,9 @@ extension Cursor: Coded {
     let positions = c.list(positions, atMost: Cursor.maximumPositions, blank: Position(.blank, .zero)) {
       Position(c.value($0.shard), Offset(c.number($0.offset.value)))
     }
-    c.require(zip(positions, positions.dropFirst()).allSatisfy { $0.shard < $1.shard }, .invalid("cursor positions out of order"))
+    c.require(
+      zip(positions, positions.dropFirst()).allSatisfy { $0.shard < $1.shard },
+      .invalid("cursor positions out of order"))
     return Cursor(cluster: cluster, positions: positions)
   }
 }

@@ -1,12 +1,13 @@
-/// A value with one description of its binary format, which both encodes and decodes it. So the two cannot disagree about a field or a limit.
+/// A value with one description of its binary format, which both encodes and decodes it. So the two cannot disagree
+/// about a field or a limit.
 ///
 /// ```swift
 /// static let blanks = [Claim(client: Bytes(), epoch: 0)]
 /// func coded(by c: Coder) -> Claim { Claim(client: c.bytes(client, atMost: 1024), epoch: c.number(epoch)) }
 /// ```
 public protocol Coded: Sendable {
-  /// The values that decoding starts with. Their fields do not matter. A structure has one, and an enumeration has one for each case, in the order of
-  /// the numbers that it passes to `Coder.kind`.
+  /// The values that decoding starts with. Their fields do not matter. A structure has one, and an enumeration has one
+  /// for each case, in the order of the numbers that it passes to `Coder.kind`.
   static var blanks: [Self] { get }
 
   /// Passes each field to the coder, and builds a value from what the coder returns.
@@ -36,8 +37,9 @@ public enum CodingError: Error, Hashable, Sendable, CustomStringConvertible {
   }
 }
 
-/// Encodes or decodes the fields of a `Coded` value. When it encodes, each method writes its argument and returns it. When it decodes, each method
-/// ignores its argument and returns what it has read. It checks the same limits in both directions, and remembers the first failure.
+/// Encodes or decodes the fields of a `Coded` value. When it encodes, each method writes its argument and returns it.
+/// When it decodes, each method ignores its argument and returns what it has read. It checks the same limits in both
+/// directions, and remembers the first failure.
 ///
 /// Numbers are little-endian. Lengths and counts are u32.
 public final class Coder {
@@ -62,7 +64,9 @@ public final class Coder {
   }
 
   /// Decodes the value at the start of the bytes, and returns it with its length.
-  public static func decodeFirst<T: Coded>(_ type: T.Type, from bytes: UnsafeRawBufferPointer) throws(CodingError) -> (value: T, length: Int) {
+  public static func decodeFirst<T: Coded>(_ type: T.Type, from bytes: UnsafeRawBufferPointer) throws(CodingError) -> (
+    value: T, length: Int
+  ) {
     let coder = Coder(input: bytes)
     let value = coder.read(type)
     if let failure = coder.failure { throw failure }
@@ -145,7 +149,9 @@ public final class Coder {
     return input == nil ? value?.coded(by: self) : read(T.self)
   }
 
-  public func optional<T>(_ value: T?, blank: T, _ code: (T) -> T) -> T? { flag(value != nil) ? code(value ?? blank) : nil }
+  public func optional<T>(_ value: T?, blank: T, _ code: (T) -> T) -> T? {
+    flag(value != nil) ? code(value ?? blank) : nil
+  }
 
   public func list<T: Coded>(_ values: [T], atMost limit: Int) -> [T] {
     list(values, limit, write: { _ = $0.coded(by: self) }, read: { read(T.self) })

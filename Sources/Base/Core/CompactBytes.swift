@@ -1,4 +1,5 @@
-/// Immutable bytes that take one word, instead of the three of `Bytes`. It is for names that are stored for each client, in several places.
+/// Immutable bytes that take one word, instead of the three of `Bytes`. It is for names that are stored for each
+/// client, in several places.
 public struct CompactBytes: Hashable, @unchecked Sendable {
   // This is Sendable because nothing writes to the memory after this value exists.
   /// Begins with the length, and with `flag` in the lowest bit.

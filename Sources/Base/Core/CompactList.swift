@@ -23,7 +23,9 @@ public struct CompactList<Element>: RandomAccessCollection, MutableCollection, R
   }
 
   /// Unlike the subscript, this copies no element of a long list.
-  @inlinable @inline(__always) public func withElements<Result>(_ body: (UnsafeBufferPointer<Element>) -> Result) -> Result {
+  @inlinable @inline(__always) public func withElements<Result>(_ body: (UnsafeBufferPointer<Element>) -> Result)
+    -> Result
+  {
     switch storage {
     case .one(let element): withUnsafePointer(to: element) { body(UnsafeBufferPointer(start: $0, count: 1)) }
     case .array(let elements): elements.withUnsafeBufferPointer(body)

@@ -3,8 +3,9 @@
 /// The text form is `v1~CLUSTER~SHARD.OFFSET~SHARD.OFFSET…` on every transport. A shard that is not listed is at
 /// offset 0: nothing of it has been seen.
 ///
-/// Many positions are packed into one part, `~FIRST-WIDTH` and then a number for each shard from FIRST on. It has WIDTH digits of base64url, and is the
-/// offset plus one, or 0 if the shard is not listed. Positions after this part replace its own, so a client can advance a cursor without unpacking it.
+/// Many positions are packed into one part, `~FIRST-WIDTH` and then a number for each shard from FIRST on. It has WIDTH
+/// digits of base64url, and is the offset plus one, or 0 if the shard is not listed. Positions after this part replace
+/// its own, so a client can advance a cursor without unpacking it.
 public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   /// The largest number of shards in a cluster, and therefore of positions in a cursor.
   public static let maximumPositions = 1024
@@ -57,7 +58,9 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
 
   /// Writes what follows the prefix, in the shorter form. The shards must ascend.
   public static func write(_ positions: [Position], into buffer: inout ByteBuffer) {
-    guard let width = packedWidth(of: positions), let first = positions.first?.shard.index, let last = positions.last?.shard.index else {
+    guard let width = packedWidth(of: positions), let first = positions.first?.shard.index,
+      let last = positions.last?.shard.index
+    else {
       for position in positions { write(position.shard, position.offset, into: &buffer) }
       return
     }
@@ -66,11 +69,14 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
     buffer.append(UInt8(ascii: "-"))
     buffer.append(decimal: UInt64(width))
     let length = (last - first + 1) * width
-    let digits = buffer.reserve(length).initializeMemory(as: UInt8.self, repeating: Base64.urlSafeDigit(0), count: length)
+    let digits = buffer.reserve(length).initializeMemory(
+      as: UInt8.self, repeating: Base64.urlSafeDigit(0), count: length)
     for position in positions {
       precondition((first...last).contains(position.shard.index), "the shards of a cursor do not ascend")
       let end = (position.shard.index - first + 1) * width
-      for place in 0..<width { digits[end - 1 - place] = Base64.urlSafeDigit((position.offset.value + 1) >> UInt64(6 * place)) }
+      for place in 0..<width {
+        digits[end - 1 - place] = Base64.urlSafeDigit((position.offset.value + 1) >> UInt64(6 * place))
+      }
     }
     buffer.advance(length)
   }
@@ -96,7 +102,8 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
     buffer.append(text: cluster.description)
   }
 
-  @inlinable @inline(always) public static func write(_ shard: ShardID, _ offset: Offset, into buffer: inout ByteBuffer) {
+  @inlinable @inline(always) public static func write(_ shard: ShardID, _ offset: Offset, into buffer: inout ByteBuffer)
+  {
     buffer.append(UInt8(ascii: "~"))
     buffer.append(decimal: UInt64(shard.value))
     buffer.append(UInt8(ascii: "."))
@@ -114,7 +121,9 @@ private let hint = "a cursor looks like v1~0123456789ab~3.1042; send it back exa
 extension Position {
   public init(parsing text: Substring) throws(CursorError) {
     let numbers = text.split(separator: ".", omittingEmptySubsequences: false)
-    guard numbers.count == 2, let shard: UInt16 = Cursor.decimal(numbers[0]), let offset: UInt64 = Cursor.decimal(numbers[1]) else {
+    guard numbers.count == 2, let shard: UInt16 = Cursor.decimal(numbers[0]),
+      let offset: UInt64 = Cursor.decimal(numbers[1])
+    else {
       throw CursorError(description: "'\(text.prefix(40))' in the cursor is not SHARD.OFFSET; \(hint)")
     }
     self.init(ShardID(shard), Offset(offset))
@@ -123,7 +132,9 @@ extension Position {
 
 extension Cursor {
   public init(parsing text: String) throws(CursorError) {
-    guard text.utf8.count <= Cursor.maximumLength else { throw CursorError(description: "the cursor is too long; \(hint)") }
+    guard text.utf8.count <= Cursor.maximumLength else {
+      throw CursorError(description: "the cursor is too long; \(hint)")
+    }
     let parts = text.split(separator: "~", omittingEmptySubsequences: false)
     guard parts.count >= 2, parts[0] == "v1" else {
       throw CursorError(description: "this is not a cursor, or its version is unknown; \(hint)")
@@ -140,18 +151,25 @@ extension Cursor {
     var listed: Set<ShardID> = []
     for part in rest {
       let position = try Position(parsing: part)
-      guard listed.insert(position.shard).inserted else { throw CursorError(description: "the cursor must list each shard once; \(hint)") }
+      guard listed.insert(position.shard).inserted else {
+        throw CursorError(description: "the cursor must list each shard once; \(hint)")
+      }
       offsets[position.shard] = position.offset
     }
-    guard offsets.count <= Cursor.maximumPositions else { throw CursorError(description: "the cursor lists too many shards; \(hint)") }
+    guard offsets.count <= Cursor.maximumPositions else {
+      throw CursorError(description: "the cursor lists too many shards; \(hint)")
+    }
     self.init(cluster: cluster, positions: offsets.map { Position($0.key, $0.value) })
   }
 
   private static func unpack(_ part: Substring) -> [ShardID: Offset]? {
     let halves = part.split(separator: "-", maxSplits: 1, omittingEmptySubsequences: false)
-    guard halves.count == 2, let first: UInt16 = decimal(halves[0]), let width: Int = decimal(halves[1].prefix(1)), width > 0 else { return nil }
+    guard halves.count == 2, let first: UInt16 = decimal(halves[0]), let width: Int = decimal(halves[1].prefix(1)),
+      width > 0
+    else { return nil }
     let digits = Array(halves[1].utf8.dropFirst())
-    guard !digits.isEmpty, digits.count.isMultiple(of: width), Int(first) + digits.count / width - 1 <= UInt16.max else { return nil }
+    guard !digits.isEmpty, digits.count.isMultiple(of: width), Int(first) + digits.count / width - 1 <= UInt16.max
+    else { return nil }
     var offsets: [ShardID: Offset] = [:]
     for index in 0..<digits.count / width {
       var number: UInt64 = 0

@@ -30,7 +30,9 @@ extension TimeSpan {
         throw TextParseError("“\(text)” is not a duration; put larger units first, as in 1h30m")
       }
       smallest = known.nanoseconds
-      guard let count = Int64(digits) else { throw TextParseError("“\(text)” is too long; the longest duration is 106751d") }
+      guard let count = Int64(digits) else {
+        throw TextParseError("“\(text)” is too long; the longest duration is 106751d")
+      }
       let (part, tooBig) = count.multipliedReportingOverflow(by: known.nanoseconds)
       let (sum, tooMuch) = total.addingReportingOverflow(part)
       guard !tooBig, !tooMuch else { throw TextParseError("“\(text)” is too long; the longest duration is 106751d") }
@@ -39,8 +41,8 @@ extension TimeSpan {
     self.init(nanoseconds: total)
   }
 
-  /// The duration in the largest unit that expresses it exactly. `init(reading:)` can parse it. Fractions of a millisecond
-  /// are dropped.
+  /// The duration in the largest unit that expresses it exactly. `init(reading:)` can parse it. Fractions of a
+  /// millisecond are dropped.
   public var text: String {
     let exact = nanoseconds - nanoseconds % 1_000_000
     guard exact != 0 else { return "0s" }
@@ -61,7 +63,8 @@ public enum ByteSize {
     var rest = text[...]
     let (digits, unit) = NumberWithUnit.next(in: &rest)
     guard !digits.isEmpty, rest.isEmpty else {
-      throw TextParseError("“\(text)” is not a size; use a number of bytes or a number and a unit, such as 256KiB, 10MB or 1GiB")
+      throw TextParseError(
+        "“\(text)” is not a size; use a number of bytes or a number and a unit, such as 256KiB, 10MB or 1GiB")
     }
     let known = unit.isEmpty ? 1 : units.first { $0.name.lowercased() == unit.lowercased() }?.bytes
     guard let known else {

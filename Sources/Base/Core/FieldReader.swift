@@ -5,8 +5,8 @@ public protocol FieldReaderError: Error {
 
 /// Reads little-endian fields from untrusted bytes.
 ///
-/// If a field is missing, the reader throws `Failure.truncated`. It never reads outside the bytes. Modules use their own
-/// error type and add their own fields in extensions.
+/// If a field is missing, the reader throws `Failure.truncated`. It never reads outside the bytes. Modules use their
+/// own error type and add their own fields in extensions.
 public struct FieldReader<Failure: FieldReaderError>: ~Escapable {
   public let bytes: RawSpan
   /// The position of the next field.

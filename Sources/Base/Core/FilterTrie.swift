@@ -1,8 +1,8 @@
 /// Finds all filters that match a topic.
 ///
-/// Most filters have no wildcards. They cost one lookup by the whole name. Filters with wildcards are in a trie with one
-/// node for each topic level. A filter can have several values. The result is unordered, and contains a value once for each
-/// time that it was inserted with a matching filter.
+/// Most filters have no wildcards. They cost one lookup by the whole name. Filters with wildcards are in a trie with
+/// one node for each topic level. A filter can have several values. The result is unordered, and contains a value once
+/// for each time that it was inserted with a matching filter.
 public struct FilterTrie {
   private struct Node {
     var values: [UInt32] = []
@@ -139,8 +139,10 @@ public struct FilterTrie {
     if wildcardCount > 0 { _ = matchWildcards(topic, into: &found, stopsAtFirst: false) }
   }
 
-  /// Whether any filter matches `topic`. Adds the levels that it has examined to `steps`: overlapping filters can make them many.
-  public mutating func matches(_ topic: UnsafeRawBufferPointer, scratch found: inout [UInt32], steps: inout Int) -> Bool {
+  /// Whether any filter matches `topic`. Adds the levels that it has examined to `steps`: overlapping filters can make
+  /// them many.
+  public mutating func matches(_ topic: UnsafeRawBufferPointer, scratch found: inout [UInt32], steps: inout Int) -> Bool
+  {
     steps += 1
     if exactFilters.index(of: topic) != nil { return true }
     guard wildcardCount > 0 else { return false }
@@ -150,7 +152,9 @@ public struct FilterTrie {
   }
 
   /// Returns the number of visited nodes.
-  @inline(__always) private mutating func matchWildcards(_ topic: UnsafeRawBufferPointer, into found: inout [UInt32], stopsAtFirst: Bool) -> Int {
+  @inline(__always) private mutating func matchWildcards(
+    _ topic: UnsafeRawBufferPointer, into found: inout [UInt32], stopsAtFirst: Bool
+  ) -> Int {
     let isSystem = Topic.isSystem(topic)
     var visited = 0
     stack.clear()
@@ -167,7 +171,9 @@ public struct FilterTrie {
       var end = at
       while end < topic.count, topic[end] != UInt8(ascii: "/") { end += 1 }
       if here.singleLevelChild != 0, wildcardsCount { stack.append((here.singleLevelChild, end + 1)) }
-      if here.children > 0, let next = children.index(of: UnsafeRawBufferPointer(rebasing: topic[at..<end]), scope: node) {
+      if here.children > 0,
+        let next = children.index(of: UnsafeRawBufferPointer(rebasing: topic[at..<end]), scope: node)
+      {
         stack.append((children[at: next], end + 1))
       }
     }
@@ -184,10 +190,14 @@ public struct FilterTrie {
     return false
   }
 
-  private static func isSingleLevelWildcard(_ level: UnsafeRawBufferPointer) -> Bool { level.count == 1 && level.first == UInt8(ascii: "+") }
+  private static func isSingleLevelWildcard(_ level: UnsafeRawBufferPointer) -> Bool {
+    level.count == 1 && level.first == UInt8(ascii: "+")
+  }
 
   private func existingChild(of node: UInt32, _ level: UnsafeRawBufferPointer) -> UInt32? {
-    if FilterTrie.isSingleLevelWildcard(level) { return nodes[Int(node)].singleLevelChild == 0 ? nil : nodes[Int(node)].singleLevelChild }
+    if FilterTrie.isSingleLevelWildcard(level) {
+      return nodes[Int(node)].singleLevelChild == 0 ? nil : nodes[Int(node)].singleLevelChild
+    }
     guard let index = children.index(of: level, scope: node) else { return nil }
     return children[at: index]
   }
@@ -216,7 +226,9 @@ public struct FilterTrie {
     var node = leaf
     for (parent, level) in path.reversed() {
       let here = nodes[Int(node)]
-      guard here.values.isEmpty, here.multiLevelValues.isEmpty, here.singleLevelChild == 0, here.children == 0 else { return }
+      guard here.values.isEmpty, here.multiLevelValues.isEmpty, here.singleLevelChild == 0, here.children == 0 else {
+        return
+      }
       if FilterTrie.isSingleLevelWildcard(level) {
         nodes[Int(parent)].singleLevelChild = 0
       } else {

@@ -40,7 +40,9 @@ public struct NodeID: Hashable, Comparable, Sendable, CustomStringConvertible {
   public init(_ value: UInt64) { self.value = value }
 
   public init?(_ text: String) {
-    guard text.utf8.count == 16, text.utf8.allSatisfy(\.isHexadecimalDigit), let value = UInt64(text, radix: 16) else { return nil }
+    guard text.utf8.count == 16, text.utf8.allSatisfy(\.isHexadecimalDigit), let value = UInt64(text, radix: 16) else {
+      return nil
+    }
     self.value = value
   }
 
@@ -79,7 +81,8 @@ extension UInt64 {
 extension UInt8 {
   @inlinable public var isHexadecimalDigit: Bool {
     switch self {
-    case UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: "a")...UInt8(ascii: "f"), UInt8(ascii: "A")...UInt8(ascii: "F"):
+    case UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: "a")...UInt8(ascii: "f"),
+      UInt8(ascii: "A")...UInt8(ascii: "F"):
       true
     default: false
     }

@@ -2,7 +2,8 @@
 ///
 /// Only the I/O layer reads clocks. All other code gets the time as a parameter.
 ///
-/// Arithmetic with instants and durations saturates. So a duration from a client cannot trap, and a very late deadline does not become an early one.
+/// Arithmetic with instants and durations saturates. So a duration from a client cannot trap, and a very late deadline
+/// does not become an early one.
 public struct Instant: Hashable, Comparable, Sendable {
   public var nanoseconds: Int64
   public init(nanoseconds: Int64) { self.nanoseconds = nanoseconds }

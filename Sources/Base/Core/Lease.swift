@@ -1,4 +1,5 @@
-/// How long the producer of a topic may send nothing. After that, the shard's leader closes the topic with a message of the type `failed`.
+/// How long the producer of a topic may send nothing. After that, the shard's leader closes the topic with a message of
+/// the type `failed`.
 ///
 /// It is encoded as the properties of a record: the byte 3, and the milliseconds as u32.
 public struct Lease: Sendable, Hashable {

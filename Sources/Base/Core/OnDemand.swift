@@ -10,7 +10,8 @@ extension Optional: UsuallyUnused {
   @inlinable public var isUnused: Bool { self == nil }
 }
 
-/// A property that takes one word while it is unused, and has memory of its own otherwise. It is for objects that exist once per client.
+/// A property that takes one word while it is unused, and has memory of its own otherwise. It is for objects that exist
+/// once per client.
 @propertyWrapper public struct OnDemand<Value: UsuallyUnused> {
   /// Has no element, or one. An array keeps the property a value, which is copied when it is changed.
   @usableFromInline var storage: [Value] = []

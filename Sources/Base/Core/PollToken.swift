@@ -1,4 +1,5 @@
-/// Identifies what an event or a timer belongs to: kind (8 bits), generation (24 bits) and slot (32 bits). epoll returns it with each event.
+/// Identifies what an event or a timer belongs to: kind (8 bits), generation (24 bits) and slot (32 bits). epoll
+/// returns it with each event.
 ///
 /// The kernel reuses the number of a closed descriptor immediately. Without the generation, an event that was already
 /// pending could be attributed to the wrong connection.

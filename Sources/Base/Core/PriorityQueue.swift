@@ -1,4 +1,5 @@
-/// Returns its smallest element first. Adding and removing take logarithmic time, because the elements form a binary heap.
+/// Returns its smallest element first. Adding and removing take logarithmic time, because the elements form a binary
+/// heap.
 public struct PriorityQueue<Element: Comparable> {
   @usableFromInline var heap: [Element] = []
 

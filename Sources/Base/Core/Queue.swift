@@ -1,5 +1,5 @@
-/// A first-in, first-out queue that can also be shortened at its end. It frees its memory when it empties after a peak. Operations
-/// at its ends are amortized O(1).
+/// A first-in, first-out queue that can also be shortened at its end. It frees its memory when it empties after a peak.
+/// Operations at its ends are amortized O(1).
 public struct Queue<Element> {
   /// A ring. The number of slots is 0 or a power of two.
   @usableFromInline var slots: [Element?] = []

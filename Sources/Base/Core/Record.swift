@@ -23,8 +23,8 @@
 /// 64       topic, event type, content type, idempotency key, properties, payload
 /// ```
 ///
-/// The first byte of the properties says what they are: 1 those of MQTT, 2 a `TopicChange`, 3 a `Lease`. With the flag `sender`, they
-/// are followed by the sender's name and its length as u8, which both count in the properties length.
+/// The first byte of the properties says what they are: 1 those of MQTT, 2 a `TopicChange`, 3 a `Lease`. With the flag
+/// `sender`, they are followed by the sender's name and its length as u8, which both count in the properties length.
 ///
 /// All other entries in the log of a shard have the same first 48 bytes. The journal therefore does not depend on what
 /// an entry contains.
@@ -102,7 +102,9 @@ public struct RecordDraft {
   @inlinable public init() {}
 
   /// The bytes that the lease and the sender add to the properties.
-  @inlinable public var addedLength: Int { (lease == nil ? 0 : Lease.encodedLength) + (sender.isEmpty ? 0 : sender.count + 1) }
+  @inlinable public var addedLength: Int {
+    (lease == nil ? 0 : Lease.encodedLength) + (sender.isEmpty ? 0 : sender.count + 1)
+  }
 
   /// Starts or renews the lease of the topic with this message, or without one.
   public mutating func renew(_ lease: Lease, hasMessage: Bool) {
@@ -113,27 +115,42 @@ public struct RecordDraft {
   /// Closes the topic with this message, or without one.
   public mutating func close(hasMessage: Bool) { flags.formUnion(hasMessage ? .close : [.close, .noMessage]) }
 
-  /// Appends an encoded record without a stamp. Every part must fit its length field, which the limits of the edges ensure.
+  /// Appends an encoded record without a stamp. Every part must fit its length field, which the limits of the edges
+  /// ensure.
   @inlinable @inline(__always) public func encode(
     topic: UnsafeRawBufferPointer, type: UnsafeRawBufferPointer, contentType: UnsafeRawBufferPointer,
     key: UnsafeRawBufferPointer, properties: UnsafeRawBufferPointer, payload: UnsafeRawBufferPointer,
     into buffer: inout ByteBuffer
   ) {
     let propertiesLength = properties.count + addedLength
-    precondition(topic.count | type.count | contentType.count | key.count | propertiesLength <= 0xffff && payload.count <= 0x7fff_ffff)
-    let total = RecordLayout.headerSize &+ topic.count &+ type.count &+ contentType.count &+ key.count &+ propertiesLength &+ payload.count
+    precondition(
+      topic.count | type.count | contentType.count | key.count | propertiesLength <= 0xffff
+        && payload.count <= 0x7fff_ffff)
+    let total =
+      RecordLayout.headerSize &+ topic.count &+ type.count &+ contentType.count &+ key.count &+ propertiesLength
+      &+ payload.count
     let start = buffer.reserve(total)
     start.initializeMemory(as: UInt8.self, repeating: 0, count: RecordLayout.headerSize)
     start.storeBytes(of: UInt32(total).littleEndian, as: UInt32.self)
     start.storeBytes(of: EntryKind.record.rawValue, toByteOffset: RecordLayout.kind, as: UInt8.self)
-    start.storeBytes(of: (sender.isEmpty ? flags : flags.union(.sender)).rawValue, toByteOffset: RecordLayout.flags, as: UInt8.self)
-    start.storeBytes(of: UInt16(truncatingIfNeeded: topic.count).littleEndian, toByteOffset: RecordLayout.topicLength, as: UInt16.self)
-    start.storeBytes(of: UInt16(truncatingIfNeeded: type.count).littleEndian, toByteOffset: RecordLayout.typeLength, as: UInt16.self)
-    start.storeBytes(of: UInt16(truncatingIfNeeded: contentType.count).littleEndian, toByteOffset: RecordLayout.contentTypeLength, as: UInt16.self)
+    start.storeBytes(
+      of: (sender.isEmpty ? flags : flags.union(.sender)).rawValue, toByteOffset: RecordLayout.flags, as: UInt8.self)
+    start.storeBytes(
+      of: UInt16(truncatingIfNeeded: topic.count).littleEndian, toByteOffset: RecordLayout.topicLength, as: UInt16.self)
+    start.storeBytes(
+      of: UInt16(truncatingIfNeeded: type.count).littleEndian, toByteOffset: RecordLayout.typeLength, as: UInt16.self)
+    start.storeBytes(
+      of: UInt16(truncatingIfNeeded: contentType.count).littleEndian, toByteOffset: RecordLayout.contentTypeLength,
+      as: UInt16.self)
     start.storeBytes(of: timeToLiveMilliseconds.littleEndian, toByteOffset: RecordLayout.timeToLive, as: UInt32.self)
-    start.storeBytes(of: UInt16(truncatingIfNeeded: key.count).littleEndian, toByteOffset: RecordLayout.keyLength, as: UInt16.self)
-    start.storeBytes(of: UInt16(truncatingIfNeeded: propertiesLength).littleEndian, toByteOffset: RecordLayout.propertiesLength, as: UInt16.self)
-    start.storeBytes(of: UInt32(truncatingIfNeeded: payload.count).littleEndian, toByteOffset: RecordLayout.payloadLength, as: UInt32.self)
+    start.storeBytes(
+      of: UInt16(truncatingIfNeeded: key.count).littleEndian, toByteOffset: RecordLayout.keyLength, as: UInt16.self)
+    start.storeBytes(
+      of: UInt16(truncatingIfNeeded: propertiesLength).littleEndian, toByteOffset: RecordLayout.propertiesLength,
+      as: UInt16.self)
+    start.storeBytes(
+      of: UInt32(truncatingIfNeeded: payload.count).littleEndian, toByteOffset: RecordLayout.payloadLength,
+      as: UInt32.self)
     start.storeBytes(of: publisher.littleEndian, toByteOffset: RecordLayout.publisher, as: UInt32.self)
     var at = start + RecordLayout.headerSize
     @inline(__always) func put(_ part: UnsafeRawBufferPointer) {
@@ -210,7 +227,9 @@ public struct RecordStamp {
 
 /// Encodes entries that are not messages.
 public enum ControlEntry {
-  public static func append(_ kind: EntryKind, body: UnsafeRawBufferPointer, stamp: RecordStamp, into buffer: inout ByteBuffer) {
+  public static func append(
+    _ kind: EntryKind, body: UnsafeRawBufferPointer, stamp: RecordStamp, into buffer: inout ByteBuffer
+  ) {
     let total = RecordLayout.entryHeaderSize + body.count
     let start = buffer.reserve(total)
     start.initializeMemory(as: UInt8.self, repeating: 0, count: RecordLayout.entryHeaderSize)

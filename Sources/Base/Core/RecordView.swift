@@ -11,7 +11,9 @@ public struct RecordView {
 
   @inlinable public var length: Int { Int(load(RecordLayout.length, as: UInt32.self)) }
   @inlinable public var checksum: UInt32 { load(RecordLayout.checksum, as: UInt32.self) }
-  @inlinable @inline(always) public var kind: EntryKind? { EntryKind(rawValue: load(RecordLayout.kind, as: UInt8.self)) }
+  @inlinable @inline(always) public var kind: EntryKind? {
+    EntryKind(rawValue: load(RecordLayout.kind, as: UInt8.self))
+  }
   @inlinable public var flags: RecordFlags { RecordFlags(rawValue: load(RecordLayout.flags, as: UInt8.self)) }
   @inlinable public var offset: Offset { Offset(load(RecordLayout.offset, as: UInt64.self)) }
   @inlinable public var previous: Offset { Offset(load(RecordLayout.previous, as: UInt64.self)) }
@@ -36,14 +38,17 @@ public struct RecordView {
   @inlinable @inline(__always) public var topic: UnsafeRawBufferPointer { part(0, topicLength) }
   @inlinable @inline(__always) public var type: UnsafeRawBufferPointer { part(topicLength, typeLength) }
   @inlinable public var contentType: UnsafeRawBufferPointer { part(topicLength + typeLength, contentTypeLength) }
-  @inlinable @inline(__always) public var key: UnsafeRawBufferPointer { part(topicLength + typeLength + contentTypeLength, keyLength) }
+  @inlinable @inline(__always) public var key: UnsafeRawBufferPointer {
+    part(topicLength + typeLength + contentTypeLength, keyLength)
+  }
   @inlinable @inline(__always) public var properties: UnsafeRawBufferPointer {
     part(topicLength + typeLength + contentTypeLength + keyLength, propertiesLength - senderFieldLength)
   }
   /// The verified name of the user that has published the message; empty if it was not stamped with one.
   @inlinable @inline(__always) public var sender: UnsafeRawBufferPointer {
     let length = senderFieldLength
-    return part(topicLength + typeLength + contentTypeLength + keyLength + propertiesLength - length, max(0, length - 1))
+    return part(
+      topicLength + typeLength + contentTypeLength + keyLength + propertiesLength - length, max(0, length - 1))
   }
   @inlinable @inline(__always) public var payload: UnsafeRawBufferPointer {
     part(topicLength + typeLength + contentTypeLength + keyLength + propertiesLength, payloadLength)
@@ -51,16 +56,20 @@ public struct RecordView {
 
   /// The bytes of the sender and of its length, at the end of the properties. A wrong length cannot lead outside them.
   @inlinable @inline(__always) var senderFieldLength: Int {
-    guard flags.contains(.sender), let last = part(topicLength + typeLength + contentTypeLength + keyLength, propertiesLength).last else { return 0 }
+    guard flags.contains(.sender),
+      let last = part(topicLength + typeLength + contentTypeLength + keyLength, propertiesLength).last
+    else { return 0 }
     return min(Int(last) + 1, propertiesLength)
   }
 
   /// Whether the lengths of the header and of all parts add up to the length of the record.
   public var hasConsistentLength: Bool {
-    length == RecordLayout.headerSize + topicLength + typeLength + contentTypeLength + keyLength + propertiesLength + payloadLength
+    length == RecordLayout.headerSize + topicLength + typeLength + contentTypeLength + keyLength + propertiesLength
+      + payloadLength
   }
 
-  /// Whether subscribers do not see the record, because it only renews the lease of its topic, or contains a `TopicChange`.
+  /// Whether subscribers do not see the record, because it only renews the lease of its topic, or contains a
+  /// `TopicChange`.
   @inlinable public var isSilent: Bool { flags.isSuperset(of: .noMessage) && !flags.contains(.close) }
 
   @inlinable public var isUnstored: Bool { flags.contains(.unstored) }
@@ -121,7 +130,8 @@ extension RecordView {
     guard memory.count >= RecordLayout.headerSize, let base = memory.baseAddress else { return nil }
     let record = RecordView(trusting: base)
     let length = record.length
-    guard length >= RecordLayout.headerSize, length <= memory.count, length <= maximumLength, record.kind == .record else { return nil }
+    guard length >= RecordLayout.headerSize, length <= memory.count, length <= maximumLength, record.kind == .record
+    else { return nil }
     return record.hasConsistentLength ? length : nil
   }
 }

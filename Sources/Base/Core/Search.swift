@@ -5,7 +5,11 @@ extension Bytes {
       guard let first = wanted.first else { return true }
       var start = 0
       while start + wanted.count <= text.count {
-        if text[start] == first, wanted.isEqual(to: UnsafeRawBufferPointer(rebasing: text[start..<start + wanted.count])) { return true }
+        if text[start] == first,
+          wanted.isEqual(to: UnsafeRawBufferPointer(rebasing: text[start..<start + wanted.count]))
+        {
+          return true
+        }
         start += 1
       }
       return false

@@ -1,6 +1,7 @@
 /// A small, fast random number generator (SplitMix64). The seed alone determines its sequence.
 ///
-/// Pure modules use it for delays and choices. One number reveals all others, so nothing that must be secret may come from it.
+/// Pure modules use it for delays and choices. One number reveals all others, so nothing that must be secret may come
+/// from it.
 public struct SeededGenerator: RandomNumberGenerator, Sendable {
   private var state: UInt64
 

@@ -6,8 +6,8 @@
 ///   shards:  0 … 15 general │ 16 … 19 pool chat/# │ 20 … 23 pool telemetry/#
 /// ```
 ///
-/// The key is the first level if that begins with `@`. Otherwise it is the leading levels that the shortest matching prefix names, or else the whole
-/// topic; if that contains a `{tag}`, it is only the tag.
+/// The key is the first level if that begins with `@`. Otherwise it is the leading levels that the shortest matching
+/// prefix names, or else the whole topic; if that contains a `{tag}`, it is only the tag.
 public final class ShardMap: Sendable {
   /// Shards that store only the topics of one filter, so that these have a retention of their own.
   public struct Pool: Hashable, Sendable {
@@ -40,10 +40,16 @@ public final class ShardMap: Sendable {
   }
 
   public init(generalCount: Int, prefixes: [Filter], pools: [Pool]) throws(TopicError) {
-    guard max(prefixes.count, pools.count) <= Self.maximumRules else { throw TopicError("there can be at most \(Self.maximumRules) filters") }
+    guard max(prefixes.count, pools.count) <= Self.maximumRules else {
+      throw TopicError("there can be at most \(Self.maximumRules) filters")
+    }
     for filter in prefixes + pools.map(\.filter) {
-      guard filter.bytes.count <= Self.maximumFilterLength else { throw TopicError("'\(filter)' has more than \(Self.maximumFilterLength) bytes") }
-      guard !filter.bytes.withUnsafeBytes(Topic.isSystem) else { throw TopicError("'\(filter)' is reserved for the system") }
+      guard filter.bytes.count <= Self.maximumFilterLength else {
+        throw TopicError("'\(filter)' has more than \(Self.maximumFilterLength) bytes")
+      }
+      guard !filter.bytes.withUnsafeBytes(Topic.isSystem) else {
+        throw TopicError("'\(filter)' is reserved for the system")
+      }
     }
     for prefix in prefixes where prefix.description.utf8.last == UInt8(ascii: "#") {
       throw TopicError("'\(prefix)' must name only the leading levels, without '#'")
@@ -68,7 +74,9 @@ public final class ShardMap: Sendable {
     let hash = StableHash.of(sharedKey(of: topic) ?? topic)
     var first = generalCount
     for index in pools.indices {
-      if pools[index].filter.matches(topic) { return ShardID(first + Self.choose(by: hash, among: pools[index].shardCount)) }
+      if pools[index].filter.matches(topic) {
+        return ShardID(first + Self.choose(by: hash, among: pools[index].shardCount))
+      }
       first += pools[index].shardCount
     }
     return ShardID(Self.choose(by: hash, among: generalCount))
@@ -77,18 +85,24 @@ public final class ShardMap: Sendable {
   public func shard(of topic: Bytes) -> ShardID { topic.withUnsafeBytes { shard(of: $0) } }
 
   /// The shard of what has a name instead of a topic, such as a consumer or a session.
-  public func shard(storing name: Bytes) -> ShardID { ShardID(Self.choose(by: name.withUnsafeBytes { StableHash.of($0) }, among: generalCount)) }
+  public func shard(storing name: Bytes) -> ShardID {
+    ShardID(Self.choose(by: name.withUnsafeBytes { StableHash.of($0) }, among: generalCount))
+  }
 
   /// The shards that can have messages for the filter, in ascending order.
   public func shards(of filter: Filter) -> [ShardID] { ranges(of: filter).joined().map { ShardID($0) } }
 
   public func shards(of filters: [Filter]) -> [ShardID] {
-    filters.count == 1 ? shards(of: filters[0]) : Set(Set(filters.flatMap(ranges)).joined()).sorted().map { ShardID($0) }
+    filters.count == 1
+      ? shards(of: filters[0]) : Set(Set(filters.flatMap(ranges)).joined()).sorted().map { ShardID($0) }
   }
 
   /// The filters that can match in `shard`. The shard's feed holds no others, so only these may be requested from it.
   public func filters(_ filters: [Filter], in shard: ShardID) -> [Filter] {
-    filters.filter { filter in filter.hasWildcard ? ranges(of: filter).contains { $0.contains(shard.index) } : self.shard(of: filter.bytes) == shard }
+    filters.filter { filter in
+      filter.hasWildcard
+        ? ranges(of: filter).contains { $0.contains(shard.index) } : self.shard(of: filter.bytes) == shard
+    }
   }
 
   /// The index in `pools`, or nil for a general shard.
@@ -108,14 +122,18 @@ public final class ShardMap: Sendable {
         return [only..<only + 1]
       }
       // All matching topics begin with the levels before the first wildcard.
-      let hash = wildcard == 0 ? nil : sharedKey(of: UnsafeRawBufferPointer(rebasing: text[..<(wildcard - 1)])).map { StableHash.of($0) }
+      let hash =
+        wildcard == 0
+        ? nil : sharedKey(of: UnsafeRawBufferPointer(rebasing: text[..<(wildcard - 1)])).map { StableHash.of($0) }
       func range(from first: Int, count: Int) -> Range<Int> {
         hash.map { first + Self.choose(by: $0, among: count) }.map { $0..<$0 + 1 } ?? first..<first + count
       }
       var found = [Range<Int>]()
       var first = generalCount
       for pool in pools {
-        if pool.filter.bytes.withUnsafeBytes({ FilterCover.overlap($0, text) }) { found.append(range(from: first, count: pool.shardCount)) }
+        if pool.filter.bytes.withUnsafeBytes({ FilterCover.overlap($0, text) }) {
+          found.append(range(from: first, count: pool.shardCount))
+        }
         if pool.filter.bytes.withUnsafeBytes({ FilterCover.covers($0, text) }) { return found }
         first += pool.shardCount
       }
@@ -125,16 +143,20 @@ public final class ShardMap: Sendable {
 
   /// The key of all topics that begin with these levels, or nil if further levels can change it.
   @inline(__always) private func sharedKey(of levels: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer? {
-    if levels.first == UInt8(ascii: "@") { return UnsafeRawBufferPointer(rebasing: levels.prefix { $0 != UInt8(ascii: "/") }) }
+    if levels.first == UInt8(ascii: "@") {
+      return UnsafeRawBufferPointer(rebasing: levels.prefix { $0 != UInt8(ascii: "/") })
+    }
     guard !prefixes.isEmpty, !Topic.isSystem(levels),
-      let length = prefixes.lazy.compactMap({ $0.bytes.withUnsafeBytes { FilterCover.length(of: $0, in: levels) } }).min()
+      let length = prefixes.lazy.compactMap({ $0.bytes.withUnsafeBytes { FilterCover.length(of: $0, in: levels) } })
+        .min()
     else { return Self.tag(in: levels) }
     let leading = UnsafeRawBufferPointer(rebasing: levels[..<length])
     return Self.tag(in: leading) ?? leading
   }
 
   @inline(__always) private static func tag(in bytes: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer? {
-    guard let open = bytes.firstIndex(of: UInt8(ascii: "{")), let close = bytes[(open + 1)...].firstIndex(of: UInt8(ascii: "}")), close > open + 1
+    guard let open = bytes.firstIndex(of: UInt8(ascii: "{")),
+      let close = bytes[(open + 1)...].firstIndex(of: UInt8(ascii: "}")), close > open + 1
     else { return nil }
     return UnsafeRawBufferPointer(rebasing: bytes[open + 1..<close])
   }
@@ -145,17 +167,20 @@ public final class ShardMap: Sendable {
 }
 
 extension ShardMap: Hashable {
-  public static func == (a: ShardMap, b: ShardMap) -> Bool { a.generalCount == b.generalCount && a.prefixes == b.prefixes && a.pools == b.pools }
+  public static func == (a: ShardMap, b: ShardMap) -> Bool {
+    a.generalCount == b.generalCount && a.prefixes == b.prefixes && a.pools == b.pools
+  }
   public func hash(into hasher: inout Hasher) { hasher.combine(count) }
 }
 
-/// Files and messages have the same form: one line with the number of general shards, `by=PREFIX` for each prefix, and `COUNT=FILTER` for each pool.
-/// Tabs separate them, because no filter contains one.
+/// Files and messages have the same form: one line with the number of general shards, `by=PREFIX` for each prefix, and
+/// `COUNT=FILTER` for each pool. Tabs separate them, because no filter contains one.
 extension ShardMap: Coded {
   public static let blanks = [ShardMap(1)]
 
   public var text: String {
-    (["\(generalCount)"] + prefixes.map { "by=\($0)" } + pools.map { "\($0.shardCount)=\($0.filter)" }).joined(separator: "\t")
+    (["\(generalCount)"] + prefixes.map { "by=\($0)" } + pools.map { "\($0.shardCount)=\($0.filter)" }).joined(
+      separator: "\t")
   }
 
   public convenience init(text: String) throws(TopicError) {
@@ -163,9 +188,15 @@ extension ShardMap: Coded {
     var prefixes = [Filter]()
     var pools = [Pool]()
     for field in fields.dropFirst() {
-      let halves = field.utf8.split(separator: UInt8(ascii: "="), maxSplits: 1).map { String(decoding: $0, as: UTF8.self) }
+      let halves = field.utf8.split(separator: UInt8(ascii: "="), maxSplits: 1).map {
+        String(decoding: $0, as: UTF8.self)
+      }
       let filter = try Filter(halves.count == 2 ? halves[1] : "")
-      if halves[0] == "by" { prefixes.append(filter) } else { pools.append(Pool(filter, shardCount: Int(halves[0]) ?? 0)) }
+      if halves[0] == "by" {
+        prefixes.append(filter)
+      } else {
+        pools.append(Pool(filter, shardCount: Int(halves[0]) ?? 0))
+      }
     }
     try self.init(generalCount: Int(fields[0]) ?? 0, prefixes: prefixes, pools: pools)
     guard self.text == text else { throw TopicError("this is not a list of shards") }

@@ -190,7 +190,8 @@ extension RawSpan {
     return value
   }
 
-  /// Parses the time zone from `start` to the end of the bytes. Returns its offset from UTC in minutes, east is positive.
+  /// Parses the time zone from `start` to the end of the bytes. Returns its offset from UTC in minutes, east is
+  /// positive.
   fileprivate func timeZoneOffset(at start: Int) -> Int? {
     if byteCount == start + 1 { return byte(at: start) | 0x20 == UInt8(ascii: "z") ? 0 : nil }
     guard byteCount == start + 6, byte(at: start + 3) == UInt8(ascii: ":"),

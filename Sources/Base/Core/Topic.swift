@@ -24,7 +24,9 @@ public struct Topic: Hashable, Sendable, CustomStringConvertible {
   /// Returns why `bytes` are not a valid topic, or nil if they are.
   public static func validationError(_ bytes: UnsafeRawBufferPointer) -> TopicError? {
     // Nearly all topics consist of these characters: letters, digits and `/-_.:`, among others.
-    if (1...maximumLength).contains(bytes.count), bytes.allSatisfy({ $0 > UInt8(ascii: "+") && $0 < 0x7f }) { return nil }
+    if (1...maximumLength).contains(bytes.count), bytes.allSatisfy({ $0 > UInt8(ascii: "+") && $0 < 0x7f }) {
+      return nil
+    }
     if let error = sharedValidationError(bytes, noun: "topic") { return error }
     for byte in bytes where byte == UInt8(ascii: "+") || byte == UInt8(ascii: "#") {
       return TopicError("a topic must not contain the wildcards '+' and '#'; use them only in filters, to subscribe")
@@ -35,7 +37,9 @@ public struct Topic: Hashable, Sendable, CustomStringConvertible {
   /// Checks the rules that topics and filters share.
   static func sharedValidationError(_ bytes: UnsafeRawBufferPointer, noun: String) -> TopicError? {
     if bytes.isEmpty { return TopicError("a \(noun) must have at least one character") }
-    if bytes.count > maximumLength { return TopicError("a \(noun) can have at most \(maximumLength) bytes, this one has \(bytes.count)") }
+    if bytes.count > maximumLength {
+      return TopicError("a \(noun) can have at most \(maximumLength) bytes, this one has \(bytes.count)")
+    }
     var isPlain = true
     for byte in bytes {
       if byte < 0x20 || byte == 0x7f { return TopicError("a \(noun) must not contain control characters") }
@@ -44,7 +48,9 @@ public struct Topic: Hashable, Sendable, CustomStringConvertible {
     if !isPlain {
       var previous: UInt8 = 0
       for byte in bytes {
-        if previous == 0xc2, byte >= 0x80, byte < 0xa0 { return TopicError("a \(noun) must not contain control characters") }
+        if previous == 0xc2, byte >= 0x80, byte < 0xa0 {
+          return TopicError("a \(noun) must not contain control characters")
+        }
         previous = byte
       }
       if String(validating: bytes, as: UTF8.self) == nil { return TopicError("a \(noun) must be valid UTF-8") }
@@ -71,7 +77,8 @@ public struct Filter: Hashable, Sendable, CustomStringConvertible {
 
   public init(_ bytes: Bytes) throws(TopicError) {
     if let error = bytes.withUnsafeBytes(Filter.validationError) { throw error }
-    text = CompactBytes(bytes, flag: bytes.withUnsafeBytes { $0.contains { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") } })
+    text = CompactBytes(
+      bytes, flag: bytes.withUnsafeBytes { $0.contains { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") } })
   }
 
   /// The filter that matches only this topic.
@@ -87,7 +94,9 @@ public struct Filter: Hashable, Sendable, CustomStringConvertible {
       let level = bytes[levelStart..<index]
       let wild = level.contains { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") }
       if wild {
-        if level.count != 1 { return TopicError("a wildcard in a filter must be a whole level, as in 'a/+/b' or 'a/#'") }
+        if level.count != 1 {
+          return TopicError("a wildcard in a filter must be a whole level, as in 'a/+/b' or 'a/#'")
+        }
         if level.first == UInt8(ascii: "#"), index != bytes.count {
           return TopicError("'#' must be the last level of a filter, as in 'a/b/#'")
         }
@@ -104,7 +113,9 @@ public struct Filter: Hashable, Sendable, CustomStringConvertible {
 
   static func matches(_ filter: UnsafeRawBufferPointer, _ topic: UnsafeRawBufferPointer) -> Bool {
     let slash = UInt8(ascii: "/")
-    if Topic.isSystem(topic), let first = filter.first, first == UInt8(ascii: "+") || first == UInt8(ascii: "#") { return false }
+    if Topic.isSystem(topic), let first = filter.first, first == UInt8(ascii: "+") || first == UInt8(ascii: "#") {
+      return false
+    }
     var f = 0
     var t = 0
     while f < filter.count {

@@ -1,8 +1,8 @@
 /// Validates UTF-8 that arrives in pieces, and fails at the first byte that cannot be part of valid text.
 ///
 /// The state is the number of missing continuation bytes and the range that the next byte must be in. After some lead
-/// bytes this range is narrower than 80...BF. This rejects overlong forms (E0, F0), surrogates (ED) and code points above
-/// U+10FFFF (F4) right after the lead byte, not at the end of the sequence.
+/// bytes this range is narrower than 80...BF. This rejects overlong forms (E0, F0), surrogates (ED) and code points
+/// above U+10FFFF (F4) right after the lead byte, not at the end of the sequence.
 public struct UTF8Validator: Sendable {
   @usableFromInline var missingBytes: UInt8 = 0
   @usableFromInline var lowest: UInt8 = 0x80
@@ -47,7 +47,8 @@ public struct UTF8Validator: Sendable {
     return validator.consume(bytes) && validator.isComplete
   }
 
-  /// Most messages are short and ASCII, which needs no branch for each part. For a long text, a second pass would cost more than this saves.
+  /// Most messages are short and ASCII, which needs no branch for each part. For a long text, a second pass would cost
+  /// more than this saves.
   @inline(__always) private static func isShortASCII(_ bytes: UnsafeRawBufferPointer) -> Bool {
     guard (16...512).contains(bytes.count), let start = bytes.baseAddress else { return false }
     var all = start.loadUnaligned(as: SIMD2<UInt64>.self)

@@ -21,7 +21,9 @@ public struct BackupPage: Sendable {
   /// A part of a snapshot, or complete records.
   public var content: Bytes
 
-  public init(cluster: ClusterID, shardMap: ShardMap, release: String, start: Offset, end: Offset, hasMore: Bool, content: Bytes) {
+  public init(
+    cluster: ClusterID, shardMap: ShardMap, release: String, start: Offset, end: Offset, hasMore: Bool, content: Bytes
+  ) {
     self.cluster = cluster
     self.shardMap = shardMap
     self.release = release

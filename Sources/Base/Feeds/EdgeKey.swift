@@ -2,13 +2,15 @@ public import Core
 
 /// The key that an edge gives to a message that has none.
 ///
-/// It consists of a zero byte, with which no publisher's key begins, a random number that the edge chose at its start, and the number of
-/// the message at this edge. The number tells in which order the edge received messages that are stored in different shards. Its highest
-/// bit is set if the message directly follows one that the same publisher sent to another shard and that is not acknowledged yet.
+/// It consists of a zero byte, with which no publisher's key begins, a random number that the edge chose at its start,
+/// and the number of the message at this edge. The number tells in which order the edge received messages that are
+/// stored in different shards. Its highest bit is set if the message directly follows one that the same publisher sent
+/// to another shard and that is not acknowledged yet.
 ///
 /// It is also the idempotency key with which the edge can send the record again without creating a duplicate.
 ///
-/// With access control, it begins with its `Owner`, as every key of a publisher does. `RecordView.messageKey` removes it again.
+/// With access control, it begins with its `Owner`, as every key of a publisher does. `RecordView.messageKey` removes
+/// it again.
 public struct EdgeKey: Sendable {
   @inlinable static var mark: UInt8 { 0 }
   @inlinable public static var length: Int { 17 }
@@ -21,12 +23,16 @@ public struct EdgeKey: Sendable {
   public init(edge: UInt64) { self.edge = edge }
 
   /// Passes the next key to `body`. The key is valid only during the call.
-  @inline(__always) public mutating func withNext<T>(followsOtherShard: Bool = false, _ body: (UnsafeRawBufferPointer) -> T) -> T {
+  @inline(__always) public mutating func withNext<T>(
+    followsOtherShard: Bool = false, _ body: (UnsafeRawBufferPointer) -> T
+  ) -> T {
     number += 1
     return EdgeKey.withKey(edge: edge, number: followsOtherShard ? number | EdgeKey.followsOtherShard : number, body)
   }
 
-  @inline(__always) public static func withKey<T>(edge: UInt64, number: UInt64, _ body: (UnsafeRawBufferPointer) -> T) -> T {
+  @inline(__always) public static func withKey<T>(edge: UInt64, number: UInt64, _ body: (UnsafeRawBufferPointer) -> T)
+    -> T
+  {
     var memory: (UInt64, UInt64, UInt8) = (0, 0, 0)
     return withUnsafeMutableBytes(of: &memory) { key in
       key.storeBytes(of: edge.littleEndian, toByteOffset: 1, as: UInt64.self)
@@ -36,13 +42,17 @@ public struct EdgeKey: Sendable {
   }
 
   /// The two numbers of the key; nil for all other keys.
-  @inlinable @inline(__always) public static func parts(of key: UnsafeRawBufferPointer) -> (edge: UInt64, number: UInt64)? {
+  @inlinable @inline(__always) public static func parts(of key: UnsafeRawBufferPointer) -> (
+    edge: UInt64, number: UInt64
+  )? {
     guard isEdgeKey(key) else { return nil }
     let number = UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 9, as: UInt64.self))
     return (UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 1, as: UInt64.self)), number & ~followsOtherShard)
   }
 
-  @inlinable public static func isEdgeKey(_ key: UnsafeRawBufferPointer) -> Bool { key.count == length && key[0] == mark }
+  @inlinable public static func isEdgeKey(_ key: UnsafeRawBufferPointer) -> Bool {
+    key.count == length && key[0] == mark
+  }
 }
 
 extension RecordView {
@@ -60,8 +70,9 @@ extension RecordView {
 
 /// Where a message belongs among the messages of other shards.
 ///
-/// Messages that one edge received are ordered by their numbers, all others by the time at which their shards accepted them. The clocks of
-/// brokers differ by milliseconds, so this order is usual but not guaranteed. Within a shard, only the offset counts.
+/// Messages that one edge received are ordered by their numbers, all others by the time at which their shards accepted
+/// them. The clocks of brokers differ by milliseconds, so this order is usual but not guaranteed. Within a shard, only
+/// the offset counts.
 public struct PublishOrder: Equatable, Sendable {
   let time: Int64
   /// 0 if the publisher chose the key.

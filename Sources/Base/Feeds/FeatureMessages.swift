@@ -1,6 +1,7 @@
 public import Core
 
-/// Identifies a feature in requests, replies, log entries and snapshots. Each feature declares its own, and never changes it.
+/// Identifies a feature in requests, replies, log entries and snapshots. Each feature declares its own, and never
+/// changes it.
 public struct FeatureTag: Hashable, Coded {
   public static let blanks = [FeatureTag(0)]
 
@@ -11,8 +12,8 @@ public struct FeatureTag: Hashable, Coded {
   public func coded(by c: Coder) -> FeatureTag { FeatureTag(c.number(value)) }
 }
 
-/// A value that only its feature understands. Within a process it stays a value. It is encoded when it crosses a link or enters the log, and
-/// decoded when its feature asks for it.
+/// A value that only its feature understands. Within a process it stays a value. It is encoded when it crosses a link
+/// or enters the log, and decoded when its feature asks for it.
 public enum FeatureMessage: Coded {
   case value(any Coded)
   case encoded(Bytes)
@@ -47,7 +48,8 @@ public enum FeatureMessage: Coded {
 /// A request, answer or push of one feature.
 public protocol FeatureValue: Coded {
   static var feature: FeatureTag { get }
-  /// Whether links may delay it in favour of live messages. It then loses its order with the other messages of its feature.
+  /// Whether links may delay it in favour of live messages. It then loses its order with the other messages of its
+  /// feature.
   var isBulk: Bool { get }
   /// What a request does to the log. By default it `writes`, so a feature that says nothing is limited.
   var effect: FeatureEffect { get }
@@ -59,8 +61,9 @@ public enum FeatureEffect: Sendable {
   case reads
   /// The request is charged, and refused if the limit is used up.
   case writes
-  /// An acknowledgement or a deletion. It is never refused, so that a user can always receive and clean up. It is charged only to the first half of
-  /// the limit, because a user cannot avoid it, and could otherwise never publish again.
+  /// An acknowledgement or a deletion. It is never refused, so that a user can always receive and clean up. It is
+  /// charged only to the first half of the limit, because a user cannot avoid it, and could otherwise never publish
+  /// again.
   case releases
 }
 
@@ -79,7 +82,8 @@ public struct FeatureRequest: Sendable {
     case repeated
     /// Like `repeated`, and it does not overtake the unstored messages of its own turn or of earlier ones.
     case afterUnstored
-    /// Like `repeated`, and the leader that accepts it remembers the edge. When that leader is lost, the edge receives `ended`.
+    /// Like `repeated`, and the leader that accepts it remembers the edge. When that leader is lost, the edge receives
+    /// `ended`.
     case attaching
   }
 
@@ -108,7 +112,8 @@ public struct FeatureRequest: Sendable {
 public struct FeatureReply: Sendable {
   public enum Content: Sendable {
     case answer(Ticket, Result<FeatureMessage, ShardError>)
-    /// A message without a request. Each piece contains complete records of the log, in order. Links check them and do not copy them.
+    /// A message without a request. Each piece contains complete records of the log, in order. Links check them and do
+    /// not copy them.
     case push(FeatureMessage, pieces: [Bytes])
     /// The leader no longer remembers the edge, see `FeatureRequest.Routing.attaching`.
     case ended(ShardError)
@@ -141,10 +146,12 @@ public struct FeatureAnswer<Value: FeatureValue>: Sendable {
     self.result = result
   }
 
-  /// Nil unless the reply is an answer of this feature. If it does not decode, the request may still have had its effect. The node has logged the
-  /// reason when the reply arrived, see `ShardFeature.decode`.
+  /// Nil unless the reply is an answer of this feature. If it does not decode, the request may still have had its
+  /// effect. The node has logged the reason when the reply arrived, see `ShardFeature.decode`.
   public init?(_ reply: ShardReply) {
-    guard case .feature(let reply) = reply, reply.feature == Value.feature, case .answer(let ticket, let result) = reply.content else { return nil }
+    guard case .feature(let reply) = reply, reply.feature == Value.feature,
+      case .answer(let ticket, let result) = reply.content
+    else { return nil }
     let decoded = result.flatMap { (try? $0.decode(as: Value.self)).map { .success($0) } ?? .failure(.unknownOutcome) }
     self.init(shard: reply.shard, ticket: ticket, result: decoded)
   }
@@ -154,16 +161,22 @@ extension ShardReply {
   public static func answer<Value>(_ answer: FeatureAnswer<Value>) -> ShardReply {
     let isBulk = if case .success(let value) = answer.result { value.isBulk } else { false }
     return .feature(
-      FeatureReply(shard: answer.shard, feature: Value.feature, .answer(answer.ticket, answer.result.map { .value($0) }), isBulk: isBulk))
+      FeatureReply(
+        shard: answer.shard, feature: Value.feature, .answer(answer.ticket, answer.result.map { .value($0) }),
+        isBulk: isBulk))
   }
 
-  public static func push<Value: FeatureValue>(_ value: Value, pieces: [Bytes] = [], from shard: ShardID) -> ShardReply {
-    .feature(FeatureReply(shard: shard, feature: Value.feature, .push(.value(value), pieces: pieces), isBulk: value.isBulk))
+  public static func push<Value: FeatureValue>(_ value: Value, pieces: [Bytes] = [], from shard: ShardID) -> ShardReply
+  {
+    .feature(
+      FeatureReply(shard: shard, feature: Value.feature, .push(.value(value), pieces: pieces), isBulk: value.isBulk))
   }
 
   /// Nil unless this is a valid push of that type. The node has logged an invalid one when it arrived.
   public func pushed<Value: FeatureValue>(as type: Value.Type) -> (value: Value, pieces: [Bytes])? {
-    guard case .feature(let reply) = self, reply.feature == Value.feature, case .push(let message, let pieces) = reply.content else { return nil }
+    guard case .feature(let reply) = self, reply.feature == Value.feature,
+      case .push(let message, let pieces) = reply.content
+    else { return nil }
     return (try? message.decode(as: type)).map { ($0, pieces) }
   }
 }

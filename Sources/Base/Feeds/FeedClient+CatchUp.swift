@@ -26,7 +26,9 @@ struct FeedCatchUp {
 /// ```
 extension FeedClient {
   /// Whether everything up to `upTo` that matches the filter was pushed, from some offset on.
-  public func isCovered(_ filter: Filter) -> Bool { filterStates[filter].map { $0.liveFrom != nil || $0.resumesFrom != nil } ?? false }
+  public func isCovered(_ filter: Filter) -> Bool {
+    filterStates[filter].map { $0.liveFrom != nil || $0.resumesFrom != nil } ?? false
+  }
 
   /// Whether filters were live before the interruption, so that the feed must continue at `upTo`.
   func canResume(at liveFrom: Offset) -> Bool {
@@ -59,12 +61,14 @@ extension FeedClient {
   /// The next read to send to the shard, if one is needed.
   public mutating func nextCatchUpRead(for edge: EdgeReactorID, maximumBytes: Int) -> ShardRequest? {
     guard needsCatchUpRead else { return nil }
-    var filters = Array(filterStates.lazy.filter { $0.value.resumesFrom != nil }.map(\.key).prefix(FeedCatchUp.maximumFilters + 1))
+    var filters = Array(
+      filterStates.lazy.filter { $0.value.resumesFrom != nil }.map(\.key).prefix(FeedCatchUp.maximumFilters + 1))
     filters.sort { $0.bytes.precedes($1.bytes) }
     if filters.count > FeedCatchUp.maximumFilters || filters.isEmpty { filters = [FeedClient.allTopics] }
     let ticket = nextTicket()
     catchUp?.pendingRead = ticket
-    return ShardRequest(edge: edge, ticket: ticket, .read(ReadRequest(filters: filters, start: .after(upTo), maximumBytes: maximumBytes)))
+    return ShardRequest(
+      edge: edge, ticket: ticket, .read(ReadRequest(filters: filters, start: .after(upTo), maximumBytes: maximumBytes)))
   }
 
   private static let allTopics = try! Filter("#")
@@ -101,11 +105,13 @@ extension FeedClient {
     for filter in filterStates.keys { filterStates[filter]!.abandonResuming() }
   }
 
-  /// Ends the catch-up and returns the held pushes, or nil while earlier messages are missing. All filters are live afterwards.
+  /// Ends the catch-up and returns the held pushes, or nil while earlier messages are missing. All filters are live
+  /// afterwards.
   public mutating func finishCatchUp() -> [FeedPush]? {
     guard let done = catchUp, pendingChanges.isEmpty, upTo >= done.target else { return nil }
     catchUp = nil
-    for (filter, liveFrom) in done.pendingFilters where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil {
+    for (filter, liveFrom) in done.pendingFilters
+    where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil {
       // The reads included only the filters that were live before. A new filter is live from here.
       let start = filterStates[filter]!.resumesFrom ?? max(liveFrom, upTo)
       makeLive(filter, from: start)

@@ -1,17 +1,19 @@
 public import Core
 
-/// An edge's side of a feed: the stream of matching messages that one shard pushes to the edge. It stores the filters of the subscribers, the
-/// offset from which each filter is live, the offset that the feed has reached (`upTo`), and the latest pushes.
+/// An edge's side of a feed: the stream of matching messages that one shard pushes to the edge. It stores the filters
+/// of the subscribers, the offset from which each filter is live, the offset that the feed has reached (`upTo`), and
+/// the latest pushes.
 ///
 /// ```
 ///   hold(filter) ──▶ change() ──▶ shard ──▶ handle(reply) ──▶ liveFrom(filter)
 ///                                    └────▶ append(push)  ──▶ upTo, cache
 /// ```
 ///
-/// After an interruption the feed continues at `upTo`: it reads the missed messages (`FeedClient+CatchUp`) before it accepts newer ones.
+/// After an interruption the feed continues at `upTo`: it reads the missed messages (`FeedClient+CatchUp`) before it
+/// accepts newer ones.
 ///
-/// Invariant: everything after `liveFrom(filter)` and up to `upTo` that matches the filter was pushed, and all of it after `cache.floor` is
-/// still in the cache.
+/// Invariant: everything after `liveFrom(filter)` and up to `upTo` that matches the filter was pushed, and all of it
+/// after `cache.floor` is still in the cache.
 public struct FeedClient {
   struct FilterState {
     private enum Phase { case requested, live, interrupted }
@@ -123,7 +125,8 @@ public struct FeedClient {
     let removed = removals.removeFirst(atMost: FeedClient.filtersPerChange)
     let added = additions.removeFirst(atMost: FeedClient.filtersPerChange - removed.count)
     let change = ShardRequest(
-      edge: edge, ticket: nextTicket(), .interest(InterestChange(add: added, remove: removed, restarts: restarts, seen: upTo)))
+      edge: edge, ticket: nextTicket(),
+      .interest(InterestChange(add: added, remove: removed, restarts: restarts, seen: upTo)))
     restarts = false
     if !added.isEmpty { pendingChanges.append((change.ticket, added)) }
     for filter in added { lastAdditions[filter] = change.ticket }
@@ -176,7 +179,8 @@ public struct FeedClient {
     if filterStates[topic] != nil || removals.contains(topic) { closedTopics.insert(topic) }
   }
 
-  /// A record has no previous one in its topic. If the topic was closed, retention has deleted its messages, and the name is used again.
+  /// A record has no previous one in its topic. If the topic was closed, retention has deleted its messages, and the
+  /// name is used again.
   public mutating func topicBegins(_ topic: UnsafeRawBufferPointer) {
     guard !closedTopics.isEmpty, catchUp == nil else { return }
     closedTopics.remove(Filter(Topic(trusting: Bytes(copying: topic))))
@@ -221,7 +225,8 @@ public struct FeedClient {
     return lowest
   }
 
-  /// Whether the cache contains everything after `offset` that matches these filters, which must be held. Usually, none has to be looked up.
+  /// Whether the cache contains everything after `offset` that matches these filters, which must be held. Usually, none
+  /// has to be looked up.
   public func covers(_ filters: [Filter], after offset: Offset) -> Bool {
     if areAllFiltersLive, offset >= highestLiveFrom { return offset >= cache.floor }
     return coverage(of: filters).map { offset >= $0 } ?? false

@@ -1,6 +1,7 @@
 internal import Core
 
-/// Distinct filters in the order in which they were added, each with a value. Any of them can be removed without a search.
+/// Distinct filters in the order in which they were added, each with a value. Any of them can be removed without a
+/// search.
 struct FilterQueue<Value> {
   private var values: [Filter: Value] = [:]
   /// It may also contain filters that were removed.

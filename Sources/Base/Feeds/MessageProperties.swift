@@ -1,9 +1,10 @@
 public import Core
 
-/// What a publisher sends beside the payload: pairs of text such as trace context and CloudEvents attributes, a response topic, and
-/// correlation data.
+/// What a publisher sends beside the payload: pairs of text such as trace context and CloudEvents attributes, a
+/// response topic, and correlation data.
 ///
-/// A record stores them as MQTT 5.0 encodes them, whatever the publisher's protocol. So MQTT subscribers get these bytes as they are.
+/// A record stores them as MQTT 5.0 encodes them, whatever the publisher's protocol. So MQTT subscribers get these
+/// bytes as they are.
 ///
 /// ```
 ///  0  u8  1: this layout
@@ -33,14 +34,21 @@ public struct MessageProperties: Sendable {
   public init() {}
 
   public var isEmpty: Bool { pairs.isEmpty && responseTopic == nil && correlationData == nil }
-  public var size: Int { pairs.reduce((responseTopic?.count ?? 0) + (correlationData?.count ?? 0)) { $0 + 5 + $1.name.count + $1.value.count } }
+  public var size: Int {
+    pairs.reduce((responseTopic?.count ?? 0) + (correlationData?.count ?? 0)) {
+      $0 + 5 + $1.name.count + $1.value.count
+    }
+  }
 
   /// The first value with this name.
   public subscript(name: StaticString) -> Bytes? {
-    name.withUTF8Buffer { wanted in pairs.first { $0.name.withUnsafeBytes { $0.isEqual(to: UnsafeRawBufferPointer(wanted)) } }?.value }
+    name.withUTF8Buffer { wanted in
+      pairs.first { $0.name.withUnsafeBytes { $0.isEqual(to: UnsafeRawBufferPointer(wanted)) } }?.value
+    }
   }
 
-  /// The properties field of a record that is not published over MQTT; empty if there is nothing. `size` must be within its limit.
+  /// The properties field of a record that is not published over MQTT; empty if there is nothing. `size` must be within
+  /// its limit.
   public var encoded: Bytes {
     if isEmpty { return Bytes() }
     var buffer = ByteBuffer(capacity: size + 8)
@@ -96,10 +104,15 @@ public struct MessageProperties: Sendable {
     return Lease(milliseconds: UInt32(littleEndian: field.loadUnaligned(fromByteOffset: start, as: UInt32.self)))
   }
 
-  private static func end(of field: UnsafeRawBufferPointer) -> Int { field[1] == noQoS ? visit(field) { _, _, _ in } : field.count }
+  private static func end(of field: UnsafeRawBufferPointer) -> Int {
+    field[1] == noQoS ? visit(field) { _, _, _ in } : field.count
+  }
 
-  /// Calls `body` with the ranges of each name and value. Returns where the properties end. A wrong length cannot lead outside the field.
-  @discardableResult private static func visit(_ field: UnsafeRawBufferPointer, _ body: (Identifier, Range<Int>, Range<Int>) -> Void) -> Int {
+  /// Calls `body` with the ranges of each name and value. Returns where the properties end. A wrong length cannot lead
+  /// outside the field.
+  @discardableResult private static func visit(
+    _ field: UnsafeRawBufferPointer, _ body: (Identifier, Range<Int>, Range<Int>) -> Void
+  ) -> Int {
     func content(at start: Int) -> Range<Int>? {
       guard start + 2 <= field.count else { return nil }
       let end = start + 2 + (Int(field[start]) << 8 | Int(field[start + 1]))

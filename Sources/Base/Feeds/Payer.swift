@@ -12,8 +12,8 @@ public struct Payer: Hashable, Sendable {
   public init(_ value: UInt32) { self.value = value }
   public init(name: UnsafeRawBufferPointer) { value = UInt32(truncatingIfNeeded: StableHash.of(name)) }
 
-  /// Whether a payer that holds `own` of the `used` places may take another one. One payer can reach the limit alone, so there is a quarter more
-  /// for those that hold few.
+  /// Whether a payer that holds `own` of the `used` places may take another one. One payer can reach the limit alone,
+  /// so there is a quarter more for those that hold few.
   public static func hasRoom(used: Int, own: @autoclosure () -> Int, limit: Int) -> Bool {
     used < limit || (used - limit < limit / 4 && own() < limit / 8)
   }

@@ -7,9 +7,9 @@ public import Core
 ///            ── 2 ─▶ shard 7 ─── committed first ────▶ ┴─▶ PushSequencer ─▶ 1, 2
 /// ```
 ///
-/// A publisher can send a message before its previous one, which belongs to another shard, is committed. Such a message carries a mark.
-/// It waits until the previous one arrives, for at most `patience`: this edge may have no subscribers for the previous message. Messages
-/// without a mark, and messages of other shards, do not wait.
+/// A publisher can send a message before its previous one, which belongs to another shard, is committed. Such a message
+/// carries a mark. It waits until the previous one arrives, for at most `patience`: this edge may have no subscribers
+/// for the previous message. Messages without a mark, and messages of other shards, do not wait.
 public struct PushSequencer {
   public static let shortestWait = TimeSpan.milliseconds(2)
   public static let longestWait = TimeSpan.milliseconds(20)
@@ -33,7 +33,8 @@ public struct PushSequencer {
   /// When the first message stops waiting, or nil if none waits.
   public var deadline: Instant? { held.map { $0.since + patience }.min() }
 
-  /// How long a message waits for the previous one. Shards that commit at the same time differ by at most the duration of a commit.
+  /// How long a message waits for the previous one. Shards that commit at the same time differ by at most the duration
+  /// of a commit.
   public var patience: TimeSpan {
     min(max(TimeSpan(nanoseconds: 2 * commitTime.nanoseconds), PushSequencer.shortestWait), PushSequencer.longestWait)
   }
@@ -41,7 +42,8 @@ public struct PushSequencer {
   public mutating func add(_ push: FeedPush, at now: Instant, wallTime: WallTime) {
     if let first = push.pieces.first(where: { !$0.isEmpty }) {
       let accepted = first.withUnsafeBytes { RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).time }
-      let duration = min(max(0, wallTime.milliseconds - accepted.milliseconds), Int64(PushSequencer.longestWait.milliseconds))
+      let duration = min(
+        max(0, wallTime.milliseconds - accepted.milliseconds), Int64(PushSequencer.longestWait.milliseconds))
       commitTime.nanoseconds += (duration * 1_000_000 - commitTime.nanoseconds) / 8
     }
     if let index = held.firstIndex(where: { $0.push.shard == push.shard }) {
@@ -90,7 +92,8 @@ public struct PushSequencer {
       let shard = each.push.shard
       let visited = merge.visited(of: shard)
       let rest = merge.unvisited(of: shard)
-      guard let next = rest.first?.withUnsafeBytes({ RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).offset }) else {
+      guard let next = rest.first?.withUnsafeBytes({ RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).offset })
+      else {
         parts.append(each.push)
         return nil
       }

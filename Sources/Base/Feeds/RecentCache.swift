@@ -1,10 +1,10 @@
 public import Core
 
-/// The latest pushes of one feed, up to a maximum size. They are stored as the shared bytes in which they arrived, unless they are only a
-/// small part of those.
+/// The latest pushes of one feed, up to a maximum size. They are stored as the shared bytes in which they arrived,
+/// unless they are only a small part of those.
 ///
-/// The cache contains everything that the feed pushed after `floor`. A subscriber whose cursor is not below it needs no read from the
-/// shard. Finding a position is O(log pushes).
+/// The cache contains everything that the feed pushed after `floor`. A subscriber whose cursor is not below it needs no
+/// read from the shard. Finding a position is O(log pushes).
 public struct RecentCache {
   /// For each shard and reactor. Sufficient for ten thousand small messages.
   public static let defaultMaximumBytes = 2 << 20
@@ -34,7 +34,9 @@ public struct RecentCache {
   public mutating func append(_ pushed: [Bytes], upTo: Offset) {
     let before = pieces.count
     for records in pushed.compacted where !records.isEmpty {
-      if pieces.count > before { pieces[pieces.count - 1].upTo = Offset(RecordView(trusting: records.readPointer).offset.value - 1) }
+      if pieces.count > before {
+        pieces[pieces.count - 1].upTo = Offset(RecordView(trusting: records.readPointer).offset.value - 1)
+      }
       byteCount += records.count
       pieces.append(Piece(records: records, upTo: upTo))
     }
@@ -48,8 +50,8 @@ public struct RecentCache {
   /// Whether something was pushed after `offset`.
   public func hasPushes(after offset: Offset) -> Bool { !pieces.isEmpty && pieces[pieces.count - 1].upTo > offset }
 
-  /// Returns the records after `offset`, in order, and whether these are all. It stops when `maximumBytes` are reached. `offset` must
-  /// not be below `floor`.
+  /// Returns the records after `offset`, in order, and whether these are all. It stops when `maximumBytes` are reached.
+  /// `offset` must not be below `floor`.
   public func records(after offset: Offset, maximumBytes: Int) -> (pieces: [Bytes], isComplete: Bool) {
     var found: [Bytes] = []
     var count = 0
@@ -67,7 +69,8 @@ public struct RecentCache {
     return pieces.lowerBound { $0.upTo <= offset }..<pieces.count
   }
 
-  /// Calls `body` with every record after `offset`, in order, until `body` returns false. `offset` must not be below `floor`.
+  /// Calls `body` with every record after `offset`, in order, until `body` returns false. `offset` must not be below
+  /// `floor`.
   public func forEach(after offset: Offset, _ body: (RecordView) -> Bool) {
     for index in indices(after: offset) {
       let shouldContinue = pieces[index].records.withUnsafeBytes { bytes in

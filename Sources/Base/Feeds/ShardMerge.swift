@@ -55,14 +55,17 @@ public struct ShardMerge {
 
   public init() {}
 
-  /// Adds the records of a shard. Each piece contains complete records. `isComplete` is false if the shard has more records than these.
+  /// Adds the records of a shard. Each piece contains complete records. `isComplete` is false if the shard has more
+  /// records than these.
   public mutating func add(_ pieces: [Bytes], of shard: ShardID, isComplete: Bool = true) {
     if let source = Source(shard: shard, pieces: pieces, isComplete: isComplete) { sources.append(source) }
   }
 
-  /// Calls `body` for each record, in order, until it returns false. If `mustWait` returns true for the next record of a shard, the other
-  /// shards continue without it.
-  public mutating func forEach(mustWait: (ShardID, PublishOrder) -> Bool = { _, _ in false }, _ body: (ShardID, RecordView) -> Bool) -> End {
+  /// Calls `body` for each record, in order, until it returns false. If `mustWait` returns true for the next record of
+  /// a shard, the other shards continue without it.
+  public mutating func forEach(
+    mustWait: (ShardID, PublishOrder) -> Bool = { _, _ in false }, _ body: (ShardID, RecordView) -> Bool
+  ) -> End {
     while true {
       var next: Int?
       var isWaiting = false
@@ -87,7 +90,8 @@ public struct ShardMerge {
     guard let source = sources.first(where: { $0.shard == shard }) else { return [] }
     guard source.record != nil else { return source.pieces }
     let visitedPieces = Array(source.pieces[..<source.piece])
-    return source.position == 0 ? visitedPieces : visitedPieces + [source.pieces[source.piece].slice(0..<source.position)]
+    return source.position == 0
+      ? visitedPieces : visitedPieces + [source.pieces[source.piece].slice(0..<source.position)]
   }
 
   /// The records of a shard that were not visited.

@@ -1,7 +1,7 @@
 public import Core
 
-/// Everything that a shard sends to an edge. The replies and pushes of one shard arrive in the order in which they were sent, so
-/// "live from offset N" arrives before the first push after N.
+/// Everything that a shard sends to an edge. The replies and pushes of one shard arrive in the order in which they were
+/// sent, so "live from offset N" arrives before the first push after N.
 ///
 /// Only the replies that each publish causes are stored inline, so that a copy is cheap.
 public enum ShardReply: Sendable {
@@ -13,8 +13,8 @@ public enum ShardReply: Sendable {
   case push(FeedPush)
   /// Unstored messages. They follow the stored ones up to `upTo`, and move no feed.
   case unstored(FeedPush)
-  /// Why the broker wants no unstored messages; nil if it leads the shard and has pushed all earlier ones. With `electing`, it leads, but edges may
-  /// still be opening their feeds.
+  /// Why the broker wants no unstored messages; nil if it leads the shard and has pushed all earlier ones. With
+  /// `electing`, it leads, but edges may still be opening their feeds.
   indirect case unstoredAnswer(ShardID, ShardError?)
   /// The feed and all its filters have ended. The edge must open it again, at the leader that the error names.
   indirect case feedEnded(ShardID, ShardError)
@@ -28,7 +28,8 @@ public enum ShardReply: Sendable {
   /// The shard that sent this.
   public var shard: ShardID {
     switch self {
-    case .published(let shard, _), .feedEnded(let shard, _), .newLeader(_, let shard), .unstoredAnswer(let shard, _): shard
+    case .published(let shard, _), .feedEnded(let shard, _), .newLeader(_, let shard), .unstoredAnswer(let shard, _):
+      shard
     case .read(let reply): reply.shard
     case .history(let reply): reply.shard
     case .interest(let reply): reply.shard
@@ -60,7 +61,8 @@ public struct PublishResult: Sendable {
 
 /// Why a shard did not execute a request.
 public enum ShardError: Error, Sendable, Equatable {
-  /// `If-Match` named another offset than the newest one of the topic, which is given here. 0 means that the topic has no messages.
+  /// `If-Match` named another offset than the newest one of the topic, which is given here. 0 means that the topic has
+  /// no messages.
   case headMoved(Offset)
   /// The topic is closed, and accepts no more messages. Its last record has this offset.
   case topicClosed(Offset)
@@ -68,7 +70,8 @@ public enum ShardError: Error, Sendable, Equatable {
   case incomplete
   /// The disk is full, and nothing was written. Requests succeed again when there is space.
   case diskFull
-  /// The shard has no memory for another topic or a larger current value, or none for the publisher's owner. Nothing was written.
+  /// The shard has no memory for another topic or a larger current value, or none for the publisher's owner. Nothing
+  /// was written.
   case memoryFull
   /// The publisher's owner has as many bytes in the log as its retention rule allows. Nothing was written.
   case ownerFull
@@ -117,7 +120,8 @@ public struct ReadReply: Sendable {
     public var isCurrentValues: Bool
     /// Further current values follow those of this page. `ReadStart.values` reads them.
     public var hasMoreValues = false
-    /// The page comes from a replica that is not the leader, because no leader is known. Other replicas may have newer messages.
+    /// The page comes from a replica that is not the leader, because no leader is known. Other replicas may have newer
+    /// messages.
     public var isBehind: Bool
     /// Nothing that matches the filters can follow, because they name only topics that are closed.
     public var isLast: Bool
@@ -125,8 +129,8 @@ public struct ReadReply: Sendable {
     public var byteCount: Int { pieces.reduce(0) { $0 + $1.count } }
 
     public init(
-      pieces: [Bytes], upTo: Offset, committed: Offset, gap: ReadGap? = nil, isCurrentValues: Bool = false, isBehind: Bool = false,
-      isLast: Bool = false
+      pieces: [Bytes], upTo: Offset, committed: Offset, gap: ReadGap? = nil, isCurrentValues: Bool = false,
+      isBehind: Bool = false, isLast: Bool = false
     ) {
       self.isBehind = isBehind
       self.isLast = isLast
@@ -178,8 +182,8 @@ extension ReadGap: Coded {
   public func coded(by c: Coder) -> ReadGap {
     let reasons = Reason.allCases
     return ReadGap(
-      reason: reasons[c.number(reasons.prefix { $0 != reason }.count, atMost: reasons.count - 1)], from: Offset(c.number(from.value)),
-      to: c.value(to),
+      reason: reasons[c.number(reasons.prefix { $0 != reason }.count, atMost: reasons.count - 1)],
+      from: Offset(c.number(from.value)), to: c.value(to),
       skipped: c.optional(skipped, blank: 0, c.number))
   }
 }

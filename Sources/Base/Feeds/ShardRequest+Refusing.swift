@@ -1,7 +1,8 @@
 public import Core
 
 extension ShardRequest {
-  /// The reply of a shard that refuses this request. For a batch, it contains only the publishes that wait for an answer.
+  /// The reply of a shard that refuses this request. For a batch, it contains only the publishes that wait for an
+  /// answer.
   public func refused(_ refusal: ShardError, by shard: ShardID) -> ShardReply {
     switch operation {
     case .publish(let batch):
@@ -12,7 +13,8 @@ extension ShardRequest {
     case .history: return .history(HistoryReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .interest: return .feedEnded(shard, refusal)
     case .owned: return .owned(OwnedReply(shard: shard, ticket: ticket, result: .failure(refusal)))
-    case .feature(let request): return .feature(FeatureReply(shard: shard, feature: request.feature, .answer(ticket, .failure(refusal))))
+    case .feature(let request):
+      return .feature(FeatureReply(shard: shard, feature: request.feature, .answer(ticket, .failure(refusal))))
     }
   }
 }

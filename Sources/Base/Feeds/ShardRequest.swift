@@ -14,13 +14,15 @@ public struct ShardRequest: Sendable {
   public var ticket: Ticket
   public var payer: Payer
   public var operation: Operation
-  /// For a publish: an earlier batch of this edge is unanswered. A shard that has asked for that one again must not store this one before it.
+  /// For a publish: an earlier batch of this edge is unanswered. A shard that has asked for that one again must not
+  /// store this one before it.
   public var followsUnanswered = false
 
   /// All cases are one reference, so that a copy is cheap.
   public enum Operation: Sendable {
     case publish(PublishBatch)
-    /// Records that the leader pushes at once and does not store. Without records, it asks for an `unstoredAnswer`. Only the router sends it.
+    /// Records that the leader pushes at once and does not store. Without records, it asks for an `unstoredAnswer`.
+    /// Only the router sends it.
     indirect case unstored(Bytes)
     indirect case read(ReadRequest)
     indirect case history(HistoryRequest)
@@ -45,7 +47,8 @@ public struct ShardRequest: Sendable {
 /// The way from an edge to the shards: a direct call, the mailbox of another event loop, or a link to another node.
 public protocol ShardTransport: AnyObject {
   func send(_ request: ShardRequest, to shard: ShardID)
-  /// The topic of a client's message that its shard has just refused. Results do not contain it, so that they stay small.
+  /// The topic of a client's message that its shard has just refused. Results do not contain it, so that they stay
+  /// small.
   func removeTopic(ofRefused ticket: Ticket) -> Bytes?
   /// The size of the published records that have no result yet.
   var unansweredBytes: Int { get }
@@ -61,7 +64,8 @@ extension ShardTransport {
 
 /// Unstamped records that one edge reactor has collected for one shard in one turn of its event loop.
 ///
-/// Nothing changes a batch after it was sent for the first time. The router and the shard only read it, which makes `@unchecked Sendable` correct.
+/// Nothing changes a batch after it was sent for the first time. The router and the shard only read it, which makes
+/// `@unchecked Sendable` correct.
 public final class PublishBatch: @unchecked Sendable {
   /// The encoded records, in the order of `entries`.
   public var records: ByteBuffer
@@ -69,7 +73,8 @@ public final class PublishBatch: @unchecked Sendable {
   /// Whether its messages are not stored. Then the router takes its records, and answers it.
   public var isUnstored = false
 
-  /// The most bytes of records in a batch, unless it has only one record. Edges build no larger batch, and nodes accept none from each other.
+  /// The most bytes of records in a batch, unless it has only one record. Edges build no larger batch, and nodes accept
+  /// none from each other.
   public static let maximumBytes = 4 << 20
   public static let maximumRecords = maximumBytes / RecordLayout.headerSize
 
@@ -93,7 +98,9 @@ public struct PublishEntry: Sendable {
   /// The message belongs to the same request as the previous one. They must reach the shard in one batch.
   public var continuesRequest: Bool
 
-  public init(ticket: Ticket, length: Int, expectedHead: Offset? = nil, wantsAnswer: Bool = true, continuesRequest: Bool = false) {
+  public init(
+    ticket: Ticket, length: Int, expectedHead: Offset? = nil, wantsAnswer: Bool = true, continuesRequest: Bool = false
+  ) {
     self.ticket = ticket
     self.length = length
     self.expectedHead = expectedHead
@@ -110,8 +117,8 @@ public enum ReadStart: Sendable, Hashable {
   case latest
   /// At the oldest stored message.
   case earliest
-  /// No messages, but one empty record for each matching topic that the shard knows, even if all its messages have expired. Its offset is the
-  /// topic's newest one, and only those after this offset are returned.
+  /// No messages, but one empty record for each matching topic that the shard knows, even if all its messages have
+  /// expired. Its offset is the topic's newest one, and only those after this offset are returned.
   case topics(after: Offset)
   /// At the first message at or after this time.
   case time(WallTime)
@@ -119,11 +126,12 @@ public enum ReadStart: Sendable, Hashable {
   case last(Int)
   /// With the current (retained) value of every matching topic, then with everything after them.
   case current
-  /// With the remaining current values, after a page that did not contain all. `upTo` is that of the first page. Values that were replaced since then
-  /// are left out, because their replacements follow in the log.
+  /// With the remaining current values, after a page that did not contain all. `upTo` is that of the first page. Values
+  /// that were replaced since then are left out, because their replacements follow in the log.
   case values(after: Offset, upTo: Offset)
-  /// No messages, but one record whose payload is the shard's snapshot from this byte on. Position 0 begins a new snapshot, whose offset is `upTo`
-  /// of the page. `hasMoreValues` says that more follows, and the gap where the log begins. `overloaded` means that the reader must start again.
+  /// No messages, but one record whose payload is the shard's snapshot from this byte on. Position 0 begins a new
+  /// snapshot, whose offset is `upTo` of the page. `hasMoreValues` says that more follows, and the gap where the log
+  /// begins. `overloaded` means that the reader must start again.
   case state(at: Offset, position: UInt64)
 }
 
@@ -141,7 +149,8 @@ public struct ReadRequest: Sendable {
 }
 
 extension ShardError {
-  /// Retention or a deletion has removed the message at `HistoryRequest.before`, and all older ones. No feature has this tag.
+  /// Retention or a deletion has removed the message at `HistoryRequest.before`, and all older ones. No feature has
+  /// this tag.
   public static let positionGone = feature(FeatureTag(0), code: 2)
 }
 

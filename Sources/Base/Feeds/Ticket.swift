@@ -1,4 +1,5 @@
-/// Identifies a request at the event loop that has sent it. The reply contains the same ticket, which has no meaning for the shard.
+/// Identifies a request at the event loop that has sent it. The reply contains the same ticket, which has no meaning
+/// for the shard.
 public struct Ticket: Hashable, Sendable {
   public let owner: Owner
   /// Differs from the numbers of all unanswered requests of this owner.
@@ -30,12 +31,16 @@ public struct Ticket: Hashable, Sendable {
     @inlinable public static func connection(_ slot: UInt32) -> Owner { Owner(rawValue: firstConnection + slot) }
 
     /// Nil if the owner is not a connection.
-    @inlinable public var connectionSlot: UInt32? { rawValue >= Self.firstConnection ? rawValue - Self.firstConnection : nil }
+    @inlinable public var connectionSlot: UInt32? {
+      rawValue >= Self.firstConnection ? rawValue - Self.firstConnection : nil
+    }
   }
 
   // MARK: Between nodes
 
-  public init(_ value: UInt64) { self.init(Owner(rawValue: UInt32(truncatingIfNeeded: value >> 32)), UInt32(truncatingIfNeeded: value)) }
+  public init(_ value: UInt64) {
+    self.init(Owner(rawValue: UInt32(truncatingIfNeeded: value >> 32)), UInt32(truncatingIfNeeded: value))
+  }
 
   public var value: UInt64 { UInt64(owner.rawValue) << 32 | UInt64(number) }
 }

@@ -2,11 +2,11 @@ public import Core
 
 /// What a record does to its topic, apart from adding a message.
 ///
-/// It is encoded in the properties of the record. So one entry of the log contains the message and the change, and a record that is sent again
-/// after a failure has its effect once.
+/// It is encoded in the properties of the record. So one entry of the log contains the message and the change, and a
+/// record that is sent again after a failure has its effect once.
 ///
-/// A request with several messages has consecutive records. All but the last one are parts. Parts without their last record have no effect, and
-/// nobody can read them.
+/// A request with several messages has consecutive records. All but the last one are parts. Parts without their last
+/// record have no effect, and nobody can read them.
 ///
 /// ```
 ///  0  u8   2: this layout
@@ -41,12 +41,16 @@ public struct TopicChange: Sendable {
   }
 
   /// Whether a record has this layout.
-  @inlinable @inline(__always) public static func isIn(_ record: RecordView) -> Bool { record.properties.first == layout }
+  @inlinable @inline(__always) public static func isIn(_ record: RecordView) -> Bool {
+    record.properties.first == layout
+  }
 
   /// The change in a record; nil if there is none, or if it is not valid.
   public init?(_ record: RecordView) {
     let bytes = record.properties
-    guard bytes.count >= Self.headerSize, bytes[0] == Self.layout, let effect = Effect(rawValue: bytes[1]) else { return nil }
+    guard bytes.count >= Self.headerSize, bytes[0] == Self.layout, let effect = Effect(rawValue: bytes[1]) else {
+      return nil
+    }
     self.init(effect, index: UInt16(bytes[2]) | UInt16(bytes[3]) << 8)
     guard index < Self.maximumRecords else { return nil }
   }

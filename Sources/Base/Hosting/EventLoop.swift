@@ -39,8 +39,8 @@ public final class EventLoop<Application: EventLoopApplication> {
     timers = TimerWheel(now: now)
   }
 
-  /// Starts the application, and returns the step for the loop's thread. That runs one turn at a time, until `stop` is called or another thread
-  /// requests a stop through the mailbox.
+  /// Starts the application, and returns the step for the loop's thread. That runs one turn at a time, until `stop` is
+  /// called or another thread requests a stop through the mailbox.
   @inlinable
   public func begin(_ application: Application) -> () -> Sleep {
     application.started(on: self)
@@ -62,7 +62,8 @@ public final class EventLoop<Application: EventLoopApplication> {
   /// Requests another turn without sleeping, to continue unfinished work after other events have been handled.
   @inlinable public func requestImmediateTurn() { skipsNextSleep = true }
 
-  /// Requests a turn at this time, instead of the one that was requested before. Unlike a timer, it is not rounded to milliseconds.
+  /// Requests a turn at this time, instead of the one that was requested before. Unlike a timer, it is not rounded to
+  /// milliseconds.
   public func requestTurn(at deadline: Instant) { poller.wake(after: deadline - machine.monotonicTime()) }
 
   /// The monotonic time at this moment. Unlike `now`, it advances within a turn.

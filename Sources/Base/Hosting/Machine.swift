@@ -1,10 +1,12 @@
 public import Core
 
-/// The clocks, threads and addresses of the machine that a node runs on. Linux provides the real ones, and the simulator its own.
+/// The clocks, threads and addresses of the machine that a node runs on. Linux provides the real ones, and the
+/// simulator its own.
 public protocol Machine: AnyObject, Sendable {
   /// The time for measuring durations. It never goes back and is not affected by changes of the date.
   func monotonicTime() -> Instant
-  /// The time of the system clock, which can be wrong and can jump. For the current time, use `wallTime` of an event loop.
+  /// The time of the system clock, which can be wrong and can jump. For the current time, use `wallTime` of an event
+  /// loop.
   func systemTime() -> WallTime
   /// How long the machine has been suspended since it was started. Monotonic time does not include this.
   func suspendedTime() -> TimeSpan
@@ -23,14 +25,17 @@ public protocol Machine: AnyObject, Sendable {
 
   /// All IP addresses of the host, without duplicates. This can block for seconds, so never call it on an event loop.
   func resolve(_ address: Address) throws(SystemError) -> [SocketAddress]
-  /// Listens on all IP addresses of `address`. Returns the listeners of each loop. `unsentBytes` limits what the kernel holds for one connection.
+  /// Listens on all IP addresses of `address`. Returns the listeners of each loop. `unsentBytes` limits what the kernel
+  /// holds for one connection.
   func listen(on address: Address, loops: Int, unsentBytes: Int?) throws(SystemError) -> [[any Listener]]
   /// With `acceptsV4`, a socket on the unspecified IPv6 address also receives IPv4 datagrams.
   func bindDatagrams(to address: SocketAddress, acceptsV4: Bool) throws(SystemError) -> any DatagramSocket
 }
 
 extension Machine {
-  public func randomBytes(_ count: Int) -> [UInt8] { (0..<count).map { _ in UInt8(truncatingIfNeeded: randomNumber()) } }
+  public func randomBytes(_ count: Int) -> [UInt8] {
+    (0..<count).map { _ in UInt8(truncatingIfNeeded: randomNumber()) }
+  }
 }
 
 /// What a thread does after a step of its work.
@@ -41,7 +46,8 @@ public enum Sleep: Hashable, Sendable {
   case ended
 }
 
-/// A thread that works in steps and sleeps only between them. So the simulator can run all threads of all nodes on one of its own.
+/// A thread that works in steps and sleeps only between them. So the simulator can run all threads of all nodes on one
+/// of its own.
 public protocol MachineThread: AnyObject, Sendable {
   /// Calls `begin` on the new thread, and then the step that it returns, until that has ended.
   func start(_ begin: @escaping @Sendable () -> () -> Sleep) throws(SystemError)
@@ -51,13 +57,15 @@ public protocol MachineThread: AnyObject, Sendable {
   func join()
 }
 
-/// A thread that also wakes up when one of its sockets is ready. Except for the functions of `MachineThread`, only its own steps may use it.
+/// A thread that also wakes up when one of its sockets is ready. Except for the functions of `MachineThread`, only its
+/// own steps may use it.
 public protocol Poller: MachineThread {
   /// What ended the last sleep.
   var events: UnsafeBufferPointer<PollEvent> { get }
   func watch(_ descriptor: FileDescriptor, _ token: PollToken, _ interest: Interest) throws(SystemError)
   func unwatch(_ descriptor: FileDescriptor)
-  /// Ends a sleep after this time, instead of the one that was requested before. `Sleep` may be rounded up to milliseconds, but this is not.
+  /// Ends a sleep after this time, instead of the one that was requested before. `Sleep` may be rounded up to
+  /// milliseconds, but this is not.
   func wake(after span: TimeSpan)
 }
 

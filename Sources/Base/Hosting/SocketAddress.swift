@@ -44,16 +44,19 @@ public struct SocketAddress: Hashable, Sendable, CustomStringConvertible {
   /// Parses an IPv4 or IPv6 address without brackets and port. It never asks a name server.
   public init?(numericHost text: String) {
     guard text.contains(":") || text.contains(".") else { return nil }
-    let halves = (text.contains(":") ? text : "::ffff:\(text)").split(separator: "::", maxSplits: 1, omittingEmptySubsequences: false)
+    let halves = (text.contains(":") ? text : "::ffff:\(text)").split(
+      separator: "::", maxSplits: 1, omittingEmptySubsequences: false)
     guard let before = Self.groups(in: halves[0], isEnd: halves.count == 1),
       let after = halves.count == 2 ? Self.groups(in: halves[1], isEnd: true) : [],
       case let missing = 8 - before.count - after.count, halves.count == 2 ? missing > 0 : missing == 0
     else { return nil }
     let all = before + [UInt64](repeating: 0, count: missing) + after
-    self = .v6OrMappedV4(high: all[..<4].reduce(0) { $0 << 16 | $1 }, low: all[4...].reduce(0) { $0 << 16 | $1 }, port: 0)
+    self = .v6OrMappedV4(
+      high: all[..<4].reduce(0) { $0 << 16 | $1 }, low: all[4...].reduce(0) { $0 << 16 | $1 }, port: 0)
   }
 
-  /// The 16-bit groups of a part of an IPv6 address. At the end of the address, two of them can be written like an IPv4 address.
+  /// The 16-bit groups of a part of an IPv6 address. At the end of the address, two of them can be written like an IPv4
+  /// address.
   private static func groups(in text: Substring, isEnd: Bool) -> [UInt64]? {
     var words = text.isEmpty ? [] : text.split(separator: ":", omittingEmptySubsequences: false)
     var last: [UInt64] = []
@@ -68,10 +71,14 @@ public struct SocketAddress: Hashable, Sendable, CustomStringConvertible {
   }
 
   /// The 16 bytes of the address in IPv6 form. IPv4 addresses are IPv4-mapped.
-  public var v6Bits: (high: UInt64, low: UInt64) { family == .v4 ? (0, SocketAddress.v4MappedPrefix | high >> 32) : (high, low) }
+  public var v6Bits: (high: UInt64, low: UInt64) {
+    family == .v4 ? (0, SocketAddress.v4MappedPrefix | high >> 32) : (high, low)
+  }
 
   /// The same address, converted to IPv4 if it is IPv4-mapped. Dual-stack sockets report IPv4 peers in this form.
-  public var unmapped: SocketAddress { family == .v4 ? self : .v6OrMappedV4(high: high, low: low, scope: scope, port: port) }
+  public var unmapped: SocketAddress {
+    family == .v4 ? self : .v6OrMappedV4(high: high, low: low, scope: scope, port: port)
+  }
 
   /// The same address in IPv6 form, as dual-stack sockets require it.
   public var asV6: SocketAddress {
@@ -96,11 +103,16 @@ public struct SocketAddress: Hashable, Sendable, CustomStringConvertible {
 
   /// The address without port and brackets.
   public var host: String {
-    if family == .v4 { return [56, 48, 40, 32].map { (shift: UInt64) in String(high >> shift & 255) }.joined(separator: ".") }
+    if family == .v4 {
+      return [56, 48, 40, 32].map { (shift: UInt64) in String(high >> shift & 255) }.joined(separator: ".")
+    }
     if unmapped.family == .v4 { return "::ffff:" + unmapped.host }
-    let groups = [high, low].flatMap { half in [48, 32, 16, 0].map { (shift: UInt64) in String(half >> shift & 0xffff, radix: 16) } }
+    let groups = [high, low].flatMap { half in
+      [48, 32, 16, 0].map { (shift: UInt64) in String(half >> shift & 0xffff, radix: 16) }
+    }
     // The first of the longest runs of zeroes is left out (RFC 5952).
-    let run = groups.indices.map { $0..<(groups[$0...].firstIndex { $0 != "0" } ?? 8) }.max { $0.count < $1.count } ?? 0..<0
+    let run =
+      groups.indices.map { $0..<(groups[$0...].firstIndex { $0 != "0" } ?? 8) }.max { $0.count < $1.count } ?? 0..<0
     let parts = run.count < 2 ? [groups[...]] : [groups[..<run.lowerBound], groups[run.upperBound...]]
     let text = parts.map { $0.joined(separator: ":") }.joined(separator: "::")
     return scope == 0 ? text : "\(text)%\(scope)"

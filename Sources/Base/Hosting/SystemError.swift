@@ -12,7 +12,8 @@ public enum SystemError: Error, Hashable, CustomStringConvertible {
     case .failed(let call, _, let reason): "\(call): \(reason)"
     case .addressInUse(let address): "\(address) is already in use"
     case .addressUnavailable(let address): "\(address) is not an address of this machine"
-    case .permissionDenied(let address): "no permission to listen on \(address); by default, ports below 1024 need root or CAP_NET_BIND_SERVICE"
+    case .permissionDenied(let address):
+      "no permission to listen on \(address); by default, ports below 1024 need root or CAP_NET_BIND_SERVICE"
     case .unresolved(let host, let reason): "cannot resolve '\(host)': \(reason)"
     }
   }

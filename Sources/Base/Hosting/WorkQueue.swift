@@ -1,8 +1,8 @@
 internal import Core
 internal import Synchronization
 
-/// A queue of work for one thread. Any thread can add work. The work is stored in an array behind a lock, which is swapped out as a whole. The thread
-/// is woken only if it sleeps.
+/// A queue of work for one thread. Any thread can add work. The work is stored in an array behind a lock, which is
+/// swapped out as a whole. The thread is woken only if it sleeps.
 public final class WorkQueue<Work: Sendable>: Sendable {
   private struct State {
     var waiting: [Work] = []
@@ -66,9 +66,12 @@ public final class WorkQueue<Work: Sendable>: Sendable {
   }
 
   /// The work that waits now, together with the work that was dequeued last.
-  public var recentWork: (size: Int, parts: Int) { state.withLock { ($0.size + $0.dequeued.size, $0.parts + $0.dequeued.parts) } }
+  public var recentWork: (size: Int, parts: Int) {
+    state.withLock { ($0.size + $0.dequeued.size, $0.parts + $0.dequeued.parts) }
+  }
 
-  /// Returns whether the thread may sleep, because the waiting work is smaller than `size`. It is woken when the work has this size.
+  /// Returns whether the thread may sleep, because the waiting work is smaller than `size`. It is woken when the work
+  /// has this size.
   public func wait(forSize size: Int, evenIfEmpty: Bool) -> Bool {
     state.withLock { state in
       guard state.size < size, !state.isClosed, evenIfEmpty || !state.waiting.isEmpty else { return false }

@@ -62,7 +62,8 @@ extension ByteBuffer {
     let start = count
     append(text: number.description)
     let hasZeroFraction = withUnsafeBytes { bytes in
-      bytes.count - start > 2 && bytes[bytes.count - 1] == UInt8(ascii: "0") && bytes[bytes.count - 2] == UInt8(ascii: ".")
+      bytes.count - start > 2 && bytes[bytes.count - 1] == UInt8(ascii: "0")
+        && bytes[bytes.count - 2] == UInt8(ascii: ".")
     }
     if hasZeroFraction { truncate(to: count - 2) }
   }

@@ -15,13 +15,17 @@ public import Core
   }
 
   /// Writes a string. `append` must append only characters that need no escapes.
-  @inlinable @inline(__always) public mutating func plainText(_ name: StaticString, _ append: (inout ByteBuffer) -> Void) {
+  @inlinable @inline(__always) public mutating func plainText(
+    _ name: StaticString, _ append: (inout ByteBuffer) -> Void
+  ) {
     value(name) { $0.append(UInt8(ascii: "\"")) }
     append(&buffer)
     buffer.append(UInt8(ascii: "\""))
   }
 
-  @inlinable @inline(__always) public mutating func object(_ name: StaticString? = nil, _ members: (inout JSONBuilder) -> Void) {
+  @inlinable @inline(__always) public mutating func object(
+    _ name: StaticString? = nil, _ members: (inout JSONBuilder) -> Void
+  ) {
     if let name { writer.name(name, into: &buffer) }
     writer.beginObject(into: &buffer)
     members(&self)
@@ -49,7 +53,9 @@ public import Core
   }
 
   /// Writes a value that is JSON already. An empty one is left out.
-  public mutating func member(_ name: StaticString?, json: Bytes) { if !json.isEmpty { value(name) { $0.append(json) } } }
+  public mutating func member(_ name: StaticString?, json: Bytes) {
+    if !json.isEmpty { value(name) { $0.append(json) } }
+  }
 
   /// Adds the members of another object, which must be valid JSON without spaces around it.
   public mutating func members(of object: Bytes) { member(nil, json: object.slice(1..<object.count - 1)) }

@@ -40,7 +40,9 @@ extension JSONScanner {
     case UInt8(ascii: "u"):
       for index in start + 2..<start + 6 {
         guard index < bytes.byteCount else { throw JSONError(.endInsideString, in: bytes, at: bytes.byteCount) }
-        guard bytes.byte(at: index).isHexadecimalDigit else { throw JSONError(.invalidUnicodeEscape, in: bytes, at: start) }
+        guard bytes.byte(at: index).isHexadecimalDigit else {
+          throw JSONError(.invalidUnicodeEscape, in: bytes, at: start)
+        }
       }
       return start + 6
     default: throw JSONError(.invalidEscape, in: bytes, at: start)

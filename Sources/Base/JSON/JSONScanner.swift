@@ -59,7 +59,9 @@ enum JSONScanner {
           continue value
         case (UInt8(ascii: ","), false):
           at = skipSpace(bytes, from: at + 1)
-          if at < count, bytes.byte(at: at) == UInt8(ascii: "]") { throw JSONError(.commaWithoutValue, in: bytes, at: at) }
+          if at < count, bytes.byte(at: at) == UInt8(ascii: "]") {
+            throw JSONError(.commaWithoutValue, in: bytes, at: at)
+          }
           continue value
         case (UInt8(ascii: "}"), true), (UInt8(ascii: "]"), false):
           at += 1
@@ -119,11 +121,15 @@ enum JSONScanner {
     if bytes.byte(at: at) == UInt8(ascii: "-") { at += 1 }
     let first = at
     at = try skipDigits(bytes, from: at)
-    if bytes.byte(at: first) == UInt8(ascii: "0"), at > first + 1 { throw JSONError(.leadingZero, in: bytes, at: first) }
+    if bytes.byte(at: first) == UInt8(ascii: "0"), at > first + 1 {
+      throw JSONError(.leadingZero, in: bytes, at: first)
+    }
     if at < bytes.byteCount, bytes.byte(at: at) == UInt8(ascii: ".") { at = try skipDigits(bytes, from: at + 1) }
     if at < bytes.byteCount, bytes.byte(at: at) | 0x20 == UInt8(ascii: "e") {
       at += 1
-      if at < bytes.byteCount, bytes.byte(at: at) == UInt8(ascii: "+") || bytes.byte(at: at) == UInt8(ascii: "-") { at += 1 }
+      if at < bytes.byteCount, bytes.byte(at: at) == UInt8(ascii: "+") || bytes.byte(at: at) == UInt8(ascii: "-") {
+        at += 1
+      }
       at = try skipDigits(bytes, from: at)
     }
     return at

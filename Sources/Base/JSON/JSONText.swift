@@ -8,8 +8,12 @@ public enum JSONText {
   }
 
   /// Appends the decoded string at `range` as UTF-8. The range includes the quotes.
-  public static func decodeString(_ bytes: RawSpan, _ range: Range<Int>, into buffer: inout ByteBuffer) throws(JSONError) {
-    precondition(range.count >= 2 && bytes.byte(at: range.lowerBound) == UInt8(ascii: "\""), "the range must contain a string value")
+  public static func decodeString(_ bytes: RawSpan, _ range: Range<Int>, into buffer: inout ByteBuffer)
+    throws(JSONError)
+  {
+    precondition(
+      range.count >= 2 && bytes.byte(at: range.lowerBound) == UInt8(ascii: "\""),
+      "the range must contain a string value")
     try decode(bytes, range.lowerBound + 1..<range.upperBound - 1, into: &buffer)
   }
 
@@ -48,7 +52,9 @@ public enum JSONText {
     let expected = UnsafeRawBufferPointer(start: name.utf8Start, count: name.utf8CodeUnitCount)
     if !member.nameIsEscaped {
       guard member.name.count == expected.count else { return false }
-      for index in 0..<expected.count where bytes.byte(at: member.name.lowerBound + index) != expected[index] { return false }
+      for index in 0..<expected.count where bytes.byte(at: member.name.lowerBound + index) != expected[index] {
+        return false
+      }
       return true
     }
     var decoded = ByteBuffer()

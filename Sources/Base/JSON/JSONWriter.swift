@@ -21,8 +21,12 @@ public struct JSONWriter {
     followsName = false
   }
 
-  @inlinable @inline(__always) public mutating func beginObject(into buffer: inout ByteBuffer) { open(UInt8(ascii: "{"), into: &buffer) }
-  @inlinable @inline(__always) public mutating func endObject(into buffer: inout ByteBuffer) { close(UInt8(ascii: "}"), into: &buffer) }
+  @inlinable @inline(__always) public mutating func beginObject(into buffer: inout ByteBuffer) {
+    open(UInt8(ascii: "{"), into: &buffer)
+  }
+  @inlinable @inline(__always) public mutating func endObject(into buffer: inout ByteBuffer) {
+    close(UInt8(ascii: "}"), into: &buffer)
+  }
   public mutating func beginArray(into buffer: inout ByteBuffer) { open(UInt8(ascii: "["), into: &buffer) }
   public mutating func endArray(into buffer: inout ByteBuffer) { close(UInt8(ascii: "]"), into: &buffer) }
 
@@ -34,7 +38,8 @@ public struct JSONWriter {
     target.storeBytes(of: UInt8(ascii: ","), as: UInt8.self)
     target.storeBytes(of: UInt8(ascii: "\""), toByteOffset: start - 1, as: UInt8.self)
     (target + start).copyMemory(from: name.utf8Start, byteCount: length)
-    target.storeBytes(of: (UInt8(ascii: "\""), UInt8(ascii: ":")), toByteOffset: start + length, as: (UInt8, UInt8).self)
+    target.storeBytes(
+      of: (UInt8(ascii: "\""), UInt8(ascii: ":")), toByteOffset: start + length, as: (UInt8, UInt8).self)
     buffer.advance(start + length + 2)
     needsComma = false
     followsName = true

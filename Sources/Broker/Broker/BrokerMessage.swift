@@ -1,9 +1,9 @@
-public import Raft
 public import Core
 public import Disks
 public import Feeds
 public import Journal
 public import Placement
+public import Raft
 public import Replica
 
 /// The mailbox messages for a reactor's shards.
@@ -30,7 +30,8 @@ public enum BrokerMessage: Sendable {
   indirect case readCompleted(ShardID, ReadTicket, Result<CheckedRead, DiskError>)
 }
 
-/// A replica on its way from the thread that has created it to its event loop. That thread keeps no reference, which makes `@unchecked Sendable` correct.
+/// A replica on its way from the thread that has created it to its event loop. That thread keeps no reference, which
+/// makes `@unchecked Sendable` correct.
 public struct CreatedReplica: @unchecked Sendable {
   let shard: HostedShard
   let output: ReplicaOutput

@@ -6,8 +6,8 @@ internal import Placement
 internal import Raft
 internal import Replica
 
-/// Creates and deletes replicas while the node runs. That takes up to a dozen syncs. On a slow disk, an event loop that waited for them would lose
-/// the leadership of its other shards, so another thread does.
+/// Creates and deletes replicas while the node runs. That takes up to a dozen syncs. On a slow disk, an event loop that
+/// waited for them would lose the leadership of its other shards, so another thread does.
 ///
 /// ```
 ///   leader's first message ─▶ create an empty replica; it becomes a member when the log contains the change
@@ -24,7 +24,8 @@ extension BrokerReactor {
       guard !store.isStopping else { return }
       let result = Result { () throws(BrokerError) in
         var output = ReplicaOutput()
-        let shard = try HostedShard(opening: id, isNewHere: true, in: store, settings, seed: seed, at: now, into: &output)
+        let shard = try HostedShard(
+          opening: id, isNewHere: true, in: store, settings, seed: seed, at: now, into: &output)
         do throws(DataDirectoryError) { try store.heldShards?.add(id) } catch { throw .directory(error) }
         return CreatedReplica(shard: shard, output: output)
       }
@@ -65,7 +66,9 @@ extension BrokerReactor {
       // No other replica has its diverged messages, so an operator must decide.
       if case .diverged = status.condition { return }
       // If this replica knows of a newer term or entry, it may be a member again.
-      guard !status.isServing, status.raft.term <= term, status.raft.term < term || status.raft.last <= last else { return }
+      guard !status.isServing, status.raft.term <= term, status.raft.term < term || status.raft.last <= last else {
+        return
+      }
       deleteReplica(shard)
     }
   }
@@ -77,8 +80,11 @@ extension BrokerReactor {
     changedShards.removeAll { $0 === shard }
     journalBatches.removeAll { $0.journal == id.index }
     shardsWaitingForFiles.insert(id)
-    // The writes and reads in progress end first. A crash before the list is changed only brings the whole replica back.
-    journals.detach(id.index) { [store, delete = deletion(of: id)] in store.reader.perform { store.folders.perform(delete) } }
+    // The writes and reads in progress end first. A crash before the list is changed only brings the whole replica
+    // back.
+    journals.detach(id.index) { [store, delete = deletion(of: id)] in
+      store.reader.perform { store.folders.perform(delete) }
+    }
     onReplicaChange(id, .deleted)
   }
 
@@ -103,7 +109,8 @@ extension BrokerReactor {
 
   /// The replica is no longer reported, so no leader repeats its order.
   func repeatFailedDeletions(at now: Instant) {
-    for id in deletionRetries.filter({ $0.value.isDue(at: now) }).keys.sorted() where shardsWaitingForFiles.insert(id).inserted {
+    for id in deletionRetries.filter({ $0.value.isDue(at: now) }).keys.sorted()
+    where shardsWaitingForFiles.insert(id).inserted {
       store.folders.perform(deletion(of: id))
     }
   }

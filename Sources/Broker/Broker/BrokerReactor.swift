@@ -1,7 +1,7 @@
 public import Core
 public import Disks
-public import Feeds
 internal import FeatureKit
+public import Feeds
 internal import Hosting
 internal import Journal
 public import Placement
@@ -15,8 +15,8 @@ public import Replica
 /// mailbox ──▶ receive ──▶ replicas ──▶ finishTurn ──▶ journal thread, read thread, edges
 /// ```
 ///
-/// It must only be used on its reactor's thread. Call `open`, then `receive`, `continueReads` and `finishTurn` in every turn and `tick`
-/// regularly. To stop, call `close` and continue with turns and ticks until `isClosed`.
+/// It must only be used on its reactor's thread. Call `open`, then `receive`, `continueReads` and `finishTurn` in every
+/// turn and `tick` regularly. To stop, call `close` and continue with turns and ticks until `isClosed`.
 public final class BrokerReactor {
   private let shards: [ShardID]
   let store: BrokerStore
@@ -172,7 +172,8 @@ public final class BrokerReactor {
     return DiskSpace(level: space.level, freeBytes: hasUsedShare ? 0 : space.freeBytes - pending)
   }
 
-  /// Keeps space for the growth of all snapshots, and for the largest one a second time, because it is written before the old one is deleted.
+  /// Keeps space for the growth of all snapshots, and for the largest one a second time, because it is written before
+  /// the old one is deleted.
   private func reserveSpaceForSnapshots() {
     guard !hosted.isEmpty else { return }
     let sizes = hosted.map { $0.replica.snapshotSizes }
@@ -197,7 +198,8 @@ public final class BrokerReactor {
   /// While this is true, the next turn should follow at once.
   public var hasQueuedReads: Bool { !readingShards.isEmpty }
 
-  /// Call this once in every turn. The reads that wait get one allowance, and those that arrive until the next call get another.
+  /// Call this once in every turn. The reads that wait get one allowance, and those that arrive until the next call get
+  /// another.
   public func continueReads(at now: Instant, wall: WallTime) {
     readAllowance.renew()
     while !readingShards.isEmpty, !readAllowance.isUsedUp {
@@ -243,7 +245,8 @@ public final class BrokerReactor {
     for index in first..<first + hosted.count {
       let shard = hosted[index % hosted.count]
       let allowance = MaintenanceAllowance(
-        mayBeginSnapshot: !isEncoding, mayTrim: shard.id.index % Self.ticksPerTrim == trimTurn, mayErase: erasing == nil || erasing == shard.id)
+        mayBeginSnapshot: !isEncoding, mayTrim: shard.id.index % Self.ticksPerTrim == trimTurn,
+        mayErase: erasing == nil || erasing == shard.id)
       shard.replica.allow(allowance)
       shard.replica.diskSpace = space
       shard.replica.isTimeUsable = isTimeUsable
@@ -258,13 +261,16 @@ public final class BrokerReactor {
       }
       collectOutput(of: shard)
     }
-    if let shard = checkPace.advance(hosted, loops: store.directory.reserve.userCount, at: now, into: &output) { collectOutput(of: shard) }
+    if let shard = checkPace.advance(hosted, loops: store.directory.reserve.userCount, at: now, into: &output) {
+      collectOutput(of: shard)
+    }
   }
 
   /// While this is true, call `continueSnapshot` about every millisecond.
   public var isEncodingSnapshot: Bool { hosted.contains { $0.replica.isEncodingSnapshot } }
 
-  /// Encodes a small part of a large snapshot, so that messages wait only briefly. After a long turn, the part is larger.
+  /// Encodes a small part of a large snapshot, so that messages wait only briefly. After a long turn, the part is
+  /// larger.
   public func continueSnapshot(at now: Instant) {
     let elapsed = now - exchange(&lastSnapshot.continuedAt, with: now)
     let bytes = min(Int(elapsed.nanoseconds) / Self.nanosecondsPerSnapshotByte, Self.largestSnapshotPart)
@@ -348,7 +354,9 @@ public final class BrokerReactor {
     let id = shard.id
     let directory = shard.directory
     for read in shard.reads {
-      store.reader.perform { post(.readCompleted(id, read.ticket, directory.read(read.plan).map { CheckedRead($0, of: read.plan) })) }
+      store.reader.perform {
+        post(.readCompleted(id, read.ticket, directory.read(read.plan).map { CheckedRead($0, of: read.plan) }))
+      }
     }
     shard.readsInProgress += shard.reads.count
     shard.reads.clear()

@@ -25,14 +25,15 @@ public struct BrokerSettings: Sendable {
   public var ownEdge = EdgeReactorID(0)
 
   public var isClustered = false
-  /// The voters with which a shard of this data directory was created, until they are stored with the shard. A replica without any takes its members
-  /// from its disk, or waits for its leader.
+  /// The voters with which a shard of this data directory was created, until they are stored with the shard. A replica
+  /// without any takes its members from its disk, or waits for its leader.
   public var firstVoters: @Sendable (ShardID) -> [NodeID] = { _ in [] }
 
   public init() {}
 }
 
-/// Sees what the replicas of a node do, and changes nothing. The simulator checks the guarantees with it. It is called on their event loops.
+/// Sees what the replicas of a node do, and changes nothing. The simulator checks the guarantees with it. It is called
+/// on their event loops.
 package protocol BrokerObserver: AnyObject, Sendable {
   func started(_ broker: BrokerReactor)
   func received(_ request: ShardRequest, for shard: ShardID)

@@ -19,11 +19,11 @@ public final class BrokerStore: Sendable {
   private let heldShardsIfClustered = Mutex<HeldShards?>(nil)
   private let stopping = Atomic(false)
 
-  /// Starts the threads. `onGroupLogError` is called on any thread when journals have to continue without a group log, and
-  /// `onShortage` while writes wait for file descriptors.
+  /// Starts the threads. `onGroupLogError` is called on any thread when journals have to continue without a group log,
+  /// and `onShortage` while writes wait for file descriptors.
   public convenience init(
-    _ directory: DataDirectory, on machine: any Machine, settings: BrokerSettings, onGroupLogError: @escaping @Sendable (DiskError) -> Void,
-    onShortage: @escaping @Sendable (DiskError) -> Void
+    _ directory: DataDirectory, on machine: any Machine, settings: BrokerSettings,
+    onGroupLogError: @escaping @Sendable (DiskError) -> Void, onShortage: @escaping @Sendable (DiskError) -> Void
   ) throws(SystemError) {
     self.init(
       directory,
@@ -34,7 +34,10 @@ public final class BrokerStore: Sendable {
       try DiskProbe(in: directory, on: machine))
   }
 
-  private init(_ directory: DataDirectory, _ journals: JournalThread, _ reader: Worker, _ folders: Worker, _ watch: DiskWatch, _ probe: DiskProbe) {
+  private init(
+    _ directory: DataDirectory, _ journals: JournalThread, _ reader: Worker, _ folders: Worker, _ watch: DiskWatch,
+    _ probe: DiskProbe
+  ) {
     self.directory = directory
     self.journals = journals
     self.reader = reader
@@ -57,7 +60,9 @@ public final class BrokerStore: Sendable {
   var isStopping: Bool { stopping.load(ordering: .relaxed) }
 
   /// Replaces a state file on another thread, and calls `done` there.
-  public func write(_ file: DataDirectory.StateFile, _ text: String, then done: @escaping @Sendable (DataDirectoryError?) -> Void) {
+  public func write(
+    _ file: DataDirectory.StateFile, _ text: String, then done: @escaping @Sendable (DataDirectoryError?) -> Void
+  ) {
     folders.perform { [directory] in
       do throws(DataDirectoryError) { try directory.write(file, text) } catch { return done(error) }
       done(nil)

@@ -1,7 +1,8 @@
 internal import Core
 internal import Replica
 
-/// Lets the shards of an event loop check their files one after the other, so slowly that the disk has time for everything else.
+/// Lets the shards of an event loop check their files one after the other, so slowly that the disk has time for
+/// everything else.
 struct CheckPace {
   /// For all event loops of a broker together.
   static let bytesPerSecond = 5 << 20
@@ -10,7 +11,9 @@ struct CheckPace {
   private var nextReadAt = Instant.zero
 
   /// Requests at most one read. Returns the shard that has done so. `loops` is the number of event loops with shards.
-  mutating func advance(_ shards: [HostedShard], loops: Int, at now: Instant, into output: inout ReplicaOutput) -> HostedShard? {
+  mutating func advance(_ shards: [HostedShard], loops: Int, at now: Instant, into output: inout ReplicaOutput)
+    -> HostedShard?
+  {
     guard now >= nextReadAt else { return nil }
     for index in current..<current + shards.count {
       let shard = shards[index % shards.count]

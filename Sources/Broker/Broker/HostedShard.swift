@@ -14,7 +14,8 @@ final class HostedShard {
   /// The number of batches that the journal thread has not completed yet.
   var batchesInProgress = 0
   var readsInProgress = 0
-  /// The ticks since the disk last completed a pending write, and a pending read. Unlike a clock, they stop while the process is paused.
+  /// The ticks since the disk last completed a pending write, and a pending read. Unlike a clock, they stop while the
+  /// process is paused.
   var ticksWithoutWrite = 0
   var ticksWithoutRead = 0
   /// The replica's `appendedCount` when batches were last submitted.
@@ -32,8 +33,8 @@ final class HostedShard {
 
   /// Opens the replica's files, and waits for the disk.
   convenience init(
-    opening id: ShardID, isNewHere: Bool, in store: BrokerStore, _ settings: BrokerSettings, seed: UInt64, at now: Instant,
-    into output: inout ReplicaOutput
+    opening id: ShardID, isNewHere: Bool, in store: BrokerStore, _ settings: BrokerSettings, seed: UInt64,
+    at now: Instant, into output: inout ReplicaOutput
   ) throws(BrokerError) {
     let directory: DirectoryHandle
     do throws(DataDirectoryError) {
@@ -56,7 +57,8 @@ final class HostedShard {
     if isNewHere { journal.allowsNewLog = true }
     let replica: ShardReplica
     do throws(ReplicaOpenError) {
-      replica = try ReplicaOpener.open(replicaSettings, journal: journal, disk: &disk, seed: seed ^ UInt64(id.value), at: now, into: &output)
+      replica = try ReplicaOpener.open(
+        replicaSettings, journal: journal, disk: &disk, seed: seed ^ UInt64(id.value), at: now, into: &output)
     } catch { throw .shard(id, error) }
     self.init(id: id, replica: replica, directory: directory)
   }

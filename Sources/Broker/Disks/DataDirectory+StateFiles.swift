@@ -21,7 +21,8 @@ extension DataDirectory {
   public enum ShardOrigin: String, Sendable {
     /// The node has always been standalone, so it is the only member of every shard.
     case standalone = "standalone\n"
-    /// The node was standalone or restored. Its shards have their members on disk, but it has not met the brokers that it expects yet.
+    /// The node was standalone or restored. Its shards have their members on disk, but it has not met the brokers that
+    /// it expects yet.
     case growing = "growing\n"
     /// Each shard has its members on disk, or gets them from its leader.
     case cluster = "cluster\n"

@@ -44,7 +44,9 @@ public final class DataDirectory: Sendable {
       return DiskReserve(in: directory)
     }
     self.reserve = reserve
-    root = try Self.mappingDiskErrors(path) { () throws(DiskError) in try DirectoryHandle(path: path, in: files, reserve: reserve) }
+    root = try Self.mappingDiskErrors(path) { () throws(DiskError) in
+      try DirectoryHandle(path: path, in: files, reserve: reserve)
+    }
     // Check the format before creating the lock file, so that a directory with other data stays unchanged.
     try Self.checkFormat(of: root)
     lock = try DirectoryLock(in: root, holder: holder)
@@ -56,7 +58,8 @@ public final class DataDirectory: Sendable {
   /// Returns why a node could not use the existing directory at `path`, or nil if it could. Changes nothing.
   public static func problem(at path: String, in files: any FileSystem) -> DataDirectoryError? {
     do throws(DataDirectoryError) {
-      try checkFormat(of: try mappingDiskErrors(path) { () throws(DiskError) in try DirectoryHandle(path: path, in: files) })
+      try checkFormat(
+        of: try mappingDiskErrors(path) { () throws(DiskError) in try DirectoryHandle(path: path, in: files) })
       return nil
     } catch {
       return error
@@ -65,17 +68,21 @@ public final class DataDirectory: Sendable {
 
   /// Opens the directory of a shard. Creates it if necessary.
   public func shard(_ id: ShardID) throws(DataDirectoryError) -> DirectoryHandle {
-    try Self.mappingDiskErrors(Self.path(of: id, in: path)) { () throws(DiskError) in try root.directory(of: id, creating: true) }
+    try Self.mappingDiskErrors(Self.path(of: id, in: path)) { () throws(DiskError) in
+      try root.directory(of: id, creating: true)
+    }
   }
 
   /// Stores a changed identity.
   public func save(_ identity: NodeIdentity) throws(DataDirectoryError) {
-    try Self.mappingDiskErrors(path) { () throws(DiskError) in try root.replace(Self.identityName, text: identity.text) }
+    try Self.mappingDiskErrors(path) { () throws(DiskError) in try root.replace(Self.identityName, text: identity.text)
+    }
   }
 
   static func path(of shard: ShardID, in root: String) -> String { "\(root)/\(shardsName)/\(shard)" }
 
-  /// A process that was killed can have changed directories without syncing them. This one must not rely on what a power cut can still undo.
+  /// A process that was killed can have changed directories without syncing them. This one must not rely on what a
+  /// power cut can still undo.
   private static func syncDirectories(_ root: DirectoryHandle) throws(DataDirectoryError) {
     try mappingDiskErrors(root.path) { () throws(DiskError) in
       let shards = "\(root.path)/\(shardsName)"
@@ -114,7 +121,9 @@ public final class DataDirectory: Sendable {
     // An interrupted first start leaves only these files.
     let ours = [DirectoryLock.name, formatName + DirectoryHandle.temporarySuffix, "lost+found"]
     let names = try mappingDiskErrors(root.path) { () throws(DiskError) in try root.entries.list().map(\.name) }
-    if let stranger = names.filter({ !ours.contains($0) }).min() { throw .notADataDirectory(root.path, holds: stranger) }
+    if let stranger = names.filter({ !ours.contains($0) }).min() {
+      throw .notADataDirectory(root.path, holds: stranger)
+    }
   }
 
   /// Creates format, identity and shards in this order. So if shards exist without an identity, the identity was lost.

@@ -22,7 +22,8 @@ enum DataFormat {
 
   static func compatibility(of text: String) -> Compatibility {
     let lines = text.split(separator: "\n", omittingEmptySubsequences: false)
-    guard text.hasSuffix("\n"), lines[0].hasPrefix("tidings "), let number = Int(lines[0].dropFirst(8)), number > 0 else { return .unknown }
+    guard text.hasSuffix("\n"), lines[0].hasPrefix("tidings "), let number = Int(lines[0].dropFirst(8)), number > 0
+    else { return .unknown }
     if number < newest { return .older }
     if number == newest { return .current }
     let prefix = "needs release "

@@ -20,7 +20,9 @@ public final class DirectoryHandle: Sendable {
   private static let maximumTextBytes = 64 << 10
 
   /// Opens an existing directory.
-  public convenience init(path: String, in files: any FileSystem, shard: ShardID? = nil, reserve: DiskReserve? = nil) throws(DiskError) {
+  public convenience init(path: String, in files: any FileSystem, shard: ShardID? = nil, reserve: DiskReserve? = nil)
+    throws(DiskError)
+  {
     self.init(try files.directory(at: path), path: path, files: files, shard: shard, reserve: reserve)
   }
 
@@ -86,14 +88,22 @@ public final class DirectoryHandle: Sendable {
   }
 
   /// The content of a small text file; nil if the file does not exist.
-  func text(of name: String) throws(DiskError) -> String? { try openIfPresent(name, .read)?.text(atMost: Self.maximumTextBytes) }
+  func text(of name: String) throws(DiskError) -> String? {
+    try openIfPresent(name, .read)?.text(atMost: Self.maximumTextBytes)
+  }
 
-  /// Reads the bytes of a plan. Blocks the calling thread. The error can be `missing` because retention removed the file after the plan was made.
+  /// Reads the bytes of a plan. Blocks the calling thread. The error can be `missing` because retention removed the
+  /// file after the plan was made.
   public func read(_ plan: ReadPlan) -> Result<Bytes, DiskError> {
     let first = readOnce(plan)
-    // A bad sector is damage that a new copy repairs. A disk that fails all reads may recover, and a new copy on it would be of no use.
-    guard case .failure(let error) = first, error.kind == .failed || error.kind == .notPermitted, canReadMark else { return first }
-    return readOnce(plan).mapError { $0.kind == error.kind ? DiskError(.unreadable, operation: "read", file: plan.file, code: $0.code) : $0 }
+    // A bad sector is damage that a new copy repairs. A disk that fails all reads may recover, and a new copy on it
+    // would be of no use.
+    guard case .failure(let error) = first, error.kind == .failed || error.kind == .notPermitted, canReadMark else {
+      return first
+    }
+    return readOnce(plan).mapError {
+      $0.kind == error.kind ? DiskError(.unreadable, operation: "read", file: plan.file, code: $0.code) : $0
+    }
   }
 
   private func readOnce(_ plan: ReadPlan) -> Result<Bytes, DiskError> {
@@ -110,11 +120,15 @@ public final class DirectoryHandle: Sendable {
 
   private var canReadMark: Bool {
     var buffer = ByteBuffer()
-    do throws(DiskError) { try read(.mark, at: 0, count: 1, bypassingCache: true, into: &buffer) } catch { return false }
+    do throws(DiskError) { try read(.mark, at: 0, count: 1, bypassingCache: true, into: &buffer) } catch {
+      return false
+    }
     return true
   }
 
-  private func read(_ name: JournalFileName, at position: Int, count: Int, bypassingCache: Bool, into buffer: inout ByteBuffer) throws(DiskError) {
+  private func read(
+    _ name: JournalFileName, at position: Int, count: Int, bypassingCache: Bool, into buffer: inout ByteBuffer
+  ) throws(DiskError) {
     let file = try entries.open(name.text, .read)
     if bypassingCache { file.dropCache(at: position, count: count) }
     try file.read(at: position, count: count, into: &buffer)
@@ -123,14 +137,18 @@ public final class DirectoryHandle: Sendable {
   }
 
   /// Performs an operation that takes disk space, with the help of the reserve if there is one.
-  func allocating(_ bytes: Int, for purpose: DiskReserve.Purpose, _ operation: () throws(DiskError) -> Void) throws(DiskError) {
+  func allocating(_ bytes: Int, for purpose: DiskReserve.Purpose, _ operation: () throws(DiskError) -> Void)
+    throws(DiskError)
+  {
     guard let reserve else { return try operation() }
     try reserve.perform(needing: bytes, for: purpose, operation)
   }
 
   /// Creates a file and fills it. If that fails, the file is removed, because it only takes space.
   @discardableResult
-  func create(_ name: String, _ mode: FileMode, _ fill: (any File) throws(DiskError) -> Void) throws(DiskError) -> any File {
+  func create(_ name: String, _ mode: FileMode, _ fill: (any File) throws(DiskError) -> Void) throws(DiskError)
+    -> any File
+  {
     let file = try entries.open(name, mode)
     do throws(DiskError) {
       try fill(file)

@@ -5,7 +5,8 @@ internal import Synchronization
 
 /// The thread that opens, writes, syncs and reads a small file once a second.
 ///
-/// The journal cannot tell how the disk is: an idle broker writes nothing, and the time of a busy one's round depends on its work.
+/// The journal cannot tell how the disk is: an idle broker writes nothing, and the time of a busy one's round depends
+/// on its work.
 public final class DiskProbe: Sendable {
   public struct Findings: Sendable {
     /// The number of tries that have ended. It stands still while the disk hangs.

@@ -3,15 +3,16 @@ public import Hosting
 public import Journal
 internal import Synchronization
 
-/// Disk space that a broker keeps in a file, so that it can still expire, delete, take snapshots and start when the disk is full.
+/// Disk space that a broker keeps in a file, so that it can still expire, delete, take snapshots and start when the
+/// disk is full.
 ///
 /// ```
 ///  │ used │ free │ margin │ reserve: for the logs │ reserve: for snapshots and one segment │
 ///                ▲ messages are refused           ▲ logs stop growing
 /// ```
 ///
-/// Only a file protects the space from other programs. An operation that finds the disk full gets what it needs from the file, and the file takes
-/// back all space that becomes free. It can be used from any thread.
+/// Only a file protects the space from other programs. An operation that finds the disk full gets what it needs from
+/// the file, and the file takes back all space that becomes free. It can be used from any thread.
 public final class DiskReserve: Sendable {
   enum Purpose {
     /// A log grows. A follower must accept what its leader sends, so this could use any amount.
@@ -25,10 +26,12 @@ public final class DiskReserve: Sendable {
   private static let overhead = 32 << 10
   /// Stands for the size of a file system that reports none.
   private static let unlimited = 1 << 50
-  /// After this number of checks in a row with enough space, ten seconds, a disk is no longer full however little more it has.
+  /// After this number of checks in a row with enough space, ten seconds, a disk is no longer full however little more
+  /// it has.
   private static let checksUntilAmple = 40
 
-  /// The largest segment. Erasing writes a segment again before it deletes the old one, so a small disk needs small segments.
+  /// The largest segment. Erasing writes a segment again before it deletes the old one, so a small disk needs small
+  /// segments.
   public let segmentBytes: Int
   /// The space that an empty log takes.
   public let firstGrowthBytes: Int
@@ -45,8 +48,8 @@ public final class DiskReserve: Sendable {
   private let users = Atomic(1)
   /// The size that the file had last.
   private let knownBytes = Atomic(0)
-  /// The part of `protectedBytes` that the file has got in addition to `logBytes`. Current values can grow faster than the file. The logs must keep
-  /// their part then, because deleting the values needs it.
+  /// The part of `protectedBytes` that the file has got in addition to `logBytes`. Current values can grow faster than
+  /// the file. The logs must keep their part then, because deleting the values needs it.
   private let securedBytes = Atomic(0)
 
   init(in directory: DirectoryHandle) {
@@ -59,7 +62,9 @@ public final class DiskReserve: Sendable {
 
   /// The result of the last `refresh`.
   public var space: DiskSpace {
-    DiskSpace(level: DiskLevel(rawValue: level.load(ordering: .relaxed)) ?? .ample, freeBytes: freeBytes.load(ordering: .relaxed))
+    DiskSpace(
+      level: DiskLevel(rawValue: level.load(ordering: .relaxed)) ?? .ample,
+      freeBytes: freeBytes.load(ordering: .relaxed))
   }
 
   /// The number of event loops that share the free space.
@@ -105,7 +110,8 @@ public final class DiskReserve: Sendable {
 
       let spare = free + held - protected
       if spare < 2 * logBytes { checksWithSpace.store(0, ordering: .relaxed) }
-      // The distance keeps the level from changing with every message. It applies only for a while, because there may be nothing more to delete.
+      // The distance keeps the level from changing with every message. It applies only for a while, because there may
+      // be nothing more to delete.
       let needsDistance = space.level != .ample && checksWithSpace.load(ordering: .relaxed) < Self.checksUntilAmple
       let wanted = 2 * logBytes + (needsDistance ? logBytes / 4 : 0)
       let found: DiskLevel = spare >= wanted ? .ample : spare >= logBytes / 2 ? .low : .scarce
@@ -126,7 +132,8 @@ public final class DiskReserve: Sendable {
     }
     let failure: DiskError? = isStarted.withLock { _ in
       let held = heldBytes
-      let size = max(held - bytes - Self.overhead, purpose == .log ? max(segmentBytes, securedBytes.load(ordering: .relaxed)) : 0)
+      let size = max(
+        held - bytes - Self.overhead, purpose == .log ? max(segmentBytes, securedBytes.load(ordering: .relaxed)) : 0)
       // If this fails, the operation reports the full disk.
       if size < held { _ = resize(from: held, to: size) }
       do throws(DiskError) { try operation() } catch { return error }

@@ -3,7 +3,8 @@ public import Journal
 
 /// The files of a machine, as POSIX has them. Linux provides the real ones, and the simulator its own.
 ///
-/// A power cut can undo every change of a file before `File.sync`, and every change of a directory before `Directory.sync`.
+/// A power cut can undo every change of a file before `File.sync`, and every change of a directory before
+/// `Directory.sync`.
 ///
 /// Only opening, listing and reading can fail with a `shortage`.
 public protocol FileSystem: Sendable {
@@ -58,7 +59,8 @@ public protocol File: AnyObject {
   /// Returns the number of bytes, which is less than `count` only at the end of the file.
   func read(at position: Int, count: Int, into start: UnsafeMutableRawPointer) throws(DiskError) -> Int
   func write(_ bytes: UnsafeRawBufferPointer, at position: Int) throws(DiskError)
-  /// Takes disk space for this part, and extends the file with zeroes if necessary. After an error, a part of the space may be taken.
+  /// Takes disk space for this part, and extends the file with zeroes if necessary. After an error, a part of the space
+  /// may be taken.
   func allocate(from start: Int, to end: Int) throws(DiskError)
   func truncate(to length: Int) throws(DiskError)
   /// Makes the content durable. `withMetadata` includes what reading the content does not need.
@@ -67,8 +69,8 @@ public protocol File: AnyObject {
   func startWriteback()
   /// Removes the unchanged pages of this part from the page cache, so that the next read gets them from the disk.
   func dropCache(at position: Int, count: Int)
-  /// Promises that the file is only written from now on, and that each write continues the previous one or begins a block of 4 KiB, whose rest may
-  /// become zero. Such writes can bypass the page cache. The file must be durable.
+  /// Promises that the file is only written from now on, and that each write continues the previous one or begins a
+  /// block of 4 KiB, whose rest may become zero. Such writes can bypass the page cache. The file must be durable.
   func beginSequentialWrites()
   /// Locks the file until it is closed. Returns false if it is locked already.
   func lock() throws(DiskError) -> Bool

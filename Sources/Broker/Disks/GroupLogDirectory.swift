@@ -12,7 +12,9 @@ struct GroupLogDirectory: GroupLogFiles, Sendable {
       if let name = GroupLogName(text) { names.append(name) }
       // An unfinished file has no data.
       let isUnfinished = text.hasSuffix(DirectoryHandle.temporarySuffix)
-      if isUnfinished, GroupLogName(String(text.dropLast(DirectoryHandle.temporarySuffix.count))) != nil { try root.entries.remove(text) }
+      if isUnfinished, GroupLogName(String(text.dropLast(DirectoryHandle.temporarySuffix.count))) != nil {
+        try root.entries.remove(text)
+      }
     }
     return names
   }
@@ -67,7 +69,9 @@ struct GroupLogDirectory: GroupLogFiles, Sendable {
 
   func shards() throws(DiskError) -> [ShardID] { try root.shards() }
 
-  func disk(of shard: ShardID) throws(DiskError) -> JournalDisk { JournalDisk(directory: try root.directory(of: shard, creating: true)) }
+  func disk(of shard: ShardID) throws(DiskError) -> JournalDisk {
+    JournalDisk(directory: try root.directory(of: shard, creating: true))
+  }
 }
 
 /// An open group log or mark.
@@ -80,6 +84,8 @@ struct GroupLogHandle: GroupLogFile {
     return buffer.freeze()
   }
 
-  func write(_ bytes: UnsafeRawBufferPointer, at position: Int) throws(DiskError) { try file.write(bytes, at: position) }
+  func write(_ bytes: UnsafeRawBufferPointer, at position: Int) throws(DiskError) {
+    try file.write(bytes, at: position)
+  }
   func sync() throws(DiskError) { try file.sync(withMetadata: false) }
 }

@@ -92,7 +92,8 @@ public final class JournalDisk: Disk {
 
   private func file(_ name: JournalFileName) throws(DiskError) -> any File {
     if let lastUsed, lastUsed.name == name { return lastUsed.file }
-    // Each write of the term and vote is complete, so it can replace a lost file. A failure would stop all shards that share the group log.
+    // Each write of the term and vote is complete, so it can replace a lost file. A failure would stop all shards that
+    // share the group log.
     let mode: FileMode = name == .hardState ? .createIfMissing : .write
     let opened = if let known = openFiles[name] { known } else { try directory.entries.open(name.text, mode) }
     openFiles[name] = opened

@@ -22,11 +22,13 @@ public final class JournalGroup: Sendable {
     queue.add(CollectionOfOne(.attach(key(journal), directory, listener)))
   }
 
-  /// Returns false after `stop`. The batches are then dropped without a result. `entries` is the number of log entries in them.
+  /// Returns false after `stop`. The batches are then dropped without a result. `entries` is the number of log entries
+  /// in them.
   @discardableResult
   public func submit(_ work: [JournalBatch], entries: Int = 0) -> Bool {
     guard !work.isEmpty else { return true }
-    return queue.add(work.lazy.map { [number] in .batch(JournalKey(group: number, journal: $0.journal), $0.batch) }, size: entries)
+    return queue.add(
+      work.lazy.map { [number] in .batch(JournalKey(group: number, journal: $0.journal), $0.batch) }, size: entries)
   }
 
   /// Removes a journal. When all earlier work is done, its files are closed and no log has writes for it. Then `after`

@@ -21,14 +21,16 @@ public final class JournalThread: Sendable {
   package static func start(
     on machine: any Machine, logsIn directory: DataDirectory? = nil,
     _ settings: GroupLogSettings = GroupLogSettings(),
-    onLogFailure: @escaping @Sendable (DiskError) -> Void = { _ in }, onShortage: @escaping @Sendable (DiskError) -> Void = { _ in }
+    onLogFailure: @escaping @Sendable (DiskError) -> Void = { _ in },
+    onShortage: @escaping @Sendable (DiskError) -> Void = { _ in }
   ) throws(SystemError) -> JournalThread {
     let queue = WorkQueue<WriterWork>(for: machine.makeThread(named: "journal"))
     let pace = WriterPace()
     try queue.thread.start {
       let commits = GroupCommit(files: directory.map { GroupLogDirectory(root: $0.root) }, settings: settings)
       let writer = JournalWriter(
-        commits: commits, pace: pace, queue: queue, machine: machine, onLogFailure: onLogFailure, onShortage: onShortage)
+        commits: commits, pace: pace, queue: queue, machine: machine, onLogFailure: onLogFailure, onShortage: onShortage
+      )
       return writer.step
     }
     return JournalThread(pace: pace, queue: queue)
@@ -42,8 +44,8 @@ public final class JournalThread: Sendable {
   /// While no publisher waits for the syncs, the writer makes fewer and larger rounds.
   public func setAwaited(_ isAwaited: Bool) { pace.isAwaited.store(isAwaited, ordering: .relaxed) }
 
-  /// Creates a group of journals for one caller. The closure is called on the writer thread once per round. It should only
-  /// forward the results.
+  /// Creates a group of journals for one caller. The closure is called on the writer thread once per round. It should
+  /// only forward the results.
   public func group(answered onResults: @escaping @Sendable ([DiskBatchResult]) -> Void) -> JournalGroup {
     let number = groups.withLock { count in
       count += 1

@@ -1,8 +1,8 @@
-internal import Synchronization
 internal import Core
 internal import GroupLogs
 internal import Hosting
 internal import Journal
+internal import Synchronization
 
 /// The work of the writer thread, in rounds.
 final class JournalWriter {
@@ -39,8 +39,8 @@ final class JournalWriter {
   static let pauseUnlessAwaited = TimeSpan.milliseconds(2)
 
   init(
-    commits: consuming GroupCommit<GroupLogDirectory>, pace: WriterPace, queue: WorkQueue<WriterWork>, machine: any Machine,
-    onLogFailure: @escaping (DiskError) -> Void, onShortage: @escaping (DiskError) -> Void
+    commits: consuming GroupCommit<GroupLogDirectory>, pace: WriterPace, queue: WorkQueue<WriterWork>,
+    machine: any Machine, onLogFailure: @escaping (DiskError) -> Void, onShortage: @escaping (DiskError) -> Void
   ) {
     self.commits = commits
     self.pace = pace
@@ -60,8 +60,11 @@ final class JournalWriter {
       repeatPostponed(at: now)
       return .atMost(.zero)
     }
-    // A pause for publishers begins only with the first work, because it often ends before any arrives. Its timer would wake this thread for nothing.
-    if let (size, end) = expected, now < end, queue.wait(forSize: size, evenIfEmpty: !isAwaited) { return .atMost(end - now) }
+    // A pause for publishers begins only with the first work, because it often ends before any arrives. Its timer would
+    // wake this thread for nothing.
+    if let (size, end) = expected, now < end, queue.wait(forSize: size, evenIfEmpty: !isAwaited) {
+      return .atMost(end - now)
+    }
     switch queue.dequeueAll(into: &work) {
     case .work:
       expected = nil
@@ -114,7 +117,9 @@ final class JournalWriter {
         listeners[key.group] = listener
         commits.attach(ShardWriter(disk: JournalDisk(directory: directory), shard: directory.shard, key: key))
       case .batch(let key, let batch):
-        if let (rest, shortage) = commits.execute(batch, for: key) { postpone(rest, of: key, because: shortage, at: start) }
+        if let (rest, shortage) = commits.execute(batch, for: key) {
+          postpone(rest, of: key, because: shortage, at: start)
+        }
       case .detach(let key, let after):
         commits.detach(key)
         deliverResults()
@@ -132,8 +137,9 @@ final class JournalWriter {
     if !isAwaited {
       expected = (.max, machine.monotonicTime() + Self.pauseUnlessAwaited)
     } else if recent.size > 1, roundsAlone < Self.patientRounds {
-      // Publishers that have just got their results usually send their next messages at once. Without waiting for them, the first one would get a sync
-      // of its own, and all others would wait for that. A publisher that is alone does not wait.
+      // Publishers that have just got their results usually send their next messages at once. Without waiting for them,
+      // the first one would get a sync of its own, and all others would wait for that. A publisher that is alone does
+      // not wait.
       let end = machine.monotonicTime()
       expected = (recent.size, end + min(TimeSpan(nanoseconds: 2 * (end - start).nanoseconds), Self.maximumPause))
     }

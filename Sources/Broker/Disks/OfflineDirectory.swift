@@ -14,7 +14,9 @@ public final class OfflineDirectory {
 
   public init(path: String, in files: any FileSystem) throws(DataDirectoryError) {
     self.path = path
-    root = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in try DirectoryHandle(path: path, in: files) }
+    root = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in
+      try DirectoryHandle(path: path, in: files)
+    }
     if let problem = DataDirectory.problem(at: path, in: files) { throw problem }
     lock = try DirectoryLock(in: root, holder: nil)
     try readGroupLogs()
@@ -22,9 +24,10 @@ public final class OfflineDirectory {
 
   /// The identity of the node; nil if it is not readable.
   public func identity() throws(DataDirectoryError) -> NodeIdentity? {
-    try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in try root.text(of: DataDirectory.identityName) }.flatMap {
-      NodeIdentity(text: $0)
-    }
+    try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in try root.text(of: DataDirectory.identityName) }
+      .flatMap {
+        NodeIdentity(text: $0)
+      }
   }
 
   /// Whether the node has never been part of a cluster with others.
@@ -47,7 +50,8 @@ public final class OfflineDirectory {
   /// A shard's files, as the next start would find them.
   public func disk(of shard: ShardID) throws(DataDirectoryError) -> OfflineDisk {
     let folder = DataDirectory.path(of: shard, in: path)
-    let directory = try DataDirectory.mappingDiskErrors(folder) { () throws(DiskError) in try root.directory(of: shard) }
+    let directory = try DataDirectory.mappingDiskErrors(folder) { () throws(DiskError) in try root.directory(of: shard)
+    }
     return OfflineDisk(directory: directory, pending: pending[shard] ?? [])
   }
 
@@ -62,7 +66,8 @@ public final class OfflineDirectory {
   }
 
   private func readGroupLogs() throws(DataDirectoryError) {
-    let names = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in Set(try root.entries.list().compactMap { GroupLogName($0.name) })
+    let names = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in
+      Set(try root.entries.list().compactMap { GroupLogName($0.name) })
     }
     for thread in Set(names.map(\.thread)).sorted() {
       let (log, mark) = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in
@@ -101,7 +106,9 @@ public struct OfflineDisk: Disk {
     }
   }
 
-  public func read(_ name: JournalFileName, at position: Int, count: Int, into buffer: inout ByteBuffer) throws(DiskError) {
+  public func read(_ name: JournalFileName, at position: Int, count: Int, into buffer: inout ByteBuffer)
+    throws(DiskError)
+  {
     guard count > 0 else { return }
     let file = try directory.entries.open(name.text, .read)
     let start = buffer.reserve(count)
@@ -111,7 +118,8 @@ public struct OfflineDisk: Disk {
       let to = min(write.position + write.bytes.count, position + got)
       guard from < to else { continue }
       write.bytes.withUnsafeBytes { bytes in
-        (start + (from - position)).copyMemory(from: bytes.baseAddress.unsafelyUnwrapped + (from - write.position), byteCount: to - from)
+        (start + (from - position)).copyMemory(
+          from: bytes.baseAddress.unsafelyUnwrapped + (from - write.position), byteCount: to - from)
       }
     }
     buffer.advance(got)

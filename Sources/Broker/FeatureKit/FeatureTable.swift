@@ -1,7 +1,8 @@
 public import Core
 public import Feeds
 
-/// The replicated state of a feature in one shard. It is a value, changes only by entries of the log, and is the same on all replicas.
+/// The replicated state of a feature in one shard. It is a value, changes only by entries of the log, and is the same
+/// on all replicas.
 public protocol FeatureTable: SendableMetatype {
   associatedtype Command: Coded
   /// What the leader learns about a command that it has proposed.
@@ -18,10 +19,12 @@ public protocol FeatureTable: SendableMetatype {
   /// Applies a command that is in the log at `offset`. It can refuse, but not fail.
   mutating func apply(_ command: Command, at offset: Offset, time: WallTime) -> Result<Outcome, ShardError>
 
-  /// Sets what later commands may make the table hold. It removes nothing. A table that clients cannot enlarge needs no limit.
+  /// Sets what later commands may make the table hold. It removes nothing. A table that clients cannot enlarge needs no
+  /// limit.
   mutating func limit(to memory: ShardMemory)
 
-  /// The items, in the same order on all replicas. They are requested a few at a time. Each must be within the limits of its coding.
+  /// The items, in the same order on all replicas. They are requested a few at a time. Each must be within the limits
+  /// of its coding.
   func snapshot() -> (count: Int, item: (Int) -> Item)
 
   /// Adds the next item of a snapshot. Returns false if it contradicts the earlier ones.
@@ -41,7 +44,9 @@ public struct NoTable: FeatureTable {
   public init() {}
 
   public func apply(_ command: Never, at offset: Offset, time: WallTime) -> Result<Void, ShardError> {}
-  public func snapshot() -> (count: Int, item: (Int) -> Never) { (0, { _ in preconditionFailure("there are no items") }) }
+  public func snapshot() -> (count: Int, item: (Int) -> Never) {
+    (0, { _ in preconditionFailure("there are no items") })
+  }
   public func restore(_ item: Never) -> Bool {}
   public func list(into listing: inout OwnedListing) {}
   public func remove(_ selection: OwnedSelection) -> (count: Int, removal: Void) { (0, ()) }
@@ -89,7 +94,9 @@ public struct FeatureTables {
   /// The table must be one of those that were passed to `init`.
   public subscript<Table: FeatureTable>(type: Table.Type) -> Table {
     get {
-      guard let index = index(of: Table.feature), let table = self[index] as? Table else { preconditionFailure("the shard has no \(type)") }
+      guard let index = index(of: Table.feature), let table = self[index] as? Table else {
+        preconditionFailure("the shard has no \(type)")
+      }
       return table
     }
     _modify {
@@ -106,16 +113,22 @@ public struct FeatureTables {
 extension FeatureTable {
   public mutating func limit(to memory: ShardMemory) {}
 
-  package func decode(command: FeatureMessage) throws(CodingError) -> FeatureMessage { .value(try command.decode(as: Command.self)) }
+  package func decode(command: FeatureMessage) throws(CodingError) -> FeatureMessage {
+    .value(try command.decode(as: Command.self))
+  }
 
   /// The command comes from `decode(command:)`.
-  package mutating func apply(decoded command: FeatureMessage, at offset: Offset, time: WallTime) -> Result<Any, ShardError> {
+  package mutating func apply(decoded command: FeatureMessage, at offset: Offset, time: WallTime) -> Result<
+    Any, ShardError
+  > {
     do throws(CodingError) {
       return apply(try command.decode(as: Command.self), at: offset, time: time).map { $0 }
     } catch { return .failure(.invalid("\(error)")) }
   }
 
-  package mutating func restore(encoded item: UnsafeRawBufferPointer) throws(CodingError) -> Bool { restore(try Coder.decode(Item.self, from: item)) }
+  package mutating func restore(encoded item: UnsafeRawBufferPointer) throws(CodingError) -> Bool {
+    restore(try Coder.decode(Item.self, from: item))
+  }
 
   package func snapshotItems() -> (count: Int, item: (Int) -> any Coded) {
     let (count, item) = snapshot()

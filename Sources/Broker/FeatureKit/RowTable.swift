@@ -39,7 +39,9 @@ public struct Rows<Element: Row> {
   }
 
   /// Returns nil if there is no such row.
-  @discardableResult public mutating func update<Value>(_ key: Element.Key, _ change: (inout Element) -> Value) -> Value? {
+  @discardableResult public mutating func update<Value>(_ key: Element.Key, _ change: (inout Element) -> Value)
+    -> Value?
+  {
     byKey.index(forKey: key).map { change(&byKey.values[$0]) }
   }
 
@@ -58,7 +60,8 @@ public struct Rows<Element: Row> {
   }
 }
 
-/// A table that consists of rows. It only has to apply its commands: snapshots, and an administrator's lists and removals, are provided.
+/// A table that consists of rows. It only has to apply its commands: snapshots, and an administrator's lists and
+/// removals, are provided.
 public protocol RowTable: FeatureTable where Item: Row, Removal == [Item.Key] {
   var rows: Rows<Item> { get set }
 }
@@ -70,7 +73,9 @@ extension RowTable {
   /// Sorted by label, so that the order is the same on all replicas.
   public var all: [Item] {
     let labelled = rows.values.map { (label: $0.label, row: $0) }
-    return labelled.sorted { $0.label.name == $1.label.name ? $0.label.topic.precedes($1.label.topic) : $0.label.name.precedes($1.label.name) }.map(
+    return labelled.sorted {
+      $0.label.name == $1.label.name ? $0.label.topic.precedes($1.label.topic) : $0.label.name.precedes($1.label.name)
+    }.map(
       \.row)
   }
 

@@ -9,7 +9,8 @@ public protocol ShardContents {
   func visitTopics(at indices: Range<Int>, _ visit: (_ name: UnsafeRawBufferPointer, TopicSummary) -> Void)
   /// The end of a topic, and the offset after which its messages begin.
   func topic(_ topic: Topic) -> (head: TopicHead, start: Offset)
-  /// The newest offset of each matching topic that has messages after `offset`. Nil if there are more than `most`, or too many topics to examine.
+  /// The newest offset of each matching topic that has messages after `offset`. Nil if there are more than `most`, or
+  /// too many topics to examine.
   func newestOffsets(matching filters: [Filter], after offset: Offset, atMost most: Int) -> [Offset]?
   /// Another feature of the same replica.
   func feature<Feature: ShardFeature>(_ type: Feature.Type) -> Feature?

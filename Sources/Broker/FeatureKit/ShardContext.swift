@@ -1,15 +1,16 @@
 public import Core
 public import Feeds
 
-/// All that a feature sees of its replica. The closures that it passes here may keep the context, and each is called once.
+/// All that a feature sees of its replica. The closures that it passes here may keep the context, and each is called
+/// once.
 public struct ShardContext<Table: FeatureTable> {
   let feature: FeatureTag
   let host: any FeatureHost
 
   public var id: ShardID { host.shard }
   public var now: Instant { host.moment.now }
-  /// The clock for the silence of edges. It stops while the leader cannot hear them: it is paused, it starts, or it is about to hand over because
-  /// they cannot reach it. Do not compare it with `now`.
+  /// The clock for the silence of edges. It stops while the leader cannot hear them: it is paused, it starts, or it is
+  /// about to hand over because they cannot reach it. Do not compare it with `now`.
   public var listeningTime: Instant { host.listeningTime }
   public var time: WallTime { host.moment.time }
   public var term: UInt64 { host.moment.term }
@@ -26,7 +27,8 @@ public struct ShardContext<Table: FeatureTable> {
   public func table<Other: FeatureTable>(of type: Other.Type) -> Other { host.tables[type] }
   public var contents: any ShardContents { host }
 
-  /// Lets a search through the table remember its position there. `body` must change nothing that commands or snapshots depend on.
+  /// Lets a search through the table remember its position there. `body` must change nothing that commands or snapshots
+  /// depend on.
   public func search<Found>(_ body: (inout Table) -> Found) -> Found { body(&host.tables[Table.self]) }
 
   /// The end of a topic after all committed records, and the offset after which its messages begin.
@@ -58,28 +60,36 @@ public struct ShardContext<Table: FeatureTable> {
   /// Whether there is room for upkeep in the log entry of this turn.
   public var mayPropose: Bool { host.mayPropose }
 
-  /// Appends the command at the end of the turn. `then` gets its outcome after it was applied, or a refusal, which can come at once.
+  /// Appends the command at the end of the turn. `then` gets its outcome after it was applied, or a refusal, which can
+  /// come at once.
   @discardableResult
-  public func propose(_ command: Table.Command, for purpose: Proposal.Purpose = .client, then: @escaping Completion = { _ in }) -> Proposal? {
+  public func propose(
+    _ command: Table.Command, for purpose: Proposal.Purpose = .client, then: @escaping Completion = { _ in }
+  ) -> Proposal? {
     host.propose(.value(command), of: feature, for: purpose, then: erased(then))
   }
 
-  /// Replaces a proposed command by one that includes its effect, and adds a completion. Returns false if it is too late for that.
+  /// Replaces a proposed command by one that includes its effect, and adds a completion. Returns false if it is too
+  /// late for that.
   public func amend(_ proposal: Proposal, to command: Table.Command, then: @escaping Completion) -> Bool {
     host.amend(proposal, to: .value(command), of: feature, then: erased(then))
   }
 
-  /// Appends a record without a message, whose properties are a `TopicChange`. Only during `maintenance`. Nobody is told if it is refused.
+  /// Appends a record without a message, whose properties are a `TopicChange`. Only during `maintenance`. Nobody is
+  /// told if it is refused.
   public func append(change: Bytes, to topic: Bytes) { host.append(change: change, to: topic) }
 
-  /// Calls `then` when the table contains everything that was proposed so far, or with the reason why it may not. Entries can commit after the
-  /// leader has stepped down. That is a refusal too, because the feature has forgotten what it knew as the leader.
+  /// Calls `then` when the table contains everything that was proposed so far, or with the reason why it may not.
+  /// Entries can commit after the leader has stepped down. That is a refusal too, because the feature has forgotten
+  /// what it knew as the leader.
   public func afterProposals(then: @escaping (ShardError?) -> Void) {
     host.afterProposals { [self] refusal in then(refusal ?? (meets(.leading) ? nil : .electing)) }
   }
 
   /// Reads committed messages. `then` is never called before the feature has returned from the current call.
-  public func read(_ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void) {
+  public func read(
+    _ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void
+  ) {
     host.read(filters, after: offset, maximumBytes: maximumBytes, then: then)
   }
 
@@ -149,10 +159,16 @@ package protocol FeatureHost: ShardContents {
   func refusal(unless requirement: ShardRequirement) -> ShardError?
   func observeTurns(_ isOn: Bool, for feature: FeatureTag)
   func send(_ reply: ShardReply, to edge: EdgeReactorID?)
-  func propose(_ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, then: @escaping (Result<Any, ShardError>) -> Void)
-    -> Proposal?
-  func amend(_ proposal: Proposal, to command: FeatureMessage, of feature: FeatureTag, then: @escaping (Result<Any, ShardError>) -> Void) -> Bool
+  func propose(
+    _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose,
+    then: @escaping (Result<Any, ShardError>) -> Void
+  ) -> Proposal?
+  func amend(
+    _ proposal: Proposal, to command: FeatureMessage, of feature: FeatureTag,
+    then: @escaping (Result<Any, ShardError>) -> Void
+  ) -> Bool
   func append(change: Bytes, to topic: Bytes)
   func afterProposals(then: @escaping (ShardError?) -> Void)
-  func read(_ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void)
+  func read(
+    _ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void)
 }

@@ -1,7 +1,8 @@
 public import Core
 public import Feeds
 
-/// A feature in one replica of one shard. The object contains what only the leader knows, in memory. What all replicas know is in its `Table`.
+/// A feature in one replica of one shard. The object contains what only the leader knows, in memory. What all replicas
+/// know is in its `Table`.
 public protocol ShardFeature: AnyObject, SendableMetatype {
   associatedtype Operation: FeatureValue
   /// What `ShardContext.reply` and `ShardContext.push` send.
@@ -20,7 +21,8 @@ public protocol ShardFeature: AnyObject, SendableMetatype {
   /// Handles a request, which must get exactly one answer, now or later.
   func handle(_ operation: Operation, from requester: Requester, _ shard: ShardContext<Table>)
   func handle(_ event: ShardEvent, _ shard: ShardContext<Table>)
-  /// Asked after each tick. An idle feature gets its next tick after a request, a removal, or any event but `maintenance`.
+  /// Asked after each tick. An idle feature gets its next tick after a request, a removal, or any event but
+  /// `maintenance`.
   func isIdle(_ shard: ShardContext<Table>) -> Bool
   /// An administrator has removed entries from the table.
   func removed(_ removal: Table.Removal, _ shard: ShardContext<Table>)
@@ -91,7 +93,8 @@ extension ShardFeature {
   /// Decodes the content of a reply that has crossed a link.
   public static func decode(_ content: FeatureReply.Content) throws(CodingError) -> FeatureReply.Content {
     switch content {
-    case .answer(let ticket, .success(let message)): .answer(ticket, .success(.value(try message.decode(as: Answer.self))))
+    case .answer(let ticket, .success(let message)):
+      .answer(ticket, .success(.value(try message.decode(as: Answer.self))))
     case .push(let message, let pieces): .push(.value(try message.decode(as: Push.self)), pieces: pieces)
     case .answer(_, .failure), .ended: content
     }
@@ -101,7 +104,9 @@ extension ShardFeature {
 
   fileprivate static var tableType: any FeatureTable.Type { Table.self }
 
-  package func receive(_ message: FeatureMessage, from requester: Requester, on host: any FeatureHost) throws(CodingError) {
+  package func receive(_ message: FeatureMessage, from requester: Requester, on host: any FeatureHost)
+    throws(CodingError)
+  {
     handle(try message.decode(as: Operation.self), from: requester, context(host))
   }
 

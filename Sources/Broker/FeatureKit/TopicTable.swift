@@ -1,10 +1,11 @@
 public import Core
 public import Feeds
 
-/// A table with a row for some topics. Records change it instead of commands, and it takes part in deciding whether they may be appended.
+/// A table with a row for some topics. Records change it instead of commands, and it takes part in deciding whether
+/// they may be appended.
 ///
-/// It sees each record with a `TopicChange`, except parts. While it has rows, it also sees all other messages. A shard has at most one such table,
-/// because the details of a change do not say whose they are.
+/// It sees each record with a `TopicChange`, except parts. While it has rows, it also sees all other messages. A shard
+/// has at most one such table, because the details of a change do not say whose they are.
 public protocol TopicTable: FeatureTable {
   associatedtype Row
 
@@ -14,15 +15,17 @@ public protocol TopicTable: FeatureTable {
   /// The memory of the rows beyond their usual size, which their topics pay for. Its limit is `ShardMemory.rows`.
   var memory: Int { get }
 
-  /// Decides at the leader about a record that would be appended at `offset`. Only a change can be refused. Returns the topic's row as the record
-  /// will leave it, or nil if it has none. Until the record is applied, that row is `pending` for the next record of the topic.
-  /// Without `mayGrow`, `memory` must not increase.
-  func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, pending: Row?, mayGrow: Bool) -> Result<Row?, ShardError>
+  /// Decides at the leader about a record that would be appended at `offset`. Only a change can be refused. Returns the
+  /// topic's row as the record will leave it, or nil if it has none. Until the record is applied, that row is `pending`
+  /// for the next record of the topic. Without `mayGrow`, `memory` must not increase.
+  func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, pending: Row?, mayGrow: Bool)
+    -> Result<Row?, ShardError>
 
   /// Applies an admitted record on every replica. `newest` is the topic's newest offset before it.
   mutating func apply(_ record: RecordView, newest: @autoclosure () -> Offset)
 
-  /// Not nil if the row keeps its topic: the topic is listed with this offset while it has no messages, and its retention does not delete it.
+  /// Not nil if the row keeps its topic: the topic is listed with this offset while it has no messages, and its
+  /// retention does not delete it.
   func keepsTopic(_ row: Row) -> Offset?
 
   /// Retention has deleted the log before `first`. `newest` returns the newest offset of a topic.
@@ -46,10 +49,14 @@ extension TopicTable {
 
   // For the shard, which does not know the types.
 
-  package func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, after pending: Any?, mayGrow: Bool) -> Result<
+  package func admit(
+    _ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, after pending: Any?, mayGrow: Bool
+  ) -> Result<
     Any?, ShardError
   > {
-    admit(record, at: offset, time: time, head: head, pending: pending.map { $0 as! Row }, mayGrow: mayGrow).map { $0.map { $0 as Any } }
+    admit(record, at: offset, time: time, head: head, pending: pending.map { $0 as! Row }, mayGrow: mayGrow).map {
+      $0.map { $0 as Any }
+    }
   }
 
   package func hasRow(for topic: UnsafeRawBufferPointer) -> Bool { rows.index(of: topic) != nil }
@@ -59,6 +66,8 @@ extension TopicTable {
 
   package func forEachKept(in indices: Range<Int>, _ body: (UnsafeRawBufferPointer, Offset) -> Void) {
     let rows = rows
-    for index in indices { if let offset = keepsTopic(rows[at: index]) { rows.withKey(at: index) { body($0, offset) } } }
+    for index in indices {
+      if let offset = keepsTopic(rows[at: index]) { rows.withKey(at: index) { body($0, offset) } }
+    }
   }
 }

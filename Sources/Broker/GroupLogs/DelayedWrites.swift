@@ -3,8 +3,9 @@ package import Journal
 
 /// The end of a journal's file that is durable in the group log, and not written to the file yet.
 ///
-/// A round has a few bytes for each of many shards. A system call for each would cost more than the sync that they share. So the writer collects
-/// them here, and readers find them here. If the process is killed, the next start takes them from the group log.
+/// A round has a few bytes for each of many shards. A system call for each would cost more than the sync that they
+/// share. So the writer collects them here, and readers find them here. If the process is killed, the next start takes
+/// them from the group log.
 package struct DelayedWrites: Sendable {
   /// More bytes are written to the file.
   package static let capacity = 16 << 10
@@ -17,8 +18,8 @@ package struct DelayedWrites: Sendable {
 
   package init() {}
 
-  /// Returns false if the write does not continue the previous ones, or does not fit. It may overwrite their end, as the entries of a journal
-  /// overwrite its footer.
+  /// Returns false if the write does not continue the previous ones, or does not fit. It may overwrite their end, as
+  /// the entries of a journal overwrite its footer.
   mutating func add(_ write: FileWrite) -> Bool {
     guard write.bytes.count <= Self.largestWrite else { return false }
     if bytes.isEmpty {
@@ -27,7 +28,9 @@ package struct DelayedWrites: Sendable {
     }
     let start = write.position - position
     let end = write.position - position + write.bytes.count
-    guard write.file == file, start >= 0, start <= bytes.count, end >= bytes.count, end <= Self.capacity else { return false }
+    guard write.file == file, start >= 0, start <= bytes.count, end >= bytes.count, end <= Self.capacity else {
+      return false
+    }
     bytes.reserveCapacity(Self.capacity)
     bytes.removeLast(bytes.count - start)
     write.bytes.withUnsafeBytes { bytes.append(contentsOf: $0.assumingMemoryBound(to: UInt8.self)) }
@@ -38,11 +41,14 @@ package struct DelayedWrites: Sendable {
 
   mutating func removeAll() { bytes = [] }
 
-  /// What a read of this range would miss in the file. Take it before the read: bytes that are written in between would be found in neither place.
+  /// What a read of this range would miss in the file. Take it before the read: bytes that are written in between would
+  /// be found in neither place.
   package func part(in range: Range<Int>, of name: JournalFileName) -> FileWrite? {
     let common = range.clamped(to: position..<position + bytes.count)
     guard name == file, !common.isEmpty else { return nil }
-    let copy = bytes.withUnsafeBytes { Bytes(copying: .init(rebasing: $0[common.lowerBound - position..<common.upperBound - position])) }
+    let copy = bytes.withUnsafeBytes {
+      Bytes(copying: .init(rebasing: $0[common.lowerBound - position..<common.upperBound - position]))
+    }
     return FileWrite(file: file, position: common.lowerBound, bytes: copy)
   }
 }

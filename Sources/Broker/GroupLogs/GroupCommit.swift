@@ -62,7 +62,8 @@ package struct GroupCommit<Files: GroupLogFiles> {
     if !shard.loggedFiles.isEmpty { checkpoint() }
   }
 
-  /// Returns what a shortage has postponed. Pass that again in a later round, and no other batch of this journal before it.
+  /// Returns what a shortage has postponed. Pass that again in a later round, and no other batch of this journal before
+  /// it.
   @discardableResult
   package mutating func execute(_ batch: DiskBatch, for key: JournalKey) -> (rest: DiskBatch, cause: DiskError)? {
     guard let shard = journals[key] else { return nil }
@@ -82,7 +83,9 @@ package struct GroupCommit<Files: GroupLogFiles> {
       do throws(DiskError) {
         try execute(operation, for: shard)
       } catch {
-        if error.kind == .shortage { return (DiskBatch(ticket: batch.ticket, operations: Array(batch.operations[index...])), error) }
+        if error.kind == .shortage {
+          return (DiskBatch(ticket: batch.ticket, operations: Array(batch.operations[index...])), error)
+        }
         shard.addResult(batch.ticket, error)
         if error.kind != .noSpace || !operation.mayRunOutOfSpace { shard.fail(with: error) }
         return nil
@@ -183,8 +186,11 @@ package struct GroupCommit<Files: GroupLogFiles> {
   /// Writes the round to the log if that saves time or is required.
   private mutating func commitThroughLog(_ group: [Shard]) {
     let round = RoundSize(group)
-    // A sync of the log takes half as long as that of a segment, in which the file system must also record which blocks are now in use.
-    let isFaster = round.files == 1 && quickRounds >= settings.quickRounds && round.sectors * GroupLogFormat.sector <= settings.smallRoundBytes
+    // A sync of the log takes half as long as that of a segment, in which the file system must also record which blocks
+    // are now in use.
+    let isFaster =
+      round.files == 1 && quickRounds >= settings.quickRounds
+      && round.sectors * GroupLogFormat.sector <= settings.smallRoundBytes
     let isUseful = round.files > 1 || isFaster
     guard isUseful || round.isLogged else { return }
     if round.sectors * GroupLogFormat.sector > min(settings.maximumRoundBytes, settings.length / 4) {

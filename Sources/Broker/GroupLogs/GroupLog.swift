@@ -7,8 +7,8 @@ internal import Journal
 /// begin ─▶ add write … ─▶ commit: one write, one sync ─▶ files, unsynced ─▶ … ─▶ files synced ─▶ reset
 /// ```
 ///
-/// A *round* is a group of writes that share one sync. They reach the files only after they are durable in the log. If a
-/// crash interrupts a write to a file, the replay at the next start repeats it completely.
+/// A *round* is a group of writes that share one sync. They reach the files only after they are durable in the log. If
+/// a crash interrupts a write to a file, the replay at the next start repeats it completely.
 final class GroupLog<File: GroupLogFile> {
   private let file: File
   /// A small file that shows that the log exists and how far it is durable.
@@ -37,7 +37,8 @@ final class GroupLog<File: GroupLogFile> {
   static func create<Files: GroupLogFiles>(
     in files: Files, thread: Int, length: Int, epoch: UInt64
   ) throws(DiskError) -> GroupLog where Files.Log == File {
-    let file = try files.create(.log(thread), length: length, start: GroupLogFormat.initialContents(epoch: epoch, length: length))
+    let file = try files.create(
+      .log(thread), length: length, start: GroupLogFormat.initialContents(epoch: epoch, length: length))
     let start = GroupLogFormat.duplicated(GroupLogMark(epoch: epoch, round: 0).encoded)
     let mark = try files.create(.mark(thread), length: GroupLogMark.fileSize, start: start)
     return GroupLog(file: file, mark: mark, length: length, epoch: epoch)
@@ -84,8 +85,8 @@ final class GroupLog<File: GroupLogFile> {
     isMarkStale = false
   }
 
-  /// Overwrites what the epoch that has just ended left of the one before, so that messages which are deleted from their shards do not stay here.
-  /// Under load each epoch fills the log, and nothing is left.
+  /// Overwrites what the epoch that has just ended left of the one before, so that messages which are deleted from
+  /// their shards do not stay here. Under load each epoch fills the log, and nothing is left.
   private func clearPreviousEpoch() throws(DiskError) {
     guard previousEnd > position else { return }
     let page = 4096

@@ -25,7 +25,9 @@ struct GroupLogContents {
     epoch = head.epoch
     if head.length != log.count { recordDamage(.wrongLength(log.count, expected: head.length), of: .all) }
     readRounds(log)
-    if let mark, mark.epoch > epoch || mark.epoch == epoch && mark.round > lastRound { recordDamage(.endsEarly, of: .all) }
+    if let mark, mark.epoch > epoch || mark.epoch == epoch && mark.round > lastRound {
+      recordDamage(.endsEarly, of: .all)
+    }
   }
 
   private mutating func recordDamage(_ damage: GroupLogDamage, of shards: ShardSet) {
@@ -85,7 +87,9 @@ struct GroupLogContents {
       case .written, .damaged: break
       }
     }
-    guard let seal, position + seal.count * sector <= log.count else { return .damaged(sectors: nil, altered: [position], .all) }
+    guard let seal, position + seal.count * sector <= log.count else {
+      return .damaged(sectors: nil, altered: [position], .all)
+    }
     var altered: [Int] = []
     for index in 0..<seal.count {
       let sectorPosition = position + index * sector
@@ -103,7 +107,9 @@ struct GroupLogContents {
     let sector = GroupLogFormat.sector
     for sectorPosition in stride(from: position + sector, through: log.count - sector, by: sector) {
       // Compute the checksum only if the other fields match.
-      guard log.number(sectorPosition + 8, UInt64.self) >> GroupLogFormat.roundBits == epoch, log.number(sectorPosition + 4, UInt16.self) == 0 else {
+      guard log.number(sectorPosition + 8, UInt64.self) >> GroupLogFormat.roundBits == epoch,
+        log.number(sectorPosition + 4, UInt16.self) == 0
+      else {
         continue
       }
       if case .written(let seal) = SectorHeader.state(at: sectorPosition, of: log, epoch: epoch), seal.round > number {
@@ -115,7 +121,8 @@ struct GroupLogContents {
 
   /// Adds the readable writes of a round. Returns the shards whose writes are not readable, or nil if they are unknown.
   @discardableResult
-  private mutating func read(_ position: Int, _ count: Int, altered: [Int], of log: UnsafeRawBufferPointer) -> ShardSet? {
+  private mutating func read(_ position: Int, _ count: Int, altered: [Int], of log: UnsafeRawBufferPointer) -> ShardSet?
+  {
     let body = GroupLogFormat.sectorBody
     var stream = ByteBuffer(capacity: count * body)
     for index in 0..<count {
@@ -138,7 +145,10 @@ struct GroupLogContents {
       guard let header, header.length <= bytes.count - end else { return nil }
       let range = end..<end + header.length
       if isWhole(range) {
-        writes.append(LoggedWrite(shard: header.shard, write: FileWrite(file: header.file, position: header.position, bytes: bytes.slice(range))))
+        writes.append(
+          LoggedWrite(
+            shard: header.shard,
+            write: FileWrite(file: header.file, position: header.position, bytes: bytes.slice(range))))
       } else {
         lost.insert(header.shard)
       }

@@ -43,7 +43,9 @@ package enum GroupLogName: Hashable, Sendable {
   }
 
   package init?(_ text: String) {
-    guard text.hasPrefix("group-"), let dot = text.firstIndex(of: "."), let thread = Int(text[..<dot].dropFirst(6)), thread >= 0 else { return nil }
+    guard text.hasPrefix("group-"), let dot = text.firstIndex(of: "."), let thread = Int(text[..<dot].dropFirst(6)),
+      thread >= 0
+    else { return nil }
     self = text.hasSuffix(".log") ? .log(thread) : .mark(thread)
     guard self.text == text else { return nil }
   }
@@ -57,11 +59,13 @@ package protocol GroupLogFile {
 
 /// The directory of one shard, as the writer uses it.
 package protocol WritableDisk: Disk {
-  /// Opens a file, so that its writes and syncs need no new descriptor. Throws only a `shortage`, and leaves other errors to them.
+  /// Opens a file, so that its writes and syncs need no new descriptor. Throws only a `shortage`, and leaves other
+  /// errors to them.
   func open(_ name: JournalFileName) throws(DiskError)
   /// Starts writing the file's changed pages to disk, so that a following sync takes less time.
   func startWriteback(_ name: JournalFileName)
-  /// Gives access to memory that the readers of this directory share with its writer, and that is lost when the process ends.
+  /// Gives access to memory that the readers of this directory share with its writer, and that is lost when the process
+  /// ends.
   func withDelayedWrites<Result: Sendable>(_ body: (inout DelayedWrites) -> Result) -> Result
 }
 
@@ -72,8 +76,8 @@ package struct GroupLogSettings: Sendable {
   package var length = 16 << 20
   /// Larger rounds go directly to the files, because writing them twice would take longer than syncing the files.
   package var maximumRoundBytes = 1 << 20
-  /// Rounds with a single file are logged if they are this small, after this many rounds without a pause of `markAfter`. For rare writes, the mark
-  /// and the checkpoint would cost more than the log saves.
+  /// Rounds with a single file are logged if they are this small, after this many rounds without a pause of
+  /// `markAfter`. For rare writes, the mark and the checkpoint would cost more than the log saves.
   package var smallRoundBytes = 32 << 10
   package var quickRounds = 8
   /// The mark is updated after this time without work.

@@ -34,7 +34,8 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
         try reportDamage(damage, thread, contents?.affectedShards ?? .all)
       }
       if let contents {
-        // A killed process may not have synced its last round. A power cut must not take it from the log while the files have a part of it.
+        // A killed process may not have synced its last round. A power cut must not take it from the log while the
+        // files have a part of it.
         try files.open(.log(thread)).sync()
         try apply(contents)
       }
@@ -59,7 +60,9 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
     do throws(GroupLogVersionError) {
       let known = try mark?.withUnsafeBytes { bytes throws(GroupLogVersionError) in try GroupLogMark.read(bytes) }
       name = .log(thread)
-      return try log?.withUnsafeBytes { bytes throws(GroupLogVersionError) in try GroupLogContents(of: bytes, mark: known) }
+      return try log?.withUnsafeBytes { bytes throws(GroupLogVersionError) in
+        try GroupLogContents(of: bytes, mark: known)
+      }
     } catch {
       throw .newer(name.text, version: error.version)
     }
@@ -74,11 +77,15 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
 
   /// Marks a shard as in doubt. Durable on return.
   private mutating func markInDoubt(_ shard: ShardID, _ reason: String) throws(DiskError) {
-    try withDisk(of: shard) { disk throws(DiskError) in try disk.perform(.replace(.doubt, header: Bytes(reason), body: Bytes())) }
+    try withDisk(of: shard) { disk throws(DiskError) in
+      try disk.perform(.replace(.doubt, header: Bytes(reason), body: Bytes()))
+    }
     result.inDoubt.insert(shard)
   }
 
-  private mutating func withDisk(of shard: ShardID, _ body: (inout Files.ShardDisk) throws(DiskError) -> Void) throws(DiskError) {
+  private mutating func withDisk(of shard: ShardID, _ body: (inout Files.ShardDisk) throws(DiskError) -> Void)
+    throws(DiskError)
+  {
     var disk = if let known = disks[shard] { known } else { try files.disk(of: shard) }
     defer { disks[shard] = disk }
     try body(&disk)
@@ -105,8 +112,12 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
       }
       let bytes = isDoubted ? write.withoutOverwrittenEnd : write.bytes
       guard !bytes.isEmpty else { continue }
-      try withDisk(of: shard) { disk throws(DiskError) in try disk.perform(.write(write.file, at: write.position, bytes)) }
-      if !touched.contains(where: { $0.shard == shard && $0.file == write.file }) { touched.append((shard, write.file)) }
+      try withDisk(of: shard) { disk throws(DiskError) in
+        try disk.perform(.write(write.file, at: write.position, bytes))
+      }
+      if !touched.contains(where: { $0.shard == shard && $0.file == write.file }) {
+        touched.append((shard, write.file))
+      }
       result.writes += 1
     }
     result.rounds += contents.rounds

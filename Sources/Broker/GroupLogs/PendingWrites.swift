@@ -16,7 +16,9 @@ package struct PendingWrites {
       return
     }
     let known = try mark?.withUnsafeBytes { bytes throws(GroupLogVersionError) in try GroupLogMark.read(bytes) }
-    let contents = try log.withUnsafeBytes { bytes throws(GroupLogVersionError) in try GroupLogContents(of: bytes, mark: known) }
+    let contents = try log.withUnsafeBytes { bytes throws(GroupLogVersionError) in
+      try GroupLogContents(of: bytes, mark: known)
+    }
     isDamaged = contents.damage != nil
     for each in contents.writes {
       var write = each.write

@@ -26,15 +26,20 @@ struct SectorHeader: Equatable {
     sector.storeBytes(of: (epoch << GroupLogFormat.roundBits | round).littleEndian, toByteOffset: 8, as: UInt64.self)
     sector.storeBytes(of: shards.bits.littleEndian, toByteOffset: 16, as: UInt64.self)
     let sealed = UnsafeRawBufferPointer(start: sector + 4, count: GroupLogFormat.sector - 4)
-    sector.storeBytes(of: CRC32C.of(sealed, continuing: UInt32(truncatingIfNeeded: number)).littleEndian, as: UInt32.self)
+    sector.storeBytes(
+      of: CRC32C.of(sealed, continuing: UInt32(truncatingIfNeeded: number)).littleEndian, as: UInt32.self)
   }
 
   /// The state of the sector at `position`, in a log with this epoch.
   static func state(at position: Int, of log: UnsafeRawBufferPointer, epoch: UInt64) -> State {
     let sector = UnsafeRawBufferPointer(rebasing: log[position..<position + GroupLogFormat.sector])
-    let sum = CRC32C.of(UnsafeRawBufferPointer(rebasing: sector[4...]), continuing: UInt32(truncatingIfNeeded: position / GroupLogFormat.sector))
+    let sum = CRC32C.of(
+      UnsafeRawBufferPointer(rebasing: sector[4...]),
+      continuing: UInt32(truncatingIfNeeded: position / GroupLogFormat.sector))
     let count = Int(sector.number(6, UInt16.self))
-    guard sum == sector.number(0, UInt32.self), count > 0 else { return sector.allSatisfy { $0 == 0 } ? .unwritten : .damaged }
+    guard sum == sector.number(0, UInt32.self), count > 0 else {
+      return sector.allSatisfy { $0 == 0 } ? .unwritten : .damaged
+    }
     let stamp = sector.number(8, UInt64.self)
     let seal = SectorHeader(
       index: Int(sector.number(4, UInt16.self)), count: count, epoch: stamp >> GroupLogFormat.roundBits,
@@ -73,7 +78,9 @@ struct RoundBuffer: ~Copyable {
   private mutating func closeSector() {
     let number = firstSector + header.index
     let start = bytes.count - GroupLogFormat.sector
-    bytes.withUnsafeMutableBytes { [header] in header.write(to: $0.baseAddress.unsafelyUnwrapped + start, number: number) }
+    bytes.withUnsafeMutableBytes { [header] in
+      header.write(to: $0.baseAddress.unsafelyUnwrapped + start, number: number)
+    }
     header.index += 1
   }
 
@@ -103,5 +110,7 @@ struct RoundBuffer: ~Copyable {
     precondition(header.index == header.count, "the round has another length than announced")
   }
 
-  func withUnsafeBytes<R, E: Error>(_ body: (UnsafeRawBufferPointer) throws(E) -> R) throws(E) -> R { try bytes.withUnsafeBytes(body) }
+  func withUnsafeBytes<R, E: Error>(_ body: (UnsafeRawBufferPointer) throws(E) -> R) throws(E) -> R {
+    try bytes.withUnsafeBytes(body)
+  }
 }

@@ -186,7 +186,8 @@ extension FileWrite {
   private static var largestJoined: Int { 32 << 10 }
   private static var largestResult: Int { 256 << 10 }
 
-  /// Joins small writes that continue each other. Each may overwrite the end of the previous one, as the entries of a journal overwrite its footer.
+  /// Joins small writes that continue each other. Each may overwrite the end of the previous one, as the entries of a
+  /// journal overwrite its footer.
   fileprivate init(joining writes: [FileWrite], from next: inout Int) {
     let first = next
     self = writes[first]
@@ -194,7 +195,9 @@ extension FileWrite {
     next += 1
     while next < writes.count, writes[next].file == file, (position...end).contains(writes[next].position) {
       let newEnd = writes[next].position + writes[next].bytes.count
-      guard newEnd >= end, newEnd - position <= Self.largestResult, max(bytes.count, writes[next].bytes.count) <= Self.largestJoined else { break }
+      guard newEnd >= end, newEnd - position <= Self.largestResult,
+        max(bytes.count, writes[next].bytes.count) <= Self.largestJoined
+      else { break }
       end = newEnd
       next += 1
     }

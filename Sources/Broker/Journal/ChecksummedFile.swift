@@ -14,7 +14,8 @@ enum ChecksummedFile {
 
   /// Returns whether a newer release wrote the file. Such a file is not damaged, and must not be changed.
   ///
-  /// Later versions repeat their number in all four bytes, so that a few flipped bits cannot turn version 1 into one of them.
+  /// Later versions repeat their number in all four bytes, so that a few flipped bits cannot turn version 1 into one of
+  /// them.
   static func isNewer(_ bytes: UnsafeRawBufferPointer) -> Bool {
     guard bytes.count >= headerSize, bytes[..<4].elementsEqual("TIDE".utf8) else { return false }
     return bytes[8] > version && bytes[8..<12].allSatisfy { $0 == bytes[8] }

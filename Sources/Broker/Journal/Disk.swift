@@ -6,7 +6,8 @@ public protocol Disk: ~Copyable {
   mutating func list() throws(DiskError) -> [DiskFile]
 
   /// Appends up to `count` bytes from `position` to `buffer`. It appends fewer bytes only if the file ends before.
-  mutating func read(_ name: JournalFileName, at position: Int, count: Int, into buffer: inout ByteBuffer) throws(DiskError)
+  mutating func read(_ name: JournalFileName, at position: Int, count: Int, into buffer: inout ByteBuffer)
+    throws(DiskError)
 
   /// Performs one operation.
   mutating func perform(_ operation: DiskOperation) throws(DiskError)
@@ -27,7 +28,8 @@ public struct DiskError: Error, Hashable, Sendable {
   public enum Kind: Hashable, Sendable {
     /// The disk is full or a quota is reached.
     case noSpace
-    /// The process or the machine lacks file descriptors or memory at the moment. The operation had no effect, and can be repeated.
+    /// The process or the machine lacks file descriptors or memory at the moment. The operation had no effect, and can
+    /// be repeated.
     case shortage
     /// The file does not exist.
     case missing
@@ -68,7 +70,8 @@ extension DiskError: CustomStringConvertible {
       case .newerRelease: "a newer release of Tidings wrote this file; nothing was changed, start that release"
       case .failed: "failed"
       }
-    return "\(operation) \(file.map(\.text) ?? "directory"): \(reason)\(code == 0 ? "" : " (\(Self.meaning(of: code)))")"
+    return
+      "\(operation) \(file.map(\.text) ?? "directory"): \(reason)\(code == 0 ? "" : " (\(Self.meaning(of: code)))")"
   }
 
   /// Describes the errors that disks usually report. Other errors keep their number.

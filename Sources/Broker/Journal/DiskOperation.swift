@@ -2,14 +2,14 @@ public import Core
 
 /// An operation that a journal requests in its directory.
 ///
-/// The operations of one journal are performed in the given order. A `sync` can be delayed, so that it covers later batches
-/// too, but not past the next `create`, `truncate`, `delete` or `replace` of the same journal. These operations require that
-/// everything before them is durable.
+/// The operations of one journal are performed in the given order. A `sync` can be delayed, so that it covers later
+/// batches too, but not past the next `create`, `truncate`, `delete` or `replace` of the same journal. These operations
+/// require that everything before them is durable.
 public enum DiskOperation: Hashable, Sendable {
   /// Creates a file of `reserve` zero bytes with a durable directory entry. Without enough space, nothing is created.
   case create(JournalFileName, reserve: Int)
-  /// Extends the file to `upTo` bytes. The new bytes are zero, and their space is allocated. Without enough space, nothing
-  /// changes.
+  /// Extends the file to `upTo` bytes. The new bytes are zero, and their space is allocated. Without enough space,
+  /// nothing changes.
   case reserve(JournalFileName, upTo: Int)
   case write(JournalFileName, at: Int, Bytes)
   case sync(JournalFileName)
@@ -58,7 +58,8 @@ public struct JournalTicket: Hashable, Comparable, Sendable {
 /// `failed(ticket, error)`.
 ///
 /// If an operation that `mayRunOutOfSpace` fails with `noSpace`, the rest of its batch is skipped, and later batches
-/// continue. A `shortage` is not reported: the operation and all later ones wait until it has passed. Any other error is final: no later batch of this journal may be performed.
+/// continue. A `shortage` is not reported: the operation and all later ones wait until it has passed. Any other error
+/// is final: no later batch of this journal may be performed.
 public struct DiskBatch: Sendable {
   public enum Content: Sendable {
     /// A write, and the sync of its file. Nearly every batch is one, so it needs no array.

@@ -13,6 +13,7 @@ public struct DiskSpace: Hashable, Sendable {
 
   public static let smallestGrowth = 16 << 10
 
-  /// The most that a journal allocates in advance. Otherwise a few shards would take the last space, and the others would get none.
+  /// The most that a journal allocates in advance. Otherwise a few shards would take the last space, and the others
+  /// would get none.
   public var growthBytes: Int { max(Self.smallestGrowth, freeBytes / 64) }
 }

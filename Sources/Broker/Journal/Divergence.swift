@@ -2,16 +2,17 @@ public import Core
 
 /// Records that a replica has diverged: its shard has a leader that lacks entries which are committed here.
 ///
-/// It is stored in the file `diverged` next to the log. While this file exists, the replica does not take part in its shard,
-/// and nothing in its log is changed. Only a reset of the log deletes the file, and only after an operator has accepted the
-/// version of the cluster (`acceptsClusterVersion`).
+/// It is stored in the file `diverged` next to the log. While this file exists, the replica does not take part in its
+/// shard, and nothing in its log is changed. Only a reset of the log deletes the file, and only after an operator has
+/// accepted the version of the cluster (`acceptsClusterVersion`).
 public struct Divergence: Hashable, Sendable {
   /// The first entry that is known to differ, or 0 if the file cannot be read.
   public var offset: Offset
   /// The leader with the other version, and its term.
   public var leader: NodeID
   public var term: UInt64
-  /// Whether the operator accepts the version of the cluster. This version may then be deleted and copied from the others.
+  /// Whether the operator accepts the version of the cluster. This version may then be deleted and copied from the
+  /// others.
   public var acceptsClusterVersion = false
 
   public init(offset: Offset, leader: NodeID, term: UInt64) {
@@ -23,12 +24,15 @@ public struct Divergence: Hashable, Sendable {
   func encoded() -> Bytes {
     var buffer = ByteBuffer(capacity: ChecksummedFile.headerSize + 32)
     ChecksummedFile.begin("TIDEDIVG", into: &buffer)
-    for value in [offset.value, leader.value, term, acceptsClusterVersion ? 1 : 0] { buffer.append(littleEndian: value) }
+    for value in [offset.value, leader.value, term, acceptsClusterVersion ? 1 : 0] {
+      buffer.append(littleEndian: value)
+    }
     ChecksummedFile.seal(&buffer)
     return buffer.freeze()
   }
 
-  /// Reads the content of the file. If it is damaged, the result has no details, but the replica still counts as diverged.
+  /// Reads the content of the file. If it is damaged, the result has no details, but the replica still counts as
+  /// diverged.
   init(file bytes: UnsafeRawBufferPointer) {
     guard let body = ChecksummedFile.open("TIDEDIVG", bytes), body.count == 32 else {
       self.init(offset: .zero, leader: NodeID(0), term: 0)
@@ -59,7 +63,9 @@ public struct Divergence: Hashable, Sendable {
 
 extension JournalLog {
   /// The offset up to which the disk proves that entries were committed. No leader may truncate them.
-  public var provenCommitted: Offset { max(committed, snapshots.last?.offset ?? .zero, damagedSnapshots.max() ?? .zero) }
+  public var provenCommitted: Offset {
+    max(committed, snapshots.last?.offset ?? .zero, damagedSnapshots.max() ?? .zero)
+  }
 
   /// Saves that the replica has diverged. This is allowed for a damaged journal, too, because nothing else is changed.
   public mutating func saveDivergence(_ divergence: Divergence, into output: inout JournalOutput) {

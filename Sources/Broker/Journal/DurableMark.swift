@@ -22,7 +22,8 @@ struct DurableMark: Equatable {
   ///
   /// The reset installed a snapshot at this offset, so the snapshot does not prove that the log reached it.
   var fillTarget = Offset.zero
-  /// Whether the log is being reset. If so, the other fields describe the new log, or are 0 if no file in the directory counts.
+  /// Whether the log is being reset. If so, the other fields describe the new log, or are 0 if no file in the directory
+  /// counts.
   var isResetting = false
 
   var position: Int { sequence.isMultiple(of: 2) ? 0 : Self.slotSpacing }
@@ -65,7 +66,9 @@ struct DurableMark: Equatable {
   /// Reads the intact marks from the whole file, the older one first.
   static func slots(of file: UnsafeRawBufferPointer) -> [DurableMark] {
     let marks = [0, slotSpacing].compactMap { start in
-      DurableMark(slot: UnsafeRawBufferPointer(rebasing: file.dropFirst(start))).flatMap { $0.position == start ? $0 : nil }
+      DurableMark(slot: UnsafeRawBufferPointer(rebasing: file.dropFirst(start))).flatMap {
+        $0.position == start ? $0 : nil
+      }
     }
     return marks.sorted { $0.sequence < $1.sequence }
   }

@@ -1,7 +1,8 @@
 internal import Core
 
 extension JournalLog {
-  /// Reports that a batch is completed and durable. Report the results in the order in which the batches were submitted.
+  /// Reports that a batch is completed and durable. Report the results in the order in which the batches were
+  /// submitted.
   public mutating func completed(_ ticket: JournalTicket, into output: inout JournalOutput) {
     guard let batch = removePendingBatch(ticket), !batch.isObsolete else { return }
     switch batch.purpose {
@@ -21,8 +22,8 @@ extension JournalLog {
 
   /// Reports that a batch has failed.
   ///
-  /// If only the disk was full, the journal waits. Any other error is final: the content of the disk is then unknown, and a
-  /// retry would hide that.
+  /// If only the disk was full, the journal waits. Any other error is final: the content of the disk is then unknown,
+  /// and a retry would hide that.
   public mutating func failed(_ ticket: JournalTicket, _ error: DiskError, into output: inout JournalOutput) {
     guard let batch = removePendingBatch(ticket) else { return }
     guard batch.purpose.tolerates(error) else { return stopPermanently(error, into: &output) }
@@ -42,7 +43,9 @@ extension JournalLog {
 
   private mutating func removePendingBatch(_ ticket: JournalTicket) -> PendingBatch? {
     guard failure == nil else { return nil }
-    precondition(!pendingBatches.isEmpty && pendingBatches[0].ticket == ticket, "the result of batch \(ticket.value) is out of order")
+    precondition(
+      !pendingBatches.isEmpty && pendingBatches[0].ticket == ticket,
+      "the result of batch \(ticket.value) is out of order")
     let next = pendingBatches.removeFirst()
     if next.writesMark { marksInFlight -= 1 }
     return next

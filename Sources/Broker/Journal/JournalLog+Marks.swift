@@ -41,14 +41,16 @@ extension JournalLog {
 
   /// Saves the Raft term and vote. This is allowed during a reset, too.
   ///
-  /// The file is smaller than a sector, so it is overwritten in place, and the votes of all shards share one sync of the group log. Replacing it
-  /// would take two syncs for each shard, and on a slow disk the elections would time out before the votes are saved.
+  /// The file is smaller than a sector, so it is overwritten in place, and the votes of all shards share one sync of
+  /// the group log. Replacing it would take two syncs for each shard, and on a slow disk the elections would time out
+  /// before the votes are saved.
   public mutating func saveHardState(_ state: HardState, into output: inout JournalOutput) {
     precondition(failure == nil && (damage == nil || isResetting))
     let known = isResetting ? .zero : min(committed, durable)
     let file = HardStateFile.encode(state, committed: known)
     let operations: [DiskOperation] =
-      hasHardState ? [.write(.hardState, at: 0, file), .sync(.hardState)] : [.replace(.hardState, header: file, body: Bytes())]
+      hasHardState
+      ? [.write(.hardState, at: 0, file), .sync(.hardState)] : [.replace(.hardState, header: file, body: Bytes())]
     emit(.hardState(state), operations, into: &output)
   }
 }

@@ -16,7 +16,8 @@ extension JournalLog {
   public func plan(continuing position: ReadPosition, maximumBytes: Int) -> ReadPlan? {
     guard let (number, point) = locate(position.offset) else { return nil }
     guard segments[number].file == position.file else { return plan(from: position.offset, maximumBytes: maximumBytes) }
-    return plan(in: number, at: position, from: position.offset, firstEndsBy: segments[number].end(ofPoint: point), maximumBytes)
+    return plan(
+      in: number, at: position, from: position.offset, firstEndsBy: segments[number].end(ofPoint: point), maximumBytes)
   }
 
   /// Returns a plan to read a single entry.

@@ -2,21 +2,23 @@ public import Core
 
 /// Resetting the log: it is deleted and starts again, because it is damaged or because it is too far behind its leader.
 ///
-/// The steps on disk, in this order: write a mark which makes all other files invalid; delete all files of the log and all
-/// snapshots; write the term and vote, the snapshot and the first segment; write a mark with the new start of the log. After
-/// a crash before the last step, `open` reports `unfinishedReset`, and the log must be reset again.
+/// The steps on disk, in this order: write a mark which makes all other files invalid; delete all files of the log and
+/// all snapshots; write the term and vote, the snapshot and the first segment; write a mark with the new start of the
+/// log. After a crash before the last step, `open` reports `unfinishedReset`, and the log must be reset again.
 ///
-/// That would cost an intact replica its vote. So if the old log ends before `base` and there is space, the snapshot is written before anything is
-/// deleted, and the first mark describes the new log. `open` completes the reset if it finds the snapshot, and otherwise uses the old log.
+/// That would cost an intact replica its vote. So if the old log ends before `base` and there is space, the snapshot is
+/// written before anything is deleted, and the first mark describes the new log. `open` completes the reset if it finds
+/// the snapshot, and otherwise uses the old log.
 extension JournalLog {
-  /// Permanently deletes the whole log and starts a new one after `base`, with this term and vote and an optional snapshot.
+  /// Permanently deletes the whole log and starts a new one after `base`, with this term and vote and an optional
+  /// snapshot.
   ///
-  /// The snapshot can be above `base`. The log is then filled up to it. Without a snapshot that reaches `base`, the next
-  /// opening finds the log damaged, unless `base` is 0.
+  /// The snapshot can be above `base`. The log is then filled up to it. Without a snapshot that reaches `base`, the
+  /// next opening finds the log damaged, unless `base` is 0.
   ///
-  /// The fact `resetDone` reports that the new log is durable, and `resetFailed` that the disk is full. Append nothing before
-  /// that. Resetting a damaged journal repairs it, but a failed journal cannot be reset. A snapshot that is being written
-  /// fails. Read plans from before the reset are invalid, see `JournalCounters.cuts`.
+  /// The fact `resetDone` reports that the new log is durable, and `resetFailed` that the disk is full. Append nothing
+  /// before that. Resetting a damaged journal repairs it, but a failed journal cannot be reset. A snapshot that is
+  /// being written fails. Read plans from before the reset are invalid, see `JournalCounters.cuts`.
   public mutating func reset(
     after base: Offset, snapshot: Snapshot?, hardState: HardState, freeBytes: Int = 0, into output: inout JournalOutput
   ) {
@@ -35,7 +37,9 @@ extension JournalLog {
     let whole = DurableMark(of: self, sequence: mark.sequence + 2)
     // Always write this file: the old one can contain a committed offset that the new log does not reach yet.
     let vote = [DiskOperation.replace(.hardState, header: HardStateFile.encode(hardState), body: Bytes())]
-    let state = snapshot.map { [DiskOperation.replace(.snapshot($0.offset), header: SnapshotFile.header(of: $0), body: $0.body)] } ?? []
+    let state =
+      snapshot.map { [DiskOperation.replace(.snapshot($0.offset), header: SnapshotFile.header(of: $0), body: $0.body)] }
+      ?? []
     // Two pending marks could both be damaged by a crash. This barrier waits for the earlier ones and changes nothing.
     var operations: [DiskOperation] = marksInFlight > 0 ? [.truncate(.mark, to: DurableMark.fileSize)] : []
     if keepsOldLog {
@@ -127,14 +131,17 @@ struct LogReset: Sendable {
 }
 
 extension Recovery {
-  /// Reads the mark. If it belongs to a reset that has kept the old log, this completes that reset or returns to the mark before it.
+  /// Reads the mark. If it belongs to a reset that has kept the old log, this completes that reset or returns to the
+  /// mark before it.
   mutating func readMark(_ disk: inout some Disk & ~Copyable) throws(DiskError) {
     guard let bytes = try readFile(.mark, &disk) else { return }
     let slots = bytes.withUnsafeBytes { DurableMark.slots(of: $0) }
     mark = slots.last
     guard var begun = mark else { return replacedFiles.append(.mark) }
     // If the other slot is not the previous mark, it may have been the next one, and the new log may have entries.
-    guard begun.isResetting, begun.first > .zero, slots[0].sequence &+ 1 == begun.sequence, files[.doubt] == nil else { return }
+    guard begun.isResetting, begun.first > .zero, slots[0].sequence &+ 1 == begun.sequence, files[.doubt] == nil else {
+      return
+    }
     let offset = max(begun.durable, begun.fillTarget)
     guard let state = try readFile(.snapshot(offset), &disk) else { return mark = slots[0] }
     guard SnapshotFile.decode(state, offset: offset) != nil else { return }

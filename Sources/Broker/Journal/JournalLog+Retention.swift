@@ -1,10 +1,11 @@
 public import Core
 
 extension JournalLog {
-  /// Removes whole segments that exceed the retention time or size and are no longer needed. Only messages count for the size.
+  /// Removes whole segments that exceed the retention time or size and are no longer needed. Only messages count for
+  /// the size.
   ///
-  /// It also closes the active segment when that is old or large enough, so that it can be removed later. Needed entries are
-  /// those from `keepFrom` on, and those after the older one of the two stored snapshots.
+  /// It also closes the active segment when that is old or large enough, so that it can be removed later. Needed
+  /// entries are those from `keepFrom` on, and those after the older one of the two stored snapshots.
   public mutating func trim(
     at now: WallTime, _ retention: Retention, keepFrom: Offset, into output: inout JournalOutput
   ) {
@@ -28,11 +29,12 @@ extension JournalLog {
 
   /// Whether `trim` could remove more segments if there were a newer snapshot.
   public func trimAwaitsSnapshot(at now: WallTime, _ retention: Retention) -> Bool {
-    removableSegmentCount(at: now, retention, limit: next) > removableSegmentCount(at: now, retention, limit: (snapshotOffset ?? .zero).next)
+    removableSegmentCount(at: now, retention, limit: next)
+      > removableSegmentCount(at: now, retention, limit: (snapshotOffset ?? .zero).next)
   }
 
-  /// The offset up to which this retention deletes the entries that the log has now, when snapshots and later messages no longer hold them.
-  /// It can be too high by the distance of two index points.
+  /// The offset up to which this retention deletes the entries that the log has now, when snapshots and later messages
+  /// no longer hold them. It can be too high by the distance of two index points.
   public func lastOffset(beyond retention: Retention, at now: WallTime) -> Offset {
     func isOld(_ time: WallTime) -> Bool { now.milliseconds - time.milliseconds >= retention.ageMilliseconds }
     var kept = segments.reduce(0) { $0 + $1.sizes.messages }
@@ -47,12 +49,15 @@ extension JournalLog {
   }
 
   /// Whether `trim` could remove segments if no snapshot needed them.
-  public func exceeds(_ retention: Retention, at now: WallTime) -> Bool { removableSegmentCount(at: now, retention, limit: next) > 0 }
+  public func exceeds(_ retention: Retention, at now: WallTime) -> Bool {
+    removableSegmentCount(at: now, retention, limit: next) > 0
+  }
 
   /// The first offset of the segment to which entries are appended.
   public var startOfActiveSegment: Offset { segments[segments.count - 1].first }
 
-  /// Closes the active segment if it starts at or before `offset`, so that entries can be erased from it. Call this again until it is done.
+  /// Closes the active segment if it starts at or before `offset`, so that entries can be erased from it. Call this
+  /// again until it is done.
   public mutating func closeActiveSegment(ifStartsBy offset: Offset, into output: inout JournalOutput) {
     guard failure == nil, damage == nil, startOfActiveSegment <= offset, canCloseActiveSegment else { return }
     segments.append(Segment(first: next))
@@ -60,14 +65,20 @@ extension JournalLog {
   }
 
   private var canCloseActiveSegment: Bool {
-    !segments[segments.count - 1].isEmpty && heldWrites.isEmpty && spaceRequest == nil && deniedSpace == nil && durable.next == next
+    !segments[segments.count - 1].isEmpty && heldWrites.isEmpty && spaceRequest == nil && deniedSpace == nil
+      && durable.next == next
   }
 
-  private mutating func closeActiveSegmentIfDue(at now: WallTime, _ retention: Retention, into output: inout JournalOutput) {
+  private mutating func closeActiveSegmentIfDue(
+    at now: WallTime, _ retention: Retention, into output: inout JournalOutput
+  ) {
     let active = segments[segments.count - 1]
     guard canCloseActiveSegment else { return }
-    let isOld = now.milliseconds - active.firstTime.milliseconds >= max(1, retention.ageMilliseconds / Int64(Retention.segmentsPerLimit))
-    let isLarge = active.sizes.messages >= max(Retention.smallestSegmentBytes, retention.bytes / Retention.segmentsPerLimit)
+    let isOld =
+      now.milliseconds - active.firstTime.milliseconds
+      >= max(1, retention.ageMilliseconds / Int64(Retention.segmentsPerLimit))
+    let isLarge =
+      active.sizes.messages >= max(Retention.smallestSegmentBytes, retention.bytes / Retention.segmentsPerLimit)
     if isOld || isLarge { closeActiveSegment(ifStartsBy: active.first, into: &output) }
   }
 

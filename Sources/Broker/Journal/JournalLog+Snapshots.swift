@@ -13,7 +13,8 @@ extension JournalLog {
     emit(.snapshot(stored), [.replace(.snapshot(snapshot.offset), header: header, body: snapshot.body)], into: &output)
   }
 
-  /// Writes the state before the first entry into a journal that has just been opened and has no intact snapshot. It is durable on return.
+  /// Writes the state before the first entry into a journal that has just been opened and has no intact snapshot. It is
+  /// durable on return.
   public mutating func writeFirstSnapshot(_ body: Bytes, to disk: inout some Disk & ~Copyable) throws(DiskError) {
     let snapshot = Snapshot(offset: .zero, body: body)
     try disk.perform(.replace(.snapshot(.zero), header: SnapshotFile.header(of: snapshot), body: body))
@@ -51,8 +52,8 @@ extension JournalLog {
 
   /// Returns a plan to read a part of the body of a durable snapshot, and whether it is the last part.
   ///
-  /// The bytes need no parsing. If there are fewer than planned, the snapshot is damaged. Returns nil if the snapshot was
-  /// deleted or if `position` is outside of it.
+  /// The bytes need no parsing. If there are fewer than planned, the snapshot is damaged. Returns nil if the snapshot
+  /// was deleted or if `position` is outside of it.
   public func snapshotPlan(_ offset: Offset, at position: Int, maximumBytes: Int) -> (plan: ReadPlan, isLast: Bool)? {
     guard let snapshot = snapshots.last(where: { $0.offset == offset }) else { return nil }
     guard position >= 0, position < max(1, snapshot.bytes) else { return nil }

@@ -6,15 +6,20 @@ extension JournalLog {
   mutating func submitHeldWrites(into output: inout JournalOutput) {
     while !heldWrites.isEmpty {
       guard hasSpace(for: heldWrites[0]) else {
-        return requestSpace(segment: heldWrites[0].segment, atLeast: heldWrites[0].end + AppendFooter.size, into: &output)
+        return requestSpace(
+          segment: heldWrites[0].segment, atLeast: heldWrites[0].end + AppendFooter.size, into: &output)
       }
       submit(heldWrites.removeFirst(), into: &output)
     }
     let active = segments.count - 1
     let end = segments[active].end
     let reserved = segments[active].reserved
-    let isShort = reserved - end < min(reserved / 2, settings.largestReserveBytes / 4, growthBytes / 4) && reserved < settings.segmentBytes
-    if !segments[active].isCreated || isShort { requestSpace(segment: removedSegments + active, atLeast: end + 1, into: &output) }
+    let isShort =
+      reserved - end < min(reserved / 2, settings.largestReserveBytes / 4, growthBytes / 4)
+      && reserved < settings.segmentBytes
+    if !segments[active].isCreated || isShort {
+      requestSpace(segment: removedSegments + active, atLeast: end + 1, into: &output)
+    }
   }
 
   @inline(__always) mutating func hasSpace(for write: HeldWrite) -> Bool {
@@ -25,7 +30,8 @@ extension JournalLog {
   @inline(__always) mutating func submit(_ write: HeldWrite, into output: inout JournalOutput) {
     emit(
       .write(segment: write.segment, end: write.end, last: write.last),
-      .append(segments[write.segment - removedSegments].file, at: write.position, write.bytes), writesMark: false, into: &output)
+      .append(segments[write.segment - removedSegments].file, at: write.position, write.bytes), writesMark: false,
+      into: &output)
   }
 
   private mutating func requestSpace(segment number: Int, atLeast needed: Int, into output: inout JournalOutput) {

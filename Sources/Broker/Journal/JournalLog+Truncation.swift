@@ -4,8 +4,8 @@ public import Core
 ///
 /// The steps on disk, in this order: delete the indexes that cover removed entries; write a mark with a lower durable
 /// offset; delete the later segments, the newest first, so that the remaining files always form one log; truncate the
-/// segment that contains the cut. A crash before the last step can leave some of the removed entries, but none remain after
-/// it. New entries are written only after that.
+/// segment that contains the cut. A crash before the last step can leave some of the removed entries, but none remain
+/// after it. New entries are written only after that.
 extension JournalLog {
   /// Returns the offsets in the segment that contains `offset`, and their size. `offset` must be in `first ..< next`.
   public func extent(holding offset: Offset) -> (offsets: ClosedRange<Offset>, bytes: Int) {
@@ -13,16 +13,19 @@ extension JournalLog {
     return (segment.first...segment.last, segment.end)
   }
 
-  /// Permanently removes the entry `cut` and everything after it. `next` is then `cut`, and appends can follow immediately.
+  /// Permanently removes the entry `cut` and everything after it. `next` is then `cut`, and appends can follow
+  /// immediately.
   ///
-  /// `droppedBytes` is the size of the entries from `cut` to the end of its segment. No committed entry may be at or above
-  /// `cut`, and no snapshot, whether stored or being written. Read plans from before the call are invalid, see
+  /// `droppedBytes` is the size of the entries from `cut` to the end of its segment. No committed entry may be at or
+  /// above `cut`, and no snapshot, whether stored or being written. Read plans from before the call are invalid, see
   /// `JournalCounters.cuts`.
   public mutating func truncate(from cut: Offset, droppedBytes: Int, into output: inout JournalOutput) {
     precondition(failure == nil && damage == nil, "the journal has failed or is damaged")
     precondition(cut > committed, "a committed entry would be truncated")
     let newestSnapshot = max(snapshotInFlight?.offset ?? .zero, snapshots.last?.offset ?? .zero)
-    precondition(cut > newestSnapshot && damagedSnapshots.allSatisfy { $0 < cut }, "an entry that a snapshot contains would be truncated")
+    precondition(
+      cut > newestSnapshot && damagedSnapshots.allSatisfy { $0 < cut },
+      "an entry that a snapshot contains would be truncated")
     let number = segmentIndex(holding: cut)
     let position = segments[number].end - droppedBytes
     precondition(segments[number].mayHold(cut, at: position), "droppedBytes does not match the cut")
@@ -47,10 +50,14 @@ extension JournalLog {
     return waiting == number ? write.position : waiting < number ? 0 : segments[number].end
   }
 
-  private mutating func removeFromDisk(after number: Int, at position: Int, cut: Offset, into output: inout JournalOutput) {
+  private mutating func removeFromDisk(
+    after number: Int, at position: Int, cut: Offset, into output: inout JournalOutput
+  ) {
     // These files exist, or will exist when the pending batches are completed.
     let requested = spaceRequest.map { $0.segment - removedSegments }
-    let later = segments.indices.filter { $0 > number && (segments[$0].isCreated || $0 == requested) }.map { segments[$0].first }
+    let later = segments.indices.filter { $0 > number && (segments[$0].isCreated || $0 == requested) }.map {
+      segments[$0].first
+    }
     dropEntries(from: cut, at: position, in: number)
     cancelSpaceRequests(from: number, into: &output)
     segments[number].reserved = position
@@ -64,7 +71,8 @@ extension JournalLog {
     operations += nextMark()
     operations += later.reversed().map { .delete(.segment($0)) }
     operations.append(.truncate(file, to: position))
-    // Write the mark again, into the other slot. If this slot is damaged later, the older one would require removed files.
+    // Write the mark again, into the other slot. If this slot is damaged later, the older one would require removed
+    // files.
     operations += nextMark()
     emit(.truncation, operations, into: &output)
   }
@@ -115,7 +123,9 @@ extension JournalLog {
 
 extension HeldWrite {
   /// Keeps the entries before the cut. Returns false if there are none.
-  fileprivate mutating func dropEntries(from cut: Offset, at cutPosition: Int, in cutSegment: Int, footer: AppendFooter) -> Bool {
+  fileprivate mutating func dropEntries(from cut: Offset, at cutPosition: Int, in cutSegment: Int, footer: AppendFooter)
+    -> Bool
+  {
     if last < cut { return true }
     guard segment == cutSegment, position < cutPosition else { return false }
     var kept = ByteBuffer(capacity: cutPosition - position + AppendFooter.size)

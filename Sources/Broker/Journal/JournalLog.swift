@@ -2,8 +2,8 @@ public import Core
 
 /// The log of one shard: segments of checksummed entries, their index, and the state of all pending disk operations.
 ///
-/// This is a state machine without I/O. Its methods add batches of disk operations to a `JournalOutput`. The owner performs
-/// them and reports each batch as `completed` or `failed`, in order. Only these reports advance `durable`.
+/// This is a state machine without I/O. Its methods add batches of disk operations to a `JournalOutput`. The owner
+/// performs them and reports each batch as `completed` or `failed`, in order. Only these reports advance `durable`.
 ///
 /// ```
 /// append ─▶ held ─(file exists? space reserved?)─▶ batches ─▶ disk ─▶ completed ─▶ durable
@@ -124,7 +124,8 @@ public struct JournalLog: ~Copyable, Sendable {
     entries.withUnsafeBytes { segments[number].append(entries: $0, spacing: settings.indexSpacingBytes) }
     AppendFooter(last: segments[number].last, durable: durable, position: segments[number].end).append(to: &entries)
     let written = entries.freeze()
-    let write = HeldWrite(segment: removedSegments + number, position: position, bytes: written, last: segments[number].last)
+    let write = HeldWrite(
+      segment: removedSegments + number, position: position, bytes: written, last: segments[number].last)
     if heldWrites.isEmpty, hasSpace(for: write) { submit(write, into: &output) } else { heldWrites.append(write) }
     undurableBytes += count
     counters.entries += segments[number].last.value - before.value
@@ -144,7 +145,8 @@ public struct JournalLog: ~Copyable, Sendable {
   }
 
   @inline(__always) mutating func emit(
-    _ purpose: consuming PendingBatch.Purpose, _ content: consuming DiskBatch.Content, writesMark: Bool, into output: inout JournalOutput
+    _ purpose: consuming PendingBatch.Purpose, _ content: consuming DiskBatch.Content, writesMark: Bool,
+    into output: inout JournalOutput
   ) {
     lastTicket += 1
     let ticket = JournalTicket(lastTicket)

@@ -60,7 +60,7 @@ extension Segment {
     let firstEndsBy = end(ofPoint: point)
     let end = min(durableEnd, max(firstEndsBy, position + chunk))
     return ReadPlan(
-      file: file, position: position, length: end - position, from: offset, begins: start?.offset ?? points[point].offset,
-      endsWhole: end == durableEnd || end == firstEndsBy)
+      file: file, position: position, length: end - position, from: offset,
+      begins: start?.offset ?? points[point].offset, endsWhole: end == durableEnd || end == firstEndsBy)
   }
 }

@@ -4,13 +4,15 @@ public import Core
 public struct JournalSettings: Sendable {
   /// The maximum size of a segment. Only a single append that is larger exceeds it.
   public var segmentBytes = 64 << 20
-  /// The space that is reserved when a segment starts. Each extension doubles it, so that an idle shard uses little space.
+  /// The space that is reserved when a segment starts. Each extension doubles it, so that an idle shard uses little
+  /// space.
   public var firstReserveBytes = 1 << 20
   /// The maximum space that is reserved at a time.
   public var largestReserveBytes = 16 << 20
   /// The approximate number of bytes between two points of the sparse index.
   public var indexSpacingBytes = 64 << 10
-  /// The number of new bytes after which the index of the active segment is saved. It limits how much an opening must read.
+  /// The number of new bytes after which the index of the active segment is saved. It limits how much an opening must
+  /// read.
   public var indexSaveBytes = 8 << 20
   /// The time without appends after which the durable offset is saved.
   public var idleMarkDelay = TimeSpan.milliseconds(100)

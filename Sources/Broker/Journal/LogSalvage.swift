@@ -1,9 +1,10 @@
 public import Core
 
-/// Reads everything that is intact in the log of a shard, and changes nothing. It is used to export messages, and to restore from a data directory.
+/// Reads everything that is intact in the log of a shard, and changes nothing. It is used to export messages, and to
+/// restore from a data directory.
 ///
-/// Opening a log stops at the first damage, because a replica must not serve an incomplete log. This type also finds the
-/// intact entries after the damage, because every entry contains its offset and a checksum.
+/// Opening a log stops at the first damage, because a replica must not serve an incomplete log. This type also finds
+/// the intact entries after the damage, because every entry contains its offset and a checksum.
 public struct LogSalvage {
   /// A part of the log. The parts are returned in order.
   public enum Finding: Hashable, Sendable {
@@ -65,7 +66,9 @@ public struct LogSalvage {
   public var first: Offset? { segmentOffsets.first }
 
   /// The file of the entries that `next` has just returned, and the position after them.
-  public var place: (file: JournalFileName, end: Int) { (segmentFiles[segmentOffsets[segmentIndex]]!.file.name, position) }
+  public var place: (file: JournalFileName, end: Int) {
+    (segmentFiles[segmentOffsets[segmentIndex]]!.file.name, position)
+  }
 
   /// Starts with the segment that contains `offset`. Call this before `next`.
   public mutating func skip(to offset: Offset) { segmentIndex = segmentOffsets.lastIndex { $0 <= offset } ?? 0 }
@@ -105,7 +108,8 @@ public struct LogSalvage {
     return position > start ? segment.slice(start..<position) : nil
   }
 
-  /// Continues with the next intact entry after the damage. Returns the missing entries, or nil if this segment has no more.
+  /// Continues with the next intact entry after the damage. Returns the missing entries, or nil if this segment has no
+  /// more.
   private mutating func skipDamage() -> Finding? {
     let start = expected!
     let found: (position: Int, offset: Offset)? = segment.withUnsafeBytes { all in

@@ -5,7 +5,8 @@ public import Core
   public var log: JournalLog
   public let verdict: JournalVerdict
   public let hardState: RecoveredHardState
-  /// The offset up to which entries are known to be committed. It is at most the durable offset, and may be out of date.
+  /// The offset up to which entries are known to be committed. It is at most the durable offset, and may be out of
+  /// date.
   public let committed: Offset
   /// The newest intact snapshot. After a reset it can be above the end of the log, which is then filled up to it.
   public let snapshot: Snapshot?
@@ -18,8 +19,8 @@ public import Core
 extension JournalLog {
   /// Opens the journal in a directory, and reports its condition in `verdict`.
   ///
-  /// It truncates what a crash left incomplete, and makes everything that it keeps durable. If something durable is missing or
-  /// damaged, it changes nothing.
+  /// It truncates what a crash left incomplete, and makes everything that it keeps durable. If something durable is
+  /// missing or damaged, it changes nothing.
   public static func open(
     disk: inout some Disk & ~Copyable, settings: JournalSettings
   ) throws(DiskError) -> OpenedJournal {
@@ -57,7 +58,8 @@ extension Recovery {
     if segments.isEmpty { segments = [Segment(first: Offset(1))] }
     let start = (snapshot?.offset ?? Offset(segments[0].first.value - 1)).next
     let isReached = start >= segments[0].first
-    let replay = JournalReplay(segments: isReached ? segments : [], from: start, chunk: settings.scanBytes, damage: damage)
+    let replay = JournalReplay(
+      segments: isReached ? segments : [], from: start, chunk: settings.scanBytes, damage: damage)
     var log = JournalLog(settings: settings, segments: segments, snapshots: snapshots)
     log.damagedSnapshots = damagedSnapshots
     log.mark = mark ?? DurableMark()

@@ -35,7 +35,8 @@ extension PendingBatch.Purpose {
     guard error.kind == .noSpace else { return false }
     switch self {
     case .space, .snapshot, .replacement, .hardState, .divergence, .close, .index: return true
-    case .mark: return error.file != .mark // Only the index was not saved. It is created again when the journal is opened.
+    // Only the index was not saved. It is created again when the journal is opened.
+    case .mark: return error.file != .mark
     case .reset(let restart): return error.file != .mark || restart.replacesMark
     case .write, .trim, .cleanup, .truncation: return false
     }

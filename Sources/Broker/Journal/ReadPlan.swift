@@ -73,7 +73,9 @@ public struct ReadPlan: Hashable, Sendable {
     }
   }
 
-  private func skip(_ all: UnsafeRawBufferPointer, at: Int, expected: Offset) throws(JournalDamage) -> (length: Int, last: Offset) {
+  private func skip(_ all: UnsafeRawBufferPointer, at: Int, expected: Offset) throws(JournalDamage) -> (
+    length: Int, last: Offset
+  ) {
     guard all.count - at >= RecordLayout.entryHeaderSize else { throw damage(at: at, expected) }
     let length = Int(all.number(at, UInt32.self))
     guard all.number(at + RecordLayout.offset) == expected.value, length >= RecordLayout.entryHeaderSize,
@@ -127,7 +129,8 @@ public enum TimeSearch: Hashable, Sendable {
   case read(ReadPlan)
 }
 
-/// The bytes of a plan, with the entries in them. The thread that has read them creates this, so that no event loop computes their checksums.
+/// The bytes of a plan, with the entries in them. The thread that has read them creates this, so that no event loop
+/// computes their checksums.
 public struct CheckedRead: Sendable {
   public let bytes: Bytes
   private let checked: Result<ReadEntries, JournalDamage>?

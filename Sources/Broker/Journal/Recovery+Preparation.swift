@@ -3,8 +3,8 @@ internal import Core
 extension Recovery {
   /// Prepares the directory for a running journal.
   ///
-  /// A killed process may have left bytes in the page cache that were never synced. Therefore everything that is kept is made
-  /// durable before the journal reports it.
+  /// A killed process may have left bytes in the page cache that were never synced. Therefore everything that is kept
+  /// is made durable before the journal reports it.
   mutating func prepareForWriting(_ disk: inout some Disk & ~Copyable) throws(DiskError) {
     for name in files.keys where isLeftover(name) { try disk.perform(.delete(name)) }
     for number in segments.indices.dropLast() { try prepareClosedSegment(number, &disk) }
@@ -20,7 +20,8 @@ extension Recovery {
     try disk.perform(.sync(.hardState))
   }
 
-  /// Returns whether the file is left from an incomplete removal, is an older version, or is an index without a segment.
+  /// Returns whether the file is left from an incomplete removal, is an older version, or is an index without a
+  /// segment.
   private func isLeftover(_ name: JournalFileName) -> Bool {
     switch name {
     case .segment(let first, let version), .index(let first, let version):
@@ -39,7 +40,8 @@ extension Recovery {
     try rewrite(segment.file, from: 0, to: segment.end, &disk)
     try disk.perform(.sync(segment.file))
     try performIfSpace(
-      .replace(segment.indexFile, header: SegmentIndexFile.encode(segment, durable: segment.last), body: Bytes()), &disk)
+      .replace(segment.indexFile, header: SegmentIndexFile.encode(segment, durable: segment.last), body: Bytes()), &disk
+    )
     segments[number].indexedEnd = segment.end
   }
 
@@ -66,9 +68,11 @@ extension Recovery {
 
   /// Writes the bytes of a file again.
   ///
-  /// If a sync failed before the process ended, the page cache can contain bytes that the disk does not have, and that no
-  /// later sync writes. Writing them again makes the next sync include them.
-  private func rewrite(_ file: JournalFileName, from start: Int, to end: Int, _ disk: inout some Disk & ~Copyable) throws(DiskError) {
+  /// If a sync failed before the process ended, the page cache can contain bytes that the disk does not have, and that
+  /// no later sync writes. Writing them again makes the next sync include them.
+  private func rewrite(_ file: JournalFileName, from start: Int, to end: Int, _ disk: inout some Disk & ~Copyable)
+    throws(DiskError)
+  {
     var position = start
     while position < end {
       let count = min(end - position, settings.scanBytes)
@@ -89,7 +93,8 @@ extension Recovery {
       deniedSpace = SpaceRequest(segment: number, upTo: reserved, isNewFile: false)
       return false
     }
-    // The replay of the group log takes a write beyond the end of a file for damage, so a power cut must not take the new size back.
+    // The replay of the group log takes a write beyond the end of a file for damage, so a power cut must not take the
+    // new size back.
     try disk.perform(.sync(segment.file))
     segments[number].reserved = reserved
     return true

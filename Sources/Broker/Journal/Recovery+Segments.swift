@@ -29,8 +29,11 @@ extension Recovery {
     }
   }
 
-  /// Reads a closed segment: its index if there is an intact one, otherwise all entries. Returns false if it is damaged.
-  private mutating func readClosedSegment(_ first: Offset, _ disk: inout some Disk & ~Copyable) throws(DiskError) -> Bool {
+  /// Reads a closed segment: its index if there is an intact one, otherwise all entries. Returns false if it is
+  /// damaged.
+  private mutating func readClosedSegment(_ first: Offset, _ disk: inout some Disk & ~Copyable) throws(DiskError)
+    -> Bool
+  {
     let size = files[.segment(first, version: version(of: first))] ?? 0
     if var segment = try savedIndex(of: first, &disk), segments.count + 1 < segmentOffsets.count,
       segment.last.next == segmentOffsets[segments.count + 1]
@@ -62,7 +65,9 @@ extension Recovery {
   }
 
   /// Reads the active segment, starting at its last index point. Returns false if it is damaged.
-  private mutating func readActiveSegment(_ first: Offset, _ disk: inout some Disk & ~Copyable) throws(DiskError) -> Bool {
+  private mutating func readActiveSegment(_ first: Offset, _ disk: inout some Disk & ~Copyable) throws(DiskError)
+    -> Bool
+  {
     let size = files[.segment(first, version: version(of: first))] ?? 0
     var segment = Segment(first: first)
     segment.version = version(of: first)
@@ -76,7 +81,8 @@ extension Recovery {
     let rest = try scan(&segment, &disk)
     segments.append(segment)
     let next = segment.last.next
-    // A file that an earlier opening truncated ends with an entry. Every other active file has a multiple of this length.
+    // A file that an earlier opening truncated ends with an entry. Every other active file has a multiple of this
+    // length.
     guard size % JournalLog.reserveUnit == 0 || segment.end == size else {
       report(.badEntry(segment.file, at: segment.end, expected: next))
       return false
@@ -94,7 +100,8 @@ extension Recovery {
       let isMissing = rest.withUnsafeBytes { $0.countWithoutTrailingZeroes == 0 }
       report(
         isMissing && next <= provenDurable
-          ? .missingEntries(from: next, through: provenDurable) : .badEntry(segment.file, at: segment.end, expected: next))
+          ? .missingEntries(from: next, through: provenDurable)
+          : .badEntry(segment.file, at: segment.end, expected: next))
       return false
     }
   }
@@ -113,7 +120,8 @@ extension Recovery {
     return rest.freeze()
   }
 
-  private mutating func savedIndex(of first: Offset, _ disk: inout some Disk & ~Copyable) throws(DiskError) -> Segment? {
+  private mutating func savedIndex(of first: Offset, _ disk: inout some Disk & ~Copyable) throws(DiskError) -> Segment?
+  {
     let name = JournalFileName.index(first, version: version(of: first))
     guard let bytes = try readFile(name, &disk) else { return nil }
     var segment = bytes.withUnsafeBytes { SegmentIndexFile.decode($0, first: first) }

@@ -46,7 +46,9 @@ struct Recovery {
         if version > 0 { segmentVersions[first] = max(version, segmentVersions[first] ?? 0) }
         segmentOffsets.append(first)
       }
-      if case .snapshot(let offset) = name { snapshots.append(StoredSnapshot(offset: offset, bytes: max(0, size - SnapshotFile.headerSize))) }
+      if case .snapshot(let offset) = name {
+        snapshots.append(StoredSnapshot(offset: offset, bytes: max(0, size - SnapshotFile.headerSize)))
+      }
     }
     segmentOffsets = Set(segmentOffsets).sorted()
     snapshots.sort { $0.offset < $1.offset }
@@ -73,10 +75,12 @@ struct Recovery {
 
   /// Returns whether the directory has no log yet, or one whose creation was not completed.
   ///
-  /// The first segment, the term and vote, and the mark are created in this order. If there is a mark, the others existed.
-  /// Without a mark, an empty log is an incomplete one.
+  /// The first segment, the term and vote, and the mark are created in this order. If there is a mark, the others
+  /// existed. Without a mark, an empty log is an incomplete one.
   func isNewLog(_ disk: inout some Disk & ~Copyable) throws(DiskError) -> Bool {
-    guard mark == nil, snapshots.isEmpty, replacedFiles.isEmpty, files[.doubt] == nil, segmentOffsets.isEmpty || segmentOffsets == [Offset(1)] else {
+    guard mark == nil, snapshots.isEmpty, replacedFiles.isEmpty, files[.doubt] == nil,
+      segmentOffsets.isEmpty || segmentOffsets == [Offset(1)]
+    else {
       return false
     }
     guard let size = files[.segment(Offset(1))] else { return true }
@@ -102,7 +106,8 @@ struct Recovery {
   /// Loads the newest intact snapshot, and checks that the log continues from it.
   mutating func loadSnapshot(_ disk: inout some Disk & ~Copyable) throws(DiskError) {
     while let offset = snapshots.last?.offset {
-      // Even a damaged snapshot proves that everything up to it was durable, unless the log was still being filled up to it.
+      // Even a damaged snapshot proves that everything up to it was durable, unless the log was still being filled up
+      // to it.
       if offset > (mark?.fillTarget ?? .zero) { provenDurable = max(provenDurable, offset) }
       if let bytes = try readFile(.snapshot(offset), &disk), let found = SnapshotFile.decode(bytes, offset: offset) {
         snapshot = found

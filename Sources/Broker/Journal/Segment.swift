@@ -4,12 +4,15 @@ internal import Core
 struct EntrySizes: Equatable, Sendable {
   /// What was published, including the renewals of leases. Only this counts for retention.
   var messages = 0
-  /// Entries that nobody needs once a snapshot contains their result, such as the changes of sessions, and the renewals of streams by their readers.
+  /// Entries that nobody needs once a snapshot contains their result, such as the changes of sessions, and the renewals
+  /// of streams by their readers.
   var bookkeeping = 0
 
-  /// Whether the record has no message, and a `TopicChange` without an effect. Other records without a message come from publishers, at any
-  /// rate, so only retention can bound them.
-  @inline(__always) private static func isNote(_ record: RecordView) -> Bool { record.isSilent && record.properties.starts(with: [2, 0]) }
+  /// Whether the record has no message, and a `TopicChange` without an effect. Other records without a message come
+  /// from publishers, at any rate, so only retention can bound them.
+  @inline(__always) private static func isNote(_ record: RecordView) -> Bool {
+    record.isSilent && record.properties.starts(with: [2, 0])
+  }
 
   @inline(__always) mutating func add(_ entry: RecordView) {
     switch entry.kind {
@@ -78,8 +81,8 @@ struct Segment: Sendable {
     sizes.add(entry)
   }
 
-  /// Removes the entries from `cut` on, which begin at `position`. `latestTime` can then be the time of a removed entry, and
-  /// `sizes` lacks the entries after the last index point, so that retention keeps a little more.
+  /// Removes the entries from `cut` on, which begin at `position`. `latestTime` can then be the time of a removed
+  /// entry, and `sizes` lacks the entries after the last index point, so that retention keeps a little more.
   mutating func dropEntries(from cut: Offset, at position: Int) {
     // The value before the first removed index point is more accurate than the one for the whole segment.
     if let point = points.first(where: { $0.offset >= cut }) { latestTime = point.latestBefore }

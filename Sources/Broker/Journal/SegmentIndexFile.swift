@@ -2,8 +2,8 @@ internal import Core
 
 /// Encodes `<first>.index`, so that a segment can be opened without reading all of it.
 ///
-/// The file is written when a segment is closed, and from time to time for the active one. It covers only durable entries,
-/// so it also proves that they were durable.
+/// The file is written when a segment is closed, and from time to time for the active one. It covers only durable
+/// entries, so it also proves that they were durable.
 enum SegmentIndexFile {
   private static let fixedSize = 64
   private static let pointSize = 40
@@ -39,11 +39,13 @@ enum SegmentIndexFile {
   /// No segment has 4 GiB, so sums of these sizes cannot overflow.
   private static func sizes(at position: Int, in body: UnsafeRawBufferPointer) -> EntrySizes {
     EntrySizes(
-      messages: Int(UInt32(clamping: body.number(position, UInt64.self))), bookkeeping: Int(UInt32(clamping: body.number(position + 8, UInt64.self))))
+      messages: Int(UInt32(clamping: body.number(position, UInt64.self))),
+      bookkeeping: Int(UInt32(clamping: body.number(position + 8, UInt64.self))))
   }
 
   static func decode(_ bytes: UnsafeRawBufferPointer, first: Offset) -> Segment? {
-    guard let body = ChecksummedFile.open("TIDEINDX", bytes), body.count >= fixedSize, body.number(0) == first.value else { return nil }
+    guard let body = ChecksummedFile.open("TIDEINDX", bytes), body.count >= fixedSize, body.number(0) == first.value
+    else { return nil }
     let count = Int(truncatingIfNeeded: body.number(40))
     guard count > 0, body.count == fixedSize + count * pointSize else { return nil }
     var segment = Segment(first: first)

@@ -1,6 +1,7 @@
 public import Core
 
-/// A new version of a closed segment, from which entries are erased. The owner passes it all entries of the segment in order.
+/// A new version of a closed segment, from which entries are erased. The owner passes it all entries of the segment in
+/// order.
 ///
 /// Consecutive erased entries of the same term become one small entry, which keeps their offsets.
 public struct SegmentReplacement: ~Copyable {
@@ -42,7 +43,9 @@ public struct SegmentReplacement: ~Copyable {
 
   public mutating func erase(_ entry: RecordView) {
     if let run, run.term != entry.term { endRun() }
-    run = ErasedRun(first: run?.first ?? entry.offset, last: entry.lastOffset, term: entry.term, time: max(run?.time ?? entry.time, entry.time))
+    run = ErasedRun(
+      first: run?.first ?? entry.offset, last: entry.lastOffset, term: entry.term,
+      time: max(run?.time ?? entry.time, entry.time))
     next = entry.lastOffset.next
     if isComplete { endRun() }
   }
@@ -70,21 +73,22 @@ public struct SegmentReplacement: ~Copyable {
 
 /// Erasing entries from closed segments.
 ///
-/// The steps on disk: write a new version of the segment and its index, then delete the old ones. After a crash between these
-/// steps, `open` uses the newest version.
+/// The steps on disk: write a new version of the segment and its index, then delete the old ones. After a crash between
+/// these steps, `open` uses the newest version.
 extension JournalLog {
   /// Starts a new version of the first closed segment that contains any of these offsets. Returns nil if there is none.
   public func replacement(forEntriesIn range: ClosedRange<Offset>) -> SegmentReplacement? {
     guard failure == nil, damage == nil, replacement == nil else { return nil }
-    for number in segments.indices.dropLast() where segments[number].last >= range.lowerBound && segments[number + 1].isCreated {
+    for number in segments.indices.dropLast()
+    where segments[number].last >= range.lowerBound && segments[number + 1].isCreated {
       guard segments[number].first <= range.upperBound else { return nil }
       return SegmentReplacement(for: segments[number], indexSpacing: settings.indexSpacingBytes)
     }
     return nil
   }
 
-  /// Whether the segments up to the one with `offset` are closed for good. A closed segment with entries after `committed` can still be truncated, and
-  /// is then the active one again. So it must not be replaced.
+  /// Whether the segments up to the one with `offset` are closed for good. A closed segment with entries after
+  /// `committed` can still be truncated, and is then the active one again. So it must not be replaced.
   public func isFinal(upTo offset: Offset, committed: Offset) -> Bool {
     segments.first { $0.first > offset }.map { $0.isCreated && $0.first <= committed.next } ?? false
   }
@@ -93,7 +97,8 @@ extension JournalLog {
 
   /// Replaces a segment by its new version. Only one can be written at a time.
   ///
-  /// The current version is used until the new one is durable. Reads of the current version can then fail with `missing`.
+  /// The current version is used until the new one is durable. Reads of the current version can then fail with
+  /// `missing`.
   public mutating func replace(with new: consuming SegmentReplacement, into output: inout JournalOutput) {
     precondition(failure == nil && damage == nil && replacement == nil)
     let (segment, entries) = new.finished()
@@ -102,7 +107,10 @@ extension JournalLog {
     let index = SegmentIndexFile.encode(segment, durable: segment.last)
     emit(
       .replacement,
-      [.replace(segment.file, header: Bytes(), body: entries), .replace(segment.indexFile, header: index, body: Bytes())], into: &output)
+      [
+        .replace(segment.file, header: Bytes(), body: entries),
+        .replace(segment.indexFile, header: index, body: Bytes()),
+      ], into: &output)
   }
 
   mutating func finishReplacement(into output: inout JournalOutput) {
@@ -132,7 +140,8 @@ extension ByteBuffer {
 }
 
 extension ReadEntries {
-  /// Returns the entries with one entry for each offset, as consensus needs them. If many were erased, it returns only the first ones.
+  /// Returns the entries with one entry for each offset, as consensus needs them. If many were erased, it returns only
+  /// the first ones.
   public func withEveryOffset(maximumBytes: Int) -> Bytes {
     bytes.withUnsafeBytes { memory in
       guard RecordSequence(trusting: memory).contains(where: { $0.lastOffset > $0.offset }) else { return bytes }

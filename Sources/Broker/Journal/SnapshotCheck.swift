@@ -14,7 +14,9 @@ public struct SnapshotCheck: Sendable {
   }
 
   public func nextPlan(maximumBytes: Int) -> ReadPlan {
-    ReadPlan(snapshot: offset, position: position, length: min(fileBytes - position, max(SnapshotFile.headerSize, maximumBytes)))
+    ReadPlan(
+      snapshot: offset, position: position,
+      length: min(fileBytes - position, max(SnapshotFile.headerSize, maximumBytes)))
   }
 
   public func continues(with plan: ReadPlan) -> Bool { plan.file == .snapshot(offset) && plan.position == position }
@@ -36,7 +38,8 @@ extension JournalLog {
   /// One check for each durable snapshot, oldest first.
   public var snapshotChecks: [SnapshotCheck] { snapshots.map { SnapshotCheck($0) } }
 
-  /// The last entry in a segment or snapshot. Nil if the file no longer belongs to the log, so that it may have been deleted.
+  /// The last entry in a segment or snapshot. Nil if the file no longer belongs to the log, so that it may have been
+  /// deleted.
   public func lastOffset(in file: JournalFileName) -> Offset? {
     switch file {
     case .segment(let first, _):

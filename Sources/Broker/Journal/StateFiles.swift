@@ -2,8 +2,8 @@ internal import Core
 
 /// Encodes `hard.state`: the Raft term and vote, and the offset up to which the log was committed when they were saved.
 ///
-/// Committed entries are never removed, so the offset also proves what was durable. Every election saves it again, which is
-/// when a lost entry would do harm.
+/// Committed entries are never removed, so the offset also proves what was durable. Every election saves it again,
+/// which is when a lost entry would do harm.
 enum HardStateFile {
   static func encode(_ state: HardState, committed: Offset = .zero) -> Bytes {
     var buffer = ByteBuffer(capacity: ChecksummedFile.headerSize + 32)

@@ -2,9 +2,9 @@ internal import Core
 
 /// The end of the log after the last intact entry: clean, an incomplete write, or damage.
 ///
-/// A write that a crash cut off leaves *holes*. These are whole sectors with their previous content, which is zeroes, because
-/// only the footer is ever overwritten. Wrong bytes without a hole were therefore changed later. The end is damaged if one
-/// of these is true:
+/// A write that a crash cut off leaves *holes*. These are whole sectors with their previous content, which is zeroes,
+/// because only the footer is ever overwritten. Wrong bytes without a hole were therefore changed later. The end is
+/// damaged if one of these is true:
 /// - The mark, an index or a snapshot proves that the expected entry was durable.
 /// - A later footer proves it.
 /// - An intact entry or the footer of the write follows, and there is no hole before it.
@@ -56,8 +56,8 @@ private struct UncleanTail {
 
   /// The start of the first intact later entry.
   ///
-  /// If the header of the expected entry is plausible, the search starts after that entry, because its payload can contain
-  /// anything, even a copy of an entry.
+  /// If the header of the expected entry is plausible, the search starts after that entry, because its payload can
+  /// contain anything, even a copy of an entry.
   private var nextEntry: Int? {
     var index = lengthFromHeader ?? 1
     while index + RecordLayout.entryHeaderSize <= bytes.count {
@@ -90,9 +90,9 @@ private struct UncleanTail {
 
   /// Returns whether nothing of the write reached this sector, so that it has its previous content.
   ///
-  /// The first sector begins with the old footer, except at the start of a file. The footer can extend into the second sector.
-  /// The rest is zeroes. If `position` is at the start of a sector, the write can have arrived up to there and replaced the old
-  /// footer. The whole sector is zeroes then.
+  /// The first sector begins with the old footer, except at the start of a file. The footer can extend into the second
+  /// sector. The rest is zeroes. If `position` is at the start of a sector, the write can have arrived up to there and
+  /// replaced the old footer. The whole sector is zeroes then.
   private func isUnwritten(_ range: Range<Int>) -> Bool {
     var start = range.lowerBound
     if position > 0, start == 0 {

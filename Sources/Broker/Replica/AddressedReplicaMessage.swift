@@ -19,7 +19,9 @@ extension RaftMessage {
   public var isFromLeader: Bool {
     switch self {
     case .append, .snapshotChunk, .heartbeat: true
-    case .preVote, .preVoteReply, .vote, .voteReply, .appendReply, .appendRejection, .heartbeatReply, .snapshotReply, .timeoutNow: false
+    case .preVote, .preVoteReply, .vote, .voteReply, .appendReply, .appendRejection, .heartbeatReply, .snapshotReply,
+      .timeoutNow:
+      false
     }
   }
 }

@@ -1,6 +1,7 @@
 internal import Core
 
-/// Finds entries in descending order. Entries can only be read forward, so a separate search for each one would take quadratic time.
+/// Finds entries in descending order. Entries can only be read forward, so a separate search for each one would take
+/// quadratic time.
 struct BackwardSearch {
   private var bytes = Bytes()
   /// The entries in `bytes` that the last search has passed.
@@ -8,7 +9,8 @@ struct BackwardSearch {
   /// How many entries were read in total.
   private(set) var examined = 0
 
-  /// Calls `body` with the entry at this offset, which can be an `erased` entry that includes it. Returns false if there is none.
+  /// Calls `body` with the entry at this offset, which can be an `erased` entry that includes it. Returns false if
+  /// there is none.
   mutating func withEntry(_ offset: Offset, in entries: Bytes, _ body: (RecordView) -> Void) -> Bool {
     while let last = earlier.last, last.offsets.lowerBound > offset { earlier.removeLast() }
     if earlier.last?.offsets.contains(offset) != true { read(entries, upTo: offset) }

@@ -2,13 +2,16 @@ internal import Feeds
 
 /// Keeps the batches of each edge in order when a replica begins to accept them, for example at the end of an election.
 ///
-/// An edge sends a refused batch again. Its later batches, which are already in transit, must not be stored before that one.
+/// An edge sends a refused batch again. Its later batches, which are already in transit, must not be stored before that
+/// one.
 struct BatchOrder {
   /// The edges that will start again with their oldest batch.
   private var repeating: Set<EdgeReactorID> = []
 
   /// Why a batch is refused, or nil. `other` is the reason that applies to all batches now.
-  @inline(__always) mutating func refusal(_ other: ShardError?, from edge: EdgeReactorID, followsUnanswered: Bool) -> ShardError? {
+  @inline(__always) mutating func refusal(_ other: ShardError?, from edge: EdgeReactorID, followsUnanswered: Bool)
+    -> ShardError?
+  {
     if let other, other.isRetryable {
       add(edge)
     } else if !repeating.isEmpty {

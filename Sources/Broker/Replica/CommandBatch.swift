@@ -25,14 +25,18 @@ struct CommandBatch {
     return Proposal(batch: number, index: commands.count - 1)
   }
 
-  mutating func amend(_ proposal: Proposal, to command: ShardCommand, then completion: @escaping CommandCompletion) -> Bool {
+  mutating func amend(_ proposal: Proposal, to command: ShardCommand, then completion: @escaping CommandCompletion)
+    -> Bool
+  {
     guard proposal.batch == number else { return false }
     commands[proposal.index] = command
     completions[proposal.index].append(completion)
     return true
   }
 
-  mutating func removeAll() -> (commands: [ShardCommand], completions: [[CommandCompletion]], barriers: [(ShardError?) -> Void]) {
+  mutating func removeAll() -> (
+    commands: [ShardCommand], completions: [[CommandCompletion]], barriers: [(ShardError?) -> Void]
+  ) {
     defer { self = CommandBatch(number: number + 1) }
     return (commands, completions, barriers)
   }

@@ -9,8 +9,8 @@ internal import Raft
 ///  without a vote, the replica requests its repair, see `RepairMessage`
 /// ```
 ///
-/// Such a replica still has its term, its vote and the end of its log. It is no less safe than before it knew of the damage. If it stopped at once,
-/// a shard that is just replacing another replica would have no majority.
+/// Such a replica still has its term, its vote and the end of its log. It is no less safe than before it knew of the
+/// damage. If it stopped at once, a shard that is just replacing another replica would have no majority.
 struct DamagedMembers {
   private static var reportInterval: TimeSpan { .milliseconds(500) }
   private static var validity: TimeSpan { .seconds(3) }
@@ -20,7 +20,8 @@ struct DamagedMembers {
   /// How long a stored entry counts as proof that a member's disk works.
   private static var proofValidity: TimeSpan { .seconds(5) }
 
-  /// The entry that the remaining voters must store before a vote is removed. On a quiet shard, a member whose disk hangs looks like any other.
+  /// The entry that the remaining voters must store before a vote is removed. On a quiet shard, a member whose disk
+  /// hangs looks like any other.
   private var proof: (offset: Offset, at: Instant)?
   private var reports: [(node: NodeID, at: Instant)] = []
   private var nextReportAt = Instant.zero
@@ -49,8 +50,11 @@ struct DamagedMembers {
     for member in group.membership.members where member != own { output.send(.damageFound, to: member) }
   }
 
-  /// As a damaged leader: hands over to an intact voter. If there is none and the data is needed, the damage of another voter may be elsewhere.
-  mutating func handOverLeadership(of group: inout RaftGroup, avoiding full: [NodeID], at now: Instant, _ consensus: inout RaftOutput) {
+  /// As a damaged leader: hands over to an intact voter. If there is none and the data is needed, the damage of another
+  /// voter may be elsewhere.
+  mutating func handOverLeadership(
+    of group: inout RaftGroup, avoiding full: [NodeID], at now: Instant, _ consensus: inout RaftOutput
+  ) {
     guard handOver.isDue(at: now) else { return }
     let able = Self.workingVoters(of: group, avoiding: full, at: now)
     let intact = able.filter { !contains($0.node) }
@@ -59,13 +63,17 @@ struct DamagedMembers {
     let next = isDataNeeded ? able.first { $0.node > own } ?? able.first : nil
     guard let successor = intact.max(by: { $0.match < $1.match }) ?? next else { return }
     // A change of members can be waiting for a new voter, which is waiting for the damaged entries.
-    guard case .started = group.transferLeadership(to: successor.node, evenIfJoint: true, at: now, into: &consensus) else { return }
+    guard case .started = group.transferLeadership(to: successor.node, evenIfJoint: true, at: now, into: &consensus)
+    else { return }
     isDataNeeded = false
     handOver.failed(at: now)
   }
 
-  /// As an intact leader: makes one damaged voter a learner, if the shard can do without it. Returns true if it needs a new entry to find that out.
-  mutating func removeVote(in group: inout RaftGroup, avoiding full: [NodeID], at now: Instant, _ consensus: inout RaftOutput) -> Bool {
+  /// As an intact leader: makes one damaged voter a learner, if the shard can do without it. Returns true if it needs a
+  /// new entry to find that out.
+  mutating func removeVote(
+    in group: inout RaftGroup, avoiding full: [NodeID], at now: Instant, _ consensus: inout RaftOutput
+  ) -> Bool {
     guard !reports.isEmpty else { return false }
     let membership = group.membership
     guard !membership.isJoint, membership.learners.isEmpty else { return false }
@@ -75,10 +83,12 @@ struct DamagedMembers {
       self.proof = (group.last.next, now)
       return true
     }
-    let proven = working.filter { $0.match >= proof.offset }.map(\.node) + (group.durable >= proof.offset ? [group.node] : [])
+    let proven =
+      working.filter { $0.match >= proof.offset }.map(\.node) + (group.durable >= proof.offset ? [group.node] : [])
     guard let spare = spareVoter(of: membership, given: proven) else { return false }
     // If this is refused, the next tick repeats it.
-    _ = group.changeMembership(to: Membership(voters: membership.voters.filter { $0 != spare }, learners: [spare]), at: now, into: &consensus)
+    _ = group.changeMembership(
+      to: Membership(voters: membership.voters.filter { $0 != spare }, learners: [spare]), at: now, into: &consensus)
     return false
   }
 
@@ -87,7 +97,11 @@ struct DamagedMembers {
     membership.voters.first { voter in contains(voter) && membership.isQuorum { $0 != voter && working.contains($0) } }
   }
 
-  private static func workingVoters(of group: borrowing RaftGroup, avoiding full: [NodeID], at now: Instant) -> [RaftStatus.Member] {
-    group.status.members.filter { $0.isVoter && !$0.isBehind && $0.match > .zero && now - $0.heardAt < silenceLimit && !full.contains($0.node) }
+  private static func workingVoters(of group: borrowing RaftGroup, avoiding full: [NodeID], at now: Instant)
+    -> [RaftStatus.Member]
+  {
+    group.status.members.filter {
+      $0.isVoter && !$0.isBehind && $0.match > .zero && now - $0.heardAt < silenceLimit && !full.contains($0.node)
+    }
   }
 }

@@ -1,11 +1,14 @@
 internal import Core
 internal import Journal
 
-/// Reads the snapshots and the committed entries of a replica again and again, and keeps what all reads have shown about its disk.
+/// Reads the snapshots and the committed entries of a replica again and again, and keeps what all reads have shown
+/// about its disk.
 ///
-/// Old messages are rarely read. Without this, damage to them would be found when another replica is lost, and needs them.
+/// Old messages are rarely read. Without this, damage to them would be found when another replica is lost, and needs
+/// them.
 final class DiskCheck {
-  /// The part of the log that a pass has still to read. Later entries belong to the next pass, so that it ends however fast the log grows.
+  /// The part of the log that a pass has still to read. Later entries belong to the next pass, so that it ends however
+  /// fast the log grows.
   private struct Pass {
     var next: Offset
     var position: ReadPosition?
@@ -74,13 +77,17 @@ final class DiskCheck {
 
   private func nextSnapshotPlan() -> ReadPlan? {
     // The replacement of a damaged snapshot deletes the other one too.
-    snapshots.removeAll { [store, snapshotDamage] in snapshotDamage != nil || store.log.lastOffset(in: .snapshot($0.offset)) == nil }
+    snapshots.removeAll { [store, snapshotDamage] in
+      snapshotDamage != nil || store.log.lastOffset(in: .snapshot($0.offset)) == nil
+    }
     return snapshots.first?.nextPlan(maximumBytes: settings.readChunkBytes)
   }
 
   private func nextSegmentPlan() -> ReadPlan? {
     guard let pass, case let next = max(pass.next, store.log.first), next <= pass.last else { return nil }
-    guard let position = pass.position, position.offset == next else { return store.log.plan(from: next, maximumBytes: settings.readChunkBytes) }
+    guard let position = pass.position, position.offset == next else {
+      return store.log.plan(from: next, maximumBytes: settings.readChunkBytes)
+    }
     return store.log.plan(continuing: position, maximumBytes: settings.readChunkBytes)
   }
 

@@ -4,13 +4,15 @@ internal import Raft
 
 /// Compares entries that a new leader and this replica should have in common.
 ///
-/// Raft assumes that entries with the same offset and term are equal. That is true unless a majority forgets its votes. Then one term may have had
-/// two leaders, and a replica would continue the entries of one leader with those of the other.
+/// Raft assumes that entries with the same offset and term are equal. That is true unless a majority forgets its votes.
+/// Then one term may have had two leaders, and a replica would continue the entries of one leader with those of the
+/// other.
 struct EntryComparer {
   enum Verdict {
     case equal
     case differs(from: Offset)
-    /// This replica must first read its own entry, and pass it to `add`. Without a plan, it was deleted, and there is nothing to compare.
+    /// This replica must first read its own entry, and pass it to `add`. Without a plan, it was deleted, and there is
+    /// nothing to compare.
     case unknown(ReadPlan?)
   }
 

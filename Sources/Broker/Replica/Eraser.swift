@@ -2,20 +2,22 @@ internal import Core
 internal import Journal
 internal import Shard
 
-/// Releases the disk space of deleted messages, and of bookkeeping: the entries that are not messages. Retention does not count those, so nothing
-/// else limits them.
+/// Releases the disk space of deleted messages, and of bookkeeping: the entries that are not messages. Retention does
+/// not count those, so nothing else limits them.
 ///
 /// ```
 ///   the leader: all replicas have the deleted messages ─▶ command `eraseDeleted`
 ///   each replica: wait for two snapshots ─▶ read one segment after the other ─▶ write it again without these messages
 /// ```
 ///
-/// A replica that joins later receives a snapshot, and then `erased` entries instead of the messages. A replica that was removed from the shard and
-/// returns with an old log cannot apply such an entry, and starts over.
+/// A replica that joins later receives a snapshot, and then `erased` entries instead of the messages. A replica that
+/// was removed from the shard and returns with an old log cannot apply such an entry, and starts over.
 ///
-/// The leader waits for all replicas, because one that lacked the deleted messages could not continue its log from the others.
+/// The leader waits for all replicas, because one that lacked the deleted messages could not continue its log from the
+/// others.
 final class Eraser {
-  /// Each replica needs two snapshots after the command, and a snapshot needs a new entry. In an idle shard, the leader writes these entries.
+  /// Each replica needs two snapshots after the command, and a snapshot needs a new entry. In an idle shard, the leader
+  /// writes these entries.
   private static var entriesAfterCommand: Int { 3 }
   /// The time between two of these entries, and before a lost command is repeated.
   private static var repetition: TimeSpan { .seconds(5) }
@@ -23,8 +25,9 @@ final class Eraser {
   /// A replica that has started late gets no such entries. After this time, it continues with one snapshot.
   private static var patience: TimeSpan { .seconds(30) }
 
-  /// A replica that lacks erased entries must copy the whole log. So the others wait for it, until they have this much bookkeeping in excess.
-  /// At twice this size, and more than the messages have, the leader refuses the commands of clients: they come faster than it can erase them.
+  /// A replica that lacks erased entries must copy the whole log. So the others wait for it, until they have this much
+  /// bookkeeping in excess. At twice this size, and more than the messages have, the leader refuses the commands of
+  /// clients: they come faster than it can erase them.
   private static var bookkeepingSlack: Int { 64 << 20 }
 
   private let store: ReplicaStore
@@ -39,14 +42,16 @@ final class Eraser {
   private var pausedUntil = Instant.zero
   /// As the leader: when the last command, or an entry after it, was written.
   private var requestedAt: Instant?
-  /// The number of entries to write after the command, see `entriesAfterCommand`. Followers know it too, because the leader can change.
+  /// The number of entries to write after the command, see `entriesAfterCommand`. Followers know it too, because the
+  /// leader can change.
   private var remainingEntries = 0
 
-  /// An offset at or after the newest command, and when it was applied. Earlier snapshots contain what was deleted, and the journal may need all
-  /// entries after them when it is opened.
+  /// An offset at or after the newest command, and when it was applied. Earlier snapshots contain what was deleted, and
+  /// the journal may need all entries after them when it is opened.
   private var command = (offset: Offset.zero, appliedAt: Instant.zero)
 
-  /// As the leader: the end of the log when it had enough bookkeeping for erasing. In a busy shard, the replicas never all have the newest entry.
+  /// As the leader: the end of the log when it had enough bookkeeping for erasing. In a busy shard, the replicas never
+  /// all have the newest entry.
   private var bookkeepingEnd: Offset?
   /// Whether the commands of clients must wait.
   private(set) var isOverwhelmed = false
@@ -66,9 +71,11 @@ final class Eraser {
     requestedAt = now
   }
 
-  /// As the leader: the command that allows all replicas to erase what was deleted, if that is worth the work. `isReplicated` says whether all of
-  /// them have the log up to an offset.
-  func request(_ settings: ReplicaSettings, isSpaceNeeded: Bool, at now: Instant, wall: WallTime, isReplicated: (Offset) -> Bool) -> ShardCommand? {
+  /// As the leader: the command that allows all replicas to erase what was deleted, if that is worth the work.
+  /// `isReplicated` says whether all of them have the log up to an offset.
+  func request(
+    _ settings: ReplicaSettings, isSpaceNeeded: Bool, at now: Instant, wall: WallTime, isReplicated: (Offset) -> Bool
+  ) -> ShardCommand? {
     guard range == nil else { return nil }
     let command =
       requestForDeletions(settings, isSpaceNeeded: isSpaceNeeded, wall: wall, isReplicated)
@@ -80,16 +87,19 @@ final class Eraser {
     return command
   }
 
-  private func requestForDeletions(_ settings: ReplicaSettings, isSpaceNeeded: Bool, wall: WallTime, _ isReplicated: (Offset) -> Bool)
-    -> ShardCommand?
-  {
+  private func requestForDeletions(
+    _ settings: ReplicaSettings, isSpaceNeeded: Bool, wall: WallTime, _ isReplicated: (Offset) -> Bool
+  ) -> ShardCommand? {
     guard let waiting = store.state.deletions.waiting, isReplicated(waiting.last) else { return nil }
     let isLarge = waiting.bytes >= max(settings.smallestErasure, store.log.retainedBytes / 8, store.snapshots.lastSize)
-    guard isSpaceNeeded || isLarge || wall.milliseconds - waiting.since.milliseconds >= settings.eraseAfter.milliseconds else { return nil }
+    guard isSpaceNeeded || isLarge || wall.milliseconds - waiting.since.milliseconds >= settings.eraseAfter.milliseconds
+    else { return nil }
     return .eraseDeleted(upTo: waiting.last, bytes: waiting.bytes)
   }
 
-  private func requestForBookkeeping(_ settings: ReplicaSettings, isSpaceNeeded: Bool, _ isReplicated: (Offset) -> Bool) -> ShardCommand? {
+  private func requestForBookkeeping(_ settings: ReplicaSettings, isSpaceNeeded: Bool, _ isReplicated: (Offset) -> Bool)
+    -> ShardCommand?
+  {
     let excess = excessBookkeeping(settings)
     guard excess >= 0 || (isSpaceNeeded && store.log.bookkeepingBytes >= settings.smallestErasure) else {
       bookkeepingEnd = nil
@@ -102,7 +112,8 @@ final class Eraser {
 
   /// Erasing costs two snapshots, so it must release at least the size of one.
   private func excessBookkeeping(_ settings: ReplicaSettings) -> Int {
-    let worthErasing = max(settings.smallestErasure, min(settings.bookkeepingBytes, store.retention.bytes / 4), store.snapshots.lastSize)
+    let worthErasing = max(
+      settings.smallestErasure, min(settings.bookkeepingBytes, store.retention.bytes / 4), store.snapshots.lastSize)
     return store.log.bookkeepingBytes - worthErasing
   }
 

@@ -4,8 +4,8 @@ internal import Feeds
 internal import Raft
 internal import Shard
 
-/// The features of one replica, and what they have asked for. `ShardReplica.processEvents` carries that out, so a feature is never called from
-/// within its own request for a read.
+/// The features of one replica, and what they have asked for. `ShardReplica.processEvents` carries that out, so a
+/// feature is never called from within its own request for a read.
 struct FeatureSet {
   let all: [(tag: FeatureTag, requirement: ShardRequirement, feature: any ShardFeature)]
   /// The features that receive `turnEnded`.
@@ -21,10 +21,13 @@ struct FeatureSet {
   var time: WallTime
 
   init(_ settings: ReplicaSettings, time: WallTime) {
-    all = settings.features.map { ($0.tag, $0.requirement, $0.init(shard: settings.shard, settlingTime: settings.settlingTime)) }
+    all = settings.features.map {
+      ($0.tag, $0.requirement, $0.init(shard: settings.shard, settlingTime: settings.settlingTime))
+    }
     needsTick = all.map { _ in true }
     self.time = time
-    precondition(Set(all.map(\.tag) + [.keys, SettingsRequest.feature]).count == all.count + 2, "two features have the same tag")
+    precondition(
+      Set(all.map(\.tag) + [.keys, SettingsRequest.feature]).count == all.count + 2, "two features have the same tag")
   }
 
   mutating func wakeAll() { for index in needsTick.indices { needsTick[index] = true } }
@@ -32,12 +35,15 @@ struct FeatureSet {
   subscript(tag: FeatureTag) -> (any ShardFeature)? { all.first { $0.tag == tag }?.feature }
 }
 
-/// What features can do with a replica. The replica stores their closures, which contain this value, so it must not keep the replica alive.
+/// What features can do with a replica. The replica stores their closures, which contain this value, so it must not
+/// keep the replica alive.
 struct ReplicaFeatureHost: FeatureHost {
   unowned let replica: ShardReplica
 
   var shard: ShardID { replica.settings.shard }
-  var moment: (now: Instant, time: WallTime, term: UInt64) { (replica.clock, replica.features.time, replica.group.term) }
+  var moment: (now: Instant, time: WallTime, term: UInt64) {
+    (replica.clock, replica.features.time, replica.group.term)
+  }
   var listeningTime: Instant { replica.listeningClock.time(at: replica.clock) }
   var log: (trimmed: Offset, committed: Offset) { (replica.store.beforeFirst, replica.committed) }
   var memory: ShardMemory { replica.memory }
@@ -48,7 +54,9 @@ struct ReplicaFeatureHost: FeatureHost {
     nonmutating _modify { yield &replica.state.tables }
   }
 
-  func topic(_ topic: Topic) -> (head: TopicHead, start: Offset) { topic.bytes.withUnsafeBytes { replica.state.topic($0) } }
+  func topic(_ topic: Topic) -> (head: TopicHead, start: Offset) {
+    topic.bytes.withUnsafeBytes { replica.state.topic($0) }
+  }
 
   var topicCount: Int { replica.state.topics.count }
 
@@ -78,16 +86,24 @@ struct ReplicaFeatureHost: FeatureHost {
 
   func observeTurns(_ isOn: Bool, for feature: FeatureTag) {
     guard isOn != replica.features.turnObservers.contains(feature) else { return }
-    if isOn { replica.features.turnObservers.append(feature) } else { replica.features.turnObservers.removeAll { $0 == feature } }
+    if isOn {
+      replica.features.turnObservers.append(feature)
+    } else {
+      replica.features.turnObservers.removeAll { $0 == feature }
+    }
   }
 
   func send(_ reply: ShardReply, to edge: EdgeReactorID?) { replica.features.replies.append((edge, reply)) }
 
-  func propose(_ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, then: @escaping CommandCompletion) -> Proposal? {
+  func propose(
+    _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, then: @escaping CommandCompletion
+  ) -> Proposal? {
     replica.addCommand(.feature(feature, command), for: purpose, then: then)
   }
 
-  func amend(_ proposal: Proposal, to command: FeatureMessage, of feature: FeatureTag, then: @escaping CommandCompletion) -> Bool {
+  func amend(
+    _ proposal: Proposal, to command: FeatureMessage, of feature: FeatureTag, then: @escaping CommandCompletion
+  ) -> Bool {
     replica.commandBatch.amend(proposal, to: .feature(feature, command), then: then)
   }
 
@@ -102,10 +118,16 @@ struct ReplicaFeatureHost: FeatureHost {
   }
 
   func afterProposals(then: @escaping (ShardError?) -> Void) {
-    if replica.commandBatch.isEmpty { replica.afterPendingAppends(then) } else { replica.commandBatch.barriers.append(then) }
+    if replica.commandBatch.isEmpty {
+      replica.afterPendingAppends(then)
+    } else {
+      replica.commandBatch.barriers.append(then)
+    }
   }
 
-  func read(_ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void) {
+  func read(
+    _ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void
+  ) {
     let request = ReadRequest(filters: filters, start: .after(offset), maximumBytes: maximumBytes)
     var scan = LogScan(request, for: Requester(edge: EdgeReactorID(0), ticket: .none), position: offset)
     scan.completion = then
@@ -122,10 +144,14 @@ struct ReplicaFeatureHost: FeatureHost {
       if let refusal = refusal(unless: requirement) {
         problem = refusal
       } else {
-        do throws(CodingError) { return try feature.receive(request.message, from: requester, on: self) } catch { problem = .invalid("\(error)") }
+        do throws(CodingError) { return try feature.receive(request.message, from: requester, on: self) } catch {
+          problem = .invalid("\(error)")
+        }
       }
     }
-    send(ShardRequest(edge: requester.edge, ticket: requester.ticket, .feature(request)).refused(problem, by: shard), to: requester.edge)
+    send(
+      ShardRequest(edge: requester.edge, ticket: requester.ticket, .feature(request)).refused(problem, by: shard),
+      to: requester.edge)
   }
 
   /// Lists what clients have created from the state, or removes it through the log.
@@ -135,7 +161,8 @@ struct ReplicaFeatureHost: FeatureHost {
     }
     if let refusal = refusal(unless: .upToDate) { return reply(.failure(refusal)) }
     switch operation {
-    case .list(let selection, let after, let limit): reply(.success(replica.state.list(selection, after: after, limit: limit)))
+    case .list(let selection, let after, let limit):
+      reply(.success(replica.state.list(selection, after: after, limit: limit)))
     case .remove(let selection):
       replica.addCommand(.removeOwned(selection), for: .removal) { outcome in
         let result = outcome.map { $0 as! OwnedRemoval }
@@ -163,5 +190,7 @@ struct ReplicaFeatureHost: FeatureHost {
 
   func endTurn() { for tag in replica.features.turnObservers { replica.features[tag]?.receive(.turnEnded, on: self) } }
 
-  var gauges: [FeatureGauge: Int] { replica.features.all.reduce(into: [:]) { $0.merge($1.feature.measure(on: self), uniquingKeysWith: +) } }
+  var gauges: [FeatureGauge: Int] {
+    replica.features.all.reduce(into: [:]) { $0.merge($1.feature.measure(on: self), uniquingKeysWith: +) }
+  }
 }

@@ -1,8 +1,8 @@
 internal import Core
 internal import Feeds
 
-/// The feeds of all edges. Each committed record is matched once against the filters of all feeds. Adjacent matching records of a batch are
-/// pushed as one slice.
+/// The feeds of all edges. Each committed record is matched once against the filters of all feeds. Adjacent matching
+/// records of a batch are pushed as one slice.
 struct FeedTable {
   private struct Feed {
     var edge: EdgeReactorID
@@ -14,10 +14,12 @@ struct FeedTable {
     var runEnd = 0
   }
 
-  /// How long edges need to open their feeds at a new leader. One that was refused during the election waits up to 40 ms, and then for its next tick.
+  /// How long edges need to open their feeds at a new leader. One that was refused during the election waits up to 40
+  /// ms, and then for its next tick.
   static let openingTime = TimeSpan.milliseconds(200)
 
-  /// Until then, feeds can be missing. An edge reads the stored messages of that time later, but unstored ones would be lost.
+  /// Until then, feeds can be missing. An edge reads the stored messages of that time later, but unstored ones would be
+  /// lost.
   var completeAt = Instant.zero
   private var trie = FilterTrie()
   /// An entry without filters is free.
@@ -126,7 +128,9 @@ struct FeedTable {
   }
 
   /// Sends one push to each feed with matching records.
-  mutating func push(_ shard: ShardID, upTo committed: Offset, counting counters: inout ReplicaCounters, into output: inout ReplicaOutput) {
+  mutating func push(
+    _ shard: ShardID, upTo committed: Offset, counting counters: inout ReplicaCounters, into output: inout ReplicaOutput
+  ) {
     for number in pushing {
       let index = Int(number)
       let pieces = feeds[index].pieces
@@ -141,7 +145,9 @@ struct FeedTable {
   }
 
   /// Sends unstored messages to each feed that matches them. They follow what is committed.
-  mutating func push(unstored records: Bytes, _ shard: ShardID, after committed: Offset, into output: inout ReplicaOutput) {
+  mutating func push(
+    unstored records: Bytes, _ shard: ShardID, after committed: Offset, into output: inout ReplicaOutput
+  ) {
     guard !isEmpty else { return }
     beginBatch()
     records.withUnsafeBytes { memory in
@@ -164,7 +170,8 @@ struct FeedTable {
     for index in feeds.indices {
       guard feeds[index].filters > 0, feeds[index].pushedUpTo < committed else { continue }
       feeds[index].pushedUpTo = committed
-      output.replies.append(AddressedReply(edge: feeds[index].edge, reply: .push(FeedPush(shard: shard, pieces: [], upTo: committed))))
+      output.replies.append(
+        AddressedReply(edge: feeds[index].edge, reply: .push(FeedPush(shard: shard, pieces: [], upTo: committed))))
     }
   }
 }

@@ -19,7 +19,10 @@ struct FinishedRead {
   let outcome: Outcome
 
   /// `cuts` is the journal's counter at the time of the plan.
-  init(_ ticket: ReadTicket, _ plan: ReadPlan, cuts: UInt64, _ result: Result<CheckedRead, DiskError>, in log: borrowing JournalLog) {
+  init(
+    _ ticket: ReadTicket, _ plan: ReadPlan, cuts: UInt64, _ result: Result<CheckedRead, DiskError>,
+    in log: borrowing JournalLog
+  ) {
     self.ticket = ticket
     self.plan = plan
     let found = cuts == log.counters.cuts ? Self.judge(result, of: plan) : .outdated
@@ -29,10 +32,12 @@ struct FinishedRead {
   private static func judge(_ result: Result<CheckedRead, DiskError>, of plan: ReadPlan) -> Outcome {
     switch result {
     case .failure(let error):
-      return error.kind == .missing || error.kind == .unreadable ? .damaged("\(error)", offset: plan.from) : .unavailable("\(error)")
+      return error.kind == .missing || error.kind == .unreadable
+        ? .damaged("\(error)", offset: plan.from) : .unavailable("\(error)")
     case .success(let read):
       if case .snapshot = plan.file {
-        return read.bytes.count == plan.length ? .snapshotPart(read.bytes) : .damaged("\(plan.file) is too short", offset: plan.from)
+        return read.bytes.count == plan.length
+          ? .snapshotPart(read.bytes) : .damaged("\(plan.file) is too short", offset: plan.from)
       }
       do throws(JournalDamage) {
         return .entries(try read.entries())
@@ -54,7 +59,8 @@ struct FinishedRead {
   }
 }
 
-/// Holds back the results of reads that keep failing. Edges, features and consensus all repeat a failed read, so they back off here, together.
+/// Holds back the results of reads that keep failing. Edges, features and consensus all repeat a failed read, so they
+/// back off here, together.
 struct FailedReads {
   /// After this time without a failure, the next one is passed on at once again.
   private static var memory: TimeSpan { .seconds(2) }

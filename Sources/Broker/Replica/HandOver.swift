@@ -3,12 +3,14 @@ internal import Raft
 
 /// Passes the leadership of a shard to a broker that can do the work better. Heartbeats only prove that a leader runs.
 struct HandOver {
-  /// How long a successor may take to store the rest of the log. The shard accepts nothing meanwhile. It doubles with each failed attempt.
+  /// How long a successor may take to store the rest of the log. The shard accepts nothing meanwhile. It doubles with
+  /// each failed attempt.
   private static var firstPatience: TimeSpan { .milliseconds(500) }
   private static var longestPatience: TimeSpan { .seconds(4) }
   /// The time from one attempt to the next, in multiples of the patience, so that the shard serves most of the time.
   private static var attemptSpacing: Int64 { 4 }
-  /// A leader resigns if it has not committed its first entry in this time. It may be unable to read what the others lack.
+  /// A leader resigns if it has not committed its first entry in this time. It may be unable to read what the others
+  /// lack.
   private static var longestOpening: TimeSpan { .seconds(5) }
 
   var fitterBrokers: [[NodeID]] = []
@@ -17,7 +19,10 @@ struct HandOver {
   private var openingSince: Instant?
 
   /// The members in `unable` would hand the shard back, because their disks are full or their entries damaged.
-  mutating func tick(_ group: inout RaftGroup, excluding unable: @autoclosure () -> [NodeID], at now: Instant, into output: inout RaftOutput) {
+  mutating func tick(
+    _ group: inout RaftGroup, excluding unable: @autoclosure () -> [NodeID], at now: Instant,
+    into output: inout RaftOutput
+  ) {
     group.campaignsLast = !fitterBrokers.isEmpty && fitterBrokers.joined().contains(where: group.membership.isVoter)
     guard group.campaignsLast, group.role == .leader else {
       openingSince = nil
@@ -37,9 +42,12 @@ struct HandOver {
   /// Of the fittest voters that answer and have nearly all entries, the one with the longest log.
   private func successor(in status: RaftStatus, excluding unable: [NodeID], at now: Instant) -> NodeID? {
     let able = status.members.filter { member in
-      member.isVoter && !unable.contains(member.node) && now - member.heardAt < Self.firstPatience && status.hasCaughtUp(member.match)
+      member.isVoter && !unable.contains(member.node) && now - member.heardAt < Self.firstPatience
+        && status.hasCaughtUp(member.match)
     }
-    return fitterBrokers.lazy.compactMap { equals in able.filter { equals.contains($0.node) }.max { $0.match < $1.match } }.first?.node
+    return fitterBrokers.lazy.compactMap { equals in
+      able.filter { equals.contains($0.node) }.max { $0.match < $1.match }
+    }.first?.node
   }
 }
 

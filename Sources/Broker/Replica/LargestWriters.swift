@@ -1,6 +1,7 @@
 internal import Core
 
-/// Finds the owner that has written most of a log's recent messages, without a counter for each owner (the summary of Misra and Gries).
+/// Finds the owner that has written most of a log's recent messages, without a counter for each owner (the summary of
+/// Misra and Gries).
 ///
 /// An owner with more than a ninth of all bytes always has a counter. Its count is too low by at most that ninth.
 struct LargestWriters {

@@ -6,9 +6,11 @@ internal import Shard
 
 /// A read of a shard's log that examines every entry after an offset and collects the messages that match the filters.
 struct LogScan {
-  /// If less than 1/8 of the bytes read match, the matches are copied, so that a few messages do not keep all these bytes in memory.
+  /// If less than 1/8 of the bytes read match, the matches are copied, so that a few messages do not keep all these
+  /// bytes in memory.
   private static let sparseDivisor = 8
-  /// A page ends after this much matching, however little it has found. Its reader then asks for the next one, and others have their turn first.
+  /// A page ends after this much matching, however little it has found. Its reader then asks for the next one, and
+  /// others have their turn first.
   private static let stepsPerPage = 1 << 17
 
   /// Set if the messages are for a feature instead of an edge.
@@ -102,7 +104,9 @@ struct LogScan {
     }
   }
 
-  @inline(__always) private mutating func isVisible(_ entry: RecordView, _ visibility: RecordVisibility, _ wall: WallTime) -> Bool {
+  @inline(__always) private mutating func isVisible(
+    _ entry: RecordView, _ visibility: RecordVisibility, _ wall: WallTime
+  ) -> Bool {
     guard !entry.isSilent else { return false }
     if visibility.hasDeletions, entry.offset <= visibility.start(of: entry.topic) { return false }
     if visibility.isIncomplete(entry.offset) { return false }

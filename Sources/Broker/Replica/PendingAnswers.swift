@@ -24,7 +24,8 @@ final class PendingAnswers {
     case .noReply: break
     case .results(let edge, let results): add(edge, results)
     case .barrier(let barrier): barrier(nil)
-    case .commands(let completions): for (outcome, completions) in zip(outcomes, completions) { for complete in completions { complete(outcome) } }
+    case .commands(let completions):
+      for (outcome, completions) in zip(outcomes, completions) { for complete in completions { complete(outcome) } }
     }
   }
 
@@ -56,7 +57,9 @@ final class PendingAnswers {
     collected.clear()
   }
 
-  func refuseAll(_ batch: PublishBatch, from edge: EdgeReactorID, _ refusal: ShardError, into output: inout ReplicaOutput) {
+  func refuseAll(
+    _ batch: PublishBatch, from edge: EdgeReactorID, _ refusal: ShardError, into output: inout ReplicaOutput
+  ) {
     store.counters.refused += UInt64(batch.entries.count)
     add(edge, batch.entries.filter(\.wantsAnswer).map { PublishResult(ticket: $0.ticket, outcome: .refused(refusal)) })
     flush(into: &output)

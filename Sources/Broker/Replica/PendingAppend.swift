@@ -17,8 +17,8 @@ struct PendingAppend {
 
   /// The offset of the first entry.
   var first: Offset
-  /// The offset that must be committed first. An append without entries stands for replies that depend on earlier appends, such as the reply to
-  /// a duplicate of an uncommitted message.
+  /// The offset that must be committed first. An append without entries stands for replies that depend on earlier
+  /// appends, such as the reply to a duplicate of an uncommitted message.
   var last: Offset
   var bytes: Bytes
   /// The memory that the append uses.

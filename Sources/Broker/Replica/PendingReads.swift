@@ -30,12 +30,15 @@ struct PendingReads {
   private var diskReads: [UInt64: DiskRead] = [:]
   private var byPlan: [ReadPlan: UInt64] = [:]
   private(set) var waitingCount = 0
-  /// Where recent full pages ended. A subscriber that continues there has many messages, so following its topics back would be wasted.
+  /// Where recent full pages ended. A subscriber that continues there has many messages, so following its topics back
+  /// would be wasted.
   private var fullPageEnds: (newer: Set<Offset>, older: Set<Offset>) = ([], [])
   /// At this number of newer ones, the older ones are forgotten.
   private static let maximumFullPageEnds = 256
 
-  func waitingCount(of payer: Payer) -> Int { diskReads.values.reduce(0) { $0 + $1.operations.count { $0.requester.payer == payer } } }
+  func waitingCount(of payer: Payer) -> Int {
+    diskReads.values.reduce(0) { $0 + $1.operations.count { $0.requester.payer == payer } }
+  }
 
   mutating func fullPageEnded(at offset: Offset) {
     if fullPageEnds.newer.count == PendingReads.maximumFullPageEnds { fullPageEnds = ([], fullPageEnds.newer) }

@@ -4,7 +4,8 @@ internal import Journal
 internal import Raft
 internal import Shard
 
-/// Turns the records that a leader receives into entries of its log: asks the gate about each, and gives it its offset and its time.
+/// Turns the records that a leader receives into entries of its log: asks the gate about each, and gives it its offset
+/// and its time.
 struct PublishAdmission {
   var gate: PublishGate
   var order = BatchOrder()
@@ -25,7 +26,8 @@ struct PublishAdmission {
 
   /// Decides on every record. The accepted ones are copied to `records` and stamped. Returns their number.
   mutating func admit(
-    _ batch: PublishBatch, to store: ReplicaStore, term: Term, wall: WallTime, into records: inout ByteBuffer, _ results: inout [PublishResult]
+    _ batch: PublishBatch, to store: ReplicaStore, term: Term, wall: WallTime, into records: inout ByteBuffer,
+    _ results: inout [PublishResult]
   ) -> Int {
     let next = store.log.next
     let stamped = stamp(wall)
@@ -41,7 +43,9 @@ struct PublishAdmission {
       var parts = 0
       var partBytes = 0
       for (index, entry) in entries.enumerated() {
-        precondition(entry.length >= RecordLayout.headerSize && entry.length <= memory.count - from, "the lengths in the batch are wrong")
+        precondition(
+          entry.length >= RecordLayout.headerSize && entry.length <= memory.count - from,
+          "the lengths in the batch are wrong")
         let record = RecordView(trusting: base + from)
         precondition(record.length == entry.length, "the lengths in the batch are wrong")
         from += entry.length
@@ -52,7 +56,10 @@ struct PublishAdmission {
         }
         let last = Offset(offset.value + UInt64(parts))
         let outcome: PublishResult.Outcome
-        switch gate.admit(record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead, at: last, time: stamped, over: &store.state) {
+        switch gate.admit(
+          record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead, at: last, time: stamped,
+          over: &store.state)
+        {
         case .accept(var previous):
           let length = partBytes + entry.length
           writers.add(length, by: record.owner)

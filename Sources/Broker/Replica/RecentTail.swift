@@ -21,7 +21,8 @@ struct RecentTail {
   /// The oldest offset in memory, or nil if there is none.
   var first: Offset? { batches.first?.first }
 
-  /// Adds a batch. Batches that are not durable remain regardless of the limit, because they cannot be read from the disk.
+  /// Adds a batch. Batches that are not durable remain regardless of the limit, because they cannot be read from the
+  /// disk.
   mutating func append(_ batch: Bytes, first: Offset, last: Offset, cost: Int, durable: Offset) {
     let cost = cost + RecentTail.overhead
     batches.append(Batch(first: first, last: last, bytes: batch, cost: cost))
@@ -29,7 +30,8 @@ struct RecentTail {
     shrink(durable: durable)
   }
 
-  /// Adds a durable entry that is not a message, such as the session of a client. Subscribers only need to know that they can skip it.
+  /// Adds a durable entry that is not a message, such as the session of a client. Subscribers only need to know that
+  /// they can skip it.
   mutating func skip(_ offset: Offset, durable: Offset) {
     guard let newest = batches.last, newest.bytes.isEmpty, newest.last.next == offset else {
       return append(Bytes(), first: offset, last: offset, cost: 0, durable: durable)

@@ -3,7 +3,8 @@ package import Journal
 internal import Raft
 package import Shard
 
-/// Writes the files of a new replica, which is the only member of its shard, from messages and the state after them. It waits for the disk.
+/// Writes the files of a new replica, which is the only member of its shard, from messages and the state after them. It
+/// waits for the disk.
 package final class ReplicaBuilder<Storage: Disk> {
   /// The term of all entries. The new cluster has nothing to do with the elections of the old one.
   package static var term: UInt64 { 1 }
@@ -36,7 +37,8 @@ package final class ReplicaBuilder<Storage: Disk> {
   /// Adds a stamped entry. Offsets that it leaves out count as erased.
   package func add(_ entry: RecordView) throws(DiskError) {
     if entry.offset > last.next {
-      let stamp = RecordStamp(offset: last.next, previous: Offset(entry.offset.value - 1), time: entry.time, term: Self.term)
+      let stamp = RecordStamp(
+        offset: last.next, previous: Offset(entry.offset.value - 1), time: entry.time, term: Self.term)
       ControlEntry.append(.erased, body: UnsafeRawBufferPointer(start: nil, count: 0), stamp: stamp, into: &pending)
     }
     pending.append(entry.encoded)
@@ -44,12 +46,15 @@ package final class ReplicaBuilder<Storage: Disk> {
     if pending.count >= bufferBytes { try flush() }
   }
 
-  /// Ends the log with an empty entry at the offset of the state, and writes the snapshot. Everything is durable on return.
+  /// Ends the log with an empty entry at the offset of the state, and writes the snapshot. Everything is durable on
+  /// return.
   package func finish(_ state: ShardState, on node: NodeID) throws(DiskError) {
     var entry = ByteBuffer()
     let stamp = RecordStamp(offset: state.applied, previous: .zero, time: state.time, term: Self.term)
     ControlEntry.append(.noOp, body: UnsafeRawBufferPointer(start: nil, count: 0), stamp: stamp, into: &entry)
-    try entry.withUnsafeBytes { bytes throws(DiskError) in try add(RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)) }
+    try entry.withUnsafeBytes { bytes throws(DiskError) in
+      try add(RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped))
+    }
     try flush()
 
     let outline = LogMetadata(after: start, term: Self.term, membership: Membership(voters: [node]))

@@ -5,7 +5,8 @@ internal import Shard
 
 /// The work that a replica may begin in its next ticks. The shards of an event loop take turns at it.
 public struct MaintenanceAllowance: Sendable {
-  /// Each snapshot begins with a copy of the state, which takes time and memory. One at a time is enough for an event loop.
+  /// Each snapshot begins with a copy of the state, which takes time and memory. One at a time is enough for an event
+  /// loop.
   public var mayBeginSnapshot: Bool
   /// Applying the retention can take milliseconds, so the shards of an event loop use different ticks.
   public var mayTrim: Bool
@@ -50,11 +51,12 @@ final class ReplicaMaintenance {
     lastTrimAt = now
   }
 
-  /// Does the work of one tick. Returns whether it has applied the retention, which is also the time for the upkeep of a leader.
-  /// Without `expiry`, nothing is deleted.
-  func run(_ group: inout RaftGroup, diskLevel: DiskLevel, at now: Instant, expiringAt expiry: WallTime?, into output: inout ReplicaOutput)
-    -> Bool
-  {
+  /// Does the work of one tick. Returns whether it has applied the retention, which is also the time for the upkeep of
+  /// a leader. Without `expiry`, nothing is deleted.
+  func run(
+    _ group: inout RaftGroup, diskLevel: DiskLevel, at now: Instant, expiringAt expiry: WallTime?,
+    into output: inout ReplicaOutput
+  ) -> Bool {
     if exchange(&needsHardStateSave, with: false) { store.log.saveHardState(group.hardState, into: &output.disk) }
     // A log that cannot grow needs its maintenance most, but a shutdown must not wait for it.
     let isWritable = store.log.isAccepting || (store.log.isFull && !isClosing)
@@ -71,7 +73,9 @@ final class ReplicaMaintenance {
       continueClosing(group, at: now, into: &output)
       return false
     }
-    if let plan = eraser.nextRead(maximumBytes: settings.examinedBytesPerErasure, mayBegin: allowance.mayErase, at: now, into: &output.disk) {
+    if let plan = eraser.nextRead(
+      maximumBytes: settings.examinedBytesPerErasure, mayBegin: allowance.mayErase, at: now, into: &output.disk)
+    {
       transfers.read(plan, for: .erasure, into: &output)
     }
     guard allowance.mayTrim, now - lastTrimAt >= settings.trimEvery else { return false }
@@ -87,7 +91,11 @@ final class ReplicaMaintenance {
     // Entries that no snapshot contains are needed at the next start.
     store.log.trim(at: time, retention, keepFrom: store.snapshots.lastOffset.next, into: &output)
     guard isUrgent, store.log.exceeds(retention, at: time) else { return }
-    if store.log.trimAwaitsSnapshot(at: time, retention) { store.snapshots.isWanted = true } else { store.removeFallbackSnapshot(into: &output) }
+    if store.log.trimAwaitsSnapshot(at: time, retention) {
+      store.snapshots.isWanted = true
+    } else {
+      store.removeFallbackSnapshot(into: &output)
+    }
   }
 
   /// The operator has lowered the retention, and expects its effect now, not after the next two snapshots.
@@ -99,31 +107,40 @@ final class ReplicaMaintenance {
 
   private func continueSnapshot(into output: inout JournalOutput) {
     store.snapshots.advance(by: isClosing ? .max : settings.snapshotBytesPerTick)
-    if let snapshot = store.snapshots.removeFinished(durable: store.log.durable) { store.log.writeSnapshot(snapshot, into: &output) }
+    if let snapshot = store.snapshots.removeFinished(durable: store.log.durable) {
+      store.log.writeSnapshot(snapshot, into: &output)
+    }
   }
 
-  /// As the leader: the command that removes expired current values and topics without messages, so that all replicas remove the same ones.
+  /// As the leader: the command that removes expired current values and topics without messages, so that all replicas
+  /// remove the same ones.
   func sweepCommand(at now: Instant, wall: WallTime) -> ShardCommand? {
     guard store.state.topicMemory > 0 else { return nil }
     if !store.state.isForgetting {
-      // If retention has deleted only maintenance entries since the newest message, another pass would find nothing, and its entry would cause the
-      // next pass.
+      // If retention has deleted only maintenance entries since the newest message, another pass would find nothing,
+      // and its entry would cause the next pass.
       let wasTrimmed = store.log.first > max(sweptBefore, Offset(1)) && sweptBefore <= store.newestMessage
       if wasTrimmed {
         sweptBefore = store.log.first
       } else {
-        guard now - sweptAt >= ReplicaMaintenance.expiryInterval, store.state.findsExpiredValue(at: wall) else { return nil }
+        guard now - sweptAt >= ReplicaMaintenance.expiryInterval, store.state.findsExpiredValue(at: wall) else {
+          return nil
+        }
       }
       sweptAt = now
     }
     return .forgetTopics(before: sweptBefore)
   }
 
-  /// As the leader: whether an idle shard needs an empty entry, once per retention time. The last messages are after the older of the two snapshots
-  /// and would never expire. The empty entry makes the next snapshot possible.
+  /// As the leader: whether an idle shard needs an empty entry, once per retention time. The last messages are after
+  /// the older of the two snapshots and would never expire. The empty entry makes the next snapshot possible.
   func needsEmptyEntry(at wall: WallTime) -> Bool {
-    guard store.queue.isEmpty, store.snapshots.isIdle, store.snapshots.entriesSince == 0, store.committed > .zero else { return false }
-    guard store.log.first <= store.snapshots.lastOffset, store.snapshots.olderOffset < store.snapshots.lastOffset else { return false }
+    guard store.queue.isEmpty, store.snapshots.isIdle, store.snapshots.entriesSince == 0, store.committed > .zero else {
+      return false
+    }
+    guard store.log.first <= store.snapshots.lastOffset, store.snapshots.olderOffset < store.snapshots.lastOffset else {
+      return false
+    }
     return wall.milliseconds - store.state.time.milliseconds >= store.retention.ageMilliseconds
   }
 

@@ -20,24 +20,30 @@ public enum ReplicaOpenError: Error, Sendable, CustomStringConvertible {
 
 /// Makes a replica from its files.
 public enum ReplicaOpener {
-  /// Opens the journal, reads the newest snapshot, and applies the log after it as far as it is known to be committed. Consensus starts with the
-  /// ticks.
+  /// Opens the journal, reads the newest snapshot, and applies the log after it as far as it is known to be committed.
+  /// Consensus starts with the ticks.
   ///
-  /// The damaged log of a single replica is opened up to the damage. It can be read and not written. If there are other replicas, the log is copied
-  /// from them. If the files of an existing log cannot be read at all, the replica refuses every request.
+  /// The damaged log of a single replica is opened up to the damage. It can be read and not written. If there are other
+  /// replicas, the log is copied from them. If the files of an existing log cannot be read at all, the replica refuses
+  /// every request.
   public static func open(
-    _ settings: ReplicaSettings, journal: JournalSettings, disk: inout some Disk & ~Copyable, seed: UInt64, at now: Instant,
-    into output: inout ReplicaOutput
+    _ settings: ReplicaSettings, journal: JournalSettings, disk: inout some Disk & ~Copyable, seed: UInt64,
+    at now: Instant, into output: inout ReplicaOutput
   ) throws(ReplicaOpenError) -> ShardReplica {
     do throws(ReplicaOpenError) {
       return try recover(settings, journal: journal, disk: &disk, seed: seed, at: now, into: &output)
     } catch {
       guard case .disk(let cause) = error, cause.kind == .failed || cause.kind == .missing else { throw error }
-      // The node would go on as if the log and its first members were stored, and each later start would find them lost.
-      guard !journal.allowsNewLog, !settings.isClustered || settings.members.voters != [settings.node] else { throw error }
-      let group = RaftGroup(settings.raft, hardState: HardState(), log: LogSummary(membership: Membership(voters: [])), seed: seed, at: now)
+      // The node would go on as if the log and its first members were stored, and each later start would find them
+      // lost.
+      guard !journal.allowsNewLog, !settings.isClustered || settings.members.voters != [settings.node] else {
+        throw error
+      }
+      let group = RaftGroup(
+        settings.raft, hardState: HardState(), log: LogSummary(membership: Membership(voters: [])), seed: seed, at: now)
       let log = JournalLog.unavailable(cause, settings: journal)
-      let store = ReplicaStore(settings, log: log, state: ShardState(tables: settings.emptyTables), tail: RecentTail(limit: 0), at: now)
+      let store = ReplicaStore(
+        settings, log: log, state: ShardState(tables: settings.emptyTables), tail: RecentTail(limit: 0), at: now)
       let replica = ShardReplica(settings, store, group: group, seed: seed, at: now)
       replica.failure = "\(cause)"
       output.facts.append(.unreadable("\(cause)"))
@@ -46,8 +52,8 @@ public enum ReplicaOpener {
   }
 
   private static func recover(
-    _ settings: ReplicaSettings, journal: JournalSettings, disk: inout some Disk & ~Copyable, seed: UInt64, at now: Instant,
-    into output: inout ReplicaOutput
+    _ settings: ReplicaSettings, journal: JournalSettings, disk: inout some Disk & ~Copyable, seed: UInt64,
+    at now: Instant, into output: inout ReplicaOutput
   ) throws(ReplicaOpenError) -> ShardReplica {
     var opening: OpenedJournal
     do throws(DiskError) {
@@ -142,7 +148,8 @@ private struct LogReplay {
     case .success(let known):
       state = known.state
       summary = LogSummary(
-        known.outline, of: snapshot.offset, first: opening.log.first, last: Offset(opening.log.next.value - 1), time: state.time)
+        known.outline, of: snapshot.offset, first: opening.log.first, last: Offset(opening.log.next.value - 1),
+        time: state.time)
     case .failure(let problem):
       summary.clearMembership()
       try stop(at: problem)
@@ -170,13 +177,16 @@ private struct LogReplay {
     summary.add(entries)
     // Everything in the log of a single replica is committed.
     let limit = summary.decidesAlone(node) ? summary.last : committed
-    let appended = PendingAppend(first: first, last: summary.last, bytes: entries, cost: entries.count, pendingReplies: .noReply)
+    let appended = PendingAppend(
+      first: first, last: summary.last, bytes: entries, cost: entries.count, pendingReplies: .noReply)
     if first <= limit, limit < summary.last {
       // Only the first part of these entries is known to be committed.
       let end = appended.byteIndex(of: limit.next)
-      queue.append(PendingAppend(first: first, last: limit, bytes: entries.slice(0..<end), cost: end, pendingReplies: .noReply))
+      queue.append(
+        PendingAppend(first: first, last: limit, bytes: entries.slice(0..<end), cost: end, pendingReplies: .noReply))
       let rest = entries.slice(end..<entries.count)
-      queue.append(PendingAppend(first: limit.next, last: summary.last, bytes: rest, cost: rest.count, pendingReplies: .noReply))
+      queue.append(
+        PendingAppend(first: limit.next, last: summary.last, bytes: rest, cost: rest.count, pendingReplies: .noReply))
     } else {
       queue.append(appended)
     }
@@ -198,7 +208,8 @@ private struct LogReplay {
     }
     if let problem { return try stop(at: problem) }
     outcomes.removeAll(keepingCapacity: true)
-    // Perhaps no replica has applied these entries before: a leader applies a batch only when all of it is committed, and may stop before that.
+    // Perhaps no replica has applied these entries before: a leader applies a batch only when all of it is committed,
+    // and may stop before that.
     if reportsCommits { commits.append(appended.bytes) }
     tail.append(appended.bytes, first: appended.first, last: appended.last, cost: appended.cost, durable: appended.last)
   }

@@ -7,8 +7,8 @@ public import Raft
 ///
 /// The replies can be sent immediately. A reply that must wait until data is durable is not added before.
 public struct ReplicaOutput: Sendable {
-  /// Batches for the disk, in this order. Their results are reported to `completed` and `failed`. The facts in this value are for the replica itself,
-  /// and are empty when a method returns.
+  /// Batches for the disk, in this order. Their results are reported to `completed` and `failed`. The facts in this
+  /// value are for the replica itself, and are empty when a method returns.
   public var disk = JournalOutput()
   /// Reads, in any order. Their results are reported to `readCompleted`.
   public var reads: [ReplicaRead] = []
@@ -24,7 +24,9 @@ public struct ReplicaOutput: Sendable {
 
   public init() {}
 
-  public var isEmpty: Bool { disk.isEmpty && reads.isEmpty && replies.isEmpty && messages.isEmpty && facts.isEmpty && notices.isEmpty }
+  public var isEmpty: Bool {
+    disk.isEmpty && reads.isEmpty && replies.isEmpty && messages.isEmpty && facts.isEmpty && notices.isEmpty
+  }
 
   public mutating func removeAll() {
     disk.removeAll()
@@ -36,7 +38,9 @@ public struct ReplicaOutput: Sendable {
     notices.clear()
   }
 
-  mutating func send(_ message: RepairMessage, to node: NodeID) { messages.append(AddressedReplicaMessage(to: node, message: .repair(message))) }
+  mutating func send(_ message: RepairMessage, to node: NodeID) {
+    messages.append(AddressedReplicaMessage(to: node, message: .repair(message)))
+  }
 }
 
 public struct AddressedReply: Sendable {
@@ -98,9 +102,11 @@ public enum ReplicaFact: Sendable, Equatable {
   case rebuilding
   /// The repair is complete. The replica has the whole log and votes again.
   case repaired
-  /// The leader lacks entries that are committed here, so this replica does not follow it. A majority will decide which version continues.
+  /// The leader lacks entries that are committed here, so this replica does not follow it. A majority will decide which
+  /// version continues.
   case disputed(at: Offset, from: NodeID)
-  /// A majority follows a leader that lacks entries which are committed here. This replica no longer participates, and keeps its log.
+  /// A majority follows a leader that lacks entries which are committed here. This replica no longer participates, and
+  /// keeps its log.
   case diverged(Divergence)
   /// A leader contradicts its own earlier message, or that of another leader of the same term. The message was ignored.
   case leaderContradictsItself(at: Offset, from: NodeID)

@@ -41,7 +41,8 @@ extension ReplicaReader {
         scan.readPosition = entries.next
         continue
       }
-      // A small page usually needs only a small part of the log. If it does not, few messages match, and larger parts follow.
+      // A small page usually needs only a small part of the log. If it does not, few messages match, and larger parts
+      // follow.
       let size = scan.examined == 0 ? min(settings.readChunkBytes, 2 * scan.maximumBytes) : settings.readChunkBytes
       let plan: ReadPlan?
       if let position = scan.readPosition, position.offset == scan.position.next {
@@ -72,7 +73,8 @@ extension ReplicaReader {
     scan.position = store.beforeFirst
   }
 
-  /// The gap to report. There is none if the oldest message of the only topic directly follows what the subscriber has seen.
+  /// The gap to report. There is none if the oldest message of the only topic directly follows what the subscriber has
+  /// seen.
   func gap(of scan: LogScan) -> ReadGap? {
     guard var gap = scan.gap, gap.reason == .expired else { return scan.gap }
     allowance.use(store.state.topics.count)
@@ -83,8 +85,8 @@ extension ReplicaReader {
     return previous <= gap.from ? nil : gap
   }
 
-  /// Reads back along the matching topics, for a subscriber that is far behind, if that costs less than examining everything since. A client that was
-  /// away from a busy log for a day then costs only as much as its few messages.
+  /// Reads back along the matching topics, for a subscriber that is far behind, if that costs less than examining
+  /// everything since. A client that was away from a busy log for a day then costs only as much as its few messages.
   func sparseRead(_ scan: LogScan, _ request: ReadRequest, for requester: Requester) -> TopicChainRead? {
     guard scan.gap == nil, scan.position >= store.beforeFirst, store.committed > scan.position else { return nil }
     guard !scan.followsFullPage else { return nil }
@@ -93,7 +95,10 @@ extension ReplicaReader {
     guard limit > 0, scan.filters.isExact || UInt64(store.state.topics.count) * 16 <= span else { return nil }
     var steps = 0
     defer { allowance.use(steps) }
-    guard let heads = store.state.topics.newest(matching: request.filters, after: scan.position, atMost: limit, steps: &steps) else { return nil }
+    guard
+      let heads = store.state.topics.newest(
+        matching: request.filters, after: scan.position, atMost: limit, steps: &steps)
+    else { return nil }
     var chain = TopicChainRead(
       requester: requester, purpose: .since(scan, upTo: store.committed), maximumRecords: limit + 1,
       maximumBytes: request.maximumBytes)
@@ -103,7 +108,8 @@ extension ReplicaReader {
     return chain
   }
 
-  /// The scan that replaces the read if the chains had more messages than expected, or if retention has deleted some of them in the meantime.
+  /// The scan that replaces the read if the chains had more messages than expected, or if retention has deleted some of
+  /// them in the meantime.
   func scan(insteadOf chain: TopicChainRead) -> LogScan? {
     guard case .since(let scan, upTo: _) = chain.purpose else { return nil }
     let isWhole = chain.steps.isEmpty && chain.bytes < chain.maximumBytes && chain.examined < chain.maximumRecords
@@ -148,7 +154,9 @@ extension ReplicaReader {
   private func step(_ plan: ReadPlan?, _ context: ReadContext) -> ReadStep {
     if let plan { return .read(plan) }
     // Committed entries within the retention are in memory or on the disk, unless the log is damaged.
-    guard let failure = context.failure else { preconditionFailure("a committed entry is neither in memory nor on the disk") }
+    guard let failure = context.failure else {
+      preconditionFailure("a committed entry is neither in memory nor on the disk")
+    }
     return .refused(.damaged(failure))
   }
 }

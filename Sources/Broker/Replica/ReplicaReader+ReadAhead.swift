@@ -16,10 +16,11 @@ struct ReadAhead {
 
 /// While the edge sends a page of old messages, the disk reads the next one.
 extension ReplicaReader {
-  /// Call this when a page is full. Only subscribers that have already continued after a full page are expected to continue again.
+  /// Call this when a page is full. Only subscribers that have already continued after a full page are expected to
+  /// continue again.
   func beginReadAhead(after scan: LogScan, at now: Instant, into output: inout ReplicaOutput) {
-    guard readAhead == nil, scan.followsFullPage, let position = scan.readPosition, position.offset == scan.position.next,
-      store.tail.batch(holding: position.offset) == nil,
+    guard readAhead == nil, scan.followsFullPage, let position = scan.readPosition,
+      position.offset == scan.position.next, store.tail.batch(holding: position.offset) == nil,
       let plan = store.log.plan(continuing: position, maximumBytes: min(settings.readChunkBytes, scan.maximumBytes)),
       beginRead(plan, for: [], into: &output)
     else { return }

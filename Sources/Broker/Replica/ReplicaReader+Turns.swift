@@ -4,8 +4,8 @@ internal import Feeds
 internal import Journal
 internal import Shard
 
-/// How reads take turns, so that no reader keeps an event loop from its other work. In the queue, payers take turns, so more reads do not get a
-/// payer more time.
+/// How reads take turns, so that no reader keeps an event loop from its other work. In the queue, payers take turns, so
+/// more reads do not get a payer more time.
 ///
 /// ```
 ///   request, or entries from the disk ─┬─ allowance left ─▶ work ─┬─▶ reply
@@ -18,7 +18,8 @@ extension ReplicaReader {
   private static var longestQueue: Int { 16_384 }
   /// The most searches that have begun and are not complete. Each holds a page. Further ones wait.
   private static var mostSearches: Int { 16 }
-  /// A read that could not begin in this time is refused as overloaded, and so is a search that is not complete. Its edge no longer waits for it.
+  /// A read that could not begin in this time is refused as overloaded, and so is a search that is not complete. Its
+  /// edge no longer waits for it.
   private static var longestWait: TimeSpan { .seconds(8) }
 
   /// Handles a request for a page or for a history.
@@ -37,7 +38,9 @@ extension ReplicaReader {
 
   func enqueue(for payer: Payer, _ work: @escaping Work) { queue.append(work, for: payer) }
 
-  private func beginOrWait(_ request: ShardRequest, since: Instant, _ context: ReadContext, into output: inout ReplicaOutput) {
+  private func beginOrWait(
+    _ request: ShardRequest, since: Instant, _ context: ReadContext, into output: inout ReplicaOutput
+  ) {
     guard context.now - since < Self.longestWait else { return refuseAsOverloaded(request, into: &output) }
     let requester = Requester(edge: request.edge, ticket: request.ticket, payer: request.payer)
     switch request.operation {
@@ -47,7 +50,9 @@ extension ReplicaReader {
       guard Payer.hasRoom(used: queue.count, own: queue.count(of: request.payer), limit: Self.longestQueue) else {
         return refuseAsOverloaded(request, into: &output)
       }
-      enqueue(for: request.payer) { [unowned self] context, output in beginOrWait(request, since: since, context, into: &output) }
+      enqueue(for: request.payer) { [unowned self] context, output in
+        beginOrWait(request, since: since, context, into: &output)
+      }
     }
   }
 
@@ -55,7 +60,8 @@ extension ReplicaReader {
     output.replies.append(AddressedReply(edge: request.edge, reply: request.refused(.overloaded, by: settings.shard)))
   }
 
-  /// Whether a request must wait for its turn. What takes only some lookups never waits, so that new subscribers can start beside expensive reads.
+  /// Whether a request must wait for its turn. What takes only some lookups never waits, so that new subscribers can
+  /// start beside expensive reads.
   private func mustWait(_ request: ReadRequest, of payer: Payer) -> Bool {
     switch request.start {
     case .latest: return false
@@ -64,12 +70,14 @@ extension ReplicaReader {
     case .current, .values, .last: if TopicSearch.needsOneStep(request.filters) { return allowance.isUsedUp }
     case .topics: break
     }
-    return allowance.isUsedUp || !Payer.hasRoom(used: searches.count, own: searches.count { $0 == payer }, limit: Self.mostSearches)
+    return allowance.isUsedUp
+      || !Payer.hasRoom(used: searches.count, own: searches.count { $0 == payer }, limit: Self.mostSearches)
   }
 
   /// Continues a search to its end, over as many turns as it needs.
   func run(
-    _ search: consuming TopicSearch, for requester: Requester, since: Instant, _ context: ReadContext, into output: inout ReplicaOutput,
+    _ search: consuming TopicSearch, for requester: Requester, since: Instant, _ context: ReadContext,
+    into output: inout ReplicaOutput,
     then finish: @escaping (inout TopicSearch, ReadContext, inout ReplicaOutput) -> Void
   ) {
     var search = search

@@ -21,7 +21,8 @@ struct ReadContext {
   var failure: String?
 }
 
-/// Answers reads of the log: decides where they start, continues them in memory and on the disk, and builds their pages.
+/// Answers reads of the log: decides where they start, continues them in memory and on the disk, and builds their
+/// pages.
 final class ReplicaReader {
   let settings: ReplicaSettings
   let store: ReplicaStore
@@ -43,10 +44,12 @@ final class ReplicaReader {
   var waitingCount: Int { pendingReads.waitingCount }
 
   private func hasRoom(for requester: Requester) -> Bool {
-    Payer.hasRoom(used: waitingCount, own: pendingReads.waitingCount(of: requester.payer), limit: settings.maximumWaitingReads)
+    Payer.hasRoom(
+      used: waitingCount, own: pendingReads.waitingCount(of: requester.payer), limit: settings.maximumWaitingReads)
   }
 
-  func begin(_ request: ReadRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
+  func begin(_ request: ReadRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput)
+  {
     allowance.use(request.filters.count)
     guard context.canRead else { return answer(requester, .failure(context.refusal), into: &output) }
     guard hasRoom(for: requester) else { return answer(requester, .failure(.overloaded), into: &output) }
@@ -73,7 +76,8 @@ final class ReplicaReader {
       // A list that lacks the newest topics would let their deletion seem complete.
       if let doubt = context.doubt { return answer(requester, .failure(doubt), into: &output) }
       findNames(request, after: after, for: requester, context, into: &output)
-    case .state(let offset, let position): answer(requester, exporter.page(of: store, at: offset, from: position, context), into: &output)
+    case .state(let offset, let position):
+      answer(requester, exporter.page(of: store, at: offset, from: position, context), into: &output)
     case .earliest:
       continueRead(.scan(LogScan(request, for: requester, position: store.beforeFirst)), context, into: &output)
     case .time(let time):
@@ -88,23 +92,28 @@ final class ReplicaReader {
       }
     case .last(let count): findLastMessages(request, count, for: requester, context, into: &output)
     case .current:
-      // A current value does not say how its topic has ended. So a reader that comes too late starts just before the end, and reads it from the log.
+      // A current value does not say how its topic has ended. So a reader that comes too late starts just before the
+      // end, and reads it from the log.
       let ending = store.state.topics.firstEnding(of: request.filters, after: store.beforeFirst)
       let upTo = ending.map { min(store.committed, Offset($0.value - 1)) } ?? store.committed
-      findValues(request, after: .zero, upTo: upTo, isBeforeEnding: ending != nil, for: requester, context, into: &output)
+      findValues(
+        request, after: .zero, upTo: upTo, isBeforeEnding: ending != nil, for: requester, context, into: &output)
     case .values(let after, let upTo):
-      guard upTo <= store.committed || context.doubt == nil else { return answer(requester, .failure(context.refusal), into: &output) }
+      guard upTo <= store.committed || context.doubt == nil else {
+        return answer(requester, .failure(context.refusal), into: &output)
+      }
       findValues(request, after: after, upTo: min(upTo, store.committed), for: requester, context, into: &output)
     }
   }
 
   /// One page of the current values that were set after one offset and up to another.
   private func findValues(
-    _ request: ReadRequest, after: Offset, upTo: Offset, isBeforeEnding: Bool = false, for requester: Requester, _ context: ReadContext,
-    into output: inout ReplicaOutput
+    _ request: ReadRequest, after: Offset, upTo: Offset, isBeforeEnding: Bool = false, for requester: Requester,
+    _ context: ReadContext, into output: inout ReplicaOutput
   ) {
     let limit = request.start == .current ? settings.firstValuesPageBytes : settings.valuesPageBytes
-    let search = TopicSearch(for: .values(at: context.wall, maximumBytes: limit), matching: request.filters, after: after, upTo: upTo)
+    let search = TopicSearch(
+      for: .values(at: context.wall, maximumBytes: limit), matching: request.filters, after: after, upTo: upTo)
     run(search, for: requester, since: context.now, context, into: &output) { [unowned self] found, context, output in
       var page = ReadReply.Page(
         pieces: found.values, upTo: upTo, committed: store.committed, isCurrentValues: true, isBehind: context.isBehind,
@@ -114,16 +123,23 @@ final class ReplicaReader {
     }
   }
 
-  private func findNames(_ request: ReadRequest, after: Offset, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
+  private func findNames(
+    _ request: ReadRequest, after: Offset, for requester: Requester, _ context: ReadContext,
+    into output: inout ReplicaOutput
+  ) {
     let search = TopicSearch(for: .names(maximumBytes: request.maximumBytes), matching: request.filters, after: after)
     run(search, for: requester, since: context.now, context, into: &output) { [unowned self] found, _, output in
       let (names, upTo) = store.state.names(of: found)
-      answer(requester, .success(ReadReply.Page(pieces: names.isEmpty ? [] : [names], upTo: upTo, committed: store.committed)), into: &output)
+      answer(
+        requester,
+        .success(ReadReply.Page(pieces: names.isEmpty ? [] : [names], upTo: upTo, committed: store.committed)),
+        into: &output)
     }
   }
 
   private func findLastMessages(
-    _ request: ReadRequest, _ count: Int, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput
+    _ request: ReadRequest, _ count: Int, for requester: Requester, _ context: ReadContext,
+    into output: inout ReplicaOutput
   ) {
     let limit = settings.maximumChainRecords
     var chain = TopicChainRead(
@@ -141,7 +157,9 @@ final class ReplicaReader {
     }
   }
 
-  func begin(_ request: HistoryRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput) {
+  func begin(
+    _ request: HistoryRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput
+  ) {
     guard context.canRead else { return answer(requester, history: .failure(context.refusal), into: &output) }
     guard hasRoom(for: requester) else { return answer(requester, history: .failure(.overloaded), into: &output) }
     let limit = min(request.limit, settings.maximumChainRecords)
@@ -167,7 +185,11 @@ final class ReplicaReader {
 
   /// Begins a read for a feature.
   func read(_ scan: LogScan, _ context: ReadContext, into output: inout ReplicaOutput) {
-    if hasRoom(for: scan.requester) { continueRead(.scan(scan), context, into: &output) } else { refuse(.scan(scan), .overloaded, into: &output) }
+    if hasRoom(for: scan.requester) {
+      continueRead(.scan(scan), context, into: &output)
+    } else {
+      refuse(.scan(scan), .overloaded, into: &output)
+    }
   }
 
   /// Continues the operations that have waited for a read from the disk.
@@ -199,7 +221,8 @@ final class ReplicaReader {
   }
 
   private func resumeRead(
-    _ waiting: PendingReads.Operation, _ plan: ReadPlan, _ entries: ReadEntries, _ context: ReadContext, into output: inout ReplicaOutput
+    _ waiting: PendingReads.Operation, _ plan: ReadPlan, _ entries: ReadEntries, _ context: ReadContext,
+    into output: inout ReplicaOutput
   ) {
     switch waiting {
     case .scan(var scan):
@@ -207,7 +230,8 @@ final class ReplicaReader {
       scan.readPosition = entries.next
       continueRead(.scan(scan), context, into: &output)
     case .time(var scan):
-      // Everything before this range is earlier than the requested time. The scan skips the earlier messages within the range.
+      // Everything before this range is earlier than the requested time. The scan skips the earlier messages within the
+      // range.
       scan.position = min(store.committed, Offset(plan.from.value - 1))
       scan.examine(entries.bytes, upTo: store.committed, store.state.visibility, wall: context.wall)
       scan.readPosition = entries.next
@@ -219,7 +243,8 @@ final class ReplicaReader {
   }
 
   /// Continues as far as memory allows: to the reply, or to the next read from the disk.
-  private func continueRead(_ waiting: PendingReads.Operation, _ context: ReadContext, into output: inout ReplicaOutput) {
+  private func continueRead(_ waiting: PendingReads.Operation, _ context: ReadContext, into output: inout ReplicaOutput)
+  {
     guard context.canRead else { return refuse(waiting, context.refusal, into: &output) }
     switch waiting {
     case .scan(var scan):
@@ -229,7 +254,8 @@ final class ReplicaReader {
       case .read(let plan): wait(.scan(scan), for: plan, into: &output)
       case .done:
         guard let completion = scan.completion else { return answer(scan, context, into: &output) }
-        completion(.success(LogPage(pieces: scan.pieces, upTo: scan.position, skippedUpTo: scan.gap?.to, gap: gap(of: scan))))
+        completion(
+          .success(LogPage(pieces: scan.pieces, upTo: scan.position, skippedUpTo: scan.gap?.to, gap: gap(of: scan))))
       case .refused(let refusal): refuse(.scan(scan), refusal, into: &output)
       }
     case .time(var scan):
@@ -239,7 +265,11 @@ final class ReplicaReader {
       switch advance(&chain, context) {
       case .read(let plan): wait(.chain(chain), for: plan, into: &output)
       case .done:
-        if let scan = scan(insteadOf: chain) { continueRead(.scan(scan), context, into: &output) } else { answer(chain, context, into: &output) }
+        if let scan = scan(insteadOf: chain) {
+          continueRead(.scan(scan), context, into: &output)
+        } else {
+          answer(chain, context, into: &output)
+        }
       case .refused(let refusal): refuse(.chain(chain), refusal, into: &output)
       }
     }
@@ -253,7 +283,8 @@ final class ReplicaReader {
   func beginRead(_ plan: ReadPlan, for operations: [PendingReads.Operation], into output: inout ReplicaOutput) -> Bool {
     let cuts = store.log.counters.cuts
     if pendingReads.join(operations, to: plan, cuts: cuts) { return false }
-    pendingReads.add(PendingReads.DiskRead(plan: plan, cuts: cuts, operations: operations), store.read(plan, into: &output))
+    pendingReads.add(
+      PendingReads.DiskRead(plan: plan, cuts: cuts, operations: operations), store.read(plan, into: &output))
     store.counters.diskReads += 1
     return true
   }
@@ -263,7 +294,10 @@ final class ReplicaReader {
     output.replies.append(AddressedReply(edge: requester.edge, reply: .read(reply)))
   }
 
-  private func answer(_ requester: Requester, history result: Result<[Bytes], ShardError>, isBehind: Bool = false, into output: inout ReplicaOutput) {
+  private func answer(
+    _ requester: Requester, history result: Result<[Bytes], ShardError>, isBehind: Bool = false,
+    into output: inout ReplicaOutput
+  ) {
     let reply = HistoryReply(shard: settings.shard, ticket: requester.ticket, result: result, isBehind: isBehind)
     output.replies.append(AddressedReply(edge: requester.edge, reply: .history(reply)))
   }
@@ -274,7 +308,8 @@ final class ReplicaReader {
       beginReadAhead(after: scan, at: context.now, into: &output)
     }
     let page = ReadReply.Page(
-      pieces: scan.pieces, upTo: scan.position, committed: store.committed, gap: gap(of: scan), isBehind: context.isBehind,
+      pieces: scan.pieces, upTo: scan.position, committed: store.committed, gap: gap(of: scan),
+      isBehind: context.isBehind,
       isLast: scan.position >= store.committed && store.state.topics.areClosed(scan.filters.filters))
     answer(scan.requester, .success(page), into: &output)
   }
@@ -286,14 +321,17 @@ final class ReplicaReader {
       var whole = ByteBuffer(capacity: chain.bytes)
       for record in chain.found.reversed() { whole.append(record) }
       let pieces = whole.isEmpty ? [] : [whole.freeze()]
-      let page = ReadReply.Page(pieces: pieces, upTo: upTo, committed: upTo, isBehind: context.isBehind, isLast: chain.isLast)
+      let page = ReadReply.Page(
+        pieces: pieces, upTo: upTo, committed: upTo, isBehind: context.isBehind, isLast: chain.isLast)
       answer(chain.requester, .success(page), into: &output)
     }
   }
 
   private func refuse(_ waiting: PendingReads.Operation, _ refusal: ShardError, into output: inout ReplicaOutput) {
     if case .scan(let scan) = waiting, let completion = scan.completion { return completion(.failure(refusal)) }
-    if case .chain(let chain) = waiting, case .history = chain.purpose { return answer(chain.requester, history: .failure(refusal), into: &output) }
+    if case .chain(let chain) = waiting, case .history = chain.purpose {
+      return answer(chain.requester, history: .failure(refusal), into: &output)
+    }
     answer(waiting.requester, .failure(refusal), into: &output)
   }
 }

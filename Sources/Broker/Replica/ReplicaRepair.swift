@@ -6,19 +6,20 @@ internal import Raft
 enum RepairCause {
   /// The log, or the stored term and vote, cannot be trusted.
   case damaged(String)
-  /// The log cannot be continued, for example because the other replicas have erased an entry that this one has never had. This happens to a replica
-  /// that was removed from the shard and returns later.
+  /// The log cannot be continued, for example because the other replicas have erased an entry that this one has never
+  /// had. This happens to a replica that was removed from the shard and returns later.
   case outdated(String)
   /// The disk is not damaged, but the leader lacks entries that are committed here.
   case diverged(Divergence)
 }
 
-/// The repair of this replica, if it may lack what it acknowledged, or may have forgotten its vote. It does not vote, acknowledge or serve. The other
-/// replicas remove its vote, and it copies the whole log from them.
+/// The repair of this replica, if it may lack what it acknowledged, or may have forgotten its vote. It does not vote,
+/// acknowledge or serve. The other replicas remove its vote, and it copies the whole log from them.
 ///
-/// A replica has diverged if its leader lacks entries which are committed here. This happens only if at least half of a shard's replicas have lost
-/// what they acknowledged, and have elected a leader without the others. This replica would delete the last copy if it followed that leader. It
-/// therefore keeps its log unchanged, also after a restart, until an operator discards this version. Then it is repaired like a damaged one.
+/// A replica has diverged if its leader lacks entries which are committed here. This happens only if at least half of a
+/// shard's replicas have lost what they acknowledged, and have elected a leader without the others. This replica would
+/// delete the last copy if it followed that leader. It therefore keeps its log unchanged, also after a restart, until
+/// an operator discards this version. Then it is repaired like a damaged one.
 final class ReplicaRepair {
   private struct Incident {
     let reason: String
@@ -43,7 +44,8 @@ final class ReplicaRepair {
   private var repairsUntil: Offset?
   /// The number under which the leader knows this replica, see `MemberRepairs`.
   var incarnation: UInt32 = 0
-  /// The disk had no space for the record of a divergence. Without it, the replica would have to detect the divergence again after a restart.
+  /// The disk had no space for the record of a divergence. Without it, the replica would have to detect the divergence
+  /// again after a restart.
   private var divergenceSaveAt: Instant?
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore, seed: UInt64) {
@@ -62,7 +64,8 @@ final class ReplicaRepair {
     return repairsUntil == nil ? nil : .repairing("the log is being copied from the other replicas")
   }
 
-  /// Whether `begin` would change anything. A divergence stops a repair that is in progress, because that would delete the log.
+  /// Whether `begin` would change anything. A divergence stops a repair that is in progress, because that would delete
+  /// the log.
   func isNew(_ cause: RepairCause) -> Bool { if case .diverged = cause { !isDiverged } else { !isActive } }
 
   /// What follows from a contradiction between this replica's log and that of a leader.
@@ -71,7 +74,8 @@ final class ReplicaRepair {
     return .damaged("the other replicas have lost entries of elections that this one has, but no messages")
   }
 
-  /// `isStored` is true for a divergence that was found on the disk at the start, and for damage that was reported before.
+  /// `isStored` is true for a divergence that was found on the disk at the start, and for damage that was reported
+  /// before.
   func begin(_ cause: RepairCause, isStored: Bool, into output: inout ReplicaOutput) {
     switch cause {
     case .damaged(let reason):
@@ -109,19 +113,21 @@ final class ReplicaRepair {
     for member in others where member != settings.node { output.send(.request(incident: known.number), to: member) }
   }
 
-  /// Deletes the log, because the leader no longer relies on anything that this replica had. Returns a divergence if the log must be kept instead.
+  /// Deletes the log, because the leader no longer relies on anything that this replica had. Returns a divergence if
+  /// the log must be kept instead.
   func wipeLog(
-    _ term: Term, after last: Offset, under leader: NodeID, _ number: UInt64, ownTerm: Term, into output: inout JournalOutput
+    _ term: Term, after last: Offset, under leader: NodeID, _ number: UInt64, ownTerm: Term,
+    into output: inout JournalOutput
   ) -> Divergence? {
     guard let known = incident, known.number == number, !known.isRestarting, !isDiverged else { return nil }
-    // The disk is damaged, but only this replica has some of what was acknowledged, so the log is not deleted. A leader with an older term than this
-    // replica has seen may not know about these entries.
+    // The disk is damaged, but only this replica has some of what was acknowledged, so the log is not deleted. A leader
+    // with an older term than this replica has seen may not know about these entries.
     if known.divergence == nil, term >= ownTerm, last < store.log.provenCommitted {
       return Divergence(offset: last.next, leader: leader, term: term)
     }
     incident?.isRestarting = true
-    // The replica follows this leader, so its vote in this term belongs to the leader. If the replica has seen a later term, it may have voted for
-    // any node in it. It then votes only for itself.
+    // The replica follows this leader, so its vote in this term belongs to the leader. If the replica has seen a later
+    // term, it may have voted for any node in it. It then votes only for itself.
     let state = HardState(term: max(term, ownTerm), vote: term >= ownTerm ? leader : settings.node)
     restartState = state
     repairsUntil = last

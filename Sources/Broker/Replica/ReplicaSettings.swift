@@ -6,32 +6,34 @@ public import Raft
 /// The settings of a replica.
 public struct ReplicaSettings: Sendable {
   public var shard: ShardID
-  /// The members with which the shard was created. There are no voters unless the owner knows that they have never changed: the replica then takes
-  /// them from its disk, or waits for its leader.
+  /// The members with which the shard was created. There are no voters unless the owner knows that they have never
+  /// changed: the replica then takes them from its disk, or waits for its leader.
   public var members: Membership
-  /// Whether the members can change. The replica then stores `members` when it is opened, and no longer needs them afterwards.
+  /// Whether the members can change. The replica then stores `members` when it is opened, and no longer needs them
+  /// afterwards.
   public var isClustered = false
   public var raft: RaftSettings
   /// What the node knows when it opens the replica. Later ones come through `ShardReplica.learn`.
   public var cluster = ClusterSettings()
   /// See `ShardMap.pool`.
   public var pool: Int?
-  /// The maximum size of entries that are not committed, or not on this replica's disk. Beyond it, publishes are refused as overloaded.
+  /// The maximum size of entries that are not committed, or not on this replica's disk. Beyond it, publishes are
+  /// refused as overloaded.
   public var maximumPendingBytes = 64 << 20
   /// The memory for recent batches, for subscribers that are only slightly behind.
   public var recentTailBytes = 4 << 20
   /// The size of one read from the disk.
   public var readChunkBytes = 256 << 10
-  /// The first page of current values is small, because an edge holds those of all shards until the subscription has started. The others are large,
-  /// because each one takes a search through the shard's topics.
+  /// The first page of current values is small, because an edge holds those of all shards until the subscription has
+  /// started. The others are large, because each one takes a search through the shard's topics.
   public var firstValuesPageBytes = 16 << 10
   public var valuesPageBytes = 192 << 10
   /// A page is returned after this many bytes were examined, regardless of the matches.
   public var examinedBytesPerRead = 4 << 20
   /// The maximum number of records that one request for the last messages or for a history returns.
   public var maximumChainRecords = 10_000
-  /// How many entries can be scanned for the cost of one record of a topic's chain. For a subscriber that is far behind, the replica reads along the
-  /// chains of its topics if that costs less than a scan.
+  /// How many entries can be scanned for the cost of one record of a topic's chain. For a subscriber that is far
+  /// behind, the replica reads along the chains of its topics if that costs less than a scan.
   public var scannedEntriesPerRecord: UInt64 = 1024
   public var maximumSparseRecords = 1000
   /// The maximum number of records that are examined for such a request.
@@ -42,18 +44,22 @@ public struct ReplicaSettings: Sendable {
   public var snapshotEveryBytes = 64 << 20
   /// A snapshot is also taken after this many new entries, which limits what must be replayed at the next start.
   public var snapshotEveryEntries = 250_000
-  /// A snapshot is also taken after this time if there is anything new, so that the messages of a quiet log can expire too.
+  /// A snapshot is also taken after this time if there is anything new, so that the messages of a quiet log can expire
+  /// too.
   public var snapshotEvery = TimeSpan.seconds(600)
-  /// The minimum of new bytes for a snapshot. Retention deletes only what a snapshot contains, so a small retention needs more frequent snapshots.
+  /// The minimum of new bytes for a snapshot. Retention deletes only what a snapshot contains, so a small retention
+  /// needs more frequent snapshots.
   public var smallestSnapshotEveryBytes = 1 << 20
   /// The minimum time between snapshots.
   public var shortestSnapshotEvery = TimeSpan.seconds(1)
-  /// The approximate size of the part of a snapshot that is encoded in one tick. For large ones, call `continueSnapshot` between ticks.
+  /// The approximate size of the part of a snapshot that is encoded in one tick. For large ones, call
+  /// `continueSnapshot` between ticks.
   public var snapshotBytesPerTick = 16 << 10
   /// The time between two checks of the retention.
   public var trimEvery = TimeSpan.seconds(1)
 
-  /// The disk space of deleted messages is released when they are at least an eighth of the log and have this size, or after `eraseAfter`.
+  /// The disk space of deleted messages is released when they are at least an eighth of the log and have this size, or
+  /// after `eraseAfter`.
   public var smallestErasure = 1 << 20
   public var eraseAfter = TimeSpan.seconds(3600)
   /// The entries that are not messages are erased when they have this size, or a quarter of the retention.

@@ -41,7 +41,8 @@ struct ReplicaSnapshot {
     let found = body.withUnsafeBytes { all -> (LogMetadata, Int)? in
       guard all.count >= 8 else { return nil }
       let sealed = UnsafeRawBufferPointer(rebasing: all[..<(all.count - 4)])
-      guard UInt32(littleEndian: all.loadUnaligned(fromByteOffset: sealed.count, as: UInt32.self)) == CRC32C.of(sealed) else { return nil }
+      guard UInt32(littleEndian: all.loadUnaligned(fromByteOffset: sealed.count, as: UInt32.self)) == CRC32C.of(sealed)
+      else { return nil }
       let count = Int(UInt32(littleEndian: all.loadUnaligned(as: UInt32.self)))
       guard count <= sealed.count - 4,
         let outline = LogMetadata(decoding: UnsafeRawBufferPointer(rebasing: all[4..<4 + count]))
@@ -50,7 +51,9 @@ struct ReplicaSnapshot {
     }
     guard let (outline, end) = found else { return .failure(.malformedSnapshot("its checksum or its header is wrong")) }
     do throws(ShardStateError) {
-      return .success(ReplicaSnapshot(outline: outline, state: try ShardState(snapshot: body.slice(end..<body.count - 4), tables: tables)))
+      return .success(
+        ReplicaSnapshot(
+          outline: outline, state: try ShardState(snapshot: body.slice(end..<body.count - 4), tables: tables)))
     } catch { return .failure(error) }
   }
 }

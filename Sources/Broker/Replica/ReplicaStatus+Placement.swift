@@ -15,9 +15,10 @@ extension ReplicaStatus {
       return LearnerStatus(id: learner, isCaughtUp: raft.hasCaughtUp(match) && match >= first)
     }
     var status = ShardStatus(
-      shard: shard, voters: raft.membership.voters, learners: learners, leader: node, isChanging: raft.membership.isJoint,
-      load: UInt64(bytes), missingVoters: missing(besides: node))
-    status.unfitVoters = raft.members.filter { $0.isVoter && ($0.isBehind || fullMembers.contains($0.node)) }.map(\.node)
+      shard: shard, voters: raft.membership.voters, learners: learners, leader: node,
+      isChanging: raft.membership.isJoint, load: UInt64(bytes), missingVoters: missing(besides: node))
+    status.unfitVoters = raft.members.filter { $0.isVoter && ($0.isBehind || fullMembers.contains($0.node)) }.map(
+      \.node)
     status.committed = committed
     // A slow disk can make the leader itself the last one.
     status.replicated = raft.members.filter(\.isVoter).map(\.match).reduce(raft.durable, min)

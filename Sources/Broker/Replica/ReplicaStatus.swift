@@ -8,11 +8,13 @@ public struct ReplicaStatus: Sendable, Equatable {
   public enum Condition: Sendable, Equatable {
     case ok
     case full
-    /// A snapshot or some committed entries are damaged. The replica takes part until the shard can do without it. The text names the file.
+    /// A snapshot or some committed entries are damaged. The replica takes part until the shard can do without it. The
+    /// text names the file.
     case damaged(String)
     /// Data on the disk was lost or altered, and is copied from the other replicas. The text gives the cause.
     case repairing(String)
-    /// The shard's leader lacks entries that are committed here. This replica no longer participates, and keeps its log.
+    /// The shard's leader lacks entries that are committed here. This replica no longer participates, and keeps its
+    /// log.
     case diverged(Divergence)
     /// Publishes are refused. The text gives the cause.
     case failed(String)
@@ -47,7 +49,8 @@ public struct ReplicaStatus: Sendable, Equatable {
   /// What the features report. Empty unless the status is for the page of metrics.
   public var gauges: [FeatureGauge: Int] = [:]
   public var waitingReads: Int
-  /// For how long the disk has completed none of the replica's pending writes, or none of its pending reads. The owner of the replica measures it.
+  /// For how long the disk has completed none of the replica's pending writes, or none of its pending reads. The owner
+  /// of the replica measures it.
   public var diskWait = TimeSpan.zero
   public var counters: ReplicaCounters
   /// The members with damaged entries that still take part, including this one.

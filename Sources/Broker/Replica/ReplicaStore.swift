@@ -3,7 +3,8 @@ internal import Journal
 internal import Raft
 internal import Shard
 
-/// The data of one replica: its log on the disk and in memory, the state after the committed entries, and the snapshots of that state.
+/// The data of one replica: its log on the disk and in memory, the state after the committed entries, and the snapshots
+/// of that state.
 ///
 /// The parts of a replica share it. It knows nothing about roles, requests or other replicas.
 final class ReplicaStore {
@@ -20,7 +21,8 @@ final class ReplicaStore {
   /// Uncommitted appends, oldest first.
   private(set) var queue = Queue<PendingAppend>()
   private(set) var pendingBytes = 0
-  /// The newest message that was applied since the shard was opened. Before the first one, this is the end of the log at the start.
+  /// The newest message that was applied since the shard was opened. Before the first one, this is the end of the log
+  /// at the start.
   var newestMessage: Offset
   var counters = ReplicaCounters()
   private var lastTicket: UInt64 = 0
@@ -90,7 +92,9 @@ final class ReplicaStore {
       pendingBytes -= item.cost
       guard !item.bytes.isEmpty, item.first < cut else { continue }
       let kept = item.bytes.slice(0..<item.byteIndex(of: cut))
-      enqueue(PendingAppend(first: item.first, last: Offset(cut.value - 1), bytes: kept, cost: item.cost, pendingReplies: .noReply))
+      enqueue(
+        PendingAppend(
+          first: item.first, last: Offset(cut.value - 1), bytes: kept, cost: item.cost, pendingReplies: .noReply))
       break
     }
     return waiting
@@ -112,14 +116,15 @@ final class ReplicaStore {
   /// The append that contains an entry, if it is in memory.
   func batch(holding offset: Offset) -> Bytes? {
     if let batch = tail.batch(holding: offset) { return batch }
-    for index in 0..<queue.count where !queue[index].bytes.isEmpty && queue[index].first <= offset && offset <= queue[index].last {
+    for index in 0..<queue.count
+    where !queue[index].bytes.isEmpty && queue[index].first <= offset && offset <= queue[index].last {
       return queue[index].bytes
     }
     return nil
   }
 
-  /// Whether there is a message or a command at or after `offset`, as far as memory reaches. The log of an idle shard contains only entries of
-  /// consensus itself, which can be lost.
+  /// Whether there is a message or a command at or after `offset`, as far as memory reaches. The log of an idle shard
+  /// contains only entries of consensus itself, which can be lost.
   func hasUniqueData(from offset: Offset) -> Bool {
     var next = offset
     while next <= lastAppended {

@@ -32,8 +32,8 @@ final class ReplicaTransfers {
 
   /// Begins the transfers that consensus has requested in `step`.
   func begin(
-    _ step: borrowing RaftOutput, of group: inout RaftGroup, _ settings: ReplicaSettings, freeBytes: Int, at now: Instant,
-    _ consensus: inout RaftOutput,
+    _ step: borrowing RaftOutput, of group: inout RaftGroup, _ settings: ReplicaSettings, freeBytes: Int,
+    at now: Instant, _ consensus: inout RaftOutput,
     into output: inout ReplicaOutput
   ) {
     for fetch in step.fetches {
@@ -51,7 +51,9 @@ final class ReplicaTransfers {
       }
     }
     for piece in step.snapshotWrites {
-      if !receive(piece, hardState: group.hardState, settings, freeBytes: freeBytes, into: &output.disk) { group.snapshotInstallFailed(piece.mark) }
+      if !receive(piece, hardState: group.hardState, settings, freeBytes: freeBytes, into: &output.disk) {
+        group.snapshotInstallFailed(piece.mark)
+      }
     }
   }
 
@@ -60,14 +62,18 @@ final class ReplicaTransfers {
   }
 
   /// Returns nil if the read was not a transfer.
-  func complete(_ ticket: ReadTicket) -> Transfer? { reads.firstIndex { $0.ticket == ticket }.map { reads.remove(at: $0).transfer } }
+  func complete(_ ticket: ReadTicket) -> Transfer? {
+    reads.firstIndex { $0.ticket == ticket }.map { reads.remove(at: $0).transfer }
+  }
 
   func cancelReads() { reads.removeAll() }
 
-  /// Adds a piece of the leader's snapshot. The last one replaces the log. Returns false if the snapshot cannot be used.
-  private func receive(_ piece: SnapshotWrite, hardState: HardState, _ settings: ReplicaSettings, freeBytes: Int, into output: inout JournalOutput)
-    -> Bool
-  {
+  /// Adds a piece of the leader's snapshot. The last one replaces the log. Returns false if the snapshot cannot be
+  /// used.
+  private func receive(
+    _ piece: SnapshotWrite, hardState: HardState, _ settings: ReplicaSettings, freeBytes: Int,
+    into output: inout JournalOutput
+  ) -> Bool {
     let mark = piece.mark
     if piece.position == 0 {
       incoming = mark
@@ -78,17 +84,21 @@ final class ReplicaTransfers {
     guard piece.isLast else { return true }
     incoming = nil
     let body = exchange(&received, with: ByteBuffer()).freeze()
-    guard case .success(let known) = ReplicaSnapshot.decode(body, tables: settings.emptyTables), known.state.applied == mark.state else {
+    guard case .success(let known) = ReplicaSnapshot.decode(body, tables: settings.emptyTables),
+      known.state.applied == mark.state
+    else {
       return false
     }
     installing = (mark, known.state)
     isInstalling = true
     store.log.reset(
-      after: mark.base.offset, snapshot: Snapshot(offset: mark.state, body: body), hardState: hardState, freeBytes: freeBytes, into: &output)
+      after: mark.base.offset, snapshot: Snapshot(offset: mark.state, body: body), hardState: hardState,
+      freeBytes: freeBytes, into: &output)
     return true
   }
 
-  /// Call this when the journal has emptied the log, or has refused to. Returns the snapshot for which it was asked to, if that was the reason.
+  /// Call this when the journal has emptied the log, or has refused to. Returns the snapshot for which it was asked to,
+  /// if that was the reason.
   func endInstalling() -> (mark: SnapshotMark, state: ShardState)? {
     isInstalling = false
     return installing.take()

@@ -4,10 +4,11 @@ package import Journal
 internal import Raft
 package import Shard
 
-/// What the files of a stopped replica still have: its state after the whole log, and where the entries are. It changes nothing.
+/// What the files of a stopped replica still have: its state after the whole log, and where the entries are. It changes
+/// nothing.
 ///
-/// A replica learns only later that an entry was committed, and writes that down later still. So the entries after its committed offset can have been
-/// acknowledged, and they count like all others.
+/// A replica learns only later that an entry was committed, and writes that down later still. So the entries after its
+/// committed offset can have been acknowledged, and they count like all others.
 package struct SalvagedReplica {
   package enum Piece {
     /// Complete, checked, consecutive entries.
@@ -59,8 +60,12 @@ package struct SalvagedReplica {
     }
     // A replica that is being copied gets the snapshot first, and then the log up to it.
     if last < state.applied { lose(last.next...state.applied) }
-    if lostEntries > 0 { losses.append("\(lostEntries) of the entries \(start.next) to \(state.applied) cannot be read") }
-    if hasIncompleteState { losses.append("changes of current values, consumers, sessions, deletions and other state may be missing") }
+    if lostEntries > 0 {
+      losses.append("\(lostEntries) of the entries \(start.next) to \(state.applied) cannot be read")
+    }
+    if hasIncompleteState {
+      losses.append("changes of current values, consumers, sessions, deletions and other state may be missing")
+    }
   }
 
   package func isVoter(_ node: NodeID) -> Bool { membership.isVoter(node) }
@@ -137,7 +142,9 @@ private struct UnchangedDisk<Files: Disk>: Disk {
 
   mutating func list() throws(DiskError) -> [DiskFile] { try files.list() }
 
-  mutating func read(_ name: JournalFileName, at position: Int, count: Int, into buffer: inout ByteBuffer) throws(DiskError) {
+  mutating func read(_ name: JournalFileName, at position: Int, count: Int, into buffer: inout ByteBuffer)
+    throws(DiskError)
+  {
     try files.read(name, at: position, count: count, into: &buffer)
   }
 

@@ -31,5 +31,7 @@ public struct SettingsAnswer: FeatureValue {
   public let settings: ClusterSettings
   public var deletedMessages: UInt64 = 0
 
-  public func coded(by c: Coder) -> Self { Self(settings: c.value(settings), deletedMessages: c.number(deletedMessages)) }
+  public func coded(by c: Coder) -> Self {
+    Self(settings: c.value(settings), deletedMessages: c.number(deletedMessages))
+  }
 }

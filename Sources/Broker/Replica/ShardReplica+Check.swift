@@ -8,14 +8,18 @@ extension ShardReplica {
   /// Whether a read for the check of the files is in progress.
   public var isChecking: Bool { check.isReading }
 
-  /// Requests the next read for the check of the files, if one is due. Returns its size. The owner sets the pace, for all its shards together.
-  public func continueCheck(at now: Instant, into output: inout ReplicaOutput) -> Int? { mayCheck ? check.readNext(at: now, into: &output) : nil }
+  /// Requests the next read for the check of the files, if one is due. Returns its size. The owner sets the pace, for
+  /// all its shards together.
+  public func continueCheck(at now: Instant, into output: inout ReplicaOutput) -> Int? {
+    mayCheck ? check.readNext(at: now, into: &output) : nil
+  }
 
   var mayCheck: Bool { isParticipating && !transfers.isInstalling && !maintenance.isClosing }
 
   /// Handles the result of a read from the disk.
   public func readCompleted(
-    _ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>, at now: Instant, wall: WallTime, into output: inout ReplicaOutput
+    _ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>, at now: Instant, wall: WallTime,
+    into output: inout ReplicaOutput
   ) {
     clock = now
     _ = shardTime(of: wall)
@@ -31,7 +35,9 @@ extension ShardReplica {
   }
 
   private func deliver(_ read: FinishedRead, into output: inout ReplicaOutput) {
-    guard let transfer = transfers.complete(read.ticket) else { return reader.resume(after: read, readContext, into: &output) }
+    guard let transfer = transfers.complete(read.ticket) else {
+      return reader.resume(after: read, readContext, into: &output)
+    }
     if isParticipating { finish(transfer, with: read, into: &output) }
   }
 
@@ -41,7 +47,9 @@ extension ShardReplica {
     guard mayCheck else { return }
     check.tick(at: clock, into: &output)
     guard let damage = check.segmentDamage else {
-      guard isServing, damagedMembers.removeVote(in: &group, avoiding: space.fullMembers, at: clock, &consensus) else { return }
+      guard isServing, damagedMembers.removeVote(in: &group, avoiding: space.fullMembers, at: clock, &consensus) else {
+        return
+      }
       if appendRefusal == nil { appendNonMessage(.noOp, body: ByteBuffer(), [], wall: features.time, into: &output) }
       return
     }

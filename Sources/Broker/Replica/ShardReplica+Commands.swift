@@ -8,11 +8,14 @@ internal import Shard
 /// Commands: the changes to the state that are not messages.
 extension ShardReplica {
   /// Returns nil if the command was refused.
-  @discardableResult func addCommand(_ command: ShardCommand, for purpose: Proposal.Purpose, then: @escaping CommandCompletion) -> Proposal? {
+  @discardableResult func addCommand(
+    _ command: ShardCommand, for purpose: Proposal.Purpose, then: @escaping CommandCompletion
+  ) -> Proposal? {
     let overload: ShardError? = store.pendingBytes > settings.maximumPendingBytes ? .overloaded : nil
     let refusal: ShardError? =
       switch purpose {
-      case .client: appendRefusal ?? space.refusal(from: .scarce) ?? (maintenance.eraser.isOverwhelmed ? .overloaded : overload)
+      case .client:
+        appendRefusal ?? space.refusal(from: .scarce) ?? (maintenance.eraser.isOverwhelmed ? .overloaded : overload)
       case .removal: appendRefusal ?? overload
       case .upkeep: nil
       }
@@ -33,7 +36,10 @@ extension ShardReplica {
 
   func afterPendingAppends(_ barrier: @escaping (ShardError?) -> Void) {
     guard !store.queue.isEmpty else { return barrier(nil) }
-    store.enqueue(PendingAppend(first: store.lastAppended, last: store.lastAppended, bytes: Bytes(), cost: 0, pendingReplies: .barrier(barrier)))
+    store.enqueue(
+      PendingAppend(
+        first: store.lastAppended, last: store.lastAppended, bytes: Bytes(), cost: 0, pendingReplies: .barrier(barrier))
+    )
   }
 
   /// Appends the collected commands in as few entries as possible. Refuses those that could not be read again.
@@ -63,7 +69,8 @@ extension ShardReplica {
 
   /// Appends one entry that is not a message.
   func appendNonMessage(
-    _ kind: EntryKind, body: borrowing ByteBuffer, _ completions: [[CommandCompletion]], wall: WallTime, into output: inout ReplicaOutput
+    _ kind: EntryKind, body: borrowing ByteBuffer, _ completions: [[CommandCompletion]], wall: WallTime,
+    into output: inout ReplicaOutput
   ) {
     var entry = ByteBuffer(capacity: RecordLayout.entryHeaderSize + body.count)
     let stamp = RecordStamp(offset: store.log.next, previous: .zero, time: admission.stamp(wall), term: group.term)
@@ -71,7 +78,9 @@ extension ShardReplica {
     let cost = entry.capacity
     let first = store.log.next
     let bytes = store.log.append(entry, into: &output.disk)
-    store.enqueue(PendingAppend(first: first, last: store.lastAppended, bytes: bytes, cost: cost, pendingReplies: .commands(completions)))
+    store.enqueue(
+      PendingAppend(
+        first: first, last: store.lastAppended, bytes: bytes, cost: cost, pendingReplies: .commands(completions)))
     propose(bytes)
   }
 }

@@ -20,10 +20,12 @@ extension ShardReplica {
         counters.strayMessages += 1
         return
       }
-      if case .append(let append) = message, !compare(append, from: node, incarnation: incarnation, into: &output) { break }
+      if case .append(let append) = message, !compare(append, from: node, incarnation: incarnation, into: &output) {
+        break
+      }
       if case .timeoutNow(let term) = message, term == group.term, group.membership.voters.isEmpty {
-        // Only a voter with the whole log is asked to lead. If no entry names the members, its first snapshot did. This replica has lost that, or
-        // has never had it, because its broker was stopped while the cluster was formed.
+        // Only a voter with the whole log is asked to lead. If no entry names the members, its first snapshot did. This
+        // replica has lost that, or has never had it, because its broker was stopped while the cluster was formed.
         beginRepair(.outdated("the first members of the shard are unknown"), into: &output)
         break
       }
@@ -38,22 +40,33 @@ extension ShardReplica {
       beginRepair(.outdated("the disk is full, and the log of the leader is smaller"), into: &output)
     case .repair(.request(let incident)):
       damagedMembers.remove(node)
-      if isServing, !repair.isActive { memberRepairs.repair(node, incident, in: &group, at: now, &consensus, into: &output) }
+      if isServing, !repair.isActive {
+        memberRepairs.repair(node, incident, in: &group, at: now, &consensus, into: &output)
+      }
     case .repair(.missing(let term, let upTo, let incarnation)):
       // Within one term, acknowledged entries are never truncated.
-      guard !repair.isActive, term == group.term, incarnation == repair.incarnation, group.leader == node, store.lastAppended < upTo else { break }
-      handleDamage("the log ends at offset \(store.lastAppended), but entries up to \(upTo) were acknowledged", into: &output)
+      guard !repair.isActive, term == group.term, incarnation == repair.incarnation, group.leader == node,
+        store.lastAppended < upTo
+      else { break }
+      handleDamage(
+        "the log ends at offset \(store.lastAppended), but entries up to \(upTo) were acknowledged", into: &output)
     case .repair(.begin(let term, let incident, let last)):
       // The journal resets itself only once at a time. The request for the repair is repeated.
-      if !transfers.isInstalling, let divergence = repair.wipeLog(term, after: last, under: node, incident, ownTerm: group.term, into: &output.disk) {
+      if !transfers.isInstalling,
+        let divergence = repair.wipeLog(
+          term, after: last, under: node, incident, ownTerm: group.term, into: &output.disk)
+      {
         beginRepair(repair.cause(of: divergence), into: &output)
       }
     }
     processEvents(into: &output)
   }
 
-  /// Whether consensus can handle the message now. If not, the leader is disputed, or this replica must first read its own entry.
-  private func compare(_ append: AppendEntries, from node: NodeID, incarnation: UInt32, into output: inout ReplicaOutput) -> Bool {
+  /// Whether consensus can handle the message now. If not, the leader is disputed, or this replica must first read its
+  /// own entry.
+  private func compare(
+    _ append: AppendEntries, from node: NodeID, incarnation: UInt32, into output: inout ReplicaOutput
+  ) -> Bool {
     guard let shared = group.sharedEntry(in: append) else { return true }
     switch comparer.compare(append, at: shared, in: group) {
     case .equal: return true
@@ -62,12 +75,15 @@ extension ShardReplica {
     case .unknown where transfers.isComparing: break
     case .unknown(let plan):
       guard let plan else { return true }
-      transfers.read(plan, for: .comparison(HeldAppend(entry: shared, append: append, from: node, incarnation: incarnation)), into: &output)
+      transfers.read(
+        plan, for: .comparison(HeldAppend(entry: shared, append: append, from: node, incarnation: incarnation)),
+        into: &output)
     }
     return false
   }
 
-  /// Replaces the members by `target`. Voters without the log must be learners first. The leader lets learners vote as soon as they have the log.
+  /// Replaces the members by `target`. Voters without the log must be learners first. The leader lets learners vote as
+  /// soon as they have the log.
   public func changeMembership(
     to target: Membership, at now: Instant, into output: inout ReplicaOutput
   ) -> MembershipChangeResult {
@@ -141,11 +157,14 @@ extension ShardReplica {
 
   func finish(_ transfer: Transfer, with read: FinishedRead, into output: inout ReplicaOutput) {
     switch transfer {
-    case .entries(let fetch): group.fetched(fetch, read.entries?.withEveryOffset(maximumBytes: fetch.maximumBytes), at: clock, into: &consensus)
+    case .entries(let fetch):
+      group.fetched(fetch, read.entries?.withEveryOffset(maximumBytes: fetch.maximumBytes), at: clock, into: &consensus)
     case .snapshot(let part, let isLast):
       group.snapshotRead(part, read.snapshotPart, isLast: isLast, at: clock, into: &consensus)
       // Consensus forgets a snapshot that it could not read, and an idle shard takes no other one.
-      if read.snapshotPart == nil, check.snapshotDamage == nil, let newest = store.log.snapshotOffset { group.snapshotTaken(newest) }
+      if read.snapshotPart == nil, check.snapshotDamage == nil, let newest = store.log.snapshotOffset {
+        group.snapshotTaken(newest)
+      }
       // The follower rejects a damaged snapshot, but cannot know whose fault that is.
       if isLast { check.verifySoon(snapshot: part.state) }
     case .erasure:
@@ -181,14 +200,18 @@ extension ShardReplica {
       output.facts.append(.leaderChanged(leader, term: term))
     case .membershipChanged(let membership, _):
       output.facts.append(.membershipChanged(membership))
-    case .membershipCommitted(let membership, let offset): repair.membershipCommitted(membership, at: offset, into: &output)
+    case .membershipCommitted(let membership, let offset):
+      repair.membershipCommitted(membership, at: offset, into: &output)
     case .snapshotNeeded: store.snapshots.isWanted = true
     case .snapshotInstalled(let mark): output.facts.append(.snapshotInstalled(mark.state))
     case .acknowledgementContradicted(let member, let acknowledged):
-      output.send(.missing(term: group.term, upTo: acknowledged, incarnation: memberRepairs.incarnation(of: member)), to: member)
+      output.send(
+        .missing(term: group.term, upTo: acknowledged, incarnation: memberRepairs.incarnation(of: member)), to: member)
     case .disputed(let offset, let node): output.facts.append(.disputed(at: offset, from: node))
-    case .diverged(let offset, let node): beginRepair(repair.cause(of: Divergence(offset: offset, leader: node, term: group.term)), into: &output)
-    case .leaderContradictsItself(let offset, let node): output.facts.append(.leaderContradictsItself(at: offset, from: node))
+    case .diverged(let offset, let node):
+      beginRepair(repair.cause(of: Divergence(offset: offset, leader: node, term: group.term)), into: &output)
+    case .leaderContradictsItself(let offset, let node):
+      output.facts.append(.leaderContradictsItself(at: offset, from: node))
     case .membershipChangeFailed(_, .unanswered(let nodes)): output.facts.append(.membersUnreachable(nodes))
     case .transferEnded, .membershipChangeFailed: break
     }

@@ -3,8 +3,8 @@ internal import Feeds
 internal import Journal
 internal import Shard
 
-/// Measures how long a leader has accepted messages without a break. Only this time counts against a lease: an election, a full disk, a paused
-/// process or an unreachable leader is not the producer's fault.
+/// Measures how long a leader has accepted messages without a break. Only this time counts against a lease: an
+/// election, a full disk, a paused process or an unreachable leader is not the producer's fault.
 struct LeaseWatch {
   static let checkInterval = TimeSpan.milliseconds(250)
   /// After a longer time without a check, all leases start again.
@@ -12,8 +12,8 @@ struct LeaseWatch {
   /// The most topics that one check closes.
   static let topicsPerCheck = 2500
 
-  /// How long no topic is closed after the link of an edge has ended. Its producers move to another edge in this time, or the shard to a leader
-  /// that the edge can reach.
+  /// How long no topic is closed after the link of an edge has ended. Its producers move to another edge in this time,
+  /// or the shard to a leader that the edge can reach.
   static let edgeGrace = TimeSpan.seconds(4)
 
   private var checks: (first: Instant, last: Instant)?
@@ -40,13 +40,15 @@ struct LeaseWatch {
 extension ShardReplica {
   /// Closes the topics whose producers have disappeared.
   func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
-    guard isServing, isReachable, leaseWatch.isDue(at: clock), appendRefusal == nil, space.refusal(from: .low) == nil else { return }
+    guard isServing, isReachable, leaseWatch.isDue(at: clock), appendRefusal == nil, space.refusal(from: .low) == nil
+    else { return }
     guard let reachable = leaseWatch.beginCheck(at: clock), store.state.hasLeases else { return }
     closeExpiredTopics(reachable: reachable, wall: wall, into: &output)
   }
 
   /// The compiler copies the whole state for this, which a shard without leases must not pay for.
-  @inline(never) private func closeExpiredTopics(reachable: TimeSpan, wall: WallTime, into output: inout ReplicaOutput) {
+  @inline(never) private func closeExpiredTopics(reachable: TimeSpan, wall: WallTime, into output: inout ReplicaOutput)
+  {
     let expired = state.expiredLeases(at: wall, reachable: reachable, limit: LeaseWatch.topicsPerCheck)
     guard !expired.isEmpty else { return }
     let batch = PublishBatch()

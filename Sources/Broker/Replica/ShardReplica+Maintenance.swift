@@ -28,8 +28,8 @@ extension ShardReplica {
   /// Encodes about this many bytes of the snapshot between two ticks. When it is complete, the next tick writes it.
   public func continueSnapshot(by bytes: Int) { store.snapshots.advance(by: bytes) }
 
-  /// Starts the orderly shutdown. The replica accepts no more requests, waits for everything that was appended, and writes a last snapshot. Keep
-  /// calling `tick`. The fact `closed` reports the end.
+  /// Starts the orderly shutdown. The replica accepts no more requests, waits for everything that was appended, and
+  /// writes a last snapshot. Keep calling `tick`. The fact `closed` reports the end.
   public func close(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     guard !maintenance.isClosing else { return }
     endTurn(at: now, wall: wall, into: &output)
@@ -40,7 +40,9 @@ extension ShardReplica {
 
   func tickSpace(into output: inout ReplicaOutput) {
     guard space.tick(store, at: clock, into: &output), isParticipating else { return }
-    if space.assess(store, group, leadsOthers: isServing && !isOnlyReplica, at: clock, into: &output), !maintenance.isClosing {
+    if space.assess(store, group, leadsOthers: isServing && !isOnlyReplica, at: clock, into: &output),
+      !maintenance.isClosing
+    {
       _ = group.transferLeadership(to: space.successor, at: clock, into: &consensus)
     }
   }
@@ -49,7 +51,9 @@ extension ShardReplica {
     if failure == nil { repair.saveDivergenceIfDue(at: clock, into: &output.disk) }
     guard isParticipating else { return maintenance.finishClosing(into: &output) }
     let expiry = maintenance.allowance.mayTrim ? expiryTime(wall) : nil
-    guard maintenance.run(&group, diskLevel: space.disk.level, at: clock, expiringAt: expiry, into: &output), isServing, store.log.isAccepting else {
+    guard maintenance.run(&group, diskLevel: space.disk.level, at: clock, expiringAt: expiry, into: &output), isServing,
+      store.log.isAccepting
+    else {
       return
     }
     allowErasing(wall: wall, into: &output)
@@ -59,7 +63,9 @@ extension ShardReplica {
       appendCommands(wall: wall, into: &output)
     }
     tellFollowersSettings(wall: wall, into: &output)
-    if maintenance.needsEmptyEntry(at: wall) { appendNonMessage(.noOp, body: ByteBuffer(), [], wall: wall, into: &output) }
+    if maintenance.needsEmptyEntry(at: wall) {
+      appendNonMessage(.noOp, body: ByteBuffer(), [], wall: wall, into: &output)
+    }
     deleteExpiredTopics(wall: wall)
     admission.writers.fade(beyond: store.retention.bytes)
     featureHost.announce(.maintenance)
@@ -72,10 +78,12 @@ extension ShardReplica {
   /// How many topics are examined at a time, to find those that have expired.
   static var examinedTopics: Int { 10_000 }
 
-  /// Deletes the topics that were not used for as long as their `TopicTimeToLive`, so that their disk space is released.
+  /// Deletes the topics that were not used for as long as their `TopicTimeToLive`, so that their disk space is
+  /// released.
   private func deleteExpiredTopics(wall: WallTime) {
     guard !store.cluster.timesToLive.isEmpty else { return }
-    let expired = state.expiredTopics(examining: Self.examinedTopics) { [rules = store.cluster.timesToLive, gate = admission.gate] topic, time in
+    let expired = state.expiredTopics(examining: Self.examinedTopics) {
+      [rules = store.cluster.timesToLive, gate = admission.gate] topic, time in
       rules.isExpired(topic, lastUsed: time, at: wall) && !gate.hasRecords(of: topic)
     }
     var change = ByteBuffer()
@@ -91,8 +99,13 @@ extension ShardReplica {
       eraser.emptyEntryAppended(at: clock)
       appendNonMessage(.noOp, body: ByteBuffer(), [], wall: wall, into: &output)
     }
-    func isReplicated(_ offset: Offset) -> Bool { space.isOnAllWritableDisks(offset, of: group, durable: store.log.durable) }
-    guard let command = eraser.request(settings, isSpaceNeeded: space.isNeeded, at: clock, wall: wall, isReplicated: isReplicated) else { return }
+    func isReplicated(_ offset: Offset) -> Bool {
+      space.isOnAllWritableDisks(offset, of: group, durable: store.log.durable)
+    }
+    guard
+      let command = eraser.request(
+        settings, isSpaceNeeded: space.isNeeded, at: clock, wall: wall, isReplicated: isReplicated)
+    else { return }
     commandBatch.add(command)
     appendCommands(wall: wall, into: &output)
   }

@@ -7,9 +7,14 @@ internal import Shard
 /// Publishing: checks the records, stamps copies of them, and appends these.
 extension ShardReplica {
   /// `followsUnanswered` is nil for a batch of the replica itself.
-  func publish(_ batch: PublishBatch, from edge: EdgeReactorID, followsUnanswered: Bool? = nil, wall: WallTime, into output: inout ReplicaOutput) {
+  func publish(
+    _ batch: PublishBatch, from edge: EdgeReactorID, followsUnanswered: Bool? = nil, wall: WallTime,
+    into output: inout ReplicaOutput
+  ) {
     var refusal = publishRefusal(batch.records.count)
-    if let followsUnanswered { refusal = admission.order.refusal(refusal, from: edge, followsUnanswered: followsUnanswered) }
+    if let followsUnanswered {
+      refusal = admission.order.refusal(refusal, from: edge, followsUnanswered: followsUnanswered)
+    }
     if let refusal {
       answers.refuseAll(batch, from: edge, refusal, into: &output)
       return
@@ -44,7 +49,8 @@ extension ShardReplica {
     }
     store.enqueue(
       PendingAppend(
-        first: accepted > 0 ? next : store.lastAppended, last: store.lastAppended, bytes: bytes, cost: cost, pendingReplies: .results(edge, results)))
+        first: accepted > 0 ? next : store.lastAppended, last: store.lastAppended, bytes: bytes, cost: cost,
+        pendingReplies: .results(edge, results)))
     if accepted > 0 { propose(bytes) }
   }
 
@@ -55,7 +61,8 @@ extension ShardReplica {
     if repair.isActive { return readRefusal }
     switch store.log.admission {
     // The followers can commit without this replica. What its own disk lacks stays in memory.
-    case .accepting: return consensusRefusal() ?? (store.log.undurableBytes > settings.maximumPendingBytes ? .overloaded : nil)
+    case .accepting:
+      return consensusRefusal() ?? (store.log.undurableBytes > settings.maximumPendingBytes ? .overloaded : nil)
     case .full: return .diskFull
     case .failed(let error): return .journalFailed("\(error)")
     case .damaged(let damage): return .journalFailed("\(damage)")

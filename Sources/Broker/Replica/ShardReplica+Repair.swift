@@ -22,7 +22,8 @@ extension ShardReplica {
     answers.refuseUncommitted(.unknownOutcome, into: &output)
   }
 
-  /// Stops the shard after a failure. Waiting requests are refused, because their data will never be known to be durable.
+  /// Stops the shard after a failure. Waiting requests are refused, because their data will never be known to be
+  /// durable.
   func fail(_ reason: String, into output: inout ReplicaOutput) {
     guard failure == nil else { return }
     failure = reason
@@ -44,7 +45,9 @@ extension ShardReplica {
     maintenance.eraser = Eraser(store)
     let snapshot = transfers.endInstalling()
     store.restart(with: snapshot?.state ?? ShardState(tables: settings.emptyTables), settings, at: clock)
-    if let snapshot { return group.snapshotInstalled(snapshot.mark, time: snapshot.state.time, at: clock, into: &consensus) }
+    if let snapshot {
+      return group.snapshotInstalled(snapshot.mark, time: snapshot.state.time, at: clock, into: &consensus)
+    }
     consensus.removeAll()
     transfers.cancelReads()
     group = repair.rejoin(at: clock, into: &output)

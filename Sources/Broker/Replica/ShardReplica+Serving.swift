@@ -5,8 +5,9 @@ internal import Journal
 internal import Raft
 internal import Shard
 
-/// Which replica answers which requests. Only the leader handles publishes, features and feeds. If no leader is known, any replica with the log
-/// answers single reads. Committed messages remain valid, but other replicas may have newer ones.
+/// Which replica answers which requests. Only the leader handles publishes, features and feeds. If no leader is known,
+/// any replica with the log answers single reads. Committed messages remain valid, but other replicas may have newer
+/// ones.
 extension ShardReplica {
   var isOnlyReplica: Bool { store.isOnlyReplica(of: group) }
 
@@ -15,13 +16,16 @@ extension ShardReplica {
 
   var readContext: ReadContext {
     ReadContext(
-      now: clock, wall: features.time, canRead: canRead, refusal: readRefusal, doubt: knowsNewestOffset ? nil : consensusRefusal() ?? .electing,
-      isBehind: !isOnlyReplica && !(isServing && group.hasQuorum(at: clock)), isServing: isServing, isOnlyReplica: isOnlyReplica, failure: failure)
+      now: clock, wall: features.time, canRead: canRead, refusal: readRefusal,
+      doubt: knowsNewestOffset ? nil : consensusRefusal() ?? .electing,
+      isBehind: !isOnlyReplica && !(isServing && group.hasQuorum(at: clock)), isServing: isServing,
+      isOnlyReplica: isOnlyReplica, failure: failure)
   }
 
   private var canRead: Bool {
     if isServing || isOnlyReplica { return true }
-    // Only a leader knows that the rest of a request will never follow. Here, a reader could neither receive nor skip its parts.
+    // Only a leader knows that the rest of a request will never follow. Here, a reader could neither receive nor skip
+    // its parts.
     if state.visibility.endsWithinRequest { return false }
     return group.leader == nil && group.membership.isVoter(settings.node) && isParticipating && !store.isBackfilling
   }

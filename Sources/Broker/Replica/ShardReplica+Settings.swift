@@ -5,7 +5,8 @@ internal import Journal
 internal import Raft
 internal import Shard
 
-/// The settings of the cluster in one shard. The leader acts on the newest ones that it knows, and tells its followers through the log.
+/// The settings of the cluster in one shard. The leader acts on the newest ones that it knows, and tells its followers
+/// through the log.
 extension ShardReplica {
   /// Uses these settings, unless it knows newer ones.
   public func learn(_ new: ClusterSettings) {
@@ -23,14 +24,16 @@ extension ShardReplica {
 
   /// The time by which the retention deletes messages; nil if this replica must delete nothing.
   ///
-  /// A replica that is cut off does not learn that the retention was raised. By its own clock, it would delete what the others keep, and could
-  /// lead later. So it uses the time of its log, which stops when the news stop. Only a shard whose disks take no entry cannot wait for one.
+  /// A replica that is cut off does not learn that the retention was raised. By its own clock, it would delete what the
+  /// others keep, and could lead later. So it uses the time of its log, which stops when the news stop. Only a shard
+  /// whose disks take no entry cannot wait for one.
   func expiryTime(_ wall: WallTime) -> WallTime? {
     if knowsNewestOffset || space.blocksCommits(store, group) { return wall }
     return state.settings == store.cluster ? state.time : nil
   }
 
-  /// As the leader. Until something must be deleted, the followers need no settings, and the log of an idle shard stays empty.
+  /// As the leader. Until something must be deleted, the followers need no settings, and the log of an idle shard stays
+  /// empty.
   func tellFollowersSettings(wall: WallTime, into output: inout ReplicaOutput) {
     guard state.settings != store.cluster, !hasProposedSettings, appendRefusal == nil else { return }
     let followersNeedThem = !isOnlyReplica && (store.beforeFirst > .zero || space.isNeeded)
@@ -56,10 +59,13 @@ extension ShardReplica {
     }
     if let refusal = host.refusal(unless: .upToDate) { return reply(.failure(refusal)) }
     let request: SettingsRequest
-    do throws(CodingError) { request = try encoded.message.decode(as: SettingsRequest.self) } catch { return reply(.failure(.invalid("\(error)"))) }
+    do throws(CodingError) { request = try encoded.message.decode(as: SettingsRequest.self) } catch {
+      return reply(.failure(.invalid("\(error)")))
+    }
     learnSettingsOfLog(into: &output)
     switch request {
-    case .preview(let new): reply(.success(SettingsAnswer(settings: store.cluster, deletedMessages: messagesDeleted(by: new))))
+    case .preview(let new):
+      reply(.success(SettingsAnswer(settings: store.cluster, deletedMessages: messagesDeleted(by: new))))
     case .change(let new) where new.version > store.cluster.version:
       // The router asks again, when the other change has its outcome.
       guard !hasProposedSettings else { return reply(.failure(.electing)) }
@@ -78,7 +84,9 @@ extension ShardReplica {
       count += state.mostMessages(after: store.beforeFirst, upTo: min(last, committed))
     }
     if new.timesToLive != old.timesToLive, !new.timesToLive.isEmpty {
-      count += state.messagesOfExpiredTopics(examining: Self.examinedTopics) { new.timesToLive.isExpired($0, lastUsed: $1, at: time) }
+      count += state.messagesOfExpiredTopics(examining: Self.examinedTopics) {
+        new.timesToLive.isExpired($0, lastUsed: $1, at: time)
+      }
     }
     return min(count, state.mostMessages(after: store.beforeFirst, upTo: committed))
   }

@@ -8,20 +8,25 @@ internal import Shard
 extension ShardReplica {
   public var status: ReplicaStatus {
     ReplicaStatus(
-      shard: settings.shard, condition: condition, isServing: isServing, raft: group.status, fullMembers: space.fullMembers,
-      first: store.log.first, committed: committed,
+      shard: settings.shard, condition: condition, isServing: isServing, raft: group.status,
+      fullMembers: space.fullMembers, first: store.log.first, committed: committed,
       bytes: store.log.retainedBytes,
-      pendingBytes: max(store.pendingBytes, store.log.undurableBytes), topics: state.topics.count, retainedValues: state.topics.retainedCount,
-      keys: state.keys.count, feeds: feeds.count, waitingReads: reader.waitingCount,
-      counters: counters, damagedMembers: damagedMembers.nodes + (check.segmentDamage == nil ? [] : [settings.node]), checkedAt: check.completedAt,
+      pendingBytes: max(store.pendingBytes, store.log.undurableBytes), topics: state.topics.count,
+      retainedValues: state.topics.retainedCount, keys: state.keys.count, feeds: feeds.count,
+      waitingReads: reader.waitingCount,
+      counters: counters, damagedMembers: damagedMembers.nodes + (check.segmentDamage == nil ? [] : [settings.node]),
+      checkedAt: check.completedAt,
       // A replica that has stopped reads nothing that could show the end of a failure.
-      readsFailingSince: mayCheck ? check.readsFailingSince : nil, displacement: displacement, topicMemory: store.state.topicMemory,
-      topicMemoryLimit: memory.topics)
+      readsFailingSince: mayCheck ? check.readsFailingSince : nil, displacement: displacement,
+      topicMemory: store.state.topicMemory, topicMemoryLimit: memory.topics)
   }
 
-  /// Retention deletes large parts at a time. So a displacement is reported for as long as the deleted messages were kept, and at least for an hour.
+  /// Retention deletes large parts at a time. So a displacement is reported for as long as the deleted messages were
+  /// kept, and at least for an hour.
   private var displacement: ReplicaStatus.Displacement? {
-    guard let (age, time) = store.log.lastTrimBySize, features.time.milliseconds - time.milliseconds < max(age, 3_600_000) else { return nil }
+    guard let (age, time) = store.log.lastTrimBySize,
+      features.time.milliseconds - time.milliseconds < max(age, 3_600_000)
+    else { return nil }
     let largest = admission.writers.largest
     return ReplicaStatus.Displacement(ageMilliseconds: age, writer: largest?.owner, percent: largest?.percent ?? 0)
   }
@@ -36,7 +41,10 @@ extension ShardReplica {
 
   /// The size of the newest snapshot on the disk, and an estimate for the next one that is not smaller.
   public var snapshotSizes: (stored: Int, next: Int) {
-    (store.log.snapshotBytes, max(store.log.snapshotBytes, store.snapshots.lastSize, store.state.estimatedSnapshotBytes))
+    (
+      store.log.snapshotBytes,
+      max(store.log.snapshotBytes, store.snapshots.lastSize, store.state.estimatedSnapshotBytes)
+    )
   }
 
   private var condition: ReplicaStatus.Condition {

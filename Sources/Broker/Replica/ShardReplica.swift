@@ -6,7 +6,8 @@ public import Journal
 internal import Raft
 public import Shard
 
-/// One replica of one shard. It connects the journal, consensus, the state and the feeds, and delays every reply until the data is committed.
+/// One replica of one shard. It connects the journal, consensus, the state and the feeds, and delays every reply until
+/// the data is committed.
 ///
 /// ```
 ///            publish ──▶ gate ──▶ journal ──▶ queue ─ ─ ─ committed? ─ ─▶ state ──▶ answers
@@ -14,8 +15,8 @@ public import Shard
 ///                                                                          └──────▶ feeds ──▶ pushes
 /// ```
 ///
-/// Consensus decides what is committed. A single replica commits what its journal reports as durable. If it does not wait for the disk, it commits
-/// what was appended, at the end of the turn.
+/// Consensus decides what is committed. A single replica commits what its journal reports as durable. If it does not
+/// wait for the disk, it commits what was appended, at the end of the turn.
 ///
 /// Invariant: no reply contains anything beyond `committed`.
 ///
@@ -55,10 +56,11 @@ public final class ShardReplica {
   /// The time of the current event.
   var clock: Instant
   var shardClock: ShardClock
-  /// Whether the node's time can be used, see `NodeClock.isUsable`. Until then, the replica does not become a leader, because its entries would
-  /// get a wrong time.
+  /// Whether the node's time can be used, see `NodeClock.isUsable`. Until then, the replica does not become a leader,
+  /// because its entries would get a wrong time.
   public var isTimeUsable = false
-  /// False while the node accepts no connections yet, or is about to hand over because edges cannot reach it. No edge and no lease times out then.
+  /// False while the node accepts no connections yet, or is about to hand over because edges cannot reach it. No edge
+  /// and no lease times out then.
   public var isReachable = true
   var listeningClock: ListeningClock
 
@@ -101,11 +103,13 @@ public final class ShardReplica {
     let wall = shardTime(of: wall)
     let requester = Requester(edge: request.edge, ticket: request.ticket, payer: request.payer)
     switch request.operation {
-    case .publish(let batch): publish(batch, from: request.edge, followsUnanswered: request.followsUnanswered, wall: wall, into: &output)
+    case .publish(let batch):
+      publish(batch, from: request.edge, followsUnanswered: request.followsUnanswered, wall: wall, into: &output)
     case .unstored(let records): return push(unstored: records, from: request.edge, into: &output)
     case .read, .history: reader.receive(request, readContext, into: &output)
     case .interest(let change): changeInterest(change, for: requester, into: &output)
-    case .feature(let feature) where feature.feature == SettingsRequest.feature: handleSettings(feature, from: requester, into: &output)
+    case .feature(let feature) where feature.feature == SettingsRequest.feature:
+      handleSettings(feature, from: requester, into: &output)
     case .feature(let feature): featureHost.handle(feature, from: requester)
     case .owned(let operation): featureHost.handle(operation, from: requester)
     }
@@ -166,8 +170,14 @@ public final class ShardReplica {
       group.wallTime = wall
       group.erasedUpTo = state.deletions.erasable?.upperBound ?? .zero
       group.mayLead = (isTimeUsable && !store.log.isBeingFilled) || isOnlyReplica
-      if isParticipating { handOver.tick(&group, excluding: space.fullMembers + damagedMembers.nodes, at: now, into: &consensus) }
-      if repair.isActive { repair.request(from: group.membership, at: now, into: &output) } else { group.tick(at: now, into: &consensus) }
+      if isParticipating {
+        handOver.tick(&group, excluding: space.fullMembers + damagedMembers.nodes, at: now, into: &consensus)
+      }
+      if repair.isActive {
+        repair.request(from: group.membership, at: now, into: &output)
+      } else {
+        group.tick(at: now, into: &consensus)
+      }
       if isServing { memberRepairs.promoteLearners(in: &group, except: damagedMembers, at: now, &consensus) }
     }
     processEvents(into: &output)
@@ -184,8 +194,8 @@ public final class ShardReplica {
     processEvents(into: &output)
   }
 
-  /// The time in this shard, which decides when data expires. `wall` is the node's time. While it cannot be used, the time comes from the shard's
-  /// entries.
+  /// The time in this shard, which decides when data expires. `wall` is the node's time. While it cannot be used, the
+  /// time comes from the shard's entries.
   func shardTime(of wall: WallTime) -> WallTime {
     shardClock.observe(max(state.time, group.lastTime), at: clock)
     // Only a leader makes the node's time the shard's. That of a follower can go back, and no entry has ever had it.
@@ -205,7 +215,9 @@ public final class ShardReplica {
 
   private func push(unstored records: Bytes, from edge: EdgeReactorID, into output: inout ReplicaOutput) {
     let refusal = isServing || isOnlyReplica ? nil : readRefusal
-    if refusal == nil, !records.isEmpty { return feeds.push(unstored: records, settings.shard, after: committed, into: &output) }
+    if refusal == nil, !records.isEmpty {
+      return feeds.push(unstored: records, settings.shard, after: committed, into: &output)
+    }
     let discarded = records.withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } }
     counters.unstoredDiscarded += UInt64(discarded)
     let answer = refusal ?? (clock < feeds.completeAt ? .electing : nil)
@@ -239,7 +251,11 @@ public final class ShardReplica {
   func sendFeatureReplies(into output: inout ReplicaOutput) {
     guard !features.replies.isEmpty else { return }
     for (edge, reply) in features.replies {
-      if let edge { output.replies.append(AddressedReply(edge: edge, reply: reply)) } else { output.notices.append(reply) }
+      if let edge {
+        output.replies.append(AddressedReply(edge: edge, reply: reply))
+      } else {
+        output.notices.append(reply)
+      }
     }
     features.replies.clear()
   }

@@ -6,9 +6,10 @@ internal import Shard
 
 /// What a replica knows about the disks of its shard, and what the shard refuses when they are full.
 ///
-/// A shard accepts messages while a majority has space. It stops before that majority has used its reserves, so deletions can always be committed.
-/// A minority can fall behind with logs that cannot grow. Such a replica cannot receive the deletions that would make space. So the others erase
-/// without it, and it copies their log when that has become smaller than its own.
+/// A shard accepts messages while a majority has space. It stops before that majority has used its reserves, so
+/// deletions can always be committed. A minority can fall behind with logs that cannot grow. Such a replica cannot
+/// receive the deletions that would make space. So the others erase without it, and it copies their log when that has
+/// become smaller than its own.
 struct ShardSpace {
   private struct Report {
     var node: NodeID
@@ -64,11 +65,12 @@ struct ShardSpace {
     return isFull || !reports.isEmpty
   }
 
-  /// Reports a full disk to the others. A leader that has others also finds out what the majority can store, and returns whether another replica
-  /// should lead, because it may have space.
-  mutating func assess(_ store: ReplicaStore, _ group: borrowing RaftGroup, leadsOthers: Bool, at now: Instant, into output: inout ReplicaOutput)
-    -> Bool
-  {
+  /// Reports a full disk to the others. A leader that has others also finds out what the majority can store, and
+  /// returns whether another replica should lead, because it may have space.
+  mutating func assess(
+    _ store: ReplicaStore, _ group: borrowing RaftGroup, leadsOthers: Bool, at now: Instant,
+    into output: inout ReplicaOutput
+  ) -> Bool {
     if disk.level != .ample { report(store, to: group, at: now, into: &output) }
     guard leadsOthers else { return false }
     if isNeeded { assessMembers(of: group, logBytes: UInt64(store.log.retainedBytes), at: now, into: &output) }
@@ -84,7 +86,9 @@ struct ShardSpace {
   }
 
   /// Tells all members, because any of them can be the next leader.
-  private mutating func report(_ store: ReplicaStore, to group: borrowing RaftGroup, at now: Instant, into output: inout ReplicaOutput) {
+  private mutating func report(
+    _ store: ReplicaStore, to group: borrowing RaftGroup, at now: Instant, into output: inout ReplicaOutput
+  ) {
     if let reportedAt, now - reportedAt < ShardSpace.reportInterval { return }
     reportedAt = now
     let level = store.log.isFull ? .exhausted : disk.level
@@ -97,13 +101,17 @@ struct ShardSpace {
     reports.append(Report(node: node, level: level, logBytes: logBytes, receivedAt: now))
   }
 
-  private mutating func assessMembers(of group: borrowing RaftGroup, logBytes bytes: UInt64, at now: Instant, into output: inout ReplicaOutput) {
+  private mutating func assessMembers(
+    of group: borrowing RaftGroup, logBytes bytes: UInt64, at now: Instant, into output: inout ReplicaOutput
+  ) {
     let membership = group.membership
     let known = self
     let own = (node: group.node, level: disk.level)
     let present = group.status.members.filter { $0.node != own.node && now - $0.heardAt < ShardSpace.validity }
     func hasMajority(atMost level: DiskLevel) -> Bool {
-      membership.isQuorum { node in node == own.node ? own.level <= level : present.contains { $0.node == node } && known.level(of: node) <= level }
+      membership.isQuorum { node in
+        node == own.node ? own.level <= level : present.contains { $0.node == node } && known.level(of: node) <= level
+      }
     }
     majorityLevel = hasMajority(atMost: .ample) ? .ample : hasMajority(atMost: .low) ? .low : .scarce
     if own.level != .ample, majorityLevel == .ample {
@@ -111,8 +119,10 @@ struct ShardSpace {
     }
 
     // One member at a time, and only while the others can commit its new membership.
-    guard let stuck = known.reports.filter({ $0.level == .exhausted && bytes < $0.logBytes / 8 * 7 }).min(by: { $0.node < $1.node }),
-      !membership.isJoint, membership.learners.allSatisfy({ $0 == stuck.node }), hasMajority(atMost: .scarce)
+    guard
+      let stuck = known.reports.filter({ $0.level == .exhausted && bytes < $0.logBytes / 8 * 7 }).min(by: {
+        $0.node < $1.node
+      }), !membership.isJoint, membership.learners.allSatisfy({ $0 == stuck.node }), hasMajority(atMost: .scarce)
     else { return }
     output.send(.startOver(term: group.term), to: stuck.node)
   }
@@ -125,7 +135,8 @@ struct ShardSpace {
     return group.status.members.allSatisfy { $0.node == own || $0.match >= offset || level(of: $0.node) == .exhausted }
   }
 
-  /// Refuses the records of a batch that need disk space, and returns the others. A record that belongs to a larger request is always refused.
+  /// Refuses the records of a batch that need disk space, and returns the others. A record that belongs to a larger
+  /// request is always refused.
   func refuseMessages(of batch: PublishBatch, _ refusal: ShardError) -> (rest: PublishBatch, refused: [PublishResult]) {
     let rest = PublishBatch()
     let entries = batch.entries
@@ -133,7 +144,8 @@ struct ShardSpace {
     var results: [PublishResult] = []
     batch.records.withUnsafeBytes { memory in
       for (index, record) in zip(entries.indices, RecordSequence(trusting: memory)) {
-        let isAlone = !entries[index].continuesRequest && !(index + 1 < entries.count && entries[index + 1].continuesRequest)
+        let isAlone =
+          !entries[index].continuesRequest && !(index + 1 < entries.count && entries[index + 1].continuesRequest)
         let isChange = record.isSilent || record.flags.contains(.clear)
         // While the leader changes, the edge sends everything again, in order.
         if refusal == .diskFull, isAlone, isChange, acceptsChanges || TopicChange(record)?.effect == .delete {

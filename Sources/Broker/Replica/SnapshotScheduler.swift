@@ -7,7 +7,8 @@ internal import Shard
 struct SnapshotScheduler: ~Copyable {
   /// The offset of the newest snapshot on the disk.
   private(set) var lastOffset: Offset
-  /// The offset of the snapshot before, or 0 if it is unknown. The journal keeps both, and the entries that the older one needs.
+  /// The offset of the snapshot before, or 0 if it is unknown. The journal keeps both, and the entries that the older
+  /// one needs.
   private(set) var olderOffset = Offset.zero
   private var startedAt: Instant
   private var bytesSince = 0
@@ -17,7 +18,8 @@ struct SnapshotScheduler: ~Copyable {
   private var buffer = ByteBuffer()
   private var finished: Snapshot?
   private var isAtDisk = false
-  /// The size of the last snapshot. If the state is larger than the new part of the log, it is not written again for each small change.
+  /// The size of the last snapshot. If the state is larger than the new part of the log, it is not written again for
+  /// each small change.
   private(set) var lastSize = 0
   /// Whether consensus, erasing or a full disk needs the next snapshot as soon as possible.
   var isWanted = false
@@ -29,8 +31,8 @@ struct SnapshotScheduler: ~Copyable {
   /// `applied` is the offset at which the replay ended.
   init(_ settings: ReplicaSettings, lastOffset: Offset, applied: Offset, at now: Instant) {
     every = (
-      settings.snapshotEveryEntries, settings.smallestSnapshotEveryBytes, settings.snapshotEveryBytes, settings.shortestSnapshotEvery,
-      settings.snapshotEvery
+      settings.snapshotEveryEntries, settings.smallestSnapshotEveryBytes, settings.snapshotEveryBytes,
+      settings.shortestSnapshotEvery, settings.snapshotEvery
     )
     self.lastOffset = lastOffset
     entriesSince = Int(applied.value - min(lastOffset, applied).value)
@@ -50,11 +52,13 @@ struct SnapshotScheduler: ~Copyable {
 
   var canBegin: Bool { (entriesSince > 0 || isReplacementNeeded) && isIdle }
 
-  /// A new snapshot deletes an old one, and its transfer begins again. In a busy shard it might never end, so meanwhile the growth of the log is
-  /// no reason for a snapshot.
+  /// A new snapshot deletes an old one, and its transfer begins again. In a busy shard it might never end, so meanwhile
+  /// the growth of the log is no reason for a snapshot.
   func isDue(at now: Instant, _ retention: Retention, isSending: @autoclosure () -> Bool) -> Bool {
     guard canBegin, retry.isDue(at: now) else { return false }
-    let hasGrown = entriesSince >= every.entries || bytesSince >= min(every.mostBytes, max(every.leastBytes, retention.bytes / 4, lastSize))
+    let hasGrown =
+      entriesSince >= every.entries
+      || bytesSince >= min(every.mostBytes, max(every.leastBytes, retention.bytes / 4, lastSize))
     // The longest time limits the age, so that it fits into nanoseconds.
     let age = TimeSpan.milliseconds(Int(min(retention.ageMilliseconds, Int64(every.mostTime.milliseconds))))
     return isWanted || isReplacementNeeded || now - startedAt >= max(every.leastTime, age) || (hasGrown && !isSending())

@@ -2,7 +2,8 @@ internal import Core
 internal import Feeds
 internal import Shard
 
-/// A copy of the state that a backup is reading. It is encoded page by page, as the backup asks for it, so a large state delays no client.
+/// A copy of the state that a backup is reading. It is encoded page by page, as the backup asks for it, so a large
+/// state delays no client.
 final class StateExport {
   /// After this time without a request, another backup can take its place.
   static let reservation = TimeSpan.seconds(5)
@@ -38,7 +39,9 @@ final class StateExport {
 struct StateExporter {
   private var current: StateExport?
 
-  mutating func page(of store: ReplicaStore, at offset: Offset, from position: UInt64, _ context: ReadContext) -> Result<ReadReply.Page, ShardError> {
+  mutating func page(of store: ReplicaStore, at offset: Offset, from position: UInt64, _ context: ReadContext)
+    -> Result<ReadReply.Page, ShardError>
+  {
     if position == 0 {
       // A replica that is not the leader may lack messages that were acknowledged before the backup began.
       if let doubt = context.doubt { return .failure(doubt) }
@@ -47,12 +50,16 @@ struct StateExporter {
       state.settings = store.cluster
       current = StateExport(state)
     }
-    guard let export = current, export.position == position, position == 0 || export.offset == offset else { return .failure(.overloaded) }
+    guard let export = current, export.position == position, position == 0 || export.offset == offset else {
+      return .failure(.overloaded)
+    }
     export.usedAt = context.now
     var record = ByteBuffer()
     let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
     export.nextPage().withUnsafeBytes {
-      RecordDraft().encode(topic: nothing, type: nothing, contentType: nothing, key: nothing, properties: nothing, payload: $0, into: &record)
+      RecordDraft().encode(
+        topic: nothing, type: nothing, contentType: nothing, key: nothing, properties: nothing, payload: $0,
+        into: &record)
     }
     let stamp = RecordStamp(offset: Offset(1), previous: .zero, time: WallTime(milliseconds: 0), term: 0)
     record.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped) }

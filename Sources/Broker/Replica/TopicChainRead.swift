@@ -10,7 +10,8 @@ struct TopicChainRead {
     case last(upTo: Offset)
     /// Returns single records, newest first.
     case history
-    /// Returns a page in the order of the log, for a subscriber that is far behind and has few new messages. If there are more, the scan is used.
+    /// Returns a page in the order of the log, for a subscriber that is far behind and has few new messages. If there
+    /// are more, the scan is used.
     case since(LogScan, upTo: Offset)
   }
 
@@ -93,10 +94,13 @@ struct TopicChainRead {
 }
 
 extension Bytes {
-  /// Calls `body` with the entry at this offset, if these bytes contain it. It can be an `erased` entry that includes the offset.
+  /// Calls `body` with the entry at this offset, if these bytes contain it. It can be an `erased` entry that includes
+  /// the offset.
   func withEntry<R>(_ offset: Offset, _ body: (RecordView) -> R) -> R? {
     withUnsafeBytes { memory in
-      for entry in RecordSequence(trusting: memory) where entry.offset <= offset && offset <= entry.lastOffset { return body(entry) }
+      for entry in RecordSequence(trusting: memory) where entry.offset <= offset && offset <= entry.lastOffset {
+        return body(entry)
+      }
       return nil
     }
   }

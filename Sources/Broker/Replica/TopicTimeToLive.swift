@@ -9,7 +9,8 @@ extension [TopicTimeToLive] {
 
   /// Shortens the time to live of a record that has no stamp yet. The first filter that matches decides.
   ///
-  /// Current values are kept. So are records with a change: their feature gives them a life span, and they must be complete until then.
+  /// Current values are kept. So are records with a change: their feature gives them a life span, and they must be
+  /// complete until then.
   func limitTimeToLive(ofRecordAt start: UnsafeMutableRawPointer) {
     let record = RecordView(trusting: start)
     guard record.flags.isDisjoint(with: [.retain, .clear, .noMessage]), !TopicChange.isIn(record),

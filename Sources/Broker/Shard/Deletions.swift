@@ -1,6 +1,7 @@
 public import Core
 
-/// Deleted messages that may still be on the disk. Nobody can read them. The same command also erases the entries that are not messages.
+/// Deleted messages that may still be on the disk. Nobody can read them. The same command also erases the entries that
+/// are not messages.
 ///
 /// ```
 /// messages are deleted ─▶ `waiting` ─▶ all replicas have them: command `eraseDeleted` ─▶ `erasable`
@@ -29,7 +30,8 @@ public struct Deletions: Hashable, Sendable {
   /// Adds deleted messages, which are all after `start`. `offset` is the deletion itself.
   mutating func add(bytes: UInt64, after start: Offset, at offset: Offset, _ time: WallTime) {
     let known = waiting ?? Waiting(first: start.next, last: offset, bytes: 0, since: time)
-    waiting = Waiting(first: min(known.first, start.next), last: offset, bytes: known.bytes &+ bytes, since: known.since)
+    waiting = Waiting(
+      first: min(known.first, start.next), last: offset, bytes: known.bytes &+ bytes, since: known.since)
   }
 
   mutating func allowErasing(upTo offset: Offset, bytes: UInt64, at time: WallTime) {
@@ -39,7 +41,9 @@ public struct Deletions: Hashable, Sendable {
     erasable = min(erased.next, waiting?.first ?? offset)...offset
     guard let known = waiting, known.first <= offset else { return }
     // Messages were deleted since the leader wrote the command. The next command includes them.
-    waiting = known.last > offset ? Waiting(first: known.first, last: known.last, bytes: known.bytes - min(bytes, known.bytes), since: time) : nil
+    waiting =
+      known.last > offset
+      ? Waiting(first: known.first, last: known.last, bytes: known.bytes - min(bytes, known.bytes), since: time) : nil
   }
 }
 

@@ -3,8 +3,9 @@ internal import Core
 
 /// Deleted topics whose names are no longer stored, each with the offset up to which its messages were deleted.
 ///
-/// Replicas erase these messages at different times, and a new one can copy a log that still has them. So the deletion must be remembered as long as
-/// the log reaches back to it. A name can be personal data too, so only its digest is kept.
+/// Replicas erase these messages at different times, and a new one can copy a log that still has them. So the deletion
+/// must be remembered as long as the log reaches back to it. A name can be personal data too, so only its digest is
+/// kept.
 struct HiddenTopics {
   /// Beyond this number, deleted topics keep their names until retention has passed the deletion.
   static let maximumCount = 1_000_000
@@ -26,11 +27,15 @@ struct HiddenTopics {
   mutating func add(_ topic: UnsafeRawBufferPointer, start: Offset) { _ = restore(Self.key(of: topic), start: start) }
 
   /// Returns the offset of the deletion, or 0 if the topic was not here.
-  mutating func remove(_ topic: UnsafeRawBufferPointer) -> Offset { mayContain(topic) ? remove(key: Self.key(of: topic)) : .zero }
+  mutating func remove(_ topic: UnsafeRawBufferPointer) -> Offset {
+    mayContain(topic) ? remove(key: Self.key(of: topic)) : .zero
+  }
 
   /// Returns false if the key is not valid or exists already.
   mutating func restore(_ key: Bytes, start: Offset) -> Bool {
-    guard key.count == Self.keyLength, key.withUnsafeBytes({ table.insert($0, default: start).inserted }) else { return false }
+    guard key.count == Self.keyLength, key.withUnsafeBytes({ table.insert($0, default: start).inserted }) else {
+      return false
+    }
     checksums[Self.checksum(in: key), default: 0] += 1
     return true
   }
@@ -38,10 +43,14 @@ struct HiddenTopics {
   /// Removes the deletions before `first`. Retention has removed their messages.
   mutating func forget(before first: Offset) {
     // Removal moves the last entry, which was examined already.
-    for index in (0..<table.count).reversed() where table[at: index] < first { _ = remove(key: table.withKey(at: index) { Bytes(copying: $0) }) }
+    for index in (0..<table.count).reversed() where table[at: index] < first {
+      _ = remove(key: table.withKey(at: index) { Bytes(copying: $0) })
+    }
   }
 
-  private func mayContain(_ topic: UnsafeRawBufferPointer) -> Bool { !checksums.isEmpty && checksums[CRC32C.of(topic)] != nil }
+  private func mayContain(_ topic: UnsafeRawBufferPointer) -> Bool {
+    !checksums.isEmpty && checksums[CRC32C.of(topic)] != nil
+  }
 
   private mutating func remove(key: Bytes) -> Offset {
     guard let start = key.withUnsafeBytes({ table.remove($0) }) else { return .zero }
@@ -60,5 +69,7 @@ struct HiddenTopics {
     return key.freeze()
   }
 
-  private static func checksum(in key: Bytes) -> UInt32 { key.withUnsafeBytes { UInt32(littleEndian: $0.loadUnaligned(as: UInt32.self)) } }
+  private static func checksum(in key: Bytes) -> UInt32 {
+    key.withUnsafeBytes { UInt32(littleEndian: $0.loadUnaligned(as: UInt32.self)) }
+  }
 }

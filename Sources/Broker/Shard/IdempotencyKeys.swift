@@ -3,10 +3,10 @@ internal import Feeds
 
 /// The recently used idempotency keys. A publisher that repeats a key receives the position of the first message.
 ///
-/// The oldest keys expire first, by the time stamps in the records and not by a clock, so that all replicas remove the same keys.
-/// Keys that edges generate for retries (`EdgeKey`) are needed only for seconds, but there are many of them. They have separate,
-/// lower limits, so that they do not displace the keys of publishers. All other keys begin with their `Owner`, also those that edges
-/// make for QoS 2 messages and wills.
+/// The oldest keys expire first, by the time stamps in the records and not by a clock, so that all replicas remove the
+/// same keys. Keys that edges generate for retries (`EdgeKey`) are needed only for seconds, but there are many of them.
+/// They have separate, lower limits, so that they do not displace the keys of publishers. All other keys begin with
+/// their `Owner`, also those that edges make for QoS 2 messages and wills.
 public struct IdempotencyKeys {
   /// Limits for one kind of key.
   public struct Limits: Sendable {
@@ -23,9 +23,9 @@ public struct IdempotencyKeys {
   }
 
   public static let publisherLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 100_000, bytes: 32 << 20)
-  /// An edge retries for eight seconds. The window is longer because the clock of the next leader may be ahead. The count is
-  /// sufficient for a shard with 6,000 messages per second. Beyond that, a late retry is refused, see `RetryKeys.isForgotten`.
-  /// Up to 126 more keys can remain, in the oldest and the newest run of `RetryKeys`.
+  /// An edge retries for eight seconds. The window is longer because the clock of the next leader may be ahead. The
+  /// count is sufficient for a shard with 6,000 messages per second. Beyond that, a late retry is refused, see
+  /// `RetryKeys.isForgotten`. Up to 126 more keys can remain, in the oldest and the newest run of `RetryKeys`.
   public static let edgeLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 50_000)
 
   public struct Use: Sendable, Equatable {
@@ -41,8 +41,8 @@ public struct IdempotencyKeys {
   public var count: Int { publishers.count + edges.count }
   public var publisherCount: Int { publishers.count }
 
-  /// Encodes the name under which a key is stored: the length of the topic's hash, this hash and the key. The topic itself would
-  /// stay in snapshots after its deletion.
+  /// Encodes the name under which a key is stored: the length of the topic's hash, this hash and the key. The topic
+  /// itself would stay in snapshots after its deletion.
   static func encodeName(topic: UnsafeRawBufferPointer, key: UnsafeRawBufferPointer, into name: inout [UInt8]) {
     name.clear()
     withUnsafeBytes(of: UInt16(MemoryLayout<UInt64>.size).littleEndian) { name.append(contentsOf: $0) }
@@ -54,13 +54,16 @@ public struct IdempotencyKeys {
   static func parts(of name: UnsafeRawBufferPointer) -> (topic: UnsafeRawBufferPointer, key: UnsafeRawBufferPointer) {
     let rest = name.dropFirst(2)
     let length = name.count < 2 ? 0 : Int(name[0]) | Int(name[1]) << 8
-    return (UnsafeRawBufferPointer(rebasing: rest.prefix(length)), UnsafeRawBufferPointer(rebasing: rest.dropFirst(length)))
+    return (
+      UnsafeRawBufferPointer(rebasing: rest.prefix(length)), UnsafeRawBufferPointer(rebasing: rest.dropFirst(length))
+    )
   }
 
   /// The use of a publisher's key if it is still valid at `now`. For names, see `encodeName(topic:key:into:)`.
   func use(_ name: [UInt8], at now: WallTime) -> Use? { publishers.use(name, at: now) }
 
-  /// Adds the key of a record, if it has one, and removes the keys that have expired at its time. `name` is memory for the key's name.
+  /// Adds the key of a record, if it has one, and removes the keys that have expired at its time. `name` is memory for
+  /// the key's name.
   @inline(always) mutating func apply(_ record: RecordView, name: inout [UInt8]) {
     let key = record.messageKey
     let use = Use(offset: record.offset, time: record.time)
@@ -78,11 +81,15 @@ public struct IdempotencyKeys {
 
   /// Adds a key from a snapshot.
   mutating func restore(_ name: UnsafeRawBufferPointer, _ use: Use) {
-    if let key = EdgeKey.parts(of: IdempotencyKeys.parts(of: name).key) { edges.insert(key, use) } else { publishers.add(name, use) }
+    if let key = EdgeKey.parts(of: IdempotencyKeys.parts(of: name).key) {
+      edges.insert(key, use)
+    } else {
+      publishers.add(name, use)
+    }
   }
 
-  /// Visits one key of a publisher and returns the position of the next one. A nil `position` means the first key. At the end, it visits the keys
-  /// of edges, which have no topic, and returns nil.
+  /// Visits one key of a publisher and returns the position of the next one. A nil `position` means the first key. At
+  /// the end, it visits the keys of edges, which have no topic, and returns nil.
   func visitNext(from position: Int?, _ body: (UnsafeRawBufferPointer, Use) -> Void) -> Int? {
     if let next = publishers.visitNext(from: position, body) { return next }
     var name = ByteBuffer()

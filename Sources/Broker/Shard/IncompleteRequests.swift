@@ -3,8 +3,8 @@ internal import Feeds
 
 /// The records of requests whose last record is not in the log. Nobody may read them.
 ///
-/// A leader appends all records of a request at once. But a crash can cut off the write, and the next leader may have received only the first
-/// ones. Any other entry after the parts shows that the rest will never follow.
+/// A leader appends all records of a request at once. But a crash can cut off the write, and the next leader may have
+/// received only the first ones. Any other entry after the parts shows that the rest will never follow.
 ///
 /// ```
 /// part ─▶ `current` ─┬─ last record ─▶ all are messages
@@ -33,7 +33,9 @@ struct IncompleteRequests: Hashable {
   /// Gives up the current parts and returns them, unless the entry is the next record of their request.
   mutating func abandon(unlessContinuedBy entry: RecordView) -> Parts? {
     guard let parts = current else { return nil }
-    if entry.kind == .record, entry.offset == parts.offsets.upperBound.next, let change = TopicChange(entry), UInt64(change.index) == parts.count {
+    if entry.kind == .record, entry.offset == parts.offsets.upperBound.next, let change = TopicChange(entry),
+      UInt64(change.index) == parts.count
+    {
       return nil
     }
     abandoned.append(parts.offsets)
@@ -42,7 +44,9 @@ struct IncompleteRequests: Hashable {
   }
 
   mutating func add(_ part: RecordView) {
-    current = Parts(offsets: (current?.offsets.lowerBound ?? part.offset)...part.offset, bytes: (current?.bytes ?? 0) &+ UInt64(part.length))
+    current = Parts(
+      offsets: (current?.offsets.lowerBound ?? part.offset)...part.offset,
+      bytes: (current?.bytes ?? 0) &+ UInt64(part.length))
   }
 
   /// The last record of the request has followed. Returns its parts.
@@ -52,7 +56,8 @@ struct IncompleteRequests: Hashable {
   mutating func forget(before first: Offset) { abandoned.removeAll { $0.upperBound < first } }
 }
 
-// u32 count, then u64 first and u64 last of each abandoned range; then u64 first, u64 last and u64 bytes of the current parts, if there are any.
+// u32 count, then u64 first and u64 last of each abandoned range; then u64 first, u64 last and u64 bytes of the current
+// parts, if there are any.
 extension IncompleteRequests {
   func encode(into buffer: inout ByteBuffer) {
     buffer.append(littleEndian: UInt32(abandoned.count))
@@ -74,7 +79,9 @@ extension IncompleteRequests {
     current = parts
   }
 
-  private static func range(_ reader: inout FieldReader<FormatError>, upTo applied: Offset) throws(FormatError) -> ClosedRange<Offset> {
+  private static func range(_ reader: inout FieldReader<FormatError>, upTo applied: Offset) throws(FormatError)
+    -> ClosedRange<Offset>
+  {
     let first = Offset(try reader.u64())
     let last = Offset(try reader.u64())
     guard first > .zero, first <= last, last <= applied else { throw FormatError(reason: "invalid parts of a request") }

@@ -1,10 +1,11 @@
 public import Core
 internal import Feeds
 
-/// The topics whose producers have a lease. A lease that begins before its topic costs as much as the topic, which its end will create.
+/// The topics whose producers have a lease. A lease that begins before its topic costs as much as the topic, which its
+/// end will create.
 ///
-/// Leases are in the log, because the producer's node and the leader can fail together. They are not a feature, because each message would then cost
-/// a call through the `TopicTable` whenever any producer of the shard has a lease.
+/// Leases are in the log, because the producer's node and the leader can fail together. They are not a feature, because
+/// each message would then cost a call through the `TopicTable` whenever any producer of the shard has a lease.
 struct LeaseTable {
   struct Entry {
     var lease: Lease
@@ -28,7 +29,9 @@ struct LeaseTable {
   }
 
   /// Returns whether the topic had no lease.
-  @discardableResult mutating func set(_ topic: UnsafeRawBufferPointer, _ entry: Entry, _ topics: inout TopicHeads) -> Bool {
+  @discardableResult mutating func set(_ topic: UnsafeRawBufferPointer, _ entry: Entry, _ topics: inout TopicHeads)
+    -> Bool
+  {
     let (index, isNew) = table.insert(topic, default: entry)
     table[at: index].lease = entry.lease
     table[at: index].renewed = entry.renewed
@@ -46,12 +49,14 @@ struct LeaseTable {
 
 extension ShardState {
   /// Returns whether the topic had no lease.
-  @discardableResult mutating func restore(_ lease: LeaseTable.Entry, of topic: UnsafeRawBufferPointer) -> Bool { leases.set(topic, lease, &topics) }
+  @discardableResult mutating func restore(_ lease: LeaseTable.Entry, of topic: UnsafeRawBufferPointer) -> Bool {
+    leases.set(topic, lease, &topics)
+  }
 
   @inline(__always) public var hasLeases: Bool { !leases.table.isEmpty }
 
-  /// Up to `limit` topics that had neither a message nor a renewal for the time of their lease. Producers could reach the shard for the last
-  /// `reachable`, so longer leases have not run out.
+  /// Up to `limit` topics that had neither a message nor a renewal for the time of their lease. Producers could reach
+  /// the shard for the last `reachable`, so longer leases have not run out.
   public func expiredLeases(at time: WallTime, reachable: TimeSpan, limit: Int) -> [Bytes] {
     var found: [Bytes] = []
     for index in 0..<leases.table.count where found.count < limit {

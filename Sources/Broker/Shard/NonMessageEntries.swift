@@ -1,7 +1,7 @@
 internal import Core
 
-/// The offsets of the log entries that are not messages. With them, the messages between two offsets can be counted even after they
-/// have expired.
+/// The offsets of the log entries that are not messages. With them, the messages between two offsets can be counted
+/// even after they have expired.
 ///
 /// Only the latest of these entries are stored. Earlier messages cannot be counted.
 struct NonMessageEntries {

@@ -3,11 +3,12 @@ internal import Feeds
 
 /// How many bytes of the log each owner has published, so that a leader can limit them.
 ///
-/// The log is not read again when retention deletes a part of it. Instead, the messages of one owner on one topic are counted in a few runs, and a
-/// run counts until its last message is gone. Each run is small beside the owner's total, which is therefore only a little too high.
+/// The log is not read again when retention deletes a part of it. Instead, the messages of one owner on one topic are
+/// counted in a few runs, and a run counts until its last message is gone. Each run is small beside the owner's total,
+/// which is therefore only a little too high.
 ///
-/// An owner at its limit is refused: deleting its oldest messages would cut holes into topics that others share. Each shard counts for itself, so
-/// that a publish waits for no other shard.
+/// An owner at its limit is refused: deleting its oldest messages would cut holes into topics that others share. Each
+/// shard counts for itself, so that a publish waits for no other shard.
 struct OwnedBytes {
   struct Run {
     let owner: Bytes
@@ -34,13 +35,17 @@ struct OwnedBytes {
     release(topic, before: offset)
   }
 
-  private mutating func add(_ bytes: Int, of owner: UnsafeRawBufferPointer, on name: UnsafeRawBufferPointer, at offset: Offset) {
+  private mutating func add(
+    _ bytes: Int, of owner: UnsafeRawBufferPointer, on name: UnsafeRawBufferPointer, at offset: Offset
+  ) {
     guard !owner.isEmpty else { return }
     totals.add(bytes, to: owner)
     let topic = runs.insert(name, default: []).index
     let end = runs[at: topic].lowerBound { $0.owner.withUnsafeBytes { !owner.lexicographicallyPrecedes($0) } }
     let full = max(Self.smallestRun, (totals[owner] ?? 0) / Self.runsPerOwner)
-    if end > 0, runs[at: topic][end - 1].bytes < full, runs[at: topic][end - 1].owner.withUnsafeBytes({ $0.isEqual(to: owner) }) {
+    if end > 0, runs[at: topic][end - 1].bytes < full,
+      runs[at: topic][end - 1].owner.withUnsafeBytes({ $0.isEqual(to: owner) })
+    {
       runs[at: topic][end - 1].last = offset
       runs[at: topic][end - 1].bytes += bytes
     } else {

@@ -2,12 +2,13 @@ internal import Core
 
 /// The memory of each owner's topics and current values.
 ///
-/// An account has a number for as long as it has bytes, so a topic remembers its creator in four bytes. The implicit owner has no quota, and
-/// its number is 0.
+/// An account has a number for as long as it has bytes, so a topic remembers its creator in four bytes. The implicit
+/// owner has no quota, and its number is 0.
 struct OwnerAccounts {
   typealias Number = UInt32
 
-  /// Pays for what a shard remembers of a deleted topic or of the beginning of a stream, until retention has passed the offset.
+  /// Pays for what a shard remembers of a deleted topic or of the beginning of a stream, until retention has passed the
+  /// offset.
   struct Deposit {
     let account: Number
     let bytes: UInt32
@@ -47,7 +48,9 @@ struct OwnerAccounts {
   }
 
   mutating func releaseDeposits(before first: Offset) {
-    while let oldest = deposits.first, oldest.offset < first { release(Int(deposits.removeFirst().bytes), from: oldest.account) }
+    while let oldest = deposits.first, oldest.offset < first {
+      release(Int(deposits.removeFirst().bytes), from: oldest.account)
+    }
   }
 
   private mutating func open(for owner: UnsafeRawBufferPointer) -> Number {

@@ -3,7 +3,8 @@ internal import Feeds
 
 /// What records that are appended, but not applied yet, do to the current values, and to the memory of topics.
 ///
-/// Room that they free does not count until they are applied. So the limits hold after each of them, not only after the last one.
+/// Room that they free does not count until they are applied. So the limits hold after each of them, not only after the
+/// last one.
 struct PendingValues {
   /// The memory and the owner of a current value. Without a value, the memory is 0.
   struct Value {
@@ -46,7 +47,9 @@ struct PendingValues {
 }
 
 extension PendingValues.Value {
-  init(_ record: RecordView) { self.init(bytes: TopicHeads.memory(ofValue: record.length), owner: KeyedHash.of(record.owner)) }
+  init(_ record: RecordView) {
+    self.init(bytes: TopicHeads.memory(ofValue: record.length), owner: KeyedHash.of(record.owner))
+  }
 
   /// An owner that replaces the value of another one takes over all of its size.
   func growth(to new: Self) -> PendingValues.Growth {
@@ -55,7 +58,8 @@ extension PendingValues.Value {
 }
 
 extension ByteKeyTable where Value == Int {
-  /// Changes the bytes of an owner. The implicit owner has no quota, so it has no entry; nor has an owner without bytes.
+  /// Changes the bytes of an owner. The implicit owner has no quota, so it has no entry; nor has an owner without
+  /// bytes.
   mutating func add(_ bytes: Int, to owner: UnsafeRawBufferPointer) {
     guard !owner.isEmpty, bytes != 0 else { return }
     let index = insert(owner, default: 0).index

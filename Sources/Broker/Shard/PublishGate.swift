@@ -2,13 +2,14 @@ public import Core
 internal import FeatureKit
 public import Feeds
 
-/// Decides whether a record may be appended. Everything that was appended before counts as committed, so two publishes with the same
-/// key in one turn become one message.
+/// Decides whether a record may be appended. Everything that was appended before counts as committed, so two publishes
+/// with the same key in one turn become one message.
 ///
-/// The gate stores what is appended but not yet applied, in two generations. It removes a whole generation when the last entry of that
-/// generation is applied.
+/// The gate stores what is appended but not yet applied, in two generations. It removes a whole generation when the
+/// last entry of that generation is applied.
 ///
-/// It never changes the state. The state is `inout`, and all functions are `mutating`, because the compiler would otherwise copy both for each record.
+/// It never changes the state. The state is `inout`, and all functions are `mutating`, because the compiler would
+/// otherwise copy both for each record.
 public struct PublishGate {
   public enum Decision: Equatable, Sendable {
     /// Append the record. `previous` is the offset of the topic's previous record.
@@ -64,12 +65,13 @@ public struct PublishGate {
 
   /// Decides on `record`. An accepted record counts as appended at `offset`.
   ///
-  /// The key is checked before everything else. A publisher that repeats a successful conditional publish, or the one that has closed the
-  /// topic, therefore learns that it succeeded.
+  /// The key is checked before everything else. A publisher that repeats a successful conditional publish, or the one
+  /// that has closed the topic, therefore learns that it succeeded.
   ///
   /// The decision also applies to the `parts` records before this one, which belong to the same request.
   public mutating func admit(
-    _ record: RecordView, parts: Int = 0, partBytes: Int = 0, expectedHead: Offset?, at offset: Offset, time: WallTime, over state: inout ShardState
+    _ record: RecordView, parts: Int = 0, partBytes: Int = 0, expectedHead: Offset?, at offset: Offset, time: WallTime,
+    over state: inout ShardState
   ) -> Decision {
     let key = record.messageKey
     if let use = earlierUse(of: key, on: record.topic, at: time, over: &state) { return .duplicate(use) }
@@ -80,9 +82,12 @@ public struct PublishGate {
     var growth = PendingValues.Growth()
     if hasChange {
       // A change cannot be taken back, so its memory is checked first.
-      guard let needed = growthIfRoom(for: record, isNewTopic: newest(topic, over: &state) == .zero, over: &state) else { return .memoryFull }
+      guard let needed = growthIfRoom(for: record, isNewTopic: newest(topic, over: &state) == .zero, over: &state)
+      else { return .memoryFull }
       growth = needed
-      if let refusal = admitChange(record, parts: parts, at: offset, time, over: &state) { return .changeRefused(refusal) }
+      if let refusal = admitChange(record, parts: parts, at: offset, time, over: &state) {
+        return .changeRefused(refusal)
+      }
       if record.isSilent {
         newer.values.add(growth, for: record.owner)
         newer.last = offset
@@ -110,7 +115,8 @@ public struct PublishGate {
     }
     if growth.own > 0 { newer.values.add(growth, for: record.owner) }
     if record.isSilent {
-      // It only renews a lease. The head stays, but its entry makes `hasRecords` true, so the lease cannot run out before the commit.
+      // It only renews a lease. The head stays, but its entry makes `hasRecords` true, so the lease cannot run out
+      // before the commit.
       newer.last = offset
       note(key, at: offset, time)
       return .accept(previous: .zero)
@@ -140,7 +146,9 @@ public struct PublishGate {
     }
     guard !key.isEmpty else { return nil }
     IdempotencyKeys.encodeName(topic: topic, key: key, into: &keyName)
-    guard let appended = keyName.withUnsafeBytes({ newer.keys[$0] ?? older.keys[$0] }) else { return state.keys.use(keyName, at: time) }
+    guard let appended = keyName.withUnsafeBytes({ newer.keys[$0] ?? older.keys[$0] }) else {
+      return state.keys.use(keyName, at: time)
+    }
     return IdempotencyKeys.publisherLimits.isValid(appended, at: time) ? appended : nil
   }
 
@@ -155,29 +163,39 @@ public struct PublishGate {
   }
 
   /// The current value of the topic, as the appended records leave it.
-  private mutating func currentValue(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> PendingValues.Value {
+  private mutating func currentValue(_ topic: UnsafeRawBufferPointer, over state: inout ShardState)
+    -> PendingValues.Value
+  {
     if let pending = newer.values.values[topic] ?? older.values.values[topic] { return pending }
     guard let stored = state.topics.retainedValue(topic) else { return PendingValues.Value() }
     return withExtendedLifetime(stored) { PendingValues.Value(stored.recordView) }
   }
 
   /// The memory that the record adds, or nil if there is no room for it.
-  @inline(never) private mutating func growthIfRoom(for record: RecordView, isNewTopic: Bool, over state: inout ShardState) -> PendingValues.Growth? {
+  @inline(never) private mutating func growthIfRoom(
+    for record: RecordView, isNewTopic: Bool, over state: inout ShardState
+  ) -> PendingValues.Growth? {
     var growth = PendingValues.Growth()
-    if record.flags.contains(.retain) { growth = currentValue(record.topic, over: &state).growth(to: PendingValues.Value(record)) }
+    if record.flags.contains(.retain) {
+      growth = currentValue(record.topic, over: &state).growth(to: PendingValues.Value(record))
+    }
     if isNewTopic, !isAnnounced(record, over: &state) { growth.addTopic(record.topic) }
     return hasRoom(for: growth, of: record, over: &state) ? growth : nil
   }
 
-  /// Whether a record only renews or ends a lease or a stream that has begun before the first message. These were paid for then.
+  /// Whether a record only renews or ends a lease or a stream that has begun before the first message. These were paid
+  /// for then.
   private mutating func isAnnounced(_ record: RecordView, over state: inout ShardState) -> Bool {
     let hasLease = state.leases.table.index(of: record.topic) != nil
-    return record.isSilent ? hasLease || state.tables.ofTopics?.hasRow(for: record.topic) == true : hasLease && record.flags.contains(.close)
+    return record.isSilent
+      ? hasLease || state.tables.ofTopics?.hasRow(for: record.topic) == true : hasLease && record.flags.contains(.close)
   }
 
-  /// Divides the memory as `Quota` does, but an owner can have half of it: one server often creates all topics of an application. Only the
-  /// leader decides, so the limit need not be in the log.
-  private mutating func hasRoom(for growth: PendingValues.Growth, of record: RecordView, over state: inout ShardState) -> Bool {
+  /// Divides the memory as `Quota` does, but an owner can have half of it: one server often creates all topics of an
+  /// application. Only the leader decides, so the limit need not be in the log.
+  private mutating func hasRoom(for growth: PendingValues.Growth, of record: RecordView, over state: inout ShardState)
+    -> Bool
+  {
     // The cluster keeps its list of brokers as a current value. Clients must not be able to prevent a change of it.
     if Topic.isSystem(record.topic) { return true }
     let total = state.topicMemory + older.values.growth + newer.values.growth + growth.total
@@ -185,13 +203,17 @@ public struct PublishGate {
     let owner = record.owner
     guard growth.own > 0, !owner.isEmpty else { return true }
     let pending = (older.values.growthByOwner[owner] ?? 0) + (newer.values.growthByOwner[owner] ?? 0)
-    return state.topics.accounts.bytes(of: owner) + pending + growth.own <= Quota.share(of: memory.topics, total: total, owners: 2)
+    return state.topics.accounts.bytes(of: owner) + pending + growth.own
+      <= Quota.share(of: memory.topics, total: total, owners: 2)
   }
 
-  /// The size of the record does not matter. Otherwise a large message could be refused, and a smaller one after it be stored.
+  /// The size of the record does not matter. Otherwise a large message could be refused, and a smaller one after it be
+  /// stored.
   ///
   /// An owner at its limit can still close, delete and clear what exists.
-  @inline(never) private mutating func hasReached(_ limit: Int, _ record: RecordView, over state: inout ShardState) -> Bool {
+  @inline(never) private mutating func hasReached(_ limit: Int, _ record: RecordView, over state: inout ShardState)
+    -> Bool
+  {
     let owner = record.owner
     let topic = record.topic
     let pending = (older.bytesByOwner[owner] ?? 0) + (newer.bytesByOwner[owner] ?? 0)
@@ -206,13 +228,16 @@ public struct PublishGate {
     newer.heads[topic] ?? older.heads[topic] ?? state.topics.newest(topic)
   }
 
-  @inline(__always) private mutating func isClosed(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> Bool {
+  @inline(__always) private mutating func isClosed(_ topic: UnsafeRawBufferPointer, over state: inout ShardState)
+    -> Bool
+  {
     if newer.closed.count > 0, let isClosed = newer.closed[topic] { return isClosed }
     if older.closed.count > 0, let isClosed = older.closed[topic] { return isClosed }
     return state.topics.closedCount > 0 ? state.topics.isClosed(topic) : false
   }
 
-  /// Lets the `TopicTable` decide about the record, and keeps the row that results. Returns why the record is refused, or nil.
+  /// Lets the `TopicTable` decide about the record, and keeps the row that results. Returns why the record is refused,
+  /// or nil.
   @inline(never) private mutating func consultTable(
     _ record: RecordView, at offset: Offset, _ time: WallTime, _ head: TopicHead, over state: inout ShardState
   ) -> ShardError? {
@@ -228,10 +253,11 @@ public struct PublishGate {
   }
 
   /// Changes the topic, as the state will when the record is committed. Returns why this is refused, or nil.
-  private mutating func admitChange(_ record: RecordView, parts: Int, at offset: Offset, _ time: WallTime, over state: inout ShardState)
-    -> ShardError?
-  {
-    guard let change = TopicChange(record), change.effect != .part, Int(change.index) == parts, parts == 0 || !record.flags.contains(.noMessage)
+  private mutating func admitChange(
+    _ record: RecordView, parts: Int, at offset: Offset, _ time: WallTime, over state: inout ShardState
+  ) -> ShardError? {
+    guard let change = TopicChange(record), change.effect != .part, Int(change.index) == parts,
+      parts == 0 || !record.flags.contains(.noMessage)
     else { return .incomplete }
     let topic = record.topic
     let head = TopicHead(newest: newest(topic, over: &state), isClosed: isClosed(topic, over: &state))

@@ -3,8 +3,8 @@ internal import Feeds
 
 /// The keys of publishers, in the order of their use.
 ///
-/// A publish is not refused for its key. An owner that has used its share loses its own oldest keys instead. Only if the table is full
-/// nevertheless, the oldest of all keys is removed.
+/// A publish is not refused for its key. An owner that has used its share loses its own oldest keys instead. Only if
+/// the table is full nevertheless, the oldest of all keys is removed.
 struct RecentKeys {
   typealias Use = IdempotencyKeys.Use
 
@@ -59,7 +59,9 @@ struct RecentKeys {
     return use
   }
 
-  private static func owner(of name: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer { Owner.split(IdempotencyKeys.parts(of: name).key).owner }
+  private static func owner(of name: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
+    Owner.split(IdempotencyKeys.parts(of: name).key).owner
+  }
 
   /// Makes room for a key, and adds it.
   mutating func insert(_ name: UnsafeRawBufferPointer, _ use: Use) {
@@ -68,7 +70,9 @@ struct RecentKeys {
     let amount = Quota.Amount(count: 1, bytes: name.count)
     // The share shrinks when others fill the table. The owner then replaces its keys, but does not lose more of them.
     var freed = 0
-    while freed < name.count, let index = byOwner.index(of: owner), !quota.isWithinShare(amount, of: byOwner[at: index].owner) {
+    while freed < name.count, let index = byOwner.index(of: owner),
+      !quota.isWithinShare(amount, of: byOwner[at: index].owner)
+    {
       freed += remove(at: byOwner[at: index].positions[0])
     }
     while count > 0, !quota.hasRoom(for: amount) { remove(at: oldest) }
@@ -90,14 +94,18 @@ struct RecentKeys {
 
   /// Notes that this key is appended to `order` next. Returns the index of its owner.
   @discardableResult private mutating func notePosition(of name: UnsafeRawBufferPointer) -> Int {
-    let index = byOwner.insert(Self.owner(of: name), default: OwnKeys(owner: Owner(of: IdempotencyKeys.parts(of: name).key))).index
+    let index = byOwner.insert(
+      Self.owner(of: name), default: OwnKeys(owner: Owner(of: IdempotencyKeys.parts(of: name).key))
+    ).index
     byOwner[at: index].positions.append(order.count)
     return index
   }
 
   /// Removes the keys that have expired at the time of a record. O(removed keys).
   mutating func expire(at now: WallTime) {
-    while count > 0, !limits.isValid(order.withUnsafeBytes { Entry(at: oldest, in: $0).use }, at: now) { remove(at: oldest) }
+    while count > 0, !limits.isValid(order.withUnsafeBytes { Entry(at: oldest, in: $0).use }, at: now) {
+      remove(at: oldest)
+    }
   }
 
   /// Removes a key that is the oldest of its owner. Returns the length of its name.
@@ -114,7 +122,9 @@ struct RecentKeys {
       if byOwner[at: index].positions.isEmpty { byOwner.remove(owner) }
     }
     order[position] = 1
-    while oldest < order.count, order[oldest] != 0 { oldest += order.withUnsafeBytes { Entry(at: oldest, in: $0).bytes.count } }
+    while oldest < order.count, order[oldest] != 0 {
+      oldest += order.withUnsafeBytes { Entry(at: oldest, in: $0).bytes.count }
+    }
     if count == 0 {
       order = []
       oldest = 0
@@ -156,7 +166,8 @@ struct RecentKeys {
     repeat { position = visitNext(from: position, body) } while position != nil
   }
 
-  /// Visits the key at `position` and returns the position of the next one, or nil at the end. A nil `position` means the oldest key.
+  /// Visits the key at `position` and returns the position of the next one, or nil at the end. A nil `position` means
+  /// the oldest key.
   func visitNext(from position: Int?, _ body: (UnsafeRawBufferPointer, Use) -> Void) -> Int? {
     let position = position ?? oldest
     guard position < order.count else { return nil }

@@ -15,24 +15,35 @@ public struct RecordVisibility {
   public var hasDeletions: Bool { starts.count + hidden.count > 0 }
 
   /// Records of the topic up to this offset do not belong to it.
-  public func start(of topic: UnsafeRawBufferPointer) -> Offset { hasDeletions ? starts[topic] ?? hidden.start(of: topic) : .zero }
+  public func start(of topic: UnsafeRawBufferPointer) -> Offset {
+    hasDeletions ? starts[topic] ?? hidden.start(of: topic) : .zero
+  }
 
   /// Whether the record at this offset belongs to a request that is not completely in the log.
-  @inline(__always) public func isIncomplete(_ offset: Offset) -> Bool { !requests.isEmpty && requests.contains(offset) }
+  @inline(__always) public func isIncomplete(_ offset: Offset) -> Bool {
+    !requests.isEmpty && requests.contains(offset)
+  }
 
   /// Whether the last applied entry is a part of a request, whose rest may still follow.
   public var endsWithinRequest: Bool { requests.current != nil }
 
   /// Whether nobody can ever read the record again.
-  func isErasable(_ record: RecordView) -> Bool { record.offset <= start(of: record.topic) || requests.isAbandoned(record.offset) }
+  func isErasable(_ record: RecordView) -> Bool {
+    record.offset <= start(of: record.topic) || requests.isAbandoned(record.offset)
+  }
 
   /// Finds incomplete requests, for programs that read a log without its state. Pass every entry.
   public mutating func followRequests(_ entry: RecordView) {
     _ = requests.abandon(unlessContinuedBy: entry)
-    if entry.kind == .record, TopicChange(entry)?.effect == .part { requests.add(entry) } else { _ = requests.complete() }
+    if entry.kind == .record, TopicChange(entry)?.effect == .part {
+      requests.add(entry)
+    } else {
+      _ = requests.complete()
+    }
   }
 
-  /// Moves the start of a topic to `offset`, unless it is later already. Returns the start before. The topic is stored by its name from now on.
+  /// Moves the start of a topic to `offset`, unless it is later already. Returns the start before. The topic is stored
+  /// by its name from now on.
   @discardableResult public mutating func raiseStart(of topic: UnsafeRawBufferPointer, to offset: Offset) -> Offset {
     let old = starts[topic] ?? hidden.remove(topic)
     if max(old, offset) > .zero { starts.set(topic, max(old, offset)) }
@@ -42,9 +53,12 @@ public struct RecordVisibility {
   /// Replaces the names of the topics that were deleted up to `offset`, and not used since, by their digests.
   mutating func hideNames(deletedUpTo offset: Offset, _ isUsed: (UnsafeRawBufferPointer) -> Bool) {
     // Removal moves the last entry, which was examined already.
-    for index in (0..<starts.count).reversed() where starts[at: index] <= offset && hidden.count < HiddenTopics.maximumCount {
+    for index in (0..<starts.count).reversed()
+    where starts[at: index] <= offset && hidden.count < HiddenTopics.maximumCount {
       guard !starts.withKey(at: index, isUsed) else { continue }
-      starts.withKey(at: index) { Bytes(copying: $0) }.withUnsafeBytes { topic in hidden.add(topic, start: starts.remove(topic) ?? .zero) }
+      starts.withKey(at: index) { Bytes(copying: $0) }.withUnsafeBytes { topic in
+        hidden.add(topic, start: starts.remove(topic) ?? .zero)
+      }
     }
   }
 

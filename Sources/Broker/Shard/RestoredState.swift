@@ -2,9 +2,11 @@ package import Core
 package import FeatureKit
 internal import Feeds
 
-/// Builds the state of a new shard from the messages and the states in a backup. The caller decides on shards and offsets.
+/// Builds the state of a new shard from the messages and the states in a backup. The caller decides on shards and
+/// offsets.
 ///
-/// Topics and keys are built again from the messages that the backup has, so that nothing refers to a message that has expired or was deleted.
+/// Topics and keys are built again from the messages that the backup has, so that nothing refers to a message that has
+/// expired or was deleted.
 package struct RestoredState {
   package private(set) var state: ShardState
   private var keyName: [UInt8] = []
@@ -13,8 +15,10 @@ package struct RestoredState {
 
   /// Adds what is left of a topic from before the log: its newest offset there, and perhaps its current value.
   package mutating func add(_ topic: UnsafeRawBufferPointer, _ old: TopicHeads.Head, newest: Offset, value: Bytes?) {
-    let creator = value.map { value in withExtendedLifetime(value) { Bytes(copying: value.recordView.owner) } } ?? Bytes()
-    _ = state.topics.restore(topic, TopicHeads.Head(newest: newest, time: old.time, count: 0, bytes: 0), creator: creator, retained: value)
+    let creator =
+      value.map { value in withExtendedLifetime(value) { Bytes(copying: value.recordView.owner) } } ?? Bytes()
+    _ = state.topics.restore(
+      topic, TopicHeads.Head(newest: newest, time: old.time, count: 0, bytes: 0), creator: creator, retained: value)
   }
 
   package mutating func add(_ message: RecordView, isCurrentValue: Bool, countsOwner: Bool) {
@@ -34,12 +38,16 @@ package struct RestoredState {
   }
 
   /// Adds an item to the table of a feature. Returns false if the table refuses it.
-  package mutating func add<Table: FeatureTable>(_ item: Table.Item, to table: Table.Type) -> Bool { state.tables[table].restore(item) }
+  package mutating func add<Table: FeatureTable>(_ item: Table.Item, to table: Table.Type) -> Bool {
+    state.tables[table].restore(item)
+  }
 
   /// Call this after the topics and the tables were added.
   package mutating func add(start: Offset, of topic: UnsafeRawBufferPointer) {
     // All that remains of a deleted topic is its name, which can be personal data.
-    if state.topics.head(topic) != nil || state.tables.ofTopics?.hasRow(for: topic) == true { state.visibility.raiseStart(of: topic, to: start) }
+    if state.topics.head(topic) != nil || state.tables.ofTopics?.hasRow(for: topic) == true {
+      state.visibility.raiseStart(of: topic, to: start)
+    }
   }
 
   /// Returns the state after an entry at `end` that is no message. Offsets before it may be without entries.
@@ -58,7 +66,8 @@ package struct RestoredState {
 extension ShardState {
   package var newestForgotten: Offset { forgottenUpTo }
 
-  /// Continues after entries that are lost. Only a restore may use the result: it builds topics and keys again from the messages that exist.
+  /// Continues after entries that are lost. Only a restore may use the result: it builds topics and keys again from the
+  /// messages that exist.
   package mutating func skip(to offset: Offset) { applied = offset }
 
   package func forEachLease(_ body: (UnsafeRawBufferPointer, Lease) -> Void) {
@@ -66,6 +75,8 @@ extension ShardState {
   }
 
   package func forEachStart(_ body: (UnsafeRawBufferPointer, Offset) -> Void) {
-    for index in 0..<visibility.starts.count { visibility.starts.withKey(at: index) { body($0, visibility.starts[at: index]) } }
+    for index in 0..<visibility.starts.count {
+      visibility.starts.withKey(at: index) { body($0, visibility.starts[at: index]) }
+    }
   }
 }

@@ -2,8 +2,9 @@ internal import Core
 
 /// The keys with which edges can send messages again, see `EdgeKey`.
 ///
-/// An edge numbers its messages in ascending order. So a new message is recognized by one comparison with the highest number of its edge, and
-/// only a repeated one needs a search. Nothing is hashed. The messages of a batch usually share one entry.
+/// An edge numbers its messages in ascending order. So a new message is recognized by one comparison with the highest
+/// number of its edge, and only a repeated one needs a search. Nothing is hashed. The messages of a batch usually share
+/// one entry.
 struct RetryKeys {
   typealias Key = (edge: UInt64, number: UInt64)
   typealias Use = IdempotencyKeys.Use
@@ -27,7 +28,9 @@ struct RetryKeys {
     var lastNumber: UInt64 { number &+ UInt64(63 &- members.leadingZeroBitCount) }
     var last: Use { use(at: Int(count) - 1) }
 
-    private func use(at index: Int) -> Use { Use(offset: Offset(first.offset.value &+ UInt64(index)), time: first.time) }
+    private func use(at index: Int) -> Use {
+      Use(offset: Offset(first.offset.value &+ UInt64(index)), time: first.time)
+    }
 
     @inline(__always) func use(_ wanted: UInt64) -> Use? {
       let distance = wanted &- number
@@ -68,16 +71,22 @@ struct RetryKeys {
     var forgotten: Forgotten?
 
     @inline(__always) mutating func insert(_ run: Run) {
-      if run.number > highest { runs.append(run) } else { runs.insert(run, at: runs.lowerBound { $0.number < run.number }) }
+      if run.number > highest {
+        runs.append(run)
+      } else {
+        runs.insert(run, at: runs.lowerBound { $0.number < run.number })
+      }
       highest = max(highest, run.lastNumber)
     }
   }
 
-  /// The run that can still grow. It is not in `sources` yet. `isHighest` means that its edge has no higher numbers there.
+  /// The run that can still grow. It is not in `sources` yet. `isHighest` means that its edge has no higher numbers
+  /// there.
   private var newest: (edge: UInt64, run: Run, isHighest: Bool)?
   /// Sorted by edge.
   private var sources: [Source] = []
-  /// The edge of each run, in the order of their use. When it is the turn of an edge to lose a run, it loses its lowest.
+  /// The edge of each run, in the order of their use. When it is the turn of an edge to lose a run, it loses its
+  /// lowest.
   private var order = Queue<UInt64>()
   private(set) var count = 0
 
@@ -105,8 +114,8 @@ struct RetryKeys {
     return isAboveSources(key) ? nil : search(key)
   }
 
-  /// Whether a key that is not found may have been removed. Its message must then not be stored: other publishers could otherwise cause
-  /// duplicates, by sending many messages between two attempts of an edge.
+  /// Whether a key that is not found may have been removed. Its message must then not be stored: other publishers could
+  /// otherwise cause duplicates, by sending many messages between two attempts of an edge.
   @inline(__always) func isForgotten(_ key: Key) -> Bool {
     guard !isAboveSources(key), let forgotten = sources[index(of: key.edge)].forgotten else { return false }
     return key.number <= forgotten.number
@@ -157,7 +166,8 @@ struct RetryKeys {
     newest = (key.edge, Run(key.number, use), isAboveSources(key))
   }
 
-  /// Each start of an edge adds one source. This is when those are removed that have sent nothing for too long to retry it.
+  /// Each start of an edge adds one source. This is when those are removed that have sent nothing for too long to retry
+  /// it.
   private mutating func removeIdleEdges(at now: WallTime) {
     sources.removeAll { source in
       guard source.runs.isEmpty, let time = source.forgotten?.time else { return false }
@@ -165,7 +175,8 @@ struct RetryKeys {
     }
   }
 
-  /// Removes the oldest run while `isUnwanted` is true for the number of keys that would remain, and for the run's last use.
+  /// Removes the oldest run while `isUnwanted` is true for the number of keys that would remain, and for the run's last
+  /// use.
   @inline(__always) mutating func removeOldest(while isUnwanted: (Int, Use) -> Bool) {
     func remove(_ run: Run, of edge: UInt64) -> Bool {
       guard isUnwanted(count - Int(run.count), run.last) else { return false }

@@ -36,7 +36,8 @@ extension ShardCommand {
     var position = headerSize
     do throws(CodingError) {
       for _ in 0..<count {
-        let (command, length) = try Coder.decodeFirst(Self.self, from: UnsafeRawBufferPointer(rebasing: bytes[position...]))
+        let (command, length) = try Coder.decodeFirst(
+          Self.self, from: UnsafeRawBufferPointer(rebasing: bytes[position...]))
         commands.append(command)
         position += length
       }
@@ -50,7 +51,9 @@ extension ShardCommand {
     switch self {
     case .feature(let tag, let command):
       guard let index = tables.index(of: tag) else { throw .unknownFeature(tag) }
-      do throws(CodingError) { return .feature(tag, try tables[index].decode(command: command)) } catch { throw ShardStateError(error) }
+      do throws(CodingError) { return .feature(tag, try tables[index].decode(command: command)) } catch {
+        throw ShardStateError(error)
+      }
     case .forgetTopics, .eraseDeleted, .removeOwned, .limitMemory, .useSettings: return self
     }
   }
@@ -58,12 +61,16 @@ extension ShardCommand {
 
 extension ShardStateError {
   fileprivate init(_ error: CodingError) {
-    if case .unknownKind(let kind) = error { self = .unknownCommand(kind) } else { self = .malformedCommand("\(error)") }
+    if case .unknownKind(let kind) = error {
+      self = .unknownCommand(kind)
+    } else {
+      self = .malformedCommand("\(error)")
+    }
   }
 }
 
-/// The body of an entry that a leader is about to append. It contains only commands that every replica can decode, and is small enough to be
-/// replicated.
+/// The body of an entry that a leader is about to append. It contains only commands that every replica can decode, and
+/// is small enough to be replicated.
 public struct CommandEntry: ~Copyable {
   /// An entry accepts no more commands when it has this size.
   public static let fullBytes = 256 << 10
@@ -78,7 +85,8 @@ public struct CommandEntry: ~Copyable {
 
   public var isFull: Bool { count == ShardCommand.maximumPerEntry || body.count >= Self.fullBytes }
 
-  /// Adds the command, or returns why it cannot be stored. It is decoded again, so that a mistake in a feature's format cannot stop a shard.
+  /// Adds the command, or returns why it cannot be stored. It is decoded again, so that a mistake in a feature's format
+  /// cannot stop a shard.
   public mutating func add(_ command: ShardCommand, for tables: FeatureTables) -> ShardError? {
     do {
       let bytes = try command.encoded()

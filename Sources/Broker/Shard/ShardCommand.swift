@@ -3,8 +3,8 @@ public import Feeds
 
 /// A change to a shard's state that is not a message. The `command` entries of the log contain these.
 public enum ShardCommand: Sendable {
-  /// Removes topics that have no current value and no message at or after this offset. Retention has deleted everything before it.
-  /// It also removes expired current values. Each command examines only some of the topics.
+  /// Removes topics that have no current value and no message at or after this offset. Retention has deleted everything
+  /// before it. It also removes expired current values. Each command examines only some of the topics.
   case forgetTopics(before: Offset)
   /// Allows all replicas to erase deleted messages and bookkeeping up to this offset from their disks.
   case eraseDeleted(upTo: Offset, bytes: UInt64)
@@ -14,7 +14,8 @@ public enum ShardCommand: Sendable {
   case removeOwned(OwnedSelection)
   /// Sets the limits for idempotency keys and for the tables of features.
   case limitMemory(ShardMemory)
-  /// In shard 0, changes the settings of the cluster. In every shard, tells the followers which retention applies from here on.
+  /// In shard 0, changes the settings of the cluster. In every shard, tells the followers which retention applies from
+  /// here on.
   indirect case useSettings(ClusterSettings)
 
   /// How many topics one `forgetTopics` examines. This takes about 2 ms.
@@ -27,8 +28,8 @@ public enum ShardCommand: Sendable {
 /// A success contains the `Outcome` of a feature's table, an `OwnedRemoval`, or nothing.
 public typealias CommandOutcome = Result<Any, ShardError>
 
-/// Why an entry or a snapshot cannot be applied. After any of these errors, the process must stop serving the shard: its state would
-/// differ from that of the other replicas.
+/// Why an entry or a snapshot cannot be applied. After any of these errors, the process must stop serving the shard:
+/// its state would differ from that of the other replicas.
 public enum ShardStateError: Error, Equatable, Sendable, CustomStringConvertible {
   case unknownCommandVersion(UInt8)
   case unknownCommand(UInt8)

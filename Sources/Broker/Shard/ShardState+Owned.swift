@@ -9,7 +9,8 @@ public struct OwnedRemoval {
   public let ofFeature: Any?
 }
 
-/// Lists and removes what clients have created. Both examine the whole table of the kind, and only administrators can request them.
+/// Lists and removes what clients have created. Both examine the whole table of the kind, and only administrators can
+/// request them.
 extension ShardState {
   public func list(_ selection: OwnedSelection, after: Bytes, limit: Int) -> OwnedPage {
     var listing = OwnedListing(selection, after: after, limit: limit)
@@ -24,7 +25,9 @@ extension ShardState {
 
   mutating func remove(_ selection: OwnedSelection) -> OwnedRemoval {
     guard let index = tables.index(of: selection.kind) else {
-      let count = selection.kind == .keys ? keys.publishers.removeAll { selection.contains(IdempotencyKeys.parts(of: $0).key) } : 0
+      let count =
+        selection.kind == .keys
+        ? keys.publishers.removeAll { selection.contains(IdempotencyKeys.parts(of: $0).key) } : 0
       return OwnedRemoval(count: count, ofFeature: nil)
     }
     let (count, removal) = tables[index].removeSelected(selection)

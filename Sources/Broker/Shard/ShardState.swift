@@ -43,9 +43,11 @@ public struct ShardState {
 
   /// Applies one committed entry, and appends the results of its commands to `outcomes`.
   ///
-  /// After an error the state is unchanged, and no further entry may be applied to it. With `countsOwner`, a message counts in
-  /// `OwnedBytes`. Only the leader's `PublishGate` reads these, so replicas need not agree on that.
-  public mutating func apply(_ entry: RecordView, countsOwner: Bool = false, outcomes: inout [CommandOutcome]) throws(ShardStateError) {
+  /// After an error the state is unchanged, and no further entry may be applied to it. With `countsOwner`, a message
+  /// counts in `OwnedBytes`. Only the leader's `PublishGate` reads these, so replicas need not agree on that.
+  public mutating func apply(_ entry: RecordView, countsOwner: Bool = false, outcomes: inout [CommandOutcome])
+    throws(ShardStateError)
+  {
     let offset = entry.offset
     guard offset == applied.next else { throw .outOfOrder(expected: applied.next, found: offset) }
     if visibility.endsWithinRequest { abandonRequest(unlessContinuedBy: entry) }
@@ -83,7 +85,10 @@ public struct ShardState {
       topics.apply(record)
       messages += 1
     }
-    if countsOwner { topics.ownedBytes.add(record, bytes: record.length, topicExists: !record.isSilent || topics.newest(record.topic) > .zero) }
+    if countsOwner {
+      topics.ownedBytes.add(
+        record, bytes: record.length, topicExists: !record.isSilent || topics.newest(record.topic) > .zero)
+    }
     keys.apply(record, name: &keyName)
   }
 
@@ -92,7 +97,9 @@ public struct ShardState {
     let head = topics.head(record.topic)
     let parts = visibility.requests.complete()
     tables.ofTopics?.apply(record, newest: head?.newest ?? .zero)
-    let beginning = effect == .begin && (head?.newest ?? .zero) == .zero ? Offset((parts?.offsets.lowerBound ?? offset).value - 1) : .zero
+    let beginning =
+      effect == .begin && (head?.newest ?? .zero) == .zero
+      ? Offset((parts?.offsets.lowerBound ?? offset).value - 1) : .zero
     let start = visibility.raiseStart(of: record.topic, to: effect == .delete ? offset : beginning)
     if start == .zero, effect == .delete || beginning > .zero {
       let payer = head.map(topics.creator) ?? Bytes(copying: record.owner)
@@ -119,19 +126,26 @@ public struct ShardState {
     deletions.add(bytes: parts.bytes, after: Offset(first - 1), at: entry.offset, entry.time)
   }
 
-  /// Topics that neither a current value nor a feature keeps, for whose name and time of the newest record `isExpired` is true. Each call examines
-  /// up to `limit` topics, and continues where the last one stopped.
-  public mutating func expiredTopics(examining limit: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool) -> [Bytes] {
+  /// Topics that neither a current value nor a feature keeps, for whose name and time of the newest record `isExpired`
+  /// is true. Each call examines up to `limit` topics, and continues where the last one stopped.
+  public mutating func expiredTopics(examining limit: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool)
+    -> [Bytes]
+  {
     var found: [Bytes] = []
     for _ in 0..<min(limit, topics.count) {
       searchIndex = (searchIndex + 1) % topics.count
-      if hasExpired(topicAt: searchIndex, isExpired) { topics.withTopic(at: searchIndex) { found.append(Bytes(copying: $0)) } }
+      if hasExpired(topicAt: searchIndex, isExpired) {
+        topics.withTopic(at: searchIndex) { found.append(Bytes(copying: $0)) }
+      }
     }
     return found
   }
 
-  /// The messages of the topics that `expiredTopics` would find. With more than `limit` topics, it is estimated from a sample, and never 0.
-  public func messagesOfExpiredTopics(examining limit: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool) -> UInt64 {
+  /// The messages of the topics that `expiredTopics` would find. With more than `limit` topics, it is estimated from a
+  /// sample, and never 0.
+  public func messagesOfExpiredTopics(examining limit: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool)
+    -> UInt64
+  {
     let step = topics.count / limit + 1
     var count: UInt64 = 0
     for index in stride(from: 0, to: topics.count, by: step) where hasExpired(topicAt: index, isExpired) {
@@ -142,7 +156,8 @@ public struct ShardState {
 
   private func hasExpired(topicAt index: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool) -> Bool {
     let head = topics.head(at: index)
-    return head.retained == 0 && topics.withTopic(at: index) { isExpired($0, head.time) && tables.ofTopics?.keeps($0) != true }
+    return head.retained == 0
+      && topics.withTopic(at: index) { isExpired($0, head.time) && tables.ofTopics?.keeps($0) != true }
   }
 
   /// The end of a topic, and the offset after which its messages begin.
@@ -160,7 +175,9 @@ public struct ShardState {
         topics.ownedBytes.release(OwnedBytes.deleted, before: first)
         topics.accounts.releaseDeposits(before: first)
         tables.ofTopics?.forget(before: first) { [topics] in topics.newest($0) }
-        visibility.forget(before: first) { [topics, tables] in topics.newest($0) >= first || tables.ofTopics?.hasRow(for: $0) == true }
+        visibility.forget(before: first) { [topics, tables] in
+          topics.newest($0) >= first || tables.ofTopics?.hasRow(for: $0) == true
+        }
       }
       sweepAt = topics.forget(
         before: first, at: time, from: sweepAt, limit: ShardCommand.topicsPerSweep, newest: &forgottenUpTo)
@@ -168,7 +185,9 @@ public struct ShardState {
     case .eraseDeleted(let offset, let bytes):
       deletions.allowErasing(upTo: min(offset, applied), bytes: bytes, at: time)
       topics.ownedBytes.release(OwnedBytes.deleted, before: min(offset, applied).next)
-      visibility.hideNames(deletedUpTo: offset) { [topics, tables] in topics.newest($0) > .zero || tables.ofTopics?.hasRow(for: $0) == true }
+      visibility.hideNames(deletedUpTo: offset) { [topics, tables] in
+        topics.newest($0) > .zero || tables.ofTopics?.hasRow(for: $0) == true
+      }
       return .success(())
     case .removeOwned(let selection):
       return .success(remove(selection))
@@ -195,8 +214,8 @@ public struct ShardState {
     nonMessages.count(after: from, upTo: to) != to.value - from.value
   }
 
-  /// The number of messages after `from` and up to `to` that match `filters`, whether or not they have expired. Nil if it is unknown:
-  /// offsets identify the messages only if the filters match every topic of the shard.
+  /// The number of messages after `from` and up to `to` that match `filters`, whether or not they have expired. Nil if
+  /// it is unknown: offsets identify the messages only if the filters match every topic of the shard.
   public func messages(matching filters: [Filter], after from: Offset, upTo to: Offset) -> UInt64? {
     guard let others = nonMessages.count(after: from, upTo: to), topics.areAllMatched(by: filters) else { return nil }
     if mayHaveForgotten(after: from), !filters.contains(where: \.isEverything) { return nil }
@@ -206,7 +225,8 @@ public struct ShardState {
   /// At most this many entries after `from` and up to `to` are messages.
   public func mostMessages(after from: Offset, upTo to: Offset) -> UInt64 {
     guard from < to else { return 0 }
-    return min(messages, to.value - from.value - (nonMessages.count(after: max(from, nonMessages.knownAfter), upTo: to) ?? 0))
+    return min(
+      messages, to.value - from.value - (nonMessages.count(after: max(from, nonMessages.knownAfter), upTo: to) ?? 0))
   }
 
   /// Whether `forgetTopics` has started a pass over the topics and not finished it.

@@ -11,7 +11,8 @@ public struct SnapshotDecoder: ~Copyable {
   private var hasHeader = false
   private var hasEnded = false
 
-  /// The tables must be empty. Without any, the data of features is skipped, and the state is only good for reading messages.
+  /// The tables must be empty. Without any, the data of features is skipped, and the state is only good for reading
+  /// messages.
   public init(tables: FeatureTables?) {
     state = ShardState(tables: tables ?? FeatureTables())
     skipsFeatures = tables == nil
@@ -40,10 +41,14 @@ public struct SnapshotDecoder: ~Copyable {
     while bytes.count - at >= SnapshotFormat.itemHeaderSize {
       let number = bytes[at]
       let length = Int(UInt32(littleEndian: bytes.loadUnaligned(fromByteOffset: at + 1, as: UInt32.self)))
-      guard length <= SnapshotFormat.maximumItemLength else { throw .malformedSnapshot("item too long: \(length) bytes") }
+      guard length <= SnapshotFormat.maximumItemLength else {
+        throw .malformedSnapshot("item too long: \(length) bytes")
+      }
       guard bytes.count - at - SnapshotFormat.itemHeaderSize >= length else { return at }
       guard !hasEnded else { throw .malformedSnapshot("data after the end") }
-      guard let tag = SnapshotFormat.Tag(rawValue: number) else { throw .malformedSnapshot("unknown kind of item: \(number)") }
+      guard let tag = SnapshotFormat.Tag(rawValue: number) else {
+        throw .malformedSnapshot("unknown kind of item: \(number)")
+      }
       guard hasHeader || tag == .header else { throw .malformedSnapshot("missing header") }
       let start = at + SnapshotFormat.itemHeaderSize
       let item = UnsafeRawBufferPointer(rebasing: bytes[start..<start + length])
@@ -79,9 +84,13 @@ public struct SnapshotDecoder: ~Copyable {
     case .nonMessages:
       let knownAfter = Offset(try reader.u64())
       let count = Int(try reader.u32())
-      guard count < NonMessageEntries.keptRuns * 2 else { throw ShardStateError.malformedSnapshot("too many runs of non-message entries: \(count)") }
+      guard count < NonMessageEntries.keptRuns * 2 else {
+        throw ShardStateError.malformedSnapshot("too many runs of non-message entries: \(count)")
+      }
       var runs: [NonMessageEntries.Run] = []
-      for _ in 0..<count { runs.append(NonMessageEntries.Run(first: Offset(try reader.u64()), last: Offset(try reader.u64()))) }
+      for _ in 0..<count {
+        runs.append(NonMessageEntries.Run(first: Offset(try reader.u64()), last: Offset(try reader.u64())))
+      }
       guard runs.last.map({ $0.last <= state.applied }) ?? (knownAfter <= state.applied),
         let plain = NonMessageEntries(runs: runs, knownAfter: knownAfter)
       else {
@@ -94,10 +103,13 @@ public struct SnapshotDecoder: ~Copyable {
       state.settings = try ClusterSettings(decoding: reader.copiedField())
     case .closed:
       let topic = try reader.copiedField()
-      guard topic.withUnsafeBytes({ state.topics.restoreClosed($0) }) else { throw ShardStateError.malformedSnapshot("invalid closed topic") }
+      guard topic.withUnsafeBytes({ state.topics.restoreClosed($0) }) else {
+        throw ShardStateError.malformedSnapshot("invalid closed topic")
+      }
     case .owned:
       let topic = try reader.copiedField()
-      let run = OwnedBytes.Run(owner: try reader.copiedField(), last: Offset(try reader.u64()), bytes: Int(clamping: try reader.u64()))
+      let run = OwnedBytes.Run(
+        owner: try reader.copiedField(), last: Offset(try reader.u64()), bytes: Int(clamping: try reader.u64()))
       guard run.bytes < Int.max / 2 - (run.owner.withUnsafeBytes { state.topics.ownedBytes.totals[$0] } ?? 0) else {
         throw ShardStateError.malformedSnapshot("invalid bytes of an owner")
       }
@@ -112,7 +124,9 @@ public struct SnapshotDecoder: ~Copyable {
       state.visibility.requests = try IncompleteRequests(&reader, applied: state.applied)
     case .hidden:
       let key = try reader.copiedField()
-      guard state.visibility.hidden.restore(key, start: Offset(try reader.u64())) else { throw ShardStateError.malformedSnapshot("invalid digest") }
+      guard state.visibility.hidden.restore(key, start: Offset(try reader.u64())) else {
+        throw ShardStateError.malformedSnapshot("invalid digest")
+      }
     case .lease:
       let topic = try reader.copiedField()
       var entry = LeaseTable.Entry(lease: Lease(milliseconds: try reader.u32()), renewed: try reader.time())
@@ -128,7 +142,8 @@ public struct SnapshotDecoder: ~Copyable {
       owner.withUnsafeBytes { state.topics.accounts.deposit(bytes, of: $0, at: offset) }
     case .deletions:
       let waiting = Deletions.Waiting(
-        first: Offset(try reader.u64()), last: Offset(try reader.u64()), bytes: try reader.u64(), since: try reader.time())
+        first: Offset(try reader.u64()), last: Offset(try reader.u64()), bytes: try reader.u64(),
+        since: try reader.time())
       let first = Offset(try reader.u64())
       let last = Offset(try reader.u64())
       guard waiting.first <= waiting.last, first <= last, max(waiting.last, last) <= state.applied else {
@@ -142,7 +157,8 @@ public struct SnapshotDecoder: ~Copyable {
       let use = IdempotencyKeys.Use(offset: Offset(try reader.u64()), time: try reader.time())
       name.withUnsafeBytes { state.keys.restore($0, use) }
     case .forgotten:
-      state.keys.edges.note(RetryKeys.Forgotten(edge: try reader.u64(), number: try reader.u64(), time: try reader.time()))
+      state.keys.edges.note(
+        RetryKeys.Forgotten(edge: try reader.u64(), number: try reader.u64(), time: try reader.time()))
     case .feature:
       let feature = FeatureTag(try reader.u8())
       let item = try reader.skip(reader.remaining)
@@ -174,13 +190,16 @@ public struct SnapshotDecoder: ~Copyable {
     if !reader.isAtEnd {
       let record = Bytes(copying: reader.bytes.extracting(try reader.skip(reader.remaining)))
       let isMessage = record.withUnsafeBytes { memory in
-        RecordView.check(memory) == .valid(length: memory.count) && RecordView(trusting: memory.baseAddress.unsafelyUnwrapped).kind == .record
+        RecordView.check(memory) == .valid(length: memory.count)
+          && RecordView(trusting: memory.baseAddress.unsafelyUnwrapped).kind == .record
       }
       guard isMessage else { throw ShardStateError.malformedSnapshot("invalid current value") }
       retained = record
     }
     let isNew = reader.bytes.extracting(topic).withUnsafeBytes { name in
-      state.topics.restore(name, TopicHeads.Head(newest: newest, time: time, count: count, bytes: bytes), creator: creator, retained: retained)
+      state.topics.restore(
+        name, TopicHeads.Head(newest: newest, time: time, count: count, bytes: bytes), creator: creator,
+        retained: retained)
     }
     guard isNew else { throw ShardStateError.malformedSnapshot("duplicate topic") }
   }

@@ -2,7 +2,8 @@ public import Core
 internal import FeatureKit
 internal import Feeds
 
-/// Encodes a state as a snapshot, a limited amount per turn. The encoder works on a copy, so the shard continues in the meantime.
+/// Encodes a state as a snapshot, a limited amount per turn. The encoder works on a copy, so the shard continues in the
+/// meantime.
 public struct SnapshotEncoder {
   private enum Section {
     case header
@@ -111,7 +112,8 @@ public struct SnapshotEncoder {
           continue
         }
         if item < features[table].count { write(features[table].item(item), of: features[table].tag, into: &buffer) }
-        section = item < features[table].count ? .features(table: table, item: item + 1) : .features(table: table + 1, item: 0)
+        section =
+          item < features[table].count ? .features(table: table, item: item + 1) : .features(table: table + 1, item: 0)
       case .done:
         return true
       }
@@ -145,7 +147,9 @@ public struct SnapshotEncoder {
     guard deletions != Deletions() else { return }
     SnapshotEncoder.writeItem(.deletions, into: &buffer) { buffer in
       let waiting = deletions.waiting
-      for number in [waiting?.first.value ?? 0, waiting?.last.value ?? 0, waiting?.bytes ?? 0] { buffer.append(littleEndian: number) }
+      for number in [waiting?.first.value ?? 0, waiting?.last.value ?? 0, waiting?.bytes ?? 0] {
+        buffer.append(littleEndian: number)
+      }
       buffer.append(littleEndian: waiting?.since.milliseconds ?? 0)
       buffer.append(littleEndian: deletions.erasable?.lowerBound.value ?? 0)
       buffer.append(littleEndian: deletions.erasable?.upperBound.value ?? 0)
@@ -164,9 +168,13 @@ public struct SnapshotEncoder {
       buffer.append(littleEndian: head.time.milliseconds)
       if let retained = state.topics.retainedValue(at: index) { buffer.append(retained) }
     }
-    if !state.topics.ownedBytes.runs.isEmpty { state.topics.withTopic(at: index) { writeOwnedBytes(of: $0, into: &buffer) } }
+    if !state.topics.ownedBytes.runs.isEmpty {
+      state.topics.withTopic(at: index) { writeOwnedBytes(of: $0, into: &buffer) }
+    }
     guard head.isClosed else { return }
-    SnapshotEncoder.writeItem(.closed, into: &buffer) { buffer in state.topics.withTopic(at: index) { buffer.append(field: $0) } }
+    SnapshotEncoder.writeItem(.closed, into: &buffer) { buffer in
+      state.topics.withTopic(at: index) { buffer.append(field: $0) }
+    }
   }
 
   private func write(_ deposit: OwnerAccounts.Deposit, into buffer: inout ByteBuffer) {
@@ -218,7 +226,9 @@ public struct SnapshotEncoder {
     }
   }
 
-  private static func writeItem(_ tag: SnapshotFormat.Tag, into buffer: inout ByteBuffer, _ body: (inout ByteBuffer) -> Void) {
+  private static func writeItem(
+    _ tag: SnapshotFormat.Tag, into buffer: inout ByteBuffer, _ body: (inout ByteBuffer) -> Void
+  ) {
     let start = buffer.count
     buffer.append(tag.rawValue)
     buffer.append(littleEndian: UInt32(0))

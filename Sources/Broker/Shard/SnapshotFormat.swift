@@ -1,6 +1,7 @@
 internal import Core
 
-/// The format of a snapshot: a sequence of items, each `u8 tag, u32 length, body`, so that it can be written and read in parts.
+/// The format of a snapshot: a sequence of items, each `u8 tag, u32 length, body`, so that it can be written and read
+/// in parts.
 ///
 /// ```
 /// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweep, u64 forgotten, u64 memory

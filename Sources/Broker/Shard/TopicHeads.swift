@@ -2,7 +2,8 @@ public import Core
 public import FeatureKit
 internal import Feeds
 
-/// What a shard stores for each topic: the newest offset and its time, the number, size and rate of its messages, the current value, and whether it is closed.
+/// What a shard stores for each topic: the newest offset and its time, the number, size and rate of its messages, the
+/// current value, and whether it is closed.
 public struct TopicHeads {
   public struct Head {
     public internal(set) var newest: Offset
@@ -53,7 +54,8 @@ public struct TopicHeads {
       var head = self
       head.advance(to: now)
       let period: Int64 = 1 << Head.periodBits
-      return (UInt64(head.recent.current) + UInt64(head.recent.previous)) * 1_000_000 / UInt64(period + now.milliseconds & (period - 1))
+      return (UInt64(head.recent.current) + UInt64(head.recent.previous)) * 1_000_000
+        / UInt64(period + now.milliseconds & (period - 1))
     }
 
     mutating func add(_ parts: IncompleteRequests.Parts, at now: WallTime) {
@@ -77,7 +79,8 @@ public struct TopicHeads {
   var accounts = OwnerAccounts()
   /// Empty unless the shard limits the bytes of owners.
   var ownedBytes = OwnedBytes()
-  /// The number of current values with a time to live, and the index in `retained` that was examined last for an expired one.
+  /// The number of current values with a time to live, and the index in `retained` that was examined last for an
+  /// expired one.
   private var expiringCount = 0
   private var expiryIndex = 0
   /// The size of all names.
@@ -117,7 +120,8 @@ public struct TopicHeads {
     summary.rate = head.rate(at: now)
     summary.updated = head.time
     summary.isClosed = head.isClosed
-    summary.hasValue = head.retained != 0 && (expiringCount == 0 || !retained[Int(head.retained) - 1].recordView.isExpired(at: now))
+    summary.hasValue =
+      head.retained != 0 && (expiringCount == 0 || !retained[Int(head.retained) - 1].recordView.isExpired(at: now))
     return summary
   }
 
@@ -136,11 +140,14 @@ public struct TopicHeads {
   public func isClosed(_ topic: UnsafeRawBufferPointer) -> Bool { closedCount > 0 && table[topic]?.isClosed == true }
 
   /// Whether the filter names a single topic, and this topic is closed.
-  public func isClosed(_ filter: Filter) -> Bool { closedCount > 0 && !filter.hasWildcard && filter.bytes.withUnsafeBytes { isClosed($0) } }
+  public func isClosed(_ filter: Filter) -> Bool {
+    closedCount > 0 && !filter.hasWildcard && filter.bytes.withUnsafeBytes { isClosed($0) }
+  }
 
   public func areClosed(_ filters: [Filter]) -> Bool { closedCount > 0 && filters.allSatisfy { isClosed($0) } }
 
-  /// The first record that has closed one of these topics without becoming its current value. Nil unless all of them are closed.
+  /// The first record that has closed one of these topics without becoming its current value. Nil unless all of them
+  /// are closed.
   public func firstEnding(of filters: [Filter], after offset: Offset) -> Offset? {
     guard areClosed(filters) else { return nil }
     let endings = filters.compactMap { filter in
@@ -172,7 +179,8 @@ public struct TopicHeads {
     table[at: index].add(parts, at: record.time)
   }
 
-  /// Returns the index of the topic of a record that is applied next. A new topic belongs to `creator`, or else to the owner of the record.
+  /// Returns the index of the topic of a record that is applied next. A new topic belongs to `creator`, or else to the
+  /// owner of the record.
   @inline(__always) mutating func insertTopic(of record: RecordView, creator: UnsafeRawBufferPointer? = nil) -> Int {
     let (index, isNew) = table.insert(record.topic, default: Head(newest: .zero, time: record.time, count: 0, bytes: 0))
     if isNew { register(record.topic, at: index, creator: creator ?? record.owner) }
@@ -205,7 +213,9 @@ public struct TopicHeads {
     remove(topic, at: index)
   }
 
-  mutating func dropValue(of topic: UnsafeRawBufferPointer) { if let index = table.index(of: topic) { dropRetained(at: index) } }
+  mutating func dropValue(of topic: UnsafeRawBufferPointer) {
+    if let index = table.index(of: topic) { dropRetained(at: index) }
+  }
 
   /// Restores a topic from a snapshot. Returns false if the topic exists already.
   mutating func restore(_ topic: UnsafeRawBufferPointer, _ head: Head, creator: Bytes, retained: Bytes?) -> Bool {
@@ -230,7 +240,9 @@ public struct TopicHeads {
   private mutating func setRetained(_ record: Bytes, at index: Int) {
     dropRetained(at: index)
     retainedBytes += record.count
-    withExtendedLifetime(record) { _ = accounts.charge(Self.memory(ofValue: record.count), to: record.recordView.owner) }
+    withExtendedLifetime(record) {
+      _ = accounts.charge(Self.memory(ofValue: record.count), to: record.recordView.owner)
+    }
     if record.recordView.timeToLiveMilliseconds > 0 { expiringCount += 1 }
     if let free = freeRetained.popLast() {
       retained[Int(free)] = record
@@ -264,9 +276,11 @@ public struct TopicHeads {
     return false
   }
 
-  /// Removes the current values that have expired at `now`, and topics that have neither a message at or after `first` nor a current value.
-  /// Examines up to `limit` topics, from the index `start` on. Returns the index for the next call, or 0 at the end.
-  mutating func forget(before first: Offset, at now: WallTime, from start: Int, limit: Int, newest: inout Offset) -> Int {
+  /// Removes the current values that have expired at `now`, and topics that have neither a message at or after `first`
+  /// nor a current value. Examines up to `limit` topics, from the index `start` on. Returns the index for the next
+  /// call, or 0 at the end.
+  mutating func forget(before first: Offset, at now: WallTime, from start: Int, limit: Int, newest: inout Offset) -> Int
+  {
     var index = start
     var examined = 0
     while index < table.count, examined < limit {
@@ -301,19 +315,23 @@ extension TopicHeads {
   func areAllMatched(by filters: [Filter]) -> Bool {
     if filters.contains(where: \.isEverything) { return true }
     var set = FilterSet(filters)
-    return (0..<table.count).allSatisfy { index in set.steps < Self.stepsPerGuess && table.withKey(at: index) { set.matches($0) } }
+    return (0..<table.count).allSatisfy { index in
+      set.steps < Self.stepsPerGuess && table.withKey(at: index) { set.matches($0) }
+    }
   }
 
-  /// The newest offset of every topic that matches `filters` and has messages after `offset`, the highest first. Nil if there are more than `most`
-  /// such topics, or if it is too much work to find them.
-  public func newest(matching filters: [Filter], after offset: Offset, atMost most: Int, steps: inout Int) -> [Offset]? {
+  /// The newest offset of every topic that matches `filters` and has messages after `offset`, the highest first. Nil if
+  /// there are more than `most` such topics, or if it is too much work to find them.
+  public func newest(matching filters: [Filter], after offset: Offset, atMost most: Int, steps: inout Int) -> [Offset]?
+  {
     var search = TopicSearch(for: .heads(atMost: most), matching: filters, after: offset)
     let isComplete = search.advance(in: self, by: Self.stepsPerGuess)
     steps += search.steps
     return isComplete && !search.hasMore && search.page.items.count <= most ? search.heads : nil
   }
 
-  /// The current values that match any of `filters` and have not expired at `now`, in order of offset. Not for a node, which works in steps.
+  /// The current values that match any of `filters` and have not expired at `now`, in order of offset. Not for a node,
+  /// which works in steps.
   public func currentValues(matching filters: [Filter], at now: WallTime) -> [Bytes] {
     var search = TopicSearch(for: .values(at: now, maximumBytes: .max), matching: filters)
     _ = search.advance(in: self)

@@ -1,10 +1,11 @@
 public import Core
 internal import FeatureKit
 
-/// Finds one page of the topics that match some filters. Clients choose the filters and create the topics, so it works in steps.
+/// Finds one page of the topics that match some filters. Clients choose the filters and create the topics, so it works
+/// in steps.
 ///
-/// The topics may change between two steps. The search goes from the last index to the first, and a removal moves the last topic to a lower index.
-/// So a topic can be visited twice, but it cannot be missed.
+/// The topics may change between two steps. The search goes from the last index to the first, and a removal moves the
+/// last topic to a lower index. So a topic can be visited twice, but it cannot be missed.
 public struct TopicSearch {
   public enum Goal {
     /// The current values that have not expired at this time, the oldest first.
@@ -37,11 +38,14 @@ public struct TopicSearch {
   public init(for goal: Goal, matching filters: [Filter], after: Offset = .zero, upTo: Offset = Offset(.max)) {
     self.goal = goal
     self.filters = FilterSet(filters)
-    patterns = self.filters.isExact || filters.count > Self.mostPatterns ? [] : filters.map { $0.bytes.withUnsafeBytes(TopicSignature.Pattern.init) }
+    patterns =
+      self.filters.isExact || filters.count > Self.mostPatterns
+      ? [] : filters.map { $0.bytes.withUnsafeBytes(TopicSignature.Pattern.init) }
     let first = after.value == .max ? .max : after.value + 1
     page =
       switch goal {
-      case .values(_, let bytes), .names(let bytes): TopicPage(lowestRank: first, highestRank: upTo.value, capacity: bytes)
+      case .values(_, let bytes), .names(let bytes):
+        TopicPage(lowestRank: first, highestRank: upTo.value, capacity: bytes)
       case .heads(let count): TopicPage(lowestRank: ~upTo.value, highestRank: ~first, capacity: count)
       }
   }
@@ -54,11 +58,14 @@ public struct TopicSearch {
   public var heads: [Offset] { page.items.map { Offset(~$0.rank) } }
 
   /// Whether `advance` completes a search with these filters in its first call.
-  public static func needsOneStep(_ filters: [Filter]) -> Bool { filters.count <= stride && !filters.contains(where: \.hasWildcard) }
+  public static func needsOneStep(_ filters: [Filter]) -> Bool {
+    filters.count <= stride && !filters.contains(where: \.hasWildcard)
+  }
 
   /// Continues for about this many steps. Returns whether the search is complete.
   public mutating func advance(in topics: TopicHeads, by allowed: Int = .max) -> Bool {
-    remaining = visit(below: min(remaining, filters.isExact ? filters.filters.count : topics.count), by: allowed) { search, part in
+    remaining = visit(below: min(remaining, filters.isExact ? filters.filters.count : topics.count), by: allowed) {
+      search, part in
       if search.filters.isExact { search.lookUp(part, in: topics) } else { search.visit(part, in: topics) }
     }
     if remaining == 0 { page.trim() }
@@ -70,7 +77,9 @@ public struct TopicSearch {
     remainingRows = visit(below: min(remainingRows, table.rowCount), by: allowed) { search, part in
       search.ownSteps += part.count
       table.forEachKept(in: part) { name, offset in
-        if search.page.wants(offset.value), topics.newest(name) == .zero, search.filters.matches(name) { search.add(name: name, offset.value) }
+        if search.page.wants(offset.value), topics.newest(name) == .zero, search.filters.matches(name) {
+          search.add(name: name, offset.value)
+        }
       }
     }
     if remainingRows == 0 { page.trim() }
@@ -92,7 +101,9 @@ public struct TopicSearch {
   private mutating func lookUp(_ indices: Range<Int>, in topics: TopicHeads) {
     ownSteps += indices.count
     for filter in filters.filters[indices] {
-      if let index = filter.bytes.withUnsafeBytes(topics.index(of:)), let rank = wantedRank(at: index, in: topics) { add(index, rank, in: topics) }
+      if let index = filter.bytes.withUnsafeBytes(topics.index(of:)), let rank = wantedRank(at: index, in: topics) {
+        add(index, rank, in: topics)
+      }
     }
   }
 
@@ -103,7 +114,9 @@ public struct TopicSearch {
       guard patterns.isEmpty || patterns.contains(where: { $0.mayMatch(signature) }) else { continue }
       ownSteps += 1
       // Once a page is full, the offset alone rules out most topics, which is cheaper than matching.
-      guard let rank = wantedRank(at: index, in: topics), topics.withTopic(at: index, { filters.matches($0) }) else { continue }
+      guard let rank = wantedRank(at: index, in: topics), topics.withTopic(at: index, { filters.matches($0) }) else {
+        continue
+      }
       add(index, rank, in: topics)
     }
   }
@@ -113,7 +126,10 @@ public struct TopicSearch {
     switch goal {
     case .values(let now, _):
       guard let value = topics.retainedValue(at: index) else { return nil }
-      guard let offset = withExtendedLifetime(value, { value.recordView.isExpired(at: now) ? nil : value.recordView.offset }) else { return nil }
+      guard
+        let offset = withExtendedLifetime(
+          value, { value.recordView.isExpired(at: now) ? nil : value.recordView.offset })
+      else { return nil }
       rank = offset.value
     case .names: rank = topics.head(at: index).newest.value
     case .heads: rank = ~topics.head(at: index).newest.value
@@ -124,7 +140,10 @@ public struct TopicSearch {
   private mutating func add(_ index: Int, _ rank: UInt64, in topics: TopicHeads) {
     ownSteps += Self.stepsPerItem
     switch goal {
-    case .values: if let value = topics.retainedValue(at: index) { page.add(TopicPage.Item(rank: rank, bytes: value, size: value.count)) }
+    case .values:
+      if let value = topics.retainedValue(at: index) {
+        page.add(TopicPage.Item(rank: rank, bytes: value, size: value.count))
+      }
     case .names: topics.withTopic(at: index) { add(name: $0, rank) }
     case .heads: page.add(TopicPage.Item(rank: rank, bytes: Bytes(), size: 1))
     }

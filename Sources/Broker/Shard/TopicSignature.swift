@@ -2,8 +2,9 @@ internal import Core
 
 /// Ten bits of the hash of each of a topic's first six levels.
 ///
-/// A search with wildcards compares these numbers, which are next to each other in memory, and examines only the few topics that can match.
-/// A tree of all topics would cost memory for each level and time for each new topic, and would not help if a filter begins with `+`.
+/// A search with wildcards compares these numbers, which are next to each other in memory, and examines only the few
+/// topics that can match. A tree of all topics would cost memory for each level and time for each new topic, and would
+/// not help if a filter begins with `+`.
 struct TopicSignature {
   private static var bitsPerLevel: Int { 10 }
   private static var levelCount: Int { 6 }

@@ -29,7 +29,8 @@ public struct GossipAddress: Hashable, Sendable, CustomStringConvertible {
       return "\(ipv4 >> 24).\(ipv4 >> 16 & 255).\(ipv4 >> 8 & 255).\(ipv4 & 255):\(port)"
     }
     let shifts: [UInt64] = [48, 32, 16, 0]
-    let groups = [high, low].flatMap { half in shifts.map { String(UInt16(truncatingIfNeeded: half >> $0), radix: 16) } }
+    let groups = [high, low].flatMap { half in shifts.map { String(UInt16(truncatingIfNeeded: half >> $0), radix: 16) }
+    }
     return "[\(groups.joined(separator: ":"))]:\(port)"
   }
 }

@@ -32,7 +32,9 @@ extension MemberProfile {
     if let cluster { buffer.append(field: Tag.cluster.rawValue, number: cluster.value) }
     if bootstrapExpect != 0 { buffer.append(field: Tag.bootstrapExpect.rawValue, number: bootstrapExpect) }
     if isDraining { buffer.append(field: Tag.draining.rawValue, number: UInt8(1)) }
-    assert(buffer.count - start <= GossipLimits.profile, "the length limits of the texts allow a profile larger than the limit")
+    assert(
+      buffer.count - start <= GossipLimits.profile,
+      "the length limits of the texts allow a profile larger than the limit")
   }
 
   var encoded: Bytes {

@@ -1,7 +1,7 @@
 internal import Core
 
-/// The suspicion that a member has failed. The member is declared dead at `deadline` unless it refutes the suspicion. Each confirmation by another
-/// member brings the deadline closer (SWIM with Lifeguard).
+/// The suspicion that a member has failed. The member is declared dead at `deadline` unless it refutes the suspicion.
+/// Each confirmation by another member brings the deadline closer (SWIM with Lifeguard).
 struct Suspicion: Sendable {
   let since: Instant
   /// The members that have reported the suspicion. All but the first are confirmations.
@@ -21,7 +21,8 @@ struct Suspicion: Sendable {
     minimumTimeout = Double(settings.suspicionMultiplier) * scale * Double(settings.period.nanoseconds)
     // In a small cluster there may be fewer members than the wanted confirmations.
     wantedConfirmations = settings.usesLifeguard ? max(0, min(settings.suspicionConfirmations, members - 2)) : 0
-    maximumTimeout = wantedConfirmations > 0 ? minimumTimeout * Double(settings.suspicionMaximumMultiplier) : minimumTimeout
+    maximumTimeout =
+      wantedConfirmations > 0 ? minimumTimeout * Double(settings.suspicionMaximumMultiplier) : minimumTimeout
   }
 
   var deadline: Instant { since + timeout + pausedTime }
@@ -31,7 +32,8 @@ struct Suspicion: Sendable {
     guard wantedConfirmations > 0 else { return TimeSpan(nanoseconds: Int64(minimumTimeout.rounded())) }
     let confirmed = Double(reporters.count - 1)
     let share = Logarithm.natural(confirmed + 1) / Logarithm.natural(Double(wantedConfirmations) + 1)
-    return TimeSpan(nanoseconds: Int64(max(minimumTimeout, maximumTimeout - (maximumTimeout - minimumTimeout) * share).rounded()))
+    return TimeSpan(
+      nanoseconds: Int64(max(minimumTimeout, maximumTimeout - (maximumTimeout - minimumTimeout) * share).rounded()))
   }
 
   /// Adds a confirmation. Returns true if it shortens the timeout and should be forwarded to other members.

@@ -66,8 +66,8 @@ public final class GossipPort {
 
   /// Creates the port. `random` must return 32 new random bytes from the operating system on each call.
   public init(
-    node: GossipNode, secret: ClusterSecret, socket: any DatagramSocket, links: LinkPort, loop: any LoopControl, host: any GossipHost,
-    random: @escaping () -> [UInt8]
+    node: GossipNode, secret: ClusterSecret, socket: any DatagramSocket, links: LinkPort, loop: any LoopControl,
+    host: any GossipHost, random: @escaping () -> [UInt8]
   ) {
     self.node = node
     self.socket = socket
@@ -152,14 +152,22 @@ public final class GossipPort {
       return reportUndecryptable(error, from: sender)
     }
     let packet = Bytes(copying: opened.bytes)
-    withNode { node, now, output in node.receive(packet: packet.bytes, from: GossipAddress(sender), at: now, into: &output) }
-    if node.counters.refusedCluster != before { reportForeignCluster(sender) } else { meetIfUnknown(GossipAddress(sender)) }
+    withNode { node, now, output in
+      node.receive(packet: packet.bytes, from: GossipAddress(sender), at: now, into: &output)
+    }
+    if node.counters.refusedCluster != before {
+      reportForeignCluster(sender)
+    } else {
+      meetIfUnknown(GossipAddress(sender))
+    }
   }
 
-  /// Exchanges states with the sender of a packet if no live member has its address. Otherwise a node that has missed the few rumours about a new or
-  /// returning member would learn of it only with its next regular exchange.
+  /// Exchanges states with the sender of a packet if no live member has its address. Otherwise a node that has missed
+  /// the few rumours about a new or returning member would learn of it only with its next regular exchange.
   private func meetIfUnknown(_ sender: GossipAddress) {
-    guard loop.now >= nextMeetingAt, !members.contains(where: { $0.status.isLive && $0.address == sender }) else { return }
+    guard loop.now >= nextMeetingAt, !members.contains(where: { $0.status.isLive && $0.address == sender }) else {
+      return
+    }
     nextMeetingAt = loop.now + Self.meetingInterval
     withNode { node, now, output in node.join([sender], at: now, into: &output) }
   }
@@ -177,7 +185,8 @@ public final class GossipPort {
         + "If the sender belongs to this cluster, give it the same --cluster-secret-file. Otherwise remove this node from the sender's --join."
     case .forged:
       portCounters.forged += 1
-      reason = "They could not be authenticated. They were changed in transit, or the sender does not have the cluster secret."
+      reason =
+        "They could not be authenticated. They were changed in transit, or the sender does not have the cluster secret."
     }
     report(.undecryptableGossip, sender.anyPort, nil, "Dropped datagrams from \(sender). \(reason)")
   }
@@ -185,7 +194,8 @@ public final class GossipPort {
   private func reportForeignCluster(_ sender: SocketAddress) {
     report(
       .foreignGossip, sender.anyPort, nil,
-      "\(sender) belongs to another cluster with the same secret. Give each cluster its own secret, and check --join on both nodes.")
+      "\(sender) belongs to another cluster with the same secret. Give each cluster its own secret, and check --join on both nodes."
+    )
   }
 
   // MARK: Output of the gossip node
@@ -242,7 +252,9 @@ public final class GossipPort {
     timerAt = next
   }
 
-  private func report(_ kind: LinkIssue.Kind, _ address: SocketAddress, _ member: NodeID?, _ text: @autoclosure () -> String) {
+  private func report(
+    _ kind: LinkIssue.Kind, _ address: SocketAddress, _ member: NodeID?, _ text: @autoclosure () -> String
+  ) {
     guard throttle.shouldReport(kind, address, at: loop.now) else { return }
     host.reportIssue(LinkIssue(kind: kind, address: address, node: member, text: text()))
   }
@@ -254,7 +266,8 @@ extension GossipPort: GossipRequestHandler {
     if UInt32(truncatingIfNeeded: ticket >> 32) == ticketPrefix, let pending = pendingRequests[token] {
       report(
         .ownJoinAddress, pending.address, node.id,
-        "The --join address \(pending.address) belongs to this node itself. This does no harm if all nodes use the same list. Otherwise remove it.")
+        "The --join address \(pending.address) belongs to this node itself. This does no harm if all nodes use the same list. Otherwise remove it."
+      )
       return nil
     }
     let before = node.counters.refusedCluster

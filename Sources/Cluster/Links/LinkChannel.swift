@@ -22,7 +22,8 @@ struct LinkChannel: ~Copyable {
     try queues[Int(message.lane.rawValue)].append(message, limit: limit)
   }
 
-  /// Appends a frame with the next piece. Urgent has priority over live, and live over bulk. Returns false if nothing waits.
+  /// Appends a frame with the next piece. Urgent has priority over live, and live over bulk. Returns false if nothing
+  /// waits.
   mutating func writeNextFrame(into buffer: inout ByteBuffer) -> Bool {
     guard let lane = nextLane() else { return false }
     queues[Int(lane.rawValue)].consume(atMost: LinkBounds.frameBytes) { (piece: RawSpan) in

@@ -63,7 +63,8 @@ struct IssueThrottle: Sendable {
     if let last = lastReported[key], now - last < period { return false }
     if lastReported.count >= LinkBounds.rememberedIssues {
       lastReported = lastReported.filter { now - $0.value < period }
-      // More different problems than this within one period are probably an attack, and the log has enough entries about it.
+      // More different problems than this within one period are probably an attack, and the log has enough entries
+      // about it.
       if lastReported.count >= LinkBounds.rememberedIssues { return false }
     }
     lastReported[key] = now

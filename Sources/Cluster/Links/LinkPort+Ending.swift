@@ -39,7 +39,8 @@ extension LinkPort {
 
   private func handleHandshakeTimeout(_ connection: LinkConnection) {
     if connection.isAccepted { counts.unidentifiedDropped += 1 }
-    let problem = connection.phase == .handshake ? "did not prove that it belongs to the cluster" : "did not identify itself"
+    let problem =
+      connection.phase == .handshake ? "did not prove that it belongs to the cluster" : "did not identify itself"
     report(
       .handshakeTimeout, connection,
       connection.isAccepted
@@ -75,7 +76,8 @@ extension LinkPort {
   /// Handles the reason for which the other side ends the link.
   func handlePeerDisconnect(_ disconnect: NodeDisconnect, on connection: LinkConnection) {
     counts.wireFromPeers.count(disconnect.reason)
-    report(.disconnectedByPeer(disconnect.reason), connection, "Link ended by \(describe(connection)): \(disconnect.text)")
+    report(
+      .disconnectedByPeer(disconnect.reason), connection, "Link ended by \(describe(connection)): \(disconnect.text)")
     detach(connection, disconnect.text, waitsLongest: !disconnect.reason.isTemporary)
     close(connection, disconnect.text)
   }
@@ -90,7 +92,9 @@ extension LinkPort {
     case .unreachable(let problem): handleUnreachable(connection, problem)
     case .refused(let problem):
       counts.handshakesRefused += 1
-      let direction = connection.isAccepted ? "Refused a connection from \(connection.address)" : "Cannot open a link to \(describe(connection))"
+      let direction =
+        connection.isAccepted
+        ? "Refused a connection from \(connection.address)" : "Cannot open a link to \(describe(connection))"
       report(.handshakeFailed, connection, "\(direction): \(problem).")
       // Closing with unread input would reset the connection, and the peer might not learn the reason.
       finish(connection, problem, waitsLongest: true)
@@ -106,7 +110,8 @@ extension LinkPort {
     report(
       .tooSlow, connection,
       "Closed the connection of \(describe(connection)), because it does not read its responses (\(connection.channel!.queuedBytes()) "
-        + "bytes were waiting). It resumes when it reconnects. The node is overloaded, or the network to it is too slow.")
+        + "bytes were waiting). It resumes when it reconnects. The node is overloaded, or the network to it is too slow."
+    )
     close(connection, "it does not read its responses")
   }
 

@@ -10,7 +10,8 @@ extension LinkPort {
   public func accepted(_ stream: any LinkStream, from address: SocketAddress) {
     counts.accepted += 1
     guard !isClosing else { return stream.close() }
-    if unidentified.count >= settings.maximumUnidentified, let oldest = unidentified.first.flatMap({ connections[$0] }) {
+    if unidentified.count >= settings.maximumUnidentified, let oldest = unidentified.first.flatMap({ connections[$0] })
+    {
       counts.unidentifiedDropped += 1
       report(
         .tooManyUnidentified, oldest,
@@ -28,8 +29,8 @@ extension LinkPort {
 
   // MARK: Opening links
 
-  /// Opens a link to this node and keeps it open. If the address has changed, the link moves to the new one. The name is
-  /// used to report problems.
+  /// Opens a link to this node and keeps it open. If the address has changed, the link moves to the new one. The name
+  /// is used to report problems.
   public func connect(to node: NodeID, at address: SocketAddress, name: String = "") {
     guard !isClosing else { return }
     if let key = dialByNode[node], let dial = dials[key] {
@@ -65,7 +66,9 @@ extension LinkPort {
   public func disconnect(from node: NodeID) {
     guard let key = dialByNode.removeValue(forKey: node), let dial = dials.remove(key) else { return }
     loop.cancel(dial.timer)
-    if let connection = dial.connection.flatMap({ connections[$0] }) { close(connection, "the link is no longer needed") }
+    if let connection = dial.connection.flatMap({ connections[$0] }) {
+      close(connection, "the link is no longer needed")
+    }
   }
 
   func openConnection(_ dial: Dial) {
@@ -114,14 +117,18 @@ extension LinkPort {
   private func addConnection(
     _ stream: any LinkStream, _ purpose: LinkConnection.Purpose, _ address: SocketAddress
   ) throws(LinkStreamError) -> LinkConnection {
-    let key = connections.insert { key in LinkConnection(key: key, stream: stream, purpose: purpose, address: address, now: now) }
+    let key = connections.insert { key in
+      LinkConnection(key: key, stream: stream, purpose: purpose, address: address, now: now)
+    }
     guard let connection = connections[key] else { preconditionFailure("the connection was just added") }
     do throws(LinkStreamError) {
       try stream.watch(PollToken(kind: Self.connectionKind, key))
     } catch {
       connections.remove(key)
       stream.close()
-      report(.socketError, connection, "The kernel cannot watch a socket of the cluster port, so a connection was closed: \(error).")
+      report(
+        .socketError, connection,
+        "The kernel cannot watch a socket of the cluster port, so a connection was closed: \(error).")
       throw error
     }
     setTimer(connection, after: settings.connectTimeout)
@@ -160,6 +167,7 @@ extension LinkPort {
 
   func setTimer(_ connection: LinkConnection, after span: TimeSpan) {
     loop.cancel(connection.timer)
-    connection.timer = loop.schedule(TimerKey(PollToken(kind: Self.connectionKind, connection.key).rawValue), at: now + span)
+    connection.timer = loop.schedule(
+      TimerKey(PollToken(kind: Self.connectionKind, connection.key).rawValue), at: now + span)
   }
 }

@@ -61,7 +61,9 @@ extension LinkPort {
     let taken: Int
     let messages: Bytes?
     do throws(WireError) {
-      guard let frame = try connection.channel!.readFrame(RawSpan(_unsafeBytes: inputBytes(from: at))) else { return nil }
+      guard let frame = try connection.channel!.readFrame(RawSpan(_unsafeBytes: inputBytes(from: at))) else {
+        return nil
+      }
       taken = frame.taken
       let limit = connection.phase == .linked ? settings.frameLimit : LinkBounds.firstMessageBytes
       messages = try connection.channel!.removeCompleteMessages(frame.lane, limit: limit)
@@ -76,7 +78,10 @@ extension LinkPort {
   private func dispatch(_ messages: Bytes, on connection: LinkConnection) {
     var at = 0
     while at < messages.count, !connection.isClosed, connection.phase != .finishing {
-      guard case .frame(let frame) = WireFrame.next(in: messages.bytes.extracting(at..<messages.count), limit: settings.maximumFrame) else {
+      guard
+        case .frame(let frame) = WireFrame.next(
+          in: messages.bytes.extracting(at..<messages.count), limit: settings.maximumFrame)
+      else {
         preconditionFailure("only complete messages are removed from a lane")
       }
       let message: NodeMessage
@@ -87,7 +92,11 @@ extension LinkPort {
       }
       at += frame.length
       counts.messagesReceived += 1
-      if connection.phase == .greeting { handleFirstMessage(connection, message) } else { received(message, on: connection) }
+      if connection.phase == .greeting {
+        handleFirstMessage(connection, message)
+      } else {
+        received(message, on: connection)
+      }
     }
   }
 
@@ -106,7 +115,8 @@ extension LinkPort {
       if span >= .zero, span <= settings.silenceLimit { connection.roundTrip = span }
     case .disconnect(let disconnect): handlePeerDisconnect(disconnect, on: connection)
     case .hello, .gossipRequest, .gossipReply: handleInvalidData(connection, .contradiction)
-    case .replica, .heartbeats, .request, .reply, .formation, .order, .statusRequest, .statusReply, .question, .settings:
+    case .replica, .heartbeats, .request, .reply, .formation, .order, .statusRequest, .statusReply, .question,
+      .settings:
       if let peer = connection.peer { host.received(message, from: peer) }
     }
   }
@@ -134,7 +144,9 @@ extension LinkPort {
       connection.isDetached = true
       close(connection, "answered")
       gossip?.handleAnswer(
-        ticket, reply.map { .success($0) } ?? .failure(GossipRequestError(text: "it belongs to another cluster, or refused the request")))
+        ticket,
+        reply.map { .success($0) }
+          ?? .failure(GossipRequestError(text: "it belongs to another cluster, or refused the request")))
     default: handleInvalidData(connection, .contradiction)
     }
   }

@@ -10,8 +10,9 @@ extension LinkPort {
       let connection = dial.connection.flatMap { connections[$0] }
       rows.append(
         LinkStatus(
-          node: dial.node, address: dial.address, dialled: true, state: state(of: connection), roundTrip: connection?.roundTrip,
-          queuedBytes: connection?.queuedBytes ?? 0, linkedSince: connection?.linkedSince, failures: dial.failures,
+          node: dial.node, address: dial.address, dialled: true, state: state(of: connection),
+          roundTrip: connection?.roundTrip, queuedBytes: connection?.queuedBytes ?? 0,
+          linkedSince: connection?.linkedSince, failures: dial.failures,
           problem: dial.problem))
     }
     for (node, key) in incoming {

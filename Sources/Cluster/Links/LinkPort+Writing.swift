@@ -37,7 +37,8 @@ extension LinkPort {
       }
       let count: Int
       do throws(LinkStreamError) {
-        count = try connection.stream.send(UnsafeRawBufferPointer(start: connection.outgoing.readPointer + connection.sent, count: connection.unsent))
+        count = try connection.stream.send(
+          UnsafeRawBufferPointer(start: connection.outgoing.readPointer + connection.sent, count: connection.unsent))
       } catch {
         handleStreamError(connection, error)
         return false

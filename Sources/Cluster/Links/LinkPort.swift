@@ -48,7 +48,10 @@ public final class LinkPort {
   var input = ByteBuffer(capacity: LinkBounds.readBytes)
 
   /// Creates the port. `seed` decides the delays of retries.
-  public init(settings: LinkSettings, network: any LinkNetwork, own: NodeHello, loop: any LoopControl, host: any LinkHost, seed: UInt64) {
+  public init(
+    settings: LinkSettings, network: any LinkNetwork, own: NodeHello, loop: any LoopControl, host: any LinkHost,
+    seed: UInt64
+  ) {
     self.settings = settings
     self.network = network
     self.loop = loop
@@ -91,7 +94,9 @@ public final class LinkPort {
 
   public func ready(_ token: PollToken, _ readiness: Readiness) {
     guard let connection = connections[token.slot] else { return }
-    do throws(LinkStreamError) { try connection.stream.handle(readiness) } catch { return handleStreamError(connection, error) }
+    do throws(LinkStreamError) { try connection.stream.handle(readiness) } catch {
+      return handleStreamError(connection, error)
+    }
     followStream(connection)
     guard connection.phase != .connecting else { return }
     if readiness.contains(.writable), connection.isBlocked {
@@ -140,8 +145,9 @@ public final class LinkPort {
 
   /// Sends an answer on the connection of the request. Returns false if it was not queued.
   ///
-  /// Readers can ask for more than any lane holds, so a page that finds no room becomes a refusal, and the peer asks again. If other answers
-  /// find no room, the peer does not read, and the connection is closed; the peer resumes when it reconnects.
+  /// Readers can ask for more than any lane holds, so a page that finds no room becomes a refusal, and the peer asks
+  /// again. If other answers find no room, the peer does not read, and the connection is closed; the peer resumes when
+  /// it reconnects.
   @discardableResult
   public func answer(_ message: NodeMessage, on id: ConnectionID) -> Bool {
     guard let connection = connections[id.key], connection.phase == .linked else { return false }
@@ -162,8 +168,9 @@ public final class LinkPort {
     return queued < limit / 4 || (queued < limit && !message.isUnstored)
   }
 
-  /// Sends a message with about this many bytes, unless it would take the last quarter of its lane. It is for what the peer can do without, such
-  /// as a page of the status, which must not close the connection. Returns whether it was queued.
+  /// Sends a message with about this many bytes, unless it would take the last quarter of its lane. It is for what the
+  /// peer can do without, such as a page of the status, which must not close the connection. Returns whether it was
+  /// queued.
   @discardableResult
   public func offer(_ message: NodeMessage, bytes: Int, on id: ConnectionID) -> Bool {
     guard let connection = connections[id.key], connection.phase == .linked else { return false }
@@ -176,7 +183,9 @@ public final class LinkPort {
 
   /// The open link that this node can `send` on, if it has one.
   public func link(to node: NodeID) -> ConnectionID? {
-    guard let key = dialByNode[node], let link = dials[key]?.connection, connections[link]?.phase == .linked else { return nil }
+    guard let key = dialByNode[node], let link = dials[key]?.connection, connections[link]?.phase == .linked else {
+      return nil
+    }
     return ConnectionID(key: link)
   }
 
@@ -208,7 +217,8 @@ public final class LinkPort {
   func report(_ kind: LinkIssue.Kind, _ connection: LinkConnection, _ text: @autoclosure () -> String) {
     guard throttle.shouldReport(kind, connection.issueAddress, at: now) else { return }
     host.reportIssue(
-      LinkIssue(kind: kind, address: connection.address, node: connection.hello?.node ?? connection.dial?.node, text: text()))
+      LinkIssue(
+        kind: kind, address: connection.address, node: connection.hello?.node ?? connection.dial?.node, text: text()))
   }
 
   /// Describes the node of a connection in log messages, by its name if that is known.

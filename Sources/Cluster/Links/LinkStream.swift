@@ -1,14 +1,16 @@
 public import Core
 public import Hosting
 
-/// Opens streams to the cluster ports of other nodes. The owner of a `LinkPort` listens, and passes incoming streams to `accepted`.
+/// Opens streams to the cluster ports of other nodes. The owner of a `LinkPort` listens, and passes incoming streams to
+/// `accepted`.
 public protocol LinkNetwork: AnyObject {
   func connect(to address: SocketAddress) throws(LinkStreamError) -> any LinkStream
   /// The stream for a socket that the cluster port has accepted.
   func accept(_ socket: FileDescriptor) -> any LinkStream
 }
 
-/// A stream of plain bytes to another node. It authenticates the peer and protects the bytes, so only members of the cluster can read or write them.
+/// A stream of plain bytes to another node. It authenticates the peer and protects the bytes, so only members of the
+/// cluster can read or write them.
 public protocol LinkStream: AnyObject {
   /// It can change in `handle` and in `receive`.
   var state: LinkStreamState { get }
@@ -16,8 +18,8 @@ public protocol LinkStream: AnyObject {
   func watch(_ token: PollToken) throws(LinkStreamError)
   /// Call this first for each event.
   func handle(_ readiness: Readiness) throws(LinkStreamError)
-  /// Appends the bytes that have arrived, which can be none, or somewhat more than `limit`. Returns false if the next ones will cause an event.
-  /// After an error, further calls discard the input until the peer closes the stream.
+  /// Appends the bytes that have arrived, which can be none, or somewhat more than `limit`. Returns false if the next
+  /// ones will cause an event. After an error, further calls discard the input until the peer closes the stream.
   func receive(into buffer: inout ByteBuffer, limit: Int) throws(LinkStreamError) -> Bool
   /// Returns how many bytes the open stream has taken. If it is 0, wait until the stream is reported as writable.
   func send(_ bytes: UnsafeRawBufferPointer) throws(LinkStreamError) -> Int

@@ -5,7 +5,8 @@ public import Core
 ///
 /// Only the proposer decides: when all members have confirmed, and at most `decisionTimeout` after the proposal. A
 /// promise is stored on disk. It is binding until the cluster starts or the proposal is withdrawn, or until the
-/// proposer was not seen for `promiseTimeout`, which is much longer than `decisionTimeout`, and there are enough brokers without it.
+/// proposer was not seen for `promiseTimeout`, which is much longer than `decisionTimeout`, and there are enough
+/// brokers without it.
 ///
 /// One risk remains. If a proposer decides and its process is paused at that moment for longer than `promiseTimeout`,
 /// the other brokers may form a second cluster. The first one never gets a majority unless as many new brokers join it.
@@ -41,8 +42,12 @@ public struct ClusterFormation: Sendable {
 
   /// Creates the state machine. `record` is the content of the data directory; a broker that belongs to a cluster
   /// passes `.formed`.
-  public init(id: NodeID, settings: ClusterFormationSettings, record: ClusterFormationRecord, seed: UInt64, at now: Instant) {
-    precondition((1...ClusterDefinition.maximumMembers).contains(settings.expectedBrokers), "the number of expected brokers is outside its limits")
+  public init(
+    id: NodeID, settings: ClusterFormationSettings, record: ClusterFormationRecord, seed: UInt64, at now: Instant
+  ) {
+    precondition(
+      (1...ClusterDefinition.maximumMembers).contains(settings.expectedBrokers),
+      "the number of expected brokers is outside its limits")
     self.id = id
     self.settings = settings
     self.record = record
@@ -59,7 +64,9 @@ public struct ClusterFormation: Sendable {
   }
 
   /// Updates the list of other brokers that gossip reports as alive.
-  public mutating func updateCandidates(_ candidates: [ClusterFormationCandidate], at now: Instant, into output: inout ClusterFormationOutput) {
+  public mutating func updateCandidates(
+    _ candidates: [ClusterFormationCandidate], at now: Instant, into output: inout ClusterFormationOutput
+  ) {
     self.candidates = candidates.filter { $0.id != id }.sorted { $0.id < $1.id }
     tick(at: now, into: &output)
   }
@@ -90,12 +97,14 @@ public struct ClusterFormation: Sendable {
       }
     case .confirm(let cluster): receiveConfirm(cluster, from: sender, at: now, into: &output)
     case .refuse(let cluster, let reason):
-      guard let current = proposal, current.definition.cluster == cluster, current.unconfirmed.contains(sender) else { return }
+      guard let current = proposal, current.definition.cluster == cluster, current.unconfirmed.contains(sender) else {
+        return
+      }
       lastRefusal = reason
       withdraw(current.definition, at: now, into: &output)
     case .withdraw(let cluster):
-      guard case .promised(let certificate) = record, certificate.cluster == cluster, certificate.members.first == sender,
-        sender != id
+      guard case .promised(let certificate) = record, certificate.cluster == cluster,
+        certificate.members.first == sender, sender != id
       else { return }
       save(.none, into: &output)
     case .start(let certificate):
@@ -118,15 +127,19 @@ public struct ClusterFormation: Sendable {
       if let cluster = existingCluster { return .waitingToJoin(cluster) }
       let alike = self.matchingBrokers
       guard alike.count >= settings.expectedBrokers else {
-        return .waitingForBrokers(found: alike.count, expected: settings.expectedBrokers, mismatched: candidates.count + 1 - alike.count)
+        return .waitingForBrokers(
+          found: alike.count, expected: settings.expectedBrokers, mismatched: candidates.count + 1 - alike.count)
       }
-      return alike[0] == id ? .proposing(unconfirmed: settings.expectedBrokers - 1, lastRefusal: lastRefusal) : .waitingForProposal(from: alike[0])
+      return alike[0] == id
+        ? .proposing(unconfirmed: settings.expectedBrokers - 1, lastRefusal: lastRefusal)
+        : .waitingForProposal(from: alike[0])
     }
   }
 
   /// The brokers without data that have the same `expectedBrokers`, sorted by identity, including this one.
   private var matchingBrokers: [NodeID] {
-    (candidates.filter { $0.cluster == nil && $0.expectedBrokers == settings.expectedBrokers }.map(\.id) + [id]).sorted()
+    (candidates.filter { $0.cluster == nil && $0.expectedBrokers == settings.expectedBrokers }.map(\.id) + [id])
+      .sorted()
   }
 
   private var existingCluster: ClusterID? { candidates.compactMap(\.cluster).first }
@@ -197,26 +210,34 @@ public struct ClusterFormation: Sendable {
     }
   }
 
-  private mutating func withdraw(_ certificate: ClusterDefinition, at now: Instant, into output: inout ClusterFormationOutput) {
+  private mutating func withdraw(
+    _ certificate: ClusterDefinition, at now: Instant, into output: inout ClusterFormationOutput
+  ) {
     proposal = nil
     mustWithdraw = false
     save(.none, into: &output)
     // Wait as long as before the first proposal, so that the cause can disappear.
     lowestSince = now
-    for member in certificate.members where member != id { output.messages.append((member, .withdraw(certificate.cluster))) }
+    for member in certificate.members where member != id {
+      output.messages.append((member, .withdraw(certificate.cluster)))
+    }
     nextRetryAt = now + Self.retryInterval
   }
 
-  private mutating func sendStart(_ certificate: ClusterDefinition, at now: Instant, into output: inout ClusterFormationOutput) {
+  private mutating func sendStart(
+    _ certificate: ClusterDefinition, at now: Instant, into output: inout ClusterFormationOutput
+  ) {
     guard !unstartedMembers.isEmpty else { return }
-    unstartedMembers.removeAll { member in candidates.contains { $0.id == member && $0.cluster == certificate.cluster } }
+    unstartedMembers.removeAll { member in candidates.contains { $0.id == member && $0.cluster == certificate.cluster }
+    }
     guard now >= nextRetryAt else { return }
     for member in unstartedMembers { output.messages.append((member, .start(certificate))) }
   }
 
   // Confirming.
 
-  private func refusalReason(for certificate: ClusterDefinition, from sender: NodeID) -> ClusterFormationRefusalReason? {
+  private func refusalReason(for certificate: ClusterDefinition, from sender: NodeID) -> ClusterFormationRefusalReason?
+  {
     switch record {
     case .formed: return .alreadyInCluster
     case .promised(let other) where other != certificate: return .promisedToAnother
@@ -228,12 +249,17 @@ public struct ClusterFormation: Sendable {
     return matchingBrokers[0] < sender ? .lowerBrokerExists : nil
   }
 
-  private mutating func tickPromise(to certificate: ClusterDefinition, at now: Instant, into output: inout ClusterFormationOutput) {
+  private mutating func tickPromise(
+    to certificate: ClusterDefinition, at now: Instant, into output: inout ClusterFormationOutput
+  ) {
     let proposer = certificate.members[0]
     // A member that has data of this cluster proves that the cluster was formed.
-    if candidates.contains(where: { $0.cluster == certificate.cluster }) { return completeFormation(certificate, into: &output) }
+    if candidates.contains(where: { $0.cluster == certificate.cluster }) {
+      return completeFormation(certificate, into: &output)
+    }
     if candidates.contains(where: { $0.id == proposer }) { proposerSeenAt = now }
-    // The proposer may have decided before it disappeared. Its cluster would never get a majority if its members had forgotten it.
+    // The proposer may have decided before it disappeared. Its cluster would never get a majority if its members had
+    // forgotten it.
     let hasAlternative = existingCluster != nil || matchingBrokers.count >= settings.expectedBrokers
     if hasAlternative, now - proposerSeenAt >= Self.promiseTimeout { return save(.none, into: &output) }
     if now >= nextRetryAt { output.messages.append((proposer, .confirm(certificate.cluster))) }

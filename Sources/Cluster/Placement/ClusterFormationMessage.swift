@@ -144,7 +144,8 @@ extension FieldReader<PlacementDecodingError> {
   @_lifetime(self: copy self)
   mutating func clusterDefinition() throws(PlacementDecodingError) -> ClusterDefinition {
     let cluster = try cluster()
-    let terms = ClusterFormationSettings(expectedBrokers: Int(try u16()), shards: try shardMap(), first: try clusterSettings())
+    let terms = ClusterFormationSettings(
+      expectedBrokers: Int(try u16()), shards: try shardMap(), first: try clusterSettings())
     let members = try nodes(atMost: ClusterDefinition.maximumMembers)
     for (a, b) in zip(members, members.dropFirst()) where a >= b { throw .malformed }
     guard members.count == terms.expectedBrokers, !members.isEmpty else { throw .malformed }

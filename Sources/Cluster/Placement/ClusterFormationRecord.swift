@@ -90,13 +90,15 @@ public enum ClusterFormationStatus: Sendable, Hashable, CustomStringConvertible 
     case .waitingToJoin(let cluster): "waiting to join cluster \(cluster)"
     case .waitingForBrokers(let seen, let expect, let otherwise):
       "\(seen) of \(expect) brokers found"
-        + (otherwise > 0 ? "; \(otherwise) more found with a different --bootstrap-expect, which must be the same on all brokers" : "")
+        + (otherwise > 0
+          ? "; \(otherwise) more found with a different --bootstrap-expect, which must be the same on all brokers" : "")
     case .waitingForProposal(let id): "waiting for \(name(id)) to form the cluster"
     case .proposing(let missing, nil): "forming the cluster; brokers that have not agreed yet: \(missing)"
     case .proposing(_, .settingsDiffer?):
       "another broker has a different --shards, --shard-by, --retention, --replicas or other setting of the cluster;"
         + " they must be the same on all brokers that form it"
-    case .proposing(_, let refusal?): "forming the cluster; another broker refused the last proposal because \(refusal.explanation)"
+    case .proposing(_, let refusal?):
+      "forming the cluster; another broker refused the last proposal because \(refusal.explanation)"
     case .promised(let id): "agreed to form a cluster with \(name(id)); waiting for it to start"
     }
   }

@@ -38,7 +38,9 @@ struct HealthAssessment {
     liveEdges = nodes.filter { !$0.isBroker && $0.state == .alive }
     states = Dictionary(nodes.map { ($0.id, $0) }, uniquingKeysWith: { first, _ in first })
     byShard = Array(repeating: [], count: shards)
-    for report in reports where report.shard.index < shards && isResponding(report.node) { byShard[report.shard.index].append(report) }
+    for report in reports where report.shard.index < shards && isResponding(report.node) {
+      byShard[report.shard.index].append(report)
+    }
     for shard in 0..<shards { assess(shard) }
   }
 
@@ -61,7 +63,9 @@ struct HealthAssessment {
       return
     }
     // If two brokers claim to be the leader, the one with the newer term is.
-    guard let leader = replicas.filter({ $0.leaderStatus != nil }).max(by: { $0.term < $1.term }), let status = leader.leaderStatus else {
+    guard let leader = replicas.filter({ $0.leaderStatus != nil }).max(by: { $0.term < $1.term }),
+      let status = leader.leaderStatus
+    else {
       if let known = replicas.filter({ $0.leader != nil }).max(by: { $0.term < $1.term })?.leader, isLive(known) {
         silentLeaders[shard] = known
         if isOutOfReach(known) { refuse(shard, outOfReach: known) }
@@ -92,7 +96,9 @@ struct HealthAssessment {
     refusingPublishes.append(shard)
   }
 
-  private func isOutOfViewersReach(_ leader: NodeID) -> Bool { viewer.flatMap { states[$0] }?.unreachable.contains(leader) == true }
+  private func isOutOfViewersReach(_ leader: NodeID) -> Bool {
+    viewer.flatMap { states[$0] }?.unreachable.contains(leader) == true
+  }
 
   private func isOutOfReach(_ leader: NodeID) -> Bool {
     if isOutOfViewersReach(leader) { return true }
@@ -108,8 +114,10 @@ struct HealthAssessment {
   private func hangs(_ node: NodeID) -> Bool { states[node]?.fitness.disk == .hangs }
 
   private func isUnderReplicated(_ shard: ShardStatus) -> Bool {
-    // A voter that is being removed is not in `voters`, but it counts for the old majority until the change is committed.
-    !shard.missingVoters.isEmpty || shard.voters.contains { !isResponding($0) || hangs($0) } || shard.voters.count < replicas
+    // A voter that is being removed is not in `voters`, but it counts for the old majority until the change is
+    // committed.
+    !shard.missingVoters.isEmpty || shard.voters.contains { !isResponding($0) || hangs($0) }
+      || shard.voters.count < replicas
   }
 
   // MARK: Describing the problems
@@ -138,7 +146,8 @@ struct HealthAssessment {
     if !apart.isEmpty, apart.count == others.count { return ["\(broker.name) does not answer"] }
     let unsteady = others.filter { $0.unsteady.contains(broker.id) }
     return [(apart, ""), (unsteady, " reliably")].compactMap { some, manner in
-      some.isEmpty ? nil : "\(names(Set(some.map(\.id)))) cannot reach \(broker.name)\(manner); check the network between them"
+      some.isEmpty
+        ? nil : "\(names(Set(some.map(\.id)))) cannot reach \(broker.name)\(manner); check the network between them"
     }
   }
 
@@ -146,14 +155,24 @@ struct HealthAssessment {
     var reasons: [String] = []
     if !unreported.isEmpty { reasons.append("no broker reports the status of \(count(unreported.count))") }
     if let stop = stoppedPublishing { reasons.append(stop) }
-    if !stalled.isEmpty { reasons.append("\(stopped(stalled)): \(diskCause(of: stalled) ?? "too few of their brokers answer")") }
-    if !outOfReach.isEmpty { reasons.append("the leaders of \(count(outOfReach.count)) cannot be reached, so their clients are not served") }
-    for (leader, led) in Dictionary(grouping: silentLeaders.keys, by: { silentLeaders[$0]! }).sorted(by: { $0.key < $1.key }) {
+    if !stalled.isEmpty {
+      reasons.append("\(stopped(stalled)): \(diskCause(of: stalled) ?? "too few of their brokers answer")")
+    }
+    if !outOfReach.isEmpty {
+      reasons.append("the leaders of \(count(outOfReach.count)) cannot be reached, so their clients are not served")
+    }
+    for (leader, led) in Dictionary(grouping: silentLeaders.keys, by: { silentLeaders[$0]! }).sorted(by: {
+      $0.key < $1.key
+    }) {
       reasons.append("\(name(leader)) leads \(count(led.count)) and has not reported their status to this node")
     }
-    if !underReplicated.isEmpty { reasons.append("\(count(underReplicated.count)) \(underReplicated.count == 1 ? "lacks" : "lack") a replica") }
+    if !underReplicated.isEmpty {
+      reasons.append("\(count(underReplicated.count)) \(underReplicated.count == 1 ? "lacks" : "lack") a replica")
+    }
     if fewestVoters < replicas, liveBrokers < replicas {
-      reasons.append("\(replicas) replicas need \(replicas) brokers, but the cluster has \(liveBrokers); add \(replicas - liveBrokers)")
+      reasons.append(
+        "\(replicas) replicas need \(replicas) brokers, but the cluster has \(liveBrokers); add \(replicas - liveBrokers)"
+      )
     }
     return reasons
   }
@@ -163,14 +182,17 @@ struct HealthAssessment {
     leaderless.isEmpty ? nil : "\(stopped(leaderless)): \(cause(of: leaderless))"
   }
 
-  private func stopped(_ some: [Int]) -> String { some.count == shards ? "publishing is stopped" : "publishing to \(count(some.count)) is stopped" }
+  private func stopped(_ some: [Int]) -> String {
+    some.count == shards ? "publishing is stopped" : "publishing to \(count(some.count)) is stopped"
+  }
 
   /// The disks that keep these shards from storing messages, and what to do.
   private func diskCause(of shards: [Int]) -> String? {
     let full = Set(shards.flatMap { byShard[$0].filter { $0.condition == .full }.map(\.node) })
     if !full.isEmpty {
       return full.count == 1
-        ? "the disk of \(names(full)) is full; free some space there" : "the disks of \(names(full)) are full; free some space there"
+        ? "the disk of \(names(full)) is full; free some space there"
+        : "the disks of \(names(full)) are full; free some space there"
     }
     let failed = Set(shards.flatMap { byShard[$0].filter { $0.condition == .failed }.map(\.node) })
     if !failed.isEmpty { return "\(names(failed)) cannot read or write the data directory; see the log there" }

@@ -17,11 +17,13 @@ public struct ClusterHealth: Sendable {
   public private(set) var state: State
   /// The problems, as sentences without a full stop. Empty if `state` is `healthy`.
   public private(set) var reasons: [String] = []
-  /// The number of shards that accept no publishes, because they have no leader that can be reached, or too few replicas can write.
+  /// The number of shards that accept no publishes, because they have no leader that can be reached, or too few
+  /// replicas can write.
   public private(set) var refusingPublishes = 0
   /// Shards without a leader.
   public private(set) var leaderless: [ShardID] = []
-  /// Whether clients of the node that asks are refused by a shard because that node cannot reach its leader, or knows of none.
+  /// Whether clients of the node that asks are refused by a shard because that node cannot reach its leader, or knows
+  /// of none.
   public private(set) var lacksLeaders = false
   /// Whether that is so for every shard.
   public private(set) var lacksAllLeaders = false
@@ -47,8 +49,11 @@ public struct ClusterHealth: Sendable {
   ///   - replicas: The number of replicas that each shard should have.
   ///   - notes: Other problems that nodes report, such as a wrong clock.
   ///   - viewer: The node that asks. A shard whose leader it cannot reach refuses the publishes of its clients.
-  public init(shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView], notes: [String] = [], viewer: NodeID? = nil) {
-    let assessment = HealthAssessment(shards: shards, replicas: replicas, nodes: nodes, reports: reports, viewer: viewer)
+  public init(
+    shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView], notes: [String] = [], viewer: NodeID? = nil
+  ) {
+    let assessment = HealthAssessment(
+      shards: shards, replicas: replicas, nodes: nodes, reports: reports, viewer: viewer)
     lacksLeaders = !assessment.leaderless.isEmpty || !assessment.unreported.isEmpty || !assessment.outOfReach.isEmpty
     lacksAllLeaders = assessment.leaderless.count + assessment.unreported.count + assessment.outOfViewersReach == shards
     reasons = notes + assessment.reasons
@@ -88,8 +93,8 @@ public struct NodeView: Sendable, Hashable {
   public var fitness: BrokerFitness
 
   public init(
-    id: NodeID, name: String, isBroker: Bool = true, state: State = .alive, unreachable: [NodeID] = [], unsteady: [NodeID] = [],
-    fitness: BrokerFitness = BrokerFitness()
+    id: NodeID, name: String, isBroker: Bool = true, state: State = .alive, unreachable: [NodeID] = [],
+    unsteady: [NodeID] = [], fitness: BrokerFitness = BrokerFitness()
   ) {
     self.id = id
     self.name = name
@@ -121,7 +126,8 @@ public struct ReplicaView: Sendable, Hashable {
   public var leader: NodeID?
 
   public init(
-    node: NodeID, shard: ShardID, term: UInt64, condition: Condition = .ok, leaderStatus: ShardStatus? = nil, leader: NodeID? = nil
+    node: NodeID, shard: ShardID, term: UInt64, condition: Condition = .ok, leaderStatus: ShardStatus? = nil,
+    leader: NodeID? = nil
   ) {
     self.node = node
     self.shard = shard

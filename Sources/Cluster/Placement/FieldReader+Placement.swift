@@ -21,7 +21,9 @@ extension FieldReader<PlacementDecodingError> {
   mutating func clusterSettings() throws(PlacementDecodingError) -> ClusterSettings {
     let length = Int(try u16())
     let range = try skip(length)
-    do throws(CodingError) { return try ClusterSettings(decoding: Bytes(copying: bytes.extracting(range))) } catch { throw .malformed }
+    do throws(CodingError) { return try ClusterSettings(decoding: Bytes(copying: bytes.extracting(range))) } catch {
+      throw .malformed
+    }
   }
 
   @_lifetime(self: copy self)

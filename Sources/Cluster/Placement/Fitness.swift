@@ -30,14 +30,16 @@ public struct BrokerFitness: Hashable, Sendable {
   public init() {}
 }
 
-/// How badly a broker would lead. A leader hands over only to a smaller handicap, so equally bad brokers keep their shards.
+/// How badly a broker would lead. A leader hands over only to a smaller handicap, so equally bad brokers keep their
+/// shards.
 public struct Handicap: Hashable, Comparable, Sendable {
   public var hasBadDisk = false
   /// The number of nodes that cannot reach the broker reliably, without those that are at fault themselves.
   public var unreachedBy = 0
   /// The disk is far slower than that of another broker.
   public var hasSlowDisk = false
-  /// See `PauseWatch`. This keeps shards away, but causes no hand-over: elections take the shards from a broker whose pauses matter.
+  /// See `PauseWatch`. This keeps shards away, but causes no hand-over: elections take the shards from a broker whose
+  /// pauses matter.
   public var keepsPausing = false
 
   public init() {}
@@ -45,7 +47,9 @@ public struct Handicap: Hashable, Comparable, Sendable {
   public static func < (a: Handicap, b: Handicap) -> Bool { a.rank < b.rank }
 
   /// The worst comes first: a bad disk cannot even save a vote, and a slow one still serves everybody.
-  private var rank: (Int, Int, Int, Int) { (hasBadDisk ? 1 : 0, unreachedBy, hasSlowDisk ? 1 : 0, keepsPausing ? 1 : 0) }
+  private var rank: (Int, Int, Int, Int) {
+    (hasBadDisk ? 1 : 0, unreachedBy, hasSlowDisk ? 1 : 0, keepsPausing ? 1 : 0)
+  }
 }
 
 extension Handicap {
@@ -64,31 +68,36 @@ extension NodeView {
   public static let slowSync = TimeSpan.milliseconds(50)
   private static let slowFactor: Int64 = 8
 
-  /// Shards do not follow a node that misses most brokers. They would all end up on the few that it reaches. But unsteady paths are better than
-  /// none, so they do not keep the shards on a broker to which the node has no link.
+  /// Shards do not follow a node that misses most brokers. They would all end up on the few that it reaches. But
+  /// unsteady paths are better than none, so they do not keep the shards on a broker to which the node has no link.
   fileprivate func blames(_ broker: NodeID, brokers: Int) -> Bool {
     if unreachable.contains(broker) { return 2 * unreachable.count <= brokers }
     return unsteady.contains(broker) && 2 * (unreachable.count + unsteady.count) <= brokers
   }
 
-  /// Says that this broker's disk is far slower than another one, or nil. Its best sync is compared with the other's worst. So neither one slow sync
-  /// counts, nor the moment in which all disks become slow.
+  /// Says that this broker's disk is far slower than another one, or nil. Its best sync is compared with the other's
+  /// worst. So neither one slow sync counts, nor the moment in which all disks become slow.
   public func slowDiskReason(among nodes: [NodeView]) -> String? {
     guard let own = fitness.syncTimes?.shortest, own >= Self.slowSync else { return nil }
     let working = nodes.filter { $0.state == .alive && $0.fitness.disk == .works }
-    guard let best = working.compactMap(\.fitness.syncTimes?.longest).min(), own.nanoseconds / Self.slowFactor >= best.nanoseconds else { return nil }
-    return "the disk of \(name) is far slower than the others: a sync takes \(own.milliseconds) ms; check what else uses or throttles it"
+    guard let best = working.compactMap(\.fitness.syncTimes?.longest).min(),
+      own.nanoseconds / Self.slowFactor >= best.nanoseconds
+    else { return nil }
+    return
+      "the disk of \(name) is far slower than the others: a sync takes \(own.milliseconds) ms; check what else uses or throttles it"
   }
 }
 
 /// Decides for one broker which others should take its shards.
 ///
-/// Each broker decides for itself, from the reports of all nodes. A central decision could not reach a broker that is half cut off.
+/// Each broker decides for itself, from the reports of all nodes. A central decision could not reach a broker that is
+/// half cut off.
 public struct FitnessJudge: Sendable {
-  /// How long others must be fitter before the broker hands over. Links reopen in this time, and brokers that suffer alike have all noticed it.
+  /// How long others must be fitter before the broker hands over. Links reopen in this time, and brokers that suffer
+  /// alike have all noticed it.
   public static let confirmationTime = TimeSpan.milliseconds(1250)
-  /// How long a handicap that has cost shards is still reported after its end. It doubles if the handicap returns, so a flapping disk or link
-  /// causes fewer and fewer elections. It is forgotten after `longestPenalty` without a handicap.
+  /// How long a handicap that has cost shards is still reported after its end. It doubles if the handicap returns, so a
+  /// flapping disk or link causes fewer and fewer elections. It is forgotten after `longestPenalty` without a handicap.
   static let firstPenalty = TimeSpan.seconds(10)
   static let longestPenalty = TimeSpan.seconds(640)
 
@@ -103,7 +112,8 @@ public struct FitnessJudge: Sendable {
   public private(set) var fitterBrokers: [[NodeID]] = []
   /// When the next `update` can confirm a hand-over.
   public private(set) var confirmsAt: Instant?
-  /// False while nodes cannot reach the broker and it may be about to hand over. Its shards then excuse the silence of edges.
+  /// False while nodes cannot reach the broker and it may be about to hand over. Its shards then excuse the silence of
+  /// edges.
   public private(set) var isReachable = true
   private var suffersSince: Instant?
   private var held: (handicap: Handicap, until: Instant)?
@@ -113,18 +123,23 @@ public struct FitnessJudge: Sendable {
   public init() {}
 
   /// `nodes` includes `own`. `successors` are the brokers that may take shards at all.
-  public mutating func update(own: NodeView, nodes: [NodeView], successors: [NodeView], leadsShards: Bool, at now: Instant) {
+  public mutating func update(
+    own: NodeView, nodes: [NodeView], successors: [NodeView], leadsShards: Bool, at now: Instant
+  ) {
     let present = Handicap(of: own, among: nodes)
     suffersSince = present.hasBadDisk || present.unreachedBy > 0 ? suffersSince ?? now : nil
     let suffering = now - (suffersSince ?? now)
     isReachable = present.unreachedBy == 0 || suffering >= Self.longestHandOver
     let ignoresPenalties = suffering >= Self.longestSuffering
     let fitter = successors.filter { other in
-      other.state == .alive && (other.fitness.handicap < present || (ignoresPenalties && Handicap(of: other, among: nodes) < present))
+      other.state == .alive
+        && (other.fitness.handicap < present || (ignoresPenalties && Handicap(of: other, among: nodes) < present))
     }
     confirmsAt = fitter.isEmpty ? nil : confirmsAt ?? now + Self.confirmationTime
     let confirmed = confirmsAt.map { now >= $0 } == true ? fitter : []
-    fitterBrokers = Dictionary(grouping: confirmed, by: \.fitness.handicap).sorted { $0.key < $1.key }.map { $0.value.map(\.id).sorted() }
+    fitterBrokers = Dictionary(grouping: confirmed, by: \.fitness.handicap).sorted { $0.key < $1.key }.map {
+      $0.value.map(\.id).sorted()
+    }
     updatePenalty(present, isHandingOver: leadsShards && !confirmed.isEmpty, at: now)
     handicap = max(present, held?.handicap ?? present)
   }

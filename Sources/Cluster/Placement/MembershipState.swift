@@ -42,7 +42,8 @@ public struct MembershipState: Sendable, Hashable {
     }
   }
 
-  /// This is decided here, and not by the node that gets the command, so that two commands at the same time cannot count on each other's broker.
+  /// This is decided here, and not by the node that gets the command, so that two commands at the same time cannot
+  /// count on each other's broker.
   private func checkCanLeave(_ node: NodeID, successors: [NodeID], replicas: Int?) throws(MembershipError) {
     let staying = successors.filter { !leaving.contains($0) && !removed.contains($0) }
     guard !staying.isEmpty else { throw .isLastBroker(node) }
@@ -64,8 +65,8 @@ public enum MembershipCommand: Sendable, Hashable {
   case drain(NodeID)
   /// The node takes part again.
   case resume(NodeID)
-  /// The node gives up all its replicas. It is removed when it holds none. A broker can leave only if one of its `successors` stays.
-  /// With `keepingReplicas`, they must also be enough for that number of replicas.
+  /// The node gives up all its replicas. It is removed when it holds none. A broker can leave only if one of its
+  /// `successors` stays. With `keepingReplicas`, they must also be enough for that number of replicas.
   case leave(NodeID, successors: [NodeID]? = nil, keepingReplicas: Int? = nil)
   /// Removes a leaving node that holds no replica.
   case remove(NodeID)
@@ -85,20 +86,25 @@ public enum MembershipError: Error, Sendable, Hashable, CustomStringConvertible 
   /// Describes the error for users. `name` returns the name of a node.
   public func describe(name: (NodeID) -> String) -> String {
     switch self {
-    case .wasRemoved(let id): "\(name(id)) has left the cluster permanently; to add it again, start it with an empty data directory"
+    case .wasRemoved(let id):
+      "\(name(id)) has left the cluster permanently; to add it again, start it with an empty data directory"
     case .isLeaving(let id):
       "\(name(id)) is leaving the cluster, which cannot be undone; afterwards you can start it again with an empty data directory"
     case .isNotLeaving(let id): "\(name(id)) is not leaving"
-    case .isLastBroker(let id): "\(name(id)) is the only remaining broker, so no other can store its messages; add another broker first"
-    case .costsReplicas(let id, let brokers, let replicas): "without \(name(id)), \(Self.cost(brokers: brokers, replicas: replicas))"
+    case .isLastBroker(let id):
+      "\(name(id)) is the only remaining broker, so no other can store its messages; add another broker first"
+    case .costsReplicas(let id, let brokers, let replicas):
+      "without \(name(id)), \(Self.cost(brokers: brokers, replicas: replicas))"
     case .tooMany: "more than \(PlacementLimits.drainingOrLeaving) nodes are draining or leaving"
     }
   }
 
   private static func cost(brokers: Int, replicas: Int) -> String {
-    let shards = "shards will have \(brokers) \(brokers == 1 ? "replica" : "replicas") instead of \(replicas) on brokers that run and are not drained"
+    let shards =
+      "shards will have \(brokers) \(brokers == 1 ? "replica" : "replicas") instead of \(replicas) on brokers that run and are not drained"
     return switch brokers {
-    case ...1: "\(shards); after that, no broker can stop without stopping publishing, and one lost disk can lose all messages"
+    case ...1:
+      "\(shards); after that, no broker can stop without stopping publishing, and one lost disk can lose all messages"
     case 2: "\(shards); after that, no broker can stop without stopping publishing"
     default: "\(shards); after that, at most \((brokers - 1) / 2) of them can stop without stopping publishing"
     }

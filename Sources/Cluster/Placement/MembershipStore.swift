@@ -95,7 +95,9 @@ public struct MembershipStore: Sendable {
     }
   }
 
-  public mutating func handleWrite(_ outcome: WriteResult) -> (want: Request?, answers: [(tag: UInt64, answer: CommandResult)]) {
+  public mutating func handleWrite(_ outcome: WriteResult) -> (
+    want: Request?, answers: [(tag: UInt64, answer: CommandResult)]
+  ) {
     hasRequestInFlight = false
     guard let written = stateBeingWritten else { return (nil, []) }
     stateBeingWritten = nil

@@ -2,8 +2,8 @@ public import Core
 
 /// Judges the path from this node to one broker by the answers to its pings.
 ///
-/// A path that flaps or loses most packets has an open link nearly all the time, so its failures must add up, as in route flap damping. A single
-/// failure counts only while it lasts.
+/// A path that flaps or loses most packets has an open link nearly all the time, so its failures must add up, as in
+/// route flap damping. A single failure counts only while it lasts.
 public struct PathWatch: Sendable {
   /// A path fails if it has had no answer for this time. A link pings every second.
   static let longestSilence = TimeSpan.milliseconds(2500)

@@ -12,7 +12,8 @@ public struct BrokerObservation: Sendable, Hashable {
   public var handicap = Handicap()
 
   public init(
-    id: NodeID, rack: String = "", isAlive: Bool = true, isDraining: Bool = false, isLeaving: Bool = false, isReplaced: Bool = false
+    id: NodeID, rack: String = "", isAlive: Bool = true, isDraining: Bool = false, isLeaving: Bool = false,
+    isReplaced: Bool = false
   ) {
     self.id = id
     self.rack = rack
@@ -54,8 +55,9 @@ public struct PlacementController: Sendable {
       orders.append((leader, step.shard, .step(step)))
     }
     for report in reports where report.leaderStatus == nil {
-      guard let leader = leaders[report.shard], let shard = leader.leaderStatus, !shard.isChanging, leader.term >= report.term,
-        !shard.voters.contains(report.node), !shard.learners.contains(where: { $0.id == report.node })
+      guard let leader = leaders[report.shard], let shard = leader.leaderStatus, !shard.isChanging,
+        leader.term >= report.term, !shard.voters.contains(report.node),
+        !shard.learners.contains(where: { $0.id == report.node })
       else { continue }
       orders.append((leader.node, report.shard, .dismiss(report.node)))
     }
@@ -63,7 +65,9 @@ public struct PlacementController: Sendable {
   }
 
   /// Returns the leaving brokers that have held no replica for a while, according to the leaders of all shards.
-  public mutating func brokersWithoutReplicas(among leaving: [NodeID], reports: [ReplicaView], shards: Int, at now: Instant) -> [NodeID] {
+  public mutating func brokersWithoutReplicas(
+    among leaving: [NodeID], reports: [ReplicaView], shards: Int, at now: Instant
+  ) -> [NodeID] {
     let shardStatuses = leaving.isEmpty ? [] : newestLeaders(reports).values.compactMap(\.leaderStatus)
     var empty: [NodeID: Instant] = [:]
     if shardStatuses.count == shards, !shardStatuses.contains(where: \.isChanging) {
@@ -98,10 +102,13 @@ public struct PlacementController: Sendable {
     for broker in brokers {
       // The data of a replaced broker cannot return, so do not wait for it.
       let deadSince: Instant? =
-        broker.isAlive ? nil : broker.isReplaced ? Instant(nanoseconds: now.nanoseconds - policy.replaceAfter.nanoseconds) : since(broker.id)
+        broker.isAlive
+        ? nil
+        : broker.isReplaced ? Instant(nanoseconds: now.nanoseconds - policy.replaceAfter.nanoseconds) : since(broker.id)
       statuses.append(
         BrokerStatus(
-          id: broker.id, rack: broker.rack, deadSince: deadSince, isDraining: broker.isDraining, isLeaving: broker.isLeaving))
+          id: broker.id, rack: broker.rack, deadSince: deadSince, isDraining: broker.isDraining,
+          isLeaving: broker.isLeaving))
     }
     var known = Set(brokers.map(\.id))
     for shard in shards {

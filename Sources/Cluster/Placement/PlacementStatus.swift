@@ -11,7 +11,10 @@ public struct PlacementPolicy: Sendable, Hashable {
   /// The number of shards that are moved for balance at the same time. Repairs do not count.
   public var maximumMoves: Int
 
-  public init(replicas: Int = 3, replaceAfter: TimeSpan = .seconds(600), learnerGrace: TimeSpan = .seconds(10), maximumMoves: Int = 4) {
+  public init(
+    replicas: Int = 3, replaceAfter: TimeSpan = .seconds(600), learnerGrace: TimeSpan = .seconds(10),
+    maximumMoves: Int = 4
+  ) {
     self.replicas = replicas
     self.replaceAfter = replaceAfter
     self.learnerGrace = min(learnerGrace, replaceAfter)
@@ -19,7 +22,8 @@ public struct PlacementPolicy: Sendable, Hashable {
   }
 }
 
-/// A broker, as the planner sees it. `PlacementController` creates it from `BrokerObservation` and from earlier observations.
+/// A broker, as the planner sees it. `PlacementController` creates it from `BrokerObservation` and from earlier
+/// observations.
 public struct BrokerStatus: Sendable, Hashable {
   public var id: NodeID
   /// Empty if not configured.
@@ -31,7 +35,9 @@ public struct BrokerStatus: Sendable, Hashable {
   /// Gives up all its replicas.
   public var isLeaving: Bool
 
-  public init(id: NodeID, rack: String = "", deadSince: Instant? = nil, isDraining: Bool = false, isLeaving: Bool = false) {
+  public init(
+    id: NodeID, rack: String = "", deadSince: Instant? = nil, isDraining: Bool = false, isLeaving: Bool = false
+  ) {
     self.id = id
     self.rack = rack
     self.deadSince = deadSince
@@ -65,8 +71,8 @@ public struct ShardStatus: Sendable, Hashable {
   public var load: UInt64
   /// Voters that do not answer the leader, or that lack part of the log.
   public var missingVoters: [NodeID]
-  /// Voters that should not lead: their disk is full, or they store entries too late. A transfer to such a voter stops the shard's writes until it
-  /// fails, or until the new leader hands over again.
+  /// Voters that should not lead: their disk is full, or they store entries too late. A transfer to such a voter stops
+  /// the shard's writes until it fails, or until the new leader hands over again.
   public var unfitVoters: [NodeID] = []
   /// The newest committed entry, and the newest entry that every voter has on disk.
   public var committed = Offset.zero
@@ -99,7 +105,8 @@ public enum PlacementStep: Sendable, Hashable {
 
   public var shard: ShardID {
     switch self {
-    case .addLearner(let shard, _), .promote(let shard, _), .transferLeadership(let shard, _), .remove(let shard, _): shard
+    case .addLearner(let shard, _), .promote(let shard, _), .transferLeadership(let shard, _), .remove(let shard, _):
+      shard
     }
   }
 }

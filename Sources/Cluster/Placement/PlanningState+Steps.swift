@@ -5,11 +5,15 @@ extension PlanningState {
   func nextStep(of index: Int) -> PlacementStep? {
     let shard = shards[index]
     let target = targets[index]
-    guard let leader = shard.leader, isLive(leader), shard.voters.contains(leader), !shard.isChanging else { return nil }
+    guard let leader = shard.leader, isLive(leader), shard.voters.contains(leader), !shard.isChanging else {
+      return nil
+    }
     // Without a live majority nothing can be committed, including a change of members.
     guard hasLiveMajority(shard.voters) else { return nil }
 
-    if !brokers[leader].canLead, let successor = nextLeader(of: index) { return .transferLeadership(shard.id, to: brokers[successor].id) }
+    if !brokers[leader].canLead, let successor = nextLeader(of: index) {
+      return .transferLeadership(shard.id, to: brokers[successor].id)
+    }
     // Allow at most one extra voter, because each one increases the size of a majority. Remove unwanted voters before
     // adding others.
     if shard.voters.count > policy.replicas {
@@ -19,7 +23,9 @@ extension PlanningState {
     {
       return .promote(shard.id, brokers[ready].id)
     }
-    if let useless = shard.learners.first(where: { !target.contains($0) }) { return .remove(shard.id, brokers[useless].id) }
+    if let useless = shard.learners.first(where: { !target.contains($0) }) {
+      return .remove(shard.id, brokers[useless].id)
+    }
     if let missing = target.first(where: { !shard.voters.contains($0) && !shard.learners.contains($0) }) {
       return .addLearner(shard.id, brokers[missing].id)
     }
@@ -42,8 +48,8 @@ extension PlanningState {
     return nil
   }
 
-  /// The next leader: of the wanted voters, the one that leads the fewest shards. An unfit voter is the last choice, so that a broker can be drained
-  /// even if all disks are full.
+  /// The next leader: of the wanted voters, the one that leads the fewest shards. An unfit voter is the last choice, so
+  /// that a broker can be drained even if all disks are full.
   private func nextLeader(of index: Int) -> Int? {
     let leading = leaderCounts()
     func rank(_ voter: Int) -> (Int, Int, Int) { (shards[index].unfit.contains(voter) ? 1 : 0, leading[voter], voter) }

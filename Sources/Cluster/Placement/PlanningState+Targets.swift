@@ -8,7 +8,9 @@ extension PlanningState {
   /// because they do not protect any data yet.
   mutating func assignCurrentReplicas() {
     for shard in shards.indices {
-      for voter in shards[shard].voters where !brokers[voter].isLost && !brokers[voter].isLeaving { assign(shard, to: voter) }
+      for voter in shards[shard].voters where !brokers[voter].isLost && !brokers[voter].isLeaving {
+        assign(shard, to: voter)
+      }
       for learner in shards[shard].learners where brokers[learner].keepsLearners && !brokers[learner].isLeaving {
         assign(shard, to: learner)
       }
@@ -21,7 +23,9 @@ extension PlanningState {
     for shard in shards.indices {
       while targets[shard].count > policy.replicas {
         var worst = targets[shard][0]
-        for candidate in targets[shard].dropFirst() where isWorse(candidate, than: worst, in: shard) { worst = candidate }
+        for candidate in targets[shard].dropFirst() where isWorse(candidate, than: worst, in: shard) {
+          worst = candidate
+        }
         unassign(shard, from: worst)
       }
     }
@@ -50,7 +54,9 @@ extension PlanningState {
       return liveA != liveB ? liveA < liveB : a < b
     }
     for shard in ordered {
-      while targets[shard].count < policy.replicas, let receiver = bestBroker(for: shard) { assign(shard, to: receiver) }
+      while targets[shard].count < policy.replicas, let receiver = bestBroker(for: shard) {
+        assign(shard, to: receiver)
+      }
     }
     return incomplete.isEmpty && brokers.indices.allSatisfy { isLive($0) || replicaCounts[$0] == 0 }
   }
@@ -109,7 +115,9 @@ extension PlanningState {
   /// Moves a replica from a broker to one that has at least two fewer. The largest difference comes first, then the
   /// shard with the lowest load, and preferably one that the broker does not lead.
   private func balancingMove() -> Move? {
-    let sources = brokers.indices.filter { brokers[$0].acceptsReplicas }.sorted { (-replicaCounts[$0], $0) < (-replicaCounts[$1], $1) }
+    let sources = brokers.indices.filter { brokers[$0].acceptsReplicas }.sorted {
+      (-replicaCounts[$0], $0) < (-replicaCounts[$1], $1)
+    }
     let receivers = sources.sorted { (replicaCounts[$0], loads[$0], $0) < (replicaCounts[$1], loads[$1], $1) }
     for from in sources {
       for to in receivers {

@@ -42,7 +42,10 @@ struct PlanningState {
   private(set) var replicaCounts: [Int] = []
   private(set) var loads: [UInt64] = []
 
-  init(brokers brokerStatuses: [BrokerStatus], shards shardStatuses: [ShardStatus], policy: PlacementPolicy, at now: Instant) {
+  init(
+    brokers brokerStatuses: [BrokerStatus], shards shardStatuses: [ShardStatus], policy: PlacementPolicy,
+    at now: Instant
+  ) {
     self.policy = policy
     var indexByID: [NodeID: Int] = [:]
     for broker in brokerStatuses.sorted(by: { $0.id < $1.id }) where indexByID[broker.id] == nil {
@@ -73,7 +76,8 @@ struct PlanningState {
   private mutating func index(of id: NodeID, _ indexByID: inout [NodeID: Int]) -> Int {
     if let index = indexByID[id] { return index }
     indexByID[id] = brokers.count
-    brokers.append(Broker(id: id, rack: "", isAlive: false, isDraining: false, isLeaving: false, isLost: true, keepsLearners: false))
+    brokers.append(
+      Broker(id: id, rack: "", isAlive: false, isDraining: false, isLeaving: false, isLost: true, keepsLearners: false))
     return brokers.count - 1
   }
 

@@ -1,6 +1,7 @@
 public import Core
 
-/// Decides whether a broker with an empty data directory may replace a broker that had data at the same address or under the same name.
+/// Decides whether a broker with an empty data directory may replace a broker that had data at the same address or
+/// under the same name.
 ///
 /// Once it has joined, the cluster gives up the old replicas. If other replicas are missing too, a shard could
 /// permanently lose its majority, although the old data directory may still exist.
@@ -26,7 +27,8 @@ public struct ReplacementCheck: Sendable {
 
   /// Whether a running broker is the successor of a stopped one that has the same name.
   ///
-  /// The name alone does not decide: brokers on one machine have the same name by default. Those have run at the same time.
+  /// The name alone does not decide: brokers on one machine have the same name by default. Those have run at the same
+  /// time.
   public static func isSuccessor(runningSince: Instant, ofBrokerLastHeardAt lastHeard: Instant?) -> Bool {
     lastHeard.map { $0 - runningSince < reportDelay } ?? true
   }

@@ -9,7 +9,8 @@ public struct SafetyCheckQueue<Request> {
   /// Longer than it takes until a leader notices a silent broker (1 s), reports it (1 s), and the report reaches the
   /// edges (1 s).
   public var confirmationTime = TimeSpan.seconds(4)
-  /// How old the offsets in a report can be. Only a report that arrives this much later has all that was committed at the time of a request.
+  /// How old the offsets in a report can be. Only a report that arrives this much later has all that was committed at
+  /// the time of a request.
   private static var reportAge: TimeSpan { .milliseconds(2250) }
 
   public enum Answer: Sendable, Equatable {
@@ -32,7 +33,9 @@ public struct SafetyCheckQueue<Request> {
   public var isEmpty: Bool { waiting.isEmpty }
 
   /// Anybody may ask, so a limit here would let anybody keep the operator out. Each request needs a connection instead.
-  public mutating func add(_ request: Request, until deadline: Instant) { waiting.append(Waiting(request: request, deadline: deadline)) }
+  public mutating func add(_ request: Request, until deadline: Instant) {
+    waiting.append(Waiting(request: request, deadline: deadline))
+  }
 
   public mutating func removeAll(where isGone: (Request) -> Bool) { waiting.removeAll { isGone($0.request) } }
 
@@ -42,13 +45,19 @@ public struct SafetyCheckQueue<Request> {
     var remaining: [Waiting] = []
     let committed = health.progress.mapValues(\.committed)
     for var entry in waiting {
-      if let answer = evaluate(health, committed, for: &entry, at: now) { answers.append((entry.request, answer)) } else { remaining.append(entry) }
+      if let answer = evaluate(health, committed, for: &entry, at: now) {
+        answers.append((entry.request, answer))
+      } else {
+        remaining.append(entry)
+      }
     }
     waiting = remaining
     return answers
   }
 
-  private func evaluate(_ health: ClusterHealth, _ committed: [ShardID: Offset], for entry: inout Waiting, at now: Instant) -> Answer? {
+  private func evaluate(
+    _ health: ClusterHealth, _ committed: [ShardID: Offset], for entry: inout Waiting, at now: Instant
+  ) -> Answer? {
     guard health.isSafeToContinue else {
       entry.safe = nil
       let reasons = health.reasons.isEmpty ? ["a shard is changing its members"] : health.reasons
@@ -59,8 +68,10 @@ public struct SafetyCheckQueue<Request> {
     entry.safe = safe
     // A request that arrives in a safe period gets the full confirmation, even past its deadline.
     guard now - safe.since >= confirmationTime else { return nil }
-    let behind = safe.committed.filter { shard, offset in health.progress[shard].map { $0.replicated < offset } ?? true }.count
+    let behind = safe.committed.filter { shard, offset in health.progress[shard].map { $0.replicated < offset } ?? true
+    }.count
     if behind == 0 { return .safe }
-    return now >= entry.deadline ? .unsafe(["replicas of \(behind) \(behind == 1 ? "shard" : "shards") lack part of the log"]) : nil
+    return now >= entry.deadline
+      ? .unsafe(["replicas of \(behind) \(behind == 1 ? "shard" : "shards") lack part of the log"]) : nil
   }
 }

@@ -2,8 +2,8 @@ internal import Core
 
 /// Keeps the newest entries in memory for followers that are only slightly behind. Older entries are read from disk.
 ///
-/// The entries are kept in chunks that are not larger than one message, so that a chunk can be sent without a copy. Entries
-/// that are not durable are always kept, because they cannot be read from disk.
+/// The entries are kept in chunks that are not larger than one message, so that a chunk can be sent without a copy.
+/// Entries that are not durable are always kept, because they cannot be read from disk.
 struct EntryCache {
   fileprivate struct Chunk {
     var first: Offset
@@ -48,9 +48,12 @@ struct EntryCache {
     byteCount = 0
   }
 
-  /// Returns complete entries from `offset` on: at least one, and about `maximumBytes`. Returns nil if they are not cached.
+  /// Returns complete entries from `offset` on: at least one, and about `maximumBytes`. Returns nil if they are not
+  /// cached.
   func entries(from offset: Offset, maximumBytes: Int) -> (bytes: Bytes, last: Offset)? {
-    guard let newest = chunks.last, let oldest = chunks.first, offset >= oldest.first, offset <= newest.last else { return nil }
+    guard let newest = chunks.last, let oldest = chunks.first, offset >= oldest.first, offset <= newest.last else {
+      return nil
+    }
     var index = offset >= newest.first ? chunks.count - 1 : chunkIndex(of: offset)
     let piece = chunks[index]
     let start = offset == piece.first ? 0 : piece.position(of: offset)

@@ -23,7 +23,9 @@ extension FieldReader<RaftMessageError> {
   mutating func offset() throws(RaftMessageError) -> Offset { Offset(try term()) }
 
   @_lifetime(self: copy self)
-  mutating func position() throws(RaftMessageError) -> LogPosition { LogPosition(offset: try offset(), term: try term()) }
+  mutating func position() throws(RaftMessageError) -> LogPosition {
+    LogPosition(offset: try offset(), term: try term())
+  }
 
   /// Reads a position in a snapshot.
   @_lifetime(self: copy self)

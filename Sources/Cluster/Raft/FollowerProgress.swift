@@ -36,8 +36,9 @@ struct FollowerProgress {
   /// Whether the member has received a snapshot from this leader.
   var hasSnapshot = false
 
-  /// When the member was added again, after this leader had removed it. Replies of its deleted replica may still be on their way, and have the same
-  /// term. Replies arrive in order, so they count from the first one to a later heartbeat. Then this becomes nil.
+  /// When the member was added again, after this leader had removed it. Replies of its deleted replica may still be on
+  /// their way, and have the same term. Replies arrive in order, so they count from the first one to a later heartbeat.
+  /// Then this becomes nil.
   var returnedAt: Instant?
   /// When the last message of this term was received from the member.
   var heardAt: Instant
@@ -70,8 +71,8 @@ struct FollowerProgress {
 
   /// Returns to searching for the last entry that both logs share.
   ///
-  /// `known` is an entry that both logs have with the same offset and term. It is sent again if the log, which begins after
-  /// `base`, still contains it. See `RaftGroup.sharedEntry`.
+  /// `known` is an entry that both logs have with the same offset and term. It is sent again if the log, which begins
+  /// after `base`, still contains it. See `RaftGroup.sharedEntry`.
   mutating func probe(after known: Offset, base: Offset) {
     mode = .probe
     next = known > max(match, base) ? known : max(match, known).next
@@ -95,7 +96,8 @@ struct FollowerProgress {
     guard fetchingFrom == nil else { return false }
     switch mode {
     case .probe: return probedAt == nil
-    case .replicate: return window.count < settings.maximumInFlightMessages && window.bytes < settings.maximumInFlightBytes
+    case .replicate:
+      return window.count < settings.maximumInFlightMessages && window.bytes < settings.maximumInFlightBytes
     case .snapshot: return false
     }
   }

@@ -3,9 +3,11 @@ internal import Core
 /// Sending a snapshot to a follower that needs entries from before the start of the log (§5.3).
 extension FollowerSet {
   mutating func beginSnapshot(
-    _ index: Int, from log: borrowing RaftLog, at now: Instant, _ counters: inout RaftCounters, into output: inout RaftOutput
+    _ index: Int, from log: borrowing RaftLog, at now: Instant, _ counters: inout RaftCounters,
+    into output: inout RaftOutput
   ) {
-    guard let state = log.snapshot, state >= max(log.base.offset, log.memberships.endOfVote(of: progress[index].node)) else {
+    guard let state = log.snapshot, state >= max(log.base.offset, log.memberships.endOfVote(of: progress[index].node))
+    else {
       output.facts.append(.snapshotNeeded(progress[index].node))
       // The reply to a later heartbeat triggers the next attempt.
       progress[index].probedAt = now
@@ -28,7 +30,8 @@ extension FollowerSet {
 
   /// See `RaftGroup.snapshotRead`.
   mutating func snapshotRead(
-    _ read: SnapshotRead, _ bytes: Bytes?, isLast: Bool, from log: inout RaftLog, at now: Instant, into output: inout RaftOutput
+    _ read: SnapshotRead, _ bytes: Bytes?, isLast: Bool, from log: inout RaftLog, at now: Instant,
+    into output: inout RaftOutput
   ) {
     guard read.term == term, let index = index(of: read.follower),
       case .snapshot(var transfer) = progress[index].mode, transfer.isReading, transfer.mark.state == read.state,
@@ -44,12 +47,14 @@ extension FollowerSet {
     transfer.sentAt = now
     transfer.total = isLast ? transfer.position + bytes.count : nil
     progress[index].mode = .snapshot(transfer)
-    let chunk = SnapshotChunk(term: term, mark: transfer.mark, position: transfer.position, bytes: bytes, isLast: isLast)
+    let chunk = SnapshotChunk(
+      term: term, mark: transfer.mark, position: transfer.position, bytes: bytes, isLast: isLast)
     output.send(.snapshotChunk(chunk), to: progress[index].node)
   }
 
   mutating func handle(_ reply: SnapshotReply, of index: Int, into output: inout RaftOutput) {
-    guard case .snapshot(var transfer) = progress[index].mode, transfer.mark.state == reply.state, reply.received >= 0 else { return }
+    guard case .snapshot(var transfer) = progress[index].mode, transfer.mark.state == reply.state, reply.received >= 0
+    else { return }
     if let total = transfer.total, reply.received >= total {
       // The follower has all of it. When it is installed, the reply to an append or a heartbeat shows that.
       transfer.position = total
@@ -62,12 +67,15 @@ extension FollowerSet {
     readChunk(index, transfer, into: &output)
   }
 
-  /// Sends a chunk again if there was no reply for a long time. If all chunks were sent, it sends an empty one as a query.
+  /// Sends a chunk again if there was no reply for a long time. If all chunks were sent, it sends an empty one as a
+  /// query.
   mutating func retrySnapshot(_ index: Int, at now: Instant, into output: inout RaftOutput) {
     guard case .snapshot(var transfer) = progress[index].mode, !transfer.isReading, let sentAt = transfer.sentAt,
       now - sentAt >= settings.maximumElectionTimeout
     else { return }
-    guard let total = transfer.total, transfer.position == total else { return readChunk(index, transfer, into: &output) }
+    guard let total = transfer.total, transfer.position == total else {
+      return readChunk(index, transfer, into: &output)
+    }
     transfer.sentAt = now
     progress[index].mode = .snapshot(transfer)
     let probe = SnapshotChunk(term: term, mark: transfer.mark, position: total, bytes: Bytes(), isLast: true)

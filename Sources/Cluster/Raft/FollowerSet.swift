@@ -1,8 +1,10 @@
 internal import Core
 
-/// The other members, as the leader of one term sees them. It sends each of them the log as fast as that member can receive it.
+/// The other members, as the leader of one term sees them. It sends each of them the log as fast as that member can
+/// receive it.
 ///
-/// It changes no entry. `RaftGroup` decides what is committed and who leads. On other replicas than the leader, the set is empty.
+/// It changes no entry. `RaftGroup` decides what is committed and who leads. On other replicas than the leader, the set
+/// is empty.
 struct FollowerSet: ~Copyable {
   let settings: RaftSettings
   let term: Term
@@ -68,15 +70,21 @@ struct FollowerSet: ~Copyable {
   }
 
   /// Sends everything that the follower can receive now.
-  mutating func replicate(to index: Int, from log: borrowing RaftLog, at now: Instant, _ counters: inout RaftCounters, into output: inout RaftOutput)
-  {
+  mutating func replicate(
+    to index: Int, from log: borrowing RaftLog, at now: Instant, _ counters: inout RaftCounters,
+    into output: inout RaftOutput
+  ) {
     while progress[index].canSend(settings) {
       let isProbe = progress[index].mode == .probe
       let next = progress[index].next
       guard next <= log.last || isProbe else { return }
       let previous = Offset(next.value - 1)
-      let needsState = previous == .zero && !progress[index].hasSnapshot && (log.erasedUpTo > .zero || mayHaveVoted(progress[index].node, in: log))
-      guard !needsState, let previousTerm = log.term(at: previous) else { return beginSnapshot(index, from: log, at: now, &counters, into: &output) }
+      let needsState =
+        previous == .zero && !progress[index].hasSnapshot
+        && (log.erasedUpTo > .zero || mayHaveVoted(progress[index].node, in: log))
+      guard !needsState, let previousTerm = log.term(at: previous) else {
+        return beginSnapshot(index, from: log, at: now, &counters, into: &output)
+      }
       var entries = Bytes()
       var last = previous
       if next <= log.last {
@@ -87,19 +95,22 @@ struct FollowerSet: ~Copyable {
         (entries, last) = held
       }
       sendAppend(
-        entries, after: LogPosition(offset: previous, term: previousTerm), last: last, committed: log.committed, to: index, at: now, into: &output)
+        entries, after: LogPosition(offset: previous, term: previousTerm), last: last, committed: log.committed,
+        to: index, at: now, into: &output)
     }
   }
 
-  /// Whether the log may name this learner as a voter, from before it lost its data. While it copies the log, it would take such a membership for
-  /// the current one, and could elect itself. So it starts with a newer snapshot, which shows it that its log is incomplete.
+  /// Whether the log may name this learner as a voter, from before it lost its data. While it copies the log, it would
+  /// take such a membership for the current one, and could elect itself. So it starts with a newer snapshot, which
+  /// shows it that its log is incomplete.
   private func mayHaveVoted(_ node: NodeID, in log: borrowing RaftLog) -> Bool {
     // After a restart, the memberships before the snapshot are unknown.
     !log.memberships.current.isVoter(node) && max(log.snapshot ?? .zero, log.memberships.endOfVote(of: node)) > .zero
   }
 
   private mutating func sendAppend(
-    _ entries: Bytes, after previous: LogPosition, last: Offset, committed: Offset, to index: Int, at now: Instant, into output: inout RaftOutput
+    _ entries: Bytes, after previous: LogPosition, last: Offset, committed: Offset, to index: Int, at now: Instant,
+    into output: inout RaftOutput
   ) {
     let isProbe = progress[index].mode == .probe
     if isProbe {
@@ -121,8 +132,8 @@ struct FollowerSet: ~Copyable {
 
   /// See `RaftGroup.fetched`.
   mutating func fetched(
-    _ fetch: EntryFetch, _ entries: Bytes?, from log: borrowing RaftLog, at now: Instant, _ counters: inout RaftCounters,
-    into output: inout RaftOutput
+    _ fetch: EntryFetch, _ entries: Bytes?, from log: borrowing RaftLog, at now: Instant,
+    _ counters: inout RaftCounters, into output: inout RaftOutput
   ) {
     guard fetch.term == term, let index = index(of: fetch.follower),
       progress[index].fetchingFrom == fetch.from
@@ -145,7 +156,8 @@ struct FollowerSet: ~Copyable {
       return Offset(expected.value - 1)
     }
     sendAppend(
-      entries, after: LogPosition(offset: previous, term: previousTerm), last: last, committed: log.committed, to: index, at: now, into: &output)
+      entries, after: LogPosition(offset: previous, term: previousTerm), last: last, committed: log.committed,
+      to: index, at: now, into: &output)
     replicate(to: index, from: log, at: now, &counters, into: &output)
   }
 
@@ -180,8 +192,11 @@ struct FollowerSet: ~Copyable {
         }
       }
     case .snapshot(let sending):
-      // If the log starts with its first entry, this does not show whether the snapshot is installed. The reply to the last chunk does.
-      if sending.mark.base.offset > .zero, reply.received >= sending.mark.base.offset { progress[index].replicate(after: reply.received) }
+      // If the log starts with its first entry, this does not show whether the snapshot is installed. The reply to the
+      // last chunk does.
+      if sending.mark.base.offset > .zero, reply.received >= sending.mark.base.offset {
+        progress[index].replicate(after: reply.received)
+      }
     }
   }
 
@@ -194,8 +209,8 @@ struct FollowerSet: ~Copyable {
   }
 
   mutating func handle(
-    _ rejection: AppendRejection, of index: Int, from log: borrowing RaftLog, at now: Instant, _ counters: inout RaftCounters,
-    into output: inout RaftOutput
+    _ rejection: AppendRejection, of index: Int, from log: borrowing RaftLog, at now: Instant,
+    _ counters: inout RaftCounters, into output: inout RaftOutput
   ) {
     // The follower has everything that it acknowledged, so this rejection was sent before the acknowledgement.
     guard rejection.rejected > progress[index].match else {

@@ -1,6 +1,7 @@
 public import Core
 
-/// The Raft metadata of a log up to an offset. It is part of every snapshot, because the entries themselves may be removed.
+/// The Raft metadata of a log up to an offset. It is part of every snapshot, because the entries themselves may be
+/// removed.
 ///
 /// ```
 ///  0  u8  version, 1
@@ -53,7 +54,9 @@ public struct LogMetadata: Hashable, Sendable {
     for index in 0..<count {
       let at = LogMetadata.headerSize + index * LogMetadata.runSize
       let run = TermRun(first: Offset(number(at)), term: number(at + 8))
-      guard run.first > previous.first, index == 0 ? run.term >= previous.term : run.term > previous.term else { return nil }
+      guard run.first > previous.first, index == 0 ? run.term >= previous.term : run.term > previous.term else {
+        return nil
+      }
       runs.append(run)
       previous = run
     }
@@ -82,7 +85,8 @@ extension RaftGroup {
   /// Returns the metadata for a snapshot of the state at `offset`, which must be committed.
   public func logMetadata(at offset: Offset) -> LogMetadata {
     precondition(offset <= max(committed, log.base.offset), "the entry is not committed")
-    return LogMetadata(base: log.base, runs: log.terms.runs(upTo: offset), membership: log.memberships.inForce(at: offset))
+    return LogMetadata(
+      base: log.base, runs: log.terms.runs(upTo: offset), membership: log.memberships.inForce(at: offset))
   }
 }
 

@@ -2,8 +2,8 @@ public import Core
 
 /// The properties of an opened log that a `RaftGroup` needs: its end, the terms of its entries and the membership.
 ///
-/// Create it for the start of the log, then `add` the entries. If the entry before the first one is unknown, use the first
-/// entry as the base.
+/// Create it for the start of the log, then `add` the entries. If the entry before the first one is unknown, use the
+/// first entry as the base.
 public struct LogSummary: Sendable {
   var terms: LogTerms
   var memberships: MembershipHistory
@@ -20,7 +20,8 @@ public struct LogSummary: Sendable {
   /// No leader may have other entries there.
   public var provenCommitted = Offset.zero
 
-  /// Creates a summary without entries. `membership` is the one at `base`, from the snapshot or from the creation of the group.
+  /// Creates a summary without entries. `membership` is the one at `base`, from the snapshot or from the creation of
+  /// the group.
   public init(base: LogPosition = .zero, membership: Membership, time: WallTime = WallTime(milliseconds: 0)) {
     terms = LogTerms(base: base)
     memberships = MembershipHistory(base: membership, at: base.offset)
@@ -45,7 +46,9 @@ public struct LogSummary: Sendable {
   }
 
   /// Discards the known membership. The replica then learns it from its leader.
-  public mutating func clearMembership() { memberships = MembershipHistory(base: Membership(voters: []), at: memberships.changes[0].at) }
+  public mutating func clearMembership() {
+    memberships = MembershipHistory(base: Membership(voters: []), at: memberships.changes[0].at)
+  }
 }
 
 /// The memberships in the log, newest last. The newest one is in force, whether it is committed or not (§4.1).
@@ -70,10 +73,11 @@ struct MembershipHistory: Sendable {
     return changes.count != before
   }
 
-  /// Returns whether the node may campaign: it votes in the current membership, or in an earlier one that may still be in
-  /// force elsewhere, because the later ones are not committed.
+  /// Returns whether the node may campaign: it votes in the current membership, or in an earlier one that may still be
+  /// in force elsewhere, because the later ones are not committed.
   ///
-  /// In the second case, it can be the only node whose log is new enough to be elected, although it is being removed (§4.2.2).
+  /// In the second case, it can be the only node whose log is new enough to be elected, although it is being removed
+  /// (§4.2.2).
   func allowsCampaign(by node: NodeID, committed: Offset) -> Bool {
     for change in changes.reversed() {
       if change.membership.isVoter(node) { return true }
@@ -84,7 +88,9 @@ struct MembershipHistory: Sendable {
 
   /// Returns the offset of the membership that ended the node's vote, or 0 if it votes now or in no known membership.
   func endOfVote(of node: NodeID) -> Offset {
-    guard let index = changes.lastIndex(where: { $0.membership.isVoter(node) }), index + 1 < changes.count else { return .zero }
+    guard let index = changes.lastIndex(where: { $0.membership.isVoter(node) }), index + 1 < changes.count else {
+      return .zero
+    }
     return changes[index + 1].at
   }
 

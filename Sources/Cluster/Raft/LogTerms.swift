@@ -22,7 +22,8 @@ struct LogTerms {
   var lastTerm: Term { starts.last?.term ?? base.term }
   var end: LogPosition { LogPosition(offset: last, term: lastTerm) }
 
-  /// Returns the term of the entry, or nil if it is before `base` or after `last`. O(log terms), and O(1) in the last term.
+  /// Returns the term of the entry, or nil if it is before `base` or after `last`. O(log terms), and O(1) in the last
+  /// term.
   func term(at offset: Offset) -> Term? {
     guard offset <= last, offset >= base.offset else { return nil }
     guard let newest = starts.last else { return base.term }
@@ -75,7 +76,9 @@ struct LogTerms {
     base = LogPosition(offset: offset, term: term)
     starts.removeFirst(removed)
     // Keep the rest of the range that contains the new base.
-    if last > offset, starts.first?.first != offset.next { starts.insert(TermStart(first: offset.next, term: term), at: 0) }
+    if last > offset, starts.first?.first != offset.next {
+      starts.insert(TermStart(first: offset.next, term: term), at: 0)
+    }
   }
 
   /// Returns the start of each term that has entries up to `offset`.

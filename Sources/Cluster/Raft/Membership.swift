@@ -2,9 +2,9 @@ public import Core
 
 /// The members of a Raft group.
 ///
-/// A change of voters uses a joint membership (§4.3). While `outgoing` is not empty, elections and commits need a majority of
-/// `voters` and a majority of `outgoing`. Two majorities can therefore never decide independently. Learners receive the log,
-/// but do not vote or count for commits (§4.2.1).
+/// A change of voters uses a joint membership (§4.3). While `outgoing` is not empty, elections and commits need a
+/// majority of `voters` and a majority of `outgoing`. Two majorities can therefore never decide independently. Learners
+/// receive the log, but do not vote or count for commits (§4.2.1).
 public struct Membership: Hashable, Sendable {
   /// The maximum number of members, which limits the work that a group can cause.
   public static let maximumMembers = 32
@@ -57,6 +57,7 @@ public struct Membership: Hashable, Sendable {
 extension Membership: CustomStringConvertible {
   public var description: String {
     func list(_ nodes: [NodeID]) -> String { nodes.map { String($0.value, radix: 16) }.joined(separator: " ") }
-    return list(voters) + (isJoint ? " outgoing " + list(outgoing) : "") + (learners.isEmpty ? "" : " learners " + list(learners))
+    return list(voters) + (isJoint ? " outgoing " + list(outgoing) : "")
+      + (learners.isEmpty ? "" : " learners " + list(learners))
   }
 }

@@ -4,7 +4,8 @@ public import Core
 public enum RaftFact: Hashable, Sendable {
   /// Another replica leads, or no leader is known.
   case leaderChanged(NodeID?, term: Term)
-  /// This replica leads and accepts proposals. Once the entry `opening` is committed, so are all entries of earlier leaders.
+  /// This replica leads and accepts proposals. Once the entry `opening` is committed, so are all entries of earlier
+  /// leaders.
   case becameLeader(term: Term, opening: Offset)
   /// This replica no longer leads. Its proposals that are not committed may or may not be lost.
   case steppedDown(StepDownReason, term: Term)

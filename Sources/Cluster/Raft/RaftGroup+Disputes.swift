@@ -9,7 +9,8 @@ struct Dispute {
   let since: Instant
 }
 
-/// Decides which of two versions remains after a majority has lost acknowledged entries and elected a leader without them.
+/// Decides which of two versions remains after a majority has lost acknowledged entries and elected a leader without
+/// them.
 ///
 /// ```
 ///   a leader contradicts a committed entry ──▶ disputed: this replica does not answer it and does not vote for it
@@ -31,11 +32,14 @@ extension RaftGroup {
   mutating func isDisputed(_ node: NodeID, _ term: Term, into output: inout RaftOutput) -> Bool {
     guard let dispute, dispute.leader == node, dispute.term == term, term == self.term else { return false }
     counters.refused += 1
-    if clock - dispute.since >= settings.disputeTimeout { output.facts.append(.diverged(at: dispute.offset, from: node)) }
+    if clock - dispute.since >= settings.disputeTimeout {
+      output.facts.append(.diverged(at: dispute.offset, from: node))
+    }
     return true
   }
 
-  /// Returns whether `node` asks for votes with the log that contradicts this one. A newer log came from another leader.
+  /// Returns whether `node` asks for votes with the log that contradicts this one. A newer log came from another
+  /// leader.
   func isDisputed(candidate node: NodeID, _ request: VoteRequest) -> Bool {
     dispute.map { $0.leader == node && request.last.term <= $0.term } ?? false
   }
@@ -44,7 +48,8 @@ extension RaftGroup {
   ///
   /// The owner has compared the entries. The logs differ somewhere from `offset` on.
   public mutating func reject(
-    _ append: AppendEntries, from node: NodeID, differingFrom offset: Offset, at now: Instant, into output: inout RaftOutput
+    _ append: AppendEntries, from node: NodeID, differingFrom offset: Offset, at now: Instant,
+    into output: inout RaftOutput
   ) {
     clock = now
     if acceptLeader(node, term: append.term, into: &output) { dispute(at: offset, node, into: &output) }

@@ -2,17 +2,21 @@ public import Core
 
 /// Changes of the log, and reports from the disk.
 extension RaftGroup {
-  /// Appends complete entries that follow `last`. If `cut` is set, it first truncates the log there. The caller has checked the
-  /// entries.
+  /// Appends complete entries that follow `last`. If `cut` is set, it first truncates the log there. The caller has
+  /// checked the entries.
   ///
   /// If `isWritten` is true, the owner appends them to its log itself.
-  mutating func appendToLog(_ entries: Bytes, cut: Offset? = nil, isWritten: Bool = false, into output: inout RaftOutput) {
+  mutating func appendToLog(
+    _ entries: Bytes, cut: Offset? = nil, isWritten: Bool = false, into output: inout RaftOutput
+  ) {
     if let cut {
       counters.truncations += 1
       if log.truncate(from: cut) { membershipChanged(into: &output) }
     }
     let found = log.append(entries, partBytes: settings.maximumAppendBytes)
-    if !isWritten { output.writes.append(LogWrite(truncateFrom: cut, entries: entries, last: log.last, generation: generation)) }
+    if !isWritten {
+      output.writes.append(LogWrite(truncateFrom: cut, entries: entries, last: log.last, generation: generation))
+    }
     for (offset, membership) in found {
       log.memberships.append(membership, at: offset)
       membershipChanged(into: &output)
@@ -27,7 +31,9 @@ extension RaftGroup {
   }
 
   /// Reports that the log is durable up to `offset`, written by writes of up to `generation`. Reports must be in order.
-  public mutating func persisted(upTo offset: Offset, generation: UInt64, at now: Instant, into output: inout RaftOutput) {
+  public mutating func persisted(
+    upTo offset: Offset, generation: UInt64, at now: Instant, into output: inout RaftOutput
+  ) {
     clock = now
     guard log.persisted(upTo: offset, generation: generation) else { return }
     if role == .leader {
@@ -37,7 +43,8 @@ extension RaftGroup {
     }
   }
 
-  /// Reports that the entries up to `offset` can be read from the disk. A leader without followers then does not keep them in memory.
+  /// Reports that the entries up to `offset` can be read from the disk. A leader without followers then does not keep
+  /// them in memory.
   public mutating func readable(upTo offset: Offset) {
     if role == .leader, followers.isEmpty { log.entryCache.evict(durable: offset, downTo: 0) }
   }

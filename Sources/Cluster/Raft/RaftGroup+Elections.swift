@@ -5,7 +5,8 @@ extension RaftGroup {
   enum Campaign {
     case preVote
     case vote
-    /// The leader requested the election. There is no pre-vote, and others may vote although they hear from that leader.
+    /// The leader requested the election. There is no pre-vote, and others may vote although they hear from that
+    /// leader.
     case transfer
   }
 

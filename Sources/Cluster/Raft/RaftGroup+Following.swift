@@ -9,14 +9,16 @@ extension RaftGroup {
     if previous.offset >= log.base.offset, log.term(at: previous.offset) != previous.term {
       guard previous.offset > log.base.offset else { return dispute(at: previous.offset, node, into: &output) }
       guard previous.offset > received else { return reportContradiction(at: previous.offset, node, into: &output) }
-      // This also applies to committed entries: the leader goes back to where the logs agree, and the first entry after that
-      // shows exactly where they begin to differ.
+      // This also applies to committed entries: the leader goes back to where the logs agree, and the first entry after
+      // that shows exactly where they begin to differ.
       let hint = log.terms.newest(upTo: previous.offset, termAtMost: previous.term) ?? log.base.offset
       let position = LogPosition(offset: hint, term: log.term(at: hint) ?? log.base.term)
       let rejection = AppendRejection(term: term, rejected: previous.offset, hint: position)
       return output.send(.appendRejection(rejection), to: node)
     }
-    guard let (known, last) = log.knownPrefix(of: append) else { return reportContradiction(at: previous.offset, node, into: &output) }
+    guard let (known, last) = log.knownPrefix(of: append) else {
+      return reportContradiction(at: previous.offset, node, into: &output)
+    }
     let isNew = known < append.entries.count
     if isNew {
       // The entries stay in the cache. They may have arrived together with much larger ones of other shards.
@@ -27,7 +29,9 @@ extension RaftGroup {
       }
       guard first > log.last || first > log.provenCommitted else { return dispute(at: first, node, into: &output) }
       // Entries that came from this same leader cannot conflict.
-      guard first > received, first <= log.last || firstTerm >= log.terms.lastTerm else { return reportContradiction(at: first, node, into: &output) }
+      guard first > received, first <= log.last || firstTerm >= log.terms.lastTerm else {
+        return reportContradiction(at: first, node, into: &output)
+      }
       appendToLog(entries, cut: first <= log.last ? first : nil, into: &output)
     }
     received = max(received, min(last, log.last))
@@ -35,10 +39,12 @@ extension RaftGroup {
     acknowledge(atOnce: append.isProbe || !isNew, into: &output)
   }
 
-  /// Returns the newest entry of the message that this replica also has, with the same offset and term, and has not compared.
+  /// Returns the newest entry of the message that this replica also has, with the same offset and term, and has not
+  /// compared.
   ///
-  /// Both entries must be equal (§3.5). If they differ, a majority forgot its votes and elected two leaders in one term, which
-  /// consensus alone cannot notice. Before the owner passes the message on, it compares the entries, because it has both.
+  /// Both entries must be equal (§3.5). If they differ, a majority forgot its votes and elected two leaders in one
+  /// term, which consensus alone cannot notice. Before the owner passes the message on, it compares the entries,
+  /// because it has both.
   public func sharedEntry(in append: AppendEntries) -> LogPosition? {
     guard append.term >= term, !append.entries.isEmpty else { return nil }
     let compared = append.term > term ? Offset.zero : received
@@ -63,7 +69,8 @@ extension RaftGroup {
 
   /// The offset up to which the log matches that of the leader and is durable.
   ///
-  /// A replica that may have forgotten a term acknowledges nothing. Otherwise a leader that it helped to replace could count it.
+  /// A replica that may have forgotten a term acknowledges nothing. Otherwise a leader that it helped to replace could
+  /// count it.
   private var acknowledgeableOffset: Offset {
     if abstains { return .zero }
     return min(durable, received)
@@ -71,7 +78,8 @@ extension RaftGroup {
 
   /// Sends the durable offset to the leader, if it has changed or was requested.
   ///
-  /// It waits until the term is durable. If the replica forgot the term, an older leader could truncate acknowledged entries.
+  /// It waits until the term is durable. If the replica forgot the term, an older leader could truncate acknowledged
+  /// entries.
   mutating func acknowledge(atOnce: Bool, into output: inout RaftOutput) {
     guard role == .follower, let leader else { return }
     guard isHardStateDurable else {

@@ -16,7 +16,8 @@ extension RaftGroup {
     followers = FollowerSet(settings: settings, term: term)
     followers.update(from: log, at: clock)
     if membership.voters == [node], !membership.isJoint {
-      // As the only voter, this replica has committed everything that is durable, in any term. No other leader can exist.
+      // As the only voter, this replica has committed everything that is durable, in any term. No other leader can
+      // exist.
       leadershipStart = log.last
       output.facts.append(.becameLeader(term: term, opening: leadershipStart))
       commit(upTo: durable, into: &output)
@@ -74,7 +75,9 @@ extension RaftGroup {
     precondition(log.terms.startOfLastTerm >= leadershipStart, "the entries are stamped with another term")
     uncommitted.append((log.last, entries.count))
     uncommittedBytes += entries.count
-    for index in followers.progress.indices { followers.replicate(to: index, from: log, at: clock, &counters, into: &output) }
+    for index in followers.progress.indices {
+      followers.replicate(to: index, from: log, at: clock, &counters, into: &output)
+    }
   }
 
   /// Appends an entry that consensus itself creates.
@@ -95,11 +98,14 @@ extension RaftGroup {
       self.transfer = nil
     }
     if hasForfeitedLease, transfer == nil, canCampaign {
-      // The target was asked to campaign, and may still do so in this term. In a new term, this replica can have a lease again.
+      // The target was asked to campaign, and may still do so in this term. In a new term, this replica can have a
+      // lease again.
       becomeFollower(in: term, reason: .transferFailed, into: &output)
       return campaign(.transfer, into: &output)
     }
-    if clock.nanoseconds / settings.heartbeatInterval.nanoseconds != lastHeartbeatInterval { sendHeartbeats(into: &output) }
+    if clock.nanoseconds / settings.heartbeatInterval.nanoseconds != lastHeartbeatInterval {
+      sendHeartbeats(into: &output)
+    }
     for index in followers.progress.indices { followers.retrySnapshot(index, at: clock, into: &output) }
     checkMembershipChange(into: &output)
   }

@@ -4,13 +4,13 @@ public import Core
 extension RaftGroup {
   /// Starts to replace the membership with `target`, which must not be joint.
   ///
-  /// If the voters differ, a joint membership comes first. Its leader then continues to `target` automatically, even if that is
-  /// a new leader.
+  /// If the voters differ, a joint membership comes first. Its leader then continues to `target` automatically, even if
+  /// that is a new leader.
   ///
-  /// A membership is in force as soon as it is appended. If it depended on a node that has just failed, it could be neither
-  /// committed nor undone. So if the voters differ, the leader first sends a heartbeat to the future voters and returns
-  /// `asking`. It appends the entry when they have answered. Otherwise `RaftFact.membershipChangeFailed` reports the failure,
-  /// and nothing has changed.
+  /// A membership is in force as soon as it is appended. If it depended on a node that has just failed, it could be
+  /// neither committed nor undone. So if the voters differ, the leader first sends a heartbeat to the future voters and
+  /// returns `asking`. It appends the entry when they have answered. Otherwise `RaftFact.membershipChangeFailed`
+  /// reports the failure, and nothing has changed.
   public mutating func changeMembership(
     to target: Membership, at now: Instant, into output: inout RaftOutput
   ) -> MembershipChangeResult {
@@ -30,16 +30,20 @@ extension RaftGroup {
   /// Returns why the members cannot be changed to `target` now, regardless of who answers.
   private func rejectionReason(of target: Membership) -> MembershipChangeResult? {
     guard role == .leader else { return .notLeader(leader) }
-    guard !target.isJoint, !target.voters.isEmpty, membership.nextStep(towards: target).members.count <= Membership.maximumMembers else {
+    guard !target.isJoint, !target.voters.isEmpty,
+      membership.nextStep(towards: target).members.count <= Membership.maximumMembers
+    else {
       return .invalid
     }
-    guard !membership.isJoint, log.memberships.currentOffset <= committed, committed >= leadershipStart, transfer == nil else { return .busy }
+    guard !membership.isJoint, log.memberships.currentOffset <= committed, committed >= leadershipStart, transfer == nil
+    else { return .busy }
     guard target != membership else { return .unchanged }
     let behind = target.voters.filter { !membership.isVoter($0) && !followers.isCaughtUp($0, with: log) }
     return behind.isEmpty ? nil : .behind(behind)
   }
 
-  /// Appends the pending change once all required members have answered. Returns the result, or nil while it is pending.
+  /// Appends the pending change once all required members have answered. Returns the result, or nil while it is
+  /// pending.
   private mutating func continueMembershipChange(into output: inout RaftOutput) -> MembershipChangeResult? {
     guard let membershipChange else { return nil }
     let target = membershipChange.target

@@ -4,7 +4,8 @@ public import Core
 extension RaftGroup {
   /// Returns whether enough members have answered recently.
   ///
-  /// If not, the leader is cut off: it cannot commit anything, and steps down at the next tick. Reject publishes immediately.
+  /// If not, the leader is cut off: it cannot commit anything, and steps down at the next tick. Reject publishes
+  /// immediately.
   public func hasQuorum(at now: Instant) -> Bool {
     role == .leader
       && Instant(nanoseconds: followers.quorum(of: log.memberships, own: now.nanoseconds) { $0.heardAt.nanoseconds })
@@ -13,8 +14,8 @@ extension RaftGroup {
 
   /// Returns whether no other leader can exist until `now`, so that this leader has everything that is committed.
   ///
-  /// This is the case if a majority has answered a heartbeat that was sent less than an election timeout ago. These members vote
-  /// for no one else during this time.
+  /// This is the case if a majority has answered a heartbeat that was sent less than an election timeout ago. These
+  /// members vote for no one else during this time.
   public func hasLease(at now: Instant) -> Bool {
     guard role == .leader, committed >= leadershipStart, !hasForfeitedLease else { return false }
     let never = Int64.min / 2

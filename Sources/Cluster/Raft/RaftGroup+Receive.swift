@@ -2,7 +2,9 @@ public import Core
 
 extension RaftGroup {
   /// Handles a message of this group from another node.
-  public mutating func receive(_ message: RaftMessage, from node: NodeID, at now: Instant, into output: inout RaftOutput) {
+  public mutating func receive(
+    _ message: RaftMessage, from node: NodeID, at now: Instant, into output: inout RaftOutput
+  ) {
     clock = now
     counters.received += 1
     guard node != self.node else {
@@ -21,7 +23,9 @@ extension RaftGroup {
     case .snapshotChunk(let chunk):
       if acceptLeader(node, term: chunk.term, into: &output) { handle(chunk, from: node, into: &output) }
     case .appendReply(let reply):
-      if let index = followerIndex(node, term: reply.term, into: &output) { handle(reply, fromFollower: index, into: &output) }
+      if let index = followerIndex(node, term: reply.term, into: &output) {
+        handle(reply, fromFollower: index, into: &output)
+      }
     case .appendRejection(let rejection):
       if let index = followerIndex(node, term: rejection.term, into: &output) {
         followers.handle(rejection, of: index, from: log, at: clock, &counters, into: &output)
@@ -31,7 +35,9 @@ extension RaftGroup {
         handle(reply, fromFollower: index, into: &output)
       }
     case .snapshotReply(let reply):
-      if let index = followerIndex(node, term: reply.term, into: &output) { followers.handle(reply, of: index, into: &output) }
+      if let index = followerIndex(node, term: reply.term, into: &output) {
+        followers.handle(reply, of: index, into: &output)
+      }
     case .timeoutNow(let term):
       guard term >= self.term, log.memberships.allowsCampaign(by: self.node, committed: committed) else {
         counters.refused += 1
@@ -68,7 +74,9 @@ extension RaftGroup {
   }
 
   /// Returns the index of a follower that replies in the term that this replica leads, otherwise nil.
-  private mutating func followerIndex(_ node: NodeID, term: Term, heartbeat: Instant = .zero, into output: inout RaftOutput) -> Int? {
+  private mutating func followerIndex(
+    _ node: NodeID, term: Term, heartbeat: Instant = .zero, into output: inout RaftOutput
+  ) -> Int? {
     if term > self.term {
       becomeFollower(in: term, into: &output)
       return nil

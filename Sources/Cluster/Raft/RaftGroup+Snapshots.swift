@@ -58,8 +58,11 @@ extension RaftGroup {
     output.send(.snapshotReply(reply), to: node)
   }
 
-  /// Reports that the snapshot is durable and has replaced the log. `time` is the time of the newest entry in its state.
-  public mutating func snapshotInstalled(_ mark: SnapshotMark, time: WallTime, at now: Instant, into output: inout RaftOutput) {
+  /// Reports that the snapshot is durable and has replaced the log. `time` is the time of the newest entry in its
+  /// state.
+  public mutating func snapshotInstalled(
+    _ mark: SnapshotMark, time: WallTime, at now: Instant, into output: inout RaftOutput
+  ) {
     clock = now
     guard let incoming = incomingSnapshot, incoming.isInstalling, incoming.mark == mark else { return }
     counters.snapshotsInstalled += 1

@@ -1,6 +1,7 @@
 public import Core
 
-/// A leadership transfer in progress. No proposals are accepted until the target has all entries and starts its election.
+/// A leadership transfer in progress. No proposals are accepted until the target has all entries and starts its
+/// election.
 struct LeadershipTransfer {
   let target: NodeID
   /// When the transfer is abandoned. This replica then continues to lead.
@@ -10,12 +11,14 @@ struct LeadershipTransfer {
 
 /// Transferring the leadership (§3.10).
 extension RaftGroup {
-  /// Transfers the leadership to `target`, or to the voter with the longest log. `RaftFact.transferEnded` reports the end.
+  /// Transfers the leadership to `target`, or to the voter with the longest log. `RaftFact.transferEnded` reports the
+  /// end.
   ///
-  /// The target has `limit` to store the rest of the log, or else the minimum election timeout. A change of members normally ends first.
-  /// `evenIfJoint` is for a leader that cannot end it.
+  /// The target has `limit` to store the rest of the log, or else the minimum election timeout. A change of members
+  /// normally ends first. `evenIfJoint` is for a leader that cannot end it.
   public mutating func transferLeadership(
-    to target: NodeID? = nil, within limit: TimeSpan? = nil, evenIfJoint: Bool = false, at now: Instant, into output: inout RaftOutput
+    to target: NodeID? = nil, within limit: TimeSpan? = nil, evenIfJoint: Bool = false, at now: Instant,
+    into output: inout RaftOutput
   ) -> TransferResult {
     clock = now
     guard role == .leader else { return .notLeader(leader) }
@@ -23,10 +26,13 @@ extension RaftGroup {
     var chosen = followers.mostUpToDateVoter
     if let target { chosen = followers.index(of: target) }
     // A target that does not answer would block all proposals until the transfer is abandoned.
-    guard let index = chosen, followers.progress[index].isVoter, followers.progress[index].heardAt + settings.minimumElectionTimeout > clock else {
+    guard let index = chosen, followers.progress[index].isVoter,
+      followers.progress[index].heardAt + settings.minimumElectionTimeout > clock
+    else {
       return .invalidTarget
     }
-    transfer = LeadershipTransfer(target: followers.progress[index].node, deadline: clock + (limit ?? settings.minimumElectionTimeout))
+    transfer = LeadershipTransfer(
+      target: followers.progress[index].node, deadline: clock + (limit ?? settings.minimumElectionTimeout))
     continueTransfer(index, into: &output)
     return .started
   }
@@ -39,7 +45,8 @@ extension RaftGroup {
 
   /// Asks the target to start an election once it has the whole log.
   mutating func continueTransfer(_ index: Int, into output: inout RaftOutput) {
-    guard let transfer, !transfer.hasSentTimeoutNow, transfer.target == followers.progress[index].node, followers.progress[index].match == log.last
+    guard let transfer, !transfer.hasSentTimeoutNow, transfer.target == followers.progress[index].node,
+      followers.progress[index].match == log.last
     else { return }
     self.transfer?.hasSentTimeoutNow = true
     // The message can arrive at any time, so from now on another leader can be elected at any time in this term.

@@ -12,9 +12,9 @@ public import Core
 ///                  └────────────────────────────────◀────────────────────────┘
 /// ```
 ///
-/// This is a state machine without I/O. Messages, the time and reports from the disk are its input, and each method fills a
-/// `RaftOutput`. Disk writes are asynchronous: only `persisted` advances `durable`. A promise (a vote or an acknowledgement)
-/// is sent only when it is durable. A leader sends entries while its own disk writes them.
+/// This is a state machine without I/O. Messages, the time and reports from the disk are its input, and each method
+/// fills a `RaftOutput`. Disk writes are asynchronous: only `persisted` advances `durable`. A promise (a vote or an
+/// acknowledgement) is sent only when it is durable. A leader sends entries while its own disk writes them.
 ///
 /// An entry is **received** when it is in memory and known to match the leader's, **durable** when it is on disk, and
 /// **committed** when every future leader must have it. The section numbers in comments refer to Ongaro's dissertation,
@@ -33,11 +33,12 @@ public struct RaftGroup: ~Copyable {
   public var abstains = false
   /// Whether this replica may become the leader. It always votes for others.
   public var mayLead = true
-  /// Whether another voter would be a better leader. This replica then campaigns only after the others have had their turn.
+  /// Whether another voter would be a better leader. This replica then campaigns only after the others have had their
+  /// turn.
   public var campaignsLast = false
   public internal(set) var counters = RaftCounters()
-  /// The current time of day, set by the owner. Entries that consensus creates get this time, or that of the previous entry if
-  /// it is later.
+  /// The current time of day, set by the owner. Entries that consensus creates get this time, or that of the previous
+  /// entry if it is later.
   public var wallTime = WallTime(milliseconds: 0)
 
   var vote: NodeID?
@@ -87,10 +88,12 @@ public struct RaftGroup: ~Copyable {
   public init(
     _ settings: RaftSettings, hardState: HardState, log summary: LogSummary, seed: UInt64, at now: Instant
   ) {
-    precondition(settings.minimumElectionTimeout < settings.maximumElectionTimeout && settings.heartbeatInterval < settings.minimumElectionTimeout)
+    precondition(
+      settings.minimumElectionTimeout < settings.maximumElectionTimeout
+        && settings.heartbeatInterval < settings.minimumElectionTimeout)
     let terms = summary.terms
-    // Entries of a later term prove that term, in case of a crash between the two writes. A vote in that term cannot have
-    // counted, because it would have been durable before it was sent.
+    // Entries of a later term prove that term, in case of a crash between the two writes. A vote in that term cannot
+    // have counted, because it would have been durable before it was sent.
     let isNewer = terms.lastTerm > hardState.term
     // Read no property before all are set: release builds have released a property here that was not set yet.
     self.settings = settings
@@ -113,8 +116,9 @@ public struct RaftGroup: ~Copyable {
   /// The number of truncations of the log. It is part of every write.
   public var generation: UInt64 { log.generation }
 
-  /// Entries up to this offset may have been erased. A member without a log then needs a snapshot, even if the log begins with its first entry.
-  /// A learner that lacks such entries may have to start over, so it does not become a voter.
+  /// Entries up to this offset may have been erased. A member without a log then needs a snapshot, even if the log
+  /// begins with its first entry. A learner that lacks such entries may have to start over, so it does not become a
+  /// voter.
   public var erasedUpTo: Offset {
     get { log.erasedUpTo }
     set { log.erasedUpTo = newValue }
@@ -123,7 +127,8 @@ public struct RaftGroup: ~Copyable {
   public var membership: Membership { log.memberships.current }
   /// Whether no other replica has a vote.
   public var isOnlyVoter: Bool {
-    log.memberships.current.voters.count == 1 && log.memberships.current.voters[0] == node && !log.memberships.current.isJoint
+    log.memberships.current.voters.count == 1 && log.memberships.current.voters[0] == node
+      && !log.memberships.current.isJoint
   }
   public var hasLearners: Bool { !log.memberships.current.learners.isEmpty }
   public var last: Offset { log.last }
@@ -153,7 +158,8 @@ public struct RaftGroup: ~Copyable {
   var isHardStateDurable: Bool { savingSince == nil }
 
   var canCampaign: Bool {
-    mayLead && !abstains && incomingSnapshot?.isInstalling != true && log.memberships.allowsCampaign(by: node, committed: committed)
+    mayLead && !abstains && incomingSnapshot?.isInstalling != true
+      && log.memberships.allowsCampaign(by: node, committed: committed)
   }
 
   /// Sets a new random time at which this replica campaigns if it hears from no leader (§3.4).
@@ -162,7 +168,9 @@ public struct RaftGroup: ~Copyable {
     let extra = Int64(random.next() % UInt64(spread))
     // Only votes wait for a disk. Heartbeats and pre-votes do not, so their timeouts stay short.
     let isElecting = leader == nil && role != .preCandidate
-    let doublings = isElecting ? min(max(0, electionsWithoutLeader - settings.electionsBeforeDoubling), settings.maximumElectionDoublings) : 0
+    let doublings =
+      isElecting
+      ? min(max(0, electionsWithoutLeader - settings.electionsBeforeDoubling), settings.maximumElectionDoublings) : 0
     electionDeadline = clock + TimeSpan(nanoseconds: (settings.minimumElectionTimeout.nanoseconds + extra) << doublings)
   }
 }

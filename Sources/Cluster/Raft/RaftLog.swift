@@ -1,7 +1,7 @@
 internal import Core
 
-/// What consensus knows about the log of one replica: the terms and memberships of its entries, the newest entries themselves, and how far it is
-/// durable and committed. It knows nothing about roles and elections.
+/// What consensus knows about the log of one replica: the terms and memberships of its entries, the newest entries
+/// themselves, and how far it is durable and committed. It knows nothing about roles and elections.
 ///
 /// Invariants: `base ≤ committed ≤ last` and `durable ≤ last`. Entries at or below `committed` are never truncated.
 struct RaftLog: ~Copyable {
@@ -47,8 +47,8 @@ struct RaftLog: ~Copyable {
   var end: LogPosition { terms.end }
   func term(at offset: Offset) -> Term? { terms.term(at: offset) }
 
-  /// Appends complete entries that follow `last`, and caches them in parts of about `partBytes`. Returns the memberships among them, which the caller
-  /// adds to `memberships` one by one.
+  /// Appends complete entries that follow `last`, and caches them in parts of about `partBytes`. Returns the
+  /// memberships among them, which the caller adds to `memberships` one by one.
   mutating func append(_ entries: Bytes, partBytes: Int) -> [(Offset, Membership)] {
     var found: [(Offset, Membership)] = []
     entries.withUnsafeBytes { memory in
@@ -70,7 +70,9 @@ struct RaftLog: ~Copyable {
           start = at
           first = entry.offset
         }
-        if entry.kind == .membership, let membership = Membership(decoding: entry.body) { found.append((entry.offset, membership)) }
+        if entry.kind == .membership, let membership = Membership(decoding: entry.body) {
+          found.append((entry.offset, membership))
+        }
         previous = entry.offset
         newestTime = entry.time
         at += length
@@ -145,8 +147,12 @@ struct RaftLog: ~Copyable {
     entries.withUnsafeBytes { memory in
       var newest: LogPosition?
       for entry in RecordSequence(trusting: memory) {
-        guard entry.offset <= terms.last, terms.term(at: entry.offset) == entry.term || entry.offset <= terms.base.offset else { break }
-        if entry.offset > max(compared, terms.base.offset) { newest = LogPosition(offset: entry.offset, term: entry.term) }
+        guard entry.offset <= terms.last,
+          terms.term(at: entry.offset) == entry.term || entry.offset <= terms.base.offset
+        else { break }
+        if entry.offset > max(compared, terms.base.offset) {
+          newest = LogPosition(offset: entry.offset, term: entry.term)
+        }
       }
       return newest
     }
@@ -162,7 +168,8 @@ struct RaftLog: ~Copyable {
       var previous = append.previous
       for entry in RecordSequence(trusting: memory) {
         let position = LogPosition(offset: entry.offset, term: entry.term)
-        guard position.offset == previous.offset.next, position.term >= previous.term, position.term <= append.term else { return nil }
+        guard position.offset == previous.offset.next, position.term >= previous.term, position.term <= append.term
+        else { return nil }
         if isKnown {
           isKnown = hasEntry(at: position)
           if isKnown { known += entry.length }

@@ -80,7 +80,8 @@ extension RaftMessage {
       self = .appendRejection(AppendRejection(term: term, rejected: try reader.offset(), hint: try reader.position()))
     case .snapshotChunk: self = .snapshotChunk(try reader.snapshotChunk(term, in: bytes))
     case .snapshotReply:
-      self = .snapshotReply(SnapshotReply(term: term, state: try reader.offset(), received: try reader.snapshotPosition()))
+      self = .snapshotReply(
+        SnapshotReply(term: term, state: try reader.offset(), received: try reader.snapshotPosition()))
     case .heartbeat:
       let committed = try reader.offset()
       self = .heartbeat(Heartbeat(term: term, committed: committed, sentAt: Instant(nanoseconds: try reader.i64())))
@@ -144,12 +145,19 @@ extension FieldReader<RaftMessageError> {
 private func checkEntries(_ memory: UnsafeRawBufferPointer) throws(RaftMessageError) {
   var at = 0
   while at < memory.count {
-    guard case .valid(let length) = RecordView.check(UnsafeRawBufferPointer(rebasing: memory[at...])) else { throw .damagedEntries }
+    guard case .valid(let length) = RecordView.check(UnsafeRawBufferPointer(rebasing: memory[at...])) else {
+      throw .damagedEntries
+    }
     let entry = RecordView(trusting: memory.baseAddress! + at)
-    guard entry.offset.value <= RaftLimits.maximumNumber, entry.term <= RaftLimits.maximumNumber else { throw .outOfBounds }
+    guard entry.offset.value <= RaftLimits.maximumNumber, entry.term <= RaftLimits.maximumNumber else {
+      throw .outOfBounds
+    }
     guard RaftLimits.times.contains(entry.time.milliseconds) else { throw .outOfBounds }
-    // Consensus has one entry for each offset, also where the journal has one for many. Readers follow `previous` into the log.
-    guard entry.lastOffset == entry.offset, entry.kind != .record || entry.previous < entry.offset else { throw .contradiction }
+    // Consensus has one entry for each offset, also where the journal has one for many. Readers follow `previous` into
+    // the log.
+    guard entry.lastOffset == entry.offset, entry.kind != .record || entry.previous < entry.offset else {
+      throw .contradiction
+    }
     at += length
   }
 }

@@ -51,7 +51,8 @@ public struct AppendEntries: Hashable, Sendable {
   /// Complete, consecutive entries, each accepted by `RecordView.check`. It can be empty.
   public var entries: Bytes
   public var committed: Offset
-  /// Whether the leader searches for the last shared entry. The follower then replies immediately, not when it is durable.
+  /// Whether the leader searches for the last shared entry. The follower then replies immediately, not when it is
+  /// durable.
   public var isProbe: Bool
 
   public init(term: Term, previous: LogPosition, entries: Bytes, committed: Offset, isProbe: Bool = false) {
@@ -91,8 +92,8 @@ public struct AppendRejection: Hashable, Sendable {
   }
 }
 
-/// A periodic message of the leader. It has no entries, so that the heartbeats of all groups between two nodes fit into one
-/// message.
+/// A periodic message of the leader. It has no entries, so that the heartbeats of all groups between two nodes fit into
+/// one message.
 public struct Heartbeat: Hashable, Sendable {
   public var term: Term
   public var committed: Offset
@@ -124,8 +125,8 @@ public struct HeartbeatReply: Hashable, Sendable {
 
 /// Describes which state a snapshot contains, and where the log after it begins.
 ///
-/// The two can differ, because a log keeps old entries for subscribers. A follower gets the newest state together with the
-/// whole log of its leader, from `base` on. Entries up to `state` are in both and are not applied again.
+/// The two can differ, because a log keeps old entries for subscribers. A follower gets the newest state together with
+/// the whole log of its leader, from `base` on. Entries up to `state` are in both and are not applied again.
 public struct SnapshotMark: Hashable, Sendable {
   /// The newest entry that was applied to the state.
   public var state: Offset

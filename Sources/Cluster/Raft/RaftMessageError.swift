@@ -20,9 +20,11 @@ public enum RaftMessageError: FieldReaderError, Hashable, Sendable {
 
 /// Limits for messages from other replicas.
 public enum RaftLimits {
-  /// The maximum term and offset: enough for a million a second for a hundred thousand years, and adding 1 cannot overflow.
+  /// The maximum term and offset: enough for a million a second for a hundred thousand years, and adding 1 cannot
+  /// overflow.
   public static let maximumNumber: UInt64 = 1 << 62
-  /// The times of entries in milliseconds: millions of years in both directions, and the difference of two cannot overflow.
+  /// The times of entries in milliseconds: millions of years in both directions, and the difference of two cannot
+  /// overflow.
   public static let times: ClosedRange<Int64> = -(1 << 60)...(1 << 60)
   /// The maximum size of the entries in one append. A single entry of the maximum size fits.
   public static let entriesBytes = RecordView.maximumLength

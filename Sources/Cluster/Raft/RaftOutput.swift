@@ -38,7 +38,9 @@ public struct RaftOutput: Sendable {
       && committed == nil && fetches.isEmpty && snapshotReads.isEmpty && snapshotWrites.isEmpty && facts.isEmpty
   }
 
-  @inline(__always) mutating func send(_ message: RaftMessage, to node: NodeID) { messages.append(AddressedRaftMessage(to: node, message: message)) }
+  @inline(__always) mutating func send(_ message: RaftMessage, to node: NodeID) {
+    messages.append(AddressedRaftMessage(to: node, message: message))
+  }
 
   public mutating func removeAll() {
     hardState = nil
@@ -77,7 +79,8 @@ public struct LogWrite: Hashable, Sendable {
   public var entries: Bytes
   /// The last one of these entries.
   public var last: Offset
-  /// The number of truncations so far. Pass it to `persisted`, so that a late report does not count for truncated entries.
+  /// The number of truncations so far. Pass it to `persisted`, so that a late report does not count for truncated
+  /// entries.
   public var generation: UInt64
 }
 
@@ -106,7 +109,7 @@ public struct SnapshotWrite: Hashable, Sendable {
   /// The position in the snapshot. 0 starts a new snapshot and discards an incomplete one.
   public var position: Int
   public var bytes: Bytes
-  /// Whether this is the last part. Make the snapshot durable, and in the same step replace the log with an empty one that
-  /// begins after `mark.base`.
+  /// Whether this is the last part. Make the snapshot durable, and in the same step replace the log with an empty one
+  /// that begins after `mark.base`.
   public var isLast: Bool
 }

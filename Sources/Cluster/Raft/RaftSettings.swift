@@ -4,15 +4,19 @@ public import Core
 public struct RaftSettings: Sendable {
   /// The ID of this replica.
   public var node: NodeID
-  /// The interval between heartbeats. They are sent at multiples of it, so that all groups of a node send them together.
+  /// The interval between heartbeats. They are sent at multiples of it, so that all groups of a node send them
+  /// together.
   public var heartbeatInterval = TimeSpan.milliseconds(100)
-  /// The minimum election timeout. A replica that has heard from a leader within this time votes for no one else (§4.2.3).
+  /// The minimum election timeout. A replica that has heard from a leader within this time votes for no one else
+  /// (§4.2.3).
   public var minimumElectionTimeout = TimeSpan.milliseconds(500)
   /// The maximum election timeout. A follower without a leader campaigns at a random time between the two.
   public var maximumElectionTimeout = TimeSpan.milliseconds(1000)
-  /// The elections without a leader that keep the usual timeout. Split votes cause these, and a longer timeout would only delay the next one.
+  /// The elections without a leader that keep the usual timeout. Split votes cause these, and a longer timeout would
+  /// only delay the next one.
   public var electionsBeforeDoubling = 2
-  /// How often the election timeout is doubled if further elections fail, for example because the voters' disks are slow.
+  /// How often the election timeout is doubled if further elections fail, for example because the voters' disks are
+  /// slow.
   public var maximumElectionDoublings = 4
   /// How long to wait before a leader that contradicts a committed entry counts as accepted by a majority.
   ///
@@ -32,8 +36,8 @@ public struct RaftSettings: Sendable {
   public var maximumUncommittedBytes = 64 << 20
   /// The size of one chunk of a snapshot.
   public var snapshotChunkBytes = 256 << 10
-  /// The maximum number of missing entries with which a node can become a voter, so that the group waits only briefly for it
-  /// (§4.2.1).
+  /// The maximum number of missing entries with which a node can become a voter, so that the group waits only briefly
+  /// for it (§4.2.1).
   public var promotionLagEntries: UInt64 = 4096
   /// How long a change of voters waits for replies from the future voters. Several heartbeats can be lost in this time.
   ///

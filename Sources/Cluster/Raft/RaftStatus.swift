@@ -46,8 +46,8 @@ public struct RaftCounters: Hashable, Sendable {
 extension RaftGroup {
   public var status: RaftStatus {
     RaftStatus(
-      term: term, role: role, leader: leader, committed: committed, durable: durable, last: log.last, membership: membership,
-      members: followers.progress.map(\.status), counters: counters)
+      term: term, role: role, leader: leader, committed: committed, durable: durable, last: log.last,
+      membership: membership, members: followers.progress.map(\.status), counters: counters)
   }
 }
 

@@ -49,7 +49,8 @@ public struct ClusterSecret: Sendable, CustomStringConvertible, CustomReflectabl
 
   public var description: String {
     let others = keys.dropFirst().map { ", \($0.id.hexadecimal)" }.joined()
-    return "sending with key \(sendingKey.id.hexadecimal)\(others.isEmpty ? "" : ", receiving with\(others.dropFirst()) too")"
+    return
+      "sending with key \(sendingKey.id.hexadecimal)\(others.isEmpty ? "" : ", receiving with\(others.dropFirst()) too")"
   }
   public var customMirror: Mirror { Mirror(self, children: [:]) }
 }

@@ -7,7 +7,9 @@ enum HKDF {
   static func extract(salt: RawSpan, input: RawSpan) -> SealKey { derive(EVP_KDF_HKDF_MODE_EXTRACT_ONLY, input, salt) }
 
   /// Derives another key from `key`. Each `info` results in a different key.
-  static func expand(_ key: SealKey, info: RawSpan) -> SealKey { derive(EVP_KDF_HKDF_MODE_EXPAND_ONLY, key.bytes, info) }
+  static func expand(_ key: SealKey, info: RawSpan) -> SealKey {
+    derive(EVP_KDF_HKDF_MODE_EXPAND_ONLY, key.bytes, info)
+  }
 
   static func deriveKey(_ key: SealKey, _ label: StaticString, context: RawSpan) -> SealKey {
     var info = ByteBuffer(capacity: label.utf8CodeUnitCount + context.byteCount)
@@ -23,7 +25,9 @@ enum HKDF {
   private static func derive(_ mode: Int32, _ key: RawSpan, _ context: RawSpan) -> SealKey {
     SealKey { result in
       let status = key.withUnsafeBytes { key in
-        context.withUnsafeBytes { tidings_hkdf(mode, key.baseAddress, key.count, $0.baseAddress, $0.count, result, SealKey.length) }
+        context.withUnsafeBytes {
+          tidings_hkdf(mode, key.baseAddress, key.count, $0.baseAddress, $0.count, result, SealKey.length)
+        }
       }
       precondition(status == 1, "OpenSSL does not support HKDF with SHA-256")
     }

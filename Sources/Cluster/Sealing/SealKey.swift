@@ -31,5 +31,7 @@ public struct SealKey: Sendable, CustomStringConvertible, CustomReflectable {
 /// Compares two secrets in constant time, so that the time does not reveal where they differ.
 func isEqualInConstantTime(_ one: RawSpan, _ other: RawSpan) -> Bool {
   guard one.byteCount == other.byteCount else { return false }
-  return one.withUnsafeBytes { a in other.withUnsafeBytes { b in CRYPTO_memcmp(a.baseAddress, b.baseAddress, a.count) == 0 } }
+  return one.withUnsafeBytes { a in
+    other.withUnsafeBytes { b in CRYPTO_memcmp(a.baseAddress, b.baseAddress, a.count) == 0 }
+  }
 }

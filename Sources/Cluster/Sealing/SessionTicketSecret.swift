@@ -1,7 +1,7 @@
 public import Core
 
-/// The secret from which TLS session tickets get their keys. All nodes of a cluster derive the same keys, so a client can resume its session at
-/// any of them.
+/// The secret from which TLS session tickets get their keys. All nodes of a cluster derive the same keys, so a client
+/// can resume its session at any of them.
 public struct SessionTicketSecret: Sendable, CustomStringConvertible, CustomReflectable {
   /// How long a key encrypts new tickets. It still decrypts tickets for as long again.
   public static let period = TimeSpan.seconds(12 * 3600)
@@ -16,11 +16,14 @@ public struct SessionTicketSecret: Sendable, CustomStringConvertible, CustomRefl
   public func key(forPeriod period: UInt64) -> SessionTicketKey {
     let name = HKDF.deriveKey(key, "tidings ticket v1 name", context: period.littleEndianBytes.span.bytes)
     return SessionTicketKey(
-      name: name, cipherKey: HKDF.deriveKey(key, "tidings ticket v1 cipher", context: period.littleEndianBytes.span.bytes),
+      name: name,
+      cipherKey: HKDF.deriveKey(key, "tidings ticket v1 cipher", context: period.littleEndianBytes.span.bytes),
       authenticationKey: HKDF.deriveKey(key, "tidings ticket v1 mac", context: period.littleEndianBytes.span.bytes))
   }
 
-  public static func period(at time: WallTime) -> UInt64 { UInt64(max(0, time.milliseconds)) / UInt64(period.milliseconds) }
+  public static func period(at time: WallTime) -> UInt64 {
+    UInt64(max(0, time.milliseconds)) / UInt64(period.milliseconds)
+  }
 
   public var description: String { "a secret" }
   public var customMirror: Mirror { Mirror(self, children: [:]) }
@@ -37,5 +40,7 @@ public struct SessionTicketKey: Sendable {
 }
 
 extension UInt64 {
-  fileprivate var littleEndianBytes: InlineArray<8, UInt8> { InlineArray { UInt8(truncatingIfNeeded: self >> UInt64(8 * $0)) } }
+  fileprivate var littleEndianBytes: InlineArray<8, UInt8> {
+    InlineArray { UInt8(truncatingIfNeeded: self >> UInt64(8 * $0)) }
+  }
 }

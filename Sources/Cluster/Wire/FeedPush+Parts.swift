@@ -2,8 +2,8 @@ internal import Core
 public import Feeds
 
 extension FeedPush {
-  /// Splits the push for transfer over links. Each part has about `limit` bytes or one larger record, and an `upTo` of its own. The pieces are
-  /// sliced between records and not copied.
+  /// Splits the push for transfer over links. Each part has about `limit` bytes or one larger record, and an `upTo` of
+  /// its own. The pieces are sliced between records and not copied.
   public func parts(ofAtMost limit: Int = WireLimits.pageBytes) -> [FeedPush] {
     guard pieces.reduce(0, { $0 + $1.count }) > limit else { return [self] }
     var parts: [FeedPush] = []

@@ -1,6 +1,7 @@
 public import Core
 
-/// Decides whether to accept a link, based on the other node's hello. The encryption has proven before that it knows the cluster's secret.
+/// Decides whether to accept a link, based on the other node's hello. The encryption has proven before that it knows
+/// the cluster's secret.
 public struct LinkAdmission: Sendable {
   public enum Decision: Hashable, Sendable {
     /// Accept the link, with this version of the protocol.
@@ -55,7 +56,9 @@ public struct LinkAdmission: Sendable {
 
   /// Reports that an accepted link has ended.
   public mutating func linkClosed(_ hello: NodeHello) {
-    guard let index = index(of: hello.node), knownNodes[index].incarnation == hello.incarnation, knownNodes[index].links > 0 else { return }
+    guard let index = index(of: hello.node), knownNodes[index].incarnation == hello.incarnation,
+      knownNodes[index].links > 0
+    else { return }
     knownNodes[index].links -= 1
   }
 
@@ -66,33 +69,42 @@ public struct LinkAdmission: Sendable {
   public mutating func unreadable(_ refusal: WireError) -> NodeDisconnect {
     counters.count(.unreadable)
     return NodeDisconnect(
-      .unreadable, "invalid data was received on this link (\(refusal)): if the two nodes run different releases, update the older one")
+      .unreadable,
+      "invalid data was received on this link (\(refusal)): if the two nodes run different releases, update the older one"
+    )
   }
 
   private mutating func admit(_ hello: NodeHello) throws(NodeDisconnect) -> UInt16 {
     let name = hello.name.isEmpty ? "node \(hello.node)" : hello.name
     let version = min(hello.versions.upperBound, own.versions.upperBound)
     guard version >= max(hello.versions.lowerBound, own.versions.lowerBound) else {
-      // This node knows which release it needs on the other side. If this node is too old, it only knows that the other node's release works.
+      // This node knows which release it needs on the other side. If this node is too old, it only knows that the other
+      // node's release works.
       let remedy =
         hello.versions.upperBound < own.versions.lowerBound
-        ? "update \(name) to release \(NodeHello.oldestRelease) or newer" : "update \(own.name) to the release that \(name) runs"
+        ? "update \(name) to release \(NodeHello.oldestRelease) or newer"
+        : "update \(own.name) to the release that \(name) runs"
       throw NodeDisconnect(
-        .version, "\(name) and \(own.name) have no common version of the link protocol (\(hello.versions.text) and \(own.versions.text)): \(remedy)")
+        .version,
+        "\(name) and \(own.name) have no common version of the link protocol (\(hello.versions.text) and \(own.versions.text)): \(remedy)"
+      )
     }
     if hello.node == own.node { throw ownIdentity(hello) }
     if let theirs = hello.cluster, let ours = own.cluster, theirs != ours {
       throw NodeDisconnect(
         .wrongCluster,
-        "\(name) belongs to cluster \(theirs), \(own.name) to \(ours): check the join addresses, or start the broker with an empty data directory")
+        "\(name) belongs to cluster \(theirs), \(own.name) to \(ours): check the join addresses, or start the broker with an empty data directory"
+      )
     }
     if hello.knowsItIsRemoved || isRemoved(hello.node) {
       throw NodeDisconnect(
         .removed,
-        "\(name) was permanently removed from the cluster: start it with an empty data directory to add it as a new node")
+        "\(name) was permanently removed from the cluster: start it with an empty data directory to add it as a new node"
+      )
     }
     if isDraining {
-      throw NodeDisconnect(.draining, "\(own.name) is about to shut down and accepts no new links: connect to another node")
+      throw NodeDisconnect(
+        .draining, "\(own.name) is about to shut down and accepts no new links: connect to another node")
     }
     try registerLink(hello, name)
     return version
@@ -100,27 +112,32 @@ public struct LinkAdmission: Sendable {
 
   private func ownIdentity(_ hello: NodeHello) -> NodeDisconnect {
     hello.incarnation == own.incarnation
-      ? NodeDisconnect(.ownAddress, "this address belongs to \(own.name) itself: remove it from the join addresses of that node")
+      ? NodeDisconnect(
+        .ownAddress, "this address belongs to \(own.name) itself: remove it from the join addresses of that node")
       : NodeDisconnect(
         .sameIdentity,
-        "another process has the identity of \(own.name): its data directory was copied; start the copy with an empty one")
+        "another process has the identity of \(own.name): its data directory was copied; start the copy with an empty one"
+      )
   }
 
   private mutating func registerLink(_ hello: NodeHello, _ name: String) throws(NodeDisconnect) {
     guard let index = findOrAdd(hello.node) else {
       throw NodeDisconnect(
-        .crowded, "\(own.name) has links to \(WireLimits.nodes) other nodes and cannot accept \(name): the cluster is too large")
+        .crowded,
+        "\(own.name) has links to \(WireLimits.nodes) other nodes and cannot accept \(name): the cluster is too large")
     }
     let before = knownNodes[index]
     if hello.incarnation < before.incarnation {
       throw NodeDisconnect(
         .oldIncarnation,
-        "\(name) has restarted since it sent this; if this message is repeated, two processes use the same data directory or a copy of it: stop one")
+        "\(name) has restarted since it sent this; if this message is repeated, two processes use the same data directory or a copy of it: stop one"
+      )
     }
     if hello.incarnation > before.incarnation, before.links > 0 {
       throw NodeDisconnect(
         .sameIdentity,
-        "another process with \(name)'s identity is still linked: if this continues, a data directory was copied; start the copy with an empty one")
+        "another process with \(name)'s identity is still linked: if this continues, a data directory was copied; start the copy with an empty one"
+      )
     }
     knownNodes[index].incarnation = hello.incarnation
     knownNodes[index].links += 1
@@ -136,8 +153,8 @@ public struct LinkAdmission: Sendable {
     return index < knownNodes.count && knownNodes[index].node == node ? index : nil
   }
 
-  /// The index of the entry for `node`, which is added if necessary. If there are too many entries, the new one replaces the least recently used
-  /// entry without links. Nil if all nodes have links.
+  /// The index of the entry for `node`, which is added if necessary. If there are too many entries, the new one
+  /// replaces the least recently used entry without links. Nil if all nodes have links.
   private mutating func findOrAdd(_ node: NodeID) -> Int? {
     uses += 1
     if let index = index(of: node) {
@@ -145,7 +162,11 @@ public struct LinkAdmission: Sendable {
       return index
     }
     if knownNodes.count >= WireLimits.nodes {
-      guard let oldest = knownNodes.indices.filter({ knownNodes[$0].links == 0 }).min(by: { knownNodes[$0].usedAt < knownNodes[$1].usedAt }) else {
+      guard
+        let oldest = knownNodes.indices.filter({ knownNodes[$0].links == 0 }).min(by: {
+          knownNodes[$0].usedAt < knownNodes[$1].usedAt
+        })
+      else {
         return nil
       }
       knownNodes.remove(at: oldest)

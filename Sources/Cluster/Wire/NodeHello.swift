@@ -29,8 +29,9 @@ public struct NodeHello: Hashable, Sendable {
   static let oldestRelease = "0.2.0"
 
   public init(
-    versions: ClosedRange<UInt16> = NodeHello.supportedVersions, cluster: ClusterID?, node: NodeID, incarnation: UInt64, roles: NodeRoles,
-    knowsItIsRemoved: Bool = false, shards: ShardMap? = nil, settings: ClusterSettings? = nil, name: String,
+    versions: ClosedRange<UInt16> = NodeHello.supportedVersions, cluster: ClusterID?, node: NodeID, incarnation: UInt64,
+    roles: NodeRoles, knowsItIsRemoved: Bool = false, shards: ShardMap? = nil, settings: ClusterSettings? = nil,
+    name: String,
     clock: WallTime? = nil, agreedTime: WallTime? = nil
   ) {
     self.versions = versions
@@ -90,8 +91,8 @@ public struct NodeDisconnect: Error, Hashable, Sendable {
   }
 }
 
-// A hello starts with a number that no other protocol starts with, and with the version of its own layout. Nothing else may be assumed about
-// a node before its supported versions are known.
+// A hello starts with a number that no other protocol starts with, and with the version of its own layout. Nothing else
+// may be assumed about a node before its supported versions are known.
 
 extension NodeHello {
   static let magicNumber: UInt32 = 0x474e_4454
@@ -112,9 +113,10 @@ extension NodeHello: Coded {
     let highest = c.number(versions.upperBound)
     c.require(lowest <= highest, .invalid("the range of versions is empty"))
     let hello = Self(
-      versions: lowest...max(lowest, highest), cluster: c.optional(cluster), node: c.value(node), incarnation: c.number(incarnation),
-      roles: NodeRoles(rawValue: c.number(roles.rawValue)), knowsItIsRemoved: c.flag(knowsItIsRemoved), shards: c.optional(shards),
-      settings: c.optional(settings), name: c.text(name, atMost: WireLimits.nodeName), clock: c.optional(clock), agreedTime: c.optional(agreedTime))
+      versions: lowest...max(lowest, highest), cluster: c.optional(cluster), node: c.value(node),
+      incarnation: c.number(incarnation), roles: NodeRoles(rawValue: c.number(roles.rawValue)),
+      knowsItIsRemoved: c.flag(knowsItIsRemoved), shards: c.optional(shards), settings: c.optional(settings),
+      name: c.text(name, atMost: WireLimits.nodeName), clock: c.optional(clock), agreedTime: c.optional(agreedTime))
     c.require(NodeRoles.all.isSuperset(of: hello.roles), .unknownKind(hello.roles.rawValue))
     return hello
   }

@@ -49,7 +49,8 @@ extension NodeMessage {
     }
   }
 
-  /// Decodes exactly one frame. Records, entries and pieces of snapshots are complete. They are not copied, but share the memory of `bytes`.
+  /// Decodes exactly one frame. Records, entries and pieces of snapshots are complete. They are not copied, but share
+  /// the memory of `bytes`.
   public init(decoding bytes: Bytes, limit: Int = WireLimits.frame) throws(WireError) {
     let frame = try WireFrame(header: bytes.bytes, limit: limit)
     guard frame.length >= bytes.count else { throw .trailingBytes }
@@ -75,22 +76,29 @@ extension NodeMessage {
     case .reply:
       guard let shard = frame.shard else { throw .contradiction }
       self = .reply(edge: try reader.edge(), try reader.reply(of: shard, in: payload))
-    case .gossipRequest: self = .gossipRequest(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.gossip))
+    case .gossipRequest:
+      self = .gossipRequest(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.gossip))
     case .gossipReply:
       let ticket = try reader.u64()
       let isAnswer = try reader.boolean()
       self = .gossipReply(ticket: ticket, isAnswer ? try reader.blob(of: payload, atMost: WireLimits.gossip) : nil)
     case .formation:
       let message = try reader.blob(of: payload, atMost: WireLimits.formation)
-      do throws(PlacementDecodingError) { self = .formation(try ClusterFormationMessage(decoding: message.bytes)) } catch { throw .placement(error) }
-    case .statusRequest: self = .statusRequest(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.status))
-    case .statusReply: self = .statusReply(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.status))
+      do throws(PlacementDecodingError) {
+        self = .formation(try ClusterFormationMessage(decoding: message.bytes))
+      } catch { throw .placement(error) }
+    case .statusRequest:
+      self = .statusRequest(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.status))
+    case .statusReply:
+      self = .statusReply(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.status))
     case .settings: self = .settings(try reader.value())
     case .question: self = .question(try reader.value())
     case .order:
       guard let shard = frame.shard else { throw .contradiction }
       let order = try reader.blob(of: payload, atMost: WireLimits.order)
-      do throws(PlacementDecodingError) { self = .order(shard, try PlacementOrder(decoding: order.bytes, of: shard)) } catch {
+      do throws(PlacementDecodingError) {
+        self = .order(shard, try PlacementOrder(decoding: order.bytes, of: shard))
+      } catch {
         throw .placement(error)
       }
     }

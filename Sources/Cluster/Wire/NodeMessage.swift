@@ -16,7 +16,8 @@ public enum NodeMessage: Sendable {
   case replica(ShardID, ReplicaMessage)
   /// The heartbeats and heartbeat replies of all shards between two nodes.
   case heartbeats([ShardHeartbeat])
-  /// For the replica of a shard. If the request contains an `EdgeReactorID`, it identifies a reactor of the sending node.
+  /// For the replica of a shard. If the request contains an `EdgeReactorID`, it identifies a reactor of the sending
+  /// node.
   case request(ShardID, ShardRequest)
   /// For a reactor of the node that sent the request.
   case reply(edge: EdgeReactorID, ShardReply)
@@ -54,16 +55,18 @@ public enum NodeMessage: Sendable {
     }
   }
 
-  /// The lane of this message. Order is kept only within a lane, so messages that must stay in order always have the same lane.
+  /// The lane of this message. Order is kept only within a lane, so messages that must stay in order always have the
+  /// same lane.
   public var lane: WireLane {
     switch self {
-    case .hello, .disconnect, .ping, .pong, .heartbeats, .formation, .order, .gossipRequest, .gossipReply, .settings: .urgent
+    case .hello, .disconnect, .ping, .pong, .heartbeats, .formation, .order, .gossipRequest, .gossipReply, .settings:
+      .urgent
     case .replica(_, .raft(let message, _)):
       switch message {
       case .append: .live
       case .snapshotChunk: .bulk
-      case .preVote, .preVoteReply, .vote, .voteReply, .appendReply, .appendRejection, .snapshotReply, .heartbeat, .heartbeatReply,
-        .timeoutNow:
+      case .preVote, .preVoteReply, .vote, .voteReply, .appendReply, .appendRejection, .snapshotReply, .heartbeat,
+        .heartbeatReply, .timeoutNow:
         .urgent
       }
     case .replica(_, .repair): .urgent
@@ -87,10 +90,18 @@ public enum NodeMessage: Sendable {
   public var withoutPage: NodeMessage {
     switch self {
     case .reply(let edge, .read(let answer)):
-      .reply(edge: edge, .read(ReadReply(shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.tooManyReads) })))
+      .reply(
+        edge: edge,
+        .read(
+          ReadReply(
+            shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.tooManyReads) }))
+      )
     case .reply(let edge, .history(let answer)):
       .reply(
-        edge: edge, .history(HistoryReply(shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.tooManyReads) }))
+        edge: edge,
+        .history(
+          HistoryReply(
+            shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.tooManyReads) }))
       )
     default: self
     }
@@ -99,7 +110,8 @@ public enum NodeMessage: Sendable {
   /// Whether it contains unstored messages. A link that is busy drops them, so that they cannot displace anything else.
   public var isUnstored: Bool {
     switch self {
-    case .request(_, let request): if case .unstored(let records) = request.operation { !records.isEmpty } else { false }
+    case .request(_, let request):
+      if case .unstored(let records) = request.operation { !records.isEmpty } else { false }
     case .reply(_, .unstored): true
     default: false
     }
@@ -110,7 +122,8 @@ public enum NodeMessage: Sendable {
     switch self {
     case .replica(let shard, _), .request(let shard, _), .order(let shard, _): shard
     case .reply(_, let reply): reply.shard
-    case .hello, .disconnect, .ping, .pong, .heartbeats, .gossipRequest, .gossipReply, .formation, .statusRequest, .statusReply, .question, .settings:
+    case .hello, .disconnect, .ping, .pong, .heartbeats, .gossipRequest, .gossipReply, .formation, .statusRequest,
+      .statusReply, .question, .settings:
       nil
     }
   }

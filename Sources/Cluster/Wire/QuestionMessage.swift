@@ -1,6 +1,7 @@
 public import Core
 
-/// A question of one event loop to all event loops of a node, or the answer of one of them. The content is not decoded here.
+/// A question of one event loop to all event loops of a node, or the answer of one of them. The content is not decoded
+/// here.
 public struct QuestionMessage: Coded {
   public enum Content: Coded {
     case question(tag: UInt8, Bytes)
@@ -13,8 +14,10 @@ public struct QuestionMessage: Coded {
 
     public func coded(by c: Coder) -> Self {
       switch self {
-      case .question(let tag, let bytes): c.kind(0, .question(tag: c.number(tag), c.bytes(bytes, atMost: WireLimits.pageBytes)))
-      case .answer(let loops, let bytes): c.kind(1, .answer(loops: c.number(loops), c.bytes(bytes, atMost: WireLimits.pageBytes)))
+      case .question(let tag, let bytes):
+        c.kind(0, .question(tag: c.number(tag), c.bytes(bytes, atMost: WireLimits.pageBytes)))
+      case .answer(let loops, let bytes):
+        c.kind(1, .answer(loops: c.number(loops), c.bytes(bytes, atMost: WireLimits.pageBytes)))
       case .failure: c.kind(2, .failure)
       }
     }
@@ -51,11 +54,13 @@ public struct QuestionMessage: Coded {
   }
 
   /// The message that takes `content` back to the asker.
-  public func reply(_ content: Content) -> Self { Self(asker: asker, loop: loop, number: number, asked: asked, relay: relay, content: content) }
+  public func reply(_ content: Content) -> Self {
+    Self(asker: asker, loop: loop, number: number, asked: asked, relay: relay, content: content)
+  }
 
   public func coded(by c: Coder) -> Self {
     Self(
-      asker: c.value(asker), loop: c.number(loop), number: c.number(number), asked: c.value(asked), relay: c.optional(relay),
-      content: c.value(content))
+      asker: c.value(asker), loop: c.number(loop), number: c.number(number), asked: c.value(asked),
+      relay: c.optional(relay), content: c.value(content))
   }
 }

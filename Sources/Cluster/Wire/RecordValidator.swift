@@ -23,7 +23,9 @@ enum RecordValidator {
       while let base = memory.baseAddress, at < memory.count {
         let length = try validateDraft(UnsafeRawBufferPointer(rebasing: memory[at...]))
         let record = RecordView(trusting: base + at)
-        guard record.flags.subtracting([.text, .json, .sender]) == .unstored, record.offset == .zero else { throw .contradiction }
+        guard record.flags.subtracting([.text, .json, .sender]) == .unstored, record.offset == .zero else {
+          throw .contradiction
+        }
         guard RaftLimits.times.contains(record.time.milliseconds) else { throw .outOfBounds }
         at += length
       }
@@ -42,7 +44,8 @@ enum RecordValidator {
     return record
   }
 
-  /// Validates a sequence of records and returns the last offset. With `isAscending` the offsets must increase, as in a log.
+  /// Validates a sequence of records and returns the last offset. With `isAscending` the offsets must increase, as in a
+  /// log.
   @discardableResult
   static func validateAll(_ records: Bytes, isAscending: Bool) throws(WireError) -> Offset {
     try records.withUnsafeBytes { memory throws(WireError) in

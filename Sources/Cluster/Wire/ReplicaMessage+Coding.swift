@@ -12,7 +12,8 @@ private enum Part: UInt8 {
 
 extension RepairMessage: Coded {
   public static let blanks: [Self] = [
-    .request(incident: 0), .begin(term: 0, incident: 0, last: .zero), .missing(term: 0, upTo: .zero, incarnation: 0), .diskFull(.ample, logBytes: 0),
+    .request(incident: 0), .begin(term: 0, incident: 0, last: .zero), .missing(term: 0, upTo: .zero, incarnation: 0),
+    .diskFull(.ample, logBytes: 0),
     .startOver(term: 0), .damageFound,
   ]
 
@@ -24,8 +25,10 @@ extension RepairMessage: Coded {
     }
     return switch self {
     case .request(let incident): c.kind(0, .request(incident: c.number(incident)))
-    case .begin(let term, let incident, let last): c.kind(1, .begin(term: checked(term), incident: c.number(incident), last: c.value(last)))
-    case .missing(let term, let upTo, let number): c.kind(2, .missing(term: checked(term), upTo: c.value(upTo), incarnation: c.number(number)))
+    case .begin(let term, let incident, let last):
+      c.kind(1, .begin(term: checked(term), incident: c.number(incident), last: c.value(last)))
+    case .missing(let term, let upTo, let number):
+      c.kind(2, .missing(term: checked(term), upTo: c.value(upTo), incarnation: c.number(number)))
     case .diskFull(let level, let logBytes): c.kind(3, .diskFull(c.choice(level), logBytes: c.number(logBytes)))
     case .startOver(let term): c.kind(4, .startOver(term: checked(term)))
     case .damageFound: c.kind(5, .damageFound)

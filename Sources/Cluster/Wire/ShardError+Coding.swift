@@ -3,8 +3,10 @@ public import Feeds
 
 extension ShardError: Coded {
   public static let blanks: [Self] = [
-    .headMoved(.zero), .topicClosed(.zero), .incomplete, .diskFull, .memoryFull, .journalFailed(""), .damaged(""), .invalid(""),
-    .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded, .retryTooLate, .ownerFull,
+    .headMoved(.zero), .topicClosed(.zero), .incomplete, .diskFull, .memoryFull, .journalFailed(""), .damaged(""),
+    .invalid(""),
+    .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded,
+    .retryTooLate, .ownerFull,
     .tooManyReads,
   ]
 
@@ -23,7 +25,8 @@ extension ShardError: Coded {
     case .electing: c.kind(10, self)
     case .noQuorum: c.kind(11, self)
     case .unknownOutcome: c.kind(12, self)
-    case .feature(let tag, let code, let number): c.kind(13, .feature(c.value(tag), code: c.number(code), number: c.number(number)))
+    case .feature(let tag, let code, let number):
+      c.kind(13, .feature(c.value(tag), code: c.number(code), number: c.number(number)))
     case .quotaExceeded: c.kind(14, self)
     case .retryTooLate: c.kind(15, self)
     case .ownerFull: c.kind(16, self)

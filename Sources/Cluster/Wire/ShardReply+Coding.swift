@@ -6,7 +6,8 @@ public import Feeds
 //   2 push        u64 up to   records
 //   3 other       a `ReplyHead`   records
 //   4 unstored    u64 up to   records
-// All but the third are the hot path, and are coded by hand. Several pieces of records are written one after the other and decoded as one.
+// All but the third are the hot path, and are coded by hand. Several pieces of records are written one after the other
+// and decoded as one.
 
 private enum Part: UInt8 {
   case published = 1
@@ -26,7 +27,8 @@ private struct ReplyHead: Coded {
   static let blanks = [
     .read(ReadReply(shard: .blank, ticket: .none, result: .failure(.blank))),
     .history(HistoryReply(shard: .blank, ticket: .none, result: .failure(.blank))),
-    .interest(InterestReply(shard: .blank, ticket: .none, liveFrom: .zero)), .feedEnded(.blank, .blank), .newLeader(.blank, of: .blank),
+    .interest(InterestReply(shard: .blank, ticket: .none, liveFrom: .zero)), .feedEnded(.blank, .blank),
+    .newLeader(.blank, of: .blank),
     .owned(OwnedReply(shard: .blank, ticket: .none, result: .failure(.blank))),
     .feature(FeatureReply(shard: .blank, feature: .blank, .blank)), .unstoredAnswer(.blank, nil),
   ].map(ReplyHead.init)
@@ -39,7 +41,11 @@ private struct ReplyHead: Coded {
     func ticket(_ ticket: Ticket) -> Ticket { Ticket(c.number(ticket.value)) }
     switch reply {
     case .read(let reply):
-      return c.kind(0, .read(ReadReply(shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: .blank, c.value))))
+      return c.kind(
+        0,
+        .read(
+          ReadReply(shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: .blank, c.value))
+        ))
     case .history(let reply):
       if case .success(let records) = reply.result {
         c.require(records.count <= WireLimits.historyRecords, .tooMany(limit: WireLimits.historyRecords))
@@ -48,16 +54,29 @@ private struct ReplyHead: Coded {
         1,
         .history(
           HistoryReply(
-            shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: []) { $0 }, isBehind: c.flag(reply.isBehind))))
+            shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: []) { $0 },
+            isBehind: c.flag(reply.isBehind))))
     case .interest(let reply):
       return c.kind(
-        2, .interest(InterestReply(shard: .blank, ticket: ticket(reply.ticket), liveFrom: c.value(reply.liveFrom), closed: c.filters(reply.closed))))
+        2,
+        .interest(
+          InterestReply(
+            shard: .blank, ticket: ticket(reply.ticket), liveFrom: c.value(reply.liveFrom),
+            closed: c.filters(reply.closed))))
     case .feedEnded(_, let refusal): return c.kind(3, .feedEnded(.blank, c.value(refusal)))
     case .newLeader(let leader, _): return c.kind(4, .newLeader(c.value(leader), of: .blank))
     case .owned(let reply):
-      return c.kind(5, .owned(OwnedReply(shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: .blank, c.value))))
+      return c.kind(
+        5,
+        .owned(
+          OwnedReply(
+            shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: .blank, c.value))))
     case .feature(let reply):
-      return c.kind(6, .feature(FeatureReply(shard: .blank, feature: c.value(reply.feature), c.value(reply.content), isBulk: c.flag(reply.isBulk))))
+      return c.kind(
+        6,
+        .feature(
+          FeatureReply(
+            shard: .blank, feature: c.value(reply.feature), c.value(reply.content), isBulk: c.flag(reply.isBulk))))
     case .unstoredAnswer(_, let refusal): return c.kind(7, .unstoredAnswer(.blank, c.optional(refusal)))
     case .published, .push, .unstored: preconditionFailure("the hot path has its own encoder")
     }
@@ -97,10 +116,14 @@ private struct ReplyHead: Coded {
       }
       whole = .history(HistoryReply(shard: shard, ticket: reply.ticket, result: result, isBehind: reply.isBehind))
     case .feature(var reply):
-      if case .push(let message, _) = reply.content { reply.content = .push(message, pieces: try pieces(isAscending: true)) }
+      if case .push(let message, _) = reply.content {
+        reply.content = .push(message, pieces: try pieces(isAscending: true))
+      }
       reply.shard = shard
       whole = .feature(reply)
-    case .interest(let reply): whole = .interest(InterestReply(shard: shard, ticket: reply.ticket, liveFrom: reply.liveFrom, closed: reply.closed))
+    case .interest(let reply):
+      whole = .interest(
+        InterestReply(shard: shard, ticket: reply.ticket, liveFrom: reply.liveFrom, closed: reply.closed))
     case .feedEnded(_, let refusal): whole = .feedEnded(shard, refusal)
     case .newLeader(let leader, _): whole = .newLeader(leader, of: shard)
     case .owned(let reply): whole = .owned(OwnedReply(shard: shard, ticket: reply.ticket, result: reply.result))
@@ -118,8 +141,8 @@ extension ReadReply.Page: Coded {
 
   public func coded(by c: Coder) -> Self {
     var page = Self(
-      pieces: pieces, upTo: c.value(upTo), committed: c.value(committed), gap: c.optional(gap), isCurrentValues: c.flag(isCurrentValues),
-      isBehind: c.flag(isBehind), isLast: c.flag(isLast))
+      pieces: pieces, upTo: c.value(upTo), committed: c.value(committed), gap: c.optional(gap),
+      isCurrentValues: c.flag(isCurrentValues), isBehind: c.flag(isBehind), isLast: c.flag(isLast))
     page.hasMoreValues = c.flag(hasMoreValues)
     return page
   }
@@ -131,7 +154,8 @@ extension FeatureReply.Content: Coded {
 
   public func coded(by c: Coder) -> Self {
     switch self {
-    case .answer(let ticket, let result): c.kind(0, .answer(Ticket(c.number(ticket.value)), c.result(result, blank: .blank, c.value)))
+    case .answer(let ticket, let result):
+      c.kind(0, .answer(Ticket(c.number(ticket.value)), c.result(result, blank: .blank, c.value)))
     case .push(let message, let pieces): c.kind(1, .push(c.value(message), pieces: pieces))
     case .ended(let refusal): c.kind(2, .ended(c.value(refusal)))
     }
@@ -194,7 +218,8 @@ extension FieldReader<WireError> {
       return .push(FeedPush(shard: shard, pieces: records.isEmpty ? [] : [records], upTo: upTo))
     case .unstored:
       let upTo = try offset()
-      return .unstored(FeedPush(shard: shard, pieces: [try RecordValidator.validateUnstored(try rest(of: payload))], upTo: upTo))
+      return .unstored(
+        FeedPush(shard: shard, pieces: [try RecordValidator.validateUnstored(try rest(of: payload))], upTo: upTo))
     case .other: return try value(ReplyHead.self).reply(of: shard, records: try rest(of: payload))
     case nil: throw .unknownPart(number)
     }

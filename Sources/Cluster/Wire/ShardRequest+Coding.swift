@@ -1,9 +1,11 @@
 public import Core
 public import Feeds
 
-// A request is u32 edge and u8 part, then u64 ticket and the operation, or unstored records, or a batch. A batch is coded by hand:
+// A request is u32 edge and u8 part, then u64 ticket and the operation, or unstored records, or a batch. A batch is
+// coded by hand:
 //   u8 follows unanswered, u32 count,
-//   then u8 flags (1 wants answer, 2 condition, 4 continues request), u64 ticket, and u64 expected head if there is one, each; records
+//   then u8 flags (1 wants answer, 2 condition, 4 continues request), u64 ticket, and u64 expected head if there is
+//   one, each; records
 
 private enum Part: UInt8 {
   case other = 0
@@ -36,8 +38,10 @@ extension ShardRequest {
 
 extension ShardRequest.Operation: Coded {
   public static let blanks: [Self] = [
-    .read(ReadRequest(filters: [], start: .blank, maximumBytes: 0)), .history(HistoryRequest(topic: .blank, before: nil, limit: 0)),
-    .interest(InterestChange(add: [], remove: [])), .owned(.blank), .feature(FeatureRequest(feature: .blank, message: .blank)),
+    .read(ReadRequest(filters: [], start: .blank, maximumBytes: 0)),
+    .history(HistoryRequest(topic: .blank, before: nil, limit: 0)),
+    .interest(InterestChange(add: [], remove: [])), .owned(.blank),
+    .feature(FeatureRequest(feature: .blank, message: .blank)),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -60,11 +64,17 @@ extension ShardRequest.Operation: Coded {
       c.kind(
         2,
         .interest(
-          InterestChange(add: c.filters(change.add), remove: c.filters(change.remove), restarts: c.flag(change.restarts), seen: c.value(change.seen)))
+          InterestChange(
+            add: c.filters(change.add), remove: c.filters(change.remove), restarts: c.flag(change.restarts),
+            seen: c.value(change.seen)))
       )
     case .owned(let operation): c.kind(3, .owned(c.value(operation)))
     case .feature(let request):
-      c.kind(4, .feature(FeatureRequest(feature: c.value(request.feature), message: c.value(request.message), isBulk: c.flag(request.isBulk))))
+      c.kind(
+        4,
+        .feature(
+          FeatureRequest(
+            feature: c.value(request.feature), message: c.value(request.message), isBulk: c.flag(request.isBulk))))
     case .publish, .unstored: preconditionFailure("records have their own encoder")
     }
   }
@@ -72,7 +82,8 @@ extension ShardRequest.Operation: Coded {
 
 extension ReadStart: Coded {
   public static let blanks: [Self] = [
-    .after(.zero), .latest, .earliest, .topics(after: .zero), .time(.blank), .last(0), .current, .values(after: .zero, upTo: .zero),
+    .after(.zero), .latest, .earliest, .topics(after: .zero), .time(.blank), .last(0), .current,
+    .values(after: .zero, upTo: .zero),
     .state(at: .zero, position: 0),
   ]
 
@@ -103,7 +114,8 @@ extension ByteBuffer {
     guard PublishBatch.isWithinLimit(bytes: batch.records.count, records: batch.entries.count) else { throw .tooLong }
     for entry in batch.entries {
       append(
-        (entry.wantsAnswer ? wantsAnswer : 0) | (entry.expectedHead != nil ? hasCondition : 0) | (entry.continuesRequest ? continuesRequest : 0))
+        (entry.wantsAnswer ? wantsAnswer : 0) | (entry.expectedHead != nil ? hasCondition : 0)
+          | (entry.continuesRequest ? continuesRequest : 0))
       append(littleEndian: entry.ticket.value)
       if let head = entry.expectedHead { append(head) }
     }
@@ -128,7 +140,9 @@ extension FieldReader<WireError> {
       var request = ShardRequest.publish(try batch(in: payload), from: edge)
       request.followsUnanswered = followsUnanswered
       return request
-    case .unstored: return ShardRequest(edge: edge, ticket: .none, .unstored(try RecordValidator.validateUnstored(try rest(of: payload))))
+    case .unstored:
+      return ShardRequest(
+        edge: edge, ticket: .none, .unstored(try RecordValidator.validateUnstored(try rest(of: payload))))
     case .other: return ShardRequest(edge: edge, ticket: try ticket(), payer: Payer(try u32()), try value())
     case nil: throw .unknownPart(number)
     }
@@ -147,7 +161,8 @@ extension FieldReader<WireError> {
       let head = flags & hasCondition != 0 ? try clientOffset() : nil
       entries.append(
         PublishEntry(
-          ticket: ticket, length: 0, expectedHead: head, wantsAnswer: flags & wantsAnswer != 0, continuesRequest: flags & continuesRequest != 0))
+          ticket: ticket, length: 0, expectedHead: head, wantsAnswer: flags & wantsAnswer != 0,
+          continuesRequest: flags & continuesRequest != 0))
     }
     let drafts = try rest(of: payload)
     guard PublishBatch.isWithinLimit(bytes: drafts.count, records: count) else { throw .tooLong }

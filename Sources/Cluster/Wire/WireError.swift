@@ -2,8 +2,8 @@ public import Core
 public import Placement
 public import Raft
 
-/// Why bytes from another node are invalid, or why a message cannot be encoded. A refused message has no effect. If it was received, the link
-/// must end, because the data after it cannot be trusted.
+/// Why bytes from another node are invalid, or why a message cannot be encoded. A refused message has no effect. If it
+/// was received, the link must end, because the data after it cannot be trusted.
 public enum WireError: FieldReaderError, Hashable, Sendable {
   case truncated
   case trailingBytes

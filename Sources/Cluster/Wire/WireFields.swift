@@ -26,7 +26,8 @@ extension FieldReader<WireError> {
   @_lifetime(self: copy self)
   mutating func time() throws(WireError) -> WallTime { WallTime(milliseconds: try i64()) }
 
-  /// The number of elements that follow. Each needs at least `size` bytes, so a forged number cannot cause a large allocation.
+  /// The number of elements that follow. Each needs at least `size` bytes, so a forged number cannot cause a large
+  /// allocation.
   @_lifetime(self: copy self)
   mutating func count(atMost limit: Int, size: Int) throws(WireError) -> Int {
     let count = Int(try u32())
@@ -40,7 +41,9 @@ extension FieldReader<WireError> {
   mutating func value<T: Coded>(_ type: T.Type = T.self) throws(WireError) -> T {
     let found: (value: T, length: Int)
     do throws(CodingError) {
-      found = try bytes.extracting(last: remaining).withUnsafeBytes { rest throws(CodingError) in try Coder.decodeFirst(type, from: rest) }
+      found = try bytes.extracting(last: remaining).withUnsafeBytes { rest throws(CodingError) in
+        try Coder.decodeFirst(type, from: rest)
+      }
     } catch { throw WireError(error) }
     _ = try skip(found.length)
     return found.value

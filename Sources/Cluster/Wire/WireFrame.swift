@@ -60,7 +60,8 @@ public struct WireFrame: Hashable, Sendable {
   }
 }
 
-/// The priority of a message on a link. Urgent messages never wait behind large ones. Messages within a lane stay in order.
+/// The priority of a message on a link. Urgent messages never wait behind large ones. Messages within a lane stay in
+/// order.
 public enum WireLane: UInt8, Hashable, Sendable, CaseIterable {
   /// Heartbeats, votes, acknowledgements, and messages about the link itself.
   case urgent = 0

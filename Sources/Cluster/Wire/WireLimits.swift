@@ -11,7 +11,8 @@ public enum WireLimits {
   public static let overheadBytes = 1 << 20
   /// The longest frame. It does not depend on `--max-message`, which can be lowered while larger messages are stored.
   public static let frame = RecordView.maximumLength + overheadBytes
-  /// The limit of lists that only the length of their frame bounds: the results of one commit, and the filters of one read.
+  /// The limit of lists that only the length of their frame bounds: the results of one commit, and the filters of one
+  /// read.
   public static let elements = frame
 
   /// Shards in a cluster.
@@ -36,8 +37,8 @@ public enum WireLimits {
   public static let formation = ClusterFormationMessage.maximumLength
   /// An order to change a replica of a shard.
   public static let order = 64
-  /// A request for the state of the cluster, or one page of the reply. A page has whole reports, and the report of one broker can
-  /// have 10 KB for each of 1,024 shards, because it names topics of clients.
+  /// A request for the state of the cluster, or one page of the reply. A page has whole reports, and the report of one
+  /// broker can have 10 KB for each of 1,024 shards, because it names topics of clients.
   public static let status = 16 << 20
   /// Nodes whose incarnations are remembered.
   public static let nodes = GossipLimits.members

@@ -1,8 +1,8 @@
 public import Core
 internal import Security
 
-/// The sender of a message that is published after the sender has gone, such as an MQTT will. It is stored with the message, so that the node that
-/// publishes it can apply the rules of that moment.
+/// The sender of a message that is published after the sender has gone, such as an MQTT will. It is stored with the
+/// message, so that the node that publishes it can apply the rules of that moment.
 ///
 /// ```
 ///   u8 flags (1 from a token, 2 the token itself allows the topic)   optional user, token ID, key, salt of the password
@@ -26,21 +26,27 @@ public struct AbsentSender: Sendable {
     self.identity.grants = []
   }
 
-  /// Whether the client could still publish to the topic. A token that has only expired counts: its expiry is a usual reason to be gone.
+  /// Whether the client could still publish to the topic. A token that has only expired counts: its expiry is a usual
+  /// reason to be gone.
   public func mayPublish(to topic: UnsafeRawBufferPointer, by control: AccessControl, at now: WallTime) -> Bool {
     if identity.isDevice {
-      return control.policy.stored.current(identity).map { control.policy.permissions(of: $0).allows(.publish, topic) } ?? false
+      return control.policy.stored.current(identity).map { control.policy.permissions(of: $0).allows(.publish, topic) }
+        ?? false
     }
     // The client may have continued with newer tokens, long after the key of its first one was retired.
     let hasExpired = identity.expiresAt.map { $0 <= now } ?? false
     guard hasExpired || control.accepts(identity), control.policy.revocation(of: identity) == nil else { return false }
-    if let passwordSalt, identity.user.flatMap({ control.passwords.hash(of: $0) })?.salt != passwordSalt { return false }
+    if let passwordSalt, identity.user.flatMap({ control.passwords.hash(of: $0) })?.salt != passwordSalt {
+      return false
+    }
     return isAllowedByToken || control.policy.permissions(of: identity).allows(.publish, topic)
   }
 
   public func encode(into buffer: inout ByteBuffer) {
     buffer.append(UInt8((identity.isFromToken ? 1 : 0) | (isAllowedByToken ? 2 : 0)))
-    let fields: [Bytes?] = [identity.user.map { Bytes($0) }, identity.tokenID.map { Bytes($0) }, identity.key, passwordSalt]
+    let fields: [Bytes?] = [
+      identity.user.map { Bytes($0) }, identity.tokenID.map { Bytes($0) }, identity.key, passwordSalt,
+    ]
     for field in fields {
       buffer.append(UInt8(field == nil ? 0 : 1))
       if let field { Self.append(field, to: &buffer) }

@@ -8,7 +8,9 @@ public enum Credentials: Sendable {
   /// The handshake of an encrypted connection has proved who the client is.
   case certificate(user: String, issuedAt: WallTime, expiresAt: WallTime)
 
-  public var isDeviceSecret: Bool { if case .password(_, let password) = self { DeviceSecret.isSecret(password) } else { false } }
+  public var isDeviceSecret: Bool {
+    if case .password(_, let password) = self { DeviceSecret.isSecret(password) } else { false }
+  }
 
   /// Whether the text may be a token or the secret of a device, or a large part of one.
   public static func resembles(_ text: some Collection<UInt8>) -> Bool {
@@ -32,7 +34,9 @@ public struct SignInRefusal: Sendable {
   }
 
   public init(_ answer: String, _ revocation: Revocation, of identity: Identity) {
-    self.init(answer, because: "The credentials are revoked; \(AccessPolicy.Explanation.revoked(revocation))", user: identity.user)
+    self.init(
+      answer, because: "The credentials are revoked; \(AccessPolicy.Explanation.revoked(revocation))",
+      user: identity.user)
   }
 }
 
@@ -55,11 +59,12 @@ public struct AccessControl: Sendable {
   /// Whether the operator's application knows who some clients are.
   public let asksApplication: Bool
 
-  /// `isWaitingForKeys` is whether some keys for tokens are not there yet. A token with an unknown key can then be valid. With `asksApplication`, the
-  /// operator's application decides about passwords and tokens that the node does not know.
+  /// `isWaitingForKeys` is whether some keys for tokens are not there yet. A token with an unknown key can then be
+  /// valid. With `asksApplication`, the operator's application decides about passwords and tokens that the node does
+  /// not know.
   public init(
-    _ policy: AccessPolicy, passwords: PasswordFile = PasswordFile(), tokens: TokenVerifier? = nil, isWaitingForKeys: Bool = false,
-    asksApplication: Bool = false
+    _ policy: AccessPolicy, passwords: PasswordFile = PasswordFile(), tokens: TokenVerifier? = nil,
+    isWaitingForKeys: Bool = false, asksApplication: Bool = false
   ) {
     self.isWaitingForKeys = isWaitingForKeys
     self.asksApplication = asksApplication
@@ -71,10 +76,12 @@ public struct AccessControl: Sendable {
   /// Whether clients can sign in with a name and a password.
   public var hasPasswords: Bool { passwords.firstHash != nil || asksApplication }
 
-  /// Returns the token if the password is one: many clients can send only a name and a password. The name plays no part, so that the answer does
-  /// not reveal whether it exists.
+  /// Returns the token if the password is one: many clients can send only a name and a password. The name plays no
+  /// part, so that the answer does not reveal whether it exists.
   public func recognize(_ credentials: Credentials) -> Credentials {
-    guard case .password(_, let password) = credentials, tokens != nil || isWaitingForKeys, TokenVerifier.isToken(password) else {
+    guard case .password(_, let password) = credentials, tokens != nil || isWaitingForKeys,
+      TokenVerifier.isToken(password)
+    else {
       return credentials
     }
     return .token(password)
@@ -90,9 +97,12 @@ public struct AccessControl: Sendable {
       identity.issuedAt = issuedAt
       identity.expiresAt = expiresAt
       return accept(identity, unlessRevoked: "Your certificate was revoked.")
-    case .password(let user, let secret) where credentials.isDeviceSecret: return examine(DeviceSecret(of: secret), of: user, at: now)
+    case .password(let user, let secret) where credentials.isDeviceSecret:
+      return examine(DeviceSecret(of: secret), of: user, at: now)
     case .password(let user, let password):
-      if let hash = passwords.hash(of: user) { return .check(.password(PasswordCheck(user: user, isInFile: true, password: password, hash: hash))) }
+      if let hash = passwords.hash(of: user) {
+        return .check(.password(PasswordCheck(user: user, isInFile: true, password: password, hash: hash)))
+      }
       if asksApplication { return .check(.application(credentials)) }
       let device = policy.stored.devices?[Bytes(user)] == nil ? nil : user
       guard let hash = passwords.firstHash else {
@@ -111,19 +121,25 @@ public struct AccessControl: Sendable {
     guard let device = policy.stored.devices?[Bytes(name)] else {
       // The secret is in its own field, so the name is no password.
       let isShown = Device.isName(name) && !Credentials.resembles(name.utf8)
-      return .refused(SignInRefusal(PasswordCheck.wrong, because: isShown ? "No device has the name '\(name)'." : "No device has this name."))
+      return .refused(
+        SignInRefusal(
+          PasswordCheck.wrong, because: isShown ? "No device has the name '\(name)'." : "No device has this name."))
     }
     guard let identity = device.identity(proving: secret.key) else {
-      return .refused(SignInRefusal(PasswordCheck.wrong, because: "The secret of the device is wrong, or was replaced.", user: name))
+      return .refused(
+        SignInRefusal(PasswordCheck.wrong, because: "The secret of the device is wrong, or was replaced.", user: name))
     }
-    if let end = identity.expiresAt, end <= now { return .refused(SignInRefusal("This secret has expired. Use the new one.", user: name)) }
+    if let end = identity.expiresAt, end <= now {
+      return .refused(SignInRefusal("This secret has expired. Use the new one.", user: name))
+    }
     return accept(identity, unlessRevoked: "This device was revoked.")
   }
 
   private func examine(_ token: Bytes, at now: WallTime) -> Finding {
     guard let tokens else {
       if asksApplication, !isWaitingForKeys { return .check(.application(.token(token))) }
-      return isWaitingForKeys ? .notReady : .refused(SignInRefusal("This node does not accept tokens. Sign in with a name and a password."))
+      return isWaitingForKeys
+        ? .notReady : .refused(SignInRefusal("This node does not accept tokens. Sign in with a name and a password."))
     }
     do throws(TokenError) {
       let identity = try tokens.identity(from: token, at: now)
@@ -131,10 +147,14 @@ public struct AccessControl: Sendable {
       guard identity.issuedAt == nil, policy.revocation(of: identity)?.dependsOnAge == true else {
         return accept(identity, unlessRevoked: "The token was revoked.")
       }
-      return accept(identity, unlessRevoked: "The token was revoked. It has no claim 'iat', so it counts as older than the revocation.")
+      return accept(
+        identity,
+        unlessRevoked: "The token was revoked. It has no claim 'iat', so it counts as older than the revocation.")
     } catch {
       if isWaitingForKeys { return .notReady }
-      return asksApplication ? .check(.application(.token(token))) : .refused(SignInRefusal("The token is refused: \(error).", user: error.user))
+      return asksApplication
+        ? .check(.application(.token(token)))
+        : .refused(SignInRefusal("The token is refused: \(error).", user: error.user))
     }
   }
 
@@ -155,7 +175,8 @@ public struct PasswordCheck: Sendable {
 
   /// nil if neither a user nor a device has the name.
   public let user: String?
-  /// If the password file lacks the name, the check takes as long as another one, so that the time does not reveal which users exist.
+  /// If the password file lacks the name, the check takes as long as another one, so that the time does not reveal
+  /// which users exist.
   private let isInFile: Bool
   private let password: Bytes
   let hash: PasswordHash
@@ -208,8 +229,8 @@ public struct CredentialDigest: Hashable, Sendable {
       var count: UInt32 = 0
       message.withUnsafeBytes { bytes in
         _ = HMAC(
-          EVP_sha256(), key.readPointer, Int32(key.count), bytes.baseAddress?.assumingMemoryBound(to: UInt8.self), bytes.count,
-          result.baseAddress?.assumingMemoryBound(to: UInt8.self), &count)
+          EVP_sha256(), key.readPointer, Int32(key.count), bytes.baseAddress?.assumingMemoryBound(to: UInt8.self),
+          bytes.count, result.baseAddress?.assumingMemoryBound(to: UInt8.self), &count)
       }
     }
     self.words = words

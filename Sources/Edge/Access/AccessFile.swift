@@ -26,13 +26,17 @@ public struct AccessFile: Hashable, Sendable {
       var words = AccessLine(line, number: index + 1)
       // `#` begins a comment only at the start of a line, because filters contain it.
       guard let first = try words.next(), !first.hasPrefix("#") else { continue }
-      guard rules.count < AccessFile.maximumRules else { throw words.error("there are more than \(AccessFile.maximumRules) rules") }
+      guard rules.count < AccessFile.maximumRules else {
+        throw words.error("there are more than \(AccessFile.maximumRules) rules")
+      }
       let written = words.text
       if first == "revoke" {
         revocations.append(try AccessFile.revocation(&words, written))
       } else {
         let subject = try AccessFile.subject(first, &words)
-        rules.append(AccessRule(line: index + 1, text: written, subject: subject, grants: try AccessFile.grants(&words, for: subject)))
+        rules.append(
+          AccessRule(
+            line: index + 1, text: written, subject: subject, grants: try AccessFile.grants(&words, for: subject)))
       }
     }
   }
@@ -48,39 +52,51 @@ public struct AccessFile: Hashable, Sendable {
     case "anyone": return .anyone
     case "users": return .users
     case "user":
-      guard let name = try words.next() else { throw words.error("the name of the user is missing", hint: "write 'user NAME publish FILTER'") }
+      guard let name = try words.next() else {
+        throw words.error("the name of the user is missing", hint: "write 'user NAME publish FILTER'")
+      }
       guard name != "*", !name.hasSuffix(":") else {
-        throw words.error("'\(name)' is not the name of a user", hint: "write 'user NAME publish FILTER', or 'users publish FILTER' for all users")
+        throw words.error(
+          "'\(name)' is not the name of a user",
+          hint: "write 'user NAME publish FILTER', or 'users publish FILTER' for all users")
       }
       return .user(name)
     case "claim":
       let parts = try words.next()?.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false) ?? []
       guard parts.count == 2, !parts[0].isEmpty else {
-        throw words.error("the claim is missing", hint: "write 'claim NAME=VALUE publish FILTER', such as 'claim groups=staff status'")
+        throw words.error(
+          "the claim is missing", hint: "write 'claim NAME=VALUE publish FILTER', such as 'claim groups=staff status'")
       }
       return .claim(String(parts[0]), String(parts[1]))
     default:
       throw words.error(
-        "'\(word)' is not the beginning of a rule", hint: "a line begins with 'anyone', 'users', 'user NAME', 'claim NAME=VALUE' or 'revoke'")
+        "'\(word)' is not the beginning of a rule",
+        hint: "a line begins with 'anyone', 'users', 'user NAME', 'claim NAME=VALUE' or 'revoke'")
     }
   }
 
-  private static func grants(_ words: inout AccessLine, for subject: AccessRule.Subject) throws(AccessFileError) -> [Grant] {
+  private static func grants(_ words: inout AccessLine, for subject: AccessRule.Subject) throws(AccessFileError)
+    -> [Grant]
+  {
     var grants: [Grant] = []
     repeat {
       guard let verb = try words.next() else {
-        throw words.error("it does not say what is allowed", hint: "add 'publish FILTER', 'subscribe FILTER', 'status' or 'admin'")
+        throw words.error(
+          "it does not say what is allowed", hint: "add 'publish FILTER', 'subscribe FILTER', 'status' or 'admin'")
       }
       switch verb {
       case "status": grants.append(.privilege(.status))
       case "admin": grants.append(.privilege(.admin))
       case "connections" where subject == .anyone:
-        throw words.error("'connections' needs a user", hint: "every connection begins without one; write 'users connections …'")
+        throw words.error(
+          "'connections' needs a user", hint: "every connection begins without one; write 'users connections …'")
       case "connections", "messages": grants.append(.limit(try limit(verb, &words)))
       case "writes":
         let word = try words.next() ?? ""
         guard let limit = UserLimit(writes: word) else {
-          throw words.error("'writes \(word)' is not a limit", hint: "write 'writes 100MiB/day', with s, min, h or day, or 'writes unlimited'")
+          throw words.error(
+            "'writes \(word)' is not a limit",
+            hint: "write 'writes 100MiB/day', with s, min, h or day, or 'writes unlimited'")
         }
         grants.append(.limit(limit))
       default:
@@ -90,15 +106,20 @@ public struct AccessFile: Hashable, Sendable {
             + "'messages COUNT/s' or 'writes SIZE/day' after each comma"
           throw words.error("'\(verb)' cannot be allowed", hint: hint)
         }
-        guard let filter = try words.next() else { throw words.error("'\(verb)' has no filter", hint: "write '\(verb) orders/#'") }
+        guard let filter = try words.next() else {
+          throw words.error("'\(verb)' has no filter", hint: "write '\(verb) orders/#'")
+        }
         let template: FilterTemplate
-        do throws(TopicError) { template = try FilterTemplate(filter) } catch { throw words.error("'\(filter)' is not a filter: \(error)") }
+        do throws(TopicError) { template = try FilterTemplate(filter) } catch {
+          throw words.error("'\(filter)' is not a filter: \(error)")
+        }
         grants.append(makeGrant(template))
       }
     } while try words.skipComma()
     if let extra = try words.next() {
       throw words.error(
-        "'\(extra)' is too much", hint: extra.hasPrefix("#") ? "write comments into lines of their own" : "separate grants with commas")
+        "'\(extra)' is too much",
+        hint: extra.hasPrefix("#") ? "write comments into lines of their own" : "separate grants with commas")
     }
     return grants
   }
@@ -108,7 +129,8 @@ public struct AccessFile: Hashable, Sendable {
     let word = try words.next() ?? ""
     let digits = isRate && word.hasSuffix("/s") ? String(word.dropLast(2)) : isRate ? "" : word
     guard let count = Int(digits), count > 0, count <= UserLimits.highest else {
-      throw words.error("'\(verb) \(word)' is not a limit", hint: isRate ? "write 'messages 100/s'" : "write 'connections 20'")
+      throw words.error(
+        "'\(verb) \(word)' is not a limit", hint: isRate ? "write 'messages 100/s'" : "write 'connections 20'")
     }
     return isRate ? .messages(count) : .connections(count)
   }
@@ -160,7 +182,10 @@ private struct AccessLine {
     guard first == "\"" else {
       let word = rest.prefix { !$0.isWhitespace && $0 != "," }
       rest = rest.dropFirst(word.count)
-      if word.isEmpty { throw error("there is a comma in the wrong place", hint: "commas separate grants; write a text with a comma in quotes") }
+      if word.isEmpty {
+        throw error(
+          "there is a comma in the wrong place", hint: "commas separate grants; write a text with a comma in quotes")
+      }
       return String(word)
     }
     rest.removeFirst()

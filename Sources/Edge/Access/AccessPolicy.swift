@@ -4,7 +4,8 @@ public import Security
 /// Decides what a client may do, from the access file and the client's identity. What nothing allows is refused.
 public struct AccessPolicy: Sendable {
   private let file: AccessFile
-  /// The rules for single users, by name, and all others. So a client's permissions do not depend on the number of users.
+  /// The rules for single users, by name, and all others. So a client's permissions do not depend on the number of
+  /// users.
   private let rulesOfUsers: [Bytes: [AccessRule]]
   private let otherRules: [AccessRule]
   public var stored = StoredAccess.empty
@@ -14,7 +15,11 @@ public struct AccessPolicy: Sendable {
     var rulesOfUsers: [Bytes: [AccessRule]] = [:]
     var otherRules: [AccessRule] = []
     for rule in file.rules {
-      if case .user(let name) = rule.subject { rulesOfUsers[Bytes(name), default: []].append(rule) } else { otherRules.append(rule) }
+      if case .user(let name) = rule.subject {
+        rulesOfUsers[Bytes(name), default: []].append(rule)
+      } else {
+        otherRules.append(rule)
+      }
     }
     self.rulesOfUsers = rulesOfUsers
     self.otherRules = otherRules
@@ -50,7 +55,9 @@ public struct AccessPolicy: Sendable {
     }
     // Who administers the cluster sees what happens to its access and its clients.
     if isAdmin { subscribe += [AccessEvent.topic, AccessEvent.clientsTopic] }
-    return Permissions(publish: publish, subscribe: subscribe, enterAsAnyone: enterAsAnyone, stamp: stamp, status: mayReadStatus, admin: isAdmin)
+    return Permissions(
+      publish: publish, subscribe: subscribe, enterAsAnyone: enterAsAnyone, stamp: stamp, status: mayReadStatus,
+      admin: isAdmin)
   }
 
   /// The highest of all limits that apply to the client.
@@ -64,7 +71,8 @@ public struct AccessPolicy: Sendable {
 
   /// Whether the client may publish only because everybody may, and nothing says how much it may write.
   ///
-  /// Rules only add. So a new rule for all users must not limit a client that the operator has named, or that could publish without that rule.
+  /// Rules only add. So a new rule for all users must not limit a client that the operator has named, or that could
+  /// publish without that rule.
   private func hasDefaultWrites(_ identity: Identity, _ rules: [AccessRule]) -> Bool {
     var general: [Grant] = []
     var own = identity.grants
@@ -76,7 +84,9 @@ public struct AccessPolicy: Sendable {
       }
     }
     for case .limit(.writes) in general + own { return false }
-    func allowsPublishing(_ grant: Grant) -> Bool { if case .publish(let filter) = grant { filter.filter(for: identity) != nil } else { false } }
+    func allowsPublishing(_ grant: Grant) -> Bool {
+      if case .publish(let filter) = grant { filter.filter(for: identity) != nil } else { false }
+    }
     return general.contains(where: allowsPublishing) && !own.contains(where: allowsPublishing)
   }
 
@@ -102,7 +112,8 @@ public struct AccessPolicy: Sendable {
       case .rule(let rule, let grant): "line \(rule.line) allows '\(grant)': \(rule.text)"
       case .token(let grant): "the token allows '\(grant)'"
       case .device(let grant): "the device has the grant '\(grant)'"
-      case .revoked(let revocation): (revocation.line.map { "line \($0): " } ?? "an administrator has stored: ") + revocation.text
+      case .revoked(let revocation):
+        (revocation.line.map { "line \($0): " } ?? "an administrator has stored: ") + revocation.text
       case .nothing: "no rule allows it"
       }
     }
@@ -120,10 +131,13 @@ public struct AccessPolicy: Sendable {
     return .nothing
   }
 
-  /// Says in words what decides about the request. For a publish that is allowed, it also says how much the client may write.
+  /// Says in words what decides about the request. For a publish that is allowed, it also says how much the client may
+  /// write.
   public func reason(for request: Request, by identity: Identity) -> String {
     let explanation = explain(request, by: identity)
-    guard explanation.isAllowed, case .publish = request, let writes = limits(of: identity).writes else { return explanation.description }
+    guard explanation.isAllowed, case .publish = request, let writes = limits(of: identity).writes else {
+      return explanation.description
+    }
     let isDefault = hasDefaultWrites(identity, rules(for: identity))
     return "\(explanation); its limit is '\(UserLimit.writes(writes))'\(isDefault ? ", the default" : "")"
   }
@@ -134,7 +148,9 @@ public struct AccessPolicy: Sendable {
       filter.filter(for: identity).map { Permissions(publish: [$0], subscribe: []).allows(.publish, topic) } ?? false
     case (.subscribe(let filter), .subscribe(let wanted)):
       filter.filter(for: identity).map { Permissions(publish: [], subscribe: [$0]).allows(.subscribe, wanted) } ?? false
-    case (.privilege(.admin), .subscribe(AccessEvent.topic)), (.privilege(.admin), .subscribe(AccessEvent.clientsTopic)): true
+    case (.privilege(.admin), .subscribe(AccessEvent.topic)),
+      (.privilege(.admin), .subscribe(AccessEvent.clientsTopic)):
+      true
     case (.privilege(let granted), .privilege(let wanted)): granted == wanted || granted == .admin
     default: false
     }

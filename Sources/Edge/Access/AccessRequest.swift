@@ -14,10 +14,14 @@ extension AccessPolicy {
       case ("status", nil): self = .privilege(.status)
       case ("admin", nil): self = .privilege(.admin)
       case ("publish", let topic?):
-        do throws(TopicError) { _ = try Topic(topic) } catch { throw AccessRequestError("'\(topic)' is not a topic: \(error)") }
+        do throws(TopicError) { _ = try Topic(topic) } catch {
+          throw AccessRequestError("'\(topic)' is not a topic: \(error)")
+        }
         self = .publish(topic)
       case ("subscribe", let filter?):
-        do throws(TopicError) { _ = try Filter(filter) } catch { throw AccessRequestError("'\(filter)' is not a filter: \(error)") }
+        do throws(TopicError) { _ = try Filter(filter) } catch {
+          throw AccessRequestError("'\(filter)' is not a filter: \(error)")
+        }
         self = .subscribe(filter)
       default: throw AccessRequestError("it is unclear what the client wants to do; \(AccessRequestError.hint)")
       }

@@ -56,14 +56,16 @@ public struct Revocation: Hashable, Sendable {
     switch target {
     case .token(let id): identity.tokenID?.hasSameBytes(as: id) ?? false
     case .user(let name, nil): identity.user?.hasSameBytes(as: name) ?? false
-    case .user(let name, let time?): (identity.user?.hasSameBytes(as: name) ?? false) && identity.wasIssued(before: time)
+    case .user(let name, let time?):
+      (identity.user?.hasSameBytes(as: name) ?? false) && identity.wasIssued(before: time)
     case .tokens(let time): identity.isFromToken && identity.wasIssued(before: time)
     }
   }
 }
 
 extension String {
-  /// `==` also accepts different bytes that Unicode treats as the same text. Whoever creates the tokens could mean two users.
+  /// `==` also accepts different bytes that Unicode treats as the same text. Whoever creates the tokens could mean two
+  /// users.
   func hasSameBytes(as other: String) -> Bool { utf8.elementsEqual(other.utf8) }
 }
 

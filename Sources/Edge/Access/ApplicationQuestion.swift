@@ -41,7 +41,9 @@ public enum ApplicationQuestion {
   }
 
   /// Interprets the answer. The members of a successful one are those of a token's claims.
-  public static func result(status: Int, body: Bytes, maximumAge: TimeSpan?, to credentials: Credentials, at now: WallTime) -> CredentialResult {
+  public static func result(
+    status: Int, body: Bytes, maximumAge: TimeSpan?, to credentials: Credentials, at now: WallTime
+  ) -> CredentialResult {
     switch status {
     case 200: break
     case 401, 403: return .refused("The application has refused the name, the password or the token.")
@@ -51,12 +53,20 @@ public enum ApplicationQuestion {
     do throws(JSONError) {
       let claims = try JSONValue(parsing: body.bytes)
       guard claims.object != nil else { return .unavailable("its answer is not a JSON object") }
-      if let end = claims["exp"]?.double, end * 1000 <= Double(now.milliseconds) { return .refused("Your access has expired.") }
+      if let end = claims["exp"]?.double, end * 1000 <= Double(now.milliseconds) {
+        return .refused("Your access has expired.")
+      }
       // The name as the client wrote it could differ from the one that the rules know, for example in upper case.
-      if case .password = credentials, claims["sub"] == nil { return .unavailable("its answer has no 'sub' with the name of the user") }
+      if case .password = credentials, claims["sub"] == nil {
+        return .unavailable("its answer has no 'sub' with the name of the user")
+      }
       // Some applications report an error with the status 200.
-      guard claims["sub"] != nil || claims["tidings"] != nil else { return .unavailable("its answer has neither 'sub' nor 'tidings'") }
-      do throws(TokenError) { identity = try Identity(claims: claims, at: now) } catch { return .unavailable("its answer cannot be used: \(error)") }
+      guard claims["sub"] != nil || claims["tidings"] != nil else {
+        return .unavailable("its answer has neither 'sub' nor 'tidings'")
+      }
+      do throws(TokenError) { identity = try Identity(claims: claims, at: now) } catch {
+        return .unavailable("its answer cannot be used: \(error)")
+      }
     } catch { return .unavailable("its answer is not JSON: \(error.description)") }
     if case .token(let token) = credentials {
       identity.isFromToken = true

@@ -60,29 +60,33 @@ public struct Device: NamedRow, Coded {
   /// Whether `identity(proving:)` would return this identity again. That is much faster to find out.
   func isUnchanged(for identity: Identity) -> Bool { identity.revision == revision && identity.key == secret.key }
 
-  /// The node that stored the text has parsed it. An older node may not know one of its grants, and then allows none of them.
+  /// The node that stored the text has parsed it. An older node may not know one of its grants, and then allows none of
+  /// them.
   var parsedGrants: [Grant] { (try? AccessFile.grants(parsing: grants.text)) ?? [] }
 
   public func coded(by c: Coder) -> Self {
     var device = Device(
-      name: c.text(name, atMost: Self.maximumNameLength), secret: c.value(secret), grants: c.text(grants, atMost: Self.maximumGrantsLength),
-      created: c.value(created))
+      name: c.text(name, atMost: Self.maximumNameLength), secret: c.value(secret),
+      grants: c.text(grants, atMost: Self.maximumGrantsLength), created: c.value(created))
     device.rotated = c.optional(rotated)
     device.revision = c.number(revision)
-    device.previous = c.optional(previous, blank: (secret: .blank, expires: .blank)) { (secret: c.value($0.secret), expires: c.value($0.expires)) }
+    device.previous = c.optional(previous, blank: (secret: .blank, expires: .blank)) {
+      (secret: c.value($0.secret), expires: c.value($0.expires))
+    }
     return device
   }
 }
 
 /// The stored form of a device's secret: the first half of its SHA-256.
 ///
-/// A secret has 128 random bits, so nobody can guess it, however fast a guess is. It needs neither a slow hash nor a salt, and does not wait at the
-/// `PasswordGate`.
+/// A secret has 128 random bits, so nobody can guess it, however fast a guess is. It needs neither a slow hash nor a
+/// salt, and does not wait at the `PasswordGate`.
 public struct DeviceSecret: Hashable, Coded {
   public static let blanks = [DeviceSecret(high: 0, low: 0)]
   static let prefix = "tds_"
   private static let digits = 32
-  static let wrongForm = "The password of the device is not a secret, which is '\(prefix)' and \(digits) hexadecimal digits in lower case."
+  static let wrongForm =
+    "The password of the device is not a secret, which is '\(prefix)' and \(digits) hexadecimal digits in lower case."
 
   private let high: UInt64
   private let low: UInt64
@@ -95,7 +99,10 @@ public struct DeviceSecret: Hashable, Coded {
   public init(of text: Bytes) {
     var digest = [UInt64](repeating: 0, count: 4)
     let isDone = digest.withUnsafeMutableBytes { result in
-      text.withUnsafeBytes { EVP_Digest($0.baseAddress, $0.count, result.baseAddress?.assumingMemoryBound(to: UInt8.self), nil, EVP_sha256(), nil) }
+      text.withUnsafeBytes {
+        EVP_Digest(
+          $0.baseAddress, $0.count, result.baseAddress?.assumingMemoryBound(to: UInt8.self), nil, EVP_sha256(), nil)
+      }
     }
     precondition(isDone == 1, "OpenSSL does not support SHA-256")
     self.init(high: UInt64(bigEndian: digest[0]), low: UInt64(bigEndian: digest[1]))
@@ -111,7 +118,8 @@ public struct DeviceSecret: Hashable, Coded {
   public static func isSecret(_ password: Bytes) -> Bool {
     password.count == prefix.utf8.count + digits
       && password.withUnsafeBytes { bytes in
-        bytes.starts(with: prefix.utf8) && bytes.suffix(digits).allSatisfy { (0x30...0x39).contains($0) || (0x61...0x66).contains($0) }
+        bytes.starts(with: prefix.utf8)
+          && bytes.suffix(digits).allSatisfy { (0x30...0x39).contains($0) || (0x61...0x66).contains($0) }
       }
   }
 

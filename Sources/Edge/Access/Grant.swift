@@ -57,7 +57,8 @@ public struct FilterTemplate: Hashable, Sendable, CustomStringConvertible {
     description = text
     var parts: [Part] = []
     var rest = Array(text.utf8)[...]
-    while let open = rest.firstIndex(of: UInt8(ascii: "{")), let close = rest[open...].firstIndex(of: UInt8(ascii: "}")) {
+    while let open = rest.firstIndex(of: UInt8(ascii: "{")), let close = rest[open...].firstIndex(of: UInt8(ascii: "}"))
+    {
       if open > rest.startIndex { parts.append(.text(String(decoding: rest[..<open], as: UTF8.self))) }
       parts.append(.variable(String(decoding: rest[(open + 1)..<close], as: UTF8.self)))
       rest = rest[(close + 1)...]
@@ -68,8 +69,8 @@ public struct FilterTemplate: Hashable, Sendable, CustomStringConvertible {
     _ = try Filter(parts.map { if case .text(let text) = $0 { text } else { "x" } }.joined())
   }
 
-  /// Returns the filter for this client. Returns nil if the client lacks a property, or if its value could make the filter match more than the
-  /// operator meant: a value is never more than a part of one level.
+  /// Returns the filter for this client. Returns nil if the client lacks a property, or if its value could make the
+  /// filter match more than the operator meant: a value is never more than a part of one level.
   func filter(for identity: Identity) -> String? {
     guard hasVariables else { return description }
     var text = ""
@@ -85,6 +86,7 @@ public struct FilterTemplate: Hashable, Sendable, CustomStringConvertible {
   }
 
   private static func isPlainWord(_ value: String) -> Bool {
-    !value.isEmpty && value.utf8.first != UInt8(ascii: "$") && value.utf8.allSatisfy { $0 >= 0x20 && $0 != 0x7f && !"/+#".utf8.contains($0) }
+    !value.isEmpty && value.utf8.first != UInt8(ascii: "$")
+      && value.utf8.allSatisfy { $0 >= 0x20 && $0 != 0x7f && !"/+#".utf8.contains($0) }
   }
 }

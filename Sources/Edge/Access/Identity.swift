@@ -15,7 +15,8 @@ public struct Identity: Hashable, Sendable {
   var revision: UInt32 = 0
   /// Tells the tokens without a user apart. It is the same on all nodes.
   public internal(set) var tokenDigest: String?
-  /// Identifies the key with which the token was signed, or the secret of the device. Without that, the credentials are no longer valid.
+  /// Identifies the key with which the token was signed, or the secret of the device. Without that, the credentials are
+  /// no longer valid.
   var key: Bytes?
   /// The token's own identifier, with which it can be revoked.
   public var tokenID: String?
@@ -32,21 +33,27 @@ public struct Identity: Hashable, Sendable {
   /// Whether the client has signed in with the secret of a `Device`.
   public var isDevice: Bool { key != nil && !isFromToken }
 
-  /// The name that other clients see, as a member and as a sender. Nil without a user, or if not every protocol can carry the name unchanged.
+  /// The name that other clients see, as a member and as a sender. Nil without a user, or if not every protocol can
+  /// carry the name unchanged.
   public var publicName: Bytes? {
     guard let user, (1...RecordLayout.longestSender).contains(user.utf8.count),
-      user.unicodeScalars.allSatisfy({ $0.properties.generalCategory != .control && !$0.properties.isNoncharacterCodePoint })
+      user.unicodeScalars.allSatisfy({
+        $0.properties.generalCategory != .control && !$0.properties.isNoncharacterCodePoint
+      })
     else { return nil }
     return Bytes(user)
   }
 
   /// Compares the bytes of the names, because strings can be equal with different characters.
-  public func isSameUser(as other: Identity) -> Bool { isSignedIn == other.isSignedIn && user.map { Bytes($0) } == other.user.map { Bytes($0) } }
+  public func isSameUser(as other: Identity) -> Bool {
+    isSignedIn == other.isSignedIn && user.map { Bytes($0) } == other.user.map { Bytes($0) }
+  }
 
   /// The first half of the SHA-256 of `bytes`, as hexadecimal digits.
   public static func digest(of bytes: [UInt8]) -> String {
     var digest = [UInt8](repeating: 0, count: 32)
-    precondition(EVP_Digest(bytes, bytes.count, &digest, nil, EVP_sha256(), nil) == 1, "OpenSSL does not support SHA-256")
+    precondition(
+      EVP_Digest(bytes, bytes.count, &digest, nil, EVP_sha256(), nil) == 1, "OpenSSL does not support SHA-256")
     return digest.prefix(16).map { ($0 < 16 ? "0" : "") + String($0, radix: 16) }.joined()
   }
 

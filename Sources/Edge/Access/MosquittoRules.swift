@@ -11,7 +11,8 @@ public enum MosquittoRules {
   /// The beginning of such a comment.
   public static let notConverted = "# not converted"
 
-  /// Returns the text of the rules. What has no equivalent becomes a comment that says so, because leaving it out could surprise the operator.
+  /// Returns the text of the rules. What has no equivalent becomes a comment that says so, because leaving it out could
+  /// surprise the operator.
   public static func convert(_ text: String) throws(AccessFileError) -> String {
     var rules = ""
     // Lines before the first user apply only to clients without a name.
@@ -38,26 +39,37 @@ public enum MosquittoRules {
         }
         rules += rule + "\n"
       default:
-        throw AccessFileError(index + 1, "'\(keyword)' is unknown", hint: "an ACL file of Mosquitto has the lines 'user', 'topic' and 'pattern'")
+        throw AccessFileError(
+          index + 1, "'\(keyword)' is unknown",
+          hint: "an ACL file of Mosquitto has the lines 'user', 'topic' and 'pattern'")
       }
     }
     return rules
   }
 
-  private static func rule(_ text: Substring, isPattern: Bool, _ subject: String?, line: Int) throws(AccessFileError) -> String {
+  private static func rule(_ text: Substring, isPattern: Bool, _ subject: String?, line: Int) throws(AccessFileError)
+    -> String
+  {
     var filter = text
     var access = "readwrite"
     let words = ["read", "write", "readwrite", "deny"]
-    if let word = text.split(whereSeparator: \.isWhitespace).first, words.contains(String(word)), word.count < text.count {
+    if let word = text.split(whereSeparator: \.isWhitespace).first, words.contains(String(word)),
+      word.count < text.count
+    {
       access = String(word)
       filter = text.dropFirst(word.count).drop(while: \.isWhitespace)
     }
     guard !filter.isEmpty else { throw AccessFileError(line, "the topic is missing") }
-    guard access != "deny" else { return "\(notConverted) (rules only add, so another rule may allow it): deny \(filter)" }
-    guard isPattern || subject != nil else {
-      return "\(notConverted) (this was only for clients without a name; write 'anyone' to allow it to everybody): topic \(access) \(filter)"
+    guard access != "deny" else {
+      return "\(notConverted) (rules only add, so another rule may allow it): deny \(filter)"
     }
-    if filter.contains("{") || filter.contains("}") { return "\(notConverted) (braces are variables in rules): \(access) \(filter)" }
+    guard isPattern || subject != nil else {
+      return
+        "\(notConverted) (this was only for clients without a name; write 'anyone' to allow it to everybody): topic \(access) \(filter)"
+    }
+    if filter.contains("{") || filter.contains("}") {
+      return "\(notConverted) (braces are variables in rules): \(access) \(filter)"
+    }
     if isPattern, filter.contains("%c") {
       return "\(notConverted) (anybody can use any client identifier; use %u): pattern \(access) \(filter)"
     }

@@ -21,7 +21,8 @@ public struct ClientSource: Sendable {
   }
 }
 
-/// One try of a name and a password, as `PasswordGate` needs it. It contains neither, and has the same form whether or not the user exists.
+/// One try of a name and a password, as `PasswordGate` needs it. It contains neither, and has the same form whether or
+/// not the user exists.
 public struct PasswordAttempt: Sendable {
   public let source: ClientSource
   let password: CredentialDigest

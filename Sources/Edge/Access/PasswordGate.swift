@@ -1,15 +1,16 @@
 public import Core
 
-/// Decides when a password may be tried. All event loops of a node share one gate, and ask it before they look at a password in any way.
+/// Decides when a password may be tried. All event loops of a node share one gate, and ask it before they look at a
+/// password in any way.
 ///
 /// ```
 ///   attempt ─┬─ the password with which this name last signed in from this address ─▶ its turn
 ///            └─ waits until all four rates allow another wrong password ────────────▶ its turn, counted as wrong until it `succeeded`
 /// ```
 ///
-/// An attempt beyond a rate waits instead of being refused, because a refusal would lock out the user whose password is being guessed.
-/// The gate comes before the remembered credentials, whose fast answer would tell a guesser which guess is right. An attempt counts as wrong from its
-/// start, because a guesser need not wait for the answer.
+/// An attempt beyond a rate waits instead of being refused, because a refusal would lock out the user whose password is
+/// being guessed. The gate comes before the remembered credentials, whose fast answer would tell a guesser which guess
+/// is right. An attempt counts as wrong from its start, because a guesser need not wait for the answer.
 public struct PasswordGate: Sendable {
   /// The end of an attempt's wait.
   public struct Turn: Sendable {
@@ -28,8 +29,12 @@ public struct PasswordGate: Sendable {
 
     private var interval: Int64 { 1_000_000_000 / Int64(perSecond) }
 
-    func allows(_ counter: Instant, at now: Instant) -> Bool { (counter - now).nanoseconds <= interval * Int64(burst - 1) }
-    func count(_ counter: inout Instant, at now: Instant) { counter = max(counter, now) + TimeSpan(nanoseconds: interval) }
+    func allows(_ counter: Instant, at now: Instant) -> Bool {
+      (counter - now).nanoseconds <= interval * Int64(burst - 1)
+    }
+    func count(_ counter: inout Instant, at now: Instant) {
+      counter = max(counter, now) + TimeSpan(nanoseconds: interval)
+    }
 
     func takeBack(_ counter: inout Instant, at now: Instant) {
       counter.nanoseconds -= interval
@@ -43,14 +48,15 @@ public struct PasswordGate: Sendable {
   private static let perNetwork = Rate(perSecond: 4, burst: 30)
   /// A check takes 70 ms, so wrong passwords leave half of the thread to right ones.
   private static let perNode = Rate(perSecond: 8, burst: 40)
-  /// Comparisons with a familiar password. It is above `perNameAtAddress`, so that a guesser who waits for its answers cannot use it up.
+  /// Comparisons with a familiar password. It is above `perNameAtAddress`, so that a guesser who waits for its answers
+  /// cannot use it up.
   private static let perFamiliar = Rate(perSecond: 2, burst: 10)
 
   public static let maximumWaiting = 1000
   /// Of each of the two generations of familiar passwords.
   private static let maximumFamiliar = 50_000
-  /// Names and networks share these counters by their keyed hash, so invented names take no memory and displace nothing. `perNode` ensures that
-  /// only a few dozen counters are in use at a time.
+  /// Names and networks share these counters by their keyed hash, so invented names take no memory and displace
+  /// nothing. `perNode` ensures that only a few dozen counters are in use at a time.
   private static let countersPerRate = 1 << 14
 
   private struct Counter {
@@ -105,10 +111,14 @@ public struct PasswordGate: Sendable {
   public init() {}
 
   /// Adds an attempt. Returns its number, and the turns that begin now, which usually are only its own.
-  public mutating func add(_ attempt: PasswordAttempt, on loop: UInt32, at now: Instant) -> (number: UInt64, turns: [Turn]) {
+  public mutating func add(_ attempt: PasswordAttempt, on loop: UInt32, at now: Instant) -> (
+    number: UInt64, turns: [Turn]
+  ) {
     lastNumber += 1
     let number = lastNumber
-    var waiter = Waiter(loop: loop, number: number, places: Places(attempt), nameAtAddress: attempt.nameAtAddress, password: attempt.password)
+    var waiter = Waiter(
+      loop: loop, number: number, places: Places(attempt), nameAtAddress: attempt.nameAtAddress,
+      password: attempt.password)
     if isFamiliar(&waiter, at: now) { return (number, [waiter.turn()]) }
     waiters.append(waiter)
     countWaiting(waiter.places, by: 1)
@@ -177,7 +187,8 @@ public struct PasswordGate: Sendable {
 
   // MARK: Waiting
 
-  /// Chooses among the attempts that the rates allow. Those whose network, and then whose name there, was wrong longest ago come first.
+  /// Chooses among the attempts that the rates allow. Those whose network, and then whose name there, was wrong longest
+  /// ago come first.
   private func nextWaiter(at now: Instant) -> Int? {
     var best: (index: Int, rank: (Instant, Instant))?
     for index in waiters.indices {
@@ -210,9 +221,12 @@ public struct PasswordGate: Sendable {
 
   // MARK: Familiar passwords
 
-  /// Compares the password with the familiar one, unless that was done too often. A client cannot tell whether a wrong password was compared.
+  /// Compares the password with the familiar one, unless that was done too often. A client cannot tell whether a wrong
+  /// password was compared.
   private mutating func isFamiliar(_ waiter: inout Waiter, at now: Instant) -> Bool {
-    guard var entry = familiarEntry(waiter.nameAtAddress), Self.perFamiliar.allows(entry.wrongUntil, at: now) else { return false }
+    guard var entry = familiarEntry(waiter.nameAtAddress), Self.perFamiliar.allows(entry.wrongUntil, at: now) else {
+      return false
+    }
     waiter.wasCompared = true
     if waiter.password != entry.password, waiter.password != entry.lastWrong {
       entry.lastWrong = waiter.password

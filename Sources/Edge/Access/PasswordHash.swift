@@ -3,7 +3,8 @@ public import Core
 
 /// The stored form of a password, from which the password cannot be computed.
 ///
-/// Tidings writes `$scrypt$ln=15,r=8,p=1$SALT$HASH`. It also accepts the hashes of Mosquitto's password files, `$7$ITERATIONS$SALT$HASH`.
+/// Tidings writes `$scrypt$ln=15,r=8,p=1$SALT$HASH`. It also accepts the hashes of Mosquitto's password files,
+/// `$7$ITERATIONS$SALT$HASH`.
 public struct PasswordHash: Hashable, Sendable, CustomStringConvertible {
   private enum Method: Hashable, Sendable {
     /// The cost is 2 to the power of `logarithm`.
@@ -33,7 +34,8 @@ public struct PasswordHash: Hashable, Sendable, CustomStringConvertible {
   /// Parses a hash from a file; nil if the format is not supported.
   public init?(parsing text: String) {
     let parts = text.split(separator: "$", omittingEmptySubsequences: false)
-    guard parts.count == 5, parts[0].isEmpty, let salt = PasswordHash.decoded(parts[3]), let hash = PasswordHash.decoded(parts[4]), !hash.isEmpty
+    guard parts.count == 5, parts[0].isEmpty, let salt = PasswordHash.decoded(parts[3]),
+      let hash = PasswordHash.decoded(parts[4]), !hash.isEmpty
     else { return nil }
     switch parts[1] {
     case "scrypt":
@@ -43,12 +45,14 @@ public struct PasswordHash: Hashable, Sendable, CustomStringConvertible {
         guard sides.count == 2, let number = Int(sides[1]), (1...32).contains(number) else { return nil }
         numbers[sides[0]] = number
       }
-      guard let logarithm = numbers["ln"], let blockSize = numbers["r"], let parallelism = numbers["p"], logarithm < min(24, 16 * blockSize),
-        128 * blockSize << logarithm <= PasswordHash.maximumMemory
+      guard let logarithm = numbers["ln"], let blockSize = numbers["r"], let parallelism = numbers["p"],
+        logarithm < min(24, 16 * blockSize), 128 * blockSize << logarithm <= PasswordHash.maximumMemory
       else { return nil }
       method = .scrypt(logarithm: logarithm, blockSize: blockSize, parallelism: parallelism)
     case "7":
-      guard let iterations = Int(parts[2]), (1...PasswordHash.maximumIterations).contains(iterations) else { return nil }
+      guard let iterations = Int(parts[2]), (1...PasswordHash.maximumIterations).contains(iterations) else {
+        return nil
+      }
       method = .pbkdf2(iterations: iterations)
     default: return nil
     }
@@ -74,10 +78,12 @@ public struct PasswordHash: Hashable, Sendable, CustomStringConvertible {
       switch method {
       case .scrypt(let logarithm, let blockSize, let parallelism):
         EVP_PBE_scrypt(
-          text, password.count, saltBytes, salt.count, 1 << UInt64(logarithm), UInt64(blockSize), UInt64(parallelism), UInt64(maximumMemory * 2),
-          target, count)
+          text, password.count, saltBytes, salt.count, 1 << UInt64(logarithm), UInt64(blockSize), UInt64(parallelism),
+          UInt64(maximumMemory * 2), target, count)
       case .pbkdf2(let iterations):
-        PKCS5_PBKDF2_HMAC(text, Int32(password.count), saltBytes, Int32(salt.count), Int32(iterations), EVP_sha512(), Int32(count), target)
+        PKCS5_PBKDF2_HMAC(
+          text, Int32(password.count), saltBytes, Int32(salt.count), Int32(iterations), EVP_sha512(), Int32(count),
+          target)
       }
     precondition(isDone == 1, "OpenSSL cannot hash a password")
     buffer.advance(count)
@@ -110,11 +116,13 @@ public struct PasswordFile: Sendable {
       guard !line.allSatisfy(\.isWhitespace), !line.hasPrefix("#") else { continue }
       // A hash contains no colon, but a name could.
       guard let colon = line.lastIndex(of: ":"), colon > line.startIndex else {
-        throw AccessFileError(index + 1, "it is not a name and a hash", hint: "add users with 'tidings passwd FILE NAME'")
+        throw AccessFileError(
+          index + 1, "it is not a name and a hash", hint: "add users with 'tidings passwd FILE NAME'")
       }
       guard let hash = PasswordHash(parsing: String(line[line.index(after: colon)...])) else {
         throw AccessFileError(
-          index + 1, "the hash of user '\(line[..<colon])' has an unsupported format", hint: "set the password again with 'tidings passwd'")
+          index + 1, "the hash of user '\(line[..<colon])' has an unsupported format",
+          hint: "set the password again with 'tidings passwd'")
       }
       guard hashes.updateValue(hash, forKey: Bytes(String(line[..<colon]))) == nil else {
         throw AccessFileError(index + 1, "user '\(line[..<colon])' exists twice")

@@ -5,8 +5,8 @@ public protocol NamedRow: Sendable {
   var name: Bytes { get }
 }
 
-/// Rows in the order of their names. Copies share memory, and a change copies only one small part. So all event loops of a node read the same rows
-/// without a lock, while one of them prepares the next version.
+/// Rows in the order of their names. Copies share memory, and a change copies only one small part. So all event loops
+/// of a node read the same rows without a lock, while one of them prepares the next version.
 public struct SortedRows<Row: NamedRow>: Sendable {
   private static var longestPart: Int { 512 }
 

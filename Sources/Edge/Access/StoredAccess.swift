@@ -1,6 +1,7 @@
 public import Core
 
-/// What administrators have stored in the cluster, in addition to the files of each node. A list is nil until the node has received it.
+/// What administrators have stored in the cluster, in addition to the files of each node. A list is nil until the node
+/// has received it.
 public struct StoredAccess: Sendable {
   public var revocations: SortedRows<StoredRevocation>?
   public var devices: SortedRows<Device>?
@@ -13,7 +14,10 @@ public struct StoredAccess: Sendable {
   /// The revocation that applies to the client; nil if none does.
   public func revocation(of identity: Identity) -> Revocation? {
     guard let revocations, revocations.count > 0 else { return nil }
-    let names = [identity.user.map { StoredRevocation.name(.user, $0) }, identity.tokenID.map { StoredRevocation.name(.token, $0) }]
+    let names = [
+      identity.user.map { StoredRevocation.name(.user, $0) },
+      identity.tokenID.map { StoredRevocation.name(.token, $0) },
+    ]
     return names.compactMap { $0.flatMap { revocations[$0]?.rule } }.first { $0.applies(to: identity) }
   }
 
@@ -40,11 +44,14 @@ public struct StoredRevocation: NamedRow, Coded {
   public static let maximumSubjectLength = 1024
   public static let maximumNameLength = "topic:".utf8.count + maximumSubjectLength + 1 + Topic.maximumLength
   public static let maximumReasonLength = 256
-  public static let blanks = [StoredRevocation(name: Bytes("user:"), issuedBefore: nil, reason: Bytes(), author: Bytes(), time: .blank)]
+  public static let blanks = [
+    StoredRevocation(name: Bytes("user:"), issuedBefore: nil, reason: Bytes(), author: Bytes(), time: .blank)
+  ]
 
   /// `user:NAME`, `token:ID` or `topic:USER#TOPIC`.
   public let name: Bytes
-  /// The user's newer tokens, grants, certificates and secrets, and its password, remain valid. A topic always has this time, and a token never.
+  /// The user's newer tokens, grants, certificates and secrets, and its password, remain valid. A topic always has this
+  /// time, and a token never.
   public let issuedBefore: WallTime?
   public let reason: Bytes
   /// The administrator; empty if it has no `publicName`.
@@ -62,13 +69,19 @@ public struct StoredRevocation: NamedRow, Coded {
   public static func name(_ kind: Kind, _ subject: String) -> Bytes { Bytes("\(kind.rawValue):\(subject)") }
 
   /// The topic can end with `/#`. It contains no other `#`, so the one before that ends the name of the user.
-  public static func name(ofTopic topic: Bytes, user: String) -> Bytes { Bytes(joining: [Bytes("topic:\(user)#"), topic]) }
+  public static func name(ofTopic topic: Bytes, user: String) -> Bytes {
+    Bytes(joining: [Bytes("topic:\(user)#"), topic])
+  }
 
-  public var kind: Kind { name.withUnsafeBytes { $0.starts(with: "user:".utf8) ? .user : $0.starts(with: "topic:".utf8) ? .topic : .token } }
+  public var kind: Kind {
+    name.withUnsafeBytes { $0.starts(with: "user:".utf8) ? .user : $0.starts(with: "topic:".utf8) ? .topic : .token }
+  }
   /// The name of the user, or the identifier of the token.
   public var subject: String { name.slice(kind.rawValue.utf8.count + 1..<(topicMark ?? name.count)).text }
   public var topic: Bytes? { topicMark.map { name.slice($0 + 1..<name.count) } }
-  private var topicMark: Int? { kind == .topic ? name.withUnsafeBytes { $0.dropLast().lastIndex(of: UInt8(ascii: "#")) } : nil }
+  private var topicMark: Int? {
+    kind == .topic ? name.withUnsafeBytes { $0.dropLast().lastIndex(of: UInt8(ascii: "#")) } : nil
+  }
 
   /// Whether all grants to which it applies have expired, also for a node whose clock is a day behind.
   public func isObsolete(at now: WallTime) -> Bool {
@@ -79,7 +92,8 @@ public struct StoredRevocation: NamedRow, Coded {
   /// The same as a line of the access file. Only for a user or a token.
   var rule: Revocation {
     let text = "revoke \(kind.rawValue) \(subject)" + (issuedBefore.map { " before \($0.timestamp)" } ?? "")
-    return Revocation(line: nil, text: text, target: kind == .user ? .user(subject, issuedBefore: issuedBefore) : .token(subject))
+    return Revocation(
+      line: nil, text: text, target: kind == .user ? .user(subject, issuedBefore: issuedBefore) : .token(subject))
   }
 
   public func coded(by c: Coder) -> Self {

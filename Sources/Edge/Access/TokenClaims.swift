@@ -2,7 +2,8 @@ internal import Core
 internal import JSON
 internal import Security
 
-/// Who a client is, and what it may do, as JSON: the claims of a token (RFC 7519), or the answer of the operator's application.
+/// Who a client is, and what it may do, as JSON: the claims of a token (RFC 7519), or the answer of the operator's
+/// application.
 enum TokenClaims {
   /// How much the clock of the sender can be ahead.
   static let clockTolerance = TimeSpan.seconds(60)
@@ -16,7 +17,9 @@ enum TokenClaims {
   /// Many applications number their users.
   static func user(_ value: JSONValue?) throws(TokenError) -> String? {
     guard let value else { return nil }
-    guard let user = value.string ?? value.integer.map({ "\($0)" }) else { throw TokenError("'sub' is neither a text nor an integer") }
+    guard let user = value.string ?? value.integer.map({ "\($0)" }) else {
+      throw TokenError("'sub' is neither a text nor an integer")
+    }
     return user
   }
 
@@ -89,7 +92,9 @@ private enum TokenGrants {
     return grants
   }
 
-  private static func filters(_ value: JSONValue, _ make: (String) throws(TokenError) -> Grant) throws(TokenError) -> [Grant] {
+  private static func filters(_ value: JSONValue, _ make: (String) throws(TokenError) -> Grant) throws(TokenError)
+    -> [Grant]
+  {
     guard let entries = value.array else { throw TokenError("grants must be lists of filters") }
     var grants: [Grant] = []
     for entry in entries {
@@ -113,8 +118,12 @@ private enum TokenGrants {
     case ("status", nil): return .privilege(.status)
     case ("admin", nil): return .privilege(.admin)
     default:
-      guard let filter, let makeGrant = Grant.withFilter(named: verb) else { throw TokenError("'\(verb)' cannot be allowed") }
-      do throws(TopicError) { return makeGrant(try FilterTemplate(filter)) } catch { throw TokenError("'\(filter)' is not a filter: \(error)") }
+      guard let filter, let makeGrant = Grant.withFilter(named: verb) else {
+        throw TokenError("'\(verb)' cannot be allowed")
+      }
+      do throws(TopicError) { return makeGrant(try FilterTemplate(filter)) } catch {
+        throw TokenError("'\(filter)' is not a filter: \(error)")
+      }
     }
   }
 }

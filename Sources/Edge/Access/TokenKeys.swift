@@ -2,8 +2,8 @@ internal import COpenSSL
 public import Core
 internal import JSON
 
-/// The keys with which tokens are verified. The kind of a key decides the algorithm, whatever a token says: otherwise, somebody could use a
-/// public key as a secret.
+/// The keys with which tokens are verified. The kind of a key decides the algorithm, whatever a token says: otherwise,
+/// somebody could use a public key as a secret.
 public struct TokenKeys: Sendable {
   public static let maximumKeys = 100
 
@@ -31,8 +31,12 @@ public struct TokenKeys: Sendable {
   /// Keys for other purposes or with other algorithms are left out, because providers publish them in the same set.
   private static func keySet(_ text: Bytes) throws(TokenError) -> [TokenKey] {
     let document: JSONValue
-    do throws(JSONError) { document = try JSONValue(parsing: text.bytes) } catch { throw TokenError("it is not JSON: \(error.description)") }
-    guard let entries = document["keys"]?.array else { throw TokenError("it is not a key set: there is no list 'keys'") }
+    do throws(JSONError) { document = try JSONValue(parsing: text.bytes) } catch {
+      throw TokenError("it is not JSON: \(error.description)")
+    }
+    guard let entries = document["keys"]?.array else {
+      throw TokenError("it is not a key set: there is no list 'keys'")
+    }
     guard entries.count <= maximumKeys else { throw TokenError("it has more than \(maximumKeys) keys") }
     return entries.compactMap { entry in
       guard entry["use"]?.string ?? "sig" == "sig" else { return nil }
@@ -66,7 +70,9 @@ public struct TokenKeys: Sendable {
     var keys: [TokenKey] = []
     while let key = PEM_read_bio_PUBKEY(file, nil, nil, nil) {
       guard let found = TokenKey(owning: key) else {
-        throw TokenError("key \(keys.count + 1) has an unsupported type or is too short; use RSA with 2,048 bits or more, P-256 or Ed25519")
+        throw TokenError(
+          "key \(keys.count + 1) has an unsupported type or is too short; use RSA with 2,048 bits or more, P-256 or Ed25519"
+        )
       }
       keys.append(found)
     }
@@ -93,7 +99,8 @@ final class TokenKey: @unchecked Sendable {
   init(secret: Bytes) throws(TokenError) {
     guard secret.count >= TokenKey.minimumSecretBytes else {
       throw TokenError(
-        "the secret has \(secret.count) bytes; it needs at least \(TokenKey.minimumSecretBytes), such as the output of 'openssl rand -hex 32'")
+        "the secret has \(secret.count) bytes; it needs at least \(TokenKey.minimumSecretBytes), such as the output of 'openssl rand -hex 32'"
+      )
     }
     algorithm = .hs256
     identifier = nil
@@ -167,7 +174,8 @@ final class TokenKey: @unchecked Sendable {
     }
     let digest = algorithm == .edDSA ? nil : EVP_sha256()
     return EVP_DigestVerifyInit(context, nil, digest, nil, key) == 1
-      && EVP_DigestVerify(context, encoded, encoded.count, text.baseAddress?.assumingMemoryBound(to: UInt8.self), text.count) == 1
+      && EVP_DigestVerify(
+        context, encoded, encoded.count, text.baseAddress?.assumingMemoryBound(to: UInt8.self), text.count) == 1
   }
 
   /// Signs with a secret or a private key.
@@ -192,7 +200,9 @@ final class TokenKey: @unchecked Sendable {
   private static func code(for text: UnsafeRawBufferPointer, _ secret: Bytes) -> [UInt8] {
     var code = [UInt8](repeating: 0, count: 32)
     var count: UInt32 = 0
-    HMAC(EVP_sha256(), secret.readPointer, Int32(secret.count), text.baseAddress?.assumingMemoryBound(to: UInt8.self), text.count, &code, &count)
+    HMAC(
+      EVP_sha256(), secret.readPointer, Int32(secret.count), text.baseAddress?.assumingMemoryBound(to: UInt8.self),
+      text.count, &code, &count)
     return code
   }
 }

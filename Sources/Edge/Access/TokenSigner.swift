@@ -16,8 +16,10 @@ public struct TokenSigner: Sendable {
       ERR_clear_error()
     }
     // Without a function for the password, OpenSSL would ask for it on the terminal.
-    guard let found = PEM_read_bio_PrivateKey(file, nil, { _, _, _, _ in -1 }, nil), let key = TokenKey(owning: found) else {
-      throw TokenError("there is no usable private key in it; use RSA with 2,048 bits or more, P-256 or Ed25519, without a password")
+    guard let found = PEM_read_bio_PrivateKey(file, nil, { _, _, _, _ in -1 }, nil), let key = TokenKey(owning: found)
+    else {
+      throw TokenError(
+        "there is no usable private key in it; use RSA with 2,048 bits or more, P-256 or Ed25519, without a password")
     }
     self.key = key
   }

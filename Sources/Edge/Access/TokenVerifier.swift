@@ -1,6 +1,6 @@
 public import Core
-internal import Security
 internal import JSON
+internal import Security
 
 /// Verifies JSON Web Tokens (RFC 7519) and reads who the client is, and what the token allows.
 public struct TokenVerifier: Sendable {
@@ -21,7 +21,9 @@ public struct TokenVerifier: Sendable {
   public func identity(from token: Bytes, at now: WallTime) throws(TokenError) -> Identity {
     let verified = try verify(token)
     var identity: Identity
-    do throws(TokenError) { identity = try Identity(claims: verified.claims, at: now) } catch { throw try error.naming(userOf: verified.claims) }
+    do throws(TokenError) { identity = try Identity(claims: verified.claims, at: now) } catch {
+      throw try error.naming(userOf: verified.claims)
+    }
     identity.isFromToken = true
     // Without the signature: a client can derive a second valid one from an ECDSA signature.
     if identity.user == nil { identity.tokenDigest = Identity.digest(of: verified.signed) }
@@ -31,17 +33,23 @@ public struct TokenVerifier: Sendable {
 
   /// Checks the signature, the issuer and the audience. `key` is the fingerprint of the key that has signed.
   func verify(_ token: Bytes) throws(TokenError) -> (claims: JSONValue, signed: [UInt8], key: Bytes) {
-    guard token.count <= TokenVerifier.maximumBytes else { throw TokenError("the token is larger than \(TokenVerifier.maximumBytes) bytes") }
+    guard token.count <= TokenVerifier.maximumBytes else {
+      throw TokenError("the token is larger than \(TokenVerifier.maximumBytes) bytes")
+    }
     let text = token.text
     let parts = text.split(separator: ".", omittingEmptySubsequences: false)
-    guard parts.count == 3, let header = TokenVerifier.object(parts[0]), let signature = TokenText.decode(String(parts[2])) else {
+    guard parts.count == 3, let header = TokenVerifier.object(parts[0]),
+      let signature = TokenText.decode(String(parts[2]))
+    else {
       throw TokenError("it is not a token")
     }
     // An extension that this code does not know could change the meaning of the token (RFC 7515, section 4.1.11).
     guard header["crit"] == nil else { throw TokenError("the token requires an unsupported extension") }
     let identifier = header["kid"]?.string
     let candidates = keys.keys.filter { $0.algorithm.rawValue == header["alg"]?.string }
-    guard !candidates.isEmpty else { throw TokenError("no key of this node is for the algorithm \(header["alg"]?.string ?? "of the token")") }
+    guard !candidates.isEmpty else {
+      throw TokenError("no key of this node is for the algorithm \(header["alg"]?.string ?? "of the token")")
+    }
     // A key without an identifier can belong to any token.
     let suitable = candidates.filter { identifier == nil || $0.identifier == nil || $0.identifier == identifier }
     guard !suitable.isEmpty else { throw TokenError("the token was signed with an unknown key") }
@@ -90,7 +98,9 @@ enum TokenText {
   static func decode(_ text: String) -> [UInt8]? {
     var buffer = ByteBuffer()
     // The standard forbids padding here (RFC 7515, section 2).
-    guard !text.contains("="), Array(text.utf8).withUnsafeBytes({ Base64.append(decoded: $0, variant: .urlSafe, into: &buffer) }) else { return nil }
+    guard !text.contains("="),
+      Array(text.utf8).withUnsafeBytes({ Base64.append(decoded: $0, variant: .urlSafe, into: &buffer) })
+    else { return nil }
     return buffer.withUnsafeBytes { [UInt8]($0) }
   }
 

@@ -1,10 +1,11 @@
 public import Core
 internal import JSON
 
-/// Allows one user to subscribe to one topic, in addition to what its rules and its token allow. Connections hold these, so a user can have more
-/// topics than a token has room for, and lose one of them alone.
+/// Allows one user to subscribe to one topic, in addition to what its rules and its token allow. Connections hold
+/// these, so a user can have more topics than a token has room for, and lose one of them alone.
 ///
-/// The proof is a token with other claims. It is worth nothing without the user's own credentials, and nobody can sign in with it.
+/// The proof is a token with other claims. It is worth nothing without the user's own credentials, and nobody can sign
+/// in with it.
 ///
 /// ```
 ///   {"sub": "ann", "iat": 1800000000, "exp": 1800003600, "tidings": {"topic": "rooms/7", "publish": true}}
@@ -12,7 +13,8 @@ internal import JSON
 public struct TopicGrant: Sendable {
   /// No grant is valid for longer. So the cluster can forget that it has taken a topic from a user.
   public static let longestLife = TimeSpan.seconds(24 * 3600)
-  /// How far the clock of the application can be ahead. A removal misses the grants from the future, so a wrong clock must show as a refusal.
+  /// How far the clock of the application can be ahead. A removal misses the grants from the future, so a wrong clock
+  /// must show as a refusal.
   private static let clockTolerance = TimeSpan.seconds(3)
 
   public let topic: Bytes
@@ -22,12 +24,15 @@ public struct TopicGrant: Sendable {
   /// Identifies the key with which the proof was signed.
   let key: Bytes
 
-  /// What a revocation can name to take this grant: for `a/b`, these are `a/b`, `a/b/#` and `a/#`. A room often consists of several topics.
+  /// What a revocation can name to take this grant: for `a/b`, these are `a/b`, `a/b/#` and `a/#`. A room often
+  /// consists of several topics.
   fileprivate var revocableFilters: [Bytes] { [topic] + stems.map { Bytes(joining: [$0, Bytes("/#")]) } }
 
   /// For `a/b`, these are `a` and `a/b`.
   fileprivate var stems: some Sequence<Bytes> {
-    (0...topic.count).lazy.filter { [topic] in $0 == topic.count || topic[$0] == UInt8(ascii: "/") }.map { [topic] in topic.slice(0..<$0) }
+    (0...topic.count).lazy.filter { [topic] in $0 == topic.count || topic[$0] == UInt8(ascii: "/") }.map { [topic] in
+      topic.slice(0..<$0)
+    }
   }
 }
 
@@ -43,8 +48,12 @@ extension TopicGrant {
     guard !name.hasPrefix("$tidings/") else { throw TokenError("the events of the cluster are for administrators") }
     let topic: Topic
     do throws(TopicError) { topic = try Topic(name) } catch { throw TokenError("'topic' is not one topic: \(error)") }
-    guard try TokenClaims.user(claims["sub"])?.hasSameBytes(as: user) == true else { throw TokenError("it is for another user") }
-    guard let issuedAt = try TokenClaims.time(claims, "iat") else { throw TokenError("it has no claim 'iat', the time at which it was issued") }
+    guard try TokenClaims.user(claims["sub"])?.hasSameBytes(as: user) == true else {
+      throw TokenError("it is for another user")
+    }
+    guard let issuedAt = try TokenClaims.time(claims, "iat") else {
+      throw TokenError("it has no claim 'iat', the time at which it was issued")
+    }
     guard issuedAt.milliseconds <= now.milliseconds + Int64(Self.clockTolerance.milliseconds) else {
       throw TokenError("its 'iat' is in the future, so the clock of the application or of the node is wrong")
     }
@@ -52,7 +61,9 @@ extension TopicGrant {
     let expiresAt = min(try TokenClaims.time(claims, "exp") ?? latestEnd, latestEnd)
     guard expiresAt > now else { throw TokenError("it expired at \(expiresAt.timestamp)") }
     try TokenClaims.checkStart(of: claims, at: now)
-    self.init(topic: topic.bytes, mayPublish: own["publish"]?.boolean == true, issuedAt: issuedAt, expiresAt: expiresAt, key: key)
+    self.init(
+      topic: topic.bytes, mayPublish: own["publish"]?.boolean == true, issuedAt: issuedAt, expiresAt: expiresAt,
+      key: key)
   }
 }
 
@@ -73,13 +84,16 @@ extension AccessControl {
     identity.issuedAt = grant.issuedAt
     identity.key = grant.key
     guard accepts(identity), policy.revocation(of: identity) == nil else { return false }
-    guard let revocations = policy.stored.revocations, policy.stored.topicRevocations(of: user).contains(where: { _ in true }) else { return true }
+    guard let revocations = policy.stored.revocations,
+      policy.stored.topicRevocations(of: user).contains(where: { _ in true })
+    else { return true }
     return !grant.revocableFilters.contains {
       revocations[StoredRevocation.name(ofTopic: $0, user: user)]?.issuedBefore.map(identity.wasIssued) == true
     }
   }
 
-  /// The grants that `accepts` refuses. A connection can have very many, so those that no revocation names are checked once for each time and key.
+  /// The grants that `accepts` refuses. A connection can have very many, so those that no revocation names are checked
+  /// once for each time and key.
   public func refused(among grants: some Sequence<TopicGrant>, of user: String) -> [TopicGrant] {
     let revokedStems = policy.stored.revokedStems(of: user)
     var acceptedKeys: [Int64: Bytes] = [:]
@@ -94,7 +108,8 @@ extension AccessControl {
 }
 
 extension StoredAccess {
-  /// Changes with the revocations that can concern the grants of this user. It is nil if there are none, as for most users.
+  /// Changes with the revocations that can concern the grants of this user. It is nil if there are none, as for most
+  /// users.
   public func revocationDigest(of user: String) -> Int? {
     var hasher: Hasher?
     func add(_ row: StoredRevocation) {
@@ -122,6 +137,8 @@ extension StoredAccess {
   /// It can also have those of a user whose name continues with `#`.
   fileprivate func topicRevocations(of user: String) -> some Sequence<StoredRevocation> {
     let start = StoredRevocation.name(ofTopic: Bytes(), user: user)
-    return (revocations ?? SortedRows()).rows(after: start).lazy.prefix { $0.name.count > start.count && $0.name.slice(0..<start.count) == start }
+    return (revocations ?? SortedRows()).rows(after: start).lazy.prefix {
+      $0.name.count > start.count && $0.name.slice(0..<start.count) == start
+    }
   }
 }

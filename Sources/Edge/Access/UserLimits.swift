@@ -29,7 +29,8 @@ public struct UserLimits: Hashable, Sendable {
     }
     self.connections = connections.max()
     self.messages = messages.max().map { Rate($0, per: .second) }
-    self.writes = limits.contains(.writes(nil)) ? nil : writes.max { ($0.perSecond, $0.amount) < ($1.perSecond, $1.amount) }
+    self.writes =
+      limits.contains(.writes(nil)) ? nil : writes.max { ($0.perSecond, $0.amount) < ($1.perSecond, $1.amount) }
     hasRate = self.messages != nil || self.writes != nil
   }
 }
@@ -49,7 +50,9 @@ public enum UserLimit: Hashable, Sendable, CustomStringConvertible {
       return
     }
     let parts = text.split(separator: "/", omittingEmptySubsequences: false).map(String.init)
-    guard parts.count == 2, let bytes = try? ByteSize.parse(parts[0]), bytes > 0, let period = Rate.Period(rawValue: parts[1]) else { return nil }
+    guard parts.count == 2, let bytes = try? ByteSize.parse(parts[0]), bytes > 0,
+      let period = Rate.Period(rawValue: parts[1])
+    else { return nil }
     self = .writes(Rate(bytes, per: period))
   }
 

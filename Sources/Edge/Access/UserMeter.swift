@@ -26,13 +26,18 @@ public final class UserMeter: Sendable {
 
   public init() {}
 
-  @discardableResult public func update<Result: Sendable>(_ change: (inout Usage) -> Result) -> Result { usage.withLock { change(&$0) } }
+  @discardableResult public func update<Result: Sendable>(_ change: (inout Usage) -> Result) -> Result {
+    usage.withLock { change(&$0) }
+  }
 
   /// Whether a new meter would allow the user nothing that this one refuses.
-  fileprivate func isIdle(at now: Instant) -> Bool { update { $0.connections == 0 && $0.messages.isFull(at: now) && $0.writes.isFull(at: now) } }
+  fileprivate func isIdle(at now: Instant) -> Bool {
+    update { $0.connections == 0 && $0.messages.isFull(at: now) && $0.writes.isFull(at: now) }
+  }
 }
 
-/// A token bucket. A request is admitted while anything is left, and is then charged in full. So a bucket can be in debt.
+/// A token bucket. A request is admitted while anything is left, and is then charged in full. So a bucket can be in
+/// debt.
 public struct Bucket: Sendable {
   /// It counts what is missing and not what is left, so that it stays right when the operator changes the rate.
   private var used = 0.0
@@ -84,7 +89,9 @@ public final class UserMeters: Sendable {
       var idle: [Bytes] = []
       var index = users.startIndex
       while index != users.endIndex {
-        if isKnownUniquelyReferenced(&users.values[index]), users.values[index].isIdle(at: now) { idle.append(users.keys[index]) }
+        if isKnownUniquelyReferenced(&users.values[index]), users.values[index].isIdle(at: now) {
+          idle.append(users.keys[index])
+        }
         users.formIndex(after: &index)
       }
       for name in idle { users[name] = nil }

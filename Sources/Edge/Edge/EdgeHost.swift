@@ -3,7 +3,8 @@ public import Clocks
 public import Core
 public import EdgeKit
 
-/// What an edge needs from the event loop on which it runs: the time, timers, and what it shares with the other loops of its node.
+/// What an edge needs from the event loop on which it runs: the time, timers, and what it shares with the other loops
+/// of its node.
 public protocol EdgeHost: AnyObject {
   /// The monotonic time and the time of day of the current turn.
   var instant: Instant { get }
@@ -15,27 +16,31 @@ public protocol EdgeHost: AnyObject {
   func cancel(_ timer: TimerID)
   /// Requests another turn without sleeping.
   func requestImmediateTurn()
-  /// Requests a turn at this time, which is less than a millisecond away. The turn that was requested before is no longer needed.
+  /// Requests a turn at this time, which is less than a millisecond away. The turn that was requested before is no
+  /// longer needed.
   func requestTurn(at deadline: Instant)
 
   /// Changes how many clients of a kind the node has, over all its event loops, and returns the new number.
   func changeClientCount(_ count: ClientCount, by change: Int) -> Int
 
-  /// A number that reveals nothing about the others. A node takes it from the system's generator, the simulator from its seed.
+  /// A number that reveals nothing about the others. A node takes it from the system's generator, the simulator from
+  /// its seed.
   func randomNumber() -> UInt64
 }
 
 extension EdgeHost {
   /// Uses a timer that the edge ignores.
-  public func requestTurn(at deadline: Instant) { _ = schedule(TimerKey(PollToken(kind: EdgeReactor.turnTimer).rawValue), at: deadline) }
+  public func requestTurn(at deadline: Instant) {
+    _ = schedule(TimerKey(PollToken(kind: EdgeReactor.turnTimer).rawValue), at: deadline)
+  }
 }
 
 /// The sockets of an edge's clients. Nodes provide real sockets, the simulator simulated ones.
 ///
 /// A call costs a few nanoseconds more than a direct one. That is little compared with the system call behind it.
 public protocol SocketHost: AnyObject {
-  /// Starts reporting the socket's events to `EdgeReactor.socketReady`. Each change is reported once, so the edge reads and writes until a call
-  /// would block. Returns false if the socket cannot be watched.
+  /// Starts reporting the socket's events to `EdgeReactor.socketReady`. Each change is reported once, so the edge reads
+  /// and writes until a call would block. Returns false if the socket cannot be watched.
   func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool
   func receive(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput
   func send(_ bytes: UnsafeRawPointer, count: Int, to socket: ClientSocket) -> IOResult

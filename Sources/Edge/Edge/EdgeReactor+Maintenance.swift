@@ -44,7 +44,8 @@ extension EdgeReactor {
   var usedSlotCount: Int { max(connections.count, fanout.audienceCount) }
 
   private func beginSweep() {
-    // If the turns are so long that the last sweep is not finished, heartbeats must not wait any longer. Its timer then serves the new sweep.
+    // If the turns are so long that the last sweep is not finished, heartbeats must not wait any longer. Its timer then
+    // serves the new sweep.
     let isLate = !sweep.isFinished
     if isLate { visit(sweep.removeAll()) }
     dueSlots = visits.removeDue(at: now)

@@ -33,7 +33,8 @@ public struct TransportReport: Sendable {
 
 /// What waits for the clients that do not keep up.
 public struct ClientGauges: Equatable, Sendable {
-  /// With more clients, a report does not visit them. It contains the result of the last `Sweep`, which is up to two seconds old.
+  /// With more clients, a report does not visit them. It contains the result of the last `Sweep`, which is up to two
+  /// seconds old.
   static let maximumClientsPerReport = 1024
 
   /// Readers that are catching up.
@@ -44,7 +45,9 @@ public struct ClientGauges: Equatable, Sendable {
 
 extension EdgeReactor {
   /// The totals from which message rates are computed. Cheap enough to call every second.
-  public var totals: (published: Int, delivered: Int) { (counters.published, registry.transports.reduce(0) { $0 + $1.deliveries }) }
+  public var totals: (published: Int, delivered: Int) {
+    (counters.published, registry.transports.reduce(0) { $0 + $1.deliveries })
+  }
 
   /// `TransportReport.latency` of all transports.
   public var latencies: [LatencyHistogram] { registry.transports.map(\.latency) }
@@ -55,13 +58,14 @@ extension EdgeReactor {
     }
     let transports = registry.transports.map { transport in
       TransportReport(
-        name: transport.name, hasSubscribers: registry.formats.contains { $0.transport === transport }, connections: transport.connections,
-        delivered: transport.deliveries, latency: transport.latency)
+        name: transport.name, hasSubscribers: registry.formats.contains { $0.transport === transport },
+        connections: transport.connections, delivered: transport.deliveries, latency: transport.latency)
     }
     var report = EdgeReport(clients: lastGauges, transports: transports)
     for reason in RefusalReason.allCases {
       report.plugins.count(
-        "tidings_refusals_total", "Refusals to clients of all protocols, by reason.", refusals.total(of: reason), label: ("reason", reason.name))
+        "tidings_refusals_total", "Refusals to clients of all protocols, by reason.", refusals.total(of: reason),
+        label: ("reason", reason.name))
     }
     for add in registry.reports { add(&report.plugins) }
     report.counters = counters

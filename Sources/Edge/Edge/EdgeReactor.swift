@@ -5,15 +5,16 @@ public import EdgeKit
 public import Feeds
 internal import Reading
 
-/// The clients of one event loop. It passes on what happens to their sockets, the replies of the shards, and the timers, and ends each turn.
+/// The clients of one event loop. It passes on what happens to their sockets, the replies of the shards, and the
+/// timers, and ends each turn.
 ///
 /// ```
 ///   socketReady ─▶ Connection ─▶ ClientProtocol ─▶ publishing, reading, … ─ flushRequests ─▶ shards
 ///   flushOutput ◀─ Connection ◀─ ClientProtocol ◀─ publishing, reading, … ◀─── receive ◀──── shards
 /// ```
 ///
-/// The node calls `socketReady`, `timerFired` and `receive`, and `flushRequests` and `flushOutput` at the end of a turn. Everything here runs on
-/// that one thread.
+/// The node calls `socketReady`, `timerFired` and `receive`, and `flushRequests` and `flushOutput` at the end of a
+/// turn. Everything here runs on that one thread.
 public final class EdgeReactor: EdgeState {
   /// The kinds of poll tokens and timers that belong to the edge.
   public static let connectionKind: UInt8 = 1
@@ -73,8 +74,8 @@ public final class EdgeReactor: EdgeState {
   static let readsPerTurn = 8
 
   public init(
-    edge: EdgeReactorID, settings: EdgeSettings, plugins: [any Plugin], host: any EdgeHost & SocketHost, nodeServices: any NodeServices,
-    shards: any ShardTransport
+    edge: EdgeReactorID, settings: EdgeSettings, plugins: [any Plugin], host: any EdgeHost & SocketHost,
+    nodeServices: any NodeServices, shards: any ShardTransport
   ) {
     self.host = host
     sockets = EdgeSockets(host)
@@ -82,7 +83,8 @@ public final class EdgeReactor: EdgeState {
     turns = InputTurns(host: host, limit: settings.inputTime)
     self.shards = shards
     self.nodeServices = nodeServices
-    fanout = Fanout(host: host, sockets: sockets, cluster: settings.cluster, shardMap: settings.shardMap, limits: settings.fanout)
+    fanout = Fanout(
+      host: host, sockets: sockets, cluster: settings.cluster, shardMap: settings.shardMap, limits: settings.fanout)
     publishing = PublishingService(shardMap: settings.shardMap, key: EdgeKey(edge: host.randomNumber()))
     super.init(id: edge, settings: settings, node: nodeServices)
     memory = MemoryBudgets(self)
@@ -129,17 +131,22 @@ public final class EdgeReactor: EdgeState {
 
   // MARK: Access
 
-  /// Call this after each change of `settings.access`. Connected clients lose what they no longer may, a few in each turn.
+  /// Call this after each change of `settings.access`. Connected clients lose what they no longer may, a few in each
+  /// turn.
   public func accessChanged() { access.applyChanges() }
 
   /// The result of `NodeServices.check`.
-  public func credentialsChecked(_ number: UInt32, _ result: CredentialResult) { access.credentialsChecked(number, result) }
+  public func credentialsChecked(_ number: UInt32, _ result: CredentialResult) {
+    access.credentialsChecked(number, result)
+  }
 
   /// A password that waited may be tried now.
   public func beginTurn(_ turn: PasswordGate.Turn) { access.beginTurn(turn) }
 
   /// A client has sent a new token for an event stream, which may belong to another event loop.
-  public func replaceToken(ofStream number: UInt64, by token: Bytes) { access.replaceToken(ofStream: number, by: token) }
+  public func replaceToken(ofStream number: UInt64, by token: Bytes) {
+    access.replaceToken(ofStream: number, by: token)
+  }
 
   // MARK: Events
 
@@ -245,7 +252,9 @@ public final class EdgeReactor: EdgeState {
     }
     registry.requests.flush()
     if publishing.hasUnstored { publishing.unstored.flush { shards.send(.publish($1, from: id), to: $0) } }
-    if publishing.hasMessages, publishWaitEnd == nil { publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) } }
+    if publishing.hasMessages, publishWaitEnd == nil {
+      publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) }
+    }
     reading.flushFeeds()
     hasLateRequests = false
   }
@@ -317,12 +326,15 @@ extension EdgeReactor: EdgeCommands {
   public func client(inSlot slot: Int) -> Client? { connections[slot: slot] }
   public func makeSweep() -> Sweep { Sweep(0..<connections.slotCount, used: connections.count) }
 
-  public func publish(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket) { publishing.enqueue(encoded: record, ticket) }
+  public func publish(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket) {
+    publishing.enqueue(encoded: record, ticket)
+  }
   public func hasRoom(for bytes: Int, in shard: ShardID) -> Bool { publishing.hasRoom(for: bytes, in: shard) }
 
   public func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool) {
     guard !settings.isForming else { return }
-    NewMessage.with(topic: Bytes(topic), type: Bytes(type), contentType: Bytes("application/json"), payload: json) { message in
+    NewMessage.with(topic: Bytes(topic), type: Bytes(type), contentType: Bytes("application/json"), payload: json) {
+      message in
       message.draft.flags = isStored ? [.text, .json] : [.text, .json, .unstored]
       if isStored {
         publishing.enqueue(&message, hasOwner: false, owner: .implicit, .none)

@@ -1,10 +1,10 @@
 internal import Core
 
-/// When each slot of a connection or an audience needs its next visit, in whole seconds. An idle client is left alone until its heartbeat is due, or
-/// its credentials expire.
+/// When each slot of a connection or an audience needs its next visit, in whole seconds. An idle client is left alone
+/// until its heartbeat is due, or its credentials expire.
 ///
-/// Finding the due slots reads four bytes for each. A timer for each would take several times that memory, and wake the event loop far more often.
-/// TCP's keep-alive would need no visit at all, but proxies and browsers do not see it.
+/// Finding the due slots reads four bytes for each. A timer for each would take several times that memory, and wake the
+/// event loop far more often. TCP's keep-alive would need no visit at all, but proxies and browsers do not see it.
 struct VisitSchedule {
   private var seconds: [UInt32] = []
 

@@ -1,7 +1,7 @@
 public import Core
 
-/// A socket that exists only within the connection of another client. To the edge, it is a client of its own, so a slow one is handled like a slow
-/// connection.
+/// A socket that exists only within the connection of another client. To the edge, it is a client of its own, so a slow
+/// one is handled like a slow connection.
 public protocol CarriedSocket: AnyObject {
   /// The edge sets it before any other call. Report events for it with `socketReady`.
   var client: SlotKey? { get set }

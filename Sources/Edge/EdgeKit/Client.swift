@@ -4,14 +4,18 @@ public import Feeds
 public import Reading
 public import Security
 
-/// A connected client, as its protocol sees it. The commands check grants, limits and budgets themselves, so a protocol cannot forget them.
+/// A connected client, as its protocol sees it. The commands check grants, limits and budgets themselves, so a protocol
+/// cannot forget them.
 public typealias Client = any ClientCommands
 
-public protocol ClientCommands: ConnectionCommands, AccessCommands, PublishingCommands, ReadingCommands, ManagementCommands {
+public protocol ClientCommands: ConnectionCommands, AccessCommands, PublishingCommands, ReadingCommands,
+  ManagementCommands
+{
   var context: EdgeContext { get }
 }
 
-/// The part of a client that is read without a call. Small properties stand together, so that the object needs no padding.
+/// The part of a client that is read without a call. Small properties stand together, so that the object needs no
+/// padding.
 open class ClientState {
   /// Finds the client again, see `EdgeCommands.client`.
   public let key: SlotKey
@@ -35,9 +39,11 @@ open class ClientState {
   public package(set) final var peerHasShutDown = false
   /// The node is full, and has accepted the client only for a health check.
   public package(set) final var isFromReserve = false
-  /// The user has used up its limit of messages with one that `isAdmitted`. A protocol that cannot refuse messages pauses its input meanwhile.
+  /// The user has used up its limit of messages with one that `isAdmitted`. A protocol that cannot refuse messages
+  /// pauses its input meanwhile.
   public package(set) final var isThrottled = false
-  /// The connection ends after the next complete write. Unlike after `closeWhenSent`, the protocol continues until then.
+  /// The connection ends after the next complete write. Unlike after `closeWhenSent`, the protocol continues until
+  /// then.
   public final var closesWhenSent = false
 
   /// Set from `markConnected` until the connection ends.
@@ -46,7 +52,8 @@ open class ClientState {
     set { connectedTime = newValue?.milliseconds ?? .min }
   }
 
-  /// Append to it, and call `scheduleWrite`. Do not send or close during an access, because that can return the queue to its pool.
+  /// Append to it, and call `scheduleWrite`. Do not send or close during an access, because that can return the queue
+  /// to its pool.
   @inlinable public final var output: OutputQueue {
     @inline(__always) _read {
       let queue = borrowedOutput ?? emptyOutput()
@@ -59,7 +66,9 @@ open class ClientState {
   }
 
   @usableFromInline final func emptyOutput() -> UnsafeMutablePointer<OutputQueue> { loop.outputs.empty }
-  @usableFromInline @inline(never) final func borrowOutput() -> UnsafeMutablePointer<OutputQueue> { loop.outputs.lend(to: self) }
+  @usableFromInline @inline(never) final func borrowOutput() -> UnsafeMutablePointer<OutputQueue> {
+    loop.outputs.lend(to: self)
+  }
 
   package init(_ loop: EdgeState, key: SlotKey, session: any ClientProtocol, access: ClientAccess) {
     self.loop = loop
@@ -74,11 +83,14 @@ open class ClientState {
 public protocol ConnectionCommands: ClientState {
   /// Sends the output at the end of this turn.
   func scheduleWrite()
-  /// Call this when the protocol no longer pauses the input, or with `evenIfEmpty` when it can continue without further input.
+  /// Call this when the protocol no longer pauses the input, or with `evenIfEmpty` when it can continue without further
+  /// input.
   func resumeInput(evenIfEmpty: Bool)
-  /// Within `receive`: whether it should return now, because others must have their turn. It then gets the rest of its input later.
+  /// Within `receive`: whether it should return now, because others must have their turn. It then gets the rest of its
+  /// input later.
   func yieldTurn() -> Bool
-  /// Runs work that counts like input: now, or in the next turn of the client's user, unless the connection ends before.
+  /// Runs work that counts like input: now, or in the next turn of the client's user, unless the connection ends
+  /// before.
   func runInTurn(_ work: @escaping () -> Void)
   /// Whether the edge lets its input wait, so that its silence means nothing.
   var isWaitingForTurn: Bool { get }
@@ -116,10 +128,11 @@ public protocol AccessCommands: ClientState {
   @discardableResult func use(_ access: ClientAccess?) -> String?
   /// Continues with new credentials of the same user. Returns why that is not possible.
   func renew(with result: SignInResult) -> String?
-  /// Ends what the client may no longer receive. Call it when a client with subscriptions has been told about its new access.
+  /// Ends what the client may no longer receive. Call it when a client with subscriptions has been told about its new
+  /// access.
   func enforceAccess()
-  /// Verifies the proof of a `TopicGrant`. The client holds the grant until it expires or is revoked, or the client becomes another user.
-  /// Another grant for the same topic replaces it. Without access control, the result is nil.
+  /// Verifies the proof of a `TopicGrant`. The client holds the grant until it expires or is revoked, or the client
+  /// becomes another user. Another grant for the same topic replaces it. Without access control, the result is nil.
   func present(grant token: Bytes) -> Result<TopicGrant?, Problem>
   /// Whether a `TopicGrant` of the client allows this. `allows` asks the rules and the token too.
   func holdsGrant(_ action: Permissions.Action, _ topic: UnsafeRawBufferPointer) -> Bool
@@ -128,7 +141,8 @@ public protocol AccessCommands: ClientState {
   /// Whether `signIn` would immediately give the same result for the same credentials.
   var isAccessCurrent: Bool { get }
 
-  /// For a client that cannot send: returns the secret number with which another one can pass on a new token, see `NodeControl.replaceToken`.
+  /// For a client that cannot send: returns the secret number with which another one can pass on a new token, see
+  /// `NodeControl.replaceToken`.
   func expectToken() -> UInt64
   /// That token was refused. Another one can follow.
   func discardToken()
@@ -141,9 +155,11 @@ public protocol AccessCommands: ClientState {
 
 public protocol PublishingCommands: ClientState {
   /// Returns why the message is refused, or nil. Its parts must be within `RequestLimits`, and its topic must be valid.
-  /// If the rule `--unstored` applies, the message has that flag afterwards. The user is charged with the message and the size of its record.
+  /// If the rule `--unstored` applies, the message has that flag afterwards. The user is charged with the message and
+  /// the size of its record.
   func publish(_ message: inout NewMessage) -> Problem?
-  /// Why the user's limit `messages` admits no new request now, or nil. `publish` looks at it itself. The problem is not recorded yet.
+  /// Why the user's limit `messages` admits no new request now, or nil. `publish` looks at it itself. The problem is
+  /// not recorded yet.
   var rateProblem: Problem? { get }
   /// The same for the limit `writes`, at which `ask` looks too.
   var writeProblem: Problem? { get }
@@ -168,14 +184,18 @@ public protocol ReadingCommands: ClientState {
   /// Call this when the client accepts messages again.
   func continueReading()
   var readingState: ReadingState { get }
-  /// What a client outside of a shared stream has been sent. With `onlyKnown`, subscriptions that do not know their start yet are left out.
+  /// What a client outside of a shared stream has been sent. With `onlyKnown`, subscriptions that do not know their
+  /// start yet are left out.
   func positions(onlyKnown: Bool) -> [Position]
   /// Counts a message that the protocol has delivered itself.
   func countDelivery(of record: RecordView)
 
-  /// Sends a request to a shard. `then` gets the reply, unless the client has gone. Messages need the grant `subscribe`, and what other clients own
-  /// needs `admin`, unless the protocol `checksGrants` itself. The user is charged, see `FeatureEffect`.
-  func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, checksGrants: Bool, then: @escaping (Result<ShardReply, Problem>) -> Void)
+  /// Sends a request to a shard. `then` gets the reply, unless the client has gone. Messages need the grant
+  /// `subscribe`, and what other clients own needs `admin`, unless the protocol `checksGrants` itself. The user is
+  /// charged, see `FeatureEffect`.
+  func ask(
+    _ shard: ShardID, _ operation: ShardRequest.Operation, checksGrants: Bool,
+    then: @escaping (Result<ShardReply, Problem>) -> Void)
 }
 
 /// Shorter forms.
@@ -191,12 +211,17 @@ extension ClientCommands {
   public func allows(_ action: Permissions.Action, _ text: UnsafeRawBufferPointer) -> Bool {
     access.permissions.allows(action, text) || holdsGrant(action, text)
   }
-  public func allows(_ action: Permissions.Action, _ text: Bytes) -> Bool { text.withUnsafeBytes { allows(action, $0) } }
+  public func allows(_ action: Permissions.Action, _ text: Bytes) -> Bool {
+    text.withUnsafeBytes { allows(action, $0) }
+  }
   public var isAdministrator: Bool { access.permissions.allows(.admin) }
 
-  /// Presents the grants of one request. Returns the first problem; the other grants count nevertheless, unless many are refused.
+  /// Presents the grants of one request. Returns the first problem; the other grants count nevertheless, unless many
+  /// are refused.
   public func present(grants tokens: [Bytes]) -> Problem? {
-    guard tokens.count <= RequestLimits.filters else { return Problem(.badRequest, "A request can have at most \(RequestLimits.filters) grants.") }
+    guard tokens.count <= RequestLimits.filters else {
+      return Problem(.badRequest, "A request can have at most \(RequestLimits.filters) grants.")
+    }
     var problems: [Problem] = []
     for token in tokens where problems.count < RequestLimits.refusedGrants {
       if case .failure(let problem) = present(grant: token) { problems.append(problem) }
@@ -206,29 +231,38 @@ extension ClientCommands {
 
   /// The same for a header or a property, in which commas separate the grants.
   public func present(grantList list: Bytes) -> Problem? {
-    let tokens = list.array.split(maxSplits: RequestLimits.filters) { $0 == UInt8(ascii: ",") || $0 == UInt8(ascii: " ") }
+    let tokens = list.array.split(maxSplits: RequestLimits.filters) {
+      $0 == UInt8(ascii: ",") || $0 == UInt8(ascii: " ")
+    }
     return present(grants: tokens.map { Bytes(Array($0)) })
   }
 
   /// Whether the client may do nothing but sign in.
-  @inline(__always) public var isStranger: Bool { context.isAccessEnforced && !access.identity.isSignedIn && access.permissions == .nothing }
+  @inline(__always) public var isStranger: Bool {
+    context.isAccessEnforced && !access.identity.isSignedIn && access.permissions == .nothing
+  }
 
   /// The owner of what the client creates now.
   public var owner: Owner { context.isAccessEnforced ? access.owner : .implicit }
 
   /// Why the client may not change what others rely on; nil if it may. Reading alone needs no user.
-  public func problem(unlessUser detail: String) -> Problem? { context.isAccessEnforced && !access.identity.isSignedIn ? accessProblem(detail) : nil }
+  public func problem(unlessUser detail: String) -> Problem? {
+    context.isAccessEnforced && !access.identity.isSignedIn ? accessProblem(detail) : nil
+  }
 
   /// Why `publish` would refuse this topic, or nil.
   public func refusal(ofTopic topic: UnsafeRawBufferPointer, for grant: Permissions.Action = .publish) -> Problem? {
     if Topic.isSystem(topic) {
-      let problem = Problem(.forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.")
+      let problem = Problem(
+        .forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.")
       return recorded(problem, topic: Bytes(copying: topic))
     }
-    return allows(grant, topic) ? nil : accessProblem("You may not publish to this topic.", topic: Bytes(copying: topic))
+    return allows(grant, topic)
+      ? nil : accessProblem("You may not publish to this topic.", topic: Bytes(copying: topic))
   }
 
-  /// Why the user's limits do not admit a request of several messages, or nil. Its messages are then published with `isAdmitted`.
+  /// Why the user's limits do not admit a request of several messages, or nil. Its messages are then published with
+  /// `isAdmitted`.
   public func admitRequest(topic: Bytes = Bytes()) -> Problem? {
     guard let problem = rateProblem ?? writeProblem else { return nil }
     context.counters.publishErrors += 1
@@ -237,7 +271,9 @@ extension ClientCommands {
 
   /// Why the client may not subscribe to these filters, or nil.
   public func refusal(of filters: [Filter]) -> Problem? {
-    filters.first { !allows(.subscribe, $0.bytes) }.map { accessProblem("You may not subscribe to '\($0)'.", topic: $0.bytes) }
+    filters.first { !allows(.subscribe, $0.bytes) }.map {
+      accessProblem("You may not subscribe to '\($0)'.", topic: $0.bytes)
+    }
   }
 
   /// Publishes a plain message, and checks everything. The result comes to `publishFinished` with the returned number.
@@ -246,7 +282,9 @@ extension ClientCommands {
       throw recorded(Problem(.badRequest, "Invalid topic: \(error.description)."), topic: topic)
     }
     let limit = context.clusterSettings.maximumMessage
-    guard payload.count <= limit else { throw recorded(Problem(.contentTooLarge, "A message can have at most \(limit) bytes."), topic: topic) }
+    guard payload.count <= limit else {
+      throw recorded(Problem(.contentTooLarge, "A message can have at most \(limit) bytes."), topic: topic)
+    }
     let number = context.requestNumbers.next()
     let problem = NewMessage.with(topic: topic, payload: payload) { message in
       message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
@@ -257,15 +295,26 @@ extension ClientCommands {
     return number
   }
 
-  public func read(_ request: ReadRequest, from shard: ShardID, checksGrants: Bool = true, then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
-  {
+  public func read(
+    _ request: ReadRequest, from shard: ShardID, checksGrants: Bool = true,
+    then: @escaping (Result<ReadReply.Page, Problem>) -> Void
+  ) {
     ask(shard, .read(request), checksGrants: checksGrants) { result in
-      then(result.flatMap { if case .read(let reply) = $0 { reply.result.mapError { Problem($0) } } else { .failure(Problem(.unknownOutcome)) } })
+      then(
+        result.flatMap {
+          if case .read(let reply) = $0 {
+            reply.result.mapError { Problem($0) }
+          } else {
+            .failure(Problem(.unknownOutcome))
+          }
+        })
     }
   }
 
   /// Sends a request to a feature, whose service has checked the grants.
-  public func ask<Answer: FeatureValue>(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<Answer, ShardError>) -> Void) {
+  public func ask<Answer: FeatureValue>(
+    _ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<Answer, ShardError>) -> Void
+  ) {
     ask(shard, operation, checksGrants: false) { result in
       switch result {
       case .success(let reply): then(FeatureAnswer<Answer>(reply)?.result ?? .failure(.unknownOutcome))

@@ -5,7 +5,8 @@ public import Security
 
 /// Who a client is and what it may do. All connections with the same credentials use the same object.
 public final class ClientAccess {
-  /// Changes only if the operator's application says something new about the same credentials, or an administrator changes a device.
+  /// Changes only if the operator's application says something new about the same credentials, or an administrator
+  /// changes a device.
   public private(set) var identity: Identity
   /// They change with the rules.
   public private(set) var permissions: Permissions
@@ -31,8 +32,8 @@ public final class ClientAccess {
   package var outdatedAt: Instant?
 
   package init(
-    _ identity: Identity, _ permissions: Permissions, _ limits: UserLimits = UserLimits(), meter: UserMeter = UserMeter(),
-    password: PasswordCheck? = nil
+    _ identity: Identity, _ permissions: Permissions, _ limits: UserLimits = UserLimits(),
+    meter: UserMeter = UserMeter(), password: PasswordCheck? = nil
   ) {
     self.identity = identity
     publicName = identity.publicName
@@ -116,7 +117,8 @@ public enum SignInResult {
 extension Owner {
   /// The owner of what a client of a node with access control creates.
   public init(identity: Identity) {
-    let text = identity.user.map { "user:" + Owner.escaped($0) } ?? identity.tokenDigest.map { "token:" + $0 } ?? "anonymous"
+    let text =
+      identity.user.map { "user:" + Owner.escaped($0) } ?? identity.tokenDigest.map { "token:" + $0 } ?? "anonymous"
     guard let owner = Owner(text) ?? Owner("long-name:" + Identity.digest(of: Array(text.utf8))) else {
       preconditionFailure("a digest is short and printable")
     }
@@ -130,7 +132,8 @@ extension Owner {
       var rest = text.dropFirst("user:".utf8.count)
       var name: [UInt8] = []
       while let byte = rest.popFirst() {
-        let escaped = byte == UInt8(ascii: "%") ? UInt8(String(decoding: rest.prefix(2), as: UTF8.self), radix: 16) : nil
+        let escaped =
+          byte == UInt8(ascii: "%") ? UInt8(String(decoding: rest.prefix(2), as: UTF8.self), radix: 16) : nil
         name.append(escaped ?? byte)
         if escaped != nil { rest = rest.dropFirst(2) }
       }

@@ -4,7 +4,8 @@ public import Reading
 
 /// A protocol that clients speak. Each client has an object of its own, unless the protocol keeps no state.
 ///
-/// It is called with input, events and results, and answers with the commands of the `Client`. It has no socket and no clock.
+/// It is called with input, events and results, and answers with the commands of the `Client`. It has no socket and no
+/// clock.
 ///
 /// ```
 ///   socket ─▶ receive ─▶ ClientProtocol ─ publish, subscribe, … ─▶ Client ─▶ shards
@@ -13,15 +14,17 @@ public import Reading
 public protocol ClientProtocol: AnyObject {
   /// The edge reads it when the client begins to speak the protocol, so it must not change.
   var profile: ClientProfile { get }
-  /// What the edge needs to know now and then: when it drains, when access rules change, and when a client does not read.
+  /// What the edge needs to know now and then: when it drains, when access rules change, and when a client does not
+  /// read.
   func status(of client: Client) -> ClientStatus
 
   /// Handles input, and returns how many bytes it has consumed. The rest is passed again, with newer input after it.
   ///
-  /// The edge passes input in portions, and lets other clients go first when the turn's time is used up. If little input can be much work, as after
-  /// decompression, also call `yieldTurn` between two messages.
+  /// The edge passes input in portions, and lets other clients go first when the turn's time is used up. If little
+  /// input can be much work, as after decompression, also call `yieldTurn` between two messages.
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int
-  /// The memory for input that the protocol has consumed, and keeps until its message is complete. The edge counts the input that is not consumed.
+  /// The memory for input that the protocol has consumed, and keeps until its message is complete. The edge counts the
+  /// input that is not consumed.
   var unfinishedBytes: Int { get }
   /// Whether further input must wait, for example for a response.
   func isInputPaused(_ client: Client) -> Bool
@@ -30,7 +33,8 @@ public protocol ClientProtocol: AnyObject {
   func handle(_ event: SubscriptionEvent, _ client: Client)
   /// The result of a message that was published with this number.
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client)
-  /// Only with `deliversItself`. Returns false, and writes nothing, if the client accepts no more until `continueReading`.
+  /// Only with `deliversItself`. Returns false, and writes nothing, if the client accepts no more until
+  /// `continueReading`.
   func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool
 }
 
@@ -53,13 +57,16 @@ public struct ClientProfile {
 public struct ClientStatus {
   /// Whether the client waits for nothing and can be disconnected without notice.
   public let isIdle: Bool
-  /// The memory that the protocol holds for the client besides the output, where that can be much more than the client has sent.
+  /// The memory that the protocol holds for the client besides the output, where that can be much more than the client
+  /// has sent.
   public let heldBytes: Int
-  /// Whether the client may still do what the protocol does for it outside of subscriptions. The edge checks those itself.
+  /// Whether the client may still do what the protocol does for it outside of subscriptions. The edge checks those
+  /// itself.
   public let mayContinue: Bool
   /// The identifier that the client has given itself; empty if it has none.
   public let name: Bytes
-  /// Whether the client signs in only to look at the state of the node. That is possible before the node has the revocations of its cluster.
+  /// Whether the client signs in only to look at the state of the node. That is possible before the node has the
+  /// revocations of its cluster.
   public var onlyInspects = false
   /// Whether other clients use this connection. They sign in by themselves, so it has no user.
   public var carriesClients = false
@@ -83,9 +90,11 @@ public struct ClientTraits: OptionSet, Sendable {
 
   /// Input is not passed to `receive`.
   public static var discardsInput: ClientTraits { ClientTraits(rawValue: 1) }
-  /// Outside of a shared stream, the protocol gets each message and gap. Otherwise the edge writes them with the encoder of the format.
+  /// Outside of a shared stream, the protocol gets each message and gap. Otherwise the edge writes them with the
+  /// encoder of the format.
   public static var deliversItself: ClientTraits { ClientTraits(rawValue: 2) }
-  /// What the client has sent is handled even if it has gone without reading the replies. The connection ends with its input.
+  /// What the client has sent is handled even if it has gone without reading the replies. The connection ends with its
+  /// input.
   public static var finishesInput: ClientTraits { ClientTraits(rawValue: 4) }
   /// The client is a part of the node, and has no socket. Access rules and budgets do not apply to it.
   public static var isOfNode: ClientTraits { ClientTraits(rawValue: 128) }
@@ -112,7 +121,8 @@ public enum ClientEvent {
   case timer
   /// A feature tells the client something that is not a message of a topic.
   case notice(Notice)
-  /// Others rely on the client being there. The protocol asks it for a sign of life, if it can; see `ClientStatus.lastInput`.
+  /// Others rely on the client being there. The protocol asks it for a sign of life, if it can; see
+  /// `ClientStatus.lastInput`.
   case probe
   /// There was no sign of life for a heartbeat after `probe`. The protocol ends the connection or the request.
   case silent
@@ -142,13 +152,15 @@ public enum ClientEvent {
 
 /// What happens to the subscriptions of a client.
 public enum SubscriptionEvent {
-  /// The starts of these subscriptions are known, see `Client.positions`. The only subscription of a client is not listed.
+  /// The starts of these subscriptions are known, see `Client.positions`. The only subscription of a client is not
+  /// listed.
   case started([SubscriptionCursor])
   /// The edge is about to write the first thing for the only subscription of a client.
   case outputBegins
   /// Some messages no longer exist, or a cursor is not valid here. Only with `deliversItself`.
   case gap(SubscriptionGap)
-  /// From now on, a `Subscriber` receives a stream that it shares with others who have these filters, and the heartbeats of that stream.
+  /// From now on, a `Subscriber` receives a stream that it shares with others who have these filters, and the
+  /// heartbeats of that stream.
   case joinedStream([Filter])
   case leftStream
   /// No subscription is behind.

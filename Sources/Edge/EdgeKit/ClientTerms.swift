@@ -22,7 +22,9 @@ public struct ClientTerms: Coded {
     }
 
     public func coded(by c: Coder) -> Self {
-      Self(topic: c.shown(topic), payload: c.shown(payload), qos: c.number(qos), isRetained: c.flag(isRetained), delay: c.number(delay))
+      Self(
+        topic: c.shown(topic), payload: c.shown(payload), qos: c.number(qos), isRetained: c.flag(isRetained),
+        delay: c.number(delay))
     }
   }
 
@@ -46,12 +48,18 @@ public struct ClientTerms: Coded {
   }
 
   public func coded(by c: Coder) -> Self {
-    Self(version: c.shown(version), keepAlive: c.number(keepAlive), sessionExpiry: c.number(sessionExpiry), will: c.optional(will))
+    Self(
+      version: c.shown(version), keepAlive: c.number(keepAlive), sessionExpiry: c.number(sessionExpiry),
+      will: c.optional(will))
   }
 }
 
 extension Coder {
   /// Codes as much of a text as administrators see.
-  public func shown(_ text: Bytes) -> Bytes { bytes(text.slice(0..<min(text.count, ClientTerms.shownBytes)), atMost: ClientTerms.shownBytes) }
-  public func shown(_ text: String) -> String { self.text(String(text, cutAt: ClientTerms.shownBytes), atMost: ClientTerms.shownBytes) }
+  public func shown(_ text: Bytes) -> Bytes {
+    bytes(text.slice(0..<min(text.count, ClientTerms.shownBytes)), atMost: ClientTerms.shownBytes)
+  }
+  public func shown(_ text: String) -> String {
+    self.text(String(text, cutAt: ClientTerms.shownBytes), atMost: ClientTerms.shownBytes)
+  }
 }

@@ -1,8 +1,8 @@
 internal import Clocks
 internal import Core
 
-/// Visits the clients of an event loop for a `ClusterQuestion`, in the steps of a `Sweep`. Visits run one after the other, so that many of them do not
-/// delay messages either.
+/// Visits the clients of an event loop for a `ClusterQuestion`, in the steps of a `Sweep`. Visits run one after the
+/// other, so that many of them do not delay messages either.
 public final class ClientVisits {
   /// A further visit is dropped. Its question gets no answer, so the node is reported as missing.
   private static let maximumWaiting = 256
@@ -25,7 +25,8 @@ public final class ClientVisits {
     timer = registry.addTimer { [self] in runStep() }
   }
 
-  /// Passes each client from this slot on to `body`, until that returns false. Clients that connect meanwhile may be left out.
+  /// Passes each client from this slot on to `body`, until that returns false. Clients that connect meanwhile may be
+  /// left out.
   public func visit(from firstSlot: Int = 0, _ body: @escaping (Client) -> Bool, then: @escaping () -> Void) {
     guard waiting.count < Self.maximumWaiting else { return }
     if waiting.isEmpty { edge.schedule(timer, after: Sweep.pause) }

@@ -36,7 +36,8 @@ public struct ClusterAnswers<Answer> {
 extension NodeControl {
   /// Asks all event loops of all nodes, or of the nodes with these names. It checks no grant.
   public func ask<Question: ClusterQuestion>(
-    _ question: Question, of nodes: Set<String>? = nil, then: @escaping (Result<ClusterAnswers<Question.Answer>, Problem>) -> Void
+    _ question: Question, of nodes: Set<String>? = nil,
+    then: @escaping (Result<ClusterAnswers<Question.Answer>, Problem>) -> Void
   ) {
     guard let bytes = try? question.encoded(), bytes.count <= QuestionLimits.questionBytes else {
       return then(.failure(Problem(.badRequest, "A parameter of the request is too long.")))
@@ -47,7 +48,11 @@ extension NodeControl {
           var answers = ClusterAnswers<Question.Answer>()
           for node in encoded.missing { answers.addMissing(node) }
           for (node, bytes) in encoded.all {
-            if let value = try? Question.Answer(decoding: bytes) { answers.all.append((node, value)) } else { answers.addMissing(node) }
+            if let value = try? Question.Answer(decoding: bytes) {
+              answers.all.append((node, value))
+            } else {
+              answers.addMissing(node)
+            }
           }
           return answers
         })
@@ -56,14 +61,17 @@ extension NodeControl {
 }
 
 extension Registry {
-  /// Answers the questions of this type that reach this event loop. The handler calls `reply` once, now or in a later turn.
+  /// Answers the questions of this type that reach this event loop. The handler calls `reply` once, now or in a later
+  /// turn.
   public func answer<Question: ClusterQuestion>(
     _ type: Question.Type, _ handler: @escaping (Question, _ reply: @escaping (Question.Answer) -> Void) -> Void
   ) {
     precondition(questions[Question.tag] == nil, "two types of question have the tag \(Question.tag)")
     questions[Question.tag] = { bytes, reply in
       guard let question = try? Question(decoding: bytes) else { return reply(nil) }
-      handler(question) { answer in reply((try? answer.encoded()).flatMap { $0.count <= QuestionLimits.answerBytes ? $0 : nil }) }
+      handler(question) { answer in
+        reply((try? answer.encoded()).flatMap { $0.count <= QuestionLimits.answerBytes ? $0 : nil })
+      }
     }
   }
 }

@@ -2,7 +2,8 @@ public import Core
 
 /// What administrators see of a client, and can do to it.
 public protocol ManagementCommands: ClientState {
-  /// Call this when the client is accepted, and stays for more than one request. Only then is it listed, and causes events. Further calls do nothing.
+  /// Call this when the client is accepted, and stays for more than one request. Only then is it listed, and causes
+  /// events. Further calls do nothing.
   func markConnected()
   /// Says why the connection is about to end. The first reason counts.
   func noteDisconnect(_ reason: DisconnectReason)

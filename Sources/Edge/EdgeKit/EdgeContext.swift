@@ -4,7 +4,8 @@ public import Core
 public import Feeds
 public import Reading
 
-/// The edge of one event loop, as the services of protocols and features see it. Its commands act for the node, and check no grants.
+/// The edge of one event loop, as the services of protocols and features see it. Its commands act for the node, and
+/// check no grants.
 public typealias EdgeContext = any EdgeCommands
 
 /// The part of an edge that is read without a call.
@@ -67,8 +68,8 @@ public protocol EdgeCommands: EdgeState, EdgeClock {
   func ask(_ shard: ShardID, _ request: ShardRequest)
   /// Publishes a record that is already encoded. The result comes to `Registry.receive`.
   func publish(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket)
-  /// Publishes an event of the node itself on a topic that begins with `$tidings/`, where no client can publish. The caller limits the rate.
-  /// The event is lost if its shard cannot accept it.
+  /// Publishes an event of the node itself on a topic that begins with `$tidings/`, where no client can publish. The
+  /// caller limits the rate. The event is lost if its shard cannot accept it.
   func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool)
   /// Whether records of this size join the shard's earlier ones in one batch. A shard refuses each batch on its own.
   func hasRoom(for bytes: Int, in shard: ShardID) -> Bool
@@ -85,19 +86,25 @@ extension EdgeCommands {
     ask(shard, ShardRequest(edge: id, ticket: ticket, operation))
   }
 
-  /// Sends a request that a client has caused, and charges its user. It is never refused, so look at `writeProblem` before accepting the work.
-  public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy payer: ClientAccess?) {
+  /// Sends a request that a client has caused, and charges its user. It is never refused, so look at `writeProblem`
+  /// before accepting the work.
+  public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy payer: ClientAccess?)
+  {
     payer?.charge(for: operation, at: now)
     ask(shard, ticket, operation)
   }
 
-  public func publishEvent(_ type: String, on topic: String, _ json: Bytes) { publishEvent(type, on: topic, json, isStored: true) }
+  public func publishEvent(_ type: String, on topic: String, _ json: Bytes) {
+    publishEvent(type, on: topic, json, isStored: true)
+  }
 
   /// Returns a number in `0 ..< bound`.
   public func randomNumber(below bound: Int) -> Int { Int((randomNumber() >> 11) % UInt64(bound)) }
 
   /// A random delay, so that clients that are disconnected together do not reconnect together.
-  public func reconnectMilliseconds() -> Int { settings.reconnectMilliseconds / 2 + randomNumber(below: max(1, settings.reconnectMilliseconds)) }
+  public func reconnectMilliseconds() -> Int {
+    settings.reconnectMilliseconds / 2 + randomNumber(below: max(1, settings.reconnectMilliseconds))
+  }
 
   /// The cursor of a new subscription, with the start in each of its shards.
   public func makeCursor(for query: ReadQuery, subscription: String = "") -> SubscriptionCursor {

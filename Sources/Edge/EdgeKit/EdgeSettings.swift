@@ -1,5 +1,5 @@
-public import Reading
 public import Core
+public import Reading
 
 /// The configuration of the edge, with defaults for limits and timeouts.
 public struct EdgeSettings: Sendable {
@@ -22,7 +22,8 @@ public struct EdgeSettings: Sendable {
   public var maximumConnections = 1_000_000
   /// How many requests to other servers the plug-ins may make at once. The node keeps file descriptors for them.
   public var outgoingRequests = 1
-  /// The memory for the filters of one user's clients on this node, and again for their unfinished input and unsent output; see `MemoryBudgets`.
+  /// The memory for the filters of one user's clients on this node, and again for their unfinished input and unsent
+  /// output; see `MemoryBudgets`.
   public var userMemory = 128 << 20
   /// What the node holds for the clients of all users together, before their allowances and budgets shrink.
   public var clientMemory = 1 << 30
@@ -35,7 +36,8 @@ public struct EdgeSettings: Sendable {
   /// The filters of all subscriptions of one connection.
   public var maximumFilters = 100_000
   public var heartbeat = defaultHeartbeat
-  /// Heartbeats are nearly all that an idle client costs. Common proxies close a connection after 30 s of silence at the earliest.
+  /// Heartbeats are nearly all that an idle client costs. Common proxies close a connection after 30 s of silence at
+  /// the earliest.
   public static let defaultHeartbeat = TimeSpan.seconds(25)
   /// How long an audience without subscribers keeps its filters, so that reconnecting clients find a warm cache.
   public var audienceLinger = TimeSpan.seconds(30)
@@ -61,7 +63,8 @@ public struct EdgeSettings: Sendable {
 
 /// The limits of a single client.
 public enum RequestLimits {
-  /// The weight of all filters of one connection, beyond `Filter.leastWeight` for each. It also keeps a read with all of them within one frame.
+  /// The weight of all filters of one connection, beyond `Filter.leastWeight` for each. It also keeps a read with all
+  /// of them within one frame.
   public static var filterBytes: Int { 16 << 20 }
   /// Filters of one request, and also its grants.
   public static var filters: Int { 1024 }

@@ -10,7 +10,8 @@ public struct EventFormat: Hashable, Sendable {
   public static var individual: EventFormat { EventFormat(index: 0) }
 }
 
-/// Encodes the stream that the subscribers of one format share. A record is rendered once for each format that has subscribers.
+/// Encodes the stream that the subscribers of one format share. A record is rendered once for each format that has
+/// subscribers.
 public protocol EventEncoder: AnyObject {
   /// Whether each message begins with the subscriber's whole cursor, see `appendHead`.
   var carriesCursor: Bool { get }
@@ -18,11 +19,14 @@ public protocol EventEncoder: AnyObject {
   var endsWithTopics: Bool { get }
   var hasHeartbeats: Bool { get }
 
-  /// Appends the part of a message that is the same for all subscribers. A current value and an unstored message have no head.
-  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer)
+  /// Appends the part of a message that is the same for all subscribers. A current value and an unstored message have
+  /// no head.
+  func appendMessage(
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer)
   /// Appends what precedes a message of `length` bytes.
   func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer)
-  /// Appends head and message in one step, if the length is known in advance. Returns the length of the message, or nil if nothing was appended.
+  /// Appends head and message in one step, if the length is known in advance. Returns the length of the message, or nil
+  /// if nothing was appended.
   func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int?
   /// `positions` is the subscribers' cursor, if they should be told it.
   func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer)
@@ -36,7 +40,8 @@ extension EventEncoder {
   public var hasHeartbeats: Bool { false }
 
   public func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer) {}
-  public func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int? { nil }
+  public func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int?
+  { nil }
   public func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer) {}
 
   public func appendGap(_ gap: SubscriptionGap, _ positions: [Position], into buffer: inout ByteBuffer) {}
@@ -52,7 +57,9 @@ public enum EventKind {
   case closed
 
   /// The event type, unless the publisher chooses it.
-  public var reservedType: StaticString? { self == .cleared ? EventType.cleared : self == .closed ? EventType.closed : nil }
+  public var reservedType: StaticString? {
+    self == .cleared ? EventType.cleared : self == .closed ? EventType.closed : nil
+  }
 }
 
 extension RecordView {

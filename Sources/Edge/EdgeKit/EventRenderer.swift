@@ -40,13 +40,17 @@ public final class EventRenderer {
       if position.offset > .zero { Cursor.write(position.shard, position.offset, into: &cursorText) }
     } else {
       cursorPositions.clear()
-      for index in 0..<count { if case let position = position(index), position.offset > .zero { cursorPositions.append(position) } }
+      for index in 0..<count {
+        if case let position = position(index), position.offset > .zero { cursorPositions.append(position) }
+      }
       Cursor.write(cursorPositions, into: &cursorText)
     }
     return UnsafeRawBufferPointer(start: cursorText.readPointer, count: cursorText.count)
   }
 
-  public func cursor(_ positions: [Position]) -> UnsafeRawBufferPointer { cursor(shards: positions.count) { positions[$0] } }
+  public func cursor(_ positions: [Position]) -> UnsafeRawBufferPointer {
+    cursor(shards: positions.count) { positions[$0] }
+  }
 
   // MARK: Events
 
@@ -63,7 +67,9 @@ public final class EventRenderer {
     addPosition(shard, record.offset, record.time, to: &json)
     if flags.contains(.sender) { json.member("sender", text: record.sender) }
     // The event that follows a closing message does not repeat its properties.
-    if MessageProperties.areIn(record), kind != .closed || flags.contains(.noMessage) { json.members(ofPropertiesIn: record) }
+    if MessageProperties.areIn(record), kind != .closed || flags.contains(.noMessage) {
+      json.members(ofPropertiesIn: record)
+    }
     if let type = kind.reservedType { return json.plainText("type") { $0.append(type) } }
     if !record.type.isEmpty { json.member("type", text: record.type) }
     if !record.contentType.isEmpty { json.member("datacontenttype", text: record.contentType) }
@@ -79,7 +85,8 @@ public final class EventRenderer {
 
   /// Appends `{"topic","cursor","position","time","duplicate"}`, or `{"topic","stored","time"}` for the offset 0.
   public func appendPublished(
-    _ topic: UnsafeRawBufferPointer, _ shard: ShardID, _ offset: Offset, _ time: WallTime, isDuplicate: Bool, into buffer: inout ByteBuffer
+    _ topic: UnsafeRawBufferPointer, _ shard: ShardID, _ offset: Offset, _ time: WallTime, isDuplicate: Bool,
+    into buffer: inout ByteBuffer
   ) {
     buffer.appendObject { json in
       json.member("topic", text: topic)

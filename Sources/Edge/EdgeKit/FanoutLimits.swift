@@ -7,19 +7,21 @@ public struct FanoutLimits: Sendable {
 
   /// Bytes that may wait for one subscriber. Beyond this, only its cursor is kept.
   public var readerBuffer = 256 << 10
-  /// Bytes of stored messages that are collected for a subscriber that wants only the newest ones. Beyond this, they are sent.
+  /// Bytes of stored messages that are collected for a subscriber that wants only the newest ones. Beyond this, they
+  /// are sent.
   public var newestBytes = 1 << 20
   /// Bytes of recently pushed messages that are kept for reconnecting subscribers, per shard and reactor.
   public var recentCacheBytes = 2 << 20
   /// Writes to subscribers in one turn. A low number means that messages published in the meantime are included, so
   /// that one round through all subscribers delivers everything that has arrived since it began.
   public var writesPerTurn = 64
-  /// A batch for many audiences costs the product of both. When a turn has appended this many messages that have many audiences, each
-  /// audience gets at most `burstPerSubscriber` for each of its subscribers. Those then read the rest, and take turns at it.
+  /// A batch for many audiences costs the product of both. When a turn has appended this many messages that have many
+  /// audiences, each audience gets at most `burstPerSubscriber` for each of its subscribers. Those then read the rest,
+  /// and take turns at it.
   public var appendsPerTurn = 50_000
   public var burstPerSubscriber = 32
-  /// Bytes of unstored messages that an event loop keeps for the subscribers that read the rest of a burst. A subscriber that is further behind
-  /// misses some.
+  /// Bytes of unstored messages that an event loop keeps for the subscribers that read the rest of a burst. A
+  /// subscriber that is further behind misses some.
   public var recentUnstoredBytes = 16 << 20
 
   /// The minimum interval at which an idle SSE stream receives its cursor again. Some clients report each one as an
@@ -27,7 +29,8 @@ public struct FanoutLimits: Sendable {
   /// anything.
   public var cursorRefresh = TimeSpan.seconds(60)
 
-  /// A client with more filters than this gets an audience of its own when it adds more. Up to here, each change finds a shared one.
+  /// A client with more filters than this gets an audience of its own when it adds more. Up to here, each change finds
+  /// a shared one.
   public var sharedFilters = 64
 
   public init() {}

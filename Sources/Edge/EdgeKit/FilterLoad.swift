@@ -23,7 +23,8 @@ extension Filter {
 
   /// About the memory that a cluster with 16 shards needs for a subscription to this filter.
   ///
-  /// Every shard keeps a filter with wildcards, with a node for each level. Only one shard keeps any other filter, as a whole.
+  /// Every shard keeps a filter with wildcards, with a node for each level. Only one shard keeps any other filter, as a
+  /// whole.
   public var weight: Int {
     guard hasWildcard else { return Self.leastWeight + 2 * bytes.count }
     let levels = 1 + bytes.withUnsafeBytes { $0.count(where: { $0 == UInt8(ascii: "/") }) }

@@ -1,9 +1,10 @@
 package import Core
 
-/// The number of levels of a filter with wildcards, and which of them are `+`. `a/+/b` and `c/+/d/#` have the same shape.
+/// The number of levels of a filter with wildcards, and which of them are `+`. `a/+/b` and `c/+/d/#` have the same
+/// shape.
 ///
-/// Of any number of filters with one shape, a topic can follow only one to each level. So the time for matching a message depends on the shapes
-/// that are subscribed, and not on the number of filters.
+/// Of any number of filters with one shape, a topic can follow only one to each level. So the time for matching a
+/// message depends on the shapes that are subscribed, and not on the number of filters.
 package struct FilterShape: Hashable {
   /// All shapes of this many levels together are few, so they are not counted.
   private static let freeLevels = 5
@@ -33,6 +34,8 @@ package struct FilterShape: Hashable {
 extension Problem {
   package static var tooManyShapes: Problem {
     Problem(
-      .badRequest, "Your filters with wildcards have too many different shapes. Use fewer levels, or put '+' at the same levels in all of them.")
+      .badRequest,
+      "Your filters with wildcards have too many different shapes. Use fewer levels, or put '+' at the same levels in all of them."
+    )
   }
 }

@@ -6,12 +6,18 @@ public import JSON
 extension MessageProperties {
   /// The names of W3C Trace Context and Baggage. They are also the names of their HTTP headers.
   public static var traceNames: [StaticString] { ["traceparent", "tracestate", "baggage"] }
-  /// MQTT subscribers get the fields of a message under these names, and rely on them. A grant is a secret of its client.
-  private static let reservedNames = Set(["event", "key", "close", "stored", "position", "sender", "grant"].map { Bytes("tidings-" + $0) })
+  /// MQTT subscribers get the fields of a message under these names, and rely on them. A grant is a secret of its
+  /// client.
+  private static let reservedNames = Set(
+    ["event", "key", "close", "stored", "position", "sender", "grant"].map { Bytes("tidings-" + $0) })
 
-  public static var tooMany: Problem { Problem(.badRequest, "A message can have at most \(maximumCount) properties. Put the rest into its data.") }
+  public static var tooMany: Problem {
+    Problem(.badRequest, "A message can have at most \(maximumCount) properties. Put the rest into its data.")
+  }
   public static var tooLarge: Problem {
-    Problem(.badRequest, "The properties of a message can have at most \(maximumSize) bytes in total. Put the rest into its data.")
+    Problem(
+      .badRequest,
+      "The properties of a message can have at most \(maximumSize) bytes in total. Put the rest into its data.")
   }
 
   /// Adds a pair that a client has sent.
@@ -20,27 +26,37 @@ extension MessageProperties {
   public mutating func add(_ name: Bytes, values: [Bytes]) throws(Problem) {
     guard pairs.count + values.count <= Self.maximumCount else { throw Self.tooMany }
     guard Self.isText(name), values.allSatisfy(Self.isText) else {
-      throw Problem(.badRequest, "The name and the value of a property must be UTF-8 text without control characters, such as line breaks.")
+      throw Problem(
+        .badRequest,
+        "The name and the value of a property must be UTF-8 text without control characters, such as line breaks.")
     }
-    guard !Self.reservedNames.contains(name) else { throw Problem(.badRequest, "The property '\(name.text)' is reserved. Use another name.") }
+    guard !Self.reservedNames.contains(name) else {
+      throw Problem(.badRequest, "The property '\(name.text)' is reserved. Use another name.")
+    }
     for value in values { pairs.append((name, value)) }
   }
 
-  /// MQTT clients may take other text for a malformed packet (section 1.5.4), and would fail on the message after each reconnect.
+  /// MQTT clients may take other text for a malformed packet (section 1.5.4), and would fail on the message after each
+  /// reconnect.
   private static func isText(_ bytes: Bytes) -> Bool {
     bytes.withUnsafeBytes { bytes in
       if bytes.allSatisfy({ $0 >= 0x20 && $0 < 0x7f }) { return true }
       guard let text = String(validating: bytes, as: UTF8.self) else { return false }
-      return !text.unicodeScalars.contains { $0.properties.generalCategory == .control || $0.properties.isNoncharacterCodePoint || $0 == "\u{feff}" }
+      return !text.unicodeScalars.contains {
+        $0.properties.generalCategory == .control || $0.properties.isNoncharacterCodePoint || $0 == "\u{feff}"
+      }
     }
   }
 
-  /// Adds what the message does not have itself. A trace context is taken as a whole, because its parts belong to one span.
+  /// Adds what the message does not have itself. A trace context is taken as a whole, because its parts belong to one
+  /// span.
   public mutating func add(defaults: MessageProperties) throws(Problem) {
     guard !defaults.isEmpty else { return }
     let own = Set(pairs.map(\.name))
     let hasTrace = self["traceparent"] != nil
-    for pair in defaults.pairs where !own.contains(pair.name) && !(hasTrace && Self.isTraceName(pair.name)) { try add(pair.name, pair.value) }
+    for pair in defaults.pairs where !own.contains(pair.name) && !(hasTrace && Self.isTraceName(pair.name)) {
+      try add(pair.name, pair.value)
+    }
     responseTopic = responseTopic ?? defaults.responseTopic
     correlationData = correlationData ?? defaults.correlationData
   }
@@ -49,8 +65,12 @@ extension MessageProperties {
   public func validate() throws(Problem) {
     guard size <= Self.maximumSize else { throw Self.tooLarge }
     guard let topic = responseTopic else { return }
-    if let error = topic.withUnsafeBytes(Topic.validationError) { throw Problem(.badRequest, "Invalid response topic: \(error.description).") }
-    guard Self.isText(topic) else { throw Problem(.badRequest, "The response topic contains a character that MQTT clients may refuse.") }
+    if let error = topic.withUnsafeBytes(Topic.validationError) {
+      throw Problem(.badRequest, "Invalid response topic: \(error.description).")
+    }
+    guard Self.isText(topic) else {
+      throw Problem(.badRequest, "The response topic contains a character that MQTT clients may refuse.")
+    }
   }
 
   private static func isTraceName(_ name: Bytes) -> Bool {
@@ -58,11 +78,15 @@ extension MessageProperties {
   }
 
   /// Instrumented HTTP clients add a trace context to every request, also to those that publish no message.
-  public var isOnlyTraceContext: Bool { responseTopic == nil && correlationData == nil && pairs.allSatisfy { Self.isTraceName($0.name) } }
+  public var isOnlyTraceContext: Bool {
+    responseTopic == nil && correlationData == nil && pairs.allSatisfy { Self.isTraceName($0.name) }
+  }
 
   /// The event type of a CloudEvent whose publisher has set no other; empty if there is none.
   public var cloudEventType: Bytes {
-    guard self["specversion"] != nil, let type = self["type"], type.withUnsafeBytes(EventType.problem) == nil else { return Bytes() }
+    guard self["specversion"] != nil, let type = self["type"], type.withUnsafeBytes(EventType.problem) == nil else {
+      return Bytes()
+    }
     return type
   }
 }

@@ -15,9 +15,11 @@ public struct NewMessage: ~Copyable {
   /// The shard stores the messages of one request together or not at all. Only the last one has a result.
   public var continuesRequest = false
   public var endsRequest = true
-  /// The user's limits do not refuse it, because they have admitted its request, or because it only ends something. It is charged all the same.
+  /// The user's limits do not refuse it, because they have admitted its request, or because it only ends something. It
+  /// is charged all the same.
   public var isAdmitted = false
-  /// A record that only notes a read needs no more than `subscribe`. One in which the node says that a producer has gone needs nothing.
+  /// A record that only notes a read needs no more than `subscribe`. One in which the node says that a producer has
+  /// gone needs nothing.
   public var grant: Permissions.Action? = .publish
   /// Whose key and current value it is, if not that of the client's present user.
   public var owner: Owner?
@@ -35,10 +37,12 @@ public struct NewMessage: ~Copyable {
 
   /// Calls `body` with a message of these parts.
   public static func with<Result>(
-    topic: Bytes, type: Bytes = Bytes(), contentType: Bytes = Bytes(), key: Bytes = Bytes(), properties: Bytes = Bytes(), payload: Bytes,
-    _ body: (inout NewMessage) -> Result
+    topic: Bytes, type: Bytes = Bytes(), contentType: Bytes = Bytes(), key: Bytes = Bytes(),
+    properties: Bytes = Bytes(), payload: Bytes, _ body: (inout NewMessage) -> Result
   ) -> Result {
-    func part(_ bytes: Bytes) -> UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: bytes.isEmpty ? nil : bytes.readPointer, count: bytes.count) }
+    func part(_ bytes: Bytes) -> UnsafeRawBufferPointer {
+      UnsafeRawBufferPointer(start: bytes.isEmpty ? nil : bytes.readPointer, count: bytes.count)
+    }
     var message = NewMessage(topic: part(topic), payload: part(payload))
     message.type = part(type)
     message.contentType = part(contentType)
@@ -59,14 +63,18 @@ public struct NewMessage: ~Copyable {
   }
 
   @inlinable @inline(always) public func encode(key: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
-    draft.encode(topic: topic, type: type, contentType: contentType, key: key, properties: properties, payload: payload, into: &buffer)
+    draft.encode(
+      topic: topic, type: type, contentType: contentType, key: key, properties: properties, payload: payload,
+      into: &buffer)
   }
 }
 
 extension Problem {
   /// Refuses an unstored message that asks for something which needs the log.
   public init(needsStorage subject: String) {
-    self.init(.badRequest, "\(subject) requires a stored message, but this one is marked as unstored, or its topic is listed in --unstored.")
+    self.init(
+      .badRequest,
+      "\(subject) requires a stored message, but this one is marked as unstored, or its topic is listed in --unstored.")
   }
 }
 

@@ -12,12 +12,16 @@ public protocol NodeControl: AnyObject {
   func metrics(then: @escaping (Bytes) -> Void)
   func summary(then: @escaping (NodeSummary) -> Void)
   /// Sends an encoded `ClusterQuestion`. Plug-ins use `ask(_:of:then:)`.
-  func ask(tag: UInt8, _ question: Bytes, of nodes: Set<String>?, then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void)
+  func ask(
+    tag: UInt8, _ question: Bytes, of nodes: Set<String>?,
+    then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void)
 
   /// The result is a JSON object. The command is then being carried out.
   func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void)
-  /// Waits until a broker can be stopped safely. `then` gets a line that says so, or the reason if that takes longer than `wait`.
-  func awaitMaintenance(within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void)
+  /// Waits until a broker can be stopped safely. `then` gets a line that says so, or the reason if that takes longer
+  /// than `wait`.
+  func awaitMaintenance(
+    within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void)
 
   /// Passes a new token to the client that has got this number from `expectToken`, on any event loop.
   func replaceToken(ofStream number: UInt64, by token: Bytes)
@@ -33,7 +37,8 @@ public protocol NodeControl: AnyObject {
 public protocol WebPoster: AnyObject {
   /// Why the URL is not valid; nil if it is.
   var urlProblem: String? { get }
-  /// `then` is called in a later turn, with nil if the status is 2xx. The request may arrive twice. No redirect is followed.
+  /// `then` is called in a later turn, with nil if the status is 2xx. The request may arrive twice. No redirect is
+  /// followed.
   func post(_ body: Bytes, headers: [(name: String, value: String)], then: @escaping (Problem?) -> Void)
   /// Releases the connection when the last post has ended.
   func close()
@@ -45,7 +50,8 @@ public enum AdminCommand: Sendable, Equatable {
   case drain
   /// End draining.
   case resume
-  /// Move everything to other nodes, and leave the cluster permanently. If shards would lose a replica, the operator must confirm that.
+  /// Move everything to other nodes, and leave the cluster permanently. If shards would lose a replica, the operator
+  /// must confirm that.
   case leave(isConfirmed: Bool)
 
   public var name: String {
@@ -109,7 +115,8 @@ public struct PluginReport: Sendable {
   public init() {}
 
   /// Adds a metric. Every event loop must add the same ones, in the same order.
-  public mutating func count(_ name: String, _ help: String, _ value: Int, label: (name: String, value: String)? = nil) {
+  public mutating func count(_ name: String, _ help: String, _ value: Int, label: (name: String, value: String)? = nil)
+  {
     counters.append(Counter(name: name, help: help, label: label, value: value))
   }
 }

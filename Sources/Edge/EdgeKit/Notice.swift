@@ -23,7 +23,9 @@ public struct Notice {
   /// The client no longer receives these topics or filters. Everything else continues.
   public static func revoked(_ topics: [Bytes]) -> Notice {
     Notice("revoked") { json in
-      json.array("topics") { json in for topic in Set(topics).sorted(by: { $0.precedes($1) }) { json.member(nil, text: topic) } }
+      json.array("topics") { json in
+        for topic in Set(topics).sorted(by: { $0.precedes($1) }) { json.member(nil, text: topic) }
+      }
     }
   }
 }

@@ -1,6 +1,7 @@
 public import Core
 
-/// One option of `tidings serve`. Its flag, its environment variable, its key in the configuration file and its help are all derived from this.
+/// One option of `tidings serve`. Its flag, its environment variable, its key in the configuration file and its help
+/// are all derived from this.
 public struct Option: Sendable {
   /// The type of the value. It also determines which JSON5 types are accepted in the file.
   public enum Kind: Sendable, Equatable {
@@ -27,8 +28,8 @@ public struct Option: Sendable {
   public let check: @Sendable (String) -> String?
 
   public init(
-    _ name: String, _ placeholder: String, _ kind: Kind, default defaultText: String, _ help: String, mustAgree: Bool = false,
-    check: @escaping @Sendable (String) -> String? = { _ in nil }
+    _ name: String, _ placeholder: String, _ kind: Kind, default defaultText: String, _ help: String,
+    mustAgree: Bool = false, check: @escaping @Sendable (String) -> String? = { _ in nil }
   ) {
     self.check = check
     self.mustAgree = mustAgree
@@ -40,7 +41,8 @@ public struct Option: Sendable {
   }
 }
 
-/// What the operator has set for the plug-ins. The node has parsed each value and checked its range. An option that is not set is nil.
+/// What the operator has set for the plug-ins. The node has parsed each value and checked its range. An option that is
+/// not set is nil.
 public struct OptionValues: Sendable {
   package var values: [String: any Sendable] = [:]
   package var openListeners: [ListenerProtocol] = []
@@ -61,7 +63,9 @@ public struct OptionValues: Sendable {
 
   private func value<Value>(_ option: Option) -> Value? {
     guard let stored = values[option.name] else { return nil }
-    guard let value = stored as? Value else { preconditionFailure("--\(option.name) is of the kind \(option.kind), which is no \(Value.self)") }
+    guard let value = stored as? Value else {
+      preconditionFailure("--\(option.name) is of the kind \(option.kind), which is no \(Value.self)")
+    }
     return value
   }
 }

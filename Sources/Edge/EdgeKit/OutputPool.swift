@@ -1,9 +1,10 @@
 package import Core
 
-/// The output queues of an event loop. A client has one only while it has something to send, so an idle client needs no memory for it, and a busy
-/// one allocates none.
+/// The output queues of an event loop. A client has one only while it has something to send, so an idle client needs no
+/// memory for it, and a busy one allocates none.
 package struct OutputPool: ~Copyable {
-  /// Memory for the next client that receives a page of old messages. New memory of this size would come from the kernel each time.
+  /// Memory for the next client that receives a page of old messages. New memory of this size would come from the
+  /// kernel each time.
   package var largeBuffer = ByteBuffer()
   /// What a client without a queue reads. It never changes.
   let empty = UnsafeMutablePointer<OutputQueue>.create()
@@ -32,7 +33,9 @@ package struct OutputPool: ~Copyable {
     queue.pointee.sent = 0
     queue.pointee.own.removeAll()
     if case let capacity = queue.pointee.own.capacity, capacity > OutputQueue.keptCapacity {
-      if capacity > largeBuffer.capacity, capacity <= OutputQueue.largestSpare { swap(&queue.pointee.own, &largeBuffer) }
+      if capacity > largeBuffer.capacity, capacity <= OutputQueue.largestSpare {
+        swap(&queue.pointee.own, &largeBuffer)
+      }
       queue.pointee.own = ByteBuffer()
     }
     spare.append(queue)

@@ -54,7 +54,8 @@ public struct OutputQueue: ~Copyable {
     return total
   }
 
-  /// The memory that no other client shares. A buffer of the size of the event loop's spare one counts only as far as it is used.
+  /// The memory that no other client shares. A buffer of the size of the event loop's spare one counts only as far as
+  /// it is used.
   package var ownBytes: Int {
     var total = own.capacity > Self.largestSpare ? own.capacity : own.count
     for segment in sharedSegments { if case .own(let bytes) = segment.owner { total += bytes.count } }

@@ -5,8 +5,10 @@ public import Feeds
 public struct Problem: Error {
   /// The numbers are those of HTTP. Other protocols choose the nearest code that they have.
   public enum Kind: UInt16, Sendable {
-    case badRequest = 400, unauthorized = 401, forbidden = 403, notFound = 404, methodNotAllowed = 405, notAcceptable = 406, requestTimeout = 408
-    case conflict = 409, gone = 410, preconditionFailed = 412, contentTooLarge = 413, unsupportedMediaType = 415, tooManyRequests = 429
+    case badRequest = 400, unauthorized = 401, forbidden = 403, notFound = 404, methodNotAllowed = 405, notAcceptable =
+      406, requestTimeout = 408
+    case conflict = 409, gone = 410, preconditionFailed = 412, contentTooLarge = 413, unsupportedMediaType = 415,
+      tooManyRequests = 429
     case internalError = 500, unavailable = 503, insufficientStorage = 507
   }
 
@@ -49,9 +51,12 @@ extension Problem {
           : "If-Match does not match the topic's newest offset, which is \(head). Read the topic and decide again.")
     case .topicClosed:
       self.init(.conflict, "This topic is closed and accepts no more messages. Publish to another topic.")
-    case .incomplete: self.init(.unavailable, "The request has not reached its shard completely. Nothing was stored. Send it again.")
+    case .incomplete:
+      self.init(.unavailable, "The request has not reached its shard completely. Nothing was stored. Send it again.")
     case .diskFull:
-      self.init(.insufficientStorage, "The disk is full. Nothing was stored. Publishing resumes automatically when there is free space.")
+      self.init(
+        .insufficientStorage,
+        "The disk is full. Nothing was stored. Publishing resumes automatically when there is free space.")
     case .memoryFull:
       self.init(
         .insufficientStorage,
@@ -60,12 +65,17 @@ extension Problem {
       )
     case .ownerFull:
       self.init(
-        .insufficientStorage, "Your stored messages have reached their limit. Nothing was stored. Wait until retention has removed some.")
+        .insufficientStorage,
+        "Your stored messages have reached their limit. Nothing was stored. Wait until retention has removed some.")
     case .journalFailed:
-      self.init(.unavailable, "This shard can no longer write to its disk. See the node's log, fix the disk, and restart the node.")
+      self.init(
+        .unavailable,
+        "This shard can no longer write to its disk. See the node's log, fix the disk, and restart the node.")
       retryAfterSeconds = nil
     case .damaged:
-      self.init(.internalError, "The requested messages are in a damaged part of the shard's log. See the node's log for details.")
+      self.init(
+        .internalError,
+        "The requested messages are in a damaged part of the shard's log. See the node's log for details.")
     case .invalid(let reason):
       self.init(.badRequest, "The request cannot be stored: \(reason). Nothing was changed.")
     case .overloaded:
@@ -75,16 +85,27 @@ extension Problem {
     case .notLeader, .electing:
       self.init(.unavailable, "The shard is electing a leader. Try again in a moment.")
     case .noQuorum:
-      self.init(.unavailable, "The shard has no majority of brokers, so it cannot store messages. Try again when more brokers are reachable.")
+      self.init(
+        .unavailable,
+        "The shard has no majority of brokers, so it cannot store messages. Try again when more brokers are reachable.")
     case .unknownOutcome, .retryTooLate:
       self.init(
-        .unavailable, "A broker or its disk failed or is too slow, so the outcome is unknown. Try again; publish with the same Idempotency-Key.")
+        .unavailable,
+        "A broker or its disk failed or is too slow, so the outcome is unknown. Try again; publish with the same Idempotency-Key."
+      )
     case .quotaExceeded:
-      self.init(.forbidden, "You have used your share of this shard, or the shard has no room for more. Delete what you no longer need.")
+      self.init(
+        .forbidden,
+        "You have used your share of this shard, or the shard has no room for more. Delete what you no longer need.")
     case .writeLimit:
-      self.init(.tooManyRequests, "You have used up your limit 'writes'. Nothing was changed. Try again later, or ask for a higher limit.")
+      self.init(
+        .tooManyRequests,
+        "You have used up your limit 'writes'. Nothing was changed. Try again later, or ask for a higher limit.")
     case .positionGone:
-      self.init(.gone, "The message at this position and all older ones have been removed. Omit before to start at the newest message.")
+      self.init(
+        .gone,
+        "The message at this position and all older ones have been removed. Omit before to start at the newest message."
+      )
     case .feature:
       self.init(.conflict, "The shard has refused the request.")
     }
@@ -115,7 +136,8 @@ extension ShardError {
   /// `refused` only if the message has certainly not been stored.
   public var outcome: PublishOutcome {
     switch self {
-    case .headMoved, .topicClosed, .incomplete, .diskFull, .overloaded, .tooManyReads, .notLeader, .electing, .noQuorum, .feature, .quotaExceeded:
+    case .headMoved, .topicClosed, .incomplete, .diskFull, .overloaded, .tooManyReads, .notLeader, .electing, .noQuorum,
+      .feature, .quotaExceeded:
       .refused
     case .invalid, .memoryFull, .ownerFull: .refused
     // A failed write may have reached the disk.

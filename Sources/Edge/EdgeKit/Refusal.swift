@@ -14,7 +14,8 @@ public enum RefusalReason: UInt8, CaseIterable, Sendable {
       switch problem.kind {
       case .unauthorized: .credentials
       case .forbidden: problem.cause == .quotaExceeded ? .limit : .forbidden
-      case .badRequest, .notFound, .methodNotAllowed, .notAcceptable, .requestTimeout, .gone, .unsupportedMediaType: .invalid
+      case .badRequest, .notFound, .methodNotAllowed, .notAcceptable, .requestTimeout, .gone, .unsupportedMediaType:
+        .invalid
       case .conflict, .preconditionFailed: .conflict
       case .contentTooLarge: .tooLarge
       case .tooManyRequests: .limit
@@ -44,8 +45,8 @@ public struct ClientDescription: Hashable, Sendable {
   /// `name` and `user` are for a client that does not have them yet.
   public init(_ client: Client, name: Bytes? = nil, user: String? = nil) {
     self.init(
-      name: name ?? client.session.status(of: client).name, user: user ?? client.access.identity.user, address: client.address,
-      transport: client.session.profile.transport.name)
+      name: name ?? client.session.status(of: client).name, user: user ?? client.access.identity.user,
+      address: client.address, transport: client.session.profile.transport.name)
   }
 }
 
@@ -54,8 +55,8 @@ extension ClientDescription: Coded {
 
   public func coded(by c: Coder) -> ClientDescription {
     ClientDescription(
-      name: Bytes(c.text(name, atMost: Self.nameBytes)), user: c.text(user, atMost: Self.nameBytes), address: c.value(address),
-      transport: c.text(transport, atMost: Self.nameBytes))
+      name: Bytes(c.text(name, atMost: Self.nameBytes)), user: c.text(user, atMost: Self.nameBytes),
+      address: c.value(address), transport: c.text(transport, atMost: Self.nameBytes))
   }
 }
 
@@ -78,7 +79,8 @@ public struct Refusal: Hashable, Sendable {
     self.topic = String(topic, cutAt: Self.topicBytes)
   }
 
-  /// A detail can quote a token or a device's secret that a client has sent in the wrong place, for example as a command.
+  /// A detail can quote a token or a device's secret that a client has sent in the wrong place, for example as a
+  /// command.
   private static func hidingCredentials(in detail: String) -> String {
     let quote = UInt8(ascii: "'")
     guard detail.utf8.contains(quote) else { return detail }
@@ -87,14 +89,17 @@ public struct Refusal: Hashable, Sendable {
     }.joined(separator: "'")
   }
 
-  /// The detail for the node's log, which more people read than the list of refusals. Invalid input can be anything, also a password, so it is not quoted.
+  /// The detail for the node's log, which more people read than the list of refusals. Invalid input can be anything,
+  /// also a password, so it is not quoted.
   public var detailForLog: String { reason == .invalid ? Self.hidingQuotes(in: detail) : detail }
 
-  /// Removes everything between the first and the last quotation mark, because the quoted input can contain such marks too.
+  /// Removes everything between the first and the last quotation mark, because the quoted input can contain such marks
+  /// too.
   fileprivate static func hidingQuotes(in detail: String) -> String {
     let text = Array(detail.utf8)
     let quote = UInt8(ascii: "'")
-    guard let first = text.indices.first(where: { text[$0] == quote && ($0 == 0 || text[$0 - 1] == UInt8(ascii: " ")) }) else {
+    guard let first = text.indices.first(where: { text[$0] == quote && ($0 == 0 || text[$0 - 1] == UInt8(ascii: " ")) })
+    else {
       return detail
     }
     let last = text[(first + 1)...].lastIndex(of: quote) ?? text.endIndex
@@ -114,14 +119,16 @@ extension Refusal: Coded {
 
   public func coded(by c: Coder) -> Refusal {
     Refusal(
-      c.choice(reason), c.text(detail, atMost: Self.detailBytes), topic: Bytes(c.text(topic, atMost: Self.topicBytes)), client: c.value(client))
+      c.choice(reason), c.text(detail, atMost: Self.detailBytes), topic: Bytes(c.text(topic, atMost: Self.topicBytes)),
+      client: c.value(client))
   }
 }
 
 extension String {
   /// The whole Unicode scalars within the first `limit` bytes.
   public init(_ text: String, cutAt limit: Int) {
-    guard var end = text.utf8.index(text.startIndex, offsetBy: limit, limitedBy: text.endIndex), end < text.endIndex else {
+    guard var end = text.utf8.index(text.startIndex, offsetBy: limit, limitedBy: text.endIndex), end < text.endIndex
+    else {
       self = text
       return
     }
@@ -136,13 +143,15 @@ extension String {
 }
 
 extension ClientCommands {
-  /// Records a refusal for administrators. The commands of the client record their own. A protocol calls this for what only it can refuse, such as
-  /// input that it cannot decode.
-  @inline(never) public func recordRefusal(_ reason: RefusalReason, _ detail: String, topic: Bytes = Bytes(), name: Bytes? = nil, user: String? = nil)
-  {
+  /// Records a refusal for administrators. The commands of the client record their own. A protocol calls this for what
+  /// only it can refuse, such as input that it cannot decode.
+  @inline(never) public func recordRefusal(
+    _ reason: RefusalReason, _ detail: String, topic: Bytes = Bytes(), name: Bytes? = nil, user: String? = nil
+  ) {
     let edge = context
     guard edge.refusals.admits(reason, of: key, at: edge.now) else { return }
-    // What a client sends before it has signed in can be its password in the wrong place, and nothing tells a password from other text.
+    // What a client sends before it has signed in can be its password in the wrong place, and nothing tells a password
+    // from other text.
     let mayHavePassword = edge.isAccessEnforced && !access.identity.isSignedIn
     let shown = mayHavePassword && reason == .invalid ? Refusal.hidingQuotes(in: detail) : detail
     var refusal = Refusal(reason, shown, topic: topic, client: ClientDescription(self, name: name, user: user))

@@ -1,7 +1,8 @@
 public import Core
 
-/// The recent refusals of one event loop. Equal ones share an entry, and a flood from one machine displaces only its own entries.
-/// They stay in memory: anybody can cause refusals without signing in, and operators need them while no shard has a leader.
+/// The recent refusals of one event loop. Equal ones share an entry, and a flood from one machine displaces only its
+/// own entries. They stay in memory: anybody can cause refusals without signing in, and operators need them while no
+/// shard has a leader.
 public final class RefusalLog {
   public struct Entry: Sendable {
     /// The last one.
@@ -63,12 +64,13 @@ public final class RefusalLog {
     lastNumber += 1
     let key = refusal.withoutPort
     let old = table[key]
-    table[key] = Entry(refusal, count: (old?.count ?? 0) + 1, firstTime: old?.firstTime ?? time, time: time, number: lastNumber)
+    table[key] = Entry(
+      refusal, count: (old?.count ?? 0) + 1, firstTime: old?.firstTime ?? time, time: time, number: lastNumber)
     if table.count >= Self.capacity { makeRoom() }
   }
 
-  /// The newest quarter stays, so that many old clients cannot hide the many clients behind one address. Of the others, the machines with the most
-  /// entries lose their oldest ones.
+  /// The newest quarter stays, so that many old clients cannot hide the many clients behind one address. Of the others,
+  /// the machines with the most entries lose their oldest ones.
   private func makeRoom() {
     let quarter = Self.capacity / 4
     let newestFirst = table.values.sorted { $0.number > $1.number }

@@ -4,11 +4,14 @@ public import Feeds
 
 /// A protocol, or the part of a feature that runs in the edge. One value serves all event loops of a node.
 public protocol Plugin: Sendable {
-  /// The protocols for which the node offers addresses. `install` says what serves their clients, see `Registry.listeners`.
+  /// The protocols for which the node offers addresses. `install` says what serves their clients, see
+  /// `Registry.listeners`.
   static var listeners: [ListenerProtocol] { get }
-  /// Its options of `tidings serve`, apart from the addresses. It reads them from the `OptionValues` with which it is created.
+  /// Its options of `tidings serve`, apart from the addresses. It reads them from the `OptionValues` with which it is
+  /// created.
   static var options: [Option] { get }
-  /// Creates what the plug-in needs on one event loop. The plug-ins that precede it in the node's list are installed already.
+  /// Creates what the plug-in needs on one event loop. The plug-ins that precede it in the node's list are installed
+  /// already.
   func install(in registry: Registry)
 }
 
@@ -17,7 +20,8 @@ extension Plugin {
   public static var options: [Option] { [] }
 }
 
-/// What the plug-ins of one event loop offer, and what they do in its turns. The edge runs it in the order of registration, and knows none of them.
+/// What the plug-ins of one event loop offer, and what they do in its turns. The edge runs it in the order of
+/// registration, and knows none of them.
 public final class Registry {
   /// Work that collects during a turn.
   public struct Batch {
@@ -53,7 +57,8 @@ public final class Registry {
   /// Called when `EdgeState.clusterSettings` have changed.
   public var settingsChanged: [() -> Void] = []
   public var reports: [(inout PluginReport) -> Void] = []
-  /// Get what a feature sends to its service, and the results of tickets that the service owns. They return false if it is not valid.
+  /// Get what a feature sends to its service, and the results of tickets that the service owns. They return false if it
+  /// is not valid.
   public var receive: [Ticket.Owner: (ShardReply) -> Bool] = [:]
   /// Whether a plug-in calls `NodeControl.share`. Until it does, clients that sign in wait.
   public var providesStoredAccess = false
@@ -82,7 +87,9 @@ public final class Registry {
   }
 
   public func service<Service: AnyObject>(_ type: Service.Type = Service.self) -> Service {
-    guard let service = services.lazy.compactMap({ $0 as? Service }).first else { preconditionFailure("install the plug-in of \(type) first") }
+    guard let service = services.lazy.compactMap({ $0 as? Service }).first else {
+      preconditionFailure("install the plug-in of \(type) first")
+    }
     return service
   }
 
@@ -113,7 +120,8 @@ public struct ListenerProtocol: Hashable, Sendable {
   /// The names of the options for its plain and its encrypted address.
   public let option: String
   public let tlsOption: String
-  /// Without its option, the node listens on this port of the loopback address, unless the port is taken. With nil, it does not listen then.
+  /// Without its option, the node listens on this port of the loopback address, unless the port is taken. With nil, it
+  /// does not listen then.
   public let defaultPort: UInt16?
   /// The names with which clients choose it on an encrypted connection (ALPN, RFC 7301). The first is preferred.
   public let applicationProtocols: [String]

@@ -18,7 +18,9 @@ public struct RemoteAddress: Hashable, Sendable {
     self.port = port
   }
 
-  package init(_ address: SocketAddress) { self.init(high: address.v6Bits.high, low: address.v6Bits.low, port: address.port) }
+  package init(_ address: SocketAddress) {
+    self.init(high: address.v6Bits.high, low: address.v6Bits.low, port: address.port)
+  }
 
   /// Parses an IPv4 or IPv6 address without brackets.
   public init?(host: String, port: UInt16 = 0) {
@@ -27,7 +29,9 @@ public struct RemoteAddress: Hashable, Sendable {
     self.init(address)
   }
 
-  private var socketAddress: SocketAddress? { high == 0 && low == 0 ? nil : .v6OrMappedV4(high: high, low: low, port: port) }
+  private var socketAddress: SocketAddress? {
+    high == 0 && low == 0 ? nil : .v6OrMappedV4(high: high, low: low, port: port)
+  }
 
   /// `192.0.2.7:51234` or `[2001:db8::1]:443`; only the host if the port is not known.
   public var text: String? { port == 0 ? host : socketAddress?.description }
@@ -45,7 +49,9 @@ public struct RemoteAddress: Hashable, Sendable {
 extension RemoteAddress: Coded {
   public static let blanks = [RemoteAddress.unknown]
 
-  public func coded(by c: Coder) -> RemoteAddress { RemoteAddress(high: c.number(high), low: c.number(low), port: c.number(port)) }
+  public func coded(by c: Coder) -> RemoteAddress {
+    RemoteAddress(high: c.number(high), low: c.number(low), port: c.number(port))
+  }
 }
 
 /// An IP address, or a range of them such as `10.0.0.0/8`.
@@ -57,7 +63,8 @@ public struct AddressRange: Sendable {
   public init?(_ text: String) {
     let parts = text.split(separator: "/", maxSplits: 1, omittingEmptySubsequences: false)
     let bits = text.contains(":") ? 128 : 32
-    guard let address = RemoteAddress(host: String(parts[0])), let length = parts.count == 2 ? Int(parts[1]) : bits, (0...bits).contains(length)
+    guard let address = RemoteAddress(host: String(parts[0])), let length = parts.count == 2 ? Int(parts[1]) : bits,
+      (0...bits).contains(length)
     else { return nil }
     self.address = address
     self.length = 128 - bits + length

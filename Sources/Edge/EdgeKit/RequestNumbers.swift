@@ -1,9 +1,10 @@
 public import Core
 
-/// Numbers the requests of an event loop, so that a reply reaches the connection that sent the request, and never a later one in its slot.
+/// Numbers the requests of an event loop, so that a reply reaches the connection that sent the request, and never a
+/// later one in its slot.
 ///
-/// A ticket has the connection's slot and the last 32 bits of the number. The number is complete again once the reply arrives, because no request
-/// stays unanswered while four billion others are sent.
+/// A ticket has the connection's slot and the last 32 bits of the number. The number is complete again once the reply
+/// arrives, because no request stays unanswered while four billion others are sent.
 public struct RequestNumbers {
   package private(set) var last: UInt64 = 0
 
@@ -24,7 +25,8 @@ public struct RequestNumbers {
 }
 
 extension Queue {
-  /// Finds a request in a queue that is in the order in which the requests were numbered. Most replies belong to the first one.
+  /// Finds a request in a queue that is in the order in which the requests were numbered. Most replies belong to the
+  /// first one.
   @inlinable @inline(__always) public func index(ofRequest number: UInt32, _ numberOf: (Element) -> UInt32) -> Int? {
     guard !isEmpty else { return nil }
     let first = numberOf(self[0])

@@ -3,15 +3,16 @@ internal import Synchronization
 
 /// The rules and stored lists of a node, which change for all its event loops at the same moment.
 ///
-/// Each loop works with a copy, and compares `changeCount` before it handles input. A message to each loop would not be enough: a client that one
-/// loop has disconnected could sign in at another before that one has read its messages.
-/// On a busy machine, that happened in 3% of the attempts.
+/// Each loop works with a copy, and compares `changeCount` before it handles input. A message to each loop would not be
+/// enough: a client that one loop has disconnected could sign in at another before that one has read its messages. On a
+/// busy machine, that happened in 3% of the attempts.
 public final class SharedAccess: Sendable {
   package struct State {
     package var control: AccessControl?
     /// Nil until a plug-in has provided the lists.
     package var stored: StoredAccess?
-    /// `newest` counts the changes that can take something away from a client. `ofFiles` is the last of them that came from the files.
+    /// `newest` counts the changes that can take something away from a client. `ofFiles` is the last of them that came
+    /// from the files.
     package var version = (newest: 0, ofFiles: 0)
   }
 

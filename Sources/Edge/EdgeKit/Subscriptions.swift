@@ -8,8 +8,8 @@ public typealias SubscriptionCursor = LogReader.SubscriptionCursor
 public protocol Subscriber: AnyObject {
   /// Memory for the edge. It is here, so that clients of other protocols need none.
   var subscriptionMemory: CompactCursors { get set }
-  /// Whether each subscription keeps its name, and ends when its topics are closed. Otherwise the subscriptions are a set of filters, and a name only
-  /// identifies `started`.
+  /// Whether each subscription keeps its name, and ends when its topics are closed. Otherwise the subscriptions are a
+  /// set of filters, and a name only identifies `started`.
   var namesSubscriptions: Bool { get }
   /// The shared stream that the client can join with its current subscriptions, or `individual`.
   var format: EventFormat { get }
@@ -32,7 +32,8 @@ public protocol SubscriptionCommands {
   var currentCursors: [SubscriptionCursor] { get }
 
   /// Subscribes to all filters of the query, or to none.
-  func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?) -> SubscriptionRefusal?
+  func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?)
+    -> SubscriptionRefusal?
   /// Returns why `subscribe` would refuse these filters now, or nil.
   func refusal(of filters: [Filter], as name: String, hasStoredCursor: Bool) -> SubscriptionRefusal?
 
@@ -87,15 +88,21 @@ public enum ReadingState {
   case shared
 }
 
-/// The subscriptions of a client. Most idle clients have one, in one shard, whose offset their audience knows. That needs no memory of its own.
+/// The subscriptions of a client. Most idle clients have one, in one shard, whose offset their audience knows. That
+/// needs no memory of its own.
 public enum CompactCursors {
   case single(id: String, filters: [Filter], start: Offset)
   case list([SubscriptionCursor])
 
   public init(_ cursors: [SubscriptionCursor] = []) {
     // Only `reduced(for:)` removes the cursors of the shards.
-    let isSingle = cursors.count == 1 && cursors[0].shardCursors.isEmpty && cursors[0].startOffsets.count == 1 && !cursors[0].wantsNewest
-    self = isSingle ? .single(id: cursors[0].subscriptionID, filters: cursors[0].filters, start: cursors[0].startOffsets[0]) : .list(cursors)
+    let isSingle =
+      cursors.count == 1 && cursors[0].shardCursors.isEmpty && cursors[0].startOffsets.count == 1
+      && !cursors[0].wantsNewest
+    self =
+      isSingle
+      ? .single(id: cursors[0].subscriptionID, filters: cursors[0].filters, start: cursors[0].startOffsets[0])
+      : .list(cursors)
   }
 
   package var all: [SubscriptionCursor] {

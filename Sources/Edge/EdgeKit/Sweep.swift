@@ -1,6 +1,7 @@
 public import Core
 
-/// Divides a visit of all clients into steps. Thousands of clients take many milliseconds, and messages must not wait for so long.
+/// Divides a visit of all clients into steps. Thousands of clients take many milliseconds, and messages must not wait
+/// for so long.
 public struct Sweep {
   /// The number of clients in a step, unless that would need more than `maximumSteps`.
   public static let stepSize = 64

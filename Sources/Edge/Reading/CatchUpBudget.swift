@@ -1,6 +1,7 @@
 public import Core
 
-/// How many bytes of old messages an event loop delivers in one turn, to all its clients together. Live messages wait for that long.
+/// How many bytes of old messages an event loop delivers in one turn, to all its clients together. Live messages wait
+/// for that long.
 public struct CatchUpBudget {
   /// For this long after a live message, more are expected, and a turn delivers only a part of a page.
   static let liveFor = TimeSpan.seconds(1)

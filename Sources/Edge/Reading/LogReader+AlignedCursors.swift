@@ -38,7 +38,9 @@ extension LogReader {
 
   /// The cursors of all subscriptions in `shard`.
   public final func shardCursors(in shard: ShardID) -> [(cursorIndex: Int, shardIndex: Int)] {
-    cursors.indices.compactMap { cursorIndex in cursors[cursorIndex].shardCursors.firstIndex { $0.shard == shard }.map { (cursorIndex, $0) } }
+    cursors.indices.compactMap { cursorIndex in
+      cursors[cursorIndex].shardCursors.firstIndex { $0.shard == shard }.map { (cursorIndex, $0) }
+    }
   }
 
   func isResolved(in shard: ShardID) -> Bool {
@@ -48,7 +50,8 @@ extension LogReader {
   /// Returns the least advanced cursors in `shard` whose offset is known.
   func leastAdvancedCursors(in shard: ShardID) -> AlignedCursors? {
     var aligned: AlignedCursors?
-    for (cursorIndex, shardIndex) in shardCursors(in: shard) where cursors[cursorIndex].shardCursors[shardIndex].phase == .ready {
+    for (cursorIndex, shardIndex) in shardCursors(in: shard)
+    where cursors[cursorIndex].shardCursors[shardIndex].phase == .ready {
       let offset = cursors[cursorIndex].shardCursors[shardIndex].offset
       guard let current = aligned else {
         aligned = AlignedCursors(shard: shard, cursorIndex: cursorIndex, shardIndex: shardIndex)
@@ -66,7 +69,9 @@ extension LogReader {
     return aligned
   }
 
-  public final func offset(of aligned: AlignedCursors) -> Offset { cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].offset }
+  public final func offset(of aligned: AlignedCursors) -> Offset {
+    cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].offset
+  }
 
   public final func move(_ aligned: AlignedCursors, to offset: Offset) {
     cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].offset = offset
@@ -81,13 +86,17 @@ extension LogReader {
   /// The filters of these cursors for their shard, without duplicates, and without those of the index.
   func filters(of aligned: AlignedCursors) -> [Filter] {
     let first = cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].filters
-    return aligned.others.isEmpty ? first : (first + aligned.others.flatMap { cursors[$0.cursorIndex].shardCursors[$0.shardIndex].filters }).distinct
+    return aligned.others.isEmpty
+      ? first
+      : (first + aligned.others.flatMap { cursors[$0.cursorIndex].shardCursors[$0.shardIndex].filters }).distinct
   }
 
   /// Whether another subscription has already delivered the record, or will deliver it when it gets there.
   func isDeliveredByOthers(_ record: RecordView, _ aligned: AlignedCursors) -> Bool {
     for (cursorIndex, shardIndex) in shardCursors(in: aligned.shard) where !aligned.contains(cursorIndex) {
-      guard record.offset > cursors[cursorIndex].startOffsets[shardIndex], cursors[cursorIndex].isAnnounced else { continue }
+      guard record.offset > cursors[cursorIndex].startOffsets[shardIndex], cursors[cursorIndex].isAnnounced else {
+        continue
+      }
       if cursors[cursorIndex].index?.includes(record, aligned.shard) == true { return true }
       let topic = record.topic
       if cursors[cursorIndex].shardCursors[shardIndex].filters.contains(where: { $0.matches(topic) }) { return true }
@@ -101,18 +110,23 @@ extension LogReader {
     // The start must be known, and no other cursor may be behind it in any of its shards.
     var least = leastOffsets
     for cursor in cursors { for part in cursor.shardCursors where part.phase != .ready { least[part.shard] = nil } }
-    var ready = cursors.indices.filter { !cursors[$0].isAnnounced && cursors[$0].shardCursors.allSatisfy { $0.offset == least[$0.shard] } }
+    var ready = cursors.indices.filter {
+      !cursors[$0].isAnnounced && cursors[$0].shardCursors.allSatisfy { $0.offset == least[$0.shard] }
+    }
     if ready.isEmpty, let first = firstOfCrossed() { ready = [first] }
     for index in ready { cursors[index].isAnnounced = true }
     return ready
   }
 
-  /// New subscriptions wait for each other if each is behind another one in some shard. Returns the one that goes first, or nil if they do not.
+  /// New subscriptions wait for each other if each is behind another one in some shard. Returns the one that goes
+  /// first, or nil if they do not.
   private func firstOfCrossed() -> Int? {
     guard isResolved else { return nil }
     var first: Int?
     for shard in Set(cursors.lazy.filter { !$0.isAnnounced }.flatMap { $0.shardCursors.map(\.shard) }) {
-      guard let blocker = leastAdvancedCursors(in: shard)?.first(where: { !cursors[$0.cursorIndex].isAnnounced }) else { return nil }
+      guard let blocker = leastAdvancedCursors(in: shard)?.first(where: { !cursors[$0.cursorIndex].isAnnounced }) else {
+        return nil
+      }
       first = min(first ?? .max, blocker.cursorIndex)
     }
     return first

@@ -49,10 +49,13 @@ extension LogReader {
     }
   }
 
-  /// Merges what was pushed for the first cursor, as long as several shards have something. It reads nothing, so it delays no other cursor.
+  /// Merges what was pushed for the first cursor, as long as several shards have something. It reads nothing, so it
+  /// delays no other cursor.
   func deliverPushesInOrder(_ client: any ReaderClient) {
     while true {
-      let readable = cursors[0].shardCursors.indices.filter { if case .deliverPushes = nextStep(aligned($0), client) { true } else { false } }
+      let readable = cursors[0].shardCursors.indices.filter {
+        if case .deliverPushes = nextStep(aligned($0), client) { true } else { false }
+      }
       guard readable.count > 1, deliverMerged(readable, client) else { return }
     }
   }
@@ -78,9 +81,15 @@ extension LogReader {
       }
     }
     let end = merge.forEach { shard, record in
-      guard !client.isFull, let index = readable.first(where: { cursors[0].shardCursors[$0].shard == shard }) else { return false }
+      guard !client.isFull, let index = readable.first(where: { cursors[0].shardCursors[$0].shard == shard }) else {
+        return false
+      }
       let aligned = aligned(index)
-      if isWanted(record, shard, cursors[0].shardCursors[index].filters, cursors[0].index, client), !deliver(record, aligned, client) { return false }
+      if isWanted(record, shard, cursors[0].shardCursors[index].filters, cursors[0].index, client),
+        !deliver(record, aligned, client)
+      {
+        return false
+      }
       move(aligned, to: record.offset)
       return true
     }
@@ -94,7 +103,9 @@ extension LogReader {
   /// Whether less than half of `size` is left of the shard's page, and the shard has more messages.
   private func endsSoon(_ index: Int, _ size: Int) -> Bool {
     let cursor = cursors[0].shardCursors[index]
-    guard let page = cursor.heldPage, page.upTo < page.committed, cursor.offset >= cursors[0].startOffsets[index] else { return false }
+    guard let page = cursor.heldPage, page.upTo < page.committed, cursor.offset >= cursors[0].startOffsets[index] else {
+      return false
+    }
     return page.pieces.reduce(0) { $0 + $1.count } < size / 2
   }
 }

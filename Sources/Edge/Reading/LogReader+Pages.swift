@@ -22,7 +22,8 @@ extension LogReader {
         cursors[cursorIndex].foreignCursor = nil
         client.report(
           SubscriptionGap(
-            reason: .foreign, from: foreign, to: text(of: cursorIndex, client), subscription: cursors[cursorIndex].subscriptionID))
+            reason: .foreign, from: foreign, to: text(of: cursorIndex, client),
+            subscription: cursors[cursorIndex].subscriptionID))
       }
       if mustHold(page, for: start, cursorIndex, shardIndex) { return client.continueReading() }
     } else if let gap = page.gap {
@@ -42,9 +43,12 @@ extension LogReader {
     deliver(page, aligned, client)
   }
 
-  /// Delivers about `limit` bytes from the start of a page, and removes them from it. The reader still waits for the rest. Returns false, and delivers
-  /// nothing, if the page must be passed to `receive`: it is small enough, or cannot be divided for this client.
-  public final func receivePart(of page: inout ReadReply.Page, limit: Int, forRead number: UInt32, _ client: any ReaderClient) -> Bool {
+  /// Delivers about `limit` bytes from the start of a page, and removes them from it. The reader still waits for the
+  /// rest. Returns false, and delivers nothing, if the page must be passed to `receive`: it is small enough, or cannot
+  /// be divided for this client.
+  public final func receivePart(
+    of page: inout ReadReply.Page, limit: Int, forRead number: UInt32, _ client: any ReaderClient
+  ) -> Bool {
     guard let (_, aligned, isProbe) = pendingReads.first(where: { $0.number == number }), !isProbe, cursors.count == 1,
       !mergesShards,
       isResolved, page.gap == nil, !page.isCurrentValues, page.byteCount > limit
@@ -73,7 +77,8 @@ extension LogReader {
     let offset = cursors[cursorIndex].shardCursors[shardIndex].startOffset(with: page)
     cursors[cursorIndex].shardCursors[shardIndex].phase = .ready
     cursors[cursorIndex].shardCursors[shardIndex].offset = offset
-    // The last messages of each topic are not a contiguous range. Another subscription may want the messages in between.
+    // The last messages of each topic are not a contiguous range. Another subscription may want the messages in
+    // between.
     if case .last = start {
       cursors[cursorIndex].startOffsets[shardIndex] = page.upTo
     } else {
@@ -95,17 +100,18 @@ extension LogReader {
     }
   }
 
-  /// Delivers a page that was held back. The page belongs to one subscription alone; others at the same offset read on after it, and
-  /// deliver what they want themselves.
+  /// Delivers a page that was held back. The page belongs to one subscription alone; others at the same offset read on
+  /// after it, and deliver what they want themselves.
   final func deliverHeldPage(_ cursorIndex: Int, _ shardIndex: Int, upTo ceiling: Offset?, _ client: any ReaderClient) {
     guard let page = cursors[cursorIndex].shardCursors[shardIndex].heldPage else { return }
     cursors[cursorIndex].shardCursors[shardIndex].heldPage = nil
     let shard = cursors[cursorIndex].shardCursors[shardIndex].shard
-    deliver(page, AlignedCursors(shard: shard, cursorIndex: cursorIndex, shardIndex: shardIndex, ceiling: ceiling), client)
+    deliver(
+      page, AlignedCursors(shard: shard, cursorIndex: cursorIndex, shardIndex: shardIndex, ceiling: ceiling), client)
   }
 
-  /// Delivers a page up to the limit of the cursors, and continues if the client accepted all of it. An MQTT client whose receive
-  /// window is full continues with its next acknowledgement.
+  /// Delivers a page up to the limit of the cursors, and continues if the client accepted all of it. An MQTT client
+  /// whose receive window is full continues with its next acknowledgement.
   private func deliver(_ page: ReadReply.Page, _ aligned: AlignedCursors, _ client: any ReaderClient) {
     let isDelivered = deliverRecords(of: page, aligned, client)
     setAtEnd(aligned, page.upTo >= page.committed && offset(of: aligned) >= page.upTo)
@@ -137,14 +143,17 @@ extension LogReader {
   private func report(_ gap: ReadGap, _ aligned: AlignedCursors, _ client: any ReaderClient) {
     let subscriptions = ([aligned.cursorIndex] + aligned.others.map(\.cursorIndex)).flatMap { at in
       let indexed = cursors[at].index?.subscriptions(in: aligned.shard) ?? []
-      let all = indexed.isEmpty ? [(name: cursors[at].subscriptionID, shards: cursors[at].shardCursors.map(\.shard))] : indexed
+      let all =
+        indexed.isEmpty ? [(name: cursors[at].subscriptionID, shards: cursors[at].shardCursors.map(\.shard))] : indexed
       let position = cursor(of: at, in: client.cluster)
       return all.map { (name: $0.name, positions: $0.shards.map { Position($0, position[$0]) }) }
     }
     move(aligned, to: gap.to)
     for (name, positions) in subscriptions {
       let from = Cursor(cluster: client.cluster, positions: positions)
-      let to = Cursor(cluster: client.cluster, positions: positions.map { $0.shard == aligned.shard ? Position($0.shard, gap.to) : $0 })
+      let to = Cursor(
+        cluster: client.cluster,
+        positions: positions.map { $0.shard == aligned.shard ? Position($0.shard, gap.to) : $0 })
       client.report(
         SubscriptionGap(
           reason: SubscriptionGap.Reason(gap.reason), from: from.description, to: to.description,
@@ -152,7 +161,9 @@ extension LogReader {
     }
   }
 
-  private func text(of cursorIndex: Int, _ client: any ReaderClient) -> String { cursor(of: cursorIndex, in: client.cluster).description }
+  private func text(of cursorIndex: Int, _ client: any ReaderClient) -> String {
+    cursor(of: cursorIndex, in: client.cluster).description
+  }
 
   /// The position of one subscription.
   public final func cursor(of cursorIndex: Int, in cluster: ClusterID) -> Cursor {

@@ -5,7 +5,8 @@ internal import Feeds
 extension LogReader {
   /// The position up to which current values were delivered; nil if none remain.
   public final var valuesPosition: Position? {
-    cursors.first?.shardCursors.lazy.compactMap { cursor in cursor.values.map { Position(cursor.shard, $0.after) } }.first
+    cursors.first?.shardCursors.lazy.compactMap { cursor in cursor.values.map { Position(cursor.shard, $0.after) } }
+      .first
   }
 
   final func receiveValues(_ page: ReadReply.Page, _ cursorIndex: Int, _ shardIndex: Int, _ client: any ReaderClient) {
@@ -15,7 +16,8 @@ extension LogReader {
     values.pieces = page.pieces
     values.hasMore = page.hasMoreValues
     cursors[cursorIndex].shardCursors[shardIndex].values = page.pieces.isEmpty ? nil : values
-    cursors[cursorIndex].shardCursors[shardIndex].isAtEnd = cursors[cursorIndex].shardCursors[shardIndex].offset == page.committed
+    cursors[cursorIndex].shardCursors[shardIndex].isAtEnd =
+      cursors[cursorIndex].shardCursors[shardIndex].offset == page.committed
     client.continueReading()
   }
 

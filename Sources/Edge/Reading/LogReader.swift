@@ -35,7 +35,8 @@ open class LogReader {
   }
 
   public final var cursors: [SubscriptionCursor]
-  /// Whether the reader uses the feeds. A single response does not, so that a client that has published reads its own message.
+  /// Whether the reader uses the feeds. A single response does not, so that a client that has published reads its own
+  /// message.
   public final var followsFeeds = false
   /// Whether every shard pushes all messages that the client wants. Set it before `advance`.
   public final var isFeedLive = false
@@ -64,7 +65,9 @@ open class LogReader {
   /// The reader's cursor for `shards`. If several subscriptions share a shard, the least advanced one counts, so that
   /// nothing is skipped.
   public final func offsets(of shards: [ShardID]) -> [Offset] {
-    if cursors.count == 1, cursors[0].shardCursors.count == shards.count { return cursors[0].shardCursors.map(\.offset) }
+    if cursors.count == 1, cursors[0].shardCursors.count == shards.count {
+      return cursors[0].shardCursors.map(\.offset)
+    }
     let least = leastOffsets
     return shards.map { least[$0] ?? .zero }
   }
@@ -73,8 +76,8 @@ open class LogReader {
     Dictionary(cursors.lazy.flatMap(\.shardCursors).map { ($0.shard, $0.offset) }, uniquingKeysWith: min)
   }
 
-  /// Whether the messages of all shards are merged into the order in which they were published. Clients with several subscriptions
-  /// receive one shard after the other instead, because each subscription has its own position.
+  /// Whether the messages of all shards are merged into the order in which they were published. Clients with several
+  /// subscriptions receive one shard after the other instead, because each subscription has its own position.
   final var mergesShards: Bool {
     cursors.count == 1 && cursors[0].shardCursors.count > 1 && (cursors[0].isAnnounced || !hasSubscriptions)
   }
@@ -82,12 +85,16 @@ open class LogReader {
   /// The size of the pages that were read and not delivered completely.
   public final var heldBytes: Int {
     cursors.reduce(0) { sum, cursor in
-      cursor.shardCursors.reduce(sum) { $0 + ($1.heldPage?.byteCount ?? 0) + ($1.values?.pieces.reduce(0) { $0 + $1.count } ?? 0) }
+      cursor.shardCursors.reduce(sum) {
+        $0 + ($1.heldPage?.byteCount ?? 0) + ($1.values?.pieces.reduce(0) { $0 + $1.count } ?? 0)
+      }
     }
   }
 
   /// Removes the pages that can be read again, while the client accepts nothing.
-  public final func dropPages() { for index in cursors.indices where pendingReads.isEmpty { cursors[index].dropPages() } }
+  public final func dropPages() {
+    for index in cursors.indices where pendingReads.isEmpty { cursors[index].dropPages() }
+  }
 
   /// What the subscriptions want of a topic.
   public enum Interest { case nothing, newest, everything }
@@ -96,7 +103,9 @@ open class LogReader {
   public final func interest(in topic: UnsafeRawBufferPointer, onlyAnnounced: Bool = false) -> Interest {
     var found = Interest.nothing
     for cursor in cursors where cursor.isAnnounced || !onlyAnnounced {
-      guard cursor.index?.matches(topic) == true || cursor.filters.contains(where: { $0.matches(topic) }) else { continue }
+      guard cursor.index?.matches(topic) == true || cursor.filters.contains(where: { $0.matches(topic) }) else {
+        continue
+      }
       guard cursor.wantsNewest else { return .everything }
       found = .newest
     }
@@ -105,11 +114,15 @@ open class LogReader {
 
   /// Increases with every message.
   public final var progress: UInt64 {
-    cursors.reduce(0) { sum, cursor in cursor.shardCursors.reduce(sum) { $0 &+ $1.offset.value &+ ($1.values?.after.value ?? 0) } }
+    cursors.reduce(0) { sum, cursor in
+      cursor.shardCursors.reduce(sum) { $0 &+ $1.offset.value &+ ($1.values?.after.value ?? 0) }
+    }
   }
 
   /// Whether the offset in every shard is known.
-  public final var isResolved: Bool { cursors.allSatisfy { cursor in cursor.shardCursors.allSatisfy { $0.phase == .ready } } }
+  public final var isResolved: Bool {
+    cursors.allSatisfy { cursor in cursor.shardCursors.allSatisfy { $0.phase == .ready } }
+  }
 
   /// Whether no shard needs a read to find out its start.
   final var hasKnownStarts: Bool {
@@ -122,8 +135,8 @@ open class LogReader {
 
   // MARK: Advancing
 
-  /// Advances as far as possible without waiting: through recent pushes, up to a read, or to the end. Call it whenever the client has
-  /// space, or something that the reader waited for has happened.
+  /// Advances as far as possible without waiting: through recent pushes, up to a read, or to the end. Call it whenever
+  /// the client has space, or something that the reader waited for has happened.
   public final func advance(for client: any ReaderClient) -> Outcome {
     guard pendingReads.isEmpty, !client.isFull, !requestNextStart(client) else { return .waiting }
     // A client must not get a cursor before it has all current values.
@@ -146,7 +159,9 @@ open class LogReader {
   private func requestNextStart(_ client: any ReaderClient) -> Bool {
     for cursorIndex in cursors.indices {
       for shardIndex in cursors[cursorIndex].shardCursors.indices {
-        guard case .start(let start) = cursors[cursorIndex].shardCursors[shardIndex].phase, start != .earliest || hasSubscriptions else { continue }
+        guard case .start(let start) = cursors[cursorIndex].shardCursors[shardIndex].phase,
+          start != .earliest || hasSubscriptions
+        else { continue }
         let shard = cursors[cursorIndex].shardCursors[shardIndex].shard
         request(AlignedCursors(shard: shard, cursorIndex: cursorIndex, shardIndex: shardIndex), start, client)
         return true
@@ -156,13 +171,16 @@ open class LogReader {
   }
 
   final func request(
-    _ aligned: AlignedCursors, _ start: ReadStart, isProbe: Bool = false, maximumBytes: Int? = nil, _ client: any ReaderClient
+    _ aligned: AlignedCursors, _ start: ReadStart, isProbe: Bool = false, maximumBytes: Int? = nil,
+    _ client: any ReaderClient
   ) {
     var filters = filters(of: aligned)
-    if let index = cursors[aligned.cursorIndex].index, !aligned.isReadWithoutIndex { filters += index.filters(in: aligned.shard) }
+    if let index = cursors[aligned.cursorIndex].index, !aligned.isReadWithoutIndex {
+      filters += index.filters(in: aligned.shard)
+    }
     let read = Read(
-      shard: aligned.shard, start: start, filters: filters, maximumBytes: maximumBytes ?? client.readingLimits.pageBytes,
-      isProbe: isProbe)
+      shard: aligned.shard, start: start, filters: filters,
+      maximumBytes: maximumBytes ?? client.readingLimits.pageBytes, isProbe: isProbe)
     pendingReads.append((client.send(read), aligned, isProbe))
   }
 
@@ -188,7 +206,8 @@ open class LogReader {
       let progress =
         hasSubscriptions
         ? advance(in: shards[index], client)
-        : advance(AlignedCursors(shard: cursors[0].shardCursors[index].shard, cursorIndex: 0, shardIndex: index), client)
+        : advance(
+          AlignedCursors(shard: cursors[0].shardCursors[index].shard, cursorIndex: 0, shardIndex: index), client)
       switch progress {
       case .atEnd: break
       case .waiting: hasArrived = false
@@ -212,9 +231,13 @@ open class LogReader {
         cursors[cursorIndex].shardCursors[shardIndex].offset = end
         cursors[cursorIndex].shardCursors[shardIndex].phase = .ready
         cursors[cursorIndex].startOffsets[shardIndex] = end
-      } else if current.phase == .ready, current.offset > end, !current.isAtEnd, leastAdvancedCursors(in: shard)?.contains(cursorIndex) == false {
+      } else if current.phase == .ready, current.offset > end, !current.isAtEnd,
+        leastAdvancedCursors(in: shard)?.contains(cursorIndex) == false
+      {
         // This cursor is ahead of the feed and might never be read. Only the shard knows whether its offset exists.
-        request(AlignedCursors(shard: shard, cursorIndex: cursorIndex, shardIndex: shardIndex), .after(current.offset), isProbe: true, client)
+        request(
+          AlignedCursors(shard: shard, cursorIndex: cursorIndex, shardIndex: shardIndex), .after(current.offset),
+          isProbe: true, client)
         return .stopped
       }
     }
@@ -271,13 +294,17 @@ open class LogReader {
 
   /// Decides what to do next, and moves the cursors past what contains no messages.
   final func nextStep(_ aligned: AlignedCursors, _ client: any ReaderClient) -> NextStep {
-    if let (cursorIndex, shardIndex) = aligned.first(where: { cursors[$0.cursorIndex].shardCursors[$0.shardIndex].values != nil }) {
+    if let (cursorIndex, shardIndex) = aligned.first(where: {
+      cursors[$0.cursorIndex].shardCursors[$0.shardIndex].values != nil
+    }) {
       return .deliverValues(cursorIndex: cursorIndex, shardIndex: shardIndex)
     }
-    if let (cursorIndex, shardIndex) = aligned.first(where: { cursors[$0.cursorIndex].shardCursors[$0.shardIndex].heldPage != nil }),
-      let page = cursors[cursorIndex].shardCursors[shardIndex].heldPage
-    {
-      guard page.pieces.allSatisfy(\.isEmpty) else { return .deliverPage(cursorIndex: cursorIndex, shardIndex: shardIndex) }
+    if let (cursorIndex, shardIndex) = aligned.first(where: {
+      cursors[$0.cursorIndex].shardCursors[$0.shardIndex].heldPage != nil
+    }), let page = cursors[cursorIndex].shardCursors[shardIndex].heldPage {
+      guard page.pieces.allSatisfy(\.isEmpty) else {
+        return .deliverPage(cursorIndex: cursorIndex, shardIndex: shardIndex)
+      }
       cursors[cursorIndex].shardCursors[shardIndex].finishPage()
     }
     let current = cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex]
@@ -296,9 +323,13 @@ open class LogReader {
       let feeds = client.feeds
       let end = feeds[aligned.shard].upTo
       if let index = cursors[aligned.cursorIndex].index {
-        guard let start = index.coverage(in: aligned.shard, feeds) else { return current.isAtEnd ? .waiting : .read(.after(current.offset)) }
+        guard let start = index.coverage(in: aligned.shard, feeds) else {
+          return current.isAtEnd ? .waiting : .read(.after(current.offset))
+        }
         if current.offset >= start, current.offset <= end { return nextStep(withIndex: aligned, feeds) }
-      } else if !isFeedLive, !(cursors.areJoinedByNewOnes && feeds[aligned.shard].covers(filters(of: aligned), after: current.offset)) {
+      } else if !isFeedLive,
+        !(cursors.areJoinedByNewOnes && feeds[aligned.shard].covers(filters(of: aligned), after: current.offset))
+      {
         return current.isAtEnd ? .waiting : .read(.after(current.offset))
       } else if current.offset <= end, feeds[aligned.shard].covers(filters(of: aligned), after: current.offset) {
         if feeds[aligned.shard].cache.hasPushes(after: current.offset) { return .deliverPushes }
@@ -340,7 +371,9 @@ open class LogReader {
   }
 
   /// Recent pushes also contain messages for other subscribers, and records that nobody may see.
-  final func isWanted(_ record: RecordView, _ shard: ShardID, _ filters: [Filter], _ index: SubscriptionIndex?, _ client: any ReaderClient) -> Bool {
+  final func isWanted(
+    _ record: RecordView, _ shard: ShardID, _ filters: [Filter], _ index: SubscriptionIndex?, _ client: any ReaderClient
+  ) -> Bool {
     (index?.matches(record.topic) == true || filters.contains { $0.matches(record.topic) }) && !record.isSilent
       && !client.feeds[shard].isDeleted(record)
       && !record.isExpired(at: client.time(of: record, shard))

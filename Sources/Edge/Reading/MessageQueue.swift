@@ -1,6 +1,7 @@
 public import Core
 
-/// Messages that wait for one client, oldest first. A replaceable message leaves the queue when the next one of its topic is appended.
+/// Messages that wait for one client, oldest first. A replaceable message leaves the queue when the next one of its
+/// topic is appended.
 public struct MessageQueue {
   public struct Message {
     /// One whole record.
@@ -27,7 +28,9 @@ public struct MessageQueue {
     /// What it takes in a queue.
     public var memory: Int { record.count + MessageQueue.overhead }
 
-    fileprivate var topic: Bytes { record.slice(RecordLayout.headerSize..<RecordLayout.headerSize + withRecord(\.topic.count)) }
+    fileprivate var topic: Bytes {
+      record.slice(RecordLayout.headerSize..<RecordLayout.headerSize + withRecord(\.topic.count))
+    }
   }
 
   /// What a message takes in the tables, besides its record.

@@ -1,7 +1,8 @@
 public import Core
 public import Feeds
 
-/// The client that a `LogReader` reads for. It provides what the reader must know, and carries out what the reader requests.
+/// The client that a `LogReader` reads for. It provides what the reader must know, and carries out what the reader
+/// requests.
 public protocol ReaderClient: AnyObject {
   // MARK: What the reader must know
 
@@ -19,13 +20,15 @@ public protocol ReaderClient: AnyObject {
   func send(_ read: LogReader.Read) -> UInt32
   /// Delivers a message. Returns false, and writes nothing, if the client accepts no more now.
   func deliver(_ record: RecordView, _ cursors: LogReader.AlignedCursors) -> Bool
-  /// Delivers several complete records in one step, for the only subscription, and moves its cursor. Returns false, and writes nothing, if the client
-  /// needs them one at a time.
+  /// Delivers several complete records in one step, for the only subscription, and moves its cursor. Returns false, and
+  /// writes nothing, if the client needs them one at a time.
   func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool
-  /// Delivers a current value to a new subscription. Returns false, and writes nothing, if the client accepts no more now.
+  /// Delivers a current value to a new subscription. Returns false, and writes nothing, if the client accepts no more
+  /// now.
   func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool
   func report(_ gap: SubscriptionGap)
-  /// Tells the client where its new subscriptions start, if that is known and the client must be told. Returns whether one of several was.
+  /// Tells the client where its new subscriptions start, if that is known and the client must be told. Returns whether
+  /// one of several was.
   func announceStart() -> Bool
   /// Calls `LogReader.advance` again at the end of this turn.
   func continueReading()

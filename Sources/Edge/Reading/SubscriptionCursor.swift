@@ -57,19 +57,22 @@ extension LogReader {
         case .time(let time): phase = .start(.time(time))
         case .last(let count): phase = .start(.last(count))
         case .current: phase = .start(.current)
-        case .cursor(let cursor) where cursor.cluster == cluster, .remainingValues(let cursor, _) where cursor.cluster == cluster:
+        case .cursor(let cursor) where cursor.cluster == cluster,
+          .remainingValues(let cursor, _) where cursor.cluster == cluster:
           offset = cursor[shard]
           phase = .ready
         case .cursor: phase = .start(.earliest)
         case .remainingValues: phase = .start(.current)
         }
-        return ShardCursor(shard: shard, filters: shardMap.filters(query.filters, in: shard), offset: offset, phase: phase)
+        return ShardCursor(
+          shard: shard, filters: shardMap.filters(query.filters, in: shard), offset: offset, phase: phase)
       }
       self.init(filters: query.filters, subscriptionID: subscriptionID, shardCursors: shardCursors)
       wantsNewest = query.wantsNewest
       if case .remainingValues(let cursor, let last) = query.start, cursor.cluster == cluster {
         for index in shardCursors.indices where shardCursors[index].shard >= last.shard {
-          self.shardCursors[index].values = PendingValues(after: shardCursors[index].shard == last.shard ? last.offset : .zero)
+          self.shardCursors[index].values = PendingValues(
+            after: shardCursors[index].shard == last.shard ? last.offset : .zero)
         }
       }
       guard case .cursor(let cursor) = query.start else { return }
@@ -101,8 +104,8 @@ extension LogReader {
     /// One word for both, because they are rare.
     @OnDemand private var held: (page: ReadReply.Page?, values: PendingValues?)?
 
-    /// A page that was read and not delivered completely: the other shards do not know their start yet, or the messages are
-    /// being merged.
+    /// A page that was read and not delivered completely: the other shards do not know their start yet, or the messages
+    /// are being merged.
     public var heldPage: ReadReply.Page? {
       get { held?.page }
       set { held = newValue == nil && values == nil ? nil : (newValue, values) }
@@ -134,7 +137,9 @@ extension LogReader {
     public var firstRead: ReadStart { start ?? .after(offset) }
 
     /// The offset after which the messages begin, according to the reply to `firstRead`.
-    public func startOffset(with page: ReadReply.Page) -> Offset { start == nil ? page.gap?.to ?? offset : page.startOffset }
+    public func startOffset(with page: ReadReply.Page) -> Offset {
+      start == nil ? page.gap?.to ?? offset : page.startOffset
+    }
 
     /// All messages of the page were delivered, or it had none.
     mutating func finishPage() {
@@ -145,7 +150,8 @@ extension LogReader {
     }
   }
 
-  /// How far the current values of one shard have been delivered. They are read page by page, in the order of their offsets.
+  /// How far the current values of one shard have been delivered. They are read page by page, in the order of their
+  /// offsets.
   public struct PendingValues {
     /// The offset of the last value that was delivered.
     public internal(set) var after: Offset
@@ -174,7 +180,9 @@ extension [LogReader.SubscriptionCursor] {
   public mutating func remove(_ filters: [Filter]) {
     if let index = first?.index { for filter in filters { index.remove(filter) } }
     let removed = Set(filters)
-    for at in indices where self[at].index != nil || self[at].filters.contains(where: removed.contains) { self[at].remove(removed) }
+    for at in indices where self[at].index != nil || self[at].filters.contains(where: removed.contains) {
+      self[at].remove(removed)
+    }
     removeAll { $0.filters.isEmpty && $0.shardCursors.isEmpty }
   }
 
@@ -232,9 +240,11 @@ public struct StoredCursor {
 }
 
 extension [LogReader.SubscriptionCursor] {
-  /// Whether all subscriptions but the first start with new messages, and wait for their feeds. The first one continues as if it were alone.
+  /// Whether all subscriptions but the first start with new messages, and wait for their feeds. The first one continues
+  /// as if it were alone.
   var areJoinedByNewOnes: Bool {
-    count > 1 && self[0].isAnnounced && dropFirst().allSatisfy { cursor in cursor.shardCursors.allSatisfy { $0.phase == .awaitsLive } }
+    count > 1 && self[0].isAnnounced
+      && dropFirst().allSatisfy { cursor in cursor.shardCursors.allSatisfy { $0.phase == .awaitsLive } }
   }
 }
 

@@ -19,7 +19,8 @@ public struct SubscriptionGap {
   public var shardGap: (gap: ReadGap, shard: ShardID)?
 
   public init(
-    reason: Reason, from: String, to: String, skipped: UInt64? = nil, subscription: String = "", shardGap: (gap: ReadGap, shard: ShardID)? = nil
+    reason: Reason, from: String, to: String, skipped: UInt64? = nil, subscription: String = "",
+    shardGap: (gap: ReadGap, shard: ShardID)? = nil
   ) {
     self.reason = reason
     self.from = from

@@ -1,8 +1,8 @@
 public import Core
 internal import Feeds
 
-/// Subscriptions of one client that are at the same offsets, and share one cursor. Adding one, removing one and matching a topic cost the same however
-/// many there are.
+/// Subscriptions of one client that are at the same offsets, and share one cursor. Adding one, removing one and
+/// matching a topic cost the same however many there are.
 public final class SubscriptionIndex {
   /// A subscription without a name is a single filter.
   private struct Entry {
@@ -15,7 +15,8 @@ public final class SubscriptionIndex {
   private struct Shard {
     /// The number of filters that can match in it.
     var count = 0
-    /// The offset after which its feed has pushed everything that they match. It is valid until the feed is opened again.
+    /// The offset after which its feed has pushed everything that they match. It is valid until the feed is opened
+    /// again.
     var coverage: (offset: Offset, reopenings: Int)?
   }
 
@@ -40,7 +41,8 @@ public final class SubscriptionIndex {
 
   /// The subscriptions with names that have this filter.
   public func subscriptions(with filter: Filter) -> [(name: String, filters: [Filter])] {
-    trie.values(of: filter).compactMap { number in entries[Int(number)].flatMap { entry in entry.name.map { ($0.bytes.text, Array(entry.filters)) } }
+    trie.values(of: filter).compactMap { number in
+      entries[Int(number)].flatMap { entry in entry.name.map { ($0.bytes.text, Array(entry.filters)) } }
     }
   }
 
@@ -75,13 +77,18 @@ public final class SubscriptionIndex {
 
   /// Whether a subscription matches the record, and has started before it.
   func includes(_ record: RecordView, _ shard: ShardID) -> Bool {
-    matches(record.topic) && matched.contains { entries[Int($0)]?.starts.contains { $0.shard == shard && $0.offset >= record.offset } == false }
+    matches(record.topic)
+      && matched.contains {
+        entries[Int($0)]?.starts.contains { $0.shard == shard && $0.offset >= record.offset } == false
+      }
   }
 
   /// `FeedClient.coverage` for the filters of a shard.
   func coverage(in shard: ShardID, _ feeds: FeedClients) -> Offset? {
     let reopenings = feeds[shard].reopenings
-    if let known = shards[shard.index].coverage, known.reopenings == reopenings { return max(known.offset, feeds[shard].cache.floor) }
+    if let known = shards[shard.index].coverage, known.reopenings == reopenings {
+      return max(known.offset, feeds[shard].cache.floor)
+    }
     guard let offset = feeds[shard].coverage(of: filters(in: shard)) else { return nil }
     shards[shard.index].coverage = (offset, reopenings)
     return offset
@@ -94,18 +101,27 @@ public final class SubscriptionIndex {
     for part in cursor.shardCursors {
       let before = hasFilters(in: part.shard) ? coverage(in: part.shard, feeds) : Offset.zero
       let added = feeds[part.shard].coverage(of: part.filters)
-      shards[part.shard.index].coverage = before.flatMap { before in added.map { (max(before, $0), feeds[part.shard].reopenings) } }
+      shards[part.shard.index].coverage = before.flatMap { before in
+        added.map { (max(before, $0), feeds[part.shard].reopenings) }
+      }
     }
     guard keepingName else {
-      for filter in cursor.filters where trie.values(of: filter).isEmpty { insert(Entry(filters: CompactList([filter]))) }
+      for filter in cursor.filters where trie.values(of: filter).isEmpty {
+        insert(Entry(filters: CompactList([filter])))
+      }
       return
     }
     let starts = zip(cursor.shardCursors, cursor.startOffsets).map { Position($0.shard, $1) }
-    insert(Entry(name: CompactBytes(Bytes(cursor.subscriptionID)), filters: CompactList(cursor.filters), starts: CompactList(starts)))
+    insert(
+      Entry(
+        name: CompactBytes(Bytes(cursor.subscriptionID)), filters: CompactList(cursor.filters),
+        starts: CompactList(starts)))
   }
 
   /// Removes a subscription, and returns its filters.
-  func remove(_ name: String) -> [Filter]? { byName[CompactBytes(Bytes(name))].flatMap(remove(at:)).map { Array($0.filters) } }
+  func remove(_ name: String) -> [Filter]? {
+    byName[CompactBytes(Bytes(name))].flatMap(remove(at:)).map { Array($0.filters) }
+  }
 
   /// Removes a filter from all subscriptions.
   func remove(_ filter: Filter) {

@@ -2,8 +2,8 @@ public import Core
 
 /// Decides under which names clients may address the node, from the header `Host`.
 ///
-/// The owner of a domain can let it resolve to the node's address (DNS rebinding). A browser then treats the node as a part of that owner's page, and
-/// sends no foreign origin. Only the name shows it.
+/// The owner of a domain can let it resolve to the node's address (DNS rebinding). A browser then treats the node as a
+/// part of that owner's page, and sends no foreign origin. Only the name shows it.
 public struct HostPolicy: Sendable, Hashable {
   /// In lower case. A pattern that begins with `*` matches all names that end with its rest.
   private var patterns: [[UInt8]]
@@ -13,8 +13,11 @@ public struct HostPolicy: Sendable, Hashable {
   public init(reading names: [String]) throws(TextParseError) {
     for name in names where name != "*" {
       let rest = name.utf8.starts(with: "*.".utf8) ? String(name.dropFirst(2)) : name
-      guard let parsed = HostAndPort(rest), parsed.port == nil, rest.utf8.allSatisfy({ $0 < 0x80 && $0 != UInt8(ascii: "*") }) else {
-        throw TextParseError("“\(name)” is not a host name; use events.example.com or *.example.com, without a scheme or a port")
+      guard let parsed = HostAndPort(rest), parsed.port == nil,
+        rest.utf8.allSatisfy({ $0 < 0x80 && $0 != UInt8(ascii: "*") })
+      else {
+        throw TextParseError(
+          "“\(name)” is not a host name; use events.example.com or *.example.com, without a scheme or a port")
       }
     }
     patterns = names.map { $0.utf8.map(\.inLowerCase) }
@@ -23,10 +26,13 @@ public struct HostPolicy: Sendable, Hashable {
   /// Allows only what is always allowed: IP addresses, and names that are added with `including`.
   public init() { patterns = [] }
 
-  /// Adds `localhost` and the node's own names. With `privateNames`, also names that nobody can register on the internet, as containers have them.
+  /// Adds `localhost` and the node's own names. With `privateNames`, also names that nobody can register on the
+  /// internet, as containers have them.
   public func including(_ ownNames: [String], privateNames: Bool) -> HostPolicy {
     var policy = self
-    let names = ["localhost", "*.localhost"] + ownNames.filter { $0 != "*" } + (privateNames ? ["*.local", "*.internal", "*.svc"] : [])
+    let names =
+      ["localhost", "*.localhost"] + ownNames.filter { $0 != "*" }
+      + (privateNames ? ["*.local", "*.internal", "*.svc"] : [])
     policy.patterns += names.map { $0.utf8.map(\.inLowerCase) }
     policy.allowsPrivateNames = privateNames
     return policy
@@ -36,7 +42,9 @@ public struct HostPolicy: Sendable, Hashable {
   public func allows(_ header: UnsafeRawBufferPointer, isFromBrowser: () -> Bool) -> Bool {
     let name = header.prefix { $0 != UInt8(ascii: ":") }
     // Browsers do not resolve these, but connect to the address.
-    if name.first == UInt8(ascii: "[") || name.allSatisfy({ $0 == UInt8(ascii: ".") || $0 &- UInt8(ascii: "0") < 10 }) { return true }
+    if name.first == UInt8(ascii: "[") || name.allSatisfy({ $0 == UInt8(ascii: ".") || $0 &- UInt8(ascii: "0") < 10 }) {
+      return true
+    }
     for pattern in patterns {
       let isWildcard = pattern.first == UInt8(ascii: "*")
       let (wanted, found) = isWildcard ? (pattern.dropFirst(), name.suffix(pattern.count - 1)) : (pattern[...], name)

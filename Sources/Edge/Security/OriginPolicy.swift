@@ -48,7 +48,8 @@ public struct OriginPolicy: Sendable, Hashable {
     return rules.contains(.any) ? .allowed("*") : .refused
   }
 
-  /// Whether the page may act as the browser's user, with what browsers send by themselves. `*` alone does not allow that.
+  /// Whether the page may act as the browser's user, with what browsers send by themselves. `*` alone does not allow
+  /// that.
   public func allowsUserCredentials(origin: String, host: String?) -> Bool {
     if case .allowed(let value) = decide(origin: origin, host: host) { value != "*" } else { false }
   }
@@ -80,7 +81,8 @@ extension OriginPolicy.Rule {
     case .loopback: (origin.scheme == "http" || origin.scheme == "https") && LoopbackName.contains(origin.host)
     case .exact(let listed): listed == origin
     case .subdomains(let scheme, let suffix, let port):
-      origin.scheme == scheme && origin.port == port && origin.host.hasSuffix(suffix) && origin.host.utf8.count > suffix.utf8.count
+      origin.scheme == scheme && origin.port == port && origin.host.hasSuffix(suffix)
+        && origin.host.utf8.count > suffix.utf8.count
     }
   }
 }

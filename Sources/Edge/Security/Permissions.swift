@@ -48,20 +48,27 @@ public struct Permissions: Sendable, Hashable {
 
   /// Full access, for nodes without authentication.
   public static let everything = Permissions(
-    publishing: .everything, subscribing: .everything, enteringAsAnyone: .everything, stamped: .filters([]), mayReadStatus: true, isAdmin: true)
+    publishing: .everything, subscribing: .everything, enteringAsAnyone: .everything, stamped: .filters([]),
+    mayReadStatus: true, isAdmin: true)
 
   public static let nothing = Permissions(publish: [], subscribe: [])
 
   /// Allows publishing and subscribing to what the given filters cover. Each filter is checked on its own.
-  public init(publish: [String], subscribe: [String], enterAsAnyone: [String] = [], stamp: [String] = [], status: Bool = false, admin: Bool = false) {
+  public init(
+    publish: [String], subscribe: [String], enterAsAnyone: [String] = [], stamp: [String] = [], status: Bool = false,
+    admin: Bool = false
+  ) {
     self.init(
       publishing: .filters(publish.map { Bytes($0) }), subscribing: .filters(subscribe.map { Bytes($0) }),
-      enteringAsAnyone: .filters(enterAsAnyone.map { Bytes($0) }), stamped: .filters(stamp.map { Bytes($0) }), mayReadStatus: status || admin,
-      isAdmin: admin)
+      enteringAsAnyone: .filters(enterAsAnyone.map { Bytes($0) }), stamped: .filters(stamp.map { Bytes($0) }),
+      mayReadStatus: status || admin, isAdmin: admin)
   }
 
-  private init(publishing: Scope, subscribing: Scope, enteringAsAnyone: Scope, stamped: Scope, mayReadStatus: Bool, isAdmin: Bool) {
-    scopes = Scopes(publishing: publishing, subscribing: subscribing, enteringAsAnyone: enteringAsAnyone, stamped: stamped)
+  private init(
+    publishing: Scope, subscribing: Scope, enteringAsAnyone: Scope, stamped: Scope, mayReadStatus: Bool, isAdmin: Bool
+  ) {
+    scopes = Scopes(
+      publishing: publishing, subscribing: subscribing, enteringAsAnyone: enteringAsAnyone, stamped: stamped)
     mayPublishAnywhere = publishing == .everything
     self.mayReadStatus = mayReadStatus
     self.isAdmin = isAdmin

@@ -28,14 +28,16 @@ struct WebOrigin: Hashable, Sendable {
   ///
   /// Only the browser knows the scheme: a proxy in front of this node may have terminated TLS.
   func isSameOrigin(asHostHeader header: String) -> Bool {
-    guard header.utf8.allSatisfy({ $0 < 0x80 }), let hostAndPort = HostAndPort(header.lowercased()) else { return false }
+    guard header.utf8.allSatisfy({ $0 < 0x80 }), let hostAndPort = HostAndPort(header.lowercased()) else {
+      return false
+    }
     return hostAndPort.host == host && (hostAndPort.port ?? WebOrigin.defaultPort(of: scheme)) == port
   }
 
   private static func isSchemeByte(_ byte: UInt8) -> Bool {
     switch byte {
-    case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: "+"), UInt8(ascii: "-"),
-      UInt8(ascii: "."):
+    case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: "+"),
+      UInt8(ascii: "-"), UInt8(ascii: "."):
       true
     default: false
     }
@@ -73,8 +75,8 @@ struct HostAndPort: Hashable, Sendable {
     }
     guard let portColon else { return }
     let digits = text[text.index(after: portColon)...]
-    guard (1...5).contains(digits.utf8.count), digits.utf8.allSatisfy({ $0 >= 0x30 && $0 <= 0x39 }), let number = Int(digits),
-      number <= 65_535
+    guard (1...5).contains(digits.utf8.count), digits.utf8.allSatisfy({ $0 >= 0x30 && $0 <= 0x39 }),
+      let number = Int(digits), number <= 65_535
     else { return nil }
     port = number
   }
@@ -84,8 +86,8 @@ extension UInt8 {
   /// Bytes of host names and IPv4 addresses, and `*` for patterns. No real host name contains `*`.
   fileprivate var isHostByte: Bool {
     switch self {
-    case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"), UInt8(ascii: "0")...UInt8(ascii: "9"),
-      UInt8(ascii: "-"), UInt8(ascii: "."), UInt8(ascii: "_"), UInt8(ascii: "*"):
+    case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"),
+      UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: "-"), UInt8(ascii: "."), UInt8(ascii: "_"), UInt8(ascii: "*"):
       true
     default: self >= 0x80
     }
@@ -93,8 +95,8 @@ extension UInt8 {
 
   fileprivate var isAddressByte: Bool {
     switch self {
-    case UInt8(ascii: "a")...UInt8(ascii: "f"), UInt8(ascii: "A")...UInt8(ascii: "F"), UInt8(ascii: "0")...UInt8(ascii: "9"),
-      UInt8(ascii: ":"), UInt8(ascii: "."):
+    case UInt8(ascii: "a")...UInt8(ascii: "f"), UInt8(ascii: "A")...UInt8(ascii: "F"),
+      UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: ":"), UInt8(ascii: "."):
       true
     default: false
     }

@@ -1,8 +1,8 @@
 public import Core
 public import Feeds
 
-/// Reads and changes durable consumers. A consumer is a named cursor with filters. The hash of its name selects the shard that stores it,
-/// regardless of its filters. All names begin with their `Owner`.
+/// Reads and changes durable consumers. A consumer is a named cursor with filters. The hash of its name selects the
+/// shard that stores it, regardless of its filters. All names begin with their `Owner`.
 public enum ConsumerOperation: Sendable {
   case show(name: String)
   /// Creates the consumer if it does not exist, and returns the consumer.
@@ -34,7 +34,8 @@ public struct Consumer: Sendable, Hashable {
     self.updated = updated
   }
 
-  /// The approximate memory that the consumer needs. It leaves out the cursor, so that an acknowledgement cannot exceed a quota.
+  /// The approximate memory that the consumer needs. It leaves out the cursor, so that an acknowledgement cannot exceed
+  /// a quota.
   public var byteCount: Int { filters.reduce(256 + name.utf8.count) { $0 + 64 + $1.bytes.count } }
 }
 
@@ -51,7 +52,9 @@ extension ShardError {
 }
 
 extension ShardRequest.Operation {
-  public static func consumer(_ operation: ConsumerOperation) -> Self { .feature(FeatureRequest(operation, .forClient)) }
+  public static func consumer(_ operation: ConsumerOperation) -> Self {
+    .feature(FeatureRequest(operation, .forClient))
+  }
 }
 
 extension OwnedItem {
@@ -62,7 +65,8 @@ extension OwnedItem {
 extension ConsumerOperation: FeatureValue {
   public static let feature = FeatureTag.consumers
   public static let blanks: [Self] = [
-    .show(name: ""), .open(name: "", filters: [], cursor: .blank), .acknowledge(name: "", cursor: .blank, reset: false), .delete(name: ""),
+    .show(name: ""), .open(name: "", filters: [], cursor: .blank), .acknowledge(name: "", cursor: .blank, reset: false),
+    .delete(name: ""),
   ]
 
   public var effect: FeatureEffect {
@@ -76,8 +80,10 @@ extension ConsumerOperation: FeatureValue {
   public func coded(by c: Coder) -> Self {
     switch self {
     case .show(let name): c.kind(0, .show(name: c.name(name)))
-    case .open(let name, let filters, let cursor): c.kind(1, .open(name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor)))
-    case .acknowledge(let name, let cursor, let reset): c.kind(2, .acknowledge(name: c.name(name), cursor: c.value(cursor), reset: c.flag(reset)))
+    case .open(let name, let filters, let cursor):
+      c.kind(1, .open(name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor)))
+    case .acknowledge(let name, let cursor, let reset):
+      c.kind(2, .acknowledge(name: c.name(name), cursor: c.value(cursor), reset: c.flag(reset)))
     case .delete(let name): c.kind(3, .delete(name: c.name(name)))
     }
   }
@@ -88,7 +94,9 @@ extension Consumer: FeatureValue {
   public static let blanks = [Consumer(name: "", filters: [], cursor: .blank, created: .blank, updated: .blank)]
 
   public func coded(by c: Coder) -> Self {
-    Self(name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor), created: c.value(created), updated: c.value(updated))
+    Self(
+      name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor), created: c.value(created),
+      updated: c.value(updated))
   }
 }
 

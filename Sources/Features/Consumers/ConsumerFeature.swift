@@ -10,8 +10,8 @@ public final class ConsumerFeature: ShardFeature {
   public static let stored = FeatureGauge("tidings_shard_consumers", "Durable consumers stored in the shard.")
   public static let gauges = [stored]
 
-  /// The last acknowledgement of each consumer. Later ones of the same turn are merged into it, so that frequent acknowledgements by many
-  /// subscribers need only one small entry. For lookups only.
+  /// The last acknowledgement of each consumer. Later ones of the same turn are merged into it, so that frequent
+  /// acknowledgements by many subscribers need only one small entry. For lookups only.
   private var mergeable: [String: (proposal: Proposal, cursor: Cursor, reset: Bool)] = [:]
 
   public init(shard: ShardID, settlingTime: TimeSpan) {}
@@ -29,9 +29,15 @@ public final class ConsumerFeature: ShardFeature {
       if !reset, var earlier = mergeable[name], earlier.cursor.cluster == cursor.cluster {
         for position in cursor.positions { earlier.cursor.advance(to: position) }
         mergeable[name] = earlier
-        if shard.amend(earlier.proposal, to: .acknowledge(name: name, cursor: earlier.cursor, reset: earlier.reset), then: reply) { return }
+        if shard.amend(
+          earlier.proposal, to: .acknowledge(name: name, cursor: earlier.cursor, reset: earlier.reset), then: reply)
+        {
+          return
+        }
       }
-      mergeable[name] = shard.propose(.acknowledge(name: name, cursor: cursor, reset: reset), then: reply).map { ($0, cursor, reset) }
+      mergeable[name] = shard.propose(.acknowledge(name: name, cursor: cursor, reset: reset), then: reply).map {
+        ($0, cursor, reset)
+      }
     case .delete(let name):
       mergeable[name] = nil
       shard.propose(operation, for: .removal, then: reply)

@@ -9,7 +9,9 @@ public struct ConsumerPlugin: Plugin {
   public func install(in registry: Registry) {
     let service = registry.add(ConsumerService(registry.edge))
     registry.storeCursor = { name, cursor, payer in
-      service.edge.ask(service.shard(of: name), .none, .consumer(.acknowledge(name: name, cursor: cursor, reset: false)), paidBy: payer)
+      service.edge.ask(
+        service.shard(of: name), .none, .consumer(.acknowledge(name: name, cursor: cursor, reset: false)), paidBy: payer
+      )
     }
   }
 }
@@ -26,12 +28,19 @@ public final class ConsumerService {
   fileprivate func shard(of name: String) -> ShardID { edge.settings.shardMap.shard(storing: Bytes(name)) }
 
   /// Sends a request about the consumer with this stored name. The caller has checked that the client may use it.
-  public func request(_ operation: ConsumerOperation, named name: String, _ client: Client, then: @escaping (Result<Consumer, Problem>) -> Void) {
-    client.ask(shard(of: name), .consumer(operation)) { (result: Result<Consumer, ShardError>) in then(result.mapError(Problem.init(ofConsumer:))) }
+  public func request(
+    _ operation: ConsumerOperation, named name: String, _ client: Client,
+    then: @escaping (Result<Consumer, Problem>) -> Void
+  ) {
+    client.ask(shard(of: name), .consumer(operation)) { (result: Result<Consumer, ShardError>) in
+      then(result.mapError(Problem.init(ofConsumer:)))
+    }
   }
 
   /// Why the client may not use consumers at all, or nil.
-  public func refusal(_ client: Client) -> Problem? { client.problem(unlessUser: "Only users can be durable consumers.") }
+  public func refusal(_ client: Client) -> Problem? {
+    client.problem(unlessUser: "Only users can be durable consumers.")
+  }
 
   public func isFromThisCluster(_ cursor: Cursor) -> Bool {
     cursor.cluster == edge.settings.cluster && cursor.positions.allSatisfy { $0.shard.index < edge.settings.shardCount }
@@ -61,7 +70,10 @@ public final class ConsumerService {
       case .success(let cursor):
         request(.open(name: name, filters: query.filters, cursor: cursor), named: name, client) { result in
           // The rules or the client's token may have changed since its request.
-          then(result.flatMap { consumer in client.refusal(of: consumer.filters).map { .failure($0) } ?? .success((consumer, true)) })
+          then(
+            result.flatMap { consumer in
+              client.refusal(of: consumer.filters).map { .failure($0) } ?? .success((consumer, true))
+            })
         }
       }
     }
@@ -69,14 +81,16 @@ public final class ConsumerService {
 
   private static func problem(ofNew query: ReadQuery) -> Problem? {
     if query.filters.isEmpty {
-      return Problem(.notFound, "There is no consumer with this name. To create it, add topic=FILTER.", cause: .noSuchConsumer)
+      return Problem(
+        .notFound, "There is no consumer with this name. To create it, add topic=FILTER.", cause: .noSuchConsumer)
     }
     switch query.start {
     case .last, .current, .remainingValues:
       return Problem(.badRequest, "A new consumer can start at since=… or at a cursor, but not with last or retained.")
     default:
       guard query.filters.count > Consumer.maximumFilters else { return nil }
-      return Problem(.invalid("a consumer can have at most \(Consumer.maximumFilters) filters; use wildcards or several consumers"))
+      return Problem(
+        .invalid("a consumer can have at most \(Consumer.maximumFilters) filters; use wildcards or several consumers"))
     }
   }
 }
@@ -94,9 +108,12 @@ extension Problem {
   public init(ofConsumer error: ShardError) {
     switch error {
     case .noSuchConsumer: self.init(.notFound, "There is no consumer with this name.", cause: error)
-    case .consumerDiffers: self.init(.conflict, "A consumer with this name reads other topics. Delete it first, or use another name.", cause: error)
+    case .consumerDiffers:
+      self.init(
+        .conflict, "A consumer with this name reads other topics. Delete it first, or use another name.", cause: error)
     case .quotaExceeded:
-      let detail = "You have as many consumers as you may, or the shard has no room for more. Delete consumers that you no longer need."
+      let detail =
+        "You have as many consumers as you may, or the shard has no room for more. Delete consumers that you no longer need."
       self.init(.forbidden, detail, cause: error)
     default: self.init(error)
     }

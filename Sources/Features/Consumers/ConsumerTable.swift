@@ -16,7 +16,9 @@ public struct ConsumerTable: RowTable {
   public init() {}
 
   /// Returns the consumer as the command leaves it, or as it was before its deletion.
-  public mutating func apply(_ command: ConsumerOperation, at offset: Offset, time: WallTime) -> Result<Consumer, ShardError> {
+  public mutating func apply(_ command: ConsumerOperation, at offset: Offset, time: WallTime) -> Result<
+    Consumer, ShardError
+  > {
     switch command {
     case .show(let name): return find(name)
     case .open(let name, let filters, let cursor):
@@ -36,17 +38,23 @@ public struct ConsumerTable: RowTable {
     }
   }
 
-  func find(_ name: String) -> Result<Consumer, ShardError> { rows[name].map { .success($0) } ?? .failure(.noSuchConsumer) }
+  func find(_ name: String) -> Result<Consumer, ShardError> {
+    rows[name].map { .success($0) } ?? .failure(.noSuchConsumer)
+  }
 }
 
 extension Consumer: Row {
-  public static var quota: Quota { Quota(count: ConsumerTable.maximumCount, bytes: ConsumerTable.maximumBytes, entryBytes: 256) }
+  public static var quota: Quota {
+    Quota(count: ConsumerTable.maximumCount, bytes: ConsumerTable.maximumBytes, entryBytes: 256)
+  }
 
   public var key: String { name }
   public var label: (name: Bytes, topic: Bytes) { (Bytes(name), Bytes()) }
   public var amount: Quota.Amount { Quota.Amount(count: 1, bytes: byteCount) }
 
   public var detail: Bytes {
-    do throws(CodingError) { return try encoded() } catch { preconditionFailure("a stored consumer exceeds a limit: \(error)") }
+    do throws(CodingError) { return try encoded() } catch {
+      preconditionFailure("a stored consumer exceeds a limit: \(error)")
+    }
   }
 }

@@ -21,10 +21,16 @@ final class InspectionFeature: ShardFeature {
 
   static let requirement = ShardRequirement.leading
   static let gauges = [
-    FeatureGauge("tidings_consumer_lag_messages", "The most messages that wait for one consumer of the shard; only on the leader."),
-    FeatureGauge("tidings_consumer_lag_seconds", "The age of the oldest message that waits for a consumer of the shard; only on the leader."),
-    FeatureGauge("tidings_group_lag_messages", "The most messages in the shard that wait for one group; only on the leader."),
-    FeatureGauge("tidings_group_lag_seconds", "The age of the oldest message in the shard that waits for a group; only on the leader."),
+    FeatureGauge(
+      "tidings_consumer_lag_messages", "The most messages that wait for one consumer of the shard; only on the leader."),
+    FeatureGauge(
+      "tidings_consumer_lag_seconds",
+      "The age of the oldest message that waits for a consumer of the shard; only on the leader."),
+    FeatureGauge(
+      "tidings_group_lag_messages", "The most messages in the shard that wait for one group; only on the leader."),
+    FeatureGauge(
+      "tidings_group_lag_seconds",
+      "The age of the oldest message in the shard that waits for a group; only on the leader."),
   ]
 
   /// Rows that were deleted remain here until the next round.
@@ -64,7 +70,8 @@ final class InspectionFeature: ShardFeature {
       groupLags = [:]
       round = nil
       nextRoundAt = .zero
-    case .maintenance: if shard.now >= round.map({ $0.continued + InspectionLimits.roundTimeout }) ?? nextRoundAt { beginRound(shard) }
+    case .maintenance:
+      if shard.now >= round.map({ $0.continued + InspectionLimits.roundTimeout }) ?? nextRoundAt { beginRound(shard) }
     case .leads, .edgeLost, .applied, .turnEnded, .tick: break
     }
   }
@@ -73,7 +80,9 @@ final class InspectionFeature: ShardFeature {
 
   func measure(_ shard: Shard) -> [FeatureGauge: Int] {
     forgetDeleted(shard)
-    let largest = [Array(consumerLags.values), Array(groupLags.values)].flatMap { [$0.map(\.messages).max(), $0.map(\.seconds).max()] }
+    let largest = [Array(consumerLags.values), Array(groupLags.values)].flatMap {
+      [$0.map(\.messages).max(), $0.map(\.seconds).max()]
+    }
     return Dictionary(uniqueKeysWithValues: zip(Self.gauges, largest.map { Int(clamping: $0 ?? 0) }))
   }
 
@@ -97,7 +106,8 @@ final class InspectionFeature: ShardFeature {
   private func listGroups(_ query: LagQuery, _ shard: Shard) -> [MeasuredGroup] {
     let feature = shard.contents.feature(GroupFeature.self)
     return shard.groups.all.filter { query.contains($0.group.name) }.prefix(GroupLimits.perShard).map {
-      MeasuredGroup(name: $0.group, members: feature?.members(of: $0.group) ?? 0, updated: $0.updated, lag: groupLags[$0.group])
+      MeasuredGroup(
+        name: $0.group, members: feature?.members(of: $0.group) ?? 0, updated: $0.updated, lag: groupLags[$0.group])
     }
   }
 
@@ -117,7 +127,9 @@ final class InspectionFeature: ShardFeature {
   private func continueRound(_ shard: Shard) -> InspectionAnswer {
     guard let began = round?.began else { return .done }
     round?.continued = shard.now
-    while let name = round?.consumers.popLast() { if let consumer = shard.consumers[name] { return .consumer(consumer) } }
+    while let name = round?.consumers.popLast() {
+      if let consumer = shard.consumers[name] { return .consumer(consumer) }
+    }
     if let name = round?.groups.popLast() { return .group(name) }
     // A round that has waited for an election must not stop the measurements for long.
     let rest = TimeSpan.milliseconds((shard.now - began).milliseconds * InspectionLimits.restFactor)

@@ -20,7 +20,8 @@ public enum InspectionLimits {
   static let patience = TimeSpan.seconds(5)
   /// The messages that are counted in one shard. The rest is estimated.
   static let countedBytes = 256 << 10
-  /// A measurement looks at the topics before it reads the log, unless their number times the filters with wildcards exceeds this.
+  /// A measurement looks at the topics before it reads the log, unless their number times the filters with wildcards
+  /// exceeds this.
   static let examinedTopics = 1 << 17
   /// How long a list measures the lag of its items again.
   static let refreshTime = TimeSpan.milliseconds(500)
@@ -51,12 +52,16 @@ public struct LagQuery: Coded {
     self.isByLag = isByLag
   }
 
-  func contains(_ storedName: Bytes) -> Bool { storedName.withUnsafeBytes { selection.contains($0) && search.occurs(in: $0) } }
+  func contains(_ storedName: Bytes) -> Bool {
+    storedName.withUnsafeBytes { selection.contains($0) && search.occurs(in: $0) }
+  }
 
   /// What the list is sorted by.
   func key(_ storedName: Bytes, _ filter: Bytes = Bytes(), _ lag: Lag?) -> Bytes {
     var key = ByteBuffer(capacity: 17 + storedName.count + filter.count)
-    if isByLag { for number in [lag?.seconds ?? 0, lag?.messages ?? 0] { key.append(littleEndian: (~number).byteSwapped) } }
+    if isByLag {
+      for number in [lag?.seconds ?? 0, lag?.messages ?? 0] { key.append(littleEndian: (~number).byteSwapped) }
+    }
     key.append(storedName)
     key.append(UInt8(0))
     key.append(filter)
@@ -65,8 +70,9 @@ public struct LagQuery: Coded {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      c.value(selection), search: c.bytes(search, atMost: Topic.maximumLength), after: c.bytes(after, atMost: OwnedItem.maximumIDLength),
-      limit: c.number(limit, atMost: OwnedPage.maximumItems), isByLag: c.flag(isByLag))
+      c.value(selection), search: c.bytes(search, atMost: Topic.maximumLength),
+      after: c.bytes(after, atMost: OwnedItem.maximumIDLength), limit: c.number(limit, atMost: OwnedPage.maximumItems),
+      isByLag: c.flag(isByLag))
   }
 }
 
@@ -103,7 +109,9 @@ public struct MeasuredGroup: Coded {
   }
 
   public func coded(by c: Coder) -> Self {
-    Self(name: c.value(name), members: c.number(members, atMost: Int(UInt32.max)), updated: c.value(updated), lag: c.optional(lag))
+    Self(
+      name: c.value(name), members: c.number(members, atMost: Int(UInt32.max)), updated: c.value(updated),
+      lag: c.optional(lag))
   }
 }
 
@@ -128,19 +136,23 @@ enum InspectionRequest: FeatureValue {
 
   static let feature = FeatureTag.inspection
   static let blanks: [Self] = [
-    .countSteps(.blank), .topics(.blank, step: 0, of: 1), .consumers(.blank), .groups(.blank), .lag([], after: .zero), .lagOfGroup(.blank),
+    .countSteps(.blank), .topics(.blank, step: 0, of: 1), .consumers(.blank), .groups(.blank), .lag([], after: .zero),
+    .lagOfGroup(.blank),
     .report(consumer: "", .blank), .next,
   ]
 
   func coded(by c: Coder) -> Self {
     switch self {
     case .countSteps(let query): c.kind(0, .countSteps(c.value(query)))
-    case .topics(let query, let step, let steps): c.kind(1, .topics(c.value(query), step: c.steps(step), of: c.steps(steps)))
+    case .topics(let query, let step, let steps):
+      c.kind(1, .topics(c.value(query), step: c.steps(step), of: c.steps(steps)))
     case .consumers(let query): c.kind(2, .consumers(c.value(query)))
     case .groups(let query): c.kind(3, .groups(c.value(query)))
-    case .lag(let filters, let offset): c.kind(4, .lag(c.list(filters, atMost: Consumer.maximumFilters), after: c.value(offset)))
+    case .lag(let filters, let offset):
+      c.kind(4, .lag(c.list(filters, atMost: Consumer.maximumFilters), after: c.value(offset)))
     case .lagOfGroup(let name): c.kind(5, .lagOfGroup(c.value(name)))
-    case .report(let name, let lag): c.kind(6, .report(consumer: c.text(name, atMost: Consumer.maximumNameLength), c.value(lag)))
+    case .report(let name, let lag):
+      c.kind(6, .report(consumer: c.text(name, atMost: Consumer.maximumNameLength), c.value(lag)))
     case .next: c.kind(7, .next)
     }
   }
@@ -160,7 +172,8 @@ enum InspectionAnswer: FeatureValue {
 
   static let feature = FeatureTag.inspection
   static let blanks: [Self] = [
-    .done, .steps(0), .topics(.blank), .consumers(.blank), .groups([]), .lag(.blank), .consumer(.blank), .group(.blank), .roundIsDue,
+    .done, .steps(0), .topics(.blank), .consumers(.blank), .groups([]), .lag(.blank), .consumer(.blank), .group(.blank),
+    .roundIsDue,
   ]
 
   var isBulk: Bool { true }

@@ -21,7 +21,8 @@ public struct Lag: Coded, Equatable {
   }
 
   public func coded(by c: Coder) -> Self {
-    Self(messages: c.number(messages), seconds: c.number(seconds), isExact: c.flag(isExact), measured: c.value(measured))
+    Self(
+      messages: c.number(messages), seconds: c.number(seconds), isExact: c.flag(isExact), measured: c.value(measured))
   }
 }
 
@@ -70,7 +71,8 @@ struct LagMeasurement {
     }
   }
 
-  /// Where to read on if the first page says nothing about the rest: a group has done most of it, or it had no matching message.
+  /// Where to read on if the first page says nothing about the rest: a group has done most of it, or it had no matching
+  /// message.
   private func betterStart(after examined: Offset, _ found: Lag) -> Offset? {
     if let done = group?.doneRanges.last?.last, done > examined { return done }
     guard found.messages == 0 else { return nil }
@@ -82,7 +84,9 @@ struct LagMeasurement {
     for piece in page.pieces {
       piece.withUnsafeBytes { memory in
         for record in RecordSequence(trusting: memory) where group?.isDone(record.offset) != true {
-          if lag.messages == 0 { lag.seconds = UInt64(clamping: (lag.measured.milliseconds &- record.time.milliseconds) / 1000) }
+          if lag.messages == 0 {
+            lag.seconds = UInt64(clamping: (lag.measured.milliseconds &- record.time.milliseconds) / 1000)
+          }
           lag.messages += 1
         }
       }

@@ -12,7 +12,9 @@ public struct TopicQuery: Coded {
 
   /// The longest `start`.
   public static let maximumStartLength = Topic.maximumLength + 1
-  public static let blanks = [TopicQuery(filters: [], search: Bytes(), prefix: nil, order: .name, start: Bytes(), limit: 0)]
+  public static let blanks = [
+    TopicQuery(filters: [], search: Bytes(), prefix: nil, order: .name, start: Bytes(), limit: 0)
+  ]
 
   let filters: [Filter]
   let search: Bytes
@@ -47,14 +49,17 @@ public struct TopicQuery: Coded {
 
   func countSteps(in shard: any ShardContents) -> Int {
     guard hasWildcards else { return 1 }
-    return (shard.topicCount * ((filters.count + 3) / 4) + InspectionLimits.topicsPerStep - 1) / InspectionLimits.topicsPerStep
+    return (shard.topicCount * ((filters.count + 3) / 4) + InspectionLimits.topicsPerStep - 1)
+      / InspectionLimits.topicsPerStep
   }
 
   /// Examines the topics of one step.
   func run(step: Int, of steps: Int, in shard: any ShardContents) -> TopicPage {
     var page = TopicPage()
     guard hasWildcards else {
-      for index in filters.compactMap({ shard.index(ofTopic: $0.bytes) }) { shard.visitTopics(at: index..<index + 1) { offer($0, $1, to: &page) } }
+      for index in filters.compactMap({ shard.index(ofTopic: $0.bytes) }) {
+        shard.visitTopics(at: index..<index + 1) { offer($0, $1, to: &page) }
+      }
       return page
     }
     let block = InspectionLimits.topicsPerBlock
@@ -67,7 +72,9 @@ public struct TopicQuery: Coded {
 
   /// It allocates nothing for a topic that does not become part of the page.
   private func offer(_ topic: UnsafeRawBufferPointer, _ summary: TopicSummary, to page: inout TopicPage) {
-    guard let name = rowName(of: topic), filters.contains(where: { $0.matches(topic) }), search.occurs(in: topic) else { return }
+    guard let name = rowName(of: topic), filters.contains(where: { $0.matches(topic) }), search.occurs(in: topic) else {
+      return
+    }
     page.total.add(summary)
     guard !start.withUnsafeBytes({ name.lexicographicallyPrecedes($0) }) else { return }
     if let last = page.bound(of: self) ?? bound, precedes(last, name, summary) { return }
@@ -77,7 +84,8 @@ public struct TopicQuery: Coded {
   private func rowName(of topic: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer? {
     guard let prefix else { return topic }
     guard prefix.withUnsafeBytes({ topic.starts(with: $0) }) else { return nil }
-    return UnsafeRawBufferPointer(rebasing: topic[..<(topic[prefix.count...].firstIndex(of: UInt8(ascii: "/")) ?? topic.count)])
+    return UnsafeRawBufferPointer(
+      rebasing: topic[..<(topic[prefix.count...].firstIndex(of: UInt8(ascii: "/")) ?? topic.count)])
   }
 
   fileprivate func precedes(_ row: TopicRow, _ name: UnsafeRawBufferPointer, _ summary: TopicSummary) -> Bool {
@@ -136,5 +144,7 @@ struct TopicPage: Coded {
     for row in other.rows { add(row, query) }
   }
 
-  func coded(by c: Coder) -> Self { Self(rows: c.list(rows, atMost: OwnedPage.maximumItems + 1), total: c.value(total)) }
+  func coded(by c: Coder) -> Self {
+    Self(rows: c.list(rows, atMost: OwnedPage.maximumItems + 1), total: c.value(total))
+  }
 }

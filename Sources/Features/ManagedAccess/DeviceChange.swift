@@ -14,7 +14,8 @@ public enum DeviceChange: Coded {
 
   public static let longestGrace = TimeSpan.seconds(365 * 86_400)
   public static let blanks = [
-    Self.create([], grants: Bytes()), .rotate(Bytes(), to: .blank, grace: .zero), .setGrants(Bytes(), to: Bytes()), .remove(Bytes()),
+    Self.create([], grants: Bytes()), .rotate(Bytes(), to: .blank, grace: .zero), .setGrants(Bytes(), to: Bytes()),
+    .remove(Bytes()),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -25,7 +26,9 @@ public enum DeviceChange: Coded {
     }
     func grants(_ text: Bytes) -> Bytes { c.text(text, atMost: Device.maximumGrantsLength) }
     func list(_ devices: [(name: Bytes, secret: DeviceSecret)]) -> [(name: Bytes, secret: DeviceSecret)] {
-      c.list(devices, atMost: ListLimits.rowsPerMessage, blank: (name: Bytes(), secret: .blank)) { (name: name($0.name), secret: c.value($0.secret)) }
+      c.list(devices, atMost: ListLimits.rowsPerMessage, blank: (name: Bytes(), secret: .blank)) {
+        (name: name($0.name), secret: c.value($0.secret))
+      }
     }
     return switch self {
     case .create(let devices, let text): c.kind(0, .create(list(devices), grants: grants(text)))
@@ -39,13 +42,16 @@ public enum DeviceChange: Coded {
 
 extension Device: ListedRow {
   public static let feature = FeatureTag(21)
-  public static let gauge = FeatureGauge("tidings_shard_devices", "Devices with a generated secret. Shard 0 stores all of them.")
+  public static let gauge = FeatureGauge(
+    "tidings_shard_devices", "Devices with a generated secret. Shard 0 stores all of them.")
   public static let isRestriction = false
 
   public static func isUrgent(_ change: DeviceChange) -> Bool { if case .create = change { false } else { true } }
 
   /// The secrets are random, so a device that already has the secret of a change shows that the change was sent twice.
-  public static func apply(_ change: DeviceChange, to table: inout ListTable<Self>, at time: WallTime) -> Result<ListAnswer<Self>, ShardError> {
+  public static func apply(_ change: DeviceChange, to table: inout ListTable<Self>, at time: WallTime) -> Result<
+    ListAnswer<Self>, ShardError
+  > {
     switch change {
     case .create(let devices, let grants):
       var new: [Device] = []

@@ -42,7 +42,8 @@ struct ListCopy<Row: ListedRow> {
       return .restricted
     case (.following, .changes(let stored, let removed, let version)):
       state = .following(version)
-      let restricts = Row.isRestriction ? !stored.isEmpty : !removed.isEmpty || stored.contains { rows?[$0.name] != nil }
+      let restricts =
+        Row.isRestriction ? !stored.isEmpty : !removed.isEmpty || stored.contains { rows?[$0.name] != nil }
       for row in stored { rows?.store(row) }
       for name in removed { rows?.remove(name) }
       return restricts ? .restricted : stored.isEmpty && removed.isEmpty ? .none : .changed

@@ -16,10 +16,13 @@ public final class ListFeature<Row: ListedRow>: ShardFeature {
 
   public init(shard: ShardID, settlingTime: TimeSpan) {}
 
-  public func handle(_ operation: ListOperation<Row>, from requester: Requester, _ shard: ShardContext<ListTable<Row>>) {
+  public func handle(_ operation: ListOperation<Row>, from requester: Requester, _ shard: ShardContext<ListTable<Row>>)
+  {
     switch operation {
-    case .change(let change): shard.propose(change, for: Row.isUrgent(change) ? .removal : .client) { shard.reply(to: requester, $0) }
-    case .page(let after, let search, let limit): shard.reply(to: requester, .success(shard.table.page(after: after, search: search, limit: limit)))
+    case .change(let change):
+      shard.propose(change, for: Row.isUrgent(change) ? .removal : .client) { shard.reply(to: requester, $0) }
+    case .page(let after, let search, let limit):
+      shard.reply(to: requester, .success(shard.table.page(after: after, search: search, limit: limit)))
     case .follow(let version):
       waiting.append((requester, version, shard.now + ListLimits.longestWait))
       answerWaiting(shard)
@@ -31,7 +34,9 @@ public final class ListFeature<Row: ListedRow>: ShardFeature {
     switch event {
     case .applied, .tick: answerWaiting(shard)
     case .steppedDown(let error):
-      for node in exchange(&waiting, with: []) { shard.reply(to: node.requester, Result<Answer, ShardError>.failure(error)) }
+      for node in exchange(&waiting, with: []) {
+        shard.reply(to: node.requester, Result<Answer, ShardError>.failure(error))
+      }
     case .edgeLost(let edge): waiting.removeAll { $0.requester.edge == edge }
     case .leads, .turnEnded, .maintenance: break
     }
@@ -49,5 +54,7 @@ public final class ListFeature<Row: ListedRow>: ShardFeature {
 
   public func isIdle(_ shard: ShardContext<ListTable<Row>>) -> Bool { waiting.isEmpty }
 
-  public func measure(_ shard: ShardContext<ListTable<Row>>) -> [FeatureGauge: Int] { [Row.gauge: shard.table.rows.count] }
+  public func measure(_ shard: ShardContext<ListTable<Row>>) -> [FeatureGauge: Int] {
+    [Row.gauge: shard.table.rows.count]
+  }
 }

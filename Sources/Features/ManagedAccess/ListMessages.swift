@@ -13,7 +13,9 @@ public protocol ListedRow: NamedRow, Coded {
   static var isRestriction: Bool { get }
 
   /// Applies a change, which the router may have sent twice.
-  static func apply(_ change: Change, to table: inout ListTable<Self>, at time: WallTime) -> Result<ListAnswer<Self>, ShardError>
+  static func apply(_ change: Change, to table: inout ListTable<Self>, at time: WallTime) -> Result<
+    ListAnswer<Self>, ShardError
+  >
   /// Whether the change must be possible on a disk that is nearly full.
   static func isUrgent(_ change: Change) -> Bool
 }
@@ -32,7 +34,8 @@ public enum ListLimits {
   /// A node that has missed more changes than this loads the whole list again.
   static let recentChanges = 20_000
   public static let nameLength = max(StoredRevocation.maximumNameLength, Device.maximumNameLength)
-  /// How long a leader keeps a request for changes if there are none. It is well below the time after which the router tries another broker.
+  /// How long a leader keeps a request for changes if there are none. It is well below the time after which the router
+  /// tries another broker.
   static let longestWait = TimeSpan.seconds(1)
   static let retryDelay = TimeSpan.milliseconds(200)
 }
@@ -43,7 +46,8 @@ public struct ListVersion: Hashable, Coded {
 
   /// How many rows were ever stored or removed.
   var number: UInt64
-  /// Of the last change. A shard that was rebuilt from an older replica uses numbers again, but hardly at the same offsets.
+  /// Of the last change. A shard that was rebuilt from an older replica uses numbers again, but hardly at the same
+  /// offsets.
   var offset: Offset
 
   public func coded(by c: Coder) -> Self { Self(number: c.number(number), offset: c.value(offset)) }
@@ -57,7 +61,9 @@ public enum ListOperation<Row: ListedRow>: FeatureValue {
   case follow(ListVersion)
 
   public static var feature: FeatureTag { Row.feature }
-  public static var blanks: [Self] { [.change(.blank), .page(after: Bytes(), search: Bytes(), limit: 0), .follow(.blank)] }
+  public static var blanks: [Self] {
+    [.change(.blank), .page(after: Bytes(), search: Bytes(), limit: 0), .follow(.blank)]
+  }
 
   public func coded(by c: Coder) -> Self {
     switch self {
@@ -86,7 +92,9 @@ public enum ListAnswer<Row: ListedRow>: FeatureValue {
   case outdated
 
   public static var feature: FeatureTag { Row.feature }
-  public static var blanks: [Self] { [.changed(nil), .exists(Bytes()), .page([], next: nil, .blank), .changes([], removed: [], .blank), .outdated] }
+  public static var blanks: [Self] {
+    [.changed(nil), .exists(Bytes()), .page([], next: nil, .blank), .changes([], removed: [], .blank), .outdated]
+  }
 
   public var isBulk: Bool { if case .page = self { true } else { false } }
 
@@ -99,7 +107,10 @@ public enum ListAnswer<Row: ListedRow>: FeatureValue {
     case .page(let rows, let next, let version):
       c.kind(2, .page(c.list(rows, atMost: most), next: c.optional(next, blank: Bytes(), name), c.value(version)))
     case .changes(let rows, let removed, let version):
-      c.kind(3, .changes(c.list(rows, atMost: most), removed: c.list(removed, atMost: most, blank: Bytes(), name), c.value(version)))
+      c.kind(
+        3,
+        .changes(
+          c.list(rows, atMost: most), removed: c.list(removed, atMost: most, blank: Bytes(), name), c.value(version)))
     case .outdated: c.kind(4, .outdated)
     }
   }

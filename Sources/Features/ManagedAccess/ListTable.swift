@@ -23,14 +23,17 @@ public struct ListTable<Row: ListedRow>: FeatureTable {
 
   public private(set) var rows = SortedRows<Row>()
   private(set) var version = ListVersion.blank
-  /// The last changed names, each with the version before its change. Snapshots leave them out, and no command depends on them.
+  /// The last changed names, each with the version before its change. Snapshots leave them out, and no command depends
+  /// on them.
   private var recent = Queue<(name: Bytes, before: ListVersion)>()
   /// Of the command that is being applied.
   private var offset = Offset.zero
 
   public init() {}
 
-  public mutating func apply(_ command: Row.Change, at offset: Offset, time: WallTime) -> Result<ListAnswer<Row>, ShardError> {
+  public mutating func apply(_ command: Row.Change, at offset: Offset, time: WallTime) -> Result<
+    ListAnswer<Row>, ShardError
+  > {
     self.offset = offset
     return Row.apply(command, to: &self, at: time)
   }
@@ -59,11 +62,14 @@ public struct ListTable<Row: ListedRow>: FeatureTable {
   func changes(after known: ListVersion) -> ListAnswer<Row> {
     func version(at index: Int) -> ListVersion { index < recent.count ? recent[index].before : self.version }
     let missed = self.version.number &- known.number
-    guard missed <= UInt64(recent.count), case let start = recent.count - Int(missed), version(at: start) == known else { return .outdated }
+    guard missed <= UInt64(recent.count), case let start = recent.count - Int(missed), version(at: start) == known
+    else { return .outdated }
     let end = min(recent.count, start + ListLimits.rowsPerMessage)
     var stored = [Row]()
     var removed = [Bytes]()
-    for index in start..<end { if let row = rows[recent[index].name] { stored.append(row) } else { removed.append(recent[index].name) } }
+    for index in start..<end {
+      if let row = rows[recent[index].name] { stored.append(row) } else { removed.append(recent[index].name) }
+    }
     return .changes(stored, removed: removed, version(at: end))
   }
 
@@ -110,7 +116,9 @@ extension Bytes {
     guard part.count <= count else { return false }
     return withUnsafeBytes { text in
       part.withUnsafeBytes { part in
-        (0...text.count - part.count).contains { part.isEqual(to: UnsafeRawBufferPointer(rebasing: text[$0..<$0 + part.count])) }
+        (0...text.count - part.count).contains {
+          part.isEqual(to: UnsafeRawBufferPointer(rebasing: text[$0..<$0 + part.count]))
+        }
       }
     }
   }

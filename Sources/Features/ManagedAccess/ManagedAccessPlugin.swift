@@ -38,14 +38,20 @@ private final class ListFollower<Row: ListedRow> {
     registry.receive[.feature(Row.feature)] = { [unowned self] reply in
       guard let answer = FeatureAnswer<ListAnswer<Row>>(reply) else { return false }
       // The node continues with the rows that it has. The status says why the shard does not answer.
-      if case .success(let answer) = answer.result { apply(answer) } else { edge.schedule(timer, after: ListLimits.retryDelay) }
+      if case .success(let answer) = answer.result {
+        apply(answer)
+      } else {
+        edge.schedule(timer, after: ListLimits.retryDelay)
+      }
       return true
     }
     edge.schedule(timer, after: .zero)
   }
 
   private func ask() {
-    edge.ask(ListLimits.shard, Ticket(.feature(Row.feature), edge.requestNumbers.next()), .feature(FeatureRequest(copy.nextRequest, .repeated)))
+    edge.ask(
+      ListLimits.shard, Ticket(.feature(Row.feature), edge.requestNumbers.next()),
+      .feature(FeatureRequest(copy.nextRequest, .repeated)))
   }
 
   private func apply(_ answer: ListAnswer<Row>) {

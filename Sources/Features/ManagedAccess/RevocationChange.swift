@@ -19,19 +19,24 @@ public enum RevocationChange: Coded {
 
 extension StoredRevocation: ListedRow {
   public static let feature = FeatureTag(20)
-  public static let gauge = FeatureGauge("tidings_shard_revocations", "Revoked users, tokens and topics. Shard 0 stores all of them.")
+  public static let gauge = FeatureGauge(
+    "tidings_shard_revocations", "Revoked users, tokens and topics. Shard 0 stores all of them.")
   public static let isRestriction = true
 
   public static func isUrgent(_ change: RevocationChange) -> Bool { true }
 
-  public static func apply(_ change: RevocationChange, to table: inout ListTable<Self>, at time: WallTime) -> Result<ListAnswer<Self>, ShardError> {
+  public static func apply(_ change: RevocationChange, to table: inout ListTable<Self>, at time: WallTime) -> Result<
+    ListAnswer<Self>, ShardError
+  > {
     switch change {
     case .add(let new):
       // A second revocation of a user never returns what the first one has taken.
       if let old = table.rows[new.name], old.reach >= new.reach { return .success(.changed(old)) }
       removeObsolete(from: &table, at: time)
       // Users can cause removals from rooms, and must not be able to prevent their own revocation that way.
-      if new.kind == .topic, table.rows.count >= ListLimits.rowsWithTopics, table.rows[new.name] == nil { return .failure(.quotaExceeded) }
+      if new.kind == .topic, table.rows.count >= ListLimits.rowsWithTopics, table.rows[new.name] == nil {
+        return .failure(.quotaExceeded)
+      }
       return table.store(new)
     case .remove(let name): return table.remove(named: name)
     }
@@ -40,7 +45,8 @@ extension StoredRevocation: ListedRow {
   /// How many rows each new revocation examines.
   private static let rowsPerCleanup = 16
 
-  /// Taking a user out of a room is routine, and would fill the list. Each new row looks at another part, so obsolete ones stay a small share.
+  /// Taking a user out of a room is routine, and would fill the list. Each new row looks at another part, so obsolete
+  /// ones stay a small share.
   private static func removeObsolete(from table: inout ListTable<Self>, at time: WallTime) {
     let count = table.rows.count
     guard count > 0 else { return }

@@ -36,7 +36,8 @@ public struct ConnectionFacts: Coded {
   }
 }
 
-/// The last time that a node has seen a `Device`. These rows have a list of their own, because no node needs a copy of them.
+/// The last time that a node has seen a `Device`. These rows have a list of their own, because no node needs a copy of
+/// them.
 public struct Sighting: ListedRow {
   public enum Change: Coded {
     case record([Sighting])
@@ -53,7 +54,8 @@ public struct Sighting: ListedRow {
   }
 
   public static let feature = FeatureTag(24)
-  public static let gauge = FeatureGauge("tidings_shard_devices_seen", "Devices with a generated secret that have signed in at least once.")
+  public static let gauge = FeatureGauge(
+    "tidings_shard_devices_seen", "Devices with a generated secret that have signed in at least once.")
   public static let isRestriction = false
   public static let blanks = [Self(name: Bytes(), time: .blank, connection: .blank, reason: "")]
 
@@ -65,12 +67,16 @@ public struct Sighting: ListedRow {
   public let reason: String
 
   public func coded(by c: Coder) -> Self {
-    Self(name: c.text(name, atMost: Device.maximumNameLength), time: c.value(time), connection: c.value(connection), reason: c.shown(reason))
+    Self(
+      name: c.text(name, atMost: Device.maximumNameLength), time: c.value(time), connection: c.value(connection),
+      reason: c.shown(reason))
   }
 
   public static func isUrgent(_ change: Change) -> Bool { if case .forget = change { true } else { false } }
 
-  public static func apply(_ change: Change, to table: inout ListTable<Self>, at time: WallTime) -> Result<ListAnswer<Self>, ShardError> {
+  public static func apply(_ change: Change, to table: inout ListTable<Self>, at time: WallTime) -> Result<
+    ListAnswer<Self>, ShardError
+  > {
     switch change {
     case .record(let sightings):
       var result = Result<ListAnswer<Self>, ShardError>.success(.changed(nil))

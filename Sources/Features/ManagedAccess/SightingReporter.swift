@@ -4,13 +4,15 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 
-/// Tells the shard when one event loop has seen a device. It keeps at most one sighting of each device, and has one request on its way.
+/// Tells the shard when one event loop has seen a device. It keeps at most one sighting of each device, and has one
+/// request on its way.
 final class SightingReporter {
   /// Sightings are collected for this time, so that a fleet that reconnects needs few entries of the log.
   private static let delay = TimeSpan.milliseconds(250)
   /// A device that only makes HTTP requests is reported once in this many seconds.
   private static let requestInterval = 300
-  /// A node that is killed reports no disconnects. So devices that stay connected are reported again after this many seconds.
+  /// A node that is killed reports no disconnects. So devices that stay connected are reported again after this many
+  /// seconds.
   private static let connectedInterval = 3600
   /// About the size of a sighting in the log, without its texts.
   private static let baseBytes = 96
@@ -36,13 +38,16 @@ final class SightingReporter {
     registry.everySecond.append { [unowned self] in countSecond() }
     registry.deviceSignedIn = { [unowned self] client in
       // Other protocols can still refuse the client. They report it when it is connected.
-      if let name = client.access.publicName, !recent.contains(name), client.session.profile.transport.name == "http" { note(client) }
+      if let name = client.access.publicName, !recent.contains(name), client.session.profile.transport.name == "http" {
+        note(client)
+      }
     }
     registry.clientChanged.append { [unowned self] client, change in
       if case .disconnected(let reason) = change { note(client, reason) } else { note(client) }
     }
     registry.receive[.feature(Sighting.feature)] = { [unowned self] reply in
-      // A shard that refuses sightings has no room, which the status reports. The devices then keep their earlier times.
+      // A shard that refuses sightings has no room, which the status reports. The devices then keep their earlier
+      // times.
       guard FeatureAnswer<ListAnswer<Sighting>>(reply) != nil else { return false }
       isBusy = false
       scheduleSending()
@@ -85,7 +90,9 @@ final class SightingReporter {
     var sightings: [Sighting] = []
     for _ in 0..<min(order.count, Self.rowsPerRequest) {
       // Deleting a device disconnects it, which must not leave a row behind.
-      if let sighting = waiting.removeValue(forKey: order.removeFirst()), devices?[sighting.name] != nil { sightings.append(sighting) }
+      if let sighting = waiting.removeValue(forKey: order.removeFirst()), devices?[sighting.name] != nil {
+        sightings.append(sighting)
+      }
     }
     guard !sightings.isEmpty else {
       isBusy = false

@@ -63,7 +63,9 @@ extension PresenceMember: Coded {
   public static let blanks = [Self(id: Bytes(), data: Bytes(), since: .blank, connections: 0)]
 
   public func coded(by c: Coder) -> Self {
-    Self(id: c.id(id), data: c.text(data, atMost: PresenceLimits.dataBytes), since: c.value(since), connections: c.count(connections))
+    Self(
+      id: c.id(id), data: c.text(data, atMost: PresenceLimits.dataBytes), since: c.value(since),
+      connections: c.count(connections))
   }
 }
 
@@ -78,8 +80,8 @@ extension PresenceAnnouncement: Coded {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      source: c.number(source), sequence: c.number(sequence), begins: c.flag(begins), completes: c.flag(completes), entries: c.elements(entries),
-      watch: c.elements(watch), unwatch: c.elements(unwatch))
+      source: c.number(source), sequence: c.number(sequence), begins: c.flag(begins), completes: c.flag(completes),
+      entries: c.elements(entries), watch: c.elements(watch), unwatch: c.elements(unwatch))
   }
 }
 
@@ -88,8 +90,8 @@ extension PresenceListRequest: Coded {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      filters: c.elements(filters), limit: c.number(limit, atMost: PresenceLimits.elements), after: c.optional(after, blank: Bytes(), c.id),
-      wantsCountOnly: c.flag(wantsCountOnly))
+      filters: c.elements(filters), limit: c.number(limit, atMost: PresenceLimits.elements),
+      after: c.optional(after, blank: Bytes(), c.id), wantsCountOnly: c.flag(wantsCountOnly))
   }
 }
 
@@ -97,7 +99,9 @@ extension PresenceReceipt: Coded {
   public static let blanks = [Self(table: 0, sequence: 0, pushes: 0)]
 
   public func coded(by c: Coder) -> Self {
-    Self(table: c.number(table), sequence: c.number(sequence), pushes: c.number(pushes), wantsWhole: c.flag(wantsWhole), refused: c.elements(refused))
+    Self(
+      table: c.number(table), sequence: c.number(sequence), pushes: c.number(pushes), wantsWhole: c.flag(wantsWhole),
+      refused: c.elements(refused))
   }
 }
 
@@ -111,14 +115,17 @@ extension PresenceList: Coded {
   public static let blanks = [Self(topics: [], count: 0)]
 
   public func coded(by c: Coder) -> Self {
-    Self(topics: c.elements(topics), count: c.count(count), isTruncated: c.flag(isTruncated), isPartial: c.flag(isPartial))
+    Self(
+      topics: c.elements(topics), count: c.count(count), isTruncated: c.flag(isTruncated), isPartial: c.flag(isPartial))
   }
 }
 
 extension PresenceList.Entry: Coded {
   public static let blanks = [Self(topic: .blank, count: 0)]
 
-  public func coded(by c: Coder) -> Self { Self(topic: c.value(topic), count: c.count(count), members: c.elements(members)) }
+  public func coded(by c: Coder) -> Self {
+    Self(topic: c.value(topic), count: c.count(count), members: c.elements(members))
+  }
 }
 
 extension PresenceChange: Coded {
@@ -126,8 +133,8 @@ extension PresenceChange: Coded {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      topic: c.value(topic), begins: c.flag(begins), completes: c.flag(completes), isPartial: c.flag(isPartial), joined: c.elements(joined),
-      left: c.list(left, atMost: PresenceLimits.elements, blank: Bytes(), c.id))
+      topic: c.value(topic), begins: c.flag(begins), completes: c.flag(completes), isPartial: c.flag(isPartial),
+      joined: c.elements(joined), left: c.list(left, atMost: PresenceLimits.elements, blank: Bytes(), c.id))
   }
 }
 

@@ -99,7 +99,8 @@ public struct PresenceAnnouncer {
       members[place]!.data = data
       return markDirty(place)
     }
-    let place = members.insert(LocalMember(key: key, owner: owner, data: data, since: since, connections: 1, isDirty: false))
+    let place = members.insert(
+      LocalMember(key: key, owner: owner, data: data, since: since, connections: 1, isDirty: false))
     memberIndices[key] = place
     markDirty(place)
   }
@@ -196,7 +197,9 @@ public struct PresenceAnnouncer {
     var bytes = 0
     var includedCount = 0
     for place in dirtyMembers {
-      guard announcement.entries.count < PresenceLimits.messageEntries, bytes < PresenceLimits.messageBytes else { break }
+      guard announcement.entries.count < PresenceLimits.messageEntries, bytes < PresenceLimits.messageBytes else {
+        break
+      }
       includedCount += 1
       guard let slot = members[place], slot.isDirty else { continue }
       members[place]!.isDirty = false
@@ -222,7 +225,8 @@ public struct PresenceAnnouncer {
   /// Returns the next part of a full sync. It omits members that left, so the leader removes them.
   private mutating func makeFullSyncPart() -> PresenceAnnouncement {
     guard var fullSync else { preconditionFailure("no full sync is in progress") }
-    var sent = PendingAnnouncement(ticket: ticket(sequence + 1), sequence: sequence + 1, sentAt: .zero, isPartOfFullSync: true)
+    var sent = PendingAnnouncement(
+      ticket: ticket(sequence + 1), sequence: sequence + 1, sentAt: .zero, isPartOfFullSync: true)
     var announcement = PresenceAnnouncement(source: source, sequence: sequence + 1, begins: !fullSync.hasBegun)
     fullSync.hasBegun = true
     var bytes = 0
@@ -252,7 +256,8 @@ public struct PresenceAnnouncer {
       announcement.watch.append(watch.topic)
       bytes += watch.topic.bytes.count
     }
-    announcement.completes = fullSync.nextMember == members.indices.endIndex && fullSync.nextWatch == watches.indices.endIndex
+    announcement.completes =
+      fullSync.nextMember == members.indices.endIndex && fullSync.nextWatch == watches.indices.endIndex
     sent.completesFullSync = announcement.completes
     self.fullSync = fullSync
     pending = sent
@@ -295,7 +300,11 @@ public struct PresenceAnnouncer {
     }
     for place in sent.members {
       guard let slot = members[place] else { continue }
-      if slot.connections > 0 { settled.entered.append((slot.key.topic, slot.key.id)) } else if !slot.isDirty { removeMember(place) }
+      if slot.connections > 0 {
+        settled.entered.append((slot.key.topic, slot.key.id))
+      } else if !slot.isDirty {
+        removeMember(place)
+      }
     }
     for place in sent.watches {
       if let watch = watches[place], !watch.isWanted, !watch.isDirty { removeWatch(place) }

@@ -9,7 +9,8 @@ public final class PresenceFeature: ShardFeature {
 
   public static let requirement = ShardRequirement.leading
   /// A member on two topics counts twice.
-  public static let members = FeatureGauge("tidings_presence_members", "Members present on the shard's topics; only on the leader.")
+  public static let members = FeatureGauge(
+    "tidings_presence_members", "Members present on the shard's topics; only on the leader.")
   public static let gauges = [members]
 
   private var table: PresenceTable
@@ -24,7 +25,8 @@ public final class PresenceFeature: ShardFeature {
     table.limit(to: shard.memory)
     let answer: PresenceAnswer =
       switch operation {
-      case .announce(let announcement): .receipt(table.apply(announcement, from: requester.edge, at: shard.listeningTime))
+      case .announce(let announcement):
+        .receipt(table.apply(announcement, from: requester.edge, at: shard.listeningTime))
       case .query(let request): .list(table.query(request))
       }
     shard.reply(to: requester, .success(answer))

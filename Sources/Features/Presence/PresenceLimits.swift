@@ -2,7 +2,8 @@ public import Core
 
 /// The limits for presence. They are the same on all nodes.
 public enum PresenceLimits {
-  /// How long a member stays after its connection or its node has gone. Nobody sees a client leave that is back by then.
+  /// How long a member stays after its connection or its node has gone. Nobody sees a client leave that is back by
+  /// then.
   public static let grace = TimeSpan.seconds(10)
   /// Bytes of a member's name.
   public static let idBytes = 128

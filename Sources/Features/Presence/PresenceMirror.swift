@@ -2,8 +2,8 @@ public import Core
 
 /// An edge's copy of the member lists that its clients watch.
 ///
-/// A client that starts to watch a topic receives the full list from this copy immediately. A new leader of the shard sends the
-/// full list again, and clients then receive only the differences.
+/// A client that starts to watch a topic receives the full list from this copy immediately. A new leader of the shard
+/// sends the full list again, and clients then receive only the differences.
 public struct PresenceMirror {
   private struct ListedMember {
     var member: PresenceMember
@@ -27,7 +27,8 @@ public struct PresenceMirror {
   public struct Update: Sendable {
     public var topic: Topic
     public var count: Int
-    /// Whether this is the first full state of the topic, or the first that is not partial. Clients then receive the whole list instead of changes.
+    /// Whether this is the first full state of the topic, or the first that is not partial. Clients then receive the
+    /// whole list instead of changes.
     public var isFullState = false
     public var joined: [PresenceMember] = []
     public var left: [Bytes] = []
@@ -73,7 +74,9 @@ public struct PresenceMirror {
     }
     for id in change.left {
       let index = self.index(of: id, change.topic)
-      guard index < lists[change.topic]!.members.count, lists[change.topic]!.members[index].member.id == id else { continue }
+      guard index < lists[change.topic]!.members.count, lists[change.topic]!.members[index].member.id == id else {
+        continue
+      }
       lists[change.topic]!.members.remove(at: index)
       update.left.append(id)
     }
@@ -82,7 +85,9 @@ public struct PresenceMirror {
       if !change.isPartial {
         // Members that are missing from the new full state have left.
         let stateNumber = lists[change.topic]!.stateNumber
-        for missing in lists[change.topic]!.members where missing.stateNumber != stateNumber { update.left.append(missing.member.id) }
+        for missing in lists[change.topic]!.members where missing.stateNumber != stateNumber {
+          update.left.append(missing.member.id)
+        }
         if !update.left.isEmpty { lists[change.topic]!.members.removeAll { $0.stateNumber != stateNumber } }
       }
       let completesPartialList = lists[change.topic]!.isPartial && !change.isPartial

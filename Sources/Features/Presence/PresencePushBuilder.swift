@@ -38,7 +38,8 @@ struct PresencePushBuilder {
   mutating func build(_ address: (Int) -> (EdgeReactorID, UInt64)) -> [PresenceDelivery] {
     let deliveries = batches.map { batch in
       let (edge, number) = address(batch.source)
-      return PresenceDelivery(edge: edge, push: PresencePush(shard: shard, table: table, number: number, changes: batch.changes))
+      return PresenceDelivery(
+        edge: edge, push: PresencePush(shard: shard, table: table, number: number, changes: batch.changes))
     }
     batches = []
     openBatches = [:]

@@ -20,7 +20,9 @@ public struct PresenceReceipt: Sendable, Hashable {
   public var wantsWhole: Bool
   public var refused: [PresenceRejection]
 
-  public init(table: UInt64, sequence: UInt64, pushes: UInt64, wantsWhole: Bool = false, refused: [PresenceRejection] = []) {
+  public init(
+    table: UInt64, sequence: UInt64, pushes: UInt64, wantsWhole: Bool = false, refused: [PresenceRejection] = []
+  ) {
     self.table = table
     self.sequence = sequence
     self.pushes = pushes
@@ -95,7 +97,8 @@ public struct PresencePush: Sendable {
   }
 }
 
-/// Members that joined and left one topic. The changes from one that begins to one that completes contain the topic's complete state.
+/// Members that joined and left one topic. The changes from one that begins to one that completes contain the topic's
+/// complete state.
 public struct PresenceChange: Sendable, Hashable {
   public var topic: Topic
   public var begins: Bool
@@ -107,7 +110,8 @@ public struct PresenceChange: Sendable, Hashable {
   public var left: [Bytes]
 
   public init(
-    topic: Topic, begins: Bool = false, completes: Bool = false, isPartial: Bool = false, joined: [PresenceMember] = [], left: [Bytes] = []
+    topic: Topic, begins: Bool = false, completes: Bool = false, isPartial: Bool = false, joined: [PresenceMember] = [],
+    left: [Bytes] = []
   ) {
     self.topic = topic
     self.begins = begins

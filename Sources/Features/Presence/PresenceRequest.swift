@@ -38,8 +38,8 @@ public struct PresenceEntry: Sendable, Hashable {
   }
 }
 
-/// The members at one edge. An announcement contains the changes since the last one. The announcements from one that begins to one that
-/// completes contain the complete state. An edge has only one announcement in progress.
+/// The members at one edge. An announcement contains the changes since the last one. The announcements from one that
+/// begins to one that completes contain the complete state. An edge has only one announcement in progress.
 public struct PresenceAnnouncement: Sendable, Hashable {
   /// Identifies the edge's reactor since its start. No other reactor has the same number.
   public var source: UInt64
@@ -53,8 +53,8 @@ public struct PresenceAnnouncement: Sendable, Hashable {
   public var unwatch: [Topic]
 
   public init(
-    source: UInt64, sequence: UInt64, begins: Bool = false, completes: Bool = false, entries: [PresenceEntry] = [], watch: [Topic] = [],
-    unwatch: [Topic] = []
+    source: UInt64, sequence: UInt64, begins: Bool = false, completes: Bool = false, entries: [PresenceEntry] = [],
+    watch: [Topic] = [], unwatch: [Topic] = []
   ) {
     self.source = source
     self.sequence = sequence
@@ -69,7 +69,8 @@ public struct PresenceAnnouncement: Sendable, Hashable {
 /// Requests the members that are present on some topics.
 public struct PresenceListRequest: Sendable, Hashable {
   public var filters: [Filter]
-  /// The maximum number of members in the reply, over all topics. If only counts are wanted, the maximum number of topics.
+  /// The maximum number of members in the reply, over all topics. If only counts are wanted, the maximum number of
+  /// topics.
   public var limit: Int
   /// Only members whose id is greater than this one.
   public var after: Bytes?

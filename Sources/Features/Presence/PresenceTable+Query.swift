@@ -6,7 +6,9 @@ extension PresenceTable {
   public func query(_ request: PresenceListRequest) -> PresenceList {
     var found: [Int] = []
     for filter in request.filters where !filter.hasWildcard {
-      if let place = topicIndex(of: Topic(trusting: filter.bytes)), topics[place]!.members.count > 0 { found.append(place) }
+      if let place = topicIndex(of: Topic(trusting: filter.bytes)), topics[place]!.members.count > 0 {
+        found.append(place)
+      }
     }
     let wild = request.filters.filter(\.hasWildcard)
     if !wild.isEmpty {

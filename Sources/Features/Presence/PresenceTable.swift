@@ -70,7 +70,8 @@ public struct PresenceTable {
   public mutating func begin(_ number: UInt64, at now: Instant) {
     self = PresenceTable(shard: shard, settings: settings)
     self.number = number
-    // The node of an earlier leader may have had members, whose clients are reconnecting. That includes a standalone node that has restarted.
+    // The node of an earlier leader may have had members, whose clients are reconnecting. That includes a standalone
+    // node that has restarted.
     settlesAt = now + (number > 1 ? PresenceLimits.grace : settings.settlingTime)
     isSettled = settlesAt == now
   }
@@ -82,9 +83,14 @@ public struct PresenceTable {
 
   /// Applies an announcement of an edge. States that the edge requested follow with the next `drainPushes`, after the
   /// receipt.
-  public mutating func apply(_ announcement: PresenceAnnouncement, from edge: EdgeReactorID, at now: Instant) -> PresenceReceipt {
+  public mutating func apply(_ announcement: PresenceAnnouncement, from edge: EdgeReactorID, at now: Instant)
+    -> PresenceReceipt
+  {
     let sequence = announcement.sequence
-    guard let sourceIndex = sourceIndices[announcement.source] ?? (announcement.begins ? addSource(announcement, edge, now) : nil) else {
+    guard
+      let sourceIndex = sourceIndices[announcement.source]
+        ?? (announcement.begins ? addSource(announcement, edge, now) : nil)
+    else {
       return PresenceReceipt(table: number, sequence: sequence, pushes: 0, wantsWhole: true)
     }
     sources[sourceIndex]!.edge = edge
@@ -112,7 +118,8 @@ public struct PresenceTable {
       endFullSync(sourceIndex)
       states = sources[sourceIndex]!.watched
     }
-    let receipt = PresenceReceipt(table: number, sequence: sequence, pushes: sources[sourceIndex]!.lastPush, refused: refused)
+    let receipt = PresenceReceipt(
+      table: number, sequence: sequence, pushes: sources[sourceIndex]!.lastPush, refused: refused)
     sources[sourceIndex]!.lastReceipt = receipt
     for topic in states { pendingStates.append((sourceIndex, topic)) }
     return receipt
@@ -125,7 +132,8 @@ public struct PresenceTable {
     let receipt = PresenceReceipt(table: number, sequence: 0, pushes: 0)
     // Sequences start at 1. An announcement with 0 counts as a repetition, and changes nothing.
     let before = max(announcement.sequence, 1) - 1
-    let source = Source(number: announcement.source, edge: edge, sequence: before, lastHeartbeat: now, lastReceipt: receipt)
+    let source = Source(
+      number: announcement.source, edge: edge, sequence: before, lastHeartbeat: now, lastReceipt: receipt)
     let sourceIndex = sources.insert(source)
     sourceIndices[announcement.source] = sourceIndex
     return sourceIndex
@@ -145,7 +153,9 @@ public struct PresenceTable {
   private mutating func apply(_ entry: PresenceEntry, _ source: Int) -> PresenceRejection? {
     let id = entry.member.id
     guard entry.member.connections > 0 else {
-      if let topic = topicIndices[entry.topic], let memberIndex = topics[topic]!.index(of: id) { removeReport(memberIndex, of: topic, by: source) }
+      if let topic = topicIndices[entry.topic], let memberIndex = topics[topic]!.index(of: id) {
+        removeReport(memberIndex, of: topic, by: source)
+      }
       return nil
     }
     let known = topicIndices[entry.topic].flatMap { topic in topics[topic]!.index(of: id).map { (topic, $0) } }
@@ -157,7 +167,8 @@ public struct PresenceTable {
     guard quota.allows(amount, for: entry.owner) else {
       return PresenceRejection(topic: entry.topic, id: id, reason: .shardFull)
     }
-    if let topic = topicIndices[entry.topic], !topics[topic]!.hasRoom(for: entry.owner, capacity: settings.topicMembers) {
+    if let topic = topicIndices[entry.topic], !topics[topic]!.hasRoom(for: entry.owner, capacity: settings.topicMembers)
+    {
       return PresenceRejection(topic: entry.topic, id: id, reason: .topicFull)
     }
     let topic = findOrAddTopic(entry.topic)
@@ -166,7 +177,9 @@ public struct PresenceTable {
     let report = PresenceTopic.Report(
       source: source, connections: entry.member.connections, data: entry.member.data, syncNumber: syncNumber)
     topics[topic]!.members.insert(
-      PresenceTopic.Member(id: id, data: entry.member.data, since: entry.member.since, reports: [report], owner: entry.owner), at: memberIndex)
+      PresenceTopic.Member(
+        id: id, data: entry.member.data, since: entry.member.since, reports: [report], owner: entry.owner),
+      at: memberIndex)
     sources[source]!.memberCount += 1
     sources[source]!.confirmedCount += 1
     quota.add(amount, for: entry.owner)
@@ -189,11 +202,14 @@ public struct PresenceTable {
       // Nor must a client that renews its stream through another edge. Its earlier report still exists.
       hasNewData = !topics[topic]!.members[memberIndex].reports.contains { $0.data == member.data }
       topics[topic]!.members[memberIndex].reports.append(
-        PresenceTopic.Report(source: source, connections: member.connections, data: member.data, syncNumber: syncNumber))
+        PresenceTopic.Report(source: source, connections: member.connections, data: member.data, syncNumber: syncNumber)
+      )
       sources[source]!.memberCount += 1
       sources[source]!.confirmedCount += 1
     }
-    if member.since < topics[topic]!.members[memberIndex].since { topics[topic]!.members[memberIndex].since = member.since }
+    if member.since < topics[topic]!.members[memberIndex].since {
+      topics[topic]!.members[memberIndex].since = member.since
+    }
     if hasNewData { setData(member.data, of: memberIndex, in: topic) }
   }
 
@@ -209,14 +225,18 @@ public struct PresenceTable {
   }
 
   private mutating func removeReport(_ memberIndex: Int, of topic: Int, by source: Int) {
-    guard let index = topics[topic]!.members[memberIndex].reports.firstIndex(where: { $0.source == source }) else { return }
+    guard let index = topics[topic]!.members[memberIndex].reports.firstIndex(where: { $0.source == source }) else {
+      return
+    }
     let report = topics[topic]!.members[memberIndex].reports.remove(at: index)
     sources[source]!.memberCount -= 1
     if report.syncNumber == sources[source]!.syncNumber { sources[source]!.confirmedCount -= 1 }
     if let last = topics[topic]!.members[memberIndex].reports.last {
       // The data must not outlast the connections that have set it.
       let remaining = topics[topic]!.members[memberIndex]
-      if !remaining.reports.contains(where: { $0.data == remaining.data }) { setData(last.data, of: memberIndex, in: topic) }
+      if !remaining.reports.contains(where: { $0.data == remaining.data }) {
+        setData(last.data, of: memberIndex, in: topic)
+      }
       return
     }
     let member = topics[topic]!.members.remove(at: memberIndex)
@@ -294,7 +314,9 @@ public struct PresenceTable {
     }
     if !isSettled, now >= settlesAt {
       isSettled = true
-      for sourceIndex in sources.indices { for topic in sources[sourceIndex]?.watched ?? [] { pendingStates.append((sourceIndex, topic)) } }
+      for sourceIndex in sources.indices {
+        for topic in sources[sourceIndex]?.watched ?? [] { pendingStates.append((sourceIndex, topic)) }
+      }
     }
   }
 

@@ -42,7 +42,8 @@ struct PresenceTopic {
 
   func insertionIndex(of id: Bytes) -> Int { members.lowerBound { $0.id.precedes(id) } }
 
-  /// Whether the owner may add a member, by the rule of `Quota`. A topic has no quota of its own, because most have few members.
+  /// Whether the owner may add a member, by the rule of `Quota`. A topic has no quota of its own, because most have few
+  /// members.
   func hasRoom(for owner: Owner, capacity: Int) -> Bool {
     guard members.count < capacity else { return false }
     let share = Quota.share(of: capacity, total: members.count + 1)
@@ -88,7 +89,8 @@ struct PresenceTopic {
         change.left.append(id)
         bytes += id.count
       }
-      if change.joined.count + change.left.count == PresenceLimits.messageEntries || bytes > PresenceLimits.messageBytes {
+      if change.joined.count + change.left.count == PresenceLimits.messageEntries || bytes > PresenceLimits.messageBytes
+      {
         parts.append(change)
         change = PresenceChange(topic: name)
         bytes = 0

@@ -14,7 +14,8 @@ public struct MQTTRedelivery {
   }
 }
 
-/// The token of a delivery in progress. It contains the message's position in the log, so that any edge can find the message again.
+/// The token of a delivery in progress. It contains the message's position in the log, so that any edge can find the
+/// message again.
 public enum MQTTDeliveryToken {
   private static let isPositionFlag: UInt64 = 1 << 62
   private static let isCurrentFlag: UInt64 = 1 << 61
@@ -34,7 +35,8 @@ public enum MQTTDeliveryToken {
 
   public static func position(of token: UInt64) -> (shard: ShardID, offset: Offset, isCurrent: Bool)? {
     guard token & isPositionFlag != 0, token >> 63 == 0 else { return nil }
-    let shard = ShardID(UInt16(truncatingIfNeeded: (token & ~(isPositionFlag | isCurrentFlag | isSharedFlag)) >> offsetBits))
+    let shard = ShardID(
+      UInt16(truncatingIfNeeded: (token & ~(isPositionFlag | isCurrentFlag | isSharedFlag)) >> offsetBits))
     return (shard, Offset(token & ((1 << offsetBits) - 1)), token & isCurrentFlag != 0)
   }
 }

@@ -1,7 +1,8 @@
 public import Core
 internal import MQTT
 
-/// The part of `MQTTSessionPersistence` that a session does not need if it ends with its connection. It is created when it is first changed.
+/// The part of `MQTTSessionPersistence` that a session does not need if it ends with its connection. It is created when
+/// it is first changed.
 final class MQTTSessionDetails {
   var lastSave: UInt64 = 0
   fileprivate var savedAt: Instant = .zero
@@ -55,7 +56,8 @@ extension MQTTSessionPersistence {
     _modify { yield &makeDetails().possiblyPublished }
   }
 
-  /// Messages of an earlier connection that must be sent first, in this order. The client may have received some of them.
+  /// Messages of an earlier connection that must be sent first, in this order. The client may have received some of
+  /// them.
   public var redeliveries: [MQTTRedelivery] {
     get { details?.redeliveries ?? [] }
     _modify { yield &makeDetails().redeliveries }

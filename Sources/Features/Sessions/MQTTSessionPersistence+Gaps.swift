@@ -2,8 +2,8 @@ public import Core
 public import Feeds
 public import MQTT
 
-/// Gap notices. They are sent with QoS 0 and can be lost with the connection. Each notice is therefore stored and sent again, until the client
-/// acknowledges something that was sent after it, or disconnects normally.
+/// Gap notices. They are sent with QoS 0 and can be lost with the connection. Each notice is therefore stored and sent
+/// again, until the client acknowledges something that was sent after it, or disconnects normally.
 extension MQTTSessionPersistence {
   /// The maximum number of notices that are stored for a session. Beyond it, the oldest one is not sent again.
   static let maximumPendingGaps = 64
@@ -12,7 +12,8 @@ extension MQTTSessionPersistence {
   public func trackGap(_ gap: ReadGap, of shard: ShardID) {
     guard isDurable, let reason = MQTTSessionPersistence.gapReasons.firstIndex(of: gap.reason) else { return }
     if pendingGaps.count == MQTTSessionPersistence.maximumPendingGaps { pendingGaps.removeFirst() }
-    let kept = MQTTSessionProgress.Gap(reason: UInt8(reason), shard: shard.value, from: gap.from.value, to: gap.to.value, skipped: gap.skipped)
+    let kept = MQTTSessionProgress.Gap(
+      reason: UInt8(reason), shard: shard.value, from: gap.from.value, to: gap.to.value, skipped: gap.skipped)
     pendingGaps.append((kept, nil))
   }
 
@@ -33,7 +34,8 @@ extension MQTTSessionPersistence {
     progress.gaps.compactMap { kept in
       guard MQTTSessionPersistence.gapReasons.indices.contains(Int(kept.reason)) else { return nil }
       let gap = ReadGap(
-        reason: MQTTSessionPersistence.gapReasons[Int(kept.reason)], from: Offset(kept.from), to: Offset(kept.to), skipped: kept.skipped)
+        reason: MQTTSessionPersistence.gapReasons[Int(kept.reason)], from: Offset(kept.from), to: Offset(kept.to),
+        skipped: kept.skipped)
       return (ShardID(kept.shard), gap)
     }
   }

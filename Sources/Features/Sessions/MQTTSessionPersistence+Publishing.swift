@@ -16,7 +16,9 @@ extension MQTTSessionPersistence {
   public func mayHold(_ qos: MQTTQoS) -> Bool { isDurable && (qos == .exactlyOnce || hasHeldPublishes) }
 
   /// Whether the client repeats a QoS 2 message that may already be stored.
-  public func isRepeated(_ request: MQTTPublishRequest) -> Bool { request.qos == .exactlyOnce && numbers[request.packetIdentifier] != nil }
+  public func isRepeated(_ request: MQTTPublishRequest) -> Bool {
+    request.qos == .exactlyOnce && numbers[request.packetIdentifier] != nil
+  }
 
   /// Handles a message from a client whose session is stored.
   public func handlePublish(_ request: MQTTPublishRequest) -> PublishDecision {
@@ -37,10 +39,12 @@ extension MQTTSessionPersistence {
   /// The idempotency key of the client's message with this number.
   public func idempotencyKey(_ number: UInt64) -> Bytes { Bytes("\(identity.hexadecimal)\(number.hexadecimal)") }
 
-  /// Handles a QoS 2 message that a shard has refused. If the message is certainly not stored, this removes its number and returns true. The client
-  /// will use the packet identifier for another message, so the session must be saved before the client receives the refusal.
+  /// Handles a QoS 2 message that a shard has refused. If the message is certainly not stored, this removes its number
+  /// and returns true. The client will use the packet identifier for another message, so the session must be saved
+  /// before the client receives the refusal.
   ///
-  /// Otherwise the client must not receive the refusal. The number remains, and the client must send the message again over another connection.
+  /// Otherwise the client must not receive the refusal. The number remains, and the client must send the message again
+  /// over another connection.
   public func forgetNumber(_ packetIdentifier: UInt16, refused refusal: ShardError, in version: MQTTVersion?) -> Bool {
     // Before MQTT 5 a message cannot be refused, and the client sends it again in any case.
     guard version == .v5, !possiblyPublished.contains(packetIdentifier) else { return false }

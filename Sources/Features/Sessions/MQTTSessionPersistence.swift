@@ -11,8 +11,8 @@ public import MQTT
 ///                          └ no ───────────────────────────────────────────▶ socket
 /// ```
 ///
-/// SUBSCRIBE, UNSUBSCRIBE and each step of QoS 2 need a save. The progress of QoS 1 is saved only from time to time. What is lost of it is
-/// delivered again, which QoS 1 allows.
+/// SUBSCRIBE, UNSUBSCRIBE and each step of QoS 2 need a save. The progress of QoS 1 is saved only from time to time.
+/// What is lost of it is delivered again, which QoS 1 allows.
 public final class MQTTSessionPersistence {
   /// A message from the client that waits until its number is saved, or that follows such a message.
   public struct HeldPublish {
@@ -101,8 +101,8 @@ public final class MQTTSessionPersistence {
     return makeDetails().lastSave
   }
 
-  /// Ends the save in progress. Appends the output that can be sent now, and returns the messages that can be published now: everything that was
-  /// held when the save began, and whatever has arrived since and needs no further save.
+  /// Ends the save in progress. Appends the output that can be sent now, and returns the messages that can be published
+  /// now: everything that was held when the save began, and whatever has arrived since and needs no further save.
   public func finishSave(into bytes: inout ByteBuffer) -> [HeldPublish] {
     isSaving = false
     let count = needsSave ? held.bytesSaved : held.bytes.count

@@ -31,10 +31,11 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
   public static var tickInterval: TimeSpan { .milliseconds(100) }
   /// How long to wait before a refused closing is sent again.
   static var closeRetryInterval: TimeSpan { .seconds(1) }
-  /// After this time without an answer, the leader may have removed the owner. It is less than the leader's timeout, which starts a little earlier.
+  /// After this time without an answer, the leader may have removed the owner. It is less than the leader's timeout,
+  /// which starts a little earlier.
   static var reclaimAfter: TimeSpan { TimeSpan(nanoseconds: SessionLimits.ownerTimeout.nanoseconds / 2) }
-  /// The maximum number of closings that wait to be sent again. Beyond it the oldest one is dropped, and its session remains owned until the client
-  /// connects again or this node stops.
+  /// The maximum number of closings that wait to be sent again. Beyond it the oldest one is dropped, and its session
+  /// remains owned until the client connects again or this node stops.
   static var maximumClosings: Int { 100_000 }
 
   public let owner: SessionOwner
@@ -83,11 +84,11 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
     deferredSaves.append(connection)
   }
 
-  /// Removes and returns the deferred saves that are due. A session that was saved within `interval` remains in the list. A session that has ended or
-  /// has nothing to save is removed from it.
-  public mutating func removeDueSaves(at now: Instant, every interval: TimeSpan, _ persistence: (Connection) -> MQTTSessionPersistence?)
-    -> [Connection]
-  {
+  /// Removes and returns the deferred saves that are due. A session that was saved within `interval` remains in the
+  /// list. A session that has ended or has nothing to save is removed from it.
+  public mutating func removeDueSaves(
+    at now: Instant, every interval: TimeSpan, _ persistence: (Connection) -> MQTTSessionPersistence?
+  ) -> [Connection] {
     var due: [Connection] = []
     deferredSaves.removeAll { connection in
       guard let persistence = persistence(connection), !persistence.isLost else { return true }
@@ -111,14 +112,16 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
     return due.map { ($0.shard, $0.closing) }
   }
 
-  /// Records that a leader has answered a heartbeat. Returns whether this owner must ask which sessions it still owns. A new leader may not have
-  /// reported earlier takeovers, and after a long silence the leader may have removed the owner.
+  /// Records that a leader has answered a heartbeat. Returns whether this owner must ask which sessions it still owns.
+  /// A new leader may not have reported earlier takeovers, and after a long silence the leader may have removed the
+  /// owner.
   public mutating func recordHeartbeatReply(_ shard: ShardID, _ term: UInt64, at now: Instant) -> Bool {
     defer {
       shardEntries[shard.index].term = term
       shardEntries[shard.index].answeredAt = now
     }
-    return shardEntries[shard.index].term != term || now - shardEntries[shard.index].answeredAt > MQTTSessionRegistry.reclaimAfter
+    return shardEntries[shard.index].term != term
+      || now - shardEntries[shard.index].answeredAt > MQTTSessionRegistry.reclaimAfter
   }
 
   /// The owner asks again after the next heartbeat.

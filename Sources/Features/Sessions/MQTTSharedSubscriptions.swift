@@ -42,7 +42,8 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
   /// Deliveries that the client has not acknowledged, by token.
   private var deliveries: [UInt64: Delivery] = [:]
 
-  /// The QoS 2 deliveries that the stored session does not contain yet, oldest first. The save in progress contains the first `beingSaved` of them.
+  /// The QoS 2 deliveries that the stored session does not contain yet, oldest first. The save in progress contains the
+  /// first `beingSaved` of them.
   private var unsaved: [UInt64] = []
   private var beingSaved = 0
   /// Unanswered claims for saved messages. Until they are answered, the client receives nothing.
@@ -65,7 +66,9 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
     let isConfirmed = byGroup[ObjectIdentifier(membership.group)]?.isConfirmed == true
     byGroup[ObjectIdentifier(membership.group)] = membership
     byGroup[ObjectIdentifier(membership.group)]?.isConfirmed = isConfirmed
-    if byFilter.updateValue(ObjectIdentifier(membership.group), forKey: membership.filter) == nil { filterBytes += membership.filter.count }
+    if byFilter.updateValue(ObjectIdentifier(membership.group), forKey: membership.filter) == nil {
+      filterBytes += membership.filter.count
+    }
   }
 
   /// The client has received a SUBACK for these filters.
@@ -102,7 +105,9 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
     if isKept { unsaved.append(token) }
   }
 
-  public mutating func complete(_ token: UInt64) -> Delivery? { deliveries.isEmpty ? nil : deliveries.removeValue(forKey: token) }
+  public mutating func complete(_ token: UInt64) -> Delivery? {
+    deliveries.isEmpty ? nil : deliveries.removeValue(forKey: token)
+  }
 
   public mutating func beginSave() { beingSaved = unsaved.count }
 
@@ -117,7 +122,8 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
     return unsaved.prefix(count).compactMap { deliveries.removeValue(forKey: $0) }
   }
 
-  /// Everything, newest first. If the messages are put back one by one at the front of the queue, they are in order again.
+  /// Everything, newest first. If the messages are put back one by one at the front of the queue, they are in order
+  /// again.
   public mutating func removeAll() -> (groups: [SharedGroup], holdings: [Delivery]) {
     defer { self = MQTTSharedSubscriptions() }
     return (groups, deliveries.sorted { $0.key > $1.key }.map(\.value))
@@ -128,7 +134,8 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
     var claims: [(group: SharedGroup, shardIndex: Int, offsets: [Offset])] = []
     for holding in holdings {
       if let index = claims.firstIndex(where: {
-        $0.group === holding.group && $0.shardIndex == holding.message.shardIndex && $0.offsets.count < GroupLimits.offsets
+        $0.group === holding.group && $0.shardIndex == holding.message.shardIndex
+          && $0.offsets.count < GroupLimits.offsets
       }) {
         claims[index].offsets.append(holding.message.offset)
       } else {

@@ -1,13 +1,14 @@
 internal import Core
 
-/// Describes new bytes by what they share with old ones, so that a small change of a large session writes little to the log.
+/// Describes new bytes by what they share with old ones, so that a small change of a large session writes little to the
+/// log.
 ///
 /// ```
 ///   u32 checksum of the new bytes, then any number of:  u32 length, new bytes,  u32 start and u32 length of old bytes
 /// ```
 ///
-/// The leader makes the patch, so edges need no copy of the last save, and a repeated save is harmless. The checksum shows if an earlier change was
-/// refused.
+/// The leader makes the patch, so edges need no copy of the last save, and a repeated save is harmless. The checksum
+/// shows if an earlier change was refused.
 enum Patch {
   /// Shorter common parts are not found.
   private static let blockSize = 64
@@ -18,7 +19,9 @@ enum Patch {
 
   private static func make(from old: UnsafeRawBufferPointer, to new: UnsafeRawBufferPointer) -> Bytes {
     var starts = ByteKeyTable<Int>()
-    for start in stride(from: 0, through: old.count - blockSize, by: blockSize) { starts.insert(block(of: old, at: start), default: start) }
+    for start in stride(from: 0, through: old.count - blockSize, by: blockSize) {
+      starts.insert(block(of: old, at: start), default: start)
+    }
     var patch = ByteBuffer()
     patch.append(littleEndian: CRC32C.of(new))
     /// The new bytes before this position are in the patch.
@@ -37,7 +40,9 @@ enum Patch {
         continue
       }
       var length = blockSize
-      while start + length < old.count, position + length < new.count, old[start + length] == new[position + length] { length += 1 }
+      while start + length < old.count, position + length < new.count, old[start + length] == new[position + length] {
+        length += 1
+      }
       append(upTo: position, then: start..<start + length, to: &patch)
       position = done
     }

@@ -19,12 +19,16 @@ extension ShardError {
 extension ShardRequest.Operation {
   public static func session(_ operation: SessionOperation) -> Self { .feature(FeatureRequest(operation, .repeated)) }
   /// For a request that an administrator waits for.
-  public static func sessionQuery(_ operation: SessionOperation) -> Self { .feature(FeatureRequest(operation, .forClient)) }
+  public static func sessionQuery(_ operation: SessionOperation) -> Self {
+    .feature(FeatureRequest(operation, .forClient))
+  }
 }
 
 extension SessionOperation: FeatureValue {
   public static let feature = FeatureTag.sessions
-  public static let blanks: [Self] = [.change(.blank), .heartbeat(.blank), .claim(.blank, []), .search(.blank), .find(Bytes())]
+  public static let blanks: [Self] = [
+    .change(.blank), .heartbeat(.blank), .claim(.blank, []), .search(.blank), .find(Bytes()),
+  ]
 
   public var effect: FeatureEffect {
     switch self {
@@ -56,7 +60,8 @@ extension SessionAnswer: FeatureValue {
     case .done: c.kind(1, .done)
     case .heartbeat(let term): c.kind(2, .heartbeat(term: c.number(term)))
     case .lost(let claims): c.kind(3, .lost(c.claims(claims)))
-    case .found(let sessions, let remaining): c.kind(4, .found(c.list(sessions, atMost: OwnedPage.maximumItems), remaining: c.number(remaining)))
+    case .found(let sessions, let remaining):
+      c.kind(4, .found(c.list(sessions, atMost: OwnedPage.maximumItems), remaining: c.number(remaining)))
     }
   }
 }
@@ -74,14 +79,16 @@ extension SessionNotice: FeatureValue {
   public func coded(by c: Coder) -> Self {
     switch self {
     case .takenOver(let shard, let claim): c.kind(0, .takenOver(c.value(shard), c.value(claim)))
-    case .willDue(let shard, let number, let record): c.kind(1, .willDue(c.value(shard), number: c.number(number), record: c.will(record)))
+    case .willDue(let shard, let number, let record):
+      c.kind(1, .willDue(c.value(shard), number: c.number(number), record: c.will(record)))
     }
   }
 }
 
 extension SessionChange: Coded {
   public static let blanks: [Self] = [
-    .open(.blank), .save(.blank), .close(.blank), .ownerLost(.blank), .expire(.blank), .removeWill(0), .saveByPatch(.blank), .closeByPatch(.blank),
+    .open(.blank), .save(.blank), .close(.blank), .ownerLost(.blank), .expire(.blank), .removeWill(0),
+    .saveByPatch(.blank), .closeByPatch(.blank),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -121,8 +128,8 @@ extension SessionOpening: Coded {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      client: c.client(client), owner: c.value(owner), nonce: c.number(nonce), isClean: c.flag(isClean), expiry: c.number(expiry),
-      will: c.optional(will), terms: c.value(terms))
+      client: c.client(client), owner: c.value(owner), nonce: c.number(nonce), isClean: c.flag(isClean),
+      expiry: c.number(expiry), will: c.optional(will), terms: c.value(terms))
   }
 }
 
@@ -158,18 +165,24 @@ extension SessionClosing.WillAction: Coded {
 extension SessionOpened: Coded {
   public static let blanks = [Self(epoch: 0, identity: 0, kept: nil)]
 
-  public func coded(by c: Coder) -> Self { Self(epoch: c.number(epoch), identity: c.number(identity), kept: c.optional(kept)) }
+  public func coded(by c: Coder) -> Self {
+    Self(epoch: c.number(epoch), identity: c.number(identity), kept: c.optional(kept))
+  }
 }
 
 extension SavedSession: Coded {
   public static let blanks = [Self(subscriptions: Bytes(), progress: Bytes(), isExact: false)]
 
-  public func coded(by c: Coder) -> Self { Self(subscriptions: c.part(subscriptions), progress: c.part(progress), isExact: c.flag(isExact)) }
+  public func coded(by c: Coder) -> Self {
+    Self(subscriptions: c.part(subscriptions), progress: c.part(progress), isExact: c.flag(isExact))
+  }
 }
 
 extension Coder {
   func client(_ client: Bytes) -> Bytes { bytes(client, atMost: SessionChange.maximumClientLength) }
   func part(_ part: Bytes) -> Bytes { bytes(part, atMost: SessionChange.maximumPartLength) }
   func will(_ record: Bytes) -> Bytes { bytes(record, atMost: SessionChange.maximumWillLength) }
-  fileprivate func claims(_ claims: [SessionClaim]) -> [SessionClaim] { list(claims, atMost: SessionLimits.claimsPerRequest) }
+  fileprivate func claims(_ claims: [SessionClaim]) -> [SessionClaim] {
+    list(claims, atMost: SessionLimits.claimsPerRequest)
+  }
 }

@@ -1,7 +1,8 @@
 public import Core
 internal import Feeds
 
-/// The owner of a session while its client is connected: one reactor of a running node. Its numbers are chosen at random at each start.
+/// The owner of a session while its client is connected: one reactor of a running node. Its numbers are chosen at
+/// random at each start.
 public struct SessionOwner: Hashable, Sendable {
   public var high: UInt64
   public var low: UInt64
@@ -12,7 +13,8 @@ public struct SessionOwner: Hashable, Sendable {
   }
 }
 
-/// Identifies one opening of a client's session. Each opening raises the epoch, and only the newest one can change the session.
+/// Identifies one opening of a client's session. Each opening raises the epoch, and only the newest one can change the
+/// session.
 public struct SessionClaim: Hashable, Sendable {
   public var client: Bytes
   public var epoch: UInt64
@@ -25,7 +27,8 @@ public struct SessionClaim: Hashable, Sendable {
 
 /// A client's will: a message that is published after the client was lost.
 public struct SessionWill: Hashable, Sendable {
-  /// The unstamped record. It has its own idempotency key, so that it is stored once even if it is published several times.
+  /// The unstamped record. It has its own idempotency key, so that it is stored once even if it is published several
+  /// times.
   public var record: Bytes
   /// In seconds.
   public var delay: UInt32
@@ -40,7 +43,8 @@ public struct SessionWill: Hashable, Sendable {
 
   /// The will as `SessionClosing.WillAction.publishNow` publishes it.
   var approved: SessionWill {
-    guard let length = record.withUnsafeBytes({ RecordView.draftLength($0) }), length < SessionChange.maximumWillLength else {
+    guard let length = record.withUnsafeBytes({ RecordView.draftLength($0) }), length < SessionChange.maximumWillLength
+    else {
       return SessionWill(record: record, delay: 0)
     }
     return SessionWill(record: Bytes(joining: [record.slice(0..<length), Self.approval]), delay: 0)
@@ -60,7 +64,10 @@ public struct SessionOpening: Hashable, Sendable {
   public var will: SessionWill?
   public var terms: SessionTerms
 
-  public init(client: Bytes, owner: SessionOwner, nonce: UInt64, isClean: Bool, expiry: UInt32, will: SessionWill?, terms: SessionTerms = .blank) {
+  public init(
+    client: Bytes, owner: SessionOwner, nonce: UInt64, isClean: Bool, expiry: UInt32, will: SessionWill?,
+    terms: SessionTerms = .blank
+  ) {
     self.client = client
     self.owner = owner
     self.nonce = nonce
@@ -87,7 +94,9 @@ public struct SessionSave: Hashable, Sendable {
   }
 
   /// Whether the log and the links accept the parts.
-  public var isStorable: Bool { max(subscriptions?.count ?? 0, progress?.count ?? 0) <= SessionChange.maximumPartLength }
+  public var isStorable: Bool {
+    max(subscriptions?.count ?? 0, progress?.count ?? 0) <= SessionChange.maximumPartLength
+  }
 }
 
 /// The client has disconnected.
@@ -97,9 +106,11 @@ public struct SessionClosing: Hashable, Sendable {
     case discard
     /// The will is published after its delay, or when the session ends.
     case publish
-    /// The node is shutting down. The will is published after at least this many seconds, so that the client can reconnect to another node.
+    /// The node is shutting down. The will is published after at least this many seconds, so that the client can
+    /// reconnect to another node.
     case delay(seconds: UInt32)
-    /// The client has just lost the permission for its retained will. The will is published all the same, without its delay.
+    /// The client has just lost the permission for its retained will. The will is published all the same, without its
+    /// delay.
     case publishNow
   }
 
@@ -156,7 +167,8 @@ public struct SessionOpened: Hashable, Sendable {
 public struct SavedSession: Hashable, Sendable {
   public var subscriptions: Bytes
   public var progress: Bytes
-  /// Whether the last owner saved the session when the client disconnected. If not, the client may have received more than is stored.
+  /// Whether the last owner saved the session when the client disconnected. If not, the client may have received more
+  /// than is stored.
   public var isExact: Bool
 
   public init(subscriptions: Bytes, progress: Bytes, isExact: Bool) {

@@ -10,7 +10,8 @@ public final class SessionFeature: ShardFeature {
 
   public static let requirement = ShardRequirement.leading
   public static let stored = FeatureGauge("tidings_shard_sessions", "MQTT sessions stored in the shard.")
-  public static let connected = FeatureGauge("tidings_shard_sessions_connected", "Stored MQTT sessions with a connected client.")
+  public static let connected = FeatureGauge(
+    "tidings_shard_sessions_connected", "Stored MQTT sessions with a connected client.")
   public static let gauges = [stored, connected]
 
   private var ownership = SessionOwnership()
@@ -34,7 +35,9 @@ public final class SessionFeature: ShardFeature {
       // The loss of this owner may be proposed and not applied yet.
       shard.afterProposals { [self] refusal in
         let table = shard.table
-        reply(to: requester, refusal.map { .failure($0) } ?? .success(.lost(claims.filter { !table.holds($0, owner) })), shard)
+        reply(
+          to: requester, refusal.map { .failure($0) } ?? .success(.lost(claims.filter { !table.holds($0, owner) })),
+          shard)
       }
     case .search(let search): reply(to: requester, .success(shard.table.run(search)), shard)
     case .find(let client):
@@ -67,9 +70,13 @@ public final class SessionFeature: ShardFeature {
     for (claim, holder) in removal { notifyTakeover(holder, of: claim, shard) }
   }
 
-  public func measure(_ shard: Shard) -> [FeatureGauge: Int] { [Self.stored: shard.table.count, Self.connected: shard.table.connectedCount] }
+  public func measure(_ shard: Shard) -> [FeatureGauge: Int] {
+    [Self.stored: shard.table.count, Self.connected: shard.table.connectedCount]
+  }
 
-  private func reply(to requester: Requester, _ result: Result<SessionAnswer, ShardError>, _ shard: Shard) { shard.reply(to: requester, result) }
+  private func reply(to requester: Requester, _ result: Result<SessionAnswer, ShardError>, _ shard: Shard) {
+    shard.reply(to: requester, result)
+  }
 
   private func propose(_ change: SessionChange, for requester: Requester, _ shard: Shard) {
     let patched = patches.patch(change, of: shard.table)
@@ -80,8 +87,8 @@ public final class SessionFeature: ShardFeature {
       guard case .success(.opened(let opened, let client, let ended, let holder)) = result else {
         return reply(to: requester, result.map { _ in .done }, shard)
       }
-      // The reply waits until the will of the client's earlier connection is published, so that "offline" comes before "online". The delay is
-      // limited, because the will's shard may have no leader.
+      // The reply waits until the will of the client's earlier connection is published, so that "offline" comes before
+      // "online". The delay is limited, because the will's shard may have no leader.
       if shard.meets(.leading), shard.table.hasPendingWill(of: client) {
         ownership.delayReply(opened, of: client, requester, at: shard.now)
       } else {
@@ -91,10 +98,11 @@ public final class SessionFeature: ShardFeature {
     }
   }
 
-  /// Asks the current owner to return the session, so that it resumes with its latest progress. Returns false if the owner cannot be reached.
+  /// Asks the current owner to return the session, so that it resumes with its latest progress. Returns false if the
+  /// owner cannot be reached.
   private func requestTakeover(for opening: SessionOpening, _ shard: Shard) -> Bool {
-    guard let session = shard.table[opening.client], let owner = session.owner, owner != opening.owner, ownership.edge(of: owner) != nil,
-      ownership.takeovers.count < SessionOwnership.maximumTakeovers
+    guard let session = shard.table[opening.client], let owner = session.owner, owner != opening.owner,
+      ownership.edge(of: owner) != nil, ownership.takeovers.count < SessionOwnership.maximumTakeovers
     else { return false }
     notifyTakeover(owner, of: SessionClaim(client: opening.client, epoch: session.epoch), shard)
     return true
@@ -105,19 +113,25 @@ public final class SessionFeature: ShardFeature {
     if let edge = ownership.edge(of: holder) { shard.push(SessionNotice.takenOver(shard.id, lost), to: edge) }
   }
 
-  /// Opens the sessions that were returned, or whose owners did not answer in time, and sends the wills and replies that are due.
+  /// Opens the sessions that were returned, or whose owners did not answer in time, and sends the wills and replies
+  /// that are due.
   private func continueWaiting(_ shard: Shard) {
     let table = shard.table
     sendDueWills(of: table, shard)
-    for ready in ownership.removeReadyTakeovers(table, at: shard.now) { propose(.open(ready.opening), for: ready.requester, shard) }
-    for held in ownership.removeReadyReplies(table, at: shard.now) { reply(to: held.requester, .success(.opened(held.opened)), shard) }
+    for ready in ownership.removeReadyTakeovers(table, at: shard.now) {
+      propose(.open(ready.opening), for: ready.requester, shard)
+    }
+    for held in ownership.removeReadyReplies(table, at: shard.now) {
+      reply(to: held.requester, .success(.opened(held.opened)), shard)
+    }
   }
 
   /// Sends due wills to the edge on the same node, and repeats this until they are known to be published.
   private func sendDueWills(of table: SessionTable, _ shard: Shard) {
     guard !table.dueWills.isEmpty else { return }
     ownership.retainWills(table.dueWills.lazy.map(\.number))
-    for will in table.dueWills.prefix(SessionOwnership.maximumWills) where ownership.shouldSendWill(will.number, at: shard.now) {
+    for will in table.dueWills.prefix(SessionOwnership.maximumWills)
+    where ownership.shouldSendWill(will.number, at: shard.now) {
       shard.push(SessionNotice.willDue(shard.id, number: will.number, record: will.record), to: nil)
     }
   }
@@ -125,9 +139,13 @@ public final class SessionFeature: ShardFeature {
   /// Handles lost owners, expired sessions and delayed wills.
   private func endDueSessions(_ shard: Shard) {
     guard !ownership.isProposing, shard.table.count > 0, shard.meets(.appending) else { return }
-    var changes = ownership.timedOut(of: shard.table.owners.keys, at: shard.listeningTime).map { SessionChange.ownerLost($0) }
+    var changes = ownership.timedOut(of: shard.table.owners.keys, at: shard.listeningTime).map {
+      SessionChange.ownerLost($0)
+    }
     let time = shard.time
-    let due = shard.search { $0.dueSessions(at: time, examining: SessionOwnership.sessionsPerTick, atMost: SessionOwnership.changesPerTick) }
+    let due = shard.search {
+      $0.dueSessions(at: time, examining: SessionOwnership.sessionsPerTick, atMost: SessionOwnership.changesPerTick)
+    }
     changes += due.map { .expire($0) }
     guard let last = changes.popLast() else { return }
     for change in changes { shard.propose(change, for: .upkeep) }

@@ -17,8 +17,8 @@ struct SessionOwnership {
   /// How many clients can wait for this. Beyond it, sessions are taken over immediately.
   static let maximumTakeovers = 10_000
 
-  /// How long a connecting client waits until the will of its earlier connection is published. The shard of the will's topic may have no
-  /// leader.
+  /// How long a connecting client waits until the will of its earlier connection is published. The shard of the will's
+  /// topic may have no leader.
   static let willTimeout = TimeSpan.seconds(1)
 
   /// A client whose session is open, and whose reply is delayed.
@@ -68,7 +68,8 @@ struct SessionOwnership {
   }
 
   mutating func delayReply(_ opened: SessionOpened, of client: Bytes, _ requester: Requester, at now: Instant) {
-    delayedReplies.append(DelayedReply(client: client, opened: opened, requester: requester, until: now + SessionOwnership.willTimeout))
+    delayedReplies.append(
+      DelayedReply(client: client, opened: opened, requester: requester, until: now + SessionOwnership.willTimeout))
   }
 
   /// Removes and returns the replies that need not wait any longer, in the order of their arrival.

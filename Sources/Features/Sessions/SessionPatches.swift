@@ -1,6 +1,7 @@
 internal import Core
 
-/// At the leader: replaces the parts of large saves by patches. Otherwise a client could make the shard write its whole session with every packet.
+/// At the leader: replaces the parts of large saves by patches. Otherwise a client could make the shard write its whole
+/// session with every packet.
 struct SessionPatches {
   /// Smaller saves are written as they are.
   private static let smallestSave = 1024
@@ -12,8 +13,8 @@ struct SessionPatches {
     var pending = 0
   }
 
-  /// What the sessions will contain when their proposed changes are applied. If one of them is refused, the patches after it are refused too, and
-  /// the edge repeats them.
+  /// What the sessions will contain when their proposed changes are applied. If one of them is refused, the patches
+  /// after it are refused too, and the edge repeats them.
   private var proposed: [Bytes: Parts] = [:]
 
   /// Returns nil if the change should be proposed as it is. Otherwise, call `finished` when it has its result.
@@ -30,11 +31,15 @@ struct SessionPatches {
 
   private mutating func patch(_ save: SessionSave, of table: SessionTable) -> SessionSave? {
     let client = save.claim.client
-    guard (save.subscriptions?.count ?? 0) + (save.progress?.count ?? 0) >= Self.smallestSave || proposed[client] != nil,
-      var parts = proposed[client] ?? table[client].map({ Parts(subscriptions: $0.subscriptions, progress: $0.progress) })
+    guard
+      (save.subscriptions?.count ?? 0) + (save.progress?.count ?? 0) >= Self.smallestSave || proposed[client] != nil,
+      var parts = proposed[client]
+        ?? table[client].map({ Parts(subscriptions: $0.subscriptions, progress: $0.progress) })
     else { return nil }
     var patched = save
-    patched.subscriptions = save.subscriptions.map { Patch.make(from: exchange(&parts.subscriptions, with: $0), to: $0) }
+    patched.subscriptions = save.subscriptions.map {
+      Patch.make(from: exchange(&parts.subscriptions, with: $0), to: $0)
+    }
     patched.progress = save.progress.map { Patch.make(from: exchange(&parts.progress, with: $0), to: $0) }
     guard patched.isStorable else { return nil }
     parts.pending += 1
@@ -53,9 +58,15 @@ extension SessionSave {
   func applyingPatches(to session: StoredSession?) -> SessionSave? {
     var whole = SessionSave(claim, number: number, subscriptions: nil, progress: nil)
     // The parts of such a save are not stored.
-    guard let session, session.epoch == claim.epoch, session.owner != nil, session.expiry > 0, number > session.lastSave else { return whole }
-    whole.subscriptions = subscriptions.flatMap { Patch.apply($0, to: session.subscriptions, maximumLength: SessionChange.maximumPartLength) }
-    whole.progress = progress.flatMap { Patch.apply($0, to: session.progress, maximumLength: SessionChange.maximumPartLength) }
-    return (whole.subscriptions == nil) == (subscriptions == nil) && (whole.progress == nil) == (progress == nil) ? whole : nil
+    guard let session, session.epoch == claim.epoch, session.owner != nil, session.expiry > 0, number > session.lastSave
+    else { return whole }
+    whole.subscriptions = subscriptions.flatMap {
+      Patch.apply($0, to: session.subscriptions, maximumLength: SessionChange.maximumPartLength)
+    }
+    whole.progress = progress.flatMap {
+      Patch.apply($0, to: session.progress, maximumLength: SessionChange.maximumPartLength)
+    }
+    return (whole.subscriptions == nil) == (subscriptions == nil) && (whole.progress == nil) == (progress == nil)
+      ? whole : nil
   }
 }

@@ -7,7 +7,8 @@ public enum SessionOperation: Sendable {
   case change(SessionChange)
   /// A heartbeat. An owner that sends none for `SessionLimits.ownerTimeout` loses its sessions.
   case heartbeat(SessionOwner)
-  /// Asks which of these sessions no longer belong to the owner. Sent to a new leader, because notices of the old one may be missing.
+  /// Asks which of these sessions no longer belong to the owner. Sent to a new leader, because notices of the old one
+  /// may be missing.
   case claim(SessionOwner, [SessionClaim])
   /// For administrators. Both are answered with `found`.
   case search(SessionSearch)
@@ -31,7 +32,8 @@ public enum SessionAnswer: Sendable, Equatable {
 public enum SessionNotice: Sendable, Equatable {
   /// The client has connected elsewhere.
   case takenOver(ShardID, SessionClaim)
-  /// The receiver publishes the will and then reports `SessionChange.removeWill`. The notice goes to the edge on the node of the shard's leader.
+  /// The receiver publishes the will and then reports `SessionChange.removeWill`. The notice goes to the edge on the
+  /// node of the shard's leader.
   case willDue(ShardID, number: UInt64, record: Bytes)
 
   public var shard: ShardID {

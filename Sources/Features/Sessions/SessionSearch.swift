@@ -3,8 +3,8 @@ internal import Feeds
 
 /// One step of an administrator's search through the sessions of a shard.
 ///
-/// A search runs from the end of the table to its start. Removing a session moves the last one to its place, so a search can find a session twice, but
-/// misses none that exists all the time.
+/// A search runs from the end of the table to its start. Removing a session moves the last one to its place, so a
+/// search can find a session twice, but misses none that exists all the time.
 public struct SessionSearch: Coded {
   /// One step examines this many sessions, and returns about this many bytes, so that it delays no message.
   static let sessionsPerStep = 4096
@@ -26,8 +26,8 @@ public struct SessionSearch: Coded {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      texts: c.list(texts, atMost: 2, blank: Bytes(), c.client), isConnected: c.optional(isConnected, blank: false, c.flag),
-      remaining: c.optional(remaining, blank: 0, c.number))
+      texts: c.list(texts, atMost: 2, blank: Bytes(), c.client),
+      isConnected: c.optional(isConnected, blank: false, c.flag), remaining: c.optional(remaining, blank: 0, c.number))
   }
 }
 
@@ -50,7 +50,9 @@ public struct SessionTerms: Coded, Hashable {
 /// What an administrator sees of a session that outlives its connection.
 public struct SessionSummary: Coded, Equatable {
   public static let blanks = [
-    Self(client: Bytes(), terms: .blank, expiry: 0, disconnectedAt: nil, willDue: nil, subscriptions: Bytes(), progress: Bytes())
+    Self(
+      client: Bytes(), terms: .blank, expiry: 0, disconnectedAt: nil, willDue: nil, subscriptions: Bytes(),
+      progress: Bytes())
   ]
 
   /// Begins with the `Owner`.
@@ -69,8 +71,9 @@ public struct SessionSummary: Coded, Equatable {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      client: c.client(client), terms: c.value(terms), expiry: c.number(expiry), disconnectedAt: c.optional(disconnectedAt),
-      willDue: c.optional(willDue), subscriptions: c.part(subscriptions), progress: c.part(progress))
+      client: c.client(client), terms: c.value(terms), expiry: c.number(expiry),
+      disconnectedAt: c.optional(disconnectedAt), willDue: c.optional(willDue), subscriptions: c.part(subscriptions),
+      progress: c.part(progress))
   }
 }
 
@@ -79,7 +82,7 @@ extension StoredSession {
   func summary(of client: Bytes, withParts: Bool) -> SessionSummary? {
     guard expiry > 0 else { return nil }
     return SessionSummary(
-      client: client, terms: terms, expiry: expiry, disconnectedAt: owner == nil ? disconnectedAt : nil, willDue: willDue,
-      subscriptions: withParts ? subscriptions : Bytes(), progress: withParts ? progress : Bytes())
+      client: client, terms: terms, expiry: expiry, disconnectedAt: owner == nil ? disconnectedAt : nil,
+      willDue: willDue, subscriptions: withParts ? subscriptions : Bytes(), progress: withParts ? progress : Bytes())
   }
 }

@@ -1,7 +1,8 @@
 public import Core
 
 extension SessionTable {
-  /// A part of a snapshot. The due wills follow the sessions, oldest first. Each is an item, because all together can be larger than an item may be.
+  /// A part of a snapshot. The due wills follow the sessions, oldest first. Each is an item, because all together can
+  /// be larger than an item may be.
   public enum Item: Coded {
     case session(client: Bytes, StoredSession)
     case will(DueWill)
@@ -14,7 +15,9 @@ extension SessionTable {
     public func coded(by c: Coder) -> Self {
       switch self {
       case .session(let client, let session): c.kind(0, .session(client: c.client(client), c.value(session)))
-      case .will(let will): c.kind(1, .will(DueWill(number: c.number(will.number), client: c.client(will.client), record: c.will(will.record))))
+      case .will(let will):
+        c.kind(
+          1, .will(DueWill(number: c.number(will.number), client: c.client(will.client), record: c.will(will.record))))
       case .newestWill(let number): c.kind(2, .newestWill(c.number(number)))
       }
     }
@@ -25,7 +28,8 @@ extension StoredSession: Coded {
   public static let blanks = [Self(epoch: 0, identity: 0, nonce: 0, expiry: 0)]
 
   public func coded(by c: Coder) -> Self {
-    var session = Self(epoch: c.number(epoch), identity: c.number(identity), nonce: c.number(nonce), expiry: c.number(expiry))
+    var session = Self(
+      epoch: c.number(epoch), identity: c.number(identity), nonce: c.number(nonce), expiry: c.number(expiry))
     session.lastSave = c.number(lastSave)
     session.wasPresent = c.flag(wasPresent)
     session.wasExact = c.flag(wasExact)

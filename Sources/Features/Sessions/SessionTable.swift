@@ -20,7 +20,8 @@ public struct SessionTable: FeatureTable {
   private var lastWill: UInt64 = 0
   /// Counts the sessions, and the size of sessions and due wills.
   private var quota = Quota(count: SessionTable.maximumCount, bytes: SessionTable.maximumBytes)
-  /// When the next will is due or the next session expires. May be too early, but never too late. Not part of snapshots.
+  /// When the next will is due or the next session expires. May be too early, but never too late. Not part of
+  /// snapshots.
   private var earliestDue = WallTime(milliseconds: .max)
   private var sweep = Sweep()
 
@@ -58,7 +59,8 @@ public struct SessionTable: FeatureTable {
   public mutating func limit(to memory: ShardMemory) { quota.memory = memory.sessions }
 
   /// Applies a change that is in the log at `offset`.
-  public mutating func apply(_ change: SessionChange, at offset: Offset, time: WallTime) -> Result<Outcome, ShardError> {
+  public mutating func apply(_ change: SessionChange, at offset: Offset, time: WallTime) -> Result<Outcome, ShardError>
+  {
     switch change {
     case .open(let opening): return open(opening, at: time, offset)
     case .save(let save): return apply(save)
@@ -67,7 +69,9 @@ public struct SessionTable: FeatureTable {
       guard let save = patches.applyingPatches(to: self[patches.claim.client]) else { return .failure(.sessionDiffers) }
       return apply(save)
     case .closeByPatch(var closing):
-      guard let save = closing.save.applyingPatches(to: self[closing.save.claim.client]) else { return .failure(.sessionDiffers) }
+      guard let save = closing.save.applyingPatches(to: self[closing.save.claim.client]) else {
+        return .failure(.sessionDiffers)
+      }
       closing.save = save
       return close(closing, at: time)
     case .ownerLost(let owner): disconnectAll(of: owner, at: time)
@@ -85,14 +89,20 @@ public struct SessionTable: FeatureTable {
 
   // MARK: Opening and closing
 
-  private mutating func open(_ opening: SessionOpening, at time: WallTime, _ offset: Offset) -> Result<Outcome, ShardError> {
+  private mutating func open(_ opening: SessionOpening, at time: WallTime, _ offset: Offset) -> Result<
+    Outcome, ShardError
+  > {
     guard let index = index(of: opening.client) else {
-      // The offset is higher than every epoch of the client's earlier sessions, so their owners cannot claim this session.
-      var session = StoredSession(epoch: offset.value, identity: opening.nonce, nonce: opening.nonce, expiry: opening.expiry)
+      // The offset is higher than every epoch of the client's earlier sessions, so their owners cannot claim this
+      // session.
+      var session = StoredSession(
+        epoch: offset.value, identity: opening.nonce, nonce: opening.nonce, expiry: opening.expiry)
       session.owner = opening.owner
       session.will = opening.will
       if opening.expiry > 0 { session.terms = opening.terms }
-      guard quota.allows(session.amount(of: opening.client), for: Owner(of: opening.client)) else { return .failure(.quotaExceeded) }
+      guard quota.allows(session.amount(of: opening.client), for: Owner(of: opening.client)) else {
+        return .failure(.quotaExceeded)
+      }
       insert(opening.client, session)
       return .success(.opened(session.opened, of: opening.client, ended: nil, heldBy: nil))
     }
@@ -106,9 +116,12 @@ public struct SessionTable: FeatureTable {
     // A session that ends with its connection ends now.
     let isOver = session.hasExpired(at: time) || (session.owner != nil && session.expiry == 0)
     let isResumed = !opening.isClean && !isOver
-    let dueWill = session.isWillDue(onReconnectAt: time, isResumed: isResumed) ? session.will.map { nextDueWill($0, of: opening.client) } : nil
+    let dueWill =
+      session.isWillDue(onReconnectAt: time, isResumed: isResumed)
+      ? session.will.map { nextDueWill($0, of: opening.client) } : nil
     if !isResumed {
-      session = StoredSession(epoch: session.epoch, identity: opening.nonce, nonce: opening.nonce, expiry: opening.expiry)
+      session = StoredSession(
+        epoch: session.epoch, identity: opening.nonce, nonce: opening.nonce, expiry: opening.expiry)
     }
     session.epoch += 1
     session.nonce = opening.nonce
@@ -128,7 +141,9 @@ public struct SessionTable: FeatureTable {
   }
 
   private mutating func apply(_ save: SessionSave) -> Result<Outcome, ShardError> {
-    guard let index = index(of: save.claim.client), byClient[at: index].epoch == save.claim.epoch, byClient[at: index].owner != nil else {
+    guard let index = index(of: save.claim.client), byClient[at: index].epoch == save.claim.epoch,
+      byClient[at: index].owner != nil
+    else {
       return .failure(.sessionLost)
     }
     var session = byClient[at: index]
@@ -153,11 +168,13 @@ public struct SessionTable: FeatureTable {
     }
     var session = byClient[at: index]
     guard session.owner != nil else {
-      // Either this request is repeated because the reply was lost, or the owner had timed out, and this save was never stored.
+      // Either this request is repeated because the reply was lost, or the owner had timed out, and this save was never
+      // stored.
       return closing.save.number <= session.lastSave ? .success(.done) : .failure(.sessionLost)
     }
     merge(closing.save, into: &session)
-    // The client has disconnected in any case. Without room, its session remains as it was last saved, as if its edge had failed.
+    // The client has disconnected in any case. Without room, its session remains as it was last saved, as if its edge
+    // had failed.
     let isSaved = mayReplace(index, session)
     if !isSaved { session = byClient[at: index] }
     session.expiry = closing.expiry
@@ -215,7 +232,9 @@ public struct SessionTable: FeatureTable {
     if session.hasExpired(at: time) { remove(index) }
   }
 
-  private func nextDueWill(_ will: SessionWill, of client: Bytes) -> DueWill { DueWill(number: lastWill &+ 1, client: client, record: will.record) }
+  private func nextDueWill(_ will: SessionWill, of client: Bytes) -> DueWill {
+    DueWill(number: lastWill &+ 1, client: client, record: will.record)
+  }
 
   private mutating func add(_ will: DueWill) {
     lastWill = will.number
@@ -239,7 +258,8 @@ public struct SessionTable: FeatureTable {
   /// Whether a will of an earlier connection of this client may still be unpublished.
   public func hasPendingWill(of client: Bytes) -> Bool { pendingWillsByClient[client] != nil }
 
-  /// Returns sessions that have expired or whose will is due. Examines up to `limit` sessions per call, and none while nothing is due.
+  /// Returns sessions that have expired or whose will is due. Examines up to `limit` sessions per call, and none while
+  /// nothing is due.
   public mutating func dueSessions(at time: WallTime, examining limit: Int, atMost most: Int) -> [SessionClaim] {
     guard time >= earliestDue else { return [] }
     var claims: [SessionClaim] = []
@@ -314,7 +334,9 @@ public struct SessionTable: FeatureTable {
 
   // MARK: Administration
 
-  public func list(into listing: inout OwnedListing) { for index in 0..<count { byClient.withKey(at: index) { listing.offer($0) } } }
+  public func list(into listing: inout OwnedListing) {
+    for index in 0..<count { byClient.withKey(at: index) { listing.offer($0) } }
+  }
 
   func run(_ search: SessionSearch) -> SessionAnswer {
     var found = [SessionSummary]()
@@ -346,7 +368,9 @@ public struct SessionTable: FeatureTable {
     }
     let wills = dueWills
     dueWills = []
-    for will in wills { if will.client.withUnsafeBytes({ selection.contains($0) }) { release(will) } else { dueWills.append(will) } }
+    for will in wills {
+      if will.client.withUnsafeBytes({ selection.contains($0) }) { release(will) } else { dueWills.append(will) }
+    }
     return (before - count, removal)
   }
 
@@ -358,7 +382,9 @@ public struct SessionTable: FeatureTable {
 
   public func snapshot() -> (count: Int, item: (Int) -> Item) {
     func item(at index: Int) -> Item {
-      guard index < count else { return index - count < dueWills.count ? .will(dueWills[index - count]) : .newestWill(lastWill) }
+      guard index < count else {
+        return index - count < dueWills.count ? .will(dueWills[index - count]) : .newestWill(lastWill)
+      }
       let (client, session) = session(at: index)
       return .session(client: client, session)
     }

@@ -37,7 +37,9 @@ public struct StoredSession: Hashable, Sendable {
     var disconnectedAt = WallTime(milliseconds: 0)
     var terms = SessionTerms(version: 0, keepAlive: 0)
 
-    var isUnused: Bool { number == 0 && subscriptions.isEmpty && progress.isEmpty && disconnectedAt.milliseconds == 0 && terms == .blank }
+    var isUnused: Bool {
+      number == 0 && subscriptions.isEmpty && progress.isEmpty && disconnectedAt.milliseconds == 0 && terms == .blank
+    }
   }
 
   var terms: SessionTerms {
@@ -79,7 +81,9 @@ public struct StoredSession: Hashable, Sendable {
     self.expiry = expiry
   }
 
-  var kept: SavedSession? { wasPresent ? SavedSession(subscriptions: subscriptions, progress: progress, isExact: wasExact) : nil }
+  var kept: SavedSession? {
+    wasPresent ? SavedSession(subscriptions: subscriptions, progress: progress, isExact: wasExact) : nil
+  }
 
   var opened: SessionOpened { SessionOpened(epoch: epoch, identity: identity, kept: kept) }
 
@@ -98,15 +102,17 @@ public struct StoredSession: Hashable, Sendable {
 
   /// Whether the will must be published when the client connects again.
   func isWillDue(onReconnectAt time: WallTime, isResumed: Bool) -> Bool {
-    // The new connection replaces the old one, which still existed. Only a delayed will of a session that resumes is cancelled.
+    // The new connection replaces the old one, which still existed. Only a delayed will of a session that resumes is
+    // cancelled.
     if owner != nil { return !isResumed || will?.delay == 0 }
     if let willDue, time >= willDue { return true }
-    // The will is not due yet. If the client now ends a session that could have resumed, its will is published. A session that had
-    // already expired was stored only to give its client time to reconnect, so the will is cancelled.
+    // The will is not due yet. If the client now ends a session that could have resumed, its will is published. A
+    // session that had already expired was stored only to give its client time to reconnect, so the will is cancelled.
     return !isResumed && !hasExpired(at: time)
   }
 
-  /// When the session must be processed next, or nil if never. The will comes first, because the end of the session publishes it.
+  /// When the session must be processed next, or nil if never. The will comes first, because the end of the session
+  /// publishes it.
   var dueAt: WallTime? {
     if owner != nil { return nil }
     return willDue ?? (expiry == .max ? nil : disconnectedAt.adding(seconds: expiry))

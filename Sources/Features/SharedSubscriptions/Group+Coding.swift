@@ -17,7 +17,9 @@ extension ShardError {
 }
 
 extension ShardRequest.Operation {
-  public static func group(_ group: GroupName, _ operation: GroupOperation, routing: FeatureRequest.Routing = .attaching) -> Self {
+  public static func group(
+    _ group: GroupName, _ operation: GroupOperation, routing: FeatureRequest.Routing = .attaching
+  ) -> Self {
     .feature(FeatureRequest(GroupRequest(group: group, operation: operation), routing))
   }
 }
@@ -55,8 +57,12 @@ extension GroupReply {
       self.init(shard: reply.shard, .answer(answer.ticket, answer.result.refusal))
     } else if let (push, pieces) = reply.pushed(as: GroupPush.self) {
       self.init(
-        shard: reply.shard, .push(GroupPush(group: push.group, opening: push.opening, pieces: pieces, gap: push.gap, finished: push.finished)))
-    } else if case .feature(let reply) = reply, reply.feature == .sharedSubscriptions, case .ended(let reason) = reply.content {
+        shard: reply.shard,
+        .push(
+          GroupPush(group: push.group, opening: push.opening, pieces: pieces, gap: push.gap, finished: push.finished)))
+    } else if case .feature(let reply) = reply, reply.feature == .sharedSubscriptions,
+      case .ended(let reason) = reply.content
+    {
       self.init(shard: reply.shard, .ended(reason))
     } else {
       return nil
@@ -74,26 +80,32 @@ extension GroupPush: FeatureValue {
   public static let blanks = [Self(group: .blank, opening: 0, pieces: [])]
 
   public func coded(by c: Coder) -> Self {
-    Self(group: c.value(group), opening: c.number(opening), pieces: pieces, gap: c.optional(gap), finished: c.offsets(finished))
+    Self(
+      group: c.value(group), opening: c.number(opening), pieces: pieces, gap: c.optional(gap),
+      finished: c.offsets(finished))
   }
 }
 
 extension GroupName: Coded {
   public static let blanks = [Self(name: Bytes(), filter: .blank)]
 
-  public func coded(by c: Coder) -> Self { Self(name: c.bytes(name, atMost: GroupLimits.nameBytes), filter: c.value(filter)) }
+  public func coded(by c: Coder) -> Self {
+    Self(name: c.bytes(name, atMost: GroupLimits.nameBytes), filter: c.value(filter))
+  }
 }
 
 extension GroupOperation: Coded {
   public static let blanks: [Self] = [
-    .join(.blank), .leave(opening: 0, isPermanent: false), .acknowledge([]), .release(opening: 0, []), .claim(session: 0, []),
+    .join(.blank), .leave(opening: 0, isPermanent: false), .acknowledge([]), .release(opening: 0, []),
+    .claim(session: 0, []),
     .extendExpiry(seconds: 0), .finish([]), .delete, .reset(.zero),
   ]
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .join(let membership): c.kind(0, .join(c.value(membership)))
-    case .leave(let opening, let isPermanent): c.kind(1, .leave(opening: c.number(opening), isPermanent: c.flag(isPermanent)))
+    case .leave(let opening, let isPermanent):
+      c.kind(1, .leave(opening: c.number(opening), isPermanent: c.flag(isPermanent)))
     case .acknowledge(let offsets): c.kind(2, .acknowledge(c.offsets(offsets)))
     case .release(let opening, let offsets): c.kind(3, .release(opening: c.number(opening), c.offsets(offsets)))
     case .claim(let session, let offsets): c.kind(4, .claim(session: c.number(session), c.offsets(offsets)))
@@ -110,14 +122,15 @@ extension GroupMembership: Coded {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      opening: c.number(opening), members: c.number(members, atMost: GroupLimits.members), credit: c.number(credit, atMost: GroupLimits.credit),
-      holding: c.offsets(holding))
+      opening: c.number(opening), members: c.number(members, atMost: GroupLimits.members),
+      credit: c.number(credit, atMost: GroupLimits.credit), holding: c.offsets(holding))
   }
 }
 
 extension GroupCommand: Coded {
   public static let blanks: [Self] = [
-    .open(.blank), .acknowledge(.blank, []), .claim(.blank, session: 0, []), .close(.blank), .extendExpiry(.blank, seconds: 0),
+    .open(.blank), .acknowledge(.blank, []), .claim(.blank, session: 0, []), .close(.blank),
+    .extendExpiry(.blank, seconds: 0),
     .reset(.blank, .zero),
   ]
 
@@ -125,7 +138,8 @@ extension GroupCommand: Coded {
     switch self {
     case .open(let group): c.kind(0, .open(c.value(group)))
     case .acknowledge(let group, let ranges): c.kind(1, .acknowledge(c.value(group), c.ranges(ranges)))
-    case .claim(let group, let session, let offsets): c.kind(2, .claim(c.value(group), session: c.number(session), c.offsets(offsets)))
+    case .claim(let group, let session, let offsets):
+      c.kind(2, .claim(c.value(group), session: c.number(session), c.offsets(offsets)))
     case .close(let group): c.kind(3, .close(c.value(group)))
     case .extendExpiry(let group, let seconds): c.kind(4, .extendExpiry(c.value(group), seconds: c.number(seconds)))
     case .reset(let group, let offset): c.kind(5, .reset(c.value(group), c.value(offset)))
@@ -138,8 +152,8 @@ extension GroupProgress: Coded {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      group: c.value(group), cursor: c.value(cursor), doneRanges: c.ranges(doneRanges), created: c.value(created), updated: c.value(updated),
-      expiry: c.number(expiry),
+      group: c.value(group), cursor: c.value(cursor), doneRanges: c.ranges(doneRanges), created: c.value(created),
+      updated: c.value(updated), expiry: c.number(expiry),
       claims: c.list(claims, atMost: GroupLimits.claims, blank: GroupClaim(offset: .zero, session: 0)) {
         GroupClaim(offset: c.value($0.offset), session: c.number($0.session))
       })

@@ -9,8 +9,9 @@ internal import Feeds
 ///          or to be assigned again           │
 /// ```
 ///
-/// Messages between the group's cursor and `scanned` are done unless they are in `pending`. Messages are assigned in the order of the log. When
-/// some are returned, `position` moves back to the first of them, and the others after it are skipped.
+/// Messages between the group's cursor and `scanned` are done unless they are in `pending`. Messages are assigned in
+/// the order of the log. When some are returned, `position` moves back to the first of them, and the others after it
+/// are skipped.
 struct GroupAssignments {
   /// An edge, and the messages that are assigned to it.
   struct Edge {
@@ -20,7 +21,8 @@ struct GroupAssignments {
     var credit: Int
     var count = 0
     var bytes = 0
-    /// Determines the next edge: the one with the highest value. It grows with the number of members, so that each member gets the same share.
+    /// Determines the next edge: the one with the highest value. It grows with the number of members, so that each
+    /// member gets the same share.
     var turn = 0
 
     var hasCredit: Bool { members > 0 && count < credit && bytes < GroupLimits.creditBytes }
@@ -35,7 +37,8 @@ struct GroupAssignments {
     var wasReassigned = false
   }
 
-  /// Finished messages that moved between edges, with the session that finished each of them, or 0 for any other member.
+  /// Finished messages that moved between edges, with the session that finished each of them, or 0 for any other
+  /// member.
   private struct ReassignedMessages {
     private var sessions: [Offset: UInt64] = [:]
     private var oldest = Queue<Offset>()
@@ -64,8 +67,8 @@ struct GroupAssignments {
     case granted
     /// Another member has finished the message.
     case refused
-    /// The message is assigned to another edge: either for another member, or for this session, which that edge has just closed. The result is known
-    /// when that edge claims, acknowledges or releases the message, or is lost.
+    /// The message is assigned to another edge: either for another member, or for this session, which that edge has
+    /// just closed. The result is known when that edge claims, acknowledges or releases the message, or is lost.
     case undecided
   }
 
@@ -92,13 +95,16 @@ struct GroupAssignments {
   }
 
   var members: Int { edges.reduce(0) { $0 + $1.members } }
-  var canAssign: Bool { edges.contains(where: \.hasCredit) && (position < scanned || pending.count < GroupLimits.pending) }
+  var canAssign: Bool {
+    edges.contains(where: \.hasCredit) && (position < scanned || pending.count < GroupLimits.pending)
+  }
 
   func opening(of edge: EdgeReactorID) -> UInt64? { edges.first { $0.edge == edge }?.opening }
 
   // MARK: Edges
 
-  /// Starts at the group's cursor, which is now known. The messages after it that edges hold were assigned by an earlier leader.
+  /// Starts at the group's cursor, which is now known. The messages after it that edges hold were assigned by an
+  /// earlier leader.
   mutating func begin(after cursor: Offset) {
     scanned = max(scanned, cursor)
     position = scanned
@@ -108,7 +114,8 @@ struct GroupAssignments {
     round += 1
   }
 
-  /// Adds an edge or updates it. With an unknown opening, the edge starts again, and the messages that it does not report are assigned again.
+  /// Adds an edge or updates it. With an unknown opening, the edge starts again, and the messages that it does not
+  /// report are assigned again.
   mutating func join(_ edge: EdgeReactorID, _ membership: GroupMembership) {
     let credit = min(max(0, membership.credit), GroupLimits.credit)
     if let index = index(of: edge), edges[index].opening == membership.opening {
@@ -151,13 +158,15 @@ struct GroupAssignments {
     removeIfDone(index)
   }
 
-  /// Records that an edge has a message. If another edge has it too, nothing changes: the message is done when either of them acknowledges it.
+  /// Records that an edge has a message. If another edge has it too, nothing changes: the message is done when either
+  /// of them acknowledges it.
   private mutating func keepAssigned(_ offset: Offset, _ edge: EdgeReactorID) {
     let index = pendingIndex(of: offset)
     if index < pending.count, pending[index].offset == offset {
       if pending[index].edge == nil { pending[index].edge = edge }
     } else if offset > scanned, !doneAhead.contains(offset) {
-      pending.insert(Pending(offset: offset, bytes: 0, edge: edge, wasReassigned: reassignedAhead.remove(offset) != nil), at: index)
+      pending.insert(
+        Pending(offset: offset, bytes: 0, edge: edge, wasReassigned: reassignedAhead.remove(offset) != nil), at: index)
     }
   }
 
@@ -199,7 +208,8 @@ struct GroupAssignments {
       pending[position].bytes = bytes
     } else {
       let hasMoved = reassignedAhead.remove(offset) != nil
-      pending.insert(Pending(offset: offset, bytes: bytes, edge: edges[index].edge, wasReassigned: hasMoved), at: position)
+      pending.insert(
+        Pending(offset: offset, bytes: bytes, edge: edges[index].edge, wasReassigned: hasMoved), at: position)
     }
     edges[index].count += 1
     edges[index].bytes += bytes
@@ -270,14 +280,18 @@ struct GroupAssignments {
 
   /// Acknowledges offsets that a client has chosen, and returns those that each edge had.
   ///
-  /// A message that no scan has found may have been assigned by an earlier leader. Each can add a range to the group's progress, so only a limited
-  /// number is accepted. The others are delivered again.
-  mutating func finish(_ offsets: [Offset], _ progress: GroupProgress, committed: Offset) -> [(edge: EdgeReactorID, offsets: [Offset])] {
+  /// A message that no scan has found may have been assigned by an earlier leader. Each can add a range to the group's
+  /// progress, so only a limited number is accepted. The others are delivered again.
+  mutating func finish(_ offsets: [Offset], _ progress: GroupProgress, committed: Offset) -> [(
+    edge: EdgeReactorID, offsets: [Offset]
+  )] {
     var holders = edges.map { (edge: $0.edge, offsets: [Offset]()) }
     for offset in offsets {
       let index = pendingIndex(of: offset)
       if index < pending.count, pending[index].offset == offset {
-        if let holder = holders.firstIndex(where: { $0.edge == pending[index].edge }) { holders[holder].offsets.append(offset) }
+        if let holder = holders.firstIndex(where: { $0.edge == pending[index].edge }) {
+          holders[holder].offsets.append(offset)
+        }
       } else {
         guard offset > scanned, offset <= committed, !progress.isDone(offset), !doneAhead.contains(offset),
           max(doneAhead.count, progress.doneRanges.count) < GroupLimits.pending
@@ -288,17 +302,22 @@ struct GroupAssignments {
     return holders.filter { !$0.offsets.isEmpty }
   }
 
-  /// Decides on the claim of a session that has the message in progress. The message may come from an earlier edge, which failed after the session
-  /// was saved and before the group was informed. The session keeps the message unless another member has received it since.
+  /// Decides on the claim of a session that has the message in progress. The message may come from an earlier edge,
+  /// which failed after the session was saved and before the group was informed. The session keeps the message unless
+  /// another member has received it since.
   ///
-  /// `owner` is the session that has the message according to the log. It decides, because this leader may not have seen that claim.
-  mutating func claim(_ offset: Offset, by session: UInt64, at edge: EdgeReactorID, owner: UInt64? = nil) -> ClaimResult {
+  /// `owner` is the session that has the message according to the log. It decides, because this leader may not have
+  /// seen that claim.
+  mutating func claim(_ offset: Offset, by session: UInt64, at edge: EdgeReactorID, owner: UInt64? = nil) -> ClaimResult
+  {
     let index = pendingIndex(of: offset)
     if let owner {
       acknowledge([offset])
       return owner == session ? .granted : .refused
     } else if index < pending.count, pending[index].offset == offset {
-      guard pending[index].edge == nil || pending[index].edge == edge || !pending[index].wasReassigned else { return .undecided }
+      guard pending[index].edge == nil || pending[index].edge == edge || !pending[index].wasReassigned else {
+        return .undecided
+      }
       if pending[index].wasReassigned { reassigned.insert(offset, session) }
     } else if let owner = reassigned[offset], owner != session {
       return .refused
@@ -309,8 +328,8 @@ struct GroupAssignments {
     return .granted
   }
 
-  /// What is done and not in the log, in order, as far as it fits into one command. Each message comes with the range around it in which nothing
-  /// is pending.
+  /// What is done and not in the log, in order, as far as it fits into one command. Each message comes with the range
+  /// around it in which nothing is pending.
   mutating func removeDone(cursor: Offset) -> [OffsetRange] {
     acknowledged.sort()
     var ranges: [OffsetRange] = []

@@ -22,12 +22,16 @@ struct GroupCoordinator {
     /// Requests that end the group, each with its answer if the group turns out to have members.
     var leaving: [(requester: Requester, refusal: ShardError?)] = []
 
-    var isEmpty: Bool { !isStarted && assignments.edges.isEmpty && assignments.acknowledged.isEmpty && acknowledging.isEmpty && leaving.isEmpty }
+    var isEmpty: Bool {
+      !isStarted && assignments.edges.isEmpty && assignments.acknowledged.isEmpty && acknowledging.isEmpty
+        && leaving.isEmpty
+    }
   }
 
   /// The size of a page that is read for a group.
   static let pageBytes = 64 << 10
-  /// After this many entries without matching messages, the progress of a quiet group is written to the log. Also when retention reaches its cursor.
+  /// After this many entries without matching messages, the progress of a quiet group is written to the log. Also when
+  /// retention reaches its cursor.
   static let idleEntries: UInt64 = 1024
   /// The approximate number of ranges in one entry of the log. The rest follows with the next tick.
   static let rangesPerEntry = 16_384
@@ -96,7 +100,9 @@ struct GroupCoordinator {
   /// Returns the number of the read for the next page of a group, or nil if the group needs none now.
   mutating func beginRead(_ index: Int, committed: Offset) -> UInt64? {
     let entry = entries[index]
-    guard entry.isStarted, entry.reading == nil, entry.readAhead.isEmpty, entry.assignments.position < committed, entry.assignments.canAssign else {
+    guard entry.isStarted, entry.reading == nil, entry.readAhead.isEmpty, entry.assignments.position < committed,
+      entry.assignments.canAssign
+    else {
       return nil
     }
     lastRead += 1
@@ -114,7 +120,9 @@ struct GroupCoordinator {
 
   /// Stores a page that was read.
   mutating func store(_ page: LogPage, _ index: Int) {
-    if let skipped = page.skippedUpTo, entries[index].assignments.skipExpired(upTo: skipped), let gap = page.gap { entries[index].addGap(gap) }
+    if let skipped = page.skippedUpTo, entries[index].assignments.skipExpired(upTo: skipped), let gap = page.gap {
+      entries[index].addGap(gap)
+    }
     entries[index].readAheadUpTo = page.upTo
     entries[index].readAheadRound = entries[index].assignments.round
     for piece in page.pieces {

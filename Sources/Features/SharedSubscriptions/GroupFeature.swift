@@ -9,11 +9,13 @@ public final class GroupFeature: ShardFeature {
   public typealias Push = GroupPush
 
   public static let requirement = ShardRequirement.leading
-  public static let stored = FeatureGauge("tidings_shard_groups", "Groups of shared subscriptions that have a cursor in the shard.")
-  public static let members = FeatureGauge("tidings_group_members", "Members of groups of shared subscriptions; only on the leader.")
+  public static let stored = FeatureGauge(
+    "tidings_shard_groups", "Groups of shared subscriptions that have a cursor in the shard.")
+  public static let members = FeatureGauge(
+    "tidings_group_members", "Members of groups of shared subscriptions; only on the leader.")
   public static let gauges = [stored, members]
-  /// After this time, a new leader knows which edges have which messages. An edge needs up to three seconds to notice that the previous leader does
-  /// not answer.
+  /// After this time, a new leader knows which edges have which messages. An edge needs up to three seconds to notice
+  /// that the previous leader does not answer.
   static let longestSettlingTime = TimeSpan.seconds(4)
 
   private var groups = GroupCoordinator()
@@ -21,7 +23,9 @@ public final class GroupFeature: ShardFeature {
   /// They wait until a new leader knows the members.
   private var resets: [(name: GroupName, cursor: Offset, requester: Requester)] = []
 
-  public init(shard: ShardID, settlingTime: TimeSpan) { self.settlingTime = min(settlingTime, Self.longestSettlingTime) }
+  public init(shard: ShardID, settlingTime: TimeSpan) {
+    self.settlingTime = min(settlingTime, Self.longestSettlingTime)
+  }
 
   public func handle(_ event: ShardEvent, _ shard: Shard) {
     switch event {
@@ -51,7 +55,9 @@ public final class GroupFeature: ShardFeature {
     endMemberships(of: ended, .electing, shard)
   }
 
-  public func measure(_ shard: Shard) -> [FeatureGauge: Int] { [Self.stored: shard.table.count, Self.members: groups.members] }
+  public func measure(_ shard: Shard) -> [FeatureGauge: Int] {
+    [Self.stored: shard.table.count, Self.members: groups.members]
+  }
 
   // MARK: Requests
 
@@ -61,11 +67,14 @@ public final class GroupFeature: ShardFeature {
     switch request.operation {
     case .join(let membership):
       let index = groups.entry(name)
-      let isKnown = groups[index].isStarted && groups[index].assignments.opening(of: requester.edge) == membership.opening
+      let isKnown =
+        groups[index].isStarted && groups[index].assignments.opening(of: requester.edge) == membership.opening
       groups[index].assignments.join(requester.edge, membership)
       // The acknowledgement of a worker can have reached this leader before the edge that has the message.
       let finished = shard.table[name].map { membership.holding.filter($0.isDone) } ?? []
-      if !finished.isEmpty { shard.push(GroupPush(group: name, opening: 0, pieces: [], finished: finished), to: requester.edge) }
+      if !finished.isEmpty {
+        shard.push(GroupPush(group: name, opening: 0, pieces: [], finished: finished), to: requester.edge)
+      }
       answerLeaving(index, shard)
       if isKnown { return answer(requester, nil, shard) }
       shard.propose(.open(name)) { [self] in finishJoining(name, requester, $0.refusal, shard) }
@@ -88,19 +97,25 @@ public final class GroupFeature: ShardFeature {
       groups[index].assignments.acknowledge(offsets)
       groups[index].acknowledging.append(requester)
     case .release(let opening, let offsets):
-      if let index = groups.index(of: name) { groups[index].assignments.release(requester.edge, opening: opening, offsets) }
+      if let index = groups.index(of: name) {
+        groups[index].assignments.release(requester.edge, opening: opening, offsets)
+      }
       answer(requester, nil, shard)
     case .claim(let session, let offsets):
       // A group that does not exist has no other members.
       guard let progress = shard.table[name] else { return answer(requester, nil, shard) }
       let index = groups.entry(name)
-      let claims = offsets.map { groups[index].assignments.claim($0, by: session, at: requester.edge, owner: progress.owner(of: $0)) }
+      let claims = offsets.map {
+        groups[index].assignments.claim($0, by: session, at: requester.edge, owner: progress.owner(of: $0))
+      }
       if claims.contains(.refused) { return answer(requester, .claimedByOther, shard) }
       if claims.contains(.undecided) { return answer(requester, .unknownOutcome, shard) }
-      // The client receives the messages after this reply. The next leader must know this, however late it hears from this edge.
+      // The client receives the messages after this reply. The next leader must know this, however late it hears from
+      // this edge.
       propose(.claim(name, session: session, offsets), for: .client, answering: [requester], shard)
       appendAcknowledgements(index, shard)
-    case .extendExpiry(let seconds): propose(.extendExpiry(name, seconds: seconds), for: .client, answering: [requester], shard)
+    case .extendExpiry(let seconds):
+      propose(.extendExpiry(name, seconds: seconds), for: .client, answering: [requester], shard)
     case .finish, .delete:
       guard shard.meets(.upToDate) else { return answer(requester, .electing, shard) }
       guard let progress = shard.table[name] else { return answer(requester, .noSuchGroup, shard) }
@@ -118,7 +133,9 @@ public final class GroupFeature: ShardFeature {
   private func runResets(_ shard: Shard) {
     guard !resets.isEmpty, hasSettled(shard) else { return }
     for (name, cursor, requester) in exchange(&resets, with: []) {
-      if let refusal = shard.table[name] == nil ? ShardError.noSuchGroup : members(of: name) > 0 ? .groupHasMembers : nil {
+      if let refusal = shard.table[name] == nil
+        ? ShardError.noSuchGroup : members(of: name) > 0 ? .groupHasMembers : nil
+      {
         answer(requester, refusal, shard)
         continue
       }
@@ -132,7 +149,9 @@ public final class GroupFeature: ShardFeature {
   }
 
   /// Acknowledges what a client has named, and tells the edges that have these messages.
-  private func finish(_ offsets: [Offset], _ index: Int, _ progress: GroupProgress, _ requester: Requester, _ shard: Shard) {
+  private func finish(
+    _ offsets: [Offset], _ index: Int, _ progress: GroupProgress, _ requester: Requester, _ shard: Shard
+  ) {
     for (edge, finished) in groups[index].assignments.finish(offsets, progress, committed: shard.log.committed) {
       shard.push(GroupPush(group: progress.group, opening: 0, pieces: [], finished: finished), to: edge)
     }
@@ -143,7 +162,9 @@ public final class GroupFeature: ShardFeature {
     shard.reply(to: requester, refusal.map { .failure($0) } ?? .success(GroupAnswer()))
   }
 
-  private func propose(_ command: GroupCommand, for purpose: Proposal.Purpose, answering requesters: [Requester], _ shard: Shard) {
+  private func propose(
+    _ command: GroupCommand, for purpose: Proposal.Purpose, answering requesters: [Requester], _ shard: Shard
+  ) {
     shard.propose(command, for: purpose) { [self] result in
       for requester in requesters { answer(requester, result.refusal, shard) }
     }
@@ -196,10 +217,14 @@ public final class GroupFeature: ShardFeature {
     guard groups[index].isStarted, let progress = table[groups[index].group] else { return }
     var given = groups[index].assignMessages { progress.isDone($0) }
     var gap = groups[index].gap
-    if gap != nil, given.isEmpty, let holder = groups[index].assignments.edges.first(where: { $0.members > 0 }) { given.append((holder.edge, [])) }
+    if gap != nil, given.isEmpty, let holder = groups[index].assignments.edges.first(where: { $0.members > 0 }) {
+      given.append((holder.edge, []))
+    }
     if !given.isEmpty { groups[index].gap = nil }
     for (edge, pieces) in given {
-      guard let opening = groups[index].assignments.opening(of: edge) else { preconditionFailure("a message was assigned to an unknown edge") }
+      guard let opening = groups[index].assignments.opening(of: edge) else {
+        preconditionFailure("a message was assigned to an unknown edge")
+      }
       let push = GroupPush(group: progress.group, opening: opening, pieces: pieces, gap: gap)
       gap = nil
       shard.push(push, pieces: pieces, to: edge)
@@ -219,10 +244,11 @@ public final class GroupFeature: ShardFeature {
     }
   }
 
-  /// Writes the acknowledgements of one group to the log. Without space, they wait for the next tick. Returns the number of ranges.
+  /// Writes the acknowledgements of one group to the log. Without space, they wait for the next tick. Returns the
+  /// number of ranges.
   @discardableResult private func appendAcknowledgements(_ index: Int, _ shard: Shard) -> Int {
-    guard !groups[index].acknowledging.isEmpty || !groups[index].assignments.acknowledged.isEmpty, let progress = shard.table[groups[index].group],
-      shard.mayPropose
+    guard !groups[index].acknowledging.isEmpty || !groups[index].assignments.acknowledged.isEmpty,
+      let progress = shard.table[groups[index].group], shard.mayPropose
     else { return 0 }
     let ranges = groups[index].assignments.removeDone(cursor: progress.cursor)
     // If some acknowledgements did not fit into the command, all requests wait for the next one.
@@ -240,7 +266,9 @@ public final class GroupFeature: ShardFeature {
     if groups[index].assignments.members > 0 { return answerLeaving(index, shard) }
     guard hasSettled(shard), shard.mayPropose else { return }
     // Later acknowledgements belong to a group that no longer exists.
-    propose(.close(groups[index].group), for: .upkeep, answering: groups[index].leaving.map(\.requester) + groups[index].acknowledging, shard)
+    propose(
+      .close(groups[index].group), for: .upkeep,
+      answering: groups[index].leaving.map(\.requester) + groups[index].acknowledging, shard)
     groups.remove(groups[index].group)
   }
 
@@ -260,7 +288,9 @@ public final class GroupFeature: ShardFeature {
         progress.cursor < shard.log.trimmed || range.last.value - progress.cursor.value >= GroupCoordinator.idleEntries
       {
         shard.propose(.acknowledge(entry.group, [range]), for: .upkeep)
-      } else if entry.assignments.members > 0, wall.milliseconds - progress.updated.milliseconds >= GroupLimits.idleMilliseconds / 7 {
+      } else if entry.assignments.members > 0,
+        wall.milliseconds - progress.updated.milliseconds >= GroupLimits.idleMilliseconds / 7
+      {
         shard.propose(.open(entry.group), for: .upkeep)
       }
     }
@@ -269,9 +299,12 @@ public final class GroupFeature: ShardFeature {
       groups.remove(progress.group)
       shard.propose(.close(progress.group), for: .upkeep)
     }
-    for progress in shard.table.idle(since: WallTime(milliseconds: wall.milliseconds - GroupLimits.idleMilliseconds)) where shard.mayPropose {
+    for progress in shard.table.idle(since: WallTime(milliseconds: wall.milliseconds - GroupLimits.idleMilliseconds))
+    where shard.mayPropose {
       if let index = groups.index(of: progress.group) {
-        guard groups[index].assignments.edges.isEmpty, groups[index].acknowledging.isEmpty, groups[index].leaving.isEmpty else { continue }
+        guard groups[index].assignments.edges.isEmpty, groups[index].acknowledging.isEmpty,
+          groups[index].leaving.isEmpty
+        else { continue }
         groups.remove(progress.group)
       }
       shard.propose(.close(progress.group), for: .upkeep)

@@ -1,8 +1,8 @@
 public import Core
 internal import Feeds
 
-/// Identifies a group, which is the members of a shared subscription. The same name with another filter is another group. The name begins
-/// with the `Owner`.
+/// Identifies a group, which is the members of a shared subscription. The same name with another filter is another
+/// group. The name begins with the `Owner`.
 public struct GroupName: Hashable, Sendable {
   public let name: Bytes
   public let filter: Filter
@@ -23,23 +23,25 @@ public enum GroupLimits {
   /// Messages of one group and shard that are assigned to one edge, and their size. One message may exceed the size.
   public static let credit = 256
   public static let creditBytes = 1 << 20
-  /// Messages of one group and shard that are assigned to any edge, or wait to be assigned again. At this limit no newer messages are
-  /// assigned.
+  /// Messages of one group and shard that are assigned to any edge, or wait to be assigned again. At this limit no
+  /// newer messages are assigned.
   public static let pending = 1024
-  /// Ranges of a shard that are done after a message that is not. There is an unfinished message between any two ranges. So there can be
-  /// more than `pending` only if edges join a new leader with more messages than it would assign itself.
+  /// Ranges of a shard that are done after a message that is not. There is an unfinished message between any two
+  /// ranges. So there can be more than `pending` only if edges join a new leader with more messages than it would
+  /// assign itself.
   public static let doneRanges = 4096
-  /// Finished messages of one group and shard that moved from one edge to another. The newest ones are remembered, up to this number.
+  /// Finished messages of one group and shard that moved from one edge to another. The newest ones are remembered, up
+  /// to this number.
   public static let reassigned = 4096
-  /// Messages of one group and shard for which the log remembers the session that has received them. When there are more, a quarter is
-  /// removed, the oldest messages first.
+  /// Messages of one group and shard for which the log remembers the session that has received them. When there are
+  /// more, a quarter is removed, the oldest messages first.
   public static let claims = 4096
   /// Offsets in one request.
   public static let offsets = 1024
   /// Members of a group that one edge reports. More are not counted.
   public static let members = 1 << 20
-  /// A group ends with its last session if all its sessions end with their connections. If a node with all the members fails, its clients
-  /// have this much time to reconnect.
+  /// A group ends with its last session if all its sessions end with their connections. If a node with all the members
+  /// fails, its clients have this much time to reconnect.
   public static let emptyTimeout = TimeSpan.seconds(60)
   /// A group that was not used for this long, by the time stamps of the log, is removed.
   public static let idleMilliseconds: Int64 = 7 * 24 * 3600 * 1000

@@ -20,7 +20,8 @@ public struct GroupReply: Sendable {
   }
 }
 
-/// Messages that are assigned to one edge, until it acknowledges or releases them or is lost. The edge delivers each of them to one member.
+/// Messages that are assigned to one edge, until it acknowledges or releases them or is lost. The edge delivers each of
+/// them to one member.
 public struct GroupPush: Sendable {
   public var group: GroupName
   public var opening: UInt64

@@ -15,15 +15,16 @@ public import Core
 /// ```
 public enum GroupOperation: Sendable {
   case join(GroupMembership)
-  /// The edge has no members left. It can still acknowledge or release the messages that it has. The leave is permanent if the last
-  /// member will not return. A group that all members have left permanently is removed.
+  /// The edge has no members left. It can still acknowledge or release the messages that it has. The leave is permanent
+  /// if the last member will not return. A group that all members have left permanently is removed.
   case leave(opening: UInt64, isPermanent: Bool)
   case acknowledge([Offset])
   case release(opening: UInt64, [Offset])
-  /// A stored session has these QoS 2 messages in flight and is about to send them to its client. Fails with `claimedByOther` if another
-  /// member has received one of them since.
+  /// A stored session has these QoS 2 messages in flight and is about to send them to its client. Fails with
+  /// `claimedByOther` if another member has received one of them since.
   case claim(session: UInt64, [Offset])
-  /// A session in the group outlives its connections by this many seconds. The group remains at least as long without members.
+  /// A session in the group outlives its connections by this many seconds. The group remains at least as long without
+  /// members.
   case extendExpiry(seconds: UInt32)
   /// Like `acknowledge`, but a client has chosen the offsets, and another edge may have the messages.
   case finish([Offset])
@@ -33,7 +34,8 @@ public enum GroupOperation: Sendable {
 
 /// The members of a group at one edge.
 public struct GroupMembership: Sendable, Equatable {
-  /// A new number each time the edge joins this shard. Pushes contain it, so that the edge can ignore those for an earlier opening.
+  /// A new number each time the edge joins this shard. Pushes contain it, so that the edge can ignore those for an
+  /// earlier opening.
   public var opening: UInt64
   public var members: Int
   /// How many messages may be assigned to this edge at the same time.

@@ -11,7 +11,8 @@ public struct GroupProgress: Sendable, Hashable {
   public internal(set) var doneRanges: [OffsetRange] = []
   public let created: WallTime
   public internal(set) var updated: WallTime
-  /// How many seconds the group remains without members: the longest expiry interval of its sessions, or 0 if all end with their connections.
+  /// How many seconds the group remains without members: the longest expiry interval of its sessions, or 0 if all end
+  /// with their connections.
   public internal(set) var expiry: UInt32 = 0
   /// The sessions that have received messages with QoS 2, sorted by offset.
   public internal(set) var claims: [GroupClaim] = []
@@ -42,7 +43,8 @@ public enum GroupCommand: Sendable, Hashable {
   case open(GroupName)
   /// Marks messages of the group as done. The ranges must be in order.
   case acknowledge(GroupName, [OffsetRange])
-  /// Assigns messages to the session that will receive them with QoS 2. Refused if another session has received one of them.
+  /// Assigns messages to the session that will receive them with QoS 2. Refused if another session has received one of
+  /// them.
   case claim(GroupName, session: UInt64, [Offset])
   case close(GroupName)
   /// Keeps the group without members for at least this many seconds, because one of its sessions lasts that long.
@@ -65,9 +67,12 @@ public struct GroupTable: RowTable {
   public mutating func apply(_ command: GroupCommand, at offset: Offset, time: WallTime) -> Result<Void, ShardError> {
     switch command {
     case .open(let group):
-      if rows[group] == nil { return rows.insert(GroupProgress(group: group, cursor: offset, created: time, updated: time)).map { _ in } }
+      if rows[group] == nil {
+        return rows.insert(GroupProgress(group: group, cursor: offset, created: time, updated: time)).map { _ in }
+      }
       rows.update(group) { $0.updated = time }
-    case .acknowledge(let group, let ranges): if rows.update(group, { $0.markDone(ranges, at: time) }) == false { return .failure(.overloaded) }
+    case .acknowledge(let group, let ranges):
+      if rows.update(group, { $0.markDone(ranges, at: time) }) == false { return .failure(.overloaded) }
     case .claim(let group, let session, let offsets):
       if rows.update(group, { $0.claim(offsets, by: session) }) == false { return .failure(.claimedByOther) }
     case .close(let group): rows.remove(group)
@@ -81,7 +86,9 @@ public struct GroupTable: RowTable {
     return .success(())
   }
 
-  public mutating func restore(_ progress: GroupProgress) -> Bool { count < GroupLimits.perShard && progress.isValid && rows.restore(progress) }
+  public mutating func restore(_ progress: GroupProgress) -> Bool {
+    count < GroupLimits.perShard && progress.isValid && rows.restore(progress)
+  }
 
   /// Groups without acknowledgements and joins since `time`, in the same order on all replicas.
   public func idle(since time: WallTime) -> [GroupProgress] {
@@ -104,7 +111,9 @@ extension GroupProgress: Row {
     guard offsets.allSatisfy({ owner(of: $0) ?? session == session }) else { return false }
     for offset in offsets {
       let index = claims.lowerBound { $0.offset < offset }
-      if index == claims.count || claims[index].offset != offset { claims.insert(GroupClaim(offset: offset, session: session), at: index) }
+      if index == claims.count || claims[index].offset != offset {
+        claims.insert(GroupClaim(offset: offset, session: session), at: index)
+      }
     }
     if claims.count > GroupLimits.claims { claims.removeFirst(claims.count - GroupLimits.claims * 3 / 4) }
     return true

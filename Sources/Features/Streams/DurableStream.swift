@@ -14,7 +14,9 @@ public struct DurableStream: Sendable, Hashable {
     var sequence: UInt64
     var lastWrite: WallTime
 
-    func mayBeForgotten(at time: WallTime) -> Bool { time.hasReached(StreamLimits.producerSeconds * 1000, after: lastWrite) }
+    func mayBeForgotten(at time: WallTime) -> Bool {
+      time.hasReached(StreamLimits.producerSeconds * 1000, after: lastWrite)
+    }
   }
 
   /// Nil if the topic was never created as a stream, or if the stream was deleted.
@@ -44,12 +46,15 @@ public struct DurableStream: Sendable, Hashable {
   /// The owner whose quota the stream uses; nil if it was not created, or is deleted.
   var creator: Bytes? { properties == nil ? nil : owner }
 
-  /// A read is not recorded within this many milliseconds after the last renewal. The stream lives that much longer, so that it never ends early.
+  /// A read is not recorded within this many milliseconds after the last renewal. The stream lives that much longer, so
+  /// that it never ends early.
   private static func renewalInterval(_ timeToLive: UInt32) -> Int64 { min(Int64(timeToLive) * 1000 / 16, 10_000) }
 
   func hasExpired(at time: WallTime) -> Bool {
     if let expiry = properties?.expiresAt, time >= expiry { return true }
-    return properties?.timeToLive.map { time.hasReached(Int64($0) * 1000 + DurableStream.renewalInterval($0), after: renewed) } ?? false
+    return properties?.timeToLive.map {
+      time.hasReached(Int64($0) * 1000 + DurableStream.renewalInterval($0), after: renewed)
+    } ?? false
   }
 
   /// Whether a read must be recorded, because it renews the time to live.
@@ -60,13 +65,17 @@ public struct DurableStream: Sendable, Hashable {
   // MARK: Deciding
 
   /// Why the change is refused, or nil. `hasMessages` is whether the topic has messages that were not deleted.
-  func refusal(of change: StreamChange, _ record: RecordView, hasMessages: Bool, isClosed: Bool, at time: WallTime) -> StreamRefusal? {
+  func refusal(of change: StreamChange, _ record: RecordView, hasMessages: Bool, isClosed: Bool, at time: WallTime)
+    -> StreamRefusal?
+  {
     let hasExpired = hasExpired(at: time)
     if case .purge = change.action { return hasExpired || isDeletedWithForks ? nil : .notFound }
     if isDeletedWithForks { return .deletedWithForks }
     if case .create(let wanted) = change.action {
       if hasExpired { return .expired }
-      if let properties { return .alreadyExists(isSame: properties.isSame(as: wanted) && isClosed == record.flags.contains(.close)) }
+      if let properties {
+        return .alreadyExists(isSame: properties.isSame(as: wanted) && isClosed == record.flags.contains(.close))
+      }
       // A topic can become a stream, but nothing can follow its end or precede the inherited messages.
       return isClosed || (hasMessages && wanted.origin != nil) ? .alreadyExists(isSame: false) : nil
     }
@@ -79,12 +88,16 @@ public struct DurableStream: Sendable, Hashable {
     }
   }
 
-  private func refusalToAppend(_ change: StreamChange, _ record: RecordView, isClosed: Bool, at time: WallTime) -> StreamRefusal? {
+  private func refusalToAppend(_ change: StreamChange, _ record: RecordView, isClosed: Bool, at time: WallTime)
+    -> StreamRefusal?
+  {
     let key = change.producerKey
     let known = key.flatMap { producers[$0] }
     if let producer = change.producer, let known, producer.epoch < known.epoch { return .newerEpoch(known.epoch) }
     if isClosed {
-      guard let producer = change.producer, key == closedBy, producer.epoch == known?.epoch, producer.sequence == known?.sequence else {
+      guard let producer = change.producer, key == closedBy, producer.epoch == known?.epoch,
+        producer.sequence == known?.sequence
+      else {
         return .closed
       }
       return .alreadyAppended(producer.sequence)
@@ -102,7 +115,9 @@ public struct DurableStream: Sendable, Hashable {
         return known == nil ? .sequenceGap(expected: 0) : .epochStartsAtZero
       }
       // Forgetting a producer that may still repeat a request would store that request twice.
-      if known == nil, !hasRoom(for: change.owner, counting: { !$0.mayBeForgotten(at: time) }) { return .tooManyProducers }
+      if known == nil, !hasRoom(for: change.owner, counting: { !$0.mayBeForgotten(at: time) }) {
+        return .tooManyProducers
+      }
     }
     guard let wanted = change.sequence, let last = sequence else { return nil }
     return last.precedes(wanted) ? nil : .sequenceTooLow
@@ -123,7 +138,9 @@ public struct DurableStream: Sendable, Hashable {
   // MARK: Changing
 
   /// Carries out a change that was not refused.
-  mutating func perform(_ change: StreamChange, _ record: RecordView, newest: Offset, at offset: Offset, _ time: WallTime) {
+  mutating func perform(
+    _ change: StreamChange, _ record: RecordView, newest: Offset, at offset: Offset, _ time: WallTime
+  ) {
     switch change.action {
     case .create(let properties):
       self.properties = properties
@@ -132,7 +149,9 @@ public struct DurableStream: Sendable, Hashable {
     case .append:
       renewed = time
       if let producer = change.producer, let key = change.producerKey {
-        if producers[key] == nil, !hasRoom(for: key.owner, counting: { _ in true }) { forgetIdleProducers(for: key.owner, at: time) }
+        if producers[key] == nil, !hasRoom(for: key.owner, counting: { _ in true }) {
+          forgetIdleProducers(for: key.owner, at: time)
+        }
         producers[key] = ProducerProgress(epoch: producer.epoch, sequence: producer.sequence, lastWrite: time)
       }
       if let sequence = change.sequence { self.sequence = sequence }
@@ -170,7 +189,9 @@ public struct DurableStream: Sendable, Hashable {
 }
 
 extension StreamChange {
-  fileprivate var producerKey: DurableStream.ProducerKey? { producer.map { DurableStream.ProducerKey(owner: owner, name: $0.name) } }
+  fileprivate var producerKey: DurableStream.ProducerKey? {
+    producer.map { DurableStream.ProducerKey(owner: owner, name: $0.name) }
+  }
 }
 
 extension WallTime {

@@ -16,8 +16,8 @@ extension StreamProperties: Coded {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      contentType: c.field(contentType), timeToLive: c.optional(timeToLive, blank: 0, c.number), expiresAt: c.optional(expiresAt),
-      origin: c.optional(origin))
+      contentType: c.field(contentType), timeToLive: c.optional(timeToLive, blank: 0, c.number),
+      expiresAt: c.optional(expiresAt), origin: c.optional(origin))
   }
 }
 
@@ -46,7 +46,9 @@ extension StoredStream: Coded {
     new.newestBeforeClose = c.optional(stream.newestBeforeClose)
     new.forks = c.forks(stream.forks)
     // Only the leader limits their number.
-    let producers = c.list(stream.producers.sorted { $0.key.precedes($1.key) }, atMost: .max, blank: (key: .blank, value: .blank)) {
+    let producers = c.list(
+      stream.producers.sorted { $0.key.precedes($1.key) }, atMost: .max, blank: (key: .blank, value: .blank)
+    ) {
       (key: c.value($0.key), value: c.value($0.value))
     }
     for (key, progress) in producers { new.producers[key] = progress }
@@ -59,13 +61,17 @@ extension DurableStream.ProducerKey: Coded {
 
   func coded(by c: Coder) -> Self { Self(owner: c.field(owner), name: c.field(name)) }
 
-  fileprivate func precedes(_ other: Self) -> Bool { owner == other.owner ? name.precedes(other.name) : owner.precedes(other.owner) }
+  fileprivate func precedes(_ other: Self) -> Bool {
+    owner == other.owner ? name.precedes(other.name) : owner.precedes(other.owner)
+  }
 }
 
 extension DurableStream.ProducerProgress: Coded {
   static let blanks = [Self(epoch: 0, sequence: 0, lastWrite: .blank)]
 
-  func coded(by c: Coder) -> Self { Self(epoch: c.number(epoch), sequence: c.number(sequence), lastWrite: c.value(lastWrite)) }
+  func coded(by c: Coder) -> Self {
+    Self(epoch: c.number(epoch), sequence: c.number(sequence), lastWrite: c.value(lastWrite))
+  }
 }
 
 extension Coder {
@@ -73,7 +79,8 @@ extension Coder {
   fileprivate func field(_ value: Bytes) -> Bytes { bytes(value, atMost: Int(UInt16.max)) }
 
   fileprivate func position(_ position: StreamPosition) -> StreamPosition {
-    StreamPosition(part: number(position.part, atMost: StreamLimits.forkDepth), offset: Offset(number(position.offset.value)))
+    StreamPosition(
+      part: number(position.part, atMost: StreamLimits.forkDepth), offset: Offset(number(position.offset.value)))
   }
 
   fileprivate func forks(_ topics: [Bytes]) -> [Bytes] {

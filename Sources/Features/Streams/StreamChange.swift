@@ -1,7 +1,8 @@
 public import Core
 internal import Feeds
 
-/// What a record does to the durable stream of its topic. In a request with several messages, the last record contains the change.
+/// What a record does to the durable stream of its topic. In a request with several messages, the last record contains
+/// the change.
 ///
 /// It is encoded as a `TopicChange` with these details:
 ///
@@ -49,7 +50,9 @@ public struct StreamChange: Sendable, Hashable {
   /// Whose quota a new stream or a producer uses. Empty on a node without access control.
   public var owner = Bytes()
 
-  public init(_ action: Action, index: UInt16 = 0, isLast: Bool = true, producer: StreamProducer? = nil, sequence: Bytes? = nil) {
+  public init(
+    _ action: Action, index: UInt16 = 0, isLast: Bool = true, producer: StreamProducer? = nil, sequence: Bytes? = nil
+  ) {
     self.action = action
     self.index = index
     self.isLast = isLast
@@ -117,7 +120,9 @@ extension StreamChange {
     case .create(var properties):
       // The record contains the type.
       properties.contentType = Bytes()
-      do { try Coder.encode(properties, into: &buffer) } catch { preconditionFailure("the properties of a stream were not checked: \(error)") }
+      do { try Coder.encode(properties, into: &buffer) } catch {
+        preconditionFailure("the properties of a stream were not checked: \(error)")
+      }
     case .fork(let topic): buffer.append(counted: topic)
     case .append, .part, .delete, .purge, .renew: break
     }
@@ -138,7 +143,9 @@ extension StreamChange {
         change.producer = StreamProducer(name: try reader.counted(), epoch: epoch, sequence: number)
       }
       if flags & StreamChange.hasSequence != 0 { change.sequence = try reader.counted() }
-      if flags & StreamChange.isInherited != 0 { change.inherited = StreamPosition(part: Int(try reader.u16()), offset: Offset(try reader.u64())) }
+      if flags & StreamChange.isInherited != 0 {
+        change.inherited = StreamPosition(part: Int(try reader.u16()), offset: Offset(try reader.u64()))
+      }
       if flags & StreamChange.hasOwner != 0 { change.owner = try reader.counted() }
       switch code {
       case .create:

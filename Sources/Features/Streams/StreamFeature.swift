@@ -55,7 +55,8 @@ public final class StreamFeature: ShardFeature {
     shard.reply(to: requester, .success(StreamAnswer(status)))
   }
 
-  /// Deletes the messages of streams that have expired. Until then, nobody can read the streams, but subscribers of the topics see the messages.
+  /// Deletes the messages of streams that have expired. Until then, nobody can read the streams, but subscribers of the
+  /// topics see the messages.
   public func handle(_ event: ShardEvent, _ shard: ShardContext<StreamTable>) {
     guard case .maintenance = event else { return }
     let table = shard.table

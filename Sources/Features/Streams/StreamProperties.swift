@@ -19,13 +19,16 @@ public struct StreamProperties: Sendable, Hashable {
 
   /// Whether a request to create the stream again means the same stream.
   public func isSame(as other: StreamProperties) -> Bool {
-    StreamProperties.isSameType(contentType, other.contentType) && timeToLive == other.timeToLive && expiresAt == other.expiresAt
-      && origin?.source == other.origin?.source && origin?.position == other.origin?.position && origin?.subOffset == other.origin?.subOffset
+    StreamProperties.isSameType(contentType, other.contentType) && timeToLive == other.timeToLive
+      && expiresAt == other.expiresAt && origin?.source == other.origin?.source
+      && origin?.position == other.origin?.position && origin?.subOffset == other.origin?.subOffset
   }
 
   /// Whether two media types are the same, regardless of case and parameters.
   public static func isSameType(_ a: Bytes, _ b: Bytes) -> Bool {
-    a.withUnsafeBytes { a in b.withUnsafeBytes { b in essence(a).elementsEqual(essence(b)) { $0.lowercased == $1.lowercased } } }
+    a.withUnsafeBytes { a in
+      b.withUnsafeBytes { b in essence(a).elementsEqual(essence(b)) { $0.lowercased == $1.lowercased } }
+    }
   }
 
   private static func essence(_ type: UnsafeRawBufferPointer) -> Slice<UnsafeRawBufferPointer> {
@@ -42,7 +45,8 @@ public struct StreamOrigin: Sendable, Hashable {
   public var position: StreamPosition
   /// How many bytes, or messages of a JSON stream, the fork has after the position.
   public var subOffset: UInt32
-  /// The number of messages that were copied up to the position, and the position of the last one. They are the fork's first records.
+  /// The number of messages that were copied up to the position, and the position of the last one. They are the fork's
+  /// first records.
   public var inheritedCount: UInt16 = 0
   public var inheritedEnd = StreamPosition.start
 
@@ -58,7 +62,8 @@ public struct StreamStatus: Sendable, Hashable {
   /// Nil if the topic was never created as a stream, and only has messages.
   public var properties: StreamProperties?
   public var isClosed: Bool
-  /// Only for a deleted stream: the topics of streams that were forked from it. While one of them exists, its name is reserved.
+  /// Only for a deleted stream: the topics of streams that were forked from it. While one of them exists, its name is
+  /// reserved.
   public var forks: [Bytes]
   /// Messages up to this offset do not belong to the stream.
   public var start: Offset
@@ -67,7 +72,10 @@ public struct StreamStatus: Sendable, Hashable {
   /// Whether a reader must renew the time to live.
   public var isRenewalDue: Bool
 
-  public init(properties: StreamProperties?, isClosed: Bool, forks: [Bytes] = [], start: Offset, newest: Offset, isRenewalDue: Bool = false) {
+  public init(
+    properties: StreamProperties?, isClosed: Bool, forks: [Bytes] = [], start: Offset, newest: Offset,
+    isRenewalDue: Bool = false
+  ) {
     self.properties = properties
     self.isClosed = isClosed
     self.forks = forks
@@ -93,8 +101,8 @@ public struct StreamStatus: Sendable, Hashable {
     change?.inherited ?? StreamPosition(part: ownPart, offset: record.offset)
   }
 
-  /// The offset in the log after which a reader at this position continues. Only their records tell the positions of inherited messages, so a reader
-  /// among them starts with the first one.
+  /// The offset in the log after which a reader at this position continues. Only their records tell the positions of
+  /// inherited messages, so a reader among them starts with the first one.
   public func offset(at position: StreamPosition) -> Offset {
     if position.part >= ownPart { return max(position.offset, ownStart) }
     return position >= inheritedEnd ? ownStart : start
@@ -129,8 +137,10 @@ public enum StreamRefusal: Sendable, Hashable {
   /// All refusals, in the order of their codes in a `ShardError`.
   private static func all(_ number: UInt64) -> [StreamRefusal] {
     [
-      .notFound, .deletedWithForks, .alreadyExists(isSame: number == 1), .expired, .closed, .otherContentType, .sequenceTooLow,
-      .alreadyAppended(number), .newerEpoch(number), .epochStartsAtZero, .sequenceGap(expected: number), .tooManyStreams, .tooManyProducers,
+      .notFound, .deletedWithForks, .alreadyExists(isSame: number == 1), .expired, .closed, .otherContentType,
+      .sequenceTooLow,
+      .alreadyAppended(number), .newerEpoch(number), .epochStartsAtZero, .sequenceGap(expected: number),
+      .tooManyStreams, .tooManyProducers,
       .renewedAlready,
     ]
   }
@@ -147,7 +157,9 @@ public enum StreamRefusal: Sendable, Hashable {
 
   /// Nil if the error is another one.
   public init?(_ error: ShardError) {
-    guard case .feature(.streams, let code, let number) = error, let refusal = Self.all(number).dropFirst(Int(code)).first else { return nil }
+    guard case .feature(.streams, let code, let number) = error,
+      let refusal = Self.all(number).dropFirst(Int(code)).first
+    else { return nil }
     self = refusal
   }
 }

@@ -25,18 +25,21 @@ public struct StreamTable: TopicTable {
   /// The stream of a topic, whose messages are after `start`; nil if it does not exist.
   func status(of topic: UnsafeRawBufferPointer, _ head: TopicHead, start: Offset, at time: WallTime) -> StreamStatus? {
     let stream = rows[topic] ?? DurableStream()
-    if stream.isDeletedWithForks { return StreamStatus(properties: nil, isClosed: false, forks: stream.forks, start: start, newest: .zero) }
+    if stream.isDeletedWithForks {
+      return StreamStatus(properties: nil, isClosed: false, forks: stream.forks, start: start, newest: .zero)
+    }
     guard stream.properties != nil ? !stream.hasExpired(at: time) : head.newest > .zero else { return nil }
     return StreamStatus(
       properties: stream.properties, isClosed: head.isClosed, start: start,
-      newest: head.isClosed ? stream.newestBeforeClose ?? head.newest : head.newest, isRenewalDue: stream.isRenewalDue(at: time))
+      newest: head.isClosed ? stream.newestBeforeClose ?? head.newest : head.newest,
+      isRenewalDue: stream.isRenewalDue(at: time))
   }
 
   // MARK: Records
 
-  public func admit(_ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, pending: DurableStream?, mayGrow: Bool)
-    -> Result<DurableStream?, ShardError>
-  {
+  public func admit(
+    _ record: RecordView, at offset: Offset, time: WallTime, head: TopicHead, pending: DurableStream?, mayGrow: Bool
+  ) -> Result<DurableStream?, ShardError> {
     var known = pending ?? rows[record.topic]
     guard TopicChange.isIn(record) else {
       known?.note(record, newest: head.newest, at: time)
@@ -44,7 +47,9 @@ public struct StreamTable: TopicTable {
     }
     guard let change = StreamChange(record) else { return .failure(.invalid("the change of the stream is damaged")) }
     var stream = known.take() ?? DurableStream()
-    if let refusal = stream.refusal(of: change, record, hasMessages: head.newest > .zero, isClosed: head.isClosed, at: time) {
+    if let refusal = stream.refusal(
+      of: change, record, hasMessages: head.newest > .zero, isClosed: head.isClosed, at: time)
+    {
       return .failure(refusal.error)
     }
     if case .create = change.action, !hasRoom(for: change.owner) { return .failure(StreamRefusal.tooManyStreams.error) }
@@ -74,7 +79,8 @@ public struct StreamTable: TopicTable {
 
   public func keepsTopic(_ row: DurableStream) -> Offset? { row.properties == nil ? nil : row.lastChange }
 
-  /// Removes the streams whose messages were all before `first`, and those without messages that have not changed since.
+  /// Removes the streams whose messages were all before `first`, and those without messages that have not changed
+  /// since.
   ///
   /// A stream does not outlive its messages, even if it is still read: it would look like an empty one.
   public mutating func forget(before first: Offset, _ newest: (UnsafeRawBufferPointer) -> Offset) {
@@ -87,7 +93,9 @@ public struct StreamTable: TopicTable {
     }
   }
 
-  private mutating func remove(_ topic: UnsafeRawBufferPointer) { producerCount -= rows.remove(topic)?.furtherProducers ?? 0 }
+  private mutating func remove(_ topic: UnsafeRawBufferPointer) {
+    producerCount -= rows.remove(topic)?.furtherProducers ?? 0
+  }
 
   func topic(at index: Int) -> Bytes { rows.withKey(at: index) { Bytes(copying: $0) } }
 
@@ -107,7 +115,9 @@ public struct StreamTable: TopicTable {
 
   // MARK: Snapshots
 
-  public func snapshot() -> (count: Int, item: (Int) -> StoredStream) { (count, { StoredStream(topic: topic(at: $0), stream: rows[at: $0]) }) }
+  public func snapshot() -> (count: Int, item: (Int) -> StoredStream) {
+    (count, { StoredStream(topic: topic(at: $0), stream: rows[at: $0]) })
+  }
 
   public mutating func restore(_ item: StoredStream) -> Bool {
     guard item.topic.withUnsafeBytes({ rows.insert($0, default: item.stream).inserted }) else { return false }

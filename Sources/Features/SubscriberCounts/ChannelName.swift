@@ -1,7 +1,7 @@
 internal import Core
 
-/// The rule that makes topics of the names of channels, which can contain any byte. Each channel has one topic, and no topic has two channels.
-/// A second spelling would get around the access rules.
+/// The rule that makes topics of the names of channels, which can contain any byte. Each channel has one topic, and no
+/// topic has two channels. A second spelling would get around the access rules.
 ///
 /// ```
 ///   chat/42        ⇄  chat/42
@@ -10,7 +10,8 @@ internal import Core
 ///   sharded chat   ⇄  chat%shard
 /// ```
 ///
-/// How a byte is written never depends on another level, so the topics of channels with the same first levels have the same first levels too.
+/// How a byte is written never depends on another level, so the topics of channels with the same first levels have the
+/// same first levels too.
 public enum ChannelName {
   @inlinable static var shardSuffix: StaticString { "%shard" }
 
@@ -20,7 +21,8 @@ public enum ChannelName {
   ) -> Result {
     // Most names consist of these characters: letters, digits and `/-_.:`, among others.
     if !sharded, !name.isEmpty, name.allSatisfy({ $0 > UInt8(ascii: "+") && $0 < 0x7f }) { return body(name) }
-    return withUnsafeTemporaryAllocation(byteCount: shardSuffix.utf8CodeUnitCount + 1 + 3 * name.count, alignment: 1) { memory in
+    return withUnsafeTemporaryAllocation(byteCount: shardSuffix.utf8CodeUnitCount + 1 + 3 * name.count, alignment: 1) {
+      memory in
       body(UnsafeRawBufferPointer(rebasing: memory[..<escape(name, sharded: sharded, into: memory)]))
     }
   }
@@ -36,10 +38,14 @@ public enum ChannelName {
     }
   }
 
-  public static func isSharded(_ topic: UnsafeRawBufferPointer) -> Bool { shardSuffix.withUTF8Buffer { topic.suffix($0.count).elementsEqual($0) } }
+  public static func isSharded(_ topic: UnsafeRawBufferPointer) -> Bool {
+    shardSuffix.withUTF8Buffer { topic.suffix($0.count).elementsEqual($0) }
+  }
 
   /// Returns the length of the topic.
-  @usableFromInline static func escape(_ name: UnsafeRawBufferPointer, sharded: Bool, into topic: UnsafeMutableRawBufferPointer) -> Int {
+  @usableFromInline static func escape(
+    _ name: UnsafeRawBufferPointer, sharded: Bool, into topic: UnsafeMutableRawBufferPointer
+  ) -> Int {
     var at = 0
     var length = 0
     func append(_ byte: UInt8) {
@@ -70,18 +76,23 @@ public enum ChannelName {
     case ..<0x7f: return 1
     case let first:
       let length = first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4
-      guard at + length <= name.count, UTF8Validator.isValid(UnsafeRawBufferPointer(rebasing: name[at..<at + length])) else { return 0 }
+      guard at + length <= name.count, UTF8Validator.isValid(UnsafeRawBufferPointer(rebasing: name[at..<at + length]))
+      else { return 0 }
       // U+0080 to U+009F are control characters.
       return first == 0xc2 && name[at + 1] < 0xa0 ? 0 : length
     }
   }
 
   /// Returns the length of the name, or nil if `escape` does not make this topic of it.
-  @usableFromInline static func unescape(_ topic: UnsafeRawBufferPointer, sharded: Bool, into name: UnsafeMutableRawBufferPointer) -> Int? {
+  @usableFromInline static func unescape(
+    _ topic: UnsafeRawBufferPointer, sharded: Bool, into name: UnsafeMutableRawBufferPointer
+  ) -> Int? {
     let end = topic.count - (sharded ? shardSuffix.utf8CodeUnitCount : 0)
     var at = 0
     var length = 0
-    func value(_ digit: UInt8) -> UInt8 { digit &- (digit <= UInt8(ascii: "9") ? UInt8(ascii: "0") : UInt8(ascii: "A") - 10) }
+    func value(_ digit: UInt8) -> UInt8 {
+      digit &- (digit <= UInt8(ascii: "9") ? UInt8(ascii: "0") : UInt8(ascii: "A") - 10)
+    }
     while at < end {
       let isEscaped = topic[at] == UInt8(ascii: "%")
       if isEscaped, at + 2 >= end { break }
@@ -89,6 +100,7 @@ public enum ChannelName {
       at = at + (isEscaped ? 3 : 1)
       length += 1
     }
-    return withTopic(of: UnsafeRawBufferPointer(rebasing: name[..<length]), sharded: sharded) { $0.isEqual(to: topic) } ? length : nil
+    return withTopic(of: UnsafeRawBufferPointer(rebasing: name[..<length]), sharded: sharded) { $0.isEqual(to: topic) }
+      ? length : nil
   }
 }

@@ -1,6 +1,7 @@
 internal import Core
 
-/// The bounds and times of subscriber counts. The number of channels needs no bound here: each is also a filter within the budgets of its edge.
+/// The bounds and times of subscriber counts. The number of channels needs no bound here: each is also a filter within
+/// the budgets of its edge.
 enum CountLimits {
   /// The distinct patterns of one event loop, and the sum of their `Glob.cost`. A `Quota` divides both among users.
   static let patterns = 4096
@@ -15,15 +16,18 @@ enum CountLimits {
   static let listedNames = 100_000
   static let listedBytes = 8 << 20
 
-  /// The steps of matching after which a leader interrupts a request, and those that it spends in a tick on requests that wait.
+  /// The steps of matching after which a leader interrupts a request, and those that it spends in a tick on requests
+  /// that wait.
   static let stepsPerRequest = 500_000
   static let stepsPerTick = 4_000_000
   /// The size of the requests that may wait at a leader. Further ones are refused as `overloaded`.
   static let waitingBytes = 16 << 20
 
-  /// How long a new leader answers no question, so that the edges can report their subscriptions. They are told about it at once.
+  /// How long a new leader answers no question, so that the edges can report their subscriptions. They are told about
+  /// it at once.
   static let settlingTime = TimeSpan.seconds(1)
-  /// How long the subscriptions of an edge still count after its link has closed. An edge that is alive connects again sooner.
+  /// How long the subscriptions of an edge still count after its link has closed. An edge that is alive connects again
+  /// sooner.
   static let gracePeriod = TimeSpan.seconds(1)
   /// An edge with subscriptions reports every second. A leader forgets one that has not reported for this long.
   static let silenceTimeout = TimeSpan.seconds(10)

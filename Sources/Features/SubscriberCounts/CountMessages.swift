@@ -8,7 +8,8 @@ extension FeatureTag {
 /// What is counted.
 public enum CountedSubscription: Sendable {
   case channel(Topic)
-  /// The filter covers the topics of all channels that the pattern matches. A user needs a grant for it to use or to see the pattern.
+  /// The filter covers the topics of all channels that the pattern matches. A user needs a grant for it to use or to
+  /// see the pattern.
   case pattern(Glob, within: Filter)
 
   /// With `scope`, the key in a `ByteKeyTable`.
@@ -47,7 +48,8 @@ public enum CountAnswer: Sendable {
   case page([CountedSubscription], next: CountListing?)
 }
 
-/// The subscriptions of one event loop that have changed. The reports from one that `begins` to one that `completes` contain all of them.
+/// The subscriptions of one event loop that have changed. The reports from one that `begins` to one that `completes`
+/// contain all of them.
 public struct CountReport: Sendable {
   /// No other event loop has this number, or has had it.
   var source: UInt64
@@ -59,12 +61,14 @@ public struct CountReport: Sendable {
   var entries: [(subscription: CountedSubscription, count: UInt32)] = []
 }
 
-/// Topics whose subscribers are to be counted, in one piece of memory: each has a flag whether patterns count too, a u16 length, and its bytes.
+/// Topics whose subscribers are to be counted, in one piece of memory: each has a flag whether patterns count too, a
+/// u16 length, and its bytes.
 public struct CountQuestions: Sendable {
   private static let headerLength = 3
 
   let packed: Bytes
-  /// Whether they are for messages that arrive in the same turn. The leader then counts when it commits those, which is when it delivers them.
+  /// Whether they are for messages that arrive in the same turn. The leader then counts when it commits those, which is
+  /// when it delivers them.
   var awaitsCommit = false
 
   static func append(_ topic: UnsafeRawBufferPointer, withPatterns: Bool, to buffer: inout ByteBuffer) {
@@ -126,8 +130,10 @@ extension CountAnswer: FeatureValue {
   public func coded(by c: Coder) -> Self {
     switch self {
     case .receipt(let isAccepted): c.kind(0, .receipt(isAccepted: c.flag(isAccepted)))
-    case .counts(let counts): c.kind(1, .counts(c.list(counts, atMost: CountLimits.messageNames, blank: 0) { c.number($0) }))
-    case .page(let found, let next): c.kind(2, .page(c.list(found, atMost: CountLimits.messageNames), next: c.optional(next)))
+    case .counts(let counts):
+      c.kind(1, .counts(c.list(counts, atMost: CountLimits.messageNames, blank: 0) { c.number($0) }))
+    case .page(let found, let next):
+      c.kind(2, .page(c.list(found, atMost: CountLimits.messageNames), next: c.optional(next)))
     }
   }
 }
@@ -158,7 +164,9 @@ extension CountReport: Coded {
   public func coded(by c: Coder) -> Self {
     Self(
       source: c.number(source), sequence: c.number(sequence), begins: c.flag(begins), completes: c.flag(completes),
-      entries: c.list(entries, atMost: CountLimits.messageNames, blank: (.blank, 0)) { (c.value($0.subscription), c.number($0.count)) })
+      entries: c.list(entries, atMost: CountLimits.messageNames, blank: (.blank, 0)) {
+        (c.value($0.subscription), c.number($0.count))
+      })
   }
 }
 
@@ -167,7 +175,8 @@ extension CountQuestions: Coded {
 
   public func coded(by c: Coder) -> Self {
     let questions = Self(
-      packed: c.bytes(packed, atMost: CountLimits.messageBytes + Self.headerLength + Topic.maximumLength), awaitsCommit: c.flag(awaitsCommit))
+      packed: c.bytes(packed, atMost: CountLimits.messageBytes + Self.headerLength + Topic.maximumLength),
+      awaitsCommit: c.flag(awaitsCommit))
     var position = 0
     var count = 0
     while let length = questions.read(at: &position, { topic, _ in topic.count }) {

@@ -35,7 +35,9 @@ struct CountTable {
 
   /// Returns false if an earlier report is missing.
   mutating func apply(_ report: CountReport, from edge: EdgeReactorID, at now: Instant) -> Bool {
-    if report.begins, !sources.contains(where: { $0.id == report.source }) { sources.append(Source(report.source, edge: edge)) }
+    if report.begins, !sources.contains(where: { $0.id == report.source }) {
+      sources.append(Source(report.source, edge: edge))
+    }
     guard let source = sources.first(where: { $0.id == report.source }) else { return false }
     // A router sends a request again if its answer is late.
     guard report.sequence > source.sequence else { return true }
@@ -67,7 +69,9 @@ struct CountTable {
     if count == 0 { source.entries.remove(name, scope: scope) }
     if scope == 0 {
       let index = channels.insert(name, default: 0).index
-      if ChannelName.isSharded(name) { shardChannelCount += (channels[at: index] + change).signum() - channels[at: index].signum() }
+      if ChannelName.isSharded(name) {
+        shardChannelCount += (channels[at: index] + change).signum() - channels[at: index].signum()
+      }
       channels[at: index] += change
       if channels[at: index] == 0 { channels.remove(name) }
     } else if let index = patterns.index(of: name) {
@@ -85,7 +89,9 @@ struct CountTable {
   }
 
   func edgeLost(_ edge: EdgeReactorID, at now: Instant) {
-    for source in sources where source.edge == edge { source.expiry = min(source.expiry, now + CountLimits.gracePeriod) }
+    for source in sources where source.edge == edge {
+      source.expiry = min(source.expiry, now + CountLimits.gracePeriod)
+    }
   }
 
   mutating func removeExpired(at now: Instant) {
@@ -95,19 +101,24 @@ struct CountTable {
 
   // MARK: Questions
 
-  var totals: CountAnswer { .counts([channels.count - shardChannelCount, shardChannelCount, patterns.count].map { UInt32(clamping: $0) }) }
+  var totals: CountAnswer {
+    .counts([channels.count - shardChannelCount, shardChannelCount, patterns.count].map { UInt32(clamping: $0) })
+  }
 
   /// Adds the work that it has done to `steps`.
   func count(_ topic: UnsafeRawBufferPointer, withPatterns: Bool, steps: inout Int) -> Int {
     var count = channels[topic] ?? 0
     guard withPatterns, !patterns.isEmpty else { return count }
     _ = ChannelName.withName(of: topic) { name in
-      for index in 0..<patterns.count where patterns[at: index].glob.matches(name, steps: &steps) { count += patterns[at: index].count }
+      for index in 0..<patterns.count where patterns[at: index].glob.matches(name, steps: &steps) {
+        count += patterns[at: index].count
+      }
     }
     return count
   }
 
-  /// Pages go from the last entry to the first. A removal only moves the last entry down, so a listing can repeat an entry, but misses none.
+  /// Pages go from the last entry to the first. A removal only moves the last entry down, so a listing can repeat an
+  /// entry, but misses none.
   func page(of listing: CountListing, term: UInt64, steps: inout Int) -> CountAnswer {
     let total = listing.subject == .patterns ? patterns.count : channels.count
     var remaining = listing.term == term ? min(total, Int(clamping: listing.remaining)) : total
@@ -129,7 +140,9 @@ struct CountTable {
     if listing.subject == .patterns { return .pattern(patterns[at: index].glob, within: patterns[at: index].filter) }
     return channels.withKey(at: index) { topic in
       steps += topic.count
-      let matches = ChannelName.withName(of: topic, sharded: listing.subject == .shardChannels) { listing.glob?.matches($0, steps: &steps) ?? true }
+      let matches = ChannelName.withName(of: topic, sharded: listing.subject == .shardChannels) {
+        listing.glob?.matches($0, steps: &steps) ?? true
+      }
       return matches == true ? .channel(Topic(trusting: Bytes(copying: topic))) : nil
     }
   }

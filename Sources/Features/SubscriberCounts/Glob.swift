@@ -1,9 +1,10 @@
 public import Core
 
-/// A pattern for the names of channels: `*` matches any bytes, `?` one byte, and `[a-z]` or `[^a-z]` one byte of a set. `\` escapes the next byte.
+/// A pattern for the names of channels: `*` matches any bytes, `?` one byte, and `[a-z]` or `[^a-z]` one byte of a set.
+/// `\` escapes the next byte.
 ///
-/// The stars divide it into segments of fixed lengths. The first and the last segment have only one possible place. For each of the others the
-/// leftmost place is the best, so a match never goes back to an earlier segment.
+/// The stars divide it into segments of fixed lengths. The first and the last segment have only one possible place. For
+/// each of the others the leftmost place is the best, so a match never goes back to an earlier segment.
 public struct Glob: Sendable {
   public static let maximumLength = 1024
 
@@ -64,7 +65,9 @@ public struct Glob: Sendable {
   }
 
   /// The bytes with which every matching name begins.
-  public var literalPrefix: Bytes { Bytes(tokens[..<(stars.first ?? tokens.count)].prefix { $0 < Self.anyByte }.map { UInt8($0) }) }
+  public var literalPrefix: Bytes {
+    Bytes(tokens[..<(stars.first ?? tokens.count)].prefix { $0 < Self.anyByte }.map { UInt8($0) })
+  }
 
   /// About the memory that it needs.
   public var heldBytes: Int { 256 + text.count + 2 * tokens.capacity + 32 * sets.capacity + 8 * stars.capacity }
@@ -80,12 +83,15 @@ public struct Glob: Sendable {
         let token = tokens[index]
         let byte = name[start + index - segment.lowerBound]
         if token == UInt16(byte) || token == Self.anyByte { continue }
-        guard token >= Self.firstSet, sets[Int(token - Self.firstSet)][Int(byte >> 6)] >> UInt64(byte & 63) & 1 == 1 else { return false }
+        guard token >= Self.firstSet, sets[Int(token - Self.firstSet)][Int(byte >> 6)] >> UInt64(byte & 63) & 1 == 1
+        else { return false }
       }
       return true
     }
     steps += 1
-    guard let first = stars.first, let last = stars.last else { return name.count == tokens.count && isAt(0, tokens.indices) }
+    guard let first = stars.first, let last = stars.last else {
+      return name.count == tokens.count && isAt(0, tokens.indices)
+    }
     let end = name.count - (tokens.count - last)
     guard name.count >= tokens.count, isAt(0, 0..<first), isAt(end, last..<tokens.count) else { return false }
     var position = first

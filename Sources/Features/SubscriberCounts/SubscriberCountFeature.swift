@@ -45,10 +45,14 @@ public final class SubscriberCountFeature: ShardFeature {
 
   public func handle(_ operation: CountOperation, from requester: Requester, _ shard: ShardContext<NoTable>) {
     if case .report(let report) = operation {
-      return reply(to: requester, .success(.receipt(isAccepted: table.apply(report, from: requester.edge, at: shard.listeningTime))), shard)
+      return reply(
+        to: requester,
+        .success(.receipt(isAccepted: table.apply(report, from: requester.edge, at: shard.listeningTime))), shard)
     }
     let question = Question(operation: operation, requester: requester)
-    guard case .count(let questions) = operation, questions.awaitsCommit, waitingBytes + question.size <= CountLimits.waitingBytes else {
+    guard case .count(let questions) = operation, questions.awaitsCommit,
+      waitingBytes + question.size <= CountLimits.waitingBytes
+    else {
       return begin(question, shard)
     }
     waitingBytes += question.size
@@ -60,7 +64,9 @@ public final class SubscriberCountFeature: ShardFeature {
     var question = question
     var steps = 0
     if isSettled, answer(&question, steps: &steps, shard) { return }
-    guard waitingBytes + question.size <= CountLimits.waitingBytes else { return reply(to: question.requester, .failure(.overloaded), shard) }
+    guard waitingBytes + question.size <= CountLimits.waitingBytes else {
+      return reply(to: question.requester, .failure(.overloaded), shard)
+    }
     waitingBytes += question.size
     waiting.append(question)
   }
@@ -119,7 +125,8 @@ public final class SubscriberCountFeature: ShardFeature {
     switch question.operation {
     case .report: preconditionFailure("reports do not wait")
     case .totals: reply(to: question.requester, .success(table.totals), shard)
-    case .list(let listing): reply(to: question.requester, .success(table.page(of: listing, term: shard.term, steps: &steps)), shard)
+    case .list(let listing):
+      reply(to: question.requester, .success(table.page(of: listing, term: shard.term, steps: &steps)), shard)
     case .count(let questions):
       let mostSteps = steps + CountLimits.stepsPerRequest
       while let count = questions.read(at: &question.position, { table.count($0, withPatterns: $1, steps: &steps) }) {
@@ -132,7 +139,8 @@ public final class SubscriberCountFeature: ShardFeature {
     return true
   }
 
-  private func reply(to requester: Requester, _ result: Result<CountAnswer, ShardError>, _ shard: ShardContext<NoTable>) {
+  private func reply(to requester: Requester, _ result: Result<CountAnswer, ShardError>, _ shard: ShardContext<NoTable>)
+  {
     shard.reply(to: requester, result)
   }
 }

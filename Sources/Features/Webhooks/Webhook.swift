@@ -23,7 +23,8 @@ public struct Webhook: Sendable {
   public var updated = WallTime.blank
   public var progress: WebhookProgress
 
-  public init(name: String, url: String, filters: [Filter], secret: Bytes, revision: UInt64, progress: WebhookProgress) {
+  public init(name: String, url: String, filters: [Filter], secret: Bytes, revision: UInt64, progress: WebhookProgress)
+  {
     self.name = name
     self.url = url
     self.filters = filters
@@ -56,7 +57,9 @@ public struct WebhookProgress: Sendable, Equatable {
   public init(cursor: Cursor) { self.cursor = cursor }
 
   /// The age of the oldest message that waits.
-  public func lagSeconds(at time: WallTime) -> Int { waitingSince.map { Int(max(0, time.milliseconds &- $0.milliseconds) / 1000) } ?? 0 }
+  public func lagSeconds(at time: WallTime) -> Int {
+    waitingSince.map { Int(max(0, time.milliseconds &- $0.milliseconds) / 1000) } ?? 0
+  }
 
   public enum State: String, Sendable {
     case ok, lagging, failing
@@ -65,7 +68,9 @@ public struct WebhookProgress: Sendable, Equatable {
   /// A takeover or an election causes less lag than this.
   private static let laggingAfterSeconds = 10
 
-  public func state(at time: WallTime) -> State { failures > 0 ? .failing : lagSeconds(at: time) >= Self.laggingAfterSeconds ? .lagging : .ok }
+  public func state(at time: WallTime) -> State {
+    failures > 0 ? .failing : lagSeconds(at: time) >= Self.laggingAfterSeconds ? .lagging : .ok
+  }
 }
 
 /// A request of an edge. Those that change something are also the commands in the log.
@@ -73,7 +78,8 @@ public enum WebhookOperation: Sendable {
   case list
   case show(name: String)
   case create(Webhook)
-  /// Replaces the revision `of`. Unless it `moves`, the new cursor counts only in the shards that the webhook did not read before.
+  /// Replaces the revision `of`. Unless it `moves`, the new cursor counts only in the shards that the webhook did not
+  /// read before.
   case change(Webhook, of: UInt64, moves: Bool)
   case delete(name: String)
   /// From the node that runs this revision for the leader of this term.
@@ -118,8 +124,9 @@ extension Webhook: Coded {
 
   public func coded(by c: Coder) -> Self {
     var webhook = Self(
-      name: c.name(name), url: c.text(url, atMost: Self.maximumURLLength), filters: c.list(filters, atMost: Self.maximumFilters),
-      secret: c.bytes(secret, atMost: Self.secretLength), revision: c.number(revision), progress: c.value(progress))
+      name: c.name(name), url: c.text(url, atMost: Self.maximumURLLength),
+      filters: c.list(filters, atMost: Self.maximumFilters), secret: c.bytes(secret, atMost: Self.secretLength),
+      revision: c.number(revision), progress: c.value(progress))
     webhook.created = c.value(created)
     webhook.updated = c.value(updated)
     return webhook
@@ -131,7 +138,9 @@ extension WebhookProgress: Coded {
   private static let maximumTextLength = 1024
 
   /// As much of a text as can always be stored.
-  static func shortened(_ text: String) -> String { String(String.UnicodeScalarView(text.unicodeScalars.prefix(maximumTextLength / 4))) }
+  static func shortened(_ text: String) -> String {
+    String(String.UnicodeScalarView(text.unicodeScalars.prefix(maximumTextLength / 4)))
+  }
 
   public func coded(by c: Coder) -> Self {
     var progress = Self(cursor: c.value(cursor))
@@ -151,7 +160,8 @@ extension WebhookProgress: Coded {
 extension WebhookOperation: FeatureValue {
   public static let feature = FeatureTag.webhooks
   public static let blanks: [Self] = [
-    .list, .show(name: ""), .create(.blank), .change(.blank, of: 0, moves: false), .delete(name: ""), .save(name: "", revision: 0, term: 0, .blank),
+    .list, .show(name: ""), .create(.blank), .change(.blank, of: 0, moves: false), .delete(name: ""),
+    .save(name: "", revision: 0, term: 0, .blank),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -159,7 +169,8 @@ extension WebhookOperation: FeatureValue {
     case .list: c.kind(0, .list)
     case .show(let name): c.kind(1, .show(name: c.name(name)))
     case .create(let webhook): c.kind(2, .create(c.value(webhook)))
-    case .change(let webhook, let revision, let moves): c.kind(3, .change(c.value(webhook), of: c.number(revision), moves: c.flag(moves)))
+    case .change(let webhook, let revision, let moves):
+      c.kind(3, .change(c.value(webhook), of: c.number(revision), moves: c.flag(moves)))
     case .delete(let name): c.kind(4, .delete(name: c.name(name)))
     case .save(let name, let revision, let term, let progress):
       c.kind(5, .save(name: c.name(name), revision: c.number(revision), term: c.number(term), c.value(progress)))
@@ -178,7 +189,9 @@ extension WebhookAssignment: FeatureValue {
   public static let feature = FeatureTag.webhooks
   public static let blanks = [WebhookAssignment(term: 0, webhooks: [])]
 
-  public func coded(by c: Coder) -> Self { Self(term: c.number(term), webhooks: c.list(webhooks, atMost: Webhook.maximumCount)) }
+  public func coded(by c: Coder) -> Self {
+    Self(term: c.number(term), webhooks: c.list(webhooks, atMost: Webhook.maximumCount))
+  }
 }
 
 extension Coder {

@@ -8,10 +8,13 @@ public final class WebhookFeature: ShardFeature {
   public typealias Push = WebhookAssignment
 
   public static let requirement = ShardRequirement.upToDate
-  private static let stored = FeatureGauge("tidings_shard_webhooks", "On the leader of shard 0: the webhooks of the cluster.")
-  private static let failing = FeatureGauge("tidings_shard_webhooks_failing", "On the leader of shard 0: webhooks whose last attempt failed.")
+  private static let stored = FeatureGauge(
+    "tidings_shard_webhooks", "On the leader of shard 0: the webhooks of the cluster.")
+  private static let failing = FeatureGauge(
+    "tidings_shard_webhooks_failing", "On the leader of shard 0: webhooks whose last attempt failed.")
   private static let lag = FeatureGauge(
-    "tidings_shard_webhook_lag_seconds", "On the leader of shard 0: the age of the oldest message that waits for a webhook.")
+    "tidings_shard_webhook_lag_seconds",
+    "On the leader of shard 0: the age of the oldest message that waits for a webhook.")
   public static let gauges = [stored, failing, lag]
 
   /// When the edge was last told to run something; nil if it runs nothing.
@@ -31,14 +34,16 @@ public final class WebhookFeature: ShardFeature {
     case .show(let name): reply(shard.table.find(name))
     case .create, .change: shard.propose(operation, then: replyAndAssign)
     case .delete: shard.propose(operation, for: .removal, then: replyAndAssign)
-    case .save(_, _, let term, _): if term == shard.term { shard.propose(operation, then: reply) } else { reply(.failure(.webhookChanged)) }
+    case .save(_, _, let term, _):
+      if term == shard.term { shard.propose(operation, then: reply) } else { reply(.failure(.webhookChanged)) }
     }
   }
 
   public func handle(_ event: ShardEvent, _ shard: ShardContext<WebhookTable>) {
     switch event {
     case .leads: assign(shard.table.all, shard)
-    case .tick: if assignedAt.map({ shard.now - $0 >= WebhookAssignment.interval }) ?? true { assign(shard.table.all, shard) }
+    case .tick:
+      if assignedAt.map({ shard.now - $0 >= WebhookAssignment.interval }) ?? true { assign(shard.table.all, shard) }
     case .steppedDown: assign([], shard)
     case .edgeLost, .applied, .turnEnded, .maintenance: break
     }
@@ -54,6 +59,9 @@ public final class WebhookFeature: ShardFeature {
 
   public func measure(_ shard: ShardContext<WebhookTable>) -> [FeatureGauge: Int] {
     let all = shard.meets(.leading) ? shard.table.rows.values.map(\.progress) : []
-    return [Self.stored: all.count, Self.failing: all.count { $0.failures > 0 }, Self.lag: all.map { $0.lagSeconds(at: shard.time) }.max() ?? 0]
+    return [
+      Self.stored: all.count, Self.failing: all.count { $0.failures > 0 },
+      Self.lag: all.map { $0.lagSeconds(at: shard.time) }.max() ?? 0,
+    ]
   }
 }

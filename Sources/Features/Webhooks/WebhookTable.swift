@@ -13,7 +13,9 @@ public struct WebhookTable: RowTable {
   public init() {}
 
   /// A router can send a command twice. The revision shows whether it has had its effect.
-  public mutating func apply(_ command: WebhookOperation, at offset: Offset, time: WallTime) -> Result<WebhookAnswer, ShardError> {
+  public mutating func apply(_ command: WebhookOperation, at offset: Offset, time: WallTime) -> Result<
+    WebhookAnswer, ShardError
+  > {
     switch command {
     case .list, .show: return .failure(.invalid("a question is not a command"))
     case .create(var new):
@@ -26,7 +28,8 @@ public struct WebhookTable: RowTable {
       guard old.revision == revision else { return .failure(.webhookChanged) }
       rows.update(new.name) { $0.change(to: new, moves: moves, at: time) }
       return find(new.name)
-    case .delete(let name): return rows.remove(name).map { .success(WebhookAnswer(webhooks: [$0])) } ?? .failure(.noSuchWebhook)
+    case .delete(let name):
+      return rows.remove(name).map { .success(WebhookAnswer(webhooks: [$0])) } ?? .failure(.noSuchWebhook)
     case .save(let name, let revision, _, let progress):
       guard rows[name]?.revision == revision else { return .failure(.webhookChanged) }
       rows.update(name) { $0.progress = progress }

@@ -2,8 +2,8 @@ package import Access
 package import Core
 package import Disks
 
-/// What decides who may do what: the files of `--access`, `--password-file`, `--jwt-secret-file` and `--jwt-keys`, and the application of
-/// `--access-url`. Keys can also be at a URL.
+/// What decides who may do what: the files of `--access`, `--password-file`, `--jwt-secret-file` and `--jwt-keys`, and
+/// the application of `--access-url`. Keys can also be at a URL.
 package struct AccessFiles: Sendable {
   static let maximumBytes = 64 << 20
 
@@ -43,7 +43,9 @@ package struct AccessFiles: Sendable {
 
   /// A file counts by its content, and a URL as it is written.
   func fingerprints(of digests: [String: UInt64]) -> [Fingerprint] {
-    func text(_ places: [String?]) -> String { places.map { place in place.map { digests[$0]?.description ?? $0 } ?? "-" }.joined(separator: " ") }
+    func text(_ places: [String?]) -> String {
+      places.map { place in place.map { digests[$0]?.description ?? $0 } ?? "-" }.joined(separator: " ")
+    }
     return [
       Fingerprint("--access", of: text([rules])), Fingerprint("--password-file", of: text([passwords])),
       Fingerprint("--access-url", of: text([application])),
@@ -59,23 +61,35 @@ package struct AccessFiles: Sendable {
 
   func applicationServer(on host: any Host) throws(UsageError) -> (any WebServer)? {
     guard let application else { return nil }
-    do throws(UsageError) { return try host.webServer(at: application) } catch { throw UsageError("--access-url: \(error.problem)") }
+    do throws(UsageError) { return try host.webServer(at: application) } catch {
+      throw UsageError("--access-url: \(error.problem)")
+    }
   }
 
   /// `keysAt` returns the keys of a URL; nil if they are not there yet.
-  func load(from files: any FileSystem, keysAt: (String) throws(UsageError) -> TokenKeys?) throws(UsageError) -> AccessControl {
+  func load(from files: any FileSystem, keysAt: (String) throws(UsageError) -> TokenKeys?) throws(UsageError)
+    -> AccessControl
+  {
     let access = try rules.map { file throws(UsageError) in
       let text = try Self.text(of: file, "--access", in: files)
-      do throws(AccessFileError) { return try AccessFile(parsing: text) } catch { throw AccessFiles.error("--access", file, error) }
+      do throws(AccessFileError) { return try AccessFile(parsing: text) } catch {
+        throw AccessFiles.error("--access", file, error)
+      }
     }
     let users = try passwords.map { file throws(UsageError) in
       let text = try Self.text(of: file, "--password-file", in: files)
-      do throws(AccessFileError) { return try PasswordFile(parsing: text) } catch { throw AccessFiles.error("--password-file", file, error) }
+      do throws(AccessFileError) { return try PasswordFile(parsing: text) } catch {
+        throw AccessFiles.error("--password-file", file, error)
+      }
     }
     var keys = TokenKeys()
     if let tokenSecret {
       for secret in try AccessFiles.secrets(in: tokenSecret, option: "--jwt-secret-file", of: files) {
-        keys = keys + (try tokenKeys(from: tokenSecret, "--jwt-secret-file") { () throws(TokenError) in try TokenKeys(secret: secret) })
+        keys =
+          keys
+          + (try tokenKeys(from: tokenSecret, "--jwt-secret-file") { () throws(TokenError) in
+            try TokenKeys(secret: secret)
+          })
       }
     }
     var isWaitingForKeys = false
@@ -91,20 +105,24 @@ package struct AccessFiles: Sendable {
     }
     let verifier = keys.isEmpty ? nil : TokenVerifier(keys, issuer: issuer, audience: audience)
     return AccessControl(
-      AccessPolicy(access ?? AccessFile()), passwords: users ?? PasswordFile(), tokens: verifier, isWaitingForKeys: isWaitingForKeys,
-      asksApplication: application != nil)
+      AccessPolicy(access ?? AccessFile()), passwords: users ?? PasswordFile(), tokens: verifier,
+      isWaitingForKeys: isWaitingForKeys, asksApplication: application != nil)
   }
 
   /// The secrets of a file: one in each line, or a single one of arbitrary bytes.
   package static func secrets(in file: String, option: String, of files: any FileSystem) throws(UsageError) -> [Bytes] {
     let bytes = try read(file, option, in: files)
-    let isText = bytes.withUnsafeBytes { $0.allSatisfy { (0x20..<0x7f).contains($0) || $0 == UInt8(ascii: "\n") || $0 == UInt8(ascii: "\r") } }
+    let isText = bytes.withUnsafeBytes {
+      $0.allSatisfy { (0x20..<0x7f).contains($0) || $0 == UInt8(ascii: "\n") || $0 == UInt8(ascii: "\r") }
+    }
     guard isText else { return [bytes] }
     let lines = bytes.text.split(whereSeparator: \.isNewline).map { Bytes(String($0)) }
     return lines.isEmpty ? [Bytes()] : lines
   }
 
-  private func tokenKeys(from file: String, _ option: String, _ make: () throws(TokenError) -> TokenKeys) throws(UsageError) -> TokenKeys {
+  private func tokenKeys(from file: String, _ option: String, _ make: () throws(TokenError) -> TokenKeys)
+    throws(UsageError) -> TokenKeys
+  {
     do throws(TokenError) { return try make() } catch { throw UsageError("\(option) \(file): \(error)") }
   }
 
@@ -114,13 +132,17 @@ package struct AccessFiles: Sendable {
 
   package static func text(of file: String, _ option: String, in files: any FileSystem) throws(UsageError) -> String {
     let bytes = try read(file, option, in: files)
-    guard let text = bytes.withUnsafeBytes({ String(validating: $0, as: UTF8.self) }) else { throw UsageError("\(option) \(file) is not UTF-8 text") }
+    guard let text = bytes.withUnsafeBytes({ String(validating: $0, as: UTF8.self) }) else {
+      throw UsageError("\(option) \(file) is not UTF-8 text")
+    }
     return text
   }
 
   private static func read(_ file: String, _ option: String, in files: any FileSystem) throws(UsageError) -> Bytes {
     do throws(FileReadError) { return try files.contents(of: file, atMost: AccessFiles.maximumBytes) } catch {
-      throw UsageError("\(option) \(file) cannot be read: \(error.reason)", hint: "the user that runs the node needs permission to read it")
+      throw UsageError(
+        "\(option) \(file) cannot be read: \(error.reason)",
+        hint: "the user that runs the node needs permission to read it")
     }
   }
 }

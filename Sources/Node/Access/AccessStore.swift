@@ -28,23 +28,27 @@ final class AccessStore: Sendable {
   let passwordGate: NodePasswordGate
 
   convenience init(_ files: AccessFiles, on host: any Host) throws(UsageError) {
-    let keyServers = try files.keyURLs.map { url throws(UsageError) in (url, try KeyDownloads.server(at: url, on: host)) }
+    let keyServers = try files.keyURLs.map { url throws(UsageError) in (url, try KeyDownloads.server(at: url, on: host))
+    }
     let applicationServer = try files.applicationServer(on: host)
     let threads: (downloads: KeyDownloads?, application: ApplicationClient?, passwords: Worker)
     do throws(SystemError) {
       threads = (
         keyServers.isEmpty ? nil : try KeyDownloads(keyServers, on: host.machine),
-        try applicationServer.map { server throws(SystemError) in try ApplicationClient.start(server, on: host.machine) },
-        try Worker(named: "passwords", on: host.machine)
+        try applicationServer.map { server throws(SystemError) in try ApplicationClient.start(server, on: host.machine)
+        }, try Worker(named: "passwords", on: host.machine)
       )
     } catch { throw UsageError("a thread for access control cannot start: \(error)") }
     let version = Version(files: files.version(in: host.files), keys: threads.downloads?.version ?? 0)
     let control = try files.load(from: host.files) { url throws(UsageError) in threads.downloads?.keys(at: url) }
-    self.init(files, host, threads, State(control: control, fingerprints: try files.fingerprints(in: host.files), version: version))
+    self.init(
+      files, host, threads,
+      State(control: control, fingerprints: try files.fingerprints(in: host.files), version: version))
   }
 
   private init(
-    _ files: AccessFiles, _ host: any Host, _ threads: (downloads: KeyDownloads?, application: ApplicationClient?, passwords: Worker), _ state: State
+    _ files: AccessFiles, _ host: any Host,
+    _ threads: (downloads: KeyDownloads?, application: ApplicationClient?, passwords: Worker), _ state: State
   ) {
     self.files = files
     fileSystem = host.files
@@ -64,19 +68,24 @@ final class AccessStore: Sendable {
   func check(_ credentials: CredentialCheck, then done: @escaping @Sendable (CredentialResult) -> Void) {
     switch credentials {
     case .password(let password):
-      passwords.perform { done(password.run() ? .accepted(Identity(user: password.user), validFor: nil) : .refused(PasswordCheck.wrong)) }
+      passwords.perform {
+        done(password.run() ? .accepted(Identity(user: password.user), validFor: nil) : .refused(PasswordCheck.wrong))
+      }
     case .application(let credentials): application?.ask(credentials, then: done)
     }
   }
 
-  /// Downloads the keys that are at a URL, from time to time. Returns what does not work with them and with the application.
+  /// Downloads the keys that are at a URL, from time to time. Returns what does not work with them and with the
+  /// application.
   func refresh(at now: Instant) -> [String] {
     downloads?.refresh(at: now)
     let keys = (downloads?.problems ?? []).map {
       "The keys for tokens cannot be downloaded, so the node continues with those that it has. \($0)"
     }
     return keys
-      + (application?.problem.map { ["The application of --access-url does not answer as expected, so some clients cannot sign in: \($0)"] } ?? [])
+      + (application?.problem.map {
+        ["The application of --access-url does not answer as expected, so some clients cannot sign in: \($0)"]
+      } ?? [])
   }
 
   func stop() {
@@ -93,7 +102,8 @@ final class AccessStore: Sendable {
     return state.withLock { $0.version != version }
   }
 
-  /// Loads the files. If that fails, everything stays as it is: a typing error must neither lock everybody out nor let anybody in.
+  /// Loads the files. If that fails, everything stays as it is: a typing error must neither lock everybody out nor let
+  /// anybody in.
   func reload() throws(UsageError) -> AccessControl {
     let version = version
     state.withLock { $0.version = version }

@@ -3,7 +3,8 @@ internal import Core
 internal import Hosting
 internal import Synchronization
 
-/// Asks the operator's application who clients are (`--access-url`). Each thread waits for one answer at a time, over its own connection.
+/// Asks the operator's application who clients are (`--access-url`). Each thread waits for one answer at a time, over
+/// its own connection.
 final class ApplicationClient: Sendable {
   private static let threadCount = 16
   /// The longest time for one answer.
@@ -80,12 +81,15 @@ final class ApplicationClient: Sendable {
   }
 
   private func answer(_ credentials: Credentials, _ client: any WebClient) -> CredentialResult {
-    guard let body = ApplicationQuestion.body(for: credentials) else { return .refused("The name, the password or the token is not valid text.") }
+    guard let body = ApplicationQuestion.body(for: credentials) else {
+      return .refused("The name, the password or the token is not valid text.")
+    }
     let result: CredentialResult
     do throws(WebError) {
       let response = try client.request(json: body, headers: [])
       result = ApplicationQuestion.result(
-        status: response.status, body: response.body, maximumAge: response.maximumAge, to: credentials, at: machine.systemTime())
+        status: response.status, body: response.body, maximumAge: response.maximumAge, to: credentials,
+        at: machine.systemTime())
     } catch { result = .unavailable(error.reason) }
     guard case .unavailable(let reason) = result else {
       state.withLock { $0.problem = nil }
@@ -93,6 +97,7 @@ final class ApplicationClient: Sendable {
     }
     state.withLock { $0.problem = reason }
     return .unavailable(
-      "The application that knows the users has not answered, or not as expected. Try again in a moment. The node's log has the reason.")
+      "The application that knows the users has not answered, or not as expected. Try again in a moment. The node's log has the reason."
+    )
   }
 }

@@ -3,7 +3,8 @@ internal import Core
 internal import Hosting
 internal import Synchronization
 
-/// The key sets of `--jwt-keys` that are at a URL. They are downloaded again and again, because providers replace their keys.
+/// The key sets of `--jwt-keys` that are at a URL. They are downloaded again and again, because providers replace their
+/// keys.
 final class KeyDownloads: Sendable {
   /// The longest time for which tokens with a new key are refused.
   static let interval = TimeSpan.seconds(60)
@@ -43,7 +44,9 @@ final class KeyDownloads: Sendable {
   static func isURL(_ text: String) -> Bool { text.contains("://") }
 
   static func server(at url: String, on host: any Host) throws(UsageError) -> any WebServer {
-    do throws(UsageError) { return try host.webServer(at: url) } catch { throw UsageError("--jwt-keys: \(error.problem)") }
+    do throws(UsageError) { return try host.webServer(at: url) } catch {
+      throw UsageError("--jwt-keys: \(error.problem)")
+    }
   }
 
   /// nil if they were never downloaded.
@@ -52,7 +55,9 @@ final class KeyDownloads: Sendable {
   var version: Int { state.withLock(\.version) }
 
   /// Why keys cannot be downloaded; empty if all can.
-  var problems: [String] { state.withLock { state in state.problems.sorted { $0.key < $1.key }.map { "\($0.key): \($0.value)" } } }
+  var problems: [String] {
+    state.withLock { state in state.problems.sorted { $0.key < $1.key }.map { "\($0.key): \($0.value)" } }
+  }
 
   /// The next call to `refresh` downloads the keys.
   func requestDownload() { state.withLock { $0.nextAt = .zero } }
@@ -66,7 +71,9 @@ final class KeyDownloads: Sendable {
   private func download() {
     var found: [String: Result<Bytes, UsageError>] = [:]
     for (url, server) in servers {
-      do throws(UsageError) { found[url] = .success(try KeyDownloads.text(at: server)) } catch { found[url] = .failure(error) }
+      do throws(UsageError) { found[url] = .success(try KeyDownloads.text(at: server)) } catch {
+        found[url] = .failure(error)
+      }
     }
     let now = machine.monotonicTime()
     state.withLock { state in
@@ -92,15 +99,20 @@ final class KeyDownloads: Sendable {
   /// For commands, which need the keys once.
   static func download(_ url: String, on host: any Host) throws(UsageError) -> TokenKeys {
     let server = try server(at: url, on: host)
-    do throws(UsageError) { return try keys(text(at: server)) } catch { throw UsageError("--jwt-keys \(url): \(error.problem)") }
+    do throws(UsageError) { return try keys(text(at: server)) } catch {
+      throw UsageError("--jwt-keys \(url): \(error.problem)")
+    }
   }
 
   private static func text(at server: any WebServer) throws(UsageError) -> Bytes {
     let response: WebResponse
     do throws(WebError) {
-      response = try server.makeClient(timeout: timeout, maximumResponse: AccessFiles.maximumBytes).request(json: nil, headers: [])
+      response = try server.makeClient(timeout: timeout, maximumResponse: AccessFiles.maximumBytes).request(
+        json: nil, headers: [])
     } catch { throw UsageError(error.reason) }
-    guard (200..<300).contains(response.status) else { throw UsageError("the server answered with status \(response.status)") }
+    guard (200..<300).contains(response.status) else {
+      throw UsageError("the server answered with status \(response.status)")
+    }
     return response.body
   }
 

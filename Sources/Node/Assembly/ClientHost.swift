@@ -29,10 +29,14 @@ final class ClientHost: EdgeHost, SocketHost {
   func requestImmediateTurn() { loop.requestImmediateTurn() }
   func requestTurn(at deadline: Instant) { loop.requestTurn(at: deadline) }
 
-  func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool { sockets.watch(socket.descriptor, for: connection) }
+  func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool {
+    sockets.watch(socket.descriptor, for: connection)
+  }
   func credentials(of socket: ClientSocket) -> Credentials? { encryption?.credentials(of: socket.descriptor) }
   func isEncrypted(_ socket: ClientSocket) -> Bool { encryption?.isEncrypted(socket.descriptor) ?? false }
-  func applicationProtocol(of socket: ClientSocket) -> String? { encryption?.applicationProtocol(of: socket.descriptor) }
+  func applicationProtocol(of socket: ClientSocket) -> String? {
+    encryption?.applicationProtocol(of: socket.descriptor)
+  }
   func handshakeFailure(of socket: ClientSocket) -> String? { encryption?.handshakeFailure(of: socket.descriptor) }
 
   func receiveUnencrypted(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
@@ -41,13 +45,17 @@ final class ClientHost: EdgeHost, SocketHost {
   func receive(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
     sockets.receive(from: socket.descriptor, into: target)
   }
-  func send(_ bytes: UnsafeRawPointer, count: Int, to socket: ClientSocket) -> IOResult { sockets.send(bytes, count: count, to: socket.descriptor) }
+  func send(_ bytes: UnsafeRawPointer, count: Int, to socket: ClientSocket) -> IOResult {
+    sockets.send(bytes, count: count, to: socket.descriptor)
+  }
   func send(parts: UnsafePointer<OutputPart>, count: Int, to socket: ClientSocket) -> IOResult {
     sockets.send(parts: parts, count: count, to: socket.descriptor)
   }
   func finishSending(_ socket: ClientSocket) { sockets.finishSending(socket.descriptor) }
   func unacknowledgedBytes(of socket: ClientSocket) -> Int { sockets.unacknowledgedBytes(of: socket.descriptor) }
-  func close(_ socket: ClientSocket, discardsOutput: Bool) { sockets.close(socket.descriptor, discardsOutput: discardsOutput) }
+  func close(_ socket: ClientSocket, discardsOutput: Bool) {
+    sockets.close(socket.descriptor, discardsOutput: discardsOutput)
+  }
 
   func changeClientCount(_ count: ClientCount, by change: Int) -> Int { plan.clientCounts.change(count, by: change) }
   func randomNumber() -> UInt64 { plan.machine.randomNumber() }
@@ -82,7 +90,8 @@ public final class ClientCounts: Sendable {
     }
   }
 
-  /// Counts sockets that stay open after their connections have ended. They keep their descriptors, so they count against the limit.
+  /// Counts sockets that stay open after their connections have ended. They keep their descriptors, so they count
+  /// against the limit.
   public func countLingeringSockets(_ change: Int) { connections.add(change, ordering: .relaxed) }
 
   func handshakes(_ end: Handshake) -> Int {

@@ -1,7 +1,8 @@
 internal import Core
 internal import JSON
 
-/// The time from the acceptance of a message by its shard's leader until it is written to a socket, for one node or all nodes.
+/// The time from the acceptance of a message by its shard's leader until it is written to a socket, for one node or all
+/// nodes.
 struct LatencyTable: Sendable {
   /// Only the transports that have delivered something.
   private(set) var byTransport: [(name: String, histogram: LatencyHistogram)] = []

@@ -1,7 +1,7 @@
 internal import Core
 
-/// The delivery latency of the last half minute. Histograms only grow, so this type subtracts an older copy from the current
-/// one.
+/// The delivery latency of the last half minute. Histograms only grow, so this type subtracts an older copy from the
+/// current one.
 struct LatencyWindow {
   /// The time between two copies.
   static let sampleInterval = TimeSpan.seconds(5)

@@ -4,7 +4,9 @@ internal import Hosting
 final class ListenerBox {
   var acceptor: Acceptor
 
-  init(_ listener: any Listener, rejectionResponse: [UInt8]) { acceptor = Acceptor(listener, rejectionResponse: rejectionResponse) }
+  init(_ listener: any Listener, rejectionResponse: [UInt8]) {
+    acceptor = Acceptor(listener, rejectionResponse: rejectionResponse)
+  }
 
   func close() { acceptor.source.close(acceptor.source.descriptor) }
 }

@@ -37,8 +37,8 @@ public struct Metric: Sendable, Hashable {
     guard let first = text.utf8.first, !first.isDigit else { return false }
     return text.utf8.allSatisfy { byte in
       switch byte {
-      case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"), UInt8(ascii: "0")...UInt8(ascii: "9"),
-        UInt8(ascii: "_"):
+      case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"),
+        UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: "_"):
         true
       default: false
       }
@@ -48,7 +48,8 @@ public struct Metric: Sendable, Hashable {
 
 /// Writes metrics in Prometheus' text format, version 0.0.4.
 ///
-/// The format requires all samples of one metric in a row. So values that each reactor records are merged or summed first.
+/// The format requires all samples of one metric in a row. So values that each reactor records are merged or summed
+/// first.
 public struct MetricsWriter: ~Copyable {
   public static let contentType = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -77,13 +78,17 @@ public struct MetricsWriter: ~Copyable {
   }
 
   /// Writes a histogram that counts by fixed bounds in milliseconds. The output is in seconds.
-  mutating func write(_ metric: Metric, millisecondBounds: [Int64], counts: [UInt64], sum: Double, _ labels: Labels = [:]) {
+  mutating func write(
+    _ metric: Metric, millisecondBounds: [Int64], counts: [UInt64], sum: Double, _ labels: Labels = [:]
+  ) {
     precondition(metric.kind == .histogram, "'\(metric.name)' is not a histogram")
     begin(metric)
     var total: UInt64 = 0
     for (index, count) in counts.enumerated() {
       total += count
-      sample(metric.name, "_bucket", labels, bound: index < millisecondBounds.count ? Double(millisecondBounds[index]) / 1000 : .infinity)
+      sample(
+        metric.name, "_bucket", labels,
+        bound: index < millisecondBounds.count ? Double(millisecondBounds[index]) / 1000 : .infinity)
       buffer.append(decimal: total)
       buffer.append(UInt8(ascii: "\n"))
     }

@@ -46,9 +46,9 @@ final class NodePlan: Sendable {
 
   init(
     configuration: NodeConfiguration, node: NodeID, cluster: ClusterID, seed: UInt64, store: BrokerStore?,
-    broker: BrokerSettings, edge: EdgeSettings, listeners: [[ClientListener]], log: Log, httpAddress: String, started: Instant,
-    host: any Host, connections: any Connections, mailboxes: [Mailbox<ReactorMessage>], access: AccessStore?, clusterPlan: ClusterPlan,
-    hasCluster: Bool, settings: KnownSettings, holdings: HeldShards?
+    broker: BrokerSettings, edge: EdgeSettings, listeners: [[ClientListener]], log: Log, httpAddress: String,
+    started: Instant, host: any Host, connections: any Connections, mailboxes: [Mailbox<ReactorMessage>],
+    access: AccessStore?, clusterPlan: ClusterPlan, hasCluster: Bool, settings: KnownSettings, holdings: HeldShards?
   ) {
     self.host = host
     machine = host.machine
@@ -95,9 +95,13 @@ final class NodePlan: Sendable {
     let number = LogValue(Int(shard.value))
     switch move {
     case .created:
-      log.info("replica-added", "This broker creates a replica of shard \(shard) and copies it from the leader.", ["shard": number])
+      log.info(
+        "replica-added", "This broker creates a replica of shard \(shard) and copies it from the leader.",
+        ["shard": number])
     case .deleted:
-      log.info("replica-removed", "Other brokers store shard \(shard) now. This broker deletes its replica.", ["shard": number])
+      log.info(
+        "replica-removed", "Other brokers store shard \(shard) now. This broker deletes its replica.", ["shard": number]
+      )
     case .failed(let reason):
       log.error(
         "shard-move", "This broker cannot create or delete its replica of shard \(shard). Check its disk.",
@@ -109,7 +113,8 @@ final class NodePlan: Sendable {
   func description(of divergence: Divergence) -> String {
     let location = divergence.offset == .zero ? "" : " at offset \(divergence.offset)"
     let other = divergence.leader == NodeID(0) ? "another broker" : sharedState.name(of: divergence.leader)
-    return "diverged\(location): \(other) has another version, which lacks acknowledged messages; this broker keeps its own version and does not"
+    return
+      "diverged\(location): \(other) has another version, which lacks acknowledged messages; this broker keeps its own version and does not"
       + " serve the shard; save it with 'tidings export', then accept the other version with 'tidings rebuild'"
   }
 
@@ -119,13 +124,16 @@ final class NodePlan: Sendable {
     switch fact {
     case .opened(let verdict, let first, let committed):
       let range: KeyValuePairs<String, LogValue> = [
-        "shard": number, "first": LogValue(Int(first.value)), "committed": LogValue(Int(committed.value)), "found": LogValue("\(verdict)"),
+        "shard": number, "first": LogValue(Int(first.value)), "committed": LogValue(Int(committed.value)),
+        "found": LogValue("\(verdict)"),
       ]
       switch verdict {
       case .fresh, .clean: log.debug("shard-opened", "The log is undamaged.", range)
       case .tornTail:
         log.warning(
-          "torn-tail", "The last write to shard \(shard) before the crash was incomplete and was removed. No acknowledged message is lost.", range)
+          "torn-tail",
+          "The last write to shard \(shard) before the crash was incomplete and was removed. No acknowledged message is lost.",
+          range)
       case .corrupt:
         log.error(
           "corrupt",
@@ -134,7 +142,8 @@ final class NodePlan: Sendable {
       }
     case .journalFailed(let reason):
       log.error(
-        "journal-failed", "A disk write failed. This node stores nothing in shard \(shard) until you restart it. Check the disk first.",
+        "journal-failed",
+        "A disk write failed. This node stores nothing in shard \(shard) until you restart it. Check the disk first.",
         ["shard": number, "error": LogValue(reason)])
     case .damaged(let reason):
       log.error(
@@ -142,35 +151,43 @@ final class NodePlan: Sendable {
         ["shard": number, "error": LogValue(reason)])
     case .readFailed(let reason):
       log.error(
-        "read-failed", "A file of shard \(shard) cannot be read at the moment; retrying. Check the disk and the limit of open files.",
+        "read-failed",
+        "A file of shard \(shard) cannot be read at the moment; retrying. Check the disk and the limit of open files.",
         ["shard": number, "error": LogValue(reason)])
     case .snapshotDamaged(let reason):
       log.error(
-        "snapshot-damaged", "A snapshot of shard \(shard) is damaged. This node writes a new one. No message is lost. Check the disk.",
+        "snapshot-damaged",
+        "A snapshot of shard \(shard) is damaged. This node writes a new one. No message is lost. Check the disk.",
         ["shard": number, "error": LogValue(reason)])
-    case .snapshotReplaced: log.info("snapshot-replaced", "A new snapshot of shard \(shard) has replaced the damaged one.", ["shard": number])
+    case .snapshotReplaced:
+      log.info("snapshot-replaced", "A new snapshot of shard \(shard) has replaced the damaged one.", ["shard": number])
     case .unreadable(let reason):
       log.error(
         "unreadable",
         "The files of shard \(shard) cannot be read, so this node serves only its other shards. Check the disk and the folder shards/\(shard),"
-          + " then restart the node. See 'Damage' in docs/operate/operations.md.", ["shard": number, "error": LogValue(reason)])
+          + " then restart the node. See 'Damage' in docs/operate/operations.md.",
+        ["shard": number, "error": LogValue(reason)])
     case .outdated(let reason):
       log.info(
-        "outdated", "This broker cannot continue its log of shard \(shard). It copies the whole log from the other brokers.",
+        "outdated",
+        "This broker cannot continue its log of shard \(shard). It copies the whole log from the other brokers.",
         ["shard": number, "reason": LogValue(reason)])
     case .full:
       log.error(
-        "disk-full", "The disk is full. Shard \(shard) stores no messages here until there is free space. Delete topics or other files.",
+        "disk-full",
+        "The disk is full. Shard \(shard) stores no messages here until there is free space. Delete topics or other files.",
         ["shard": number])
     case .spaceAvailable:
       log.info("disk-has-room", "The disk has free space again. Shard \(shard) accepts publishes.", ["shard": number])
-    case .snapshotWritten(let offset): log.debug("snapshot", nil, ["shard": number, "offset": LogValue(Int(offset.value))])
+    case .snapshotWritten(let offset):
+      log.debug("snapshot", nil, ["shard": number, "offset": LogValue(Int(offset.value))])
     case .snapshotRefused(let offset):
       log.warning(
         "snapshot-refused", "Cannot write a snapshot of shard \(shard); retrying. Check the disk.",
         ["shard": number, "offset": LogValue(Int(offset.value))])
     case .trimmed(let first): log.debug("trimmed", nil, ["shard": number, "first": LogValue(Int(first.value))])
-    case .erased(let bytes): log.debug("erased", "Removed deleted messages from the disk.", ["shard": number, "bytes": LogValue(bytes)])
+    case .erased(let bytes):
+      log.debug("erased", "Removed deleted messages from the disk.", ["shard": number, "bytes": LogValue(bytes)])
     case .becameLeader(let term):
       log.debug("leads", "This broker leads shard \(shard).", ["shard": number, "term": LogValue(Int(term))])
     case .steppedDown(let term):
@@ -190,8 +207,10 @@ final class NodePlan: Sendable {
         ["shard": number, "offset": LogValue(Int(offset.value))])
     case .rebuilding:
       log.warning(
-        "repairing", "This broker deletes its replica of shard \(shard) and copies it again from the other brokers.", ["shard": number])
-    case .repaired: log.info("repaired", "The replica of shard \(shard) is complete again and votes.", ["shard": number])
+        "repairing", "This broker deletes its replica of shard \(shard) and copies it again from the other brokers.",
+        ["shard": number])
+    case .repaired:
+      log.info("repaired", "The replica of shard \(shard) is complete again and votes.", ["shard": number])
     case .diverged(let divergence):
       log.error(
         "diverged", "Shard \(shard) has \(description(of: divergence)).",
@@ -227,13 +246,15 @@ extension NodePlan {
   var connectionLimit: Int {
     let peers = sharedState.peers.members.count { $0.status != .left }
     return min(
-      edge.maximumConnections, DescriptorBudget.connections(within: machine.descriptorLimit(), configuration, shards: shardCount, peers: peers))
+      edge.maximumConnections,
+      DescriptorBudget.connections(within: machine.descriptorLimit(), configuration, shards: shardCount, peers: peers))
   }
 
   /// Why a restored broker does not serve yet, or nil.
   var missingBrokers: String? {
     guard clusterPlan.awaitsBrokers, !sharedState.hasMetBrokers else { return nil }
-    return "\(configuration.name) has the only copy of the data, and waits until \(configuration.expectedBrokers) brokers run:"
+    return
+      "\(configuration.name) has the only copy of the data, and waits until \(configuration.expectedBrokers) brokers run:"
       + " start the others with empty directories, or change --bootstrap-expect"
   }
 }
@@ -276,7 +297,9 @@ final class NodeSharedState: Sendable {
   func failed(_ reason: String) { state.withLock { if $0.failure == nil { $0.failure = reason } } }
 
   /// The node, which had no cluster, now belongs to this one.
-  func setJoinedCluster(_ cluster: ClusterDescription) { state.withLock { if $0.joinedCluster == nil { $0.joinedCluster = cluster } } }
+  func setJoinedCluster(_ cluster: ClusterDescription) {
+    state.withLock { if $0.joinedCluster == nil { $0.joinedCluster = cluster } }
+  }
   var joinedCluster: ClusterDescription? { state.withLock { $0.joinedCluster } }
 
   /// The name of a node, or its identifier if the name is unknown.
@@ -286,7 +309,9 @@ final class NodeSharedState: Sendable {
   var peers: PeerView { state.withLock { $0.peers } }
 
   var history: StatusHistory { state.withLock { $0.history } }
-  func addToHistory(_ json: Bytes, freeBytes: Int?, at now: Instant) { state.withLock { $0.history.add(json, freeBytes: freeBytes, at: now) } }
+  func addToHistory(_ json: Bytes, freeBytes: Int?, at now: Instant) {
+    state.withLock { $0.history.add(json, freeBytes: freeBytes, at: now) }
+  }
 
   /// Why a node is not in a cluster yet, as a sentence.
   var formationStatus: String { state.withLock { $0.formationStatus } }

@@ -15,8 +15,9 @@ extension NodeReactor {
   func report(withGauges: Bool) -> ReactorReport {
     let edge = edge.report()
     return ReactorReport(
-      index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters, rates: rateMeter.rates,
-      latencies: latencyWindow.recent(of: edge.transports.map(\.latency)), routing: routing.counters, clusterPort: clusterService?.peers.portReport)
+      index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
+      rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
+      routing: routing.counters, clusterPort: clusterService?.peers.portReport)
   }
 
   /// Calls `then` when all reactors have sent their reports.
@@ -27,7 +28,8 @@ extension NodeReactor {
 
   func receive(_ report: ReactorReport, for ticket: ResponseTicket) {
     pendingReports[ticket]?.reports.append(report)
-    guard pendingReports[ticket]?.reports.count == plan.reactors, let (reports, then) = pendingReports[ticket].take() else { return }
+    guard pendingReports[ticket]?.reports.count == plan.reactors, let (reports, then) = pendingReports[ticket].take()
+    else { return }
     then(reports.sorted { $0.index < $1.index })
   }
 
@@ -61,13 +63,20 @@ extension NodeReactor: NodeServices {
   func metrics(then: @escaping (Bytes) -> Void) {
     collectReports(withGauges: true) { [unowned self] in
       let status = makeStatus($0)
-      then(MetricsPage(plan: plan, reports: $0, health: status.health, differences: status.differences.count, now: loop.now).render())
+      then(
+        MetricsPage(
+          plan: plan, reports: $0, health: status.health, differences: status.differences.count, now: loop.now
+        ).render())
     }
   }
 
-  func summary(then: @escaping (NodeSummary) -> Void) { collectReports { [unowned self] in then(NodeSummary($0, makeStatus($0), at: loop.now)) } }
+  func summary(then: @escaping (NodeSummary) -> Void) {
+    collectReports { [unowned self] in then(NodeSummary($0, makeStatus($0), at: loop.now)) }
+  }
 
-  func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) { plan.log.warning(event, message, fields) }
+  func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {
+    plan.log.warning(event, message, fields)
+  }
 
   func webPoster(to url: String) -> any WebPoster { PostingThread(to: url, for: self) }
 
@@ -89,7 +98,9 @@ extension NodeReactor: NodeServices {
     for reactor in 0..<plan.reactors { send(.accessChanged, to: reactor) }
   }
 
-  func awaitMaintenance(within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void) {
+  func awaitMaintenance(
+    within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void
+  ) {
     maintenanceRequests.add((isWanted, then), until: loop.now + wait)
   }
 
@@ -97,7 +108,9 @@ extension NodeReactor: NodeServices {
 
   /// Runs with every tick. Checks the status while requests are waiting.
   func tickMaintenanceRequests() {
-    guard !maintenanceRequests.isEmpty, !isClosing, loop.now - maintenanceCheckedAt >= NodeReactor.maintenanceCheckInterval else { return }
+    guard !maintenanceRequests.isEmpty, !isClosing,
+      loop.now - maintenanceCheckedAt >= NodeReactor.maintenanceCheckInterval
+    else { return }
     maintenanceCheckedAt = loop.now
     collectReports { [unowned self] in answerMaintenanceRequests(makeStatus($0).health) }
   }
@@ -108,12 +121,14 @@ extension NodeReactor: NodeServices {
       switch result {
       case .safe: request.then(.success(Bytes(completeText)))
       case .unsafe(let reasons):
-        request.then(.failure(Problem(.unavailable, "Do not stop or replace a broker now: \(reasons.joined(separator: "; ")).")))
+        request.then(
+          .failure(Problem(.unavailable, "Do not stop or replace a broker now: \(reasons.joined(separator: "; ")).")))
       }
     }
   }
 
-  /// With fewer than three replicas, no broker can ever stop safely. An upgrade must still know when the last one is back.
+  /// With fewer than three replicas, no broker can ever stop safely. An upgrade must still know when the last one is
+  /// back.
   private var completeText: String {
     guard plan.configuration.isClustered, plan.replicas < 3 else { return "safe to continue" }
     return "all replicas are complete, but with --replicas \(plan.replicas), publishing stops while a broker is stopped"
@@ -122,10 +137,12 @@ extension NodeReactor: NodeServices {
   func report(_ refusal: Refusal, count: Int) {
     let client = refusal.client
     let texts = [
-      ("reason", refusal.reason.name), ("client", client.name), ("user", client.user), ("address", client.address.host ?? ""),
+      ("reason", refusal.reason.name), ("client", client.name), ("user", client.user),
+      ("address", client.address.host ?? ""),
       ("topic", refusal.topic), ("transport", client.transport),
     ]
-    let fields = [("refusals", LogValue.number(count))] + texts.filter { !$0.1.isEmpty }.map { ($0.0, LogValue.text($0.1)) }
+    let fields =
+      [("refusals", LogValue.number(count))] + texts.filter { !$0.1.isEmpty }.map { ($0.0, LogValue.text($0.1)) }
     let more = count == 1 ? "" : " This is the last of \(count) such refusals."
     if refusal.reason == .credentials {
       plan.log.write(.warning, "sign-in-refused", "A client could not sign in: \(refusal.detail)\(more)", fields)
@@ -136,7 +153,8 @@ extension NodeReactor: NodeServices {
 
   func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void) {
     guard plan.clusterPlan.port != nil else {
-      let detail = "This is a standalone node: no other node can take over its shards and clients. To stop it, send it SIGTERM."
+      let detail =
+        "This is a standalone node: no other node can take over its shards and clients. To stop it, send it SIGTERM."
       return then(.failure(Problem(.conflict, detail)))
     }
     guard plan.hasCluster else { return then(.failure(Problem(.unavailable, plan.sharedState.formationStatus))) }
@@ -148,10 +166,12 @@ extension NodeReactor: NodeServices {
     if !plan.hasCluster { return plan.sharedState.formationStatus }
     if let missing = plan.missingBrokers { return missing + "." }
     if !routing.hasReachableBroker {
-      return "The node cannot reach any broker. Start a broker, or check the network. If the brokers were restored from a backup, restart this node."
+      return
+        "The node cannot reach any broker. Start a broker, or check the network. If the brokers were restored from a backup, restart this node."
     }
     if edge.accessControl?.policy.stored.isComplete == false {
-      return "The node waits for the revocations and devices of its cluster, so clients cannot sign in. Shard 0 needs a leader."
+      return
+        "The node waits for the revocations and devices of its cluster, so clients cannot sign in. Shard 0 needs a leader."
     }
     return plan.sharedState.fitness.notReadyReason
   }

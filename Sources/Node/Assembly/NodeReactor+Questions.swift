@@ -16,12 +16,16 @@ struct PendingQuestion {
 
 /// Asks all event loops of the cluster, and answers their questions.
 extension NodeReactor {
-  func ask(tag: UInt8, _ question: Bytes, of nodes: Set<String>?, then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void) {
+  func ask(
+    tag: UInt8, _ question: Bytes, of nodes: Set<String>?,
+    then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void
+  ) {
     guard pendingQuestions.count < QuestionLimits.pending else {
       return then(.failure(Problem(.unavailable, "Too many requests are waiting for other nodes. Try again later.")))
     }
     // A random number, because an answer can arrive after this node has restarted.
-    var pending = PendingQuestion(number: plan.machine.randomNumber(), deadline: loop.now + QuestionLimits.timeout, then: then)
+    var pending = PendingQuestion(
+      number: plan.machine.randomNumber(), deadline: loop.now + QuestionLimits.timeout, then: then)
     for (node, name, status) in knownNodes where status != .left && nodes?.contains(name) != false {
       guard status != .dead else {
         pending.answers.addMissing(name)
@@ -29,7 +33,8 @@ extension NodeReactor {
       }
       pending.outstanding.append((node, name, 0))
       let message = QuestionMessage(
-        asker: plan.node, loop: UInt16(index), number: pending.number, asked: node, content: .question(tag: tag, question))
+        asker: plan.node, loop: UInt16(index), number: pending.number, asked: node,
+        content: .question(tag: tag, question))
       send(.routeQuestion(message), to: 0)
     }
     pendingQuestions.append(pending)
@@ -38,7 +43,9 @@ extension NodeReactor {
   /// The nodes that the status lists. The report of a new node can arrive before the news that it is a member.
   private var knownNodes: [(node: NodeID, name: String, status: PeerView.Status)] {
     let peers = plan.sharedState.peers
-    var nodes = [(plan.node, plan.configuration.name, PeerView.Status.alive)] + peers.members.map { ($0.node, $0.name, $0.status) }
+    var nodes =
+      [(plan.node, plan.configuration.name, PeerView.Status.alive)]
+      + peers.members.map { ($0.node, $0.name, $0.status) }
     let members = Set(nodes.map(\.0))
     for report in peers.reports where !members.contains(report.node) {
       if let name = report.description?.name { nodes.append((report.node, name, .alive)) }
@@ -69,7 +76,9 @@ extension NodeReactor {
 
   /// Runs with every tick.
   func finishDueQuestions() {
-    while let at = pendingQuestions.firstIndex(where: { $0.outstanding.isEmpty || $0.deadline <= loop.now }) { finishQuestion(at: at) }
+    while let at = pendingQuestions.firstIndex(where: { $0.outstanding.isEmpty || $0.deadline <= loop.now }) {
+      finishQuestion(at: at)
+    }
   }
 
   private func finishQuestion(at index: Int) {

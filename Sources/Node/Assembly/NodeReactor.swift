@@ -11,9 +11,9 @@ internal import Raft
 internal import Replica
 internal import Wire
 
-/// One reactor of a node: an edge, and the shards that this reactor owns. They call each other directly on the same thread,
-/// and exchange mailbox messages between threads. A router connects the edge with all brokers, and the first reactor
-/// represents the node in its cluster.
+/// One reactor of a node: an edge, and the shards that this reactor owns. They call each other directly on the same
+/// thread, and exchange mailbox messages between threads. A router connects the edge with all brokers, and the first
+/// reactor represents the node in its cluster.
 ///
 /// ```
 ///   sockets ─▶ EdgeReactor ─ requests ─▶ BrokerReactor ─▶ journal threads
@@ -78,15 +78,17 @@ final class NodeReactor: EventLoopApplication {
     let mailbox = loop.mailbox
     if let store = plan.store, plan.hasCluster { broker = makeBroker(store, mailbox) }
     edge = EdgeReactor(
-      edge: EdgeReactorID(UInt32(index)), settings: plan.edge, plugins: plan.plugins + [SettingsRoutes(plan: plan)], host: clientHost,
-      nodeServices: self, shards: self)
+      edge: EdgeReactorID(UInt32(index)), settings: plan.edge, plugins: plan.plugins + [SettingsRoutes(plan: plan)],
+      host: clientHost, nodeServices: self, shards: self)
     edge.setTimeUsable(false)
     edge.use(plan.settings.current)
     edge.limitConnections(to: plan.connectionLimit)
     latencyWindow = LatencyWindow(at: loop.now, transports: edge.latencies.count)
     var router = plan.configuration.router
-    router.reads.pages = plan.configuration.memory.pages(routes: plan.shardCount * plan.configuration.reactors, atMost: router.reads.pages)
-    routing = EdgeRouting(shards: plan.shardCount, settings: router, seed: plan.seed &+ 77 &* UInt64(index)) { [unowned self] in
+    router.reads.pages = plan.configuration.memory.pages(
+      routes: plan.shardCount * plan.configuration.reactors, atMost: router.reads.pages)
+    routing = EdgeRouting(shards: plan.shardCount, settings: router, seed: plan.seed &+ 77 &* UInt64(index)) {
+      [unowned self] in
       send($0)
     }
     if broker != nil, !plan.clusterPlan.awaitsBrokers { routing.brokerConnected(plan.node) }
@@ -117,7 +119,11 @@ final class NodeReactor: EventLoopApplication {
       shards: shards, store: store, settings: settings, seed: plan.seed, postToSelf: { mailbox.post(.broker($0)) },
       postToEdge: { [unowned self] edge, replies in
         if RemoteEdges.isRemote(edge) {
-          if let port = clusterService?.port { port.answer(replies, to: edge) } else { outgoing[0].append(.toRemoteEdge(edge, replies)) }
+          if let port = clusterService?.port {
+            port.answer(replies, to: edge)
+          } else {
+            outgoing[0].append(.toRemoteEdge(edge, replies))
+          }
         } else if Int(edge.value) == index {
           localReplies.append(contentsOf: replies)
         } else {
@@ -149,13 +155,15 @@ final class NodeReactor: EventLoopApplication {
     broker?.isNodeStarting = false
     for listener in plan.listeners[index] {
       // TLS has no response for "busy" before the handshake, so the connection is only closed.
-      let box = ListenerBox(listener.listener, rejectionResponse: listener.isEncrypted ? [] : Array(listener.speaks.busyResponse.utf8))
+      let box = ListenerBox(
+        listener.listener, rejectionResponse: listener.isEncrypted ? [] : Array(listener.speaks.busyResponse.utf8))
       do throws(SystemError) {
         try loop.startAccepting(box.acceptor, token(of: acceptors.count))
         acceptors.append((box, listener))
       } catch {
         plan.log.error(
-          "listen", "The node cannot accept clients on one of its addresses. Restart the node.", ["error": LogValue(error)])
+          "listen", "The node cannot accept clients on one of its addresses. Restart the node.",
+          ["error": LogValue(error)])
       }
     }
     do throws(SystemError) {
@@ -189,11 +197,14 @@ final class NodeReactor: EventLoopApplication {
     let hasProxyHeader = acceptors[listener].listener.hasProxyHeader
     let outcome = loop.accept(&acceptors[listener].box.acceptor, resumeKey: key) { descriptor, peer in
       encryption?.encrypt(descriptor, for: clientProtocol)
-      edge.accept(ClientSocket(descriptor.rawValue), from: RemoteAddress(peer), speaking: clientProtocol, hasProxyHeader: hasProxyHeader)
+      edge.accept(
+        ClientSocket(descriptor.rawValue), from: RemoteAddress(peer), speaking: clientProtocol,
+        hasProxyHeader: hasProxyHeader)
     }
     if case .paused(let error) = outcome {
       plan.log.warning(
-        "accept-paused", "No file descriptors are left, so new connections wait. Raise the limit of open files, or add nodes.",
+        "accept-paused",
+        "No file descriptors are left, so new connections wait. Raise the limit of open files, or add nodes.",
         ["error": LogValue(error)])
     }
   }
@@ -224,7 +235,8 @@ final class NodeReactor: EventLoopApplication {
         try loop.resumeAccepting(&acceptors[listener].box.acceptor, self.token(of: listener))
       } catch {
         plan.log.error(
-          "listen", "The node no longer accepts clients on one of its addresses. Restart the node.", ["error": LogValue(error)])
+          "listen", "The node no longer accepts clients on one of its addresses. Restart the node.",
+          ["error": LogValue(error)])
       }
     default:
       if ClusterPort.ownsTimer(token.kind) { clusterService?.port?.expired(timer) } else { edge.timerFired(timer) }
@@ -254,8 +266,8 @@ final class NodeReactor: EventLoopApplication {
     edge.statusChanged()
   }
 
-  /// Sends changes of the status immediately instead of once a second. The first reactor, which has the cluster port, informs
-  /// the other nodes first. Then all reactors send the status to their subscribers.
+  /// Sends changes of the status immediately instead of once a second. The first reactor, which has the cluster port,
+  /// informs the other nodes first. Then all reactors send the status to their subscribers.
   private func tickStatusNotifier() {
     if index == 0, statusNotifier.beginUpdateIfDue(changeCount: plan.sharedState.statusChangeCount, at: loop.now) {
       shareReport()
@@ -282,7 +294,8 @@ final class NodeReactor: EventLoopApplication {
     case .joinAddresses(let addresses, let problems): clusterService?.port?.joinGossip(addresses, problems)
     case .announceLeadership(let shard): clusterService?.announceLeadership(of: shard)
     case .startServing: startServing()
-    case .requestReport(let request, let withGauges): send(.report(report(withGauges: withGauges), request), to: request.reactor)
+    case .requestReport(let request, let withGauges):
+      send(.report(report(withGauges: withGauges), request), to: request.reactor)
     case .report(let report, let request): receive(report, for: request)
     case .routeQuestion(let message): clusterService?.peers.route(message)
     case .question(let message): receive(message)
@@ -295,7 +308,8 @@ final class NodeReactor: EventLoopApplication {
     case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
     case .passwordTurn(let turn): edge.beginTurn(turn)
     case .replaceToken(let number, let token): edge.replaceToken(ofStream: number, by: token)
-    case .adminCommand(let command, let name, let page): clusterService?.membership.runAdminCommand(command, on: name, for: page)
+    case .adminCommand(let command, let name, let page):
+      clusterService?.membership.runAdminCommand(command, on: name, for: page)
     case .adminResult(let ticket, let result): answer(ticket, result)
     case .close: close()
     }
@@ -358,7 +372,8 @@ final class NodeReactor: EventLoopApplication {
       flushMailboxes()
       deliverReplies()
       exchanges += 1
-    } while (edge.hasRequests || !localReplies.isEmpty || routing.needsFlush) && exchanges < Self.maximumExchangesPerTurn
+    } while (edge.hasRequests || !localReplies.isEmpty || routing.needsFlush)
+      && exchanges < Self.maximumExchangesPerTurn
     flushOutgoing()
     edge.flushOutput()
     flushOutgoing()

@@ -2,10 +2,10 @@ internal import Core
 internal import Edge
 internal import EdgeKit
 internal import Feeds
+internal import Hosting
 internal import JSON
 internal import Placement
 internal import Raft
-internal import Hosting
 internal import Replica
 
 /// Creates this node's report from the reports of its reactors.
@@ -55,10 +55,13 @@ struct NodeReportBuilder {
     report.json = node(report)
     report.shards = shards.map { status in
       NodeReport.Shard(
-        id: status.shard, isLeader: status.isServing, lacksReplica: status.lacksReplica(of: plan.replicas, on: plan.node),
-        term: status.raft.term, committed: status.committed.value,
-        topics: UInt64(status.topics), leaderStatus: status.situation(on: plan.node), json: shard(status), condition: status.reportedCondition,
-        leader: status.isServing ? plan.node : isDiverged(status) ? nil : status.raft.leader, voters: status.raft.membership.voters)
+        id: status.shard, isLeader: status.isServing,
+        lacksReplica: status.lacksReplica(of: plan.replicas, on: plan.node), term: status.raft.term,
+        committed: status.committed.value,
+        topics: UInt64(status.topics), leaderStatus: status.situation(on: plan.node), json: shard(status),
+        condition: status.reportedCondition,
+        leader: status.isServing ? plan.node : isDiverged(status) ? nil : status.raft.leader,
+        voters: status.raft.membership.voters)
     }
     report.unreachable = reports.compactMap(\.clusterPort).flatMap(\.unreachable)
     report.unsteady = reports.compactMap(\.clusterPort).flatMap(\.unsteady)
@@ -69,7 +72,9 @@ struct NodeReportBuilder {
     UInt64(max(0, (reports.reduce(0.0) { $0 + rate($1.rates) } * 10).rounded()))
   }
 
-  private func isDiverged(_ status: ReplicaStatus) -> Bool { if case .diverged = status.condition { true } else { false } }
+  private func isDiverged(_ status: ReplicaStatus) -> Bool {
+    if case .diverged = status.condition { true } else { false }
+  }
 
   private var problems: [String] {
     let prefix = plan.clusterPlan.port == nil ? "" : "\(plan.configuration.name), "
@@ -90,28 +95,38 @@ struct NodeReportBuilder {
       if let problem = certificate.problem(at: clock) { explanation.append(prefix + problem) }
     }
     if plan.sharedState.isDraining {
-      explanation.append(plan.clusterPlan.port == nil ? "the node is draining" : "\(plan.configuration.name) is draining")
+      explanation.append(
+        plan.clusterPlan.port == nil ? "the node is draining" : "\(plan.configuration.name) is draining")
     }
     return explanation
   }
 
   /// Names the worst of the shards that this node leads.
   private var displacementNotice: String? {
-    let affected = shards.filter(\.isServing).compactMap { status in status.displacement.map { (shard: status.shard, displacement: $0) } }
-    guard let (shard, worst) = affected.min(by: { $0.displacement.ageMilliseconds < $1.displacement.ageMilliseconds }) else { return nil }
+    let affected = shards.filter(\.isServing).compactMap { status in
+      status.displacement.map { (shard: status.shard, displacement: $0) }
+    }
+    guard let (shard, worst) = affected.min(by: { $0.displacement.ageMilliseconds < $1.displacement.ageMilliseconds })
+    else { return nil }
     let age = TimeSpan.seconds(Int(min(max(1, worst.ageMilliseconds / 1000), 1 << 32)))
-    let writer = worst.writer.map { "\($0) has written most: at least \(worst.percent) %" } ?? "'tidings topics' shows the largest topics"
-    return "\(Self.name(shard, among: affected.count)): the size of --retention deletes messages after \(age.text), before their age does; \(writer)"
+    let writer =
+      worst.writer.map { "\($0) has written most: at least \(worst.percent) %" }
+      ?? "'tidings topics' shows the largest topics"
+    return
+      "\(Self.name(shard, among: affected.count)): the size of --retention deletes messages after \(age.text), before their age does; \(writer)"
   }
 
   private var memoryNotice: String? {
     let affected = shards.filter { $0.isServing && Quota.isInReserve($0.topicMemory, of: $0.topicMemoryLimit) }
     guard let worst = affected.max(by: { $0.topicMemory < $1.topicMemory }) else { return nil }
-    return "\(Self.name(worst.shard, among: affected.count)): topics and current values take \(ByteSize.rounded(worst.topicMemory))"
+    return
+      "\(Self.name(worst.shard, among: affected.count)): topics and current values take \(ByteSize.rounded(worst.topicMemory))"
       + " of \(ByteSize.rounded(worst.topicMemoryLimit)), so new ones can be refused; delete some, or give the smallest broker more memory"
   }
 
-  private static func name(_ shard: ShardID, among count: Int) -> String { count == 1 ? "shard \(shard)" : "shard \(shard) and \(count - 1) more" }
+  private static func name(_ shard: ShardID, among count: Int) -> String {
+    count == 1 ? "shard \(shard)" : "shard \(shard) and \(count - 1) more"
+  }
 
   // MARK: The node
 
@@ -155,7 +170,9 @@ struct NodeReportBuilder {
       json.beginObject(into: &buffer)
       json.member("free", disk.freeBytes, into: &buffer)
       if let seconds = disk.secondsUntilFull { json.member("fullIn", seconds, into: &buffer) }
-      if let syncTimes = fitness.reported.syncTimes { json.member("syncMilliseconds", syncTimes.shortest.milliseconds, into: &buffer) }
+      if let syncTimes = fitness.reported.syncTimes {
+        json.member("syncMilliseconds", syncTimes.shortest.milliseconds, into: &buffer)
+      }
       json.endObject(into: &buffer)
     }
     json.name("rates", into: &buffer)
@@ -193,7 +210,9 @@ struct NodeReportBuilder {
     var json = JSONWriter()
     json.beginObject(into: &buffer)
     json.member("id", Int(status.shard.value), into: &buffer)
-    if let pool = plan.shardMap.pool(of: status.shard) { json.member("rule", plan.shardMap.pools[pool].filter.description, into: &buffer) }
+    if let pool = plan.shardMap.pool(of: status.shard) {
+      json.member("rule", plan.shardMap.pools[pool].filter.description, into: &buffer)
+    }
     json.name("leader", into: &buffer)
     if let leader = status.isServing ? plan.node : status.raft.leader {
       json.string(leader.description, into: &buffer)

@@ -19,7 +19,9 @@ extension NodeSummary {
     underReplicatedShards = health.underReplicated
     connections = Int(clamping: status.sum(\.connections))
     currentValues = Int(clamping: status.sum(\.retained))
-    totals = Dictionary(status.reports.flatMap(\.totals).map { ($0.name, $0.value) }, uniquingKeysWith: &+).mapValues { Int(clamping: $0) }
+    totals = Dictionary(status.reports.flatMap(\.totals).map { ($0.name, $0.value) }, uniquingKeysWith: &+).mapValues {
+      Int(clamping: $0)
+    }
     var versions: Set<String> = [plan.edge.version]
     count(plan.configuration.role.rawValue, isAlive: true)
     for member in status.peers.members where member.node != plan.node && member.status != .left {

@@ -2,7 +2,8 @@ internal import Core
 internal import EdgeKit
 internal import Hosting
 
-/// Posts to one URL on a thread of its own, so that a server that hangs delays nothing else. The thread starts with the first post.
+/// Posts to one URL on a thread of its own, so that a server that hangs delays nothing else. The thread starts with the
+/// first post.
 final class PostingThread: WebPoster {
   /// The longest time for one request, and the largest response.
   private static let timeout = TimeSpan.seconds(15)
@@ -20,19 +21,23 @@ final class PostingThread: WebPoster {
 
   init(to url: String, for reactor: NodeReactor) {
     self.reactor = reactor
-    do throws(UsageError) { server = .success(try reactor.plan.host.webServer(at: url)) } catch { server = .failure(error) }
+    do throws(UsageError) { server = .success(try reactor.plan.host.webServer(at: url)) } catch {
+      server = .failure(error)
+    }
   }
 
   var urlProblem: String? { if case .failure(let error) = server { error.problem } else { nil } }
 
   func post(_ body: Bytes, headers: [(name: String, value: String)], then: @escaping (Problem?) -> Void) {
-    let ticket = reactor.pendingAnswers.add({ if case .failure(let problem) = $0 { then(problem) } else { then(nil) } }, on: reactor.index)
+    let ticket = reactor.pendingAnswers.add(
+      { if case .failure(let problem) = $0 { then(problem) } else { then(nil) } }, on: reactor.index)
     do {
       let queue = try queue ?? start(server.get())
       self.queue = queue
       queue.add(CollectionOfOne(Post(body: body, headers: headers, ticket: ticket)))
     } catch {
-      reactor.loop.mailbox.post(.adminResult(ticket, .failure(Problem(.unavailable, "The node cannot send the request: \(error)."))))
+      reactor.loop.mailbox.post(
+        .adminResult(ticket, .failure(Problem(.unavailable, "The node cannot send the request: \(error)."))))
     }
   }
 
@@ -53,7 +58,8 @@ final class PostingThread: WebPoster {
     return queue
   }
 
-  /// The body of the response is never passed on, so nobody can use a post to read from servers that only the node can reach.
+  /// The body of the response is never passed on, so nobody can use a post to read from servers that only the node can
+  /// reach.
   private static func send(_ post: Post, with client: any WebClient) -> Result<Bytes, Problem> {
     let response: WebResponse
     do throws(WebError) { response = try client.request(json: post.body, headers: post.headers) } catch {

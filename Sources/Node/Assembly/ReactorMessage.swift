@@ -32,8 +32,8 @@ enum ReactorMessage: Sendable {
   indirect case question(QuestionMessage)
   /// Refuse new connections, ask clients to reconnect elsewhere, spread over this time, and transfer leaderships.
   case drain(over: TimeSpan)
-  /// Ask clients to reconnect elsewhere, spread over this time, and transfer leaderships. Keep accepting connections, and keep
-  /// the shards.
+  /// Ask clients to reconnect elsewhere, spread over this time, and transfer leaderships. Keep accepting connections,
+  /// and keep the shards.
   case handOff(over: TimeSpan)
   case resume
   /// An operator's command for a node, sent to the first reactor, and the result.

@@ -2,8 +2,8 @@ internal import Core
 internal import Edge
 internal import Feeds
 internal import Gossip
-internal import Links
 internal import Hosting
+internal import Links
 internal import Replica
 
 /// The state and counters of one reactor.
@@ -13,7 +13,8 @@ struct ReactorReport: Sendable {
   var shards: [ReplicaStatus]
   var loop: EventLoopCounters
   var rates: Rates
-  /// The time from the acceptance of a message by its shard's leader until it is written to subscribers, over the last half minute, for each transport.
+  /// The time from the acceptance of a message by its shard's leader until it is written to subscribers, over the last
+  /// half minute, for each transport.
   var latencies: [LatencyHistogram]
   /// Only in a cluster.
   var routing = RouterCounters()
@@ -74,7 +75,8 @@ struct RateMeter {
 
   mutating func sample(published: Int, delivered: Int, over span: TimeSpan) {
     let seconds = Double(span.nanoseconds) / 1e9
-    let now = Rates(published: Double(published - self.published) / seconds, delivered: Double(delivered - self.delivered) / seconds)
+    let now = Rates(
+      published: Double(published - self.published) / seconds, delivered: Double(delivered - self.delivered) / seconds)
     rates.published = blend(rates.published, now.published)
     rates.delivered = blend(rates.delivered, now.delivered)
     self.published = published

@@ -22,7 +22,9 @@ struct StatusHistory: Sendable {
 
   /// When the disk will be full if it keeps filling as it has since the oldest sample. Nil if it does not fill.
   func secondsUntilFull(freeBytes: Int, at now: Instant) -> Int? {
-    guard let oldest = samples.first, let before = oldest.freeBytes, before > freeBytes, now - oldest.at >= Self.shortestTrend else { return nil }
+    guard let oldest = samples.first, let before = oldest.freeBytes, before > freeBytes,
+      now - oldest.at >= Self.shortestTrend
+    else { return nil }
     let seconds = Double((now - oldest.at).milliseconds) / 1000 * Double(freeBytes) / Double(before - freeBytes)
     return Int(min(seconds, Double(Int32.max)))
   }

@@ -1,8 +1,8 @@
 internal import Core
 internal import Replica
 
-/// Decides when to send a new status to its subscribers before the next full second: soon after a change, but only once for
-/// several changes that happen together.
+/// Decides when to send a new status to its subscribers before the next full second: soon after a change, but only once
+/// for several changes that happen together.
 struct StatusNotifier {
   /// The minimum time between two such updates.
   static let minimumInterval = TimeSpan.milliseconds(250)
@@ -39,11 +39,13 @@ extension ReplicaFact {
   /// Whether it changes more in the status than numbers.
   var changesStatus: Bool {
     switch self {
-    case .becameLeader, .steppedDown, .leaderChanged, .membershipChanged, .journalFailed, .damaged, .unreadable, .outdated, .full, .spaceAvailable,
-      .rebuilding, .snapshotDamaged, .snapshotReplaced, .readFailed,
+    case .becameLeader, .steppedDown, .leaderChanged, .membershipChanged, .journalFailed, .damaged, .unreadable,
+      .outdated, .full, .spaceAvailable, .rebuilding, .snapshotDamaged, .snapshotReplaced, .readFailed,
       .repaired, .disputed, .diverged, .leaderContradictsItself:
       true
-    case .opened, .membersUnreachable, .snapshotWritten, .snapshotRefused, .trimmed, .erased, .snapshotInstalled, .closed, .settingsLearned: false
+    case .opened, .membersUnreachable, .snapshotWritten, .snapshotRefused, .trimmed, .erased, .snapshotInstalled,
+      .closed, .settingsLearned:
+      false
     }
   }
 }

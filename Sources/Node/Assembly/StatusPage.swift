@@ -14,7 +14,8 @@ struct StatusPage {
     self.plan = plan
     self.own = own
     self.peers = peers
-    reports = [own] + peers.reports.filter { $0.node != own.node && ![.left, .dead].contains(peers.status(of: $0.node)) }
+    reports =
+      [own] + peers.reports.filter { $0.node != own.node && ![.left, .dead].contains(peers.status(of: $0.node)) }
   }
 
   func render() -> Bytes {
@@ -64,7 +65,8 @@ struct StatusPage {
           best[shard.id] = shard
           continue
         }
-        let isBetter = (shard.isLeader ? 1 : 0, shard.term, shard.committed) > (known.isLeader ? 1 : 0, known.term, known.committed)
+        let isBetter =
+          (shard.isLeader ? 1 : 0, shard.term, shard.committed) > (known.isLeader ? 1 : 0, known.term, known.committed)
         if isBetter { best[shard.id] = shard }
       }
     }
@@ -75,8 +77,8 @@ struct StatusPage {
   var health: ClusterHealth {
     guard plan.hasCluster else { return ClusterHealth(forming: plan.sharedState.formationStatus) }
     return ClusterHealth(
-      shards: plan.shardCount, replicas: plan.replicas, nodes: nodes, reports: reports.flatMap(\.replicas), notes: reports.flatMap(\.problems),
-      viewer: own.node)
+      shards: plan.shardCount, replicas: plan.replicas, nodes: nodes, reports: reports.flatMap(\.replicas),
+      notes: reports.flatMap(\.problems), viewer: own.node)
   }
 
   /// All nodes, this one first.
@@ -85,10 +87,13 @@ struct StatusPage {
       let member = peers.member(report.node)
       // This node is not in the list of its own peers, and it is alive.
       return NodeView(
-        id: report.node, name: member?.name ?? plan.configuration.name, isBroker: member.map(\.isBroker) ?? (plan.store != nil),
-        state: member?.status.nodeState ?? .alive, unreachable: report.unreachable, unsteady: report.unsteady, fitness: report.fitness)
+        id: report.node, name: member?.name ?? plan.configuration.name,
+        isBroker: member.map(\.isBroker) ?? (plan.store != nil), state: member?.status.nodeState ?? .alive,
+        unreachable: report.unreachable, unsteady: report.unsteady, fitness: report.fitness)
     }
-    let silent = membersWithoutReport.map { NodeView(id: $0.node, name: $0.name, isBroker: $0.isBroker, state: $0.status.nodeState) }
+    let silent = membersWithoutReport.map {
+      NodeView(id: $0.node, name: $0.name, isBroker: $0.isBroker, state: $0.status.nodeState)
+    }
     return views + silent
   }
 
@@ -105,7 +110,9 @@ struct StatusPage {
     json.member("shards", plan.hasCluster ? plan.shardCount : 0, into: &buffer)
     json.member("replicas", plan.replicas, into: &buffer)
     json.member("refusing", health.refusingPublishes, into: &buffer)
-    json.member("publishing", health.state == .unavailable ? "stopped" : health.refusingPublishes > 0 ? "partial" : "ok", into: &buffer)
+    json.member(
+      "publishing", health.state == .unavailable ? "stopped" : health.refusingPublishes > 0 ? "partial" : "ok",
+      into: &buffer)
     json.member("durability", Setting.durability.text(in: plan.settings.current), into: &buffer)
     json.name("why", into: &buffer)
     json.beginArray(into: &buffer)
@@ -130,7 +137,8 @@ struct StatusPage {
     writeMemberWithoutReport(member, &json, &buffer)
   }
 
-  private func writeMemberWithoutReport(_ member: PeerView.Member, _ json: inout JSONWriter, _ buffer: inout ByteBuffer) {
+  private func writeMemberWithoutReport(_ member: PeerView.Member, _ json: inout JSONWriter, _ buffer: inout ByteBuffer)
+  {
     json.beginObject(into: &buffer)
     json.member("id", member.node.description, into: &buffer)
     json.member("name", member.name, into: &buffer)

@@ -8,8 +8,8 @@ struct ClusterPlan: Sendable {
   let role: NodeConfiguration.Role
   /// nil on a standalone node, which is a cluster of one that no other node can join.
   let port: ClusterPort.Plan?
-  /// The directory was standalone or restored, and `--bootstrap-expect` promises more brokers. Like a new cluster, it serves only when they are there:
-  /// alone, it could be a second cluster beside the one that it was meant to join.
+  /// The directory was standalone or restored, and `--bootstrap-expect` promises more brokers. Like a new cluster, it
+  /// serves only when they are there: alone, it could be a second cluster beside the one that it was meant to join.
   let awaitsBrokers: Bool
   let formationSettings: ClusterFormationSettings
   /// The formation record in the data directory. An edge has none.
@@ -36,8 +36,8 @@ struct ClusterPlan: Sendable {
   }
 }
 
-/// Which brokers store which shard when a cluster has just been formed. The brokers are arranged in a ring, and neighbours
-/// share shards, so that all brokers store and lead the same number.
+/// Which brokers store which shard when a cluster has just been formed. The brokers are arranged in a ring, and
+/// neighbours share shards, so that all brokers store and lead the same number.
 struct InitialPlacement: Sendable {
   let members: [NodeID]
   let replicas: Int
@@ -61,5 +61,7 @@ struct ClusterDescription: Sendable {
 }
 
 extension ClusterDescription {
-  init(_ formed: ClusterDefinition) { self.init(cluster: formed.cluster, shards: formed.settings.shards, settings: formed.settings.first) }
+  init(_ formed: ClusterDefinition) {
+    self.init(cluster: formed.cluster, shards: formed.settings.shards, settings: formed.settings.first)
+  }
 }

@@ -45,18 +45,22 @@ final class ClusterPort {
     self.loop = loop
     network = node.connections.linkNetwork(on: loop)
     let hello = NodeHello(
-      cluster: node.hasCluster ? node.cluster : nil, node: node.node, incarnation: plan.incarnation, roles: node.clusterPlan.roles,
-      shards: node.hasCluster ? node.shardMap : nil, settings: node.hasCluster ? node.settings.current : nil,
+      cluster: node.hasCluster ? node.cluster : nil, node: node.node, incarnation: plan.incarnation,
+      roles: node.clusterPlan.roles, shards: node.hasCluster ? node.shardMap : nil,
+      settings: node.hasCluster ? node.settings.current : nil,
       name: node.configuration.name)
     var settings = node.configuration.links
     settings.liveBytes = node.configuration.memory.link(atMost: settings.liveBytes)
-    links = LinkPort(settings: settings, network: network, own: hello, loop: loop, host: host, seed: node.seed ^ 0x11235)
+    links = LinkPort(
+      settings: settings, network: network, own: hello, loop: loop, host: host, seed: node.seed ^ 0x11235)
   }
 
   // MARK: Start and stop
 
   func start(as profile: MemberProfile, host: any GossipHost) throws(SystemError) {
-    let member = GossipNode(id: node.node, address: GossipAddress(plan.advertisedAddress), profile: profile, seed: node.seed ^ 0x60551, at: loop.now)
+    let member = GossipNode(
+      id: node.node, address: GossipAddress(plan.advertisedAddress), profile: profile, seed: node.seed ^ 0x60551,
+      at: loop.now)
     gossip = GossipPort(
       node: member, secret: plan.secret, socket: plan.datagrams, links: links, loop: loop, host: host,
       random: { [machine = node.machine] in machine.randomBytes(32) })
@@ -77,7 +81,9 @@ final class ClusterPort {
 
   // MARK: Events of the event loop
 
-  static func ownsTimer(_ kind: UInt8) -> Bool { LinkPort.kinds.contains(kind) || kind == GossipPort.kind || kind == listenerTimer }
+  static func ownsTimer(_ kind: UInt8) -> Bool {
+    LinkPort.kinds.contains(kind) || kind == GossipPort.kind || kind == listenerTimer
+  }
 
   func ready(_ token: PollToken, _ readiness: Readiness) {
     switch token.kind {
@@ -106,7 +112,9 @@ final class ClusterPort {
   private func accept() {
     guard let acceptor else { return }
     let key = TimerKey(PollToken(kind: Self.listenerTimer).rawValue)
-    _ = loop.accept(&acceptor.acceptor, resumeKey: key) { descriptor, address in links.accepted(network.accept(descriptor), from: address) }
+    _ = loop.accept(&acceptor.acceptor, resumeKey: key) { descriptor, address in
+      links.accepted(network.accept(descriptor), from: address)
+    }
   }
 
   // MARK: Other nodes

@@ -1,4 +1,3 @@
-internal import Raft
 internal import Broker
 internal import Clocks
 internal import Core
@@ -8,18 +7,20 @@ internal import Gossip
 internal import Hosting
 internal import Links
 internal import Placement
+internal import Raft
 internal import Replica
 internal import Wire
 
-/// The part of a node that connects it to its cluster. It keeps links to the brokers that gossip finds, and passes what arrives to the reactors
-/// and to the services for joining, membership, placement and time.
+/// The part of a node that connects it to its cluster. It keeps links to the brokers that gossip finds, and passes what
+/// arrives to the reactors and to the services for joining, membership, placement and time.
 ///
 /// ```
 ///   gossip ─▶ live brokers ─▶ links ─▶ routers of all reactors
 ///   links: replica messages ─▶ shards    requests ─▶ shards ─▶ answers    replies ─▶ routers
 /// ```
 ///
-/// It runs on the first reactor. The others reach it through mailbox messages. On a standalone node, it has no port and finds no other members.
+/// It runs on the first reactor. The others reach it through mailbox messages. On a standalone node, it has no port and
+/// finds no other members.
 final class ClusterService: LinkHost, GossipHost {
   let peers: Peers
   let membership: MembershipService
@@ -93,7 +94,9 @@ final class ClusterService: LinkHost, GossipHost {
   func announceLeadership(of shard: ShardID) {
     let notice = ShardReply.newLeader(plan.node, of: shard)
     peers.postToAll(.brokerReplies([notice], from: plan.node))
-    for link in port?.acceptedLinks ?? [] { port?.links.answer(.reply(edge: EdgeReactorID(0), notice), on: link.connection) }
+    for link in port?.acceptedLinks ?? [] {
+      port?.links.answer(.reply(edge: EdgeReactorID(0), notice), on: link.connection)
+    }
   }
 
   // MARK: Links
@@ -137,10 +140,14 @@ final class ClusterService: LinkHost, GossipHost {
     case .reply(let edge, let reply):
       guard peer.dialled, Int(edge.value) < plan.reactors, isValid(reply.shard) else { return }
       let reactors = reply.isNewLeader(peer.node) ? 0..<plan.reactors : Int(edge.value)..<Int(edge.value) + 1
-      for reactor in reactors { peers.post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), reactor) }
+      for reactor in reactors {
+        peers.post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), reactor)
+      }
     case .formation(let message): joining.received(message, from: peer.node)
     case .statusRequest(let ticket, _):
-      for page in peers.pages(for: ticket) { port?.links.offer(.statusReply(ticket: ticket, page), bytes: page.count, on: peer.connection) }
+      for page in peers.pages(for: ticket) {
+        port?.links.offer(.statusReply(ticket: ticket, page), bytes: page.count, on: peer.connection)
+      }
     case .statusReply(let ticket, let bytes): peers.receive(reports: bytes, ticket: ticket, from: peer.node)
     case .order(let shard, let order):
       guard isValid(shard), plan.hasShards, peer.roles.contains(.broker) else { return }
@@ -151,14 +158,17 @@ final class ClusterService: LinkHost, GossipHost {
     }
   }
 
-  /// Decodes the reply of a feature here, where its sender is known. An answer that stays encoded counts as an unknown outcome, and a push as lost.
+  /// Decodes the reply of a feature here, where its sender is known. An answer that stays encoded counts as an unknown
+  /// outcome, and a push as lost.
   private func decoded(_ reply: ShardReply, from node: NodeID) -> ShardReply {
-    guard case .feature(var part) = reply, let feature = plan.broker.features.first(where: { $0.tag == part.feature }) else { return reply }
+    guard case .feature(var part) = reply, let feature = plan.broker.features.first(where: { $0.tag == part.feature })
+    else { return reply }
     do throws(CodingError) {
       part.content = try feature.decode(part.content)
     } catch {
       plan.log.warning(
-        "link", "This node cannot read a reply of \(plan.sharedState.name(of: node)): \(error). Check that both run compatible releases.",
+        "link",
+        "This node cannot read a reply of \(plan.sharedState.name(of: node)): \(error). Check that both run compatible releases.",
         ["feature": LogValue("\(feature)")])
     }
     return .feature(part)
@@ -179,7 +189,8 @@ final class ClusterService: LinkHost, GossipHost {
     case .foreignGossip where plan.missingBrokers != nil:
       plan.sharedState.failed(
         "This data directory was restored or standalone, so it begins a new cluster, but a node of another cluster runs at \(fact.address?.description ?? "")."
-          + " Nothing was changed. Stop all nodes of that cluster first. To add this broker to it, start it with an empty directory.")
+          + " Nothing was changed. Stop all nodes of that cluster first. To add this broker to it, start it with an empty directory."
+      )
     default: plan.log.warning("link", fact.text, ["peer": peer])
     }
   }
@@ -196,8 +207,8 @@ final class ClusterService: LinkHost, GossipHost {
         plan.log.info(
           "node-joined", "\(member.profile.name) is up.",
           [
-            "node": LogValue(member.id), "name": LogValue(member.profile.name), "role": LogValue("\(member.profile.role)"),
-            "address": LogValue("\(member.address)"),
+            "node": LogValue(member.id), "name": LogValue(member.profile.name),
+            "role": LogValue("\(member.profile.role)"), "address": LogValue("\(member.address)"),
           ])
       }
       if member.profile.role.ownsShards, member.status.isLive { link(to: member) }
@@ -231,11 +242,14 @@ final class ClusterService: LinkHost, GossipHost {
 
   private func logFields(of node: NodeID) -> KeyValuePairs<String, LogValue> {
     let profile = members.first { $0.id == node }?.profile
-    return ["node": LogValue(node), "name": LogValue(profile?.name ?? ""), "role": LogValue(profile.map { "\($0.role)" } ?? "")]
+    return [
+      "node": LogValue(node), "name": LogValue(profile?.name ?? ""),
+      "role": LogValue(profile.map { "\($0.role)" } ?? ""),
+    ]
   }
 
-  /// If several members have the same address, only the one that started last is still there. A connection attempt for an
-  /// older one would replace its link, because that node would see the same peer connect again.
+  /// If several members have the same address, only the one that started last is still there. A connection attempt for
+  /// an older one would replace its link, because that node would see the same peer connect again.
   private func link(to member: Member) {
     let rivals = members.filter { $0.id != member.id && $0.address == member.address }
     guard rivals.allSatisfy({ !$0.status.isLive || $0.profile.boot < member.profile.boot }) else { return }
@@ -246,7 +260,9 @@ final class ClusterService: LinkHost, GossipHost {
   /// If the clock at this address was set back, the successor has seemed to be the older one until now.
   private func linkToSuccessor(of node: NodeID) {
     let address = members.first { $0.id == node }?.address
-    for member in members where member.address == address && member.status.isLive && member.profile.role.ownsShards { link(to: member) }
+    for member in members where member.address == address && member.status.isLive && member.profile.role.ownsShards {
+      link(to: member)
+    }
   }
 
   func gossipNeedsSeeds() { port?.resolveJoinAddresses() }

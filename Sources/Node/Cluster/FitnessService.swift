@@ -14,7 +14,8 @@ struct OwnFitness: Sendable {
   var notReadyReason: String?
 }
 
-/// Finds out whether this node can do its work, tells its shards to hand over if other brokers can do it better, and logs why.
+/// Finds out whether this node can do its work, tells its shards to hand over if other brokers can do it better, and
+/// logs why.
 ///
 /// ```
 ///   disk probe, pending reads and writes ─▶ disk ─┐
@@ -57,7 +58,8 @@ final class FitnessService {
     guard let findings = plan.store?.probe.findings else { return }
     ticksWithoutProbe = exchange(&probeCount, with: findings.count) == findings.count ? ticksWithoutProbe + 1 : 0
     if ticksWithoutProbe == 0 { recordSyncTimes(findings.times) }
-    let wait = TimeSpan(nanoseconds: ticksWithoutProbe * NodeReactor.tickPeriod.nanoseconds - DiskProbe.interval.nanoseconds)
+    let wait = TimeSpan(
+      nanoseconds: ticksWithoutProbe * NodeReactor.tickPeriod.nanoseconds - DiskProbe.interval.nanoseconds)
     if wait > hangLimit(atLeast: Self.probeLimit, sharers: 1) {
       setDisk(.hangs, "hangs: a write does not end")
     } else if let shardProblem, shardProblem.disk == .hangs || findings.failure == nil {
@@ -77,7 +79,9 @@ final class FitnessService {
     let limit = hangLimit(atLeast: Self.shardLimit, sharers: shards.count)
     if shards.contains(where: { $0.diskWait > limit }) {
       shardProblem = (.hangs, "hangs: reads or writes of a shard do not end")
-    } else if let failing = shards.first(where: { $0.readsFailingSince.map { peers.now - $0 >= Self.failingReadsLimit } == true }) {
+    } else if let failing = shards.first(where: {
+      $0.readsFailingSince.map { peers.now - $0 >= Self.failingReadsLimit } == true
+    }) {
       shardProblem = (.fails, "cannot be used: the reads of shard \(failing.shard) fail")
     } else {
       shardProblem = nil
@@ -85,7 +89,9 @@ final class FitnessService {
   }
 
   private func hangLimit(atLeast limit: TimeSpan, sharers: Int) -> TimeSpan {
-    max(limit, TimeSpan(nanoseconds: (own.reported.syncTimes?.shortest.nanoseconds ?? 0) * Self.syncsPerHang * Int64(sharers)))
+    max(
+      limit,
+      TimeSpan(nanoseconds: (own.reported.syncTimes?.shortest.nanoseconds ?? 0) * Self.syncsPerHang * Int64(sharers)))
   }
 
   private func recordSyncTimes(_ times: [TimeSpan]) {
@@ -96,7 +102,9 @@ final class FitnessService {
     if !isSlow, shortest >= NodeView.slowSync {
       isSlow = true
       plan.log.warning(
-        "disk-slow", "The disk of \(name) is slow, which delays publishes and elections. Check what else uses or throttles it.", fields)
+        "disk-slow",
+        "The disk of \(name) is slow, which delays publishes and elections. Check what else uses or throttles it.",
+        fields)
     } else if isSlow, longest < NodeView.slowSync {
       isSlow = false
       plan.log.info("disk-fast", "The disk of \(name) is no longer slow.", fields)
@@ -110,7 +118,9 @@ final class FitnessService {
     plan.sharedState.setFitness(own)
     plan.sharedState.statusChanged()
     guard let text else { return plan.log.info("disk-works", "The disk of \(name) works again.") }
-    let effect = plan.configuration.isClustered ? "Other brokers take over its shards if they can." : "Publishes and reads can fail."
+    let effect =
+      plan.configuration.isClustered
+      ? "Other brokers take over its shards if they can." : "Publishes and reads can fail."
     plan.log.error("disk-unfit", "The disk of \(name) \(text). \(effect) Check the disk and its file system.")
   }
 
@@ -135,7 +145,9 @@ final class FitnessService {
   private func judgeLeadership(_ status: StatusPage) {
     let nodes = status.nodes
     // Without a report, the handicap of a broker is unknown.
-    let successors = nodes.prefix(status.reports.count).dropFirst().filter { $0.isBroker && status.peers.member($0.id)?.isDraining == false }
+    let successors = nodes.prefix(status.reports.count).dropFirst().filter {
+      $0.isBroker && status.peers.member($0.id)?.isDraining == false
+    }
     let before = judge.fitterBrokers
     let wasReachable = judge.isReachable
     let leadsShards = status.own.shards.contains(where: \.isLeader)
@@ -158,7 +170,9 @@ final class FitnessService {
     if handicap != before { plan.sharedState.statusChanged() }
     guard handicap.keepsPausing, !before.keepsPausing else { return }
     plan.log.warning(
-      "pauses", "\(name) stands still again and again, so other brokers are preferred as leaders. Check the processors and memory of its machine.")
+      "pauses",
+      "\(name) stands still again and again, so other brokers are preferred as leaders. Check the processors and memory of its machine."
+    )
   }
 
   private func judgeReadiness(_ status: StatusPage, _ health: ClusterHealth) {
@@ -169,16 +183,20 @@ final class FitnessService {
     own.notReadyReason = lasting
   }
 
-  /// If no node could serve more, an edge stays ready: its clients can still read, and a balancer would hide the status that explains the outage.
-  /// A broker without any leader cannot know whether the others have a majority without it.
+  /// If no node could serve more, an edge stays ready: its clients can still read, and a balancer would hide the status
+  /// that explains the outage. A broker without any leader cannot know whether the others have a majority without it.
   private func reasonToUseAnotherNode(_ status: StatusPage, _ health: ClusterHealth) -> String? {
     guard health.lacksLeaders else { return nil }
     if plan.store != nil, health.lacksAllLeaders {
-      return "This broker reaches no leader of any shard, so it cannot serve clients. Start the other brokers, or check the network to them."
+      return
+        "This broker reaches no leader of any shard, so it cannot serve clients. Start the other brokers, or check the network to them."
     }
-    let isAnotherLinkedToAll = status.reports.dropFirst().contains { $0.unreachable.isEmpty && status.peers.member($0.node)?.servesClients == true }
+    let isAnotherLinkedToAll = status.reports.dropFirst().contains {
+      $0.unreachable.isEmpty && status.peers.member($0.node)?.servesClients == true
+    }
     guard !status.own.unreachable.isEmpty, isAnotherLinkedToAll else { return nil }
     let brokers = status.own.unreachable.map(plan.sharedState.name).joined(separator: ", ")
-    return "This node cannot reach \(brokers), but other nodes can. Use another node, and check the network of this one."
+    return
+      "This node cannot reach \(brokers), but other nodes can. Use another node, and check the network of this one."
   }
 }

@@ -2,9 +2,9 @@ internal import Broker
 internal import Core
 internal import Disks
 internal import Gossip
+internal import Hosting
 internal import Links
 internal import Placement
-internal import Hosting
 internal import Wire
 
 /// Takes a node with an empty data directory into a cluster: brokers form a new one together, or join one that exists.
@@ -20,7 +20,8 @@ final class JoinService {
   init(_ peers: Peers) {
     self.peers = peers
     guard cluster.isBroker, cluster.port != nil else { return }
-    formation = ClusterFormation(id: plan.node, settings: cluster.formationSettings, record: cluster.formationRecord, seed: plan.seed, at: now)
+    formation = ClusterFormation(
+      id: plan.node, settings: cluster.formationSettings, record: cluster.formationRecord, seed: plan.seed, at: now)
   }
 
   private var plan: NodePlan { peers.plan }
@@ -46,7 +47,9 @@ final class JoinService {
     formation?.updateCandidates(candidates, at: now, into: &output)
     execute(output)
     guard !plan.hasCluster, let status = formation?.status else { return }
-    if case .waitingToJoin(let cluster) = status, let existing = existingCluster, existing.cluster == cluster { return joinExistingCluster(existing) }
+    if case .waitingToJoin(let cluster) = status, let existing = existingCluster, existing.cluster == cluster {
+      return joinExistingCluster(existing)
+    }
     let description = status.describe { id in peers.members.first { $0.id == id }?.profile.name ?? "node \(id)" }
     reportWaiting("This node is not in a cluster yet: \(description).")
   }
@@ -86,7 +89,8 @@ final class JoinService {
         "This broker has an empty data directory and replaces \(name). It copies its shards from the other brokers."
           + " Do not stop another broker before 'tidings status --wait 10m' succeeds.")
       plan.sharedState.setJoinedCluster(existing)
-    case .wait: reportWaiting("This broker will replace \(name). It first checks that no shard needs the old data of \(name).")
+    case .wait:
+      reportWaiting("This broker will replace \(name). It first checks that no shard needs the old data of \(name).")
     case .needsOldData(let shards):
       reportWaiting(
         "This broker has an empty data directory, and \(shards) of \(existing.shards.count) shards have no majority without the old data of \(name)."
@@ -99,9 +103,13 @@ final class JoinService {
   private func health(of existing: ClusterDescription) -> ClusterHealth {
     let freshReports = peers.reports.fresh(at: now).filter { $0.node != plan.node }
     let nodes = peers.members.filter { SocketAddress($0.address) != cluster.port?.advertisedAddress }.map { member in
-      NodeView(id: member.id, name: member.profile.name, isBroker: member.profile.role.ownsShards, state: member.status.isLive ? .alive : .dead)
+      NodeView(
+        id: member.id, name: member.profile.name, isBroker: member.profile.role.ownsShards,
+        state: member.status.isLive ? .alive : .dead)
     }
-    return ClusterHealth(shards: existing.shards.count, replicas: existing.settings.replicas, nodes: nodes, reports: freshReports.flatMap(\.replicas))
+    return ClusterHealth(
+      shards: existing.shards.count, replicas: existing.settings.replicas, nodes: nodes,
+      reports: freshReports.flatMap(\.replicas))
   }
 
   func received(_ message: ClusterFormationMessage, from node: NodeID) {
@@ -113,7 +121,8 @@ final class JoinService {
 
   private var candidates: [ClusterFormationCandidate] {
     peers.members.filter { $0.profile.role.ownsShards && $0.status.isLive }.map {
-      ClusterFormationCandidate(id: $0.id, expectedBrokers: Int($0.profile.bootstrapExpect), cluster: $0.profile.cluster)
+      ClusterFormationCandidate(
+        id: $0.id, expectedBrokers: Int($0.profile.bootstrapExpect), cluster: $0.profile.cluster)
     }
   }
 
@@ -124,7 +133,8 @@ final class JoinService {
       } catch {
         // The node runs for a few more turns. It must not tell anybody of a decision that it will have forgotten.
         formation = nil
-        return plan.sharedState.failed("The node stops, because it cannot save the new cluster in its data directory: \(error)")
+        return plan.sharedState.failed(
+          "The node stops, because it cannot save the new cluster in its data directory: \(error)")
       }
     }
     for (node, message) in output.messages { peers.send(.formation(message), to: node) }

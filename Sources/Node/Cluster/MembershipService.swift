@@ -6,8 +6,8 @@ internal import JSON
 internal import Links
 internal import Placement
 
-/// Operators' commands for nodes. They change the cluster's membership state, which shard 0 stores. Every node reads this state,
-/// and the node concerned executes the command.
+/// Operators' commands for nodes. They change the cluster's membership state, which shard 0 stores. Every node reads
+/// this state, and the node concerned executes the command.
 final class MembershipService {
   static let shard = ShardID(0)
   /// The current value of this topic is the cluster's membership state. Clients cannot publish to system topics.
@@ -47,7 +47,9 @@ final class MembershipService {
         Self.shard,
         ShardRequest(
           edge: EdgeReactorID(0), ticket: Self.membershipTicket,
-          .read(ReadRequest(filters: [Self.membershipFilter], start: .current, maximumBytes: MembershipState.maximumLength + 4096))))
+          .read(
+            ReadRequest(
+              filters: [Self.membershipFilter], start: .current, maximumBytes: MembershipState.maximumLength + 4096))))
     case .write(let bytes, let head):
       let batch = PublishBatch()
       var draft = RecordDraft()
@@ -67,7 +69,9 @@ final class MembershipService {
       return nil
     case .published(let shard, var results):
       // One reply contains the results of all publishers of this event loop.
-      if let index = results.firstIndex(where: { $0.ticket == Self.membershipTicket }) { handleWrite(results.remove(at: index).outcome) }
+      if let index = results.firstIndex(where: { $0.ticket == Self.membershipTicket }) {
+        handleWrite(results.remove(at: index).outcome)
+      }
       return .published(shard, results)
     default: return reply
     }
@@ -76,7 +80,8 @@ final class MembershipService {
   private func handleRead(_ reply: ReadReply) {
     switch reply.result {
     case .failure(let refusal): finish(store.handleRead(.failure(MembershipReadError(Self.explanation(of: refusal)))))
-    case .success(let page) where page.isBehind: finish(store.handleRead(.failure(MembershipReadError(Self.explanation(of: .noQuorum)))))
+    case .success(let page) where page.isBehind:
+      finish(store.handleRead(.failure(MembershipReadError(Self.explanation(of: .noQuorum)))))
     case .success(let page):
       var found: (offset: Offset, bytes: Bytes)?
       for piece in page.pieces {
@@ -98,13 +103,16 @@ final class MembershipService {
 
   private static func explanation(of refusal: ShardError) -> String {
     switch refusal {
-    case .noQuorum, .electing, .notLeader: "shard 0, which stores the cluster's membership, has no leader at the moment; try again"
+    case .noQuorum, .electing, .notLeader:
+      "shard 0, which stores the cluster's membership, has no leader at the moment; try again"
     case .unknownOutcome: "it is unknown whether the cluster has stored the command; check the status, or try again"
     default: "shard 0, which stores the cluster's membership, cannot be used: \(refusal)"
     }
   }
 
-  private func finish(_ step: (want: MembershipStore.Request?, answers: [(tag: UInt64, answer: MembershipStore.CommandResult)])) {
+  private func finish(
+    _ step: (want: MembershipStore.Request?, answers: [(tag: UInt64, answer: MembershipStore.CommandResult)])
+  ) {
     for (tag, answer) in step.answers { sendResult(answer, to: tag) }
     if let request = step.want { execute(request) }
     if store.isLoaded { applyState() }
@@ -113,33 +121,46 @@ final class MembershipService {
   // MARK: Commands from operators
 
   func runAdminCommand(_ request: AdminCommand, on name: String, for page: ResponseTicket) {
-    func refuse(_ kind: Problem.Kind, _ detail: String) { peers.post(.adminResult(page, .failure(Problem(kind, detail))), page.reactor) }
+    func refuse(_ kind: Problem.Kind, _ detail: String) {
+      peers.post(.adminResult(page, .failure(Problem(kind, detail))), page.reactor)
+    }
     var known =
-      peers.members.map { (id: $0.id, name: $0.profile.name, isBroker: $0.profile.role.ownsShards, isLive: $0.status.isLive) }
+      peers.members.map {
+        (id: $0.id, name: $0.profile.name, isBroker: $0.profile.role.ownsShards, isLive: $0.status.isLive)
+      }
       + [(id: plan.node, name: plan.configuration.name, isBroker: plan.clusterPlan.isBroker, isLive: true)]
     // The report of a new node can arrive before the news that it is a member. The status lists it already.
     for report in peers.reports.fresh(at: peers.now) where !known.contains(where: { $0.id == report.node }) {
-      if let description = report.description { known.append((report.node, description.name, description.isBroker, true)) }
+      if let description = report.description {
+        known.append((report.node, description.name, description.isBroker, true))
+      }
     }
     // A shard can still list a broker that was lost before this node started, and whose name it has never heard.
-    let nameless = Set(peers.reports.fresh(at: peers.now).flatMap { $0.shards.flatMap(\.voters) }).subtracting(known.map(\.id)).sorted()
+    let nameless = Set(peers.reports.fresh(at: peers.now).flatMap { $0.shards.flatMap(\.voters) }).subtracting(
+      known.map(\.id)
+    ).sorted()
     known += nameless.map { ($0, $0.description, true, false) }
     var matches = known.filter { $0.id.description == name }
     if matches.isEmpty {
       matches = known.filter { $0.name == name }
       if case .leave = request, matches.contains(where: \.isBroker) {
-        // Leaving cannot be undone. A broker that has replaced a lost one often has its name, and either of them can be meant.
+        // Leaving cannot be undone. A broker that has replaced a lost one often has its name, and either of them can be
+        // meant.
         if matches.contains(where: \.isLive) { matches += known.filter { nameless.contains($0.id) } }
       } else if matches.contains(where: \.isLive) {
         matches = matches.filter(\.isLive)
       }
     }
     guard let node = matches.first else {
-      return refuse(.notFound, "No node of this cluster has the name or identity '\(name)'. GET /v1/cluster lists all nodes.")
+      return refuse(
+        .notFound, "No node of this cluster has the name or identity '\(name)'. GET /v1/cluster lists all nodes.")
     }
     guard matches.count == 1 else {
       let choices = matches.map { "\($0.id) (\($0.isLive ? "running" : "not running"))" }.joined(separator: ", ")
-      return refuse(.conflict, "The name '\(name)' can mean \(matches.count) nodes, so nothing was changed. Use an identity instead: \(choices).")
+      return refuse(
+        .conflict,
+        "The name '\(name)' can mean \(matches.count) nodes, so nothing was changed. Use an identity instead: \(choices)."
+      )
     }
     // Placement gives no replica to a broker whose disk does not work.
     var unfit = Set(peers.reports.fresh(at: peers.now).filter { $0.fitness.disk != .works }.map(\.node))
@@ -149,7 +170,9 @@ final class MembershipService {
       switch request {
       case .drain: .drain(node.id)
       case .resume: .resume(node.id)
-      case .leave(let isConfirmed): .leave(node.id, successors: node.isBroker ? successors : nil, keepingReplicas: isConfirmed ? nil : plan.replicas)
+      case .leave(let isConfirmed):
+        .leave(
+          node.id, successors: node.isBroker ? successors : nil, keepingReplicas: isConfirmed ? nil : plan.replicas)
       }
     submit(command, for: PendingAdminCommands.Entry(page: page, command: request, node: node.id, name: node.name))
   }

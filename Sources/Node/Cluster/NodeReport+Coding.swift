@@ -1,7 +1,8 @@
 internal import Core
 internal import Placement
 
-// A report is u32 length, u32 age in milliseconds, and its fields. During an upgrade, a newer node may send more fields.
+// A report is u32 length, u32 age in milliseconds, and its fields. During an upgrade, a newer node may send more
+// fields.
 
 extension NodeReport: Coded {
   fileprivate static let headerSize = 8
@@ -11,7 +12,9 @@ extension NodeReport: Coded {
     let start = buffer.count
     buffer.append(littleEndian: UInt32(0))
     buffer.append(littleEndian: UInt32(clamping: age.nanoseconds / 1_000_000))
-    do throws(CodingError) { try Coder.encode(self, into: &buffer) } catch { preconditionFailure("a report has no limits, but: \(error)") }
+    do throws(CodingError) { try Coder.encode(self, into: &buffer) } catch {
+      preconditionFailure("a report has no limits, but: \(error)")
+    }
     buffer.store(littleEndian: UInt32(buffer.count - start), at: start)
   }
 
@@ -19,15 +22,18 @@ extension NodeReport: Coded {
     let node = c.value(node)
     let blank = Shard(id: .blank, isLeader: false, term: 0, committed: 0, topics: 0, json: Bytes())
     return NodeReport(
-      node: node, json: c.bytes(json, atMost: unlimited), connections: c.number(connections), published: c.number(published),
-      delivered: c.number(delivered), publishRate: c.number(publishRate), deliverRate: c.number(deliverRate),
+      node: node, json: c.bytes(json, atMost: unlimited), connections: c.number(connections),
+      published: c.number(published), delivered: c.number(delivered), publishRate: c.number(publishRate),
+      deliverRate: c.number(deliverRate),
       problems: c.list(problems, atMost: unlimited, blank: "") { c.text($0, atMost: unlimited) },
       shards: c.list(shards, atMost: unlimited, blank: blank) { $0.coded(by: c, of: node) }, behind: c.number(behind),
       latencies: latencies.coded(by: c), systemTime: c.value(systemTime), clusterTime: c.optional(clusterTime),
-      totals: c.list(totals, atMost: mostNames, blank: ("", 0)) { (c.text($0.name, atMost: unlimited), c.number($0.value)) },
-      retained: c.number(retained), unreachable: c.nodes(unreachable), fitness: fitness.coded(by: c), memory: c.number(memory),
-      notices: c.list(notices, atMost: unlimited, blank: "") { c.text($0, atMost: unlimited) }, unsteady: c.nodes(unsteady),
-      fingerprints: c.list(fingerprints, atMost: mostNames),
+      totals: c.list(totals, atMost: mostNames, blank: ("", 0)) {
+        (c.text($0.name, atMost: unlimited), c.number($0.value))
+      }, retained: c.number(retained), unreachable: c.nodes(unreachable), fitness: fitness.coded(by: c),
+      memory: c.number(memory),
+      notices: c.list(notices, atMost: unlimited, blank: "") { c.text($0, atMost: unlimited) },
+      unsteady: c.nodes(unsteady), fingerprints: c.list(fingerprints, atMost: mostNames),
       ignoredOptions: c.list(ignoredOptions, atMost: mostNames, blank: "") { c.text($0, atMost: unlimited) })
   }
 }
@@ -42,10 +48,11 @@ extension NodeReport.Shard {
     let id = ShardID(c.number(id.value))
     let conditions: [ReplicaView.Condition] = [.ok, .full, .failed]
     return Self(
-      id: id, isLeader: c.flag(isLeader), lacksReplica: c.flag(lacksReplica), term: c.number(term), committed: c.number(committed),
-      topics: c.number(topics),
-      leaderStatus: c.optional(leaderStatus, blank: ShardStatus(shard: id, voters: [], leader: node)) { $0.coded(by: c) },
-      json: c.bytes(json, atMost: unlimited),
+      id: id, isLeader: c.flag(isLeader), lacksReplica: c.flag(lacksReplica), term: c.number(term),
+      committed: c.number(committed), topics: c.number(topics),
+      leaderStatus: c.optional(leaderStatus, blank: ShardStatus(shard: id, voters: [], leader: node)) {
+        $0.coded(by: c)
+      }, json: c.bytes(json, atMost: unlimited),
       condition: conditions[c.number(conditions.prefix { $0 != condition }.count, atMost: conditions.count - 1)],
       leader: c.optional(leader), voters: c.nodes(voters))
   }
@@ -71,7 +78,9 @@ extension ShardStatus {
 
 extension BrokerFitness {
   fileprivate func coded(by c: Coder) -> Self {
-    func time(_ span: TimeSpan) -> TimeSpan { TimeSpan(nanoseconds: Int64(c.number(UInt32(clamping: span.nanoseconds / 1000))) * 1000) }
+    func time(_ span: TimeSpan) -> TimeSpan {
+      TimeSpan(nanoseconds: Int64(c.number(UInt32(clamping: span.nanoseconds / 1000))) * 1000)
+    }
     var fitness = self
     fitness.disk = c.choice(disk)
     fitness.syncTimes = c.optional(syncTimes, blank: SyncTimes(shortest: .zero, longest: .zero)) {
@@ -90,7 +99,11 @@ extension LatencyTable {
     LatencyTable(
       c.list(byTransport, atMost: mostNames, blank: ("", LatencyHistogram())) { name, histogram in
         let name = c.text(name, atMost: unlimited)
-        return (name, LatencyHistogram(counts: c.list(histogram.counts.map(UInt32.init(clamping:)), atMost: unlimited, blank: 0, c.number)))
+        return (
+          name,
+          LatencyHistogram(
+            counts: c.list(histogram.counts.map(UInt32.init(clamping:)), atMost: unlimited, blank: 0, c.number))
+        )
       })
   }
 }
@@ -113,7 +126,9 @@ struct NodeReportDecoder {
     let length = number(at: 0)
     let age = number(at: 4)
     guard (NodeReport.headerSize...rest.count).contains(length),
-      let found = try? rest.slice(NodeReport.headerSize..<length).withUnsafeBytes({ try Coder.decodeFirst(NodeReport.self, from: $0) })
+      let found = try? rest.slice(NodeReport.headerSize..<length).withUnsafeBytes({
+        try Coder.decodeFirst(NodeReport.self, from: $0)
+      })
     else { return nil }
     rest = rest.slice(length..<rest.count)
     return (found.value, .milliseconds(age))

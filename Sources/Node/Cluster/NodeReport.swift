@@ -64,17 +64,18 @@ struct NodeReport: Sendable {
   var replicas: [ReplicaView] {
     shards.map { shard in
       ReplicaView(
-        node: node, shard: shard.id, term: shard.term, condition: shard.condition, leaderStatus: shard.isLeader ? shard.leaderStatus : nil,
-        leader: shard.leader)
+        node: node, shard: shard.id, term: shard.term, condition: shard.condition,
+        leaderStatus: shard.isLeader ? shard.leaderStatus : nil, leader: shard.leader)
     }
   }
 
   /// Whether at most numbers differ. Such changes are sent with the next second, not immediately.
   func hasSameStatus(as other: NodeReport) -> Bool {
-    problems == other.problems && unreachable == other.unreachable && unsteady == other.unsteady && fitness.handicap == other.fitness.handicap
-      && shards.count == other.shards.count
+    problems == other.problems && unreachable == other.unreachable && unsteady == other.unsteady
+      && fitness.handicap == other.fitness.handicap && shards.count == other.shards.count
       && zip(shards, other.shards).allSatisfy {
-        $0.id == $1.id && $0.isLeader == $1.isLeader && $0.condition == $1.condition && $0.lacksReplica == $1.lacksReplica && $0.voters == $1.voters
+        $0.id == $1.id && $0.isLeader == $1.isLeader && $0.condition == $1.condition
+          && $0.lacksReplica == $1.lacksReplica && $0.voters == $1.voters
       }
   }
 }
@@ -82,7 +83,9 @@ struct NodeReport: Sendable {
 extension NodeReport {
   /// The name and the kind of the node, from its object in the status.
   var description: (name: String, isBroker: Bool)? {
-    guard let object = try? JSONValue(parsing: json.bytes), let name = object["name"]?.string, let role = object["role"]?.string else { return nil }
+    guard let object = try? JSONValue(parsing: json.bytes), let name = object["name"]?.string,
+      let role = object["role"]?.string
+    else { return nil }
     return (name, role != NodeConfiguration.Role.edge.rawValue)
   }
 }

@@ -1,10 +1,10 @@
-internal import Raft
 internal import Core
+internal import Raft
 internal import Replica
 internal import Wire
 
-/// Collects the messages of one reactor for other nodes during a turn. It combines the heartbeats of all shards for the same
-/// node.
+/// Collects the messages of one reactor for other nodes during a turn. It combines the heartbeats of all shards for the
+/// same node.
 struct PeerOutbox {
   private struct Batch {
     let node: NodeID
@@ -35,7 +35,8 @@ struct PeerOutbox {
     for batch in batches {
       var messages = batch.messages
       for start in stride(from: 0, to: batch.heartbeats.count, by: WireLimits.heartbeats) {
-        messages.append(.heartbeats(Array(batch.heartbeats[start..<min(start + WireLimits.heartbeats, batch.heartbeats.count)])))
+        messages.append(
+          .heartbeats(Array(batch.heartbeats[start..<min(start + WireLimits.heartbeats, batch.heartbeats.count)])))
       }
       body(batch.node, messages)
     }

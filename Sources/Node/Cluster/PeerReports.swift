@@ -8,7 +8,8 @@ struct PeerReports {
   /// Older reports are ignored.
   static let maximumAge = TimeSpan.seconds(5)
   static let maximumCount = GossipLimits.members
-  /// An edge gets the reports of about this many other edges in a second. If all got all, the traffic would grow with the square of their number.
+  /// An edge gets the reports of about this many other edges in a second. If all got all, the traffic would grow with
+  /// the square of their number.
   static let edgesPerRequest = 16
   /// The next report begins a new page if a page would get larger than this.
   static let pageBytes = 1 << 20
@@ -31,7 +32,8 @@ struct PeerReports {
 
   /// A report that arrives in turns can miss one of them.
   private func isFresh(_ entry: Entry, at now: Instant) -> Bool {
-    now.before(.seconds(otherEdges.contains(entry.report.node) ? 2 * (turns - 1) : 0)) - entry.receivedAt < Self.maximumAge
+    now.before(.seconds(otherEdges.contains(entry.report.node) ? 2 * (turns - 1) : 0)) - entry.receivedAt
+      < Self.maximumAge
   }
 
   /// The reports that are fresh enough to use, sorted by node identifier.
@@ -40,7 +42,9 @@ struct PeerReports {
   }
 
   /// Whether there is a recent report of the node, received directly or through another node.
-  func isRecent(_ node: NodeID, at now: Instant) -> Bool { entries[node].map { now - $0.receivedAt < PeerReports.recentAge } ?? false }
+  func isRecent(_ node: NodeID, at now: Instant) -> Bool {
+    entries[node].map { now - $0.receivedAt < PeerReports.recentAge } ?? false
+  }
 
   /// The brokers to which the node had no steady link in its last report.
   func hardToReach(from node: NodeID) -> [NodeID] { entries[node]?.report.hardToReach ?? [] }
@@ -66,8 +70,8 @@ struct PeerReports {
     entries[report.node] = Entry(report: report, receivedAt: now)
   }
 
-  /// Stores a sequence of encoded reports, each with its age, because nodes forward them. Returns true if one of them differs
-  /// from the node's previous report in more than numbers.
+  /// Stores a sequence of encoded reports, each with its age, because nodes forward them. Returns true if one of them
+  /// differs from the node's previous report in more than numbers.
   @discardableResult
   mutating func store(_ bytes: Bytes, at now: Instant) -> Bool {
     var reader = NodeReportDecoder(bytes)
@@ -77,7 +81,9 @@ struct PeerReports {
       if let known = entries[report.node], known.receivedAt > at { continue }
       guard makeRoom(for: report.node, at: now) else { continue }
       isNews = isNews || entries[report.node].map { !report.hasSameStatus(as: $0.report) } ?? true
-      let clock = (NodeClock.offset(of: report.systemTime, at: at), report.clusterTime.map { NodeClock.offset(of: $0, at: at) })
+      let clock = (
+        NodeClock.offset(of: report.systemTime, at: at), report.clusterTime.map { NodeClock.offset(of: $0, at: at) }
+      )
       entries[report.node] = Entry(report: report, receivedAt: at, clock: clock)
     }
     return isNews
@@ -102,7 +108,8 @@ struct PeerReports {
     }
     let all = buffer.freeze()
     var start = 0
-    for (index, end) in ends.enumerated() where index + 1 == ends.count || ends[index + 1] - start > PeerReports.pageBytes {
+    for (index, end) in ends.enumerated()
+    where index + 1 == ends.count || ends[index + 1] - start > PeerReports.pageBytes {
       pages.append(all.slice(start..<end))
       start = end
     }

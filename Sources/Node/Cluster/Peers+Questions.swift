@@ -11,7 +11,9 @@ internal import Wire
 extension Peers {
   func route(_ message: QuestionMessage) {
     guard message.receiver != plan.node else {
-      for reactor in 0..<plan.reactors where message.isQuestion || reactor == message.loop { post(.question(message), reactor) }
+      for reactor in 0..<plan.reactors where message.isQuestion || reactor == message.loop {
+        post(.question(message), reactor)
+      }
       return
     }
     if offer(message, to: message.receiver) { return }
@@ -24,12 +26,16 @@ extension Peers {
 
   /// One broker after the other, so that one that is cut off from an edge does not hide it from every question.
   private func relay(for number: UInt64) -> NodeID? {
-    let brokers = members.filter { $0.profile.role.ownsShards && $0.status == .alive && port?.links.isLinked(to: $0.id) == true }
+    let brokers = members.filter {
+      $0.profile.role.ownsShards && $0.status == .alive && port?.links.isLinked(to: $0.id) == true
+    }
     return brokers.isEmpty ? nil : brokers[Int(number % UInt64(brokers.count))].id
   }
 
   private func offer(_ message: QuestionMessage, to node: NodeID) -> Bool {
-    guard let port, let link = port.links.link(to: node) ?? port.acceptedLinks.last(where: { $0.node == node })?.connection else { return false }
+    guard let port,
+      let link = port.links.link(to: node) ?? port.acceptedLinks.last(where: { $0.node == node })?.connection
+    else { return false }
     return port.links.offer(.question(message), bytes: message.contentBytes, on: link)
   }
 }

@@ -28,25 +28,36 @@ final class PlacementService {
     var (since, controller) = control ?? (now, PlacementController(policy: policy))
     controller.policy = policy
     defer { control = (since, controller) }
-    // Membership state from before this broker became the leader may be out of date. A leaving broker could get new shards.
+    // Membership state from before this broker became the leader may be out of date. A leaving broker could get new
+    // shards.
     guard let known = membership.currentAsOf, known > since else { return }
     let replicas = peers.reports.fresh(at: now).flatMap(\.replicas)
-    for node in controller.brokersWithoutReplicas(among: membership.state.leaving, reports: replicas, shards: plan.shardCount, at: now) {
+    for node in controller.brokersWithoutReplicas(
+      among: membership.state.leaving, reports: replicas, shards: plan.shardCount, at: now)
+    {
       membership.submit(.remove(node), for: nil)
     }
     for (node, shard, order) in controller.nextOrders(brokers: brokerObservations, reports: replicas, at: now) {
-      plan.log.debug("placement", nil, ["shard": LogValue(Int(shard.value)), "order": LogValue("\(order)"), "to": LogValue(node)])
-      if node == plan.node { peers.post(.broker(.order(shard, order)), plan.owner(of: shard)) } else { peers.send(.order(shard, order), to: node) }
+      plan.log.debug(
+        "placement", nil, ["shard": LogValue(Int(shard.value)), "order": LogValue("\(order)"), "to": LogValue(node)])
+      if node == plan.node {
+        peers.post(.broker(.order(shard, order)), plan.owner(of: shard))
+      } else {
+        peers.send(.order(shard, order), to: node)
+      }
     }
   }
 
   /// All brokers of this cluster, including this one.
   private var brokerObservations: [BrokerObservation] {
     // A removed broker that is still running must not get shards either.
-    func leaves(_ node: NodeID) -> Bool { membership.state.leaving.contains(node) || membership.state.removed.contains(node) }
+    func leaves(_ node: NodeID) -> Bool {
+      membership.state.leaving.contains(node) || membership.state.removed.contains(node)
+    }
     var sightings = [
       BrokerObservation(
-        id: plan.node, rack: plan.configuration.rack, isDraining: plan.sharedState.isDraining, isLeaving: membership.isLeaving || leaves(plan.node))
+        id: plan.node, rack: plan.configuration.rack, isDraining: plan.sharedState.isDraining,
+        isLeaving: membership.isLeaving || leaves(plan.node))
     ]
     for member in peers.members where member.profile.role.ownsShards && member.profile.cluster == plan.cluster {
       sightings.append(

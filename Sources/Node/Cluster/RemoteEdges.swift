@@ -2,8 +2,8 @@ internal import Core
 internal import Feeds
 internal import Links
 
-/// Gives a local number to each reactor of another node that uses this node's shards. So shards do not need to know on which
-/// node an edge runs.
+/// Gives a local number to each reactor of another node that uses this node's shards. So shards do not need to know on
+/// which node an edge runs.
 struct RemoteEdges {
   /// Lower numbers are reactors of this node.
   static let firstNumber: UInt32 = 1 << 16

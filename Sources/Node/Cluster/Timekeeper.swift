@@ -7,8 +7,9 @@ internal import Hosting
 internal import Placement
 internal import Wire
 
-/// Keeps the node's time. It compares the system clock with those of the brokers, and informs all reactors when the offset changes.
-/// Each node sends its time when a link opens, before any vote, so that no leader uses a clock that is known to be wrong.
+/// Keeps the node's time. It compares the system clock with those of the brokers, and informs all reactors when the
+/// offset changes. Each node sends its time when a link opens, before any vote, so that no leader uses a clock that is
+/// known to be wrong.
 final class Timekeeper {
   /// The brokers that store the same shards as this one; nil until its shards have reported them.
   var voters: Set<NodeID>?
@@ -39,7 +40,8 @@ final class Timekeeper {
     guard hello.roles.contains(.broker), let clock = hello.clock else { return }
     linkedAt[hello.node] = now
     initialClocks[hello.node] = NodeClock.Peer(
-      name: hello.name, clock: NodeClock.offset(of: clock, at: now), time: hello.agreedTime.map { NodeClock.offset(of: $0, at: now) })
+      name: hello.name, clock: NodeClock.offset(of: clock, at: now),
+      time: hello.agreedTime.map { NodeClock.offset(of: $0, at: now) })
     compare()
   }
 
@@ -54,8 +56,12 @@ final class Timekeeper {
     let clocks = peers.reports.clocks(at: now)
     for member in brokers {
       // An older report can be from before a restart.
-      guard linkedAt[member.id].map({ $0 <= peers.reports.lastHeard(from: member.id) ?? .zero }) ?? true else { continue }
-      if let clock = clocks[member.id] { others[member.id] = NodeClock.Peer(name: member.profile.name, clock: clock.system, time: clock.time) }
+      guard linkedAt[member.id].map({ $0 <= peers.reports.lastHeard(from: member.id) ?? .zero }) ?? true else {
+        continue
+      }
+      if let clock = clocks[member.id] {
+        others[member.id] = NodeClock.Peer(name: member.profile.name, clock: clock.system, time: clock.time)
+      }
     }
     let count = brokerCount
     save(brokerCount: count)
@@ -63,7 +69,9 @@ final class Timekeeper {
   }
 
   private func save(brokerCount count: Int) {
-    guard peers.port != nil, plan.hasCluster, count > 0, savedBrokerCount != count, saveRetry.isDue(at: now) else { return }
+    guard peers.port != nil, plan.hasCluster, count > 0, savedBrokerCount != count, saveRetry.isDue(at: now) else {
+      return
+    }
     // The write would stop this event loop, and with it the reports that name the disk.
     guard plan.sharedState.fitness.reported.disk != .hangs else { return }
     do throws(DataDirectoryError) {
@@ -73,22 +81,26 @@ final class Timekeeper {
     } catch {
       saveRetry.failed(at: now)
       plan.log.warning(
-        "clock", "This node cannot save the number of brokers. After a restart, it may trust too few clocks. Check the disk.",
+        "clock",
+        "This node cannot save the number of brokers. After a restart, it may trust too few clocks. Check the disk.",
         ["error": LogValue(error.description)])
     }
   }
 
   private var brokers: [Member] {
-    peers.members.filter { $0.profile.role.ownsShards && $0.profile.cluster == plan.cluster && !membership.state.removed.contains($0.id) }
+    peers.members.filter {
+      $0.profile.role.ownsShards && $0.profile.cluster == plan.cluster && !membership.state.removed.contains($0.id)
+    }
   }
 
-  /// The number of brokers in the cluster: those that store the same shards as this node, and all others that are known. A
-  /// node without shards may not know all brokers yet. 0 while nothing is known.
+  /// The number of brokers in the cluster: those that store the same shards as this node, and all others that are
+  /// known. A node without shards may not know all brokers yet. 0 while nothing is known.
   private var brokerCount: Int {
     guard let voters else { return 0 }
     var known = voters.union(brokers.filter { !peers.isReplaced($0) && $0.status != .left }.map(\.id))
     if plan.clusterPlan.isBroker { known.insert(plan.node) }
-    // After a restart, gossip knows only the brokers that run. Two wrong clocks must not look like half of all, or like a majority.
+    // After a restart, gossip knows only the brokers that run. Two wrong clocks must not look like half of all, or like
+    // a majority.
     let earlier = now - plan.started < NodeClock.jumpDelay ? plan.clusterPlan.earlierBrokerCount : 0
     return max(known.count, earlier, voters.isEmpty ? plan.replicas : 0)
   }
@@ -98,7 +110,8 @@ final class Timekeeper {
     let isBroker = plan.clusterPlan.isBroker
     let before = (trouble: clock.finding, offset: clock.offset, wasSettled: clock.isSettled)
     clock.compare(
-      system: machine.systemTime(), at: machine.monotonicTime(), slept: machine.suspendedTime(), peers: others, brokers: brokers, isBroker: isBroker)
+      system: machine.systemTime(), at: machine.monotonicTime(), slept: machine.suspendedTime(), peers: others,
+      brokers: brokers, isBroker: isBroker)
     let current = (offset: clock.offset, isUsable: clock.isUsable)
     if last == nil || last! != current {
       last = current
@@ -111,12 +124,17 @@ final class Timekeeper {
       plan.log.warning(
         "clock",
         "The time of \(name) has changed by \(moved / 1000) s, because \(isAlone ? "its system clock" : "most brokers' clocks") jumped."
-          + " Make sure that \(isAlone ? "this clock is" : "these clocks are") correct.", ["milliseconds": LogValue(moved)])
+          + " Make sure that \(isAlone ? "this clock is" : "these clocks are") correct.",
+        ["milliseconds": LogValue(moved)])
     }
     let trouble = clock.finding.message(on: name, isAlone: isAlone)
     plan.sharedState.setClock(problem: trouble, isSettled: clock.isSettled)
     guard clock.finding.kind != before.trouble.kind else { return }
-    if let trouble { plan.log.error("clock", trouble) } else { plan.log.info("clock", "The clock of \(name) is correct again.") }
+    if let trouble {
+      plan.log.error("clock", trouble)
+    } else {
+      plan.log.info("clock", "The clock of \(name) is correct again.")
+    }
     plan.sharedState.statusChanged()
   }
 }

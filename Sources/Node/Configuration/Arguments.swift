@@ -17,7 +17,8 @@ public struct Arguments: Sendable {
 
   /// Parses `words` and collects all mistakes instead of stopping at the first.
   public init(reading words: [String], for command: CommandDescription, mistakes: inout [UsageError]) {
-    let hint = "run '\(command.name) \(command.options.allSatisfy(\.isCommon) ? "--help" : "--help-all")' for the list of options"
+    let hint =
+      "run '\(command.name) \(command.options.allSatisfy(\.isCommon) ? "--help" : "--help-all")' for the list of options"
     let options = command.options + [CommandDescription.help]
     var rest = words[...]
     while let word = rest.popFirst() {
@@ -31,7 +32,10 @@ public struct Arguments: Sendable {
       }
       let parts = word.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
       let attached = parts.count > 1 ? String(parts[1]) : nil
-      guard let option = options.first(where: { parts[0] == "--\($0.name)" || $0.letter.map { parts[0] == "-\($0)" } ?? false })
+      guard
+        let option = options.first(where: {
+          parts[0] == "--\($0.name)" || $0.letter.map { parts[0] == "-\($0)" } ?? false
+        })
       else {
         let name = String(parts[0].drop { $0 == "-" })
         let near = NearestName.of(name, among: options.map(\.name))
@@ -53,7 +57,8 @@ public struct Arguments: Sendable {
         values[option.name, default: []].append(value)
       } else {
         mistakes.append(
-          UsageError("--\(option.name) needs a value", hint: "--\(option.name) \(option.placeholder ?? ""): \(option.help)"))
+          UsageError(
+            "--\(option.name) needs a value", hint: "--\(option.name) \(option.placeholder ?? ""): \(option.help)"))
       }
     }
     // With --help, other mistakes do not matter.
@@ -61,7 +66,8 @@ public struct Arguments: Sendable {
     if operands.count > command.operands.upperBound {
       mistakes.append(
         UsageError(
-          "unexpected argument '\(operands[command.operands.upperBound])'", hint: "usage: \(command.name) \(command.synopsis)"))
+          "unexpected argument '\(operands[command.operands.upperBound])'",
+          hint: "usage: \(command.name) \(command.synopsis)"))
     }
     if operands.count < command.operands.lowerBound {
       mistakes.append(UsageError("an argument is missing", hint: "usage: \(command.name) \(command.synopsis)"))
@@ -100,7 +106,8 @@ extension Arguments {
   public func decimal(_ name: String, in range: ClosedRange<Double>) throws(UsageError) -> Double? {
     guard let text = text(name) else { return nil }
     guard let value = Double(text), range.contains(value) else {
-      throw UsageError("--\(name) cannot be '\(text)'", hint: "it must be a number from \(range.lowerBound) to \(range.upperBound)")
+      throw UsageError(
+        "--\(name) cannot be '\(text)'", hint: "it must be a number from \(range.lowerBound) to \(range.upperBound)")
     }
     return value
   }

@@ -27,8 +27,12 @@ extension NodeConfiguration {
     chosen[ListenerProtocol.http.tlsOption] = https
     var addresses: [ClientAddress] = []
     for listener in listenerProtocols {
-      addresses += chosen[listener.option, default: []].map { ClientAddress(speaks: listener, isEncrypted: false, endpoint: $0) }
-      addresses += chosen[listener.tlsOption, default: []].map { ClientAddress(speaks: listener, isEncrypted: true, endpoint: $0) }
+      addresses += chosen[listener.option, default: []].map {
+        ClientAddress(speaks: listener, isEncrypted: false, endpoint: $0)
+      }
+      addresses += chosen[listener.tlsOption, default: []].map {
+        ClientAddress(speaks: listener, isEncrypted: true, endpoint: $0)
+      }
     }
     for listener in listenerProtocols where chosen[listener.option] == nil {
       guard let endpoint = listener.defaultEndpoint else { continue }

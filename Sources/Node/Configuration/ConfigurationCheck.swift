@@ -3,7 +3,8 @@ internal import EdgeKit
 internal import Hosting
 internal import Sealing
 
-/// The result of `tidings check-config`: mistakes that would prevent a node from starting, and warnings about risky settings.
+/// The result of `tidings check-config`: mistakes that would prevent a node from starting, and warnings about risky
+/// settings.
 public struct ConfigurationCheck: Sendable {
   public let reading: ConfigurationResult
   /// With any of these, the node does not start.
@@ -32,7 +33,9 @@ public struct ConfigurationCheck: Sendable {
     }
     if case .failure(let problem) = machine.certificates { mistakes.append(problem) }
     if let problem = machine.accessProblem { mistakes.append(problem) }
-    if !reading.isInvalid("data") { mistakes += ConfigurationCheck.dataDirectoryProblem(reading.configuration, machine).map { [$0] } ?? [] }
+    if !reading.isInvalid("data") {
+      mistakes += ConfigurationCheck.dataDirectoryProblem(reading.configuration, machine).map { [$0] } ?? []
+    }
     if reading.configuration.isClustered, !machine.isHostNameReachable {
       mistakes.append(
         UsageError(
@@ -50,9 +53,13 @@ public struct ConfigurationCheck: Sendable {
     let rights = "run this command as the node's user, or give that user write access"
     return switch machine.folder {
     case .usable, .missing(canBeCreated: true): nil
-    case .missing(canBeCreated: false): UsageError("--data \(folder) does not exist, and this user cannot create it", hint: rights)
-    case .notCreatable: UsageError("--data \(folder) cannot be created: no files can be stored there", hint: "choose another directory")
-    case .notADirectory: UsageError("--data \(folder) is not a directory", hint: "choose an empty directory, or one that does not exist yet")
+    case .missing(canBeCreated: false):
+      UsageError("--data \(folder) does not exist, and this user cannot create it", hint: rights)
+    case .notCreatable:
+      UsageError("--data \(folder) cannot be created: no files can be stored there", hint: "choose another directory")
+    case .notADirectory:
+      UsageError(
+        "--data \(folder) is not a directory", hint: "choose an empty directory, or one that does not exist yet")
     case .notWritable: UsageError("this user cannot write to --data \(folder)", hint: rights)
     case .notADataDirectory(let reason): UsageError("--data: \(reason)")
     }
@@ -71,11 +78,15 @@ public struct ConfigurationCheck: Sendable {
     reading.settings.map { setting in
       guard let written = setting.written, let source = setting.source else {
         let text = ServeOption.named(setting.option)?.defaultText ?? ""
-        return Row(option: setting.option, value: reading.configuration.defaultValue(of: setting.option) ?? text, source: "default")
+        return Row(
+          option: setting.option, value: reading.configuration.defaultValue(of: setting.option) ?? text,
+          source: "default")
       }
-      let beaten = setting.overridden.isEmpty ? "" : ", not \(setting.overridden.reversed().joined(separator: ", not "))"
+      let beaten =
+        setting.overridden.isEmpty ? "" : ", not \(setting.overridden.reversed().joined(separator: ", not "))"
       return Row(
-        option: setting.option, value: LogText.escaped(written) + (setting.isInvalid ? " (refused)" : ""), source: source + beaten)
+        option: setting.option, value: LogText.escaped(written) + (setting.isInvalid ? " (refused)" : ""),
+        source: source + beaten)
     }
   }
 }

@@ -61,16 +61,20 @@ public struct ConfigurationReader: Sendable {
   }
 
   public static func read(
-    arguments: Arguments, environment: [String: String], file: ConfigurationFile?, hostName: String, processors: Int, memory: Int? = nil
+    arguments: Arguments, environment: [String: String], file: ConfigurationFile?, hostName: String, processors: Int,
+    memory: Int? = nil
   ) throws(UsageError) -> NodeConfiguration {
-    let reading = readAll(arguments: arguments, environment: environment, file: file, hostName: hostName, processors: processors, memory: memory)
+    let reading = readAll(
+      arguments: arguments, environment: environment, file: file, hostName: hostName, processors: processors,
+      memory: memory)
     if let first = reading.mistakes.first { throw first }
     return reading.configuration
   }
 
   /// Reads the configuration and collects all mistakes instead of stopping at the first.
   public static func readAll(
-    arguments: Arguments, environment: [String: String], file: ConfigurationFile?, hostName: String, processors: Int, memory: Int? = nil
+    arguments: Arguments, environment: [String: String], file: ConfigurationFile?, hostName: String, processors: Int,
+    memory: Int? = nil
   ) -> ConfigurationResult {
     var reader = ConfigurationReader()
     if let file { reader.apply(file) }
@@ -97,14 +101,16 @@ public struct ConfigurationReader: Sendable {
     let settings = ServeOption.table.map { option in
       let value = reader.values[option.name]
       return ConfigurationResult.Setting(
-        option: option.name, written: value?.text, source: value?.source, overridden: reader.overridden[option.name] ?? [],
-        isInvalid: refused.contains(option.name))
+        option: option.name, written: value?.text, source: value?.source,
+        overridden: reader.overridden[option.name] ?? [], isInvalid: refused.contains(option.name))
     }
     return ConfigurationResult(configuration: configuration, settings: settings, mistakes: reader.mistakes)
   }
 
   private mutating func store(_ value: SourcedValue) {
-    if let other = values.updateValue(value, forKey: value.option.name) { overridden[value.option.name, default: []].append(other.source) }
+    if let other = values.updateValue(value, forKey: value.option.name) {
+      overridden[value.option.name, default: []].append(other.source)
+    }
   }
 
   private mutating func apply(_ file: ConfigurationFile) {
@@ -124,7 +130,8 @@ public struct ConfigurationReader: Sendable {
     let name = setting.key.replacing("_", with: "-")
     guard let option = ServeOption.named(name) else {
       if name == ServeOption.configOptionName {
-        throw UsageError("\(location) is not allowed in the file", hint: "use --config FILE or the variable TIDINGS_CONFIG")
+        throw UsageError(
+          "\(location) is not allowed in the file", hint: "use --config FILE or the variable TIDINGS_CONFIG")
       }
       let near = NearestName.of(name, among: ServeOption.table.map(\.name))
       throw UsageError(
@@ -134,7 +141,9 @@ public struct ConfigurationReader: Sendable {
     if let first = lines[name] { throw UsageError("\(location) was already set in line \(first)") }
     lines[name] = setting.line
     store(
-      SourcedValue(option: option, text: try ConfigurationReader.text(setting.value, for: option, at: location), location: location, source: source))
+      SourcedValue(
+        option: option, text: try ConfigurationReader.text(setting.value, for: option, at: location),
+        location: location, source: source))
   }
 
   static func text(_ value: FileSetting.Value, for option: Option, at location: String) throws(UsageError) -> String {
@@ -145,16 +154,19 @@ public struct ConfigurationReader: Sendable {
     case (.text(let text), _): return text
     case (.number(let digits), .number), (.number(let digits), .size): return digits
     case (.list(let parts), .list), (.list(let parts), .endpoints): return parts.joined(separator: ",")
-    case (.number(let digits), .duration): throw UsageError("\(location) has no unit", hint: "write \"\(digits)s\" for seconds")
+    case (.number(let digits), .duration):
+      throw UsageError("\(location) has no unit", hint: "write \"\(digits)s\" for seconds")
     default:
       throw UsageError(
-        "\(location) has a value of the wrong type", hint: "\(option.placeholder): \(option.help) (default: \(option.defaultText))")
+        "\(location) has a value of the wrong type",
+        hint: "\(option.placeholder): \(option.help) (default: \(option.defaultText))")
     }
   }
 
   private mutating func apply(environment: [String: String]) {
     // Sorted by name, so that the first error is always the same.
-    for (variable, text) in environment.sorted(by: { $0.key < $1.key }) where variable.hasPrefix(ServeOption.variablePrefix) {
+    for (variable, text) in environment.sorted(by: { $0.key < $1.key })
+    where variable.hasPrefix(ServeOption.variablePrefix) {
       // Compose files set a variable to an empty text to leave it out.
       guard !text.isEmpty else { continue }
       guard let option = ServeOption.table.first(where: { $0.variable == variable }) else {

@@ -30,7 +30,9 @@ struct ConfigurationWarnings {
           "\(option) \(endpoint) gives full access to everyone who can reach it",
           hint: "restrict access with a firewall or a proxy, or listen on a private address"))
     }
-    if let setting = reading.settings.first(where: { $0.option == "origins" }), setting.written?.split(separator: ",").contains("*") == true {
+    if let setting = reading.settings.first(where: { $0.option == "origins" }),
+      setting.written?.split(separator: ",").contains("*") == true
+    {
       found.append(
         UsageError(
           "--origins * lets every web page that a user opens use this node, from the user's network",
@@ -45,17 +47,23 @@ struct ConfigurationWarnings {
     }
     for (option, value) in [("jwt-issuer", files.issuer), ("jwt-audience", files.audience)]
     where value != nil && files.tokenSecret == nil && files.tokenKeys.isEmpty {
-      found.append(UsageError("--\(option) has no effect: the node accepts no tokens", hint: "add --jwt-secret-file or --jwt-keys"))
+      found.append(
+        UsageError("--\(option) has no effect: the node accepts no tokens", hint: "add --jwt-secret-file or --jwt-keys")
+      )
     }
     if configuration.diagnostics, !configuration.publicListeners.isEmpty {
       found.append(
-        UsageError("--diagnostics adds /v1/echo on addresses that other machines can reach", hint: "use this option only for tests"))
+        UsageError(
+          "--diagnostics adds /v1/echo on addresses that other machines can reach",
+          hint: "use this option only for tests"))
     }
     return found
   }
 
   private var certificates: [UsageError] {
-    var found = machine.exposedKeys.map { UsageError("all users of this machine can read the secret file \($0)", hint: "chmod 640 \($0)") }
+    var found = machine.exposedKeys.map {
+      UsageError("all users of this machine can read the secret file \($0)", hint: "chmod 640 \($0)")
+    }
     if case .success(let summaries) = machine.certificates {
       let problems = summaries.compactMap { $0.problem(at: machine.now) }
       found += problems.map { UsageError($0, hint: "renew it; a running node loads the new file by itself") }
@@ -65,7 +73,9 @@ struct ConfigurationWarnings {
       found.append(UsageError("--\(option) has no effect: the node does not listen for TLS", hint: "add \(flags)"))
     }
     if !configuration.isClustered, reading.isSet("cluster-certificate") {
-      found.append(UsageError("--cluster-certificate has no effect: the node is not part of a cluster", hint: "add --cluster or --join"))
+      found.append(
+        UsageError(
+          "--cluster-certificate has no effect: the node is not part of a cluster", hint: "add --cluster or --join"))
     }
     return found
   }
@@ -108,7 +118,8 @@ struct ConfigurationWarnings {
     if !configuration.settings.waitsForDisk {
       found.append(
         UsageError(
-          "--durability memory loses acknowledged messages when the machine loses power", hint: "leave it out unless you can afford to lose them"))
+          "--durability memory loses acknowledged messages when the machine loses power",
+          hint: "leave it out unless you can afford to lose them"))
     }
     guard let bytes = configuration.settings.retention.bytes else {
       found.append(
@@ -118,7 +129,9 @@ struct ConfigurationWarnings {
       return found
     }
     let shards = configuration.shardMap
-    let sizes = (0..<shards.count).map { configuration.settings.limits(ofPool: shards.pool(of: ShardID($0))).bytes ?? bytes }
+    let sizes = (0..<shards.count).map {
+      configuration.settings.limits(ofPool: shards.pool(of: ShardID($0))).bytes ?? bytes
+    }
     let whole = Int(min(9e18, sizes.reduce(0) { $0 + Double($1) + ConfigurationWarnings.shardOverhead }))
     if let free = machine.freeBytes, whole > free {
       found.append(
@@ -132,7 +145,8 @@ struct ConfigurationWarnings {
 
   private var limits: [UsageError] {
     var found: [UsageError] = []
-    let availableFiles = DescriptorBudget.connections(within: machine.openFiles, configuration, shards: configuration.shardMap.count, peers: 0)
+    let availableFiles = DescriptorBudget.connections(
+      within: machine.openFiles, configuration, shards: configuration.shardMap.count, peers: 0)
     let asksForMore = reading.isSet("max-connections") && availableFiles < configuration.maximumConnections
     if asksForMore || machine.openFiles < ConfigurationWarnings.recommendedOpenFiles {
       found.append(
@@ -150,7 +164,8 @@ struct ConfigurationWarnings {
     if configuration.reactors > machine.processors {
       found.append(
         UsageError(
-          "--reactors \(configuration.reactors) is more than the \(machine.processors) processors that the node can use", hint: "leave it out"))
+          "--reactors \(configuration.reactors) is more than the \(machine.processors) processors that the node can use",
+          hint: "leave it out"))
     }
     if configuration.heartbeat >= ConfigurationWarnings.commonProxyTimeout {
       found.append(
@@ -165,7 +180,9 @@ struct ConfigurationWarnings {
   private var unused: [UsageError] {
     func unused(_ options: [String], _ reason: String) -> UsageError? {
       let written = options.filter(reading.isSet).map { "--\($0)" }
-      return written.isEmpty ? nil : UsageError("\(written.joined(separator: ", ")) \(written.count == 1 ? "has" : "have") no effect: \(reason)")
+      return written.isEmpty
+        ? nil
+        : UsageError("\(written.joined(separator: ", ")) \(written.count == 1 ? "has" : "have") no effect: \(reason)")
     }
     var found: [UsageError?] = []
     if !configuration.isClustered {
@@ -176,7 +193,9 @@ struct ConfigurationWarnings {
     }
     if configuration.role == .edge {
       found.append(unused(["data", "shards", "shard-by", "bootstrap-expect", "rack"], "an edge stores no data"))
-      found.append(unused(Setting.allCases.map(\.rawValue), "an edge learns the settings from its cluster; see 'tidings settings'"))
+      found.append(
+        unused(Setting.allCases.map(\.rawValue), "an edge learns the settings from its cluster; see 'tidings settings'")
+      )
     }
     return found.compactMap { $0 }
   }

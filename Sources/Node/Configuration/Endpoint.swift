@@ -49,18 +49,19 @@ public struct Endpoint: Hashable, Sendable, CustomStringConvertible {
 
   private static func isNameByte(_ byte: UInt8) -> Bool {
     switch byte {
-    case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"), UInt8(ascii: "0")...UInt8(ascii: "9"),
-      UInt8(ascii: "-"), UInt8(ascii: "."), UInt8(ascii: "_"):
+    case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"),
+      UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: "-"), UInt8(ascii: "."), UInt8(ascii: "_"):
       true
     default: false
     }
   }
 
-  /// Whether only this machine can reach it. A name other than `localhost` counts as reachable from other machines, because it
-  /// can resolve to any address.
+  /// Whether only this machine can reach it. A name other than `localhost` counts as reachable from other machines,
+  /// because it can resolve to any address.
   public var isLoopback: Bool { ListenExposure.of(description) == .loopback }
 
-  /// Returns the endpoint with `ownHost` in place of "all addresses", which would not tell an operator where the node is.
+  /// Returns the endpoint with `ownHost` in place of "all addresses", which would not tell an operator where the node
+  /// is.
   func reachable(at ownHost: String) -> Endpoint {
     SocketAddress(numericHost: host)?.isUnspecified == true ? Endpoint(host: ownHost, port: port) : self
   }

@@ -1,6 +1,7 @@
 internal import Feeds
 
-/// Divides a node's memory. Without that, the limits of a large machine would apply in a small container, and the kernel would end the node.
+/// Divides a node's memory. Without that, the limits of a large machine would apply in a small container, and the
+/// kernel would end the node.
 struct MemoryBudget {
   /// The memory of a node that cannot find out how much it has.
   static let assumedBytes = 4 << 30
@@ -16,8 +17,8 @@ struct MemoryBudget {
   func clients(perUser: Int) -> Int { max(bytes / 4, 4 * perUser) }
   /// The default of `--max-connections`. A connection takes up to 32 KiB with TLS and its part of the kernel.
   var connections: Int { part(32 << 10, within: 4096...1_000_000) }
-  /// For the publishes of one event loop that wait for their shards. Users must wait before a shard's queue is full, or they would get each other
-  /// refused.
+  /// For the publishes of one event loop that wait for their shards. Users must wait before a shard's queue is full, or
+  /// they would get each other refused.
   func unanswered(loops: Int, hasUsers: Bool) -> Int { part(16 * loops, within: 8 << 20...(hasUsers ? 8 << 20 : .max)) }
   /// How many pages each event loop requests from a shard at a time. A page with one large message has a MiB.
   func pages(routes: Int, atMost most: Int) -> Int { part((8 << 20) * max(1, routes), within: min(most, 4)...most) }
@@ -27,7 +28,9 @@ struct MemoryBudget {
   /// What waits in the link to one node.
   func link(atMost most: Int) -> Int { part(16, within: min(most, 16 << 20)...most) }
 
-  private func part(_ divisor: Int, within range: ClosedRange<Int>) -> Int { min(max(bytes / divisor, range.lowerBound), range.upperBound) }
+  private func part(_ divisor: Int, within range: ClosedRange<Int>) -> Int {
+    min(max(bytes / divisor, range.lowerBound), range.upperBound)
+  }
 }
 
 extension NodeConfiguration {

@@ -23,10 +23,13 @@ extension NodeConfiguration {
     var doors: [ListenAddress] = []
     for address in clientAddresses {
       let door = ListenAddress(
-        option: address.flag, endpoint: address.endpoint, addresses: resolve(address.endpoint), hintToTurnOff: address.hintToTurnOff)
+        option: address.flag, endpoint: address.endpoint, addresses: resolve(address.endpoint),
+        hintToTurnOff: address.hintToTurnOff)
       if !address.isOptional || !doors.contains(where: door.conflicts) { doors.append(door) }
     }
-    if isClustered { doors.append(ListenAddress(option: "--cluster", endpoint: clusterEndpoint, addresses: resolve(clusterEndpoint))) }
+    if isClustered {
+      doors.append(ListenAddress(option: "--cluster", endpoint: clusterEndpoint, addresses: resolve(clusterEndpoint)))
+    }
     var found: [UsageError] = []
     for (index, door) in doors.enumerated() {
       guard let other = doors[..<index].first(where: door.conflicts) else { continue }
@@ -34,7 +37,8 @@ extension NodeConfiguration {
       let off = door.hintToTurnOff.isEmpty ? other.hintToTurnOff : door.hintToTurnOff
       found.append(
         UsageError(
-          "\(other.option) \(other.endpoint) and \(door.option) \(door.endpoint) \(way)", hint: "give \(door.option) another port\(off)"))
+          "\(other.option) \(other.endpoint) and \(door.option) \(door.endpoint) \(way)",
+          hint: "give \(door.option) another port\(off)"))
     }
     return found
   }
@@ -46,9 +50,12 @@ extension Machine {
     do throws(SystemError) { return try resolve(endpoint.address) } catch { return [] }
   }
 
-  /// The first address of a host name that other nodes can reach and that the bound socket accepts; nil if there is none.
+  /// The first address of a host name that other nodes can reach and that the bound socket accepts; nil if there is
+  /// none.
   package func reachableAddress(of host: String, like bound: SocketAddress) -> SocketAddress? {
-    addresses(of: Endpoint(host: host, port: bound.port)).first { !$0.isLoopback && !$0.isUnspecified && (bound.family == .v6 || $0.family == .v4) }
+    addresses(of: Endpoint(host: host, port: bound.port)).first {
+      !$0.isLoopback && !$0.isUnspecified && (bound.family == .v6 || $0.family == .v4)
+    }
   }
 }
 

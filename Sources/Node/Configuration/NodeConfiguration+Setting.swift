@@ -31,7 +31,8 @@ extension NodeConfiguration {
       isClusterOff = text == "off"
       cluster = isClusterOff ? nil : try OptionValue.endpoint(text, of: location)
     case "join": join = try NodeConfiguration.endpoints(text, at: location)
-    case "bootstrap-expect": bootstrapExpect = try OptionValue.number(text, in: ServeOption.Bounds.brokers, of: location)
+    case "bootstrap-expect":
+      bootstrapExpect = try OptionValue.number(text, in: ServeOption.Bounds.brokers, of: location)
     case "rack": rack = try NodeConfiguration.name(text, at: location, longest: ServeOption.Bounds.rack)
     case "cluster-secret-file":
       guard !text.isEmpty else { throw UsageError("\(location) is empty", hint: "give the name of a file") }
@@ -52,7 +53,8 @@ extension NodeConfiguration {
       authentication = try NodeConfiguration.choice(text, option, at: location)
       isAuthenticationExplicit = true
     case "origins": origins = try NodeConfiguration.origins(text, at: location)
-    case "user-memory": userMemoryBytes = try OptionValue.size(text, in: ServeOption.Bounds.userMemoryBytes, of: location)
+    case "user-memory":
+      userMemoryBytes = try OptionValue.size(text, in: ServeOption.Bounds.userMemoryBytes, of: location)
     case "hosts":
       do throws(TextParseError) { hosts = try HostPolicy(reading: NodeConfiguration.splitList(text)) } catch {
         throw UsageError("\(location): \(error)")
@@ -61,11 +63,15 @@ extension NodeConfiguration {
     case "proxy-header": forwardedHeader = try NodeConfiguration.choice(text, option, at: location)
     case "proxy-protocol":
       let names = listenerProtocols.flatMap { [$0.option, $0.tlsOption] }
-      proxyProtocol = try NodeConfiguration.splitList(text).map { name throws(UsageError) in try OptionValue.choice(name, of: names, for: location) }
-    case "write-timeout": writeTimeout = try OptionValue.duration(text, in: ServeOption.Bounds.writeTimeout, of: location)
+      proxyProtocol = try NodeConfiguration.splitList(text).map { name throws(UsageError) in
+        try OptionValue.choice(name, of: names, for: location)
+      }
+    case "write-timeout":
+      writeTimeout = try OptionValue.duration(text, in: ServeOption.Bounds.writeTimeout, of: location)
     case "heartbeat": heartbeat = try OptionValue.duration(text, in: ServeOption.Bounds.heartbeat, of: location)
     case "drain-window": drainWindow = try OptionValue.duration(text, in: ServeOption.Bounds.drainWindow, of: location)
-    case "max-connections": explicitMaximumConnections = try OptionValue.number(text, in: ServeOption.Bounds.connections, of: location)
+    case "max-connections":
+      explicitMaximumConnections = try OptionValue.number(text, in: ServeOption.Bounds.connections, of: location)
     case "diagnostics": diagnostics = try OptionValue.flag(text, of: location)
     case "log-format": logFormat = try NodeConfiguration.choice(text, option, at: location) as LogFormat
     case "log-level": logLevel = try NodeConfiguration.choice(text, option, at: location)
@@ -78,7 +84,8 @@ extension NodeConfiguration {
       pluginAddresses[option.name] = text == "off" ? [] : [try OptionValue.endpoint(text, of: location)]
       return
     }
-    precondition(pluginTypes.contains { $0.options.contains { $0.name == option.name } }, "nothing sets --\(option.name)")
+    precondition(
+      pluginTypes.contains { $0.options.contains { $0.name == option.name } }, "nothing sets --\(option.name)")
     let value: any Sendable
     switch option.kind {
     case .text: value = text
@@ -95,9 +102,12 @@ extension NodeConfiguration {
     pluginOptions[option.name] = value
   }
 
-  private static func choice<T: RawRepresentable>(_ text: String, _ option: Option, at location: String) throws(UsageError) -> T
+  private static func choice<T: RawRepresentable>(_ text: String, _ option: Option, at location: String)
+    throws(UsageError) -> T
   where T.RawValue == String {
-    guard case .choice(let words) = option.kind else { preconditionFailure("--\(option.name) is not a choice of words") }
+    guard case .choice(let words) = option.kind else {
+      preconditionFailure("--\(option.name) is not a choice of words")
+    }
     let word = try OptionValue.choice(text, of: words, for: location)
     guard let value = T(rawValue: word) else { preconditionFailure("'\(word)' of --\(option.name) has no meaning") }
     return value
@@ -106,7 +116,9 @@ extension NodeConfiguration {
   private static func addressRanges(_ text: String, at location: String) throws(UsageError) -> [AddressRange] {
     try splitList(text).map { entry throws(UsageError) in
       if let range = AddressRange(entry) { return range }
-      throw UsageError("\(location): '\(entry)' is not an IP address or a network", hint: "for example 10.0.0.5, 10.0.0.0/8 or fd00::/64")
+      throw UsageError(
+        "\(location): '\(entry)' is not an IP address or a network",
+        hint: "for example 10.0.0.5, 10.0.0.0/8 or fd00::/64")
     }
   }
 
@@ -118,11 +130,14 @@ extension NodeConfiguration {
   /// The maximum length of a node's name, in bytes.
   static let maximumNameBytes = 128
 
-  private static func name(_ text: String, at location: String, longest: Int = maximumNameBytes) throws(UsageError) -> String {
+  private static func name(_ text: String, at location: String, longest: Int = maximumNameBytes) throws(UsageError)
+    -> String
+  {
     let isPlain = text.unicodeScalars.allSatisfy { $0.value >= 0x20 && !(0x7f..<0xa0).contains($0.value) }
     guard !text.isEmpty, text.utf8.count <= longest, isPlain else {
       throw UsageError(
-        "\(location) cannot be '\(LogText.escaped(text))'", hint: "a name has 1 to \(longest) bytes and no control characters")
+        "\(location) cannot be '\(LogText.escaped(text))'",
+        hint: "a name has 1 to \(longest) bytes and no control characters")
     }
     return text
   }
@@ -133,7 +148,8 @@ extension NodeConfiguration {
   private static func endpoints(_ text: String, at location: String) throws(UsageError) -> [Endpoint] {
     let parts = splitList(text)
     guard !parts.isEmpty, parts.count <= maximumAddresses else {
-      throw UsageError("\(location) cannot be '\(text)'", hint: "it must be 1 to \(maximumAddresses) addresses, separated by commas")
+      throw UsageError(
+        "\(location) cannot be '\(text)'", hint: "it must be 1 to \(maximumAddresses) addresses, separated by commas")
     }
     var endpoints: [Endpoint] = []
     for part in parts {

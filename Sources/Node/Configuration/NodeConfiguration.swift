@@ -23,7 +23,8 @@ public struct NodeConfiguration: Sendable {
   public var http = [Endpoint(host: "127.0.0.1", port: 8080)]
   /// The addresses for encrypted connections. They need a certificate.
   public var https: [Endpoint] = []
-  /// The addresses of the plug-ins' protocols and their other options, by the name of the option, as far as they are set.
+  /// The addresses of the plug-ins' protocols and their other options, by the name of the option, as far as they are
+  /// set.
   var pluginAddresses: [String: [Endpoint]] = [:]
   var pluginOptions: [String: any Sendable] = [:]
   public var certificateFiles: [String] = []
@@ -83,7 +84,8 @@ public struct NodeConfiguration: Sendable {
   public var logLevel = LogLevel.info
   /// Remarks that do not prevent a start. They are logged when the node starts.
   public var notices: [String] = []
-  /// Change the sizes and times that no option sets. The simulator makes them small, so that every limit is reached within seconds.
+  /// Change the sizes and times that no option sets. The simulator makes them small, so that every limit is reached
+  /// within seconds.
   package var adjustEdge: @Sendable (inout EdgeSettings) -> Void = { _ in }
   package var adjustBroker: @Sendable (inout BrokerSettings) -> Void = { _ in }
   package var adjustPlugin: @Sendable (any Plugin) -> any Plugin = { $0 }
@@ -115,19 +117,26 @@ extension NodeConfiguration {
 
   /// All reasons why the node must not start with this configuration.
   public var exposureProblems: [UsageError] {
-    guard !isAuthenticationExplicit, access.isEmpty else { return clusterProblems + certificateProblems + proxyProblems + accessProblems }
+    guard !isAuthenticationExplicit, access.isEmpty else {
+      return clusterProblems + certificateProblems + proxyProblems + accessProblems
+    }
     return clusterProblems + certificateProblems + proxyProblems
       + publicListeners.map { option, open in
         UsageError(
           "\(option) \(open) can be reached from other machines, but access is not configured",
-          hint: "say with --access FILE who may do what, use --auth none to give everyone full access, or listen on loopback:"
+          hint:
+            "say with --access FILE who may do what, use --auth none to give everyone full access, or listen on loopback:"
             + " \(option) 127.0.0.1:\(open.port)")
       }
   }
 
   private var proxyProblems: [UsageError] {
     guard !proxyProtocol.isEmpty, trustedProxies.isEmpty else { return [] }
-    return [UsageError("--proxy-protocol applies only to trusted proxies, but there are none", hint: "give their addresses with --trusted-proxies")]
+    return [
+      UsageError(
+        "--proxy-protocol applies only to trusted proxies, but there are none",
+        hint: "give their addresses with --trusted-proxies")
+    ]
   }
 
   /// Addresses on which clients from other machines can connect.
@@ -135,7 +144,8 @@ extension NodeConfiguration {
     clientAddresses.filter { !$0.endpoint.isLoopback }.map { ($0.flag, $0.endpoint) }
   }
 
-  /// The names to which the node answers; nil: all. With access control, a page under a foreign name gets no more than every other client.
+  /// The names to which the node answers; nil: all. With access control, a page under a foreign name gets no more than
+  /// every other client.
   var hostPolicy: HostPolicy? {
     guard hosts != nil || access.isEmpty else { return nil }
     let ownNames = [hostName] + http.map(\.host) + (advertise.map { [$0.host] } ?? [])
@@ -147,10 +157,18 @@ extension NodeConfiguration {
 
   private var accessProblems: [UsageError] {
     if isAuthenticationExplicit, !access.isEmpty {
-      return [UsageError("--auth none gives everyone full access, but other options restrict it", hint: "remove --auth none, or the others")]
+      return [
+        UsageError(
+          "--auth none gives everyone full access, but other options restrict it",
+          hint: "remove --auth none, or the others")
+      ]
     }
     if access.passwords != nil, access.rules == nil {
-      return [UsageError("--password-file needs --access", hint: "without rules, users may do nothing: write 'user NAME publish FILTER' into a file")]
+      return [
+        UsageError(
+          "--password-file needs --access",
+          hint: "without rules, users may do nothing: write 'user NAME publish FILTER' into a file")
+      ]
     }
     return []
   }
@@ -164,11 +182,17 @@ extension NodeConfiguration {
       ]
     }
     if clientAuthorityFile != nil, access.rules == nil {
-      return [UsageError("--client-ca needs --access", hint: "write rules for the names in the certificates, such as 'user NAME publish FILTER'")]
+      return [
+        UsageError(
+          "--client-ca needs --access",
+          hint: "write rules for the names in the certificates, such as 'user NAME publish FILTER'")
+      ]
     }
     if !keyFiles.isEmpty, keyFiles.count != certificateFiles.count {
       return [
-        UsageError("--certificate has \(certificateFiles.count) files, and --key has \(keyFiles.count)", hint: "give one key for each certificate")
+        UsageError(
+          "--certificate has \(certificateFiles.count) files, and --key has \(keyFiles.count)",
+          hint: "give one key for each certificate")
       ]
     }
     return []
@@ -178,7 +202,9 @@ extension NodeConfiguration {
     var problems: [UsageError] = []
     if isClusterOff, role != .all || !join.isEmpty {
       problems.append(
-        UsageError("--cluster off cannot be combined with --role or --join", hint: "remove --cluster off, or remove --role and --join"))
+        UsageError(
+          "--cluster off cannot be combined with --role or --join",
+          hint: "remove --cluster off, or remove --role and --join"))
     }
     let linkFiles = [clusterCertificateFile, clusterAuthorityFile]
     if linkFiles.contains(nil), (linkFiles + [clusterKeyFile]).contains(where: { $0 != nil }) {
@@ -190,13 +216,16 @@ extension NodeConfiguration {
     guard isClustered else { return problems }
     if role == .edge, join.isEmpty {
       problems.append(
-        UsageError("--role edge needs --join to find the brokers", hint: "for example --join broker-1:7400,broker-2:7400"))
+        UsageError(
+          "--role edge needs --join to find the brokers", hint: "for example --join broker-1:7400,broker-2:7400"))
     }
     if !clusterEndpoint.isLoopback, clusterSecretFile == nil {
       problems.append(
         UsageError(
           "--cluster \(clusterEndpoint) can be reached from other machines, but there is no cluster secret",
-          hint: "write at least 16 random bytes as one line into a file, copy it to every node, and use --cluster-secret-file FILE"))
+          hint:
+            "write at least 16 random bytes as one line into a file, copy it to every node, and use --cluster-secret-file FILE"
+        ))
     }
     return problems
   }

@@ -14,7 +14,9 @@ public struct OptionDescription: Sendable {
   /// Otherwise only `--help-all` shows it.
   var isCommon = true
 
-  public init(_ name: String, _ placeholder: String?, letter: Character? = nil, default defaultText: String = "", _ help: String) {
+  public init(
+    _ name: String, _ placeholder: String?, letter: Character? = nil, default defaultText: String = "", _ help: String
+  ) {
     self.name = name
     self.placeholder = placeholder
     self.letter = letter

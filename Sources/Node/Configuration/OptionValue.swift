@@ -5,12 +5,14 @@ enum OptionValue {
   static func number(_ text: String, in range: ClosedRange<Int>, of name: String) throws(UsageError) -> Int {
     guard let value = Int(text), range.contains(value) else {
       throw UsageError(
-        "\(name) cannot be '\(text)'", hint: "it must be a whole number from \(range.lowerBound) to \(range.upperBound)")
+        "\(name) cannot be '\(text)'", hint: "it must be a whole number from \(range.lowerBound) to \(range.upperBound)"
+      )
     }
     return value
   }
 
-  static func duration(_ text: String, in range: ClosedRange<TimeSpan>, of name: String) throws(UsageError) -> TimeSpan {
+  static func duration(_ text: String, in range: ClosedRange<TimeSpan>, of name: String) throws(UsageError) -> TimeSpan
+  {
     let value: TimeSpan
     do throws(TextParseError) {
       value = try TimeSpan(reading: text)
@@ -50,7 +52,9 @@ enum OptionValue {
   }
 
   static func flag(_ text: String, of name: String) throws(UsageError) -> Bool {
-    guard let state = SwitchValue.parse(text) else { throw UsageError("\(name) cannot be '\(text)'", hint: "it must be 'on' or 'off'") }
+    guard let state = SwitchValue.parse(text) else {
+      throw UsageError("\(name) cannot be '\(text)'", hint: "it must be 'on' or 'off'")
+    }
     return state
   }
 
@@ -71,8 +75,11 @@ enum OptionValue {
   }
 
   /// Parses `FILTER=VALUE`.
-  static func rule(_ text: String, of name: String, hint: String) throws(UsageError) -> (filter: Filter, value: String) {
-    guard let equals = text.lastIndex(of: "="), text.last != "=" else { throw UsageError("\(name): '\(text)' has no age", hint: hint) }
+  static func rule(_ text: String, of name: String, hint: String) throws(UsageError) -> (filter: Filter, value: String)
+  {
+    guard let equals = text.lastIndex(of: "="), text.last != "=" else {
+      throw UsageError("\(name): '\(text)' has no age", hint: hint)
+    }
     return (try filter(String(text[..<equals]), of: name, hint: hint), String(text[text.index(after: equals)...]))
   }
 }

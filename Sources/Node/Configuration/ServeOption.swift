@@ -23,8 +23,8 @@ public enum ServeOption {
 
   /// What `--help` shows.
   fileprivate static let common = Set(listenerProtocols.map(\.option)).union([
-    "role", "node", "http", "https", "certificate", "key", "cluster", "join", "cluster-secret-file", "data", "retention", "max-message", "access",
-    "password-file", "jwt-secret-file", "auth", "origins",
+    "role", "node", "http", "https", "certificate", "key", "cluster", "join", "cluster-secret-file", "data",
+    "retention", "max-message", "access", "password-file", "jwt-secret-file", "auth", "origins",
   ])
 
   /// All options, in the order of the help text.
@@ -32,7 +32,10 @@ public enum ServeOption {
 
   private static let groups: [(heading: String, options: [Option])] =
     [("Node", node), ("Addresses and TLS", addresses), ("Cluster", cluster), ("Storage", storage)]
-    + [("First settings of the cluster ('tidings settings' changes them)", settings), ("Access", access), ("Clients", clients)]
+    + [
+      ("First settings of the cluster ('tidings settings' changes them)", settings), ("Access", access),
+      ("Clients", clients),
+    ]
     + pluginGroups + [("Logging and diagnostics", logging)]
 
   private static var pluginGroups: [(heading: String, options: [Option])] {
@@ -52,12 +55,16 @@ public enum ServeOption {
 
   private static let addresses: [Option] = [
     Option("http", "ADDRESS,…", .endpoints, default: "127.0.0.1:8080", "addresses for HTTP, SSE and WebSocket"),
-    Option("https", "ADDRESS,…", .endpoints, default: "off", "addresses for HTTP, SSE and WebSocket with TLS; needs --certificate"),
+    Option(
+      "https", "ADDRESS,…", .endpoints, default: "off",
+      "addresses for HTTP, SSE and WebSocket with TLS; needs --certificate"),
     Option(
       "certificate", "FILE,…", .list, default: "none",
-      "PEM files with the certificates for TLS, each followed by its issuers; clients get the first one that is valid for the name they connect to"),
+      "PEM files with the certificates for TLS, each followed by its issuers; clients get the first one that is valid for the name they connect to"
+    ),
     Option(
-      "key", "FILE,…", .list, default: "in the files of --certificate", "PEM files with the private keys, in the order of the certificates"),
+      "key", "FILE,…", .list, default: "in the files of --certificate",
+      "PEM files with the private keys, in the order of the certificates"),
     Option(
       "client-ca", "FILE", .text, default: "none",
       "PEM file with the authorities whose certificates identify clients; the user is the certificate's common name"),
@@ -69,20 +76,29 @@ public enum ServeOption {
       "address for other nodes, or 'off'; opened only with this option, --role, --join or --bootstrap-expect"),
     Option(
       "advertise", "ADDRESS", .endpoint, default: "the bound address",
-      "address at which other nodes reach this one; if the node listens on all addresses, the default is what its host name resolves to"),
-    Option("join", "ADDRESS,…", .endpoints, default: "none", "other nodes of the cluster; names are resolved again at every attempt"),
+      "address at which other nodes reach this one; if the node listens on all addresses, the default is what its host name resolves to"
+    ),
+    Option(
+      "join", "ADDRESS,…", .endpoints, default: "none",
+      "other nodes of the cluster; names are resolved again at every attempt"),
     Option(
       "bootstrap-expect", "COUNT", .number(Bounds.brokers), default: "1 for a node that joins nobody, else 3",
       "number of brokers that a new cluster waits for; the same on all brokers"),
-    Option("rack", "NAME", .text, default: "none", "location of the node; replicas of a shard are placed on different racks"),
+    Option(
+      "rack", "NAME", .text, default: "none", "location of the node; replicas of a shard are placed on different racks"),
     Option(
       "cluster-secret-file", "FILE", .text, default: "none on loopback",
       "file with the secret of the cluster: a line of at least 16 bytes, and a second line while you change it"),
     Option(
       "cluster-certificate", "FILE", .text, default: "none",
-      "PEM file with this node's certificate for links to other nodes, which otherwise use the secret; on all nodes or on none"),
-    Option("cluster-key", "FILE", .text, default: "in the file of --cluster-certificate", "PEM file with the private key of that certificate"),
-    Option("cluster-ca", "FILE", .text, default: "none", "PEM file with the authorities whose certificates identify the nodes of this cluster"),
+      "PEM file with this node's certificate for links to other nodes, which otherwise use the secret; on all nodes or on none"
+    ),
+    Option(
+      "cluster-key", "FILE", .text, default: "in the file of --cluster-certificate",
+      "PEM file with the private key of that certificate"),
+    Option(
+      "cluster-ca", "FILE", .text, default: "none",
+      "PEM file with the authorities whose certificates identify the nodes of this cluster"),
   ]
 
   private static let storage: [Option] = [
@@ -92,15 +108,18 @@ public enum ServeOption {
       "number of shards; fixed when the data directory or the cluster is created"),
     Option(
       "shard-by", "PREFIX,…", .list, default: "none",
-      "leading levels that choose the shard: with users/+, all of users/ann/# has one shard and one order; fixed like --shards"),
+      "leading levels that choose the shard: with users/+, all of users/ann/# has one shard and one order; fixed like --shards"
+    ),
   ]
 
   private static let settings: [Option] = [
     Option(
-      "retention", "AGE,SIZE", .list, default: "24h,1GiB", "maximum age and size of the messages in each shard; you can leave out either"),
+      "retention", "AGE,SIZE", .list, default: "24h,1GiB",
+      "maximum age and size of the messages in each shard; you can leave out either"),
     Option(
       "topic-retention", "FILTER=LIMITS,…", .list, default: "none",
-      "topics with shards and limits of their own: chat/#=365d:10GiB:100MiB/user, for each shard; the filters are fixed"),
+      "topics with shards and limits of their own: chat/#=365d:10GiB:100MiB/user, for each shard; the filters are fixed"
+    ),
     Option(
       "topic-ttl", "FILTER=AGE,…", .list, default: "none",
       "deliver messages on these topics only for this time; the first filter that matches decides"),
@@ -118,11 +137,15 @@ public enum ServeOption {
   ]
 
   private static let access: [Option] = [
-    Option("access", "FILE", .text, default: "none", "file with the rules that say who may do what, in addition to the grants in tokens"),
+    Option(
+      "access", "FILE", .text, default: "none",
+      "file with the rules that say who may do what, in addition to the grants in tokens"),
     Option(
       "access-url", "URL", .text, default: "none",
-      "your application, which is asked who a client is and what it may do, if no password or key of this node decides it"),
-    Option("password-file", "FILE", .text, default: "none", "file with user names and passwords; 'tidings passwd' writes it"),
+      "your application, which is asked who a client is and what it may do, if no password or key of this node decides it"
+    ),
+    Option(
+      "password-file", "FILE", .text, default: "none", "file with user names and passwords; 'tidings passwd' writes it"),
     Option("jwt-secret-file", "FILE", .text, default: "none", "file with the secret that signs tokens (HS256)"),
     Option(
       "jwt-keys", "FILE|URL,…", .list, default: "none",
@@ -157,7 +180,8 @@ public enum ServeOption {
       "write-timeout", "TIME", .duration(Bounds.writeTimeout), default: "60s",
       "disconnect a client that reads nothing for this long while data waits for it"),
     Option(
-      "heartbeat", "TIME", .duration(Bounds.heartbeat), default: EdgeSettings.defaultHeartbeat.text, "interval of heartbeats on idle streams"),
+      "heartbeat", "TIME", .duration(Bounds.heartbeat), default: EdgeSettings.defaultHeartbeat.text,
+      "interval of heartbeats on idle streams"),
     Option(
       "drain-window", "TIME", .duration(Bounds.drainWindow), default: "30s",
       "when the node stops, it asks its clients to reconnect elsewhere, spread over this time"),
@@ -218,7 +242,9 @@ extension ListenerProtocol {
   fileprivate var addressOptions: [Option] {
     let remark = defaultPort == nil ? "" : "; if another program uses the default address, the node starts without it"
     return [
-      Option(option, "ADDRESS", .endpoint, default: defaultEndpoint?.description ?? "off", "address for \(title), or 'off'" + remark),
+      Option(
+        option, "ADDRESS", .endpoint, default: defaultEndpoint?.description ?? "off",
+        "address for \(title), or 'off'" + remark),
       Option(tlsOption, "ADDRESS", .endpoint, default: "off", "address for \(title) with TLS; needs --certificate"),
     ]
   }

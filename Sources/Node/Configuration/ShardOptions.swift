@@ -1,9 +1,11 @@
 public import Core
 
-/// The options that decide which shard stores a topic, as far as they are set. `tidings serve` and `tidings restore` have the same ones.
+/// The options that decide which shard stores a topic, as far as they are set. `tidings serve` and `tidings restore`
+/// have the same ones.
 public struct ShardOptions: Sendable {
   static let defaultMap = ShardMap(16)
-  /// Each shard costs memory and heartbeats, and makes the cursor of `#` longer. With four, each of three brokers leads at least one.
+  /// Each shard costs memory and heartbeats, and makes the cursor of `#` longer. With four, each of three brokers leads
+  /// at least one.
   private static let defaultShardsPerRule = 4
 
   private(set) var count: Int?
@@ -13,7 +15,9 @@ public struct ShardOptions: Sendable {
   init() {}
 
   public init(_ arguments: Arguments) throws(UsageError) {
-    for name in ["shards", "shard-by", "topic-retention"] { if let text = arguments.text(name) { try set(name, to: text, at: "--\(name)") } }
+    for name in ["shards", "shard-by", "topic-retention"] {
+      if let text = arguments.text(name) { try set(name, to: text, at: "--\(name)") }
+    }
   }
 
   /// Changes nothing if the text is wrong, or does not fit the other options.
@@ -23,7 +27,8 @@ public struct ShardOptions: Sendable {
     switch name {
     case "shards": changed.count = try OptionValue.number(text, in: ServeOption.Bounds.shards, of: location)
     case "shard-by":
-      changed.prefixes = try parts.map { part throws(UsageError) in try OptionValue.filter(part, of: location, hint: "write leading levels: users/+")
+      changed.prefixes = try parts.map { part throws(UsageError) in
+        try OptionValue.filter(part, of: location, hint: "write leading levels: users/+")
       }
     default: changed.rules = try parts.map { part throws(UsageError) in try RetentionRule(part, at: location) }
     }
@@ -41,7 +46,8 @@ public struct ShardOptions: Sendable {
     let count = count ?? old.generalCount
     let pools = rules?.map { rule in
       let known = old.pools.first { $0.filter == rule.filter }
-      return ShardMap.Pool(rule.filter, shardCount: rule.shardCount ?? known?.shardCount ?? min(count, Self.defaultShardsPerRule))
+      return ShardMap.Pool(
+        rule.filter, shardCount: rule.shardCount ?? known?.shardCount ?? min(count, Self.defaultShardsPerRule))
     }
     do throws(TopicError) {
       return try ShardMap(generalCount: count, prefixes: prefixes ?? old.prefixes, pools: pools ?? old.pools)

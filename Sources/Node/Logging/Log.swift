@@ -4,8 +4,8 @@ internal import Synchronization
 
 /// The node's log: structured lines on standard error, written from any thread.
 ///
-/// Each line is one write of at most the size that a pipe writes atomically. If the output blocks, the log drops lines and
-/// counts them instead of waiting: a stuck log collector must not stop an event loop.
+/// Each line is one write of at most the size that a pipe writes atomically. If the output blocks, the log drops lines
+/// and counts them instead of waiting: a stuck log collector must not stop an event loop.
 public final class Log: Sendable {
   public let level: LogLevel
   public let format: LogFormat
@@ -57,7 +57,8 @@ public final class Log: Sendable {
     }
   }
 
-  private func write(_ level: LogLevel, _ event: String, _ message: String?, _ fields: KeyValuePairs<String, LogValue>) {
+  private func write(_ level: LogLevel, _ event: String, _ message: String?, _ fields: KeyValuePairs<String, LogValue>)
+  {
     write(level, event, message, fields.map { ($0.key, $0.value) })
   }
 
@@ -90,7 +91,8 @@ public final class Log: Sendable {
       let fields: [(String, LogValue)] = [("dropped", .number(state.dropped))]
       let droppedNotice = LogLine(
         time: line.time, level: .warning, event: "log-dropped",
-        message: "\(state.dropped) log lines were lost because the log output was blocked. Check the program that reads the log.",
+        message:
+          "\(state.dropped) log lines were lost because the log output was blocked. Check the program that reads the log.",
         fields: fields)
       droppedNotice.write(as: format, into: &buffer)
       if send(buffer, timeout) { state.dropped = 0 }

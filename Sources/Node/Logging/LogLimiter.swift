@@ -36,8 +36,8 @@ struct LogLimiter {
     return true
   }
 
-  /// Returns what was suppressed in windows that have ended, sorted by event. Call it before `admits`. It costs almost nothing
-  /// until a window has ended.
+  /// Returns what was suppressed in windows that have ended, sorted by event. Call it before `admits`. It costs almost
+  /// nothing until a window has ended.
   mutating func sweep(at now: Instant) -> [SuppressedLines] {
     guard now >= nextSweep else { return [] }
     return removeBudgets(begunBefore: Instant(nanoseconds: now.nanoseconds - LogLimiter.window.nanoseconds), now: now)

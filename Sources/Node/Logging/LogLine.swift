@@ -104,7 +104,8 @@ struct LogLine {
     buffer.append(UInt8(ascii: "\n"))
   }
 
-  /// Names that every line uses. A field with one of these names gets a `_` at the end, because JSON names must be unique.
+  /// Names that every line uses. A field with one of these names gets a `_` at the end, because JSON names must be
+  /// unique.
   private static let reservedNames: Set<String> = ["time", "level", "event", "message"]
 
   /// The maximum number of bytes that a field takes. An escaped byte takes six.
@@ -137,7 +138,8 @@ enum LogText {
   }
 
   static func quotedIfNeeded(_ text: String) -> String {
-    let isWord = !text.isEmpty && !text.unicodeScalars.contains { isUnsafe($0) || isQuote($0) || $0 == " " || $0 == "=" }
+    let isWord =
+      !text.isEmpty && !text.unicodeScalars.contains { isUnsafe($0) || isQuote($0) || $0 == " " || $0 == "=" }
     return isWord ? text : "\"\(escaped(text, quotes: true))\""
   }
 

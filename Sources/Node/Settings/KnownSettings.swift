@@ -37,10 +37,13 @@ final class KnownSettings: Sendable {
     }
   }
 
-  /// The options that have differed from the settings ever since the start. One that an operator has overruled since then is no mistake.
+  /// The options that have differed from the settings ever since the start. One that an operator has overruled since
+  /// then is no mistake.
   var ignoredOptions: [String] {
     state.withLock { state in
-      state.ignored.map { "--\($0.rawValue) \($0.text(in: given)), which is ignored: the cluster has \($0.text(in: state.file.settings))" }
+      state.ignored.map {
+        "--\($0.rawValue) \($0.text(in: given)), which is ignored: the cluster has \($0.text(in: state.file.settings))"
+      }
     }
   }
 }

@@ -1,7 +1,8 @@
 internal import Core
 internal import EdgeKit
 
-/// What stays on each node but should be equal on all, such as its access rules. Reports carry only a digest, and only to other nodes.
+/// What stays on each node but should be equal on all, such as its access rules. Reports carry only a digest, and only
+/// to other nodes.
 struct Fingerprint: Coded, Equatable {
   static let blanks = [Fingerprint("", of: "")]
   private static let maximumNameLength = 64
@@ -9,7 +10,9 @@ struct Fingerprint: Coded, Equatable {
   let name: String
   let digest: UInt64
 
-  func coded(by c: Coder) -> Fingerprint { Fingerprint(name: c.text(name, atMost: Self.maximumNameLength), digest: c.number(digest)) }
+  func coded(by c: Coder) -> Fingerprint {
+    Fingerprint(name: c.text(name, atMost: Self.maximumNameLength), digest: c.number(digest))
+  }
 }
 
 extension Fingerprint {
@@ -28,13 +31,16 @@ extension StatusPage {
   /// How many nodes a sentence names for each value.
   private static let namedNodes = 10
 
-  /// How the nodes differ from each other, and from the settings. This does not affect the health, or no rolling change could be completed.
+  /// How the nodes differ from each other, and from the settings. This does not affect the health, or no rolling change
+  /// could be completed.
   var differences: [String] {
     var ignoring: [String: [NodeReport]] = [:]
     var holders: [String: [UInt64: [NodeReport]]] = [:]
     for report in reports {
       for option in report.ignoredOptions { ignoring[option, default: []].append(report) }
-      for fingerprint in report.fingerprints { holders[fingerprint.name, default: [:]][fingerprint.digest, default: []].append(report) }
+      for fingerprint in report.fingerprints {
+        holders[fingerprint.name, default: [:]][fingerprint.digest, default: []].append(report)
+      }
     }
     let options = ignoring.map { option, nodes in
       "\(names(of: nodes)) \(nodes.count == 1 ? "was" : "were") started with \(option); remove the option, or use 'tidings settings'"

@@ -1,7 +1,8 @@
-internal import JSON
 package import Core
+internal import JSON
 
-/// One of the `ClusterSettings`, as operators write it. Each is also an option of `tidings serve`, which gives its first value.
+/// One of the `ClusterSettings`, as operators write it. Each is also an option of `tidings serve`, which gives its
+/// first value.
 package enum Setting: String, CaseIterable, Sendable {
   case retention
   case topicRetention = "topic-retention"
@@ -24,7 +25,8 @@ package enum Setting: String, CaseIterable, Sendable {
     return switch self {
     case .retention: list(Self.parts(of: settings.retention))
     case .topicRetention: list(settings.rules.map(Self.text))
-    case .topicTimeToLive: list(settings.timesToLive.map { "\($0.filter)=\(TimeSpan.milliseconds(Int($0.milliseconds)).text)" })
+    case .topicTimeToLive:
+      list(settings.timesToLive.map { "\($0.filter)=\(TimeSpan.milliseconds(Int($0.milliseconds)).text)" })
     case .unstored: list(settings.unstored.map(\.description))
     case .maximumMessage: ByteSize.text(settings.maximumMessage)
     case .replicas: "\(settings.replicas)"
@@ -37,17 +39,21 @@ package enum Setting: String, CaseIterable, Sendable {
   func set(_ text: String, in settings: inout ClusterSettings, at location: String) throws(UsageError) {
     switch self {
     case .retention:
-      settings.retention = try Self.limits(NodeConfiguration.splitList(text), as: text, at: location, hint: "write an age, a size, or both: 24h,1GiB")
+      settings.retention = try Self.limits(
+        NodeConfiguration.splitList(text), as: text, at: location, hint: "write an age, a size, or both: 24h,1GiB")
     case .topicRetention:
       var options = ShardOptions()
       try options.set(rawValue, to: text, at: location)
       options.setRules(in: &settings)
     case .topicTimeToLive: settings.timesToLive = try Self.timesToLive(text, at: location)
     case .unstored: settings.unstored = try Self.unstoredTopics(text, at: location)
-    case .maximumMessage: settings.maximumMessage = try OptionValue.size(text, in: ClusterSettings.messageRange, of: location)
+    case .maximumMessage:
+      settings.maximumMessage = try OptionValue.size(text, in: ClusterSettings.messageRange, of: location)
     case .replicas: settings.replicas = try OptionValue.number(text, in: ClusterSettings.replicaRange, of: location)
-    case .replaceAfter: settings.replaceAfter = try OptionValue.duration(text, in: ServeOption.Bounds.replaceAfter, of: location)
-    case .durability: settings.waitsForDisk = try OptionValue.choice(text, of: ["fsync", "memory"], for: location) == "fsync"
+    case .replaceAfter:
+      settings.replaceAfter = try OptionValue.duration(text, in: ServeOption.Bounds.replaceAfter, of: location)
+    case .durability:
+      settings.waitsForDisk = try OptionValue.choice(text, of: ["fsync", "memory"], for: location) == "fsync"
     }
   }
 
@@ -68,7 +74,8 @@ package enum Setting: String, CaseIterable, Sendable {
 
   /// For the log and for audit events.
   static func describeChanges(from old: ClusterSettings, to new: ClusterSettings) -> String {
-    allCases.filter { $0.differs(old, new) }.map { "\($0.rawValue) from \($0.text(in: old)) to \($0.text(in: new))" }.joined(separator: "; ")
+    allCases.filter { $0.differs(old, new) }.map { "\($0.rawValue) from \($0.text(in: old)) to \($0.text(in: new))" }
+      .joined(separator: "; ")
   }
 
   /// Names and values as a JSON object.
@@ -87,7 +94,8 @@ package enum Setting: String, CaseIterable, Sendable {
   // MARK: Limits and lists
 
   private static func parts(of limits: ClusterSettings.Limits) -> [String] {
-    [limits.age?.text, limits.bytes.map(ByteSize.text), limits.bytesPerUser.map { ByteSize.text($0) + "/user" }].compactMap(\.self)
+    [limits.age?.text, limits.bytes.map(ByteSize.text), limits.bytesPerUser.map { ByteSize.text($0) + "/user" }]
+      .compactMap(\.self)
   }
 
   private static func text(of rule: ClusterSettings.Rule) -> String {
@@ -95,7 +103,9 @@ package enum Setting: String, CaseIterable, Sendable {
     return "\(rule.filter)=" + (parts.isEmpty ? RetentionRule.withoutLimits : parts.joined(separator: ":"))
   }
 
-  static func limits(_ parts: [String], as text: String, at location: String, hint: String) throws(UsageError) -> ClusterSettings.Limits {
+  static func limits(_ parts: [String], as text: String, at location: String, hint: String) throws(UsageError)
+    -> ClusterSettings.Limits
+  {
     var limits = ClusterSettings.Limits()
     guard !parts.isEmpty, parts.count <= 2 else { throw UsageError("\(location) cannot be '\(text)'", hint: hint) }
     for part in parts {
@@ -123,7 +133,9 @@ package enum Setting: String, CaseIterable, Sendable {
   private static func unstoredTopics(_ text: String, at location: String) throws(UsageError) -> [Filter] {
     let hint = "write topic filters: chat/+/typing,cursors/#"
     return try entries(of: text, at: location).map { part throws(UsageError) in
-      guard part.utf8.first != UInt8(ascii: "$") else { throw UsageError("\(location): '\(part)' is reserved for the system", hint: hint) }
+      guard part.utf8.first != UInt8(ascii: "$") else {
+        throw UsageError("\(location): '\(part)' is reserved for the system", hint: hint)
+      }
       return try OptionValue.filter(part, of: location, hint: hint)
     }
   }
@@ -133,7 +145,9 @@ package enum Setting: String, CaseIterable, Sendable {
     guard parts.count <= ClusterSettings.maximumFilters, text.utf8.count <= ClusterSettings.maximumFilterBytes else {
       throw UsageError(
         "\(location) is too long",
-        hint: "write up to \(ClusterSettings.maximumFilters) topic filters, in up to \(ClusterSettings.maximumFilterBytes) bytes")
+        hint:
+          "write up to \(ClusterSettings.maximumFilters) topic filters, in up to \(ClusterSettings.maximumFilterBytes) bytes"
+      )
     }
     return parts
   }

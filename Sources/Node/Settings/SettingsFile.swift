@@ -17,7 +17,9 @@ package struct SettingsFile: Coded, Equatable {
   }
 
   package var text: String {
-    do throws(CodingError) { return CheckedText.text(of: try encoded()) } catch { preconditionFailure("the settings exceed their limits: \(error)") }
+    do throws(CodingError) { return CheckedText.text(of: try encoded()) } catch {
+      preconditionFailure("the settings exceed their limits: \(error)")
+    }
   }
 
   package func coded(by c: Coder) -> SettingsFile {
@@ -26,8 +28,8 @@ package struct SettingsFile: Coded, Equatable {
     return file
   }
 
-  /// A broker that has the only copy of the data obeys the options that have changed since its last start. So a restart with another option
-  /// works, and one with the same options does not undo `tidings settings`.
+  /// A broker that has the only copy of the data obeys the options that have changed since its last start. So a restart
+  /// with another option works, and one with the same options does not undo `tidings settings`.
   mutating func obey(_ configuration: NodeConfiguration) {
     let old = settings
     for (index, setting) in Setting.allCases.enumerated() {
@@ -35,7 +37,8 @@ package struct SettingsFile: Coded, Equatable {
       let digest = isGiven ? StableHash.of(text: setting.text(in: configuration.settings)) : 0
       let earlier = exchange(&options[index], with: digest)
       guard earlier != digest else { continue }
-      // Rules have shards, and cannot be removed. The brokers of a cluster need no options, so there a missing one means nothing.
+      // Rules have shards, and cannot be removed. The brokers of a cluster need no options, so there a missing one
+      // means nothing.
       let canBeRemoved = setting != .topicRetention && !configuration.isClustered
       let wasInForce = earlier == StableHash.of(text: setting.text(in: old))
       if isGiven || (canBeRemoved && wasInForce) { setting.copy(from: configuration.settings, to: &settings) }

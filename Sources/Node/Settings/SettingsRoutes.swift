@@ -1,4 +1,3 @@
-internal import Security
 internal import Core
 internal import EdgeKit
 internal import Feeds
@@ -6,6 +5,7 @@ internal import HTTP
 internal import HTTPServer
 internal import JSON
 internal import Replica
+internal import Security
 
 /// `/v1/settings`: administrators read and change the settings of the cluster.
 struct SettingsRoutes: Plugin {
@@ -15,8 +15,12 @@ struct SettingsRoutes: Plugin {
     let http: HTTPService = registry.service()
     let saves = registry.add(SettingsSaves(registry, plan))
     http.add([.get, .head], "/v1/settings", for: .admin, show)
-    http.add([.post], "/v1/settings", for: .admin) { request throws(Problem) in try SettingsChange(request, plan, saves, resetsOthers: false).begin() }
-    http.add([.put], "/v1/settings", for: .admin) { request throws(Problem) in try SettingsChange(request, plan, saves, resetsOthers: true).begin() }
+    http.add([.post], "/v1/settings", for: .admin) { request throws(Problem) in
+      try SettingsChange(request, plan, saves, resetsOthers: false).begin()
+    }
+    http.add([.put], "/v1/settings", for: .admin) { request throws(Problem) in
+      try SettingsChange(request, plan, saves, resetsOthers: true).begin()
+    }
   }
 
   private func show(_ request: Request) throws(Problem) {
@@ -32,7 +36,7 @@ struct SettingsRoutes: Plugin {
 /// One request to change settings.
 ///
 /// ```
-///   read them from shard 0 ─▶ check the new ones ─▶ count what each shard would delete ─▶ store them in shard 0, if the version is still free
+///   read from shard 0 ─▶ check ─▶ count what each shard would delete ─▶ store in shard 0, if the version is free
 /// ```
 private final class SettingsChange {
   /// Several times what all settings can need.
@@ -67,7 +71,9 @@ private final class SettingsChange {
     guard shards == plan.shardMap else {
       let rules = Setting.topicRetention.text(in: plan.settings.current)
       throw Problem(
-        .conflict, "Nothing was changed: topic-retention is \(rules), and only its limits can change. For other filters or shards, restore a backup.")
+        .conflict,
+        "Nothing was changed: topic-retention is \(rules), and only its limits can change. For other filters or shards, restore a backup."
+      )
     }
   }
 
@@ -77,7 +83,9 @@ private final class SettingsChange {
       guard let truth = Bool(value) else { return Problem(.badRequest, "\(name) must be true or false.") }
       if name == "confirm" { isConfirmed = truth } else { isDryRun = truth }
     case "version":
-      guard let number = UInt64(value) else { return Problem(.badRequest, "version must be the number that GET /v1/settings shows.") }
+      guard let number = UInt64(value) else {
+        return Problem(.badRequest, "version must be the number that GET /v1/settings shows.")
+      }
       expectedVersion = number
     default: return Problem(unknownParameter: name)
     }
@@ -101,7 +109,8 @@ private final class SettingsChange {
       old = plan.settings.current
       guard expectedVersion ?? old.version == old.version else { throw Self.overtaken }
       guard old.version > ClusterSettings.unknown.version || affected == Setting.allCases else {
-        throw Problem(.conflict, "Nothing was changed: the settings are lost. Give all of them with 'tidings settings apply'.")
+        throw Problem(
+          .conflict, "Nothing was changed: the settings are lost. Give all of them with 'tidings settings apply'.")
       }
       new = changed(old)
       guard new != old else { return respond(isApplied: false) }
@@ -117,8 +126,11 @@ private final class SettingsChange {
     return result
   }
 
-  /// An upgrade applies its file, and must be able to repair a cluster without a majority. Then this node's copy says that nothing is to do.
-  private var isUnchangedFile: Bool { isDryRun && affected == Setting.allCases && changed(plan.settings.current) == plan.settings.current }
+  /// An upgrade applies its file, and must be able to repair a cluster without a majority. Then this node's copy says
+  /// that nothing is to do.
+  private var isUnchangedFile: Bool {
+    isDryRun && affected == Setting.allCases && changed(plan.settings.current) == plan.settings.current
+  }
 
   private func checkBrokers() throws(Problem) {
     let others = plan.sharedState.peers.members.count { $0.isBroker && $0.status == .alive && !$0.isDraining }
@@ -126,7 +138,8 @@ private final class SettingsChange {
     guard brokers < new.replicas else { return }
     throw Problem(
       .conflict,
-      "Nothing was changed: \(new.replicas) replicas need \(new.replicas) brokers, but the cluster has \(brokers) in service. Add brokers first.")
+      "Nothing was changed: \(new.replicas) replicas need \(new.replicas) brokers, but the cluster has \(brokers) in service. Add brokers first."
+    )
   }
 
   /// Asks one shard after the other, because each answer can take its leader some milliseconds.
@@ -144,7 +157,9 @@ private final class SettingsChange {
   private func store() throws(Problem) {
     guard !isDryRun else { return respond(isApplied: false) }
     guard deletedMessages == 0 || isConfirmed else {
-      throw Problem(.preconditionFailed, "This needs your confirmation: it deletes about \(deletedMessages) messages. Repeat it with confirm=true.")
+      throw Problem(
+        .preconditionFailed,
+        "This needs your confirmation: it deletes about \(deletedMessages) messages. Repeat it with confirm=true.")
     }
     // Like other commands, it is recorded before its outcome is known, because the client may not wait for that.
     request.client.recordCommand("change the settings: " + Setting.describeChanges(from: old, to: new))
@@ -158,11 +173,14 @@ private final class SettingsChange {
     Problem(.conflict, "Nothing was changed, because another change came first. Look at the settings, and try again.")
   }
 
-  private func ask(_ question: SettingsRequest, of shard: ShardID, then: @escaping (SettingsAnswer) throws(Problem) -> Void) {
+  private func ask(
+    _ question: SettingsRequest, of shard: ShardID, then: @escaping (SettingsAnswer) throws(Problem) -> Void
+  ) {
     let proceed = request.onSuccess(then)
-    request.client.ask(shard, .feature(FeatureRequest(question, .forClient))) { [self] (result: Result<SettingsAnswer, ShardError>) in
+    request.client.ask(shard, .feature(FeatureRequest(question, .forClient))) {
+      [self] (result: Result<SettingsAnswer, ShardError>) in
       if case .success(let answer) = result { plan.learn(answer.settings) }
-      if case .failure = result, case .read = question, isUnchangedFile { 
+      if case .failure = result, case .read = question, isUnchangedFile {
         old = plan.settings.current
         new = old
         return respond(isApplied: false)
@@ -174,9 +192,14 @@ private final class SettingsChange {
   private static func problem(_ error: ShardError, of question: SettingsRequest, _ shard: ShardID) -> Problem {
     switch (error, question) {
     case (.unknownOutcome, .change):
-      Problem(.unavailable, "A broker failed or is too slow, so it is unknown whether the settings have changed. Look at them, and try again.")
+      Problem(
+        .unavailable,
+        "A broker failed or is too slow, so it is unknown whether the settings have changed. Look at them, and try again."
+      )
     case (.unknownOutcome, _), (.noQuorum, _), (.electing, _), (.notLeader, _):
-      Problem(.unavailable, "Nothing was changed: no majority of the brokers of shard \(shard) answers. 'tidings status' says what to do.")
+      Problem(
+        .unavailable,
+        "Nothing was changed: no majority of the brokers of shard \(shard) answers. 'tidings status' says what to do.")
     default: Problem(error)
     }
   }

@@ -2,8 +2,8 @@ internal import Clocks
 internal import Core
 internal import EdgeKit
 
-/// Delays the answer to a change until this broker has saved its copy. If it is the only one, it starts with that copy after a crash, and could
-/// delete by the old retention before it has read the log of shard 0.
+/// Delays the answer to a change until this broker has saved its copy. If it is the only one, it starts with that copy
+/// after a crash, and could delete by the old retention before it has read the log of shard 0.
 final class SettingsSaves {
   private struct Waiter {
     let version: UInt64

@@ -7,7 +7,8 @@ internal import Wire
 
 /// Passes new settings on: to the other nodes, and to the data directory. It runs on the first event loop.
 ///
-/// Every hello has the settings, and every node sends newer ones once on each of its links. So they need no leader to spread.
+/// Every hello has the settings, and every node sends newer ones once on each of its links. So they need no leader to
+/// spread.
 final class SettingsService {
   private let peers: Peers
   private var announced: ClusterSettings
@@ -40,19 +41,26 @@ final class SettingsService {
   func announce(_ settings: ClusterSettings) {
     guard settings.version > announced.version else { return }
     let changes = Setting.describeChanges(from: exchange(&announced, with: settings), to: settings)
-    if !changes.isEmpty { plan.log.info("settings", "The settings have changed: \(changes).", ["version": LogValue(Int(settings.version))]) }
+    if !changes.isEmpty {
+      plan.log.info("settings", "The settings have changed: \(changes).", ["version": LogValue(Int(settings.version))])
+    }
     plan.sharedState.statusChanged()
     saveIfDue()
     guard let port = peers.port else { return }
     port.links.own.settings = settings
-    for connection in dialledLinks + port.acceptedLinks.map(\.connection) { port.links.answer(.settings(settings), on: connection) }
+    for connection in dialledLinks + port.acceptedLinks.map(\.connection) {
+      port.links.answer(.settings(settings), on: connection)
+    }
   }
 
   func saveIfDue() {
-    guard plan.settings.savedVersion < announced.version, !isSaving, saveRetry.isDue(at: peers.now), plan.hasCluster, let store = plan.store else { return }
+    guard plan.settings.savedVersion < announced.version, !isSaving, saveRetry.isDue(at: peers.now), plan.hasCluster,
+      let store = plan.store
+    else { return }
     isSaving = true
     let file = plan.settings.file
-    store.write(.settings, file.text) { [mailbox = plan.mailboxes[0]] in mailbox.post(.settingsSaved(file.settings.version, problem: $0?.description))
+    store.write(.settings, file.text) { [mailbox = plan.mailboxes[0]] in
+      mailbox.post(.settingsSaved(file.settings.version, problem: $0?.description))
     }
   }
 
@@ -63,6 +71,8 @@ final class SettingsService {
       return saveRetry.succeeded()
     }
     saveRetry.failed(at: peers.now)
-    plan.log.warning("settings", "This node uses the new settings, but cannot save its copy; retrying. Check the disk.", ["error": LogValue(problem)])
+    plan.log.warning(
+      "settings", "This node uses the new settings, but cannot save its copy; retrying. Check the disk.",
+      ["error": LogValue(problem)])
   }
 }

@@ -34,8 +34,8 @@ public struct BenchPlan: Sendable {
   public var subscribers = 1000
   public var topics = 1
   public var publishers = 4
-  /// If publishers wait for deliveries: the messages not yet delivered to all subscribers, all publishers together. Otherwise: the requests
-  /// in flight per publisher.
+  /// If publishers wait for deliveries: the messages not yet delivered to all subscribers, all publishers together.
+  /// Otherwise: the requests in flight per publisher.
   public var window = 4
   /// Requests in flight per publisher, if publishers wait for deliveries.
   public var pipeline = 1

@@ -72,7 +72,9 @@ extension BenchReport {
   }
 
   /// Appends a number. An unknown number is null, not absent.
-  private func writeNumber(_ name: StaticString, _ value: Double?, _ writer: inout JSONWriter, _ buffer: inout ByteBuffer) {
+  private func writeNumber(
+    _ name: StaticString, _ value: Double?, _ writer: inout JSONWriter, _ buffer: inout ByteBuffer
+  ) {
     writer.name(name, into: &buffer)
     if let value, value.isFinite {
       // More than six decimal places, a microsecond, would not be accurate.
@@ -82,7 +84,9 @@ extension BenchReport {
     }
   }
 
-  private func writeLatency(_ name: StaticString, _ spread: LatencySummary, _ writer: inout JSONWriter, _ buffer: inout ByteBuffer) {
+  private func writeLatency(
+    _ name: StaticString, _ spread: LatencySummary, _ writer: inout JSONWriter, _ buffer: inout ByteBuffer
+  ) {
     writer.name(name, into: &buffer)
     writer.beginObject(into: &buffer)
     writer.member("count", spread.count, into: &buffer)

@@ -16,7 +16,8 @@ extension BenchReport {
     if published > 0 {
       row(
         "published",
-        "\(published), \(acknowledged) acknowledged, \(refusedPublishes) refused: \(BenchReport.formatCount(publishesPerSecond))/s")
+        "\(published), \(acknowledged) acknowledged, \(refusedPublishes) refused: \(BenchReport.formatCount(publishesPerSecond))/s"
+      )
       row("publish latency", BenchReport.latencyText(acknowledgement))
     }
     if expected > 0 {
@@ -31,7 +32,9 @@ extension BenchReport {
     }
     processorRows(row)
     if disconnects > 0 || connectFailures > 0 || badAnswers > 0 {
-      row("errors", "\(disconnects) connections lost, \(connectFailures) could not be opened, \(badAnswers) invalid responses")
+      row(
+        "errors",
+        "\(disconnects) connections lost, \(connectFailures) could not be opened, \(badAnswers) invalid responses")
     }
     return rows
   }
@@ -41,7 +44,9 @@ extension BenchReport {
       if let cost = serverMicrosecondsPerDelivery {
         row("server CPU per delivery", "\(BenchReport.formatDecimal(cost, 2)) µs")
       }
-      if let cost = serverMicrosecondsPerPublish { row("server CPU per publish", "\(BenchReport.formatDecimal(cost, 2)) µs") }
+      if let cost = serverMicrosecondsPerPublish {
+        row("server CPU per publish", "\(BenchReport.formatDecimal(cost, 2)) µs")
+      }
       row(
         "server CPU",
         BenchReport.formatShare(serverSeconds, of: wallSeconds)
@@ -55,12 +60,15 @@ extension BenchReport {
       )
     }
     var generator = BenchReport.formatShare(generatorSeconds, of: wallSeconds) + " of one processor"
-    if let cost = generatorMicrosecondsPerDelivery { generator += ", \(BenchReport.formatDecimal(cost, 2)) µs per delivery" }
+    if let cost = generatorMicrosecondsPerDelivery {
+      generator += ", \(BenchReport.formatDecimal(cost, 2)) µs per delivery"
+    }
     row("generator CPU", generator)
     if let foreignShare {
       row(
         "other processes",
-        BenchReport.formatDecimal(foreignShare * 100, 1) + " % of the machine" + (isNoisy ? ": too much, the results are not reliable" : ""))
+        BenchReport.formatDecimal(foreignShare * 100, 1) + " % of the machine"
+          + (isNoisy ? ": too much, the results are not reliable" : ""))
     }
   }
 

@@ -75,8 +75,12 @@ public struct BenchReport: Sendable {
   public var deliveriesPerSecond: Double { seconds > 0 ? Double(delivered) / seconds : 0 }
   public var publishesPerSecond: Double { seconds > 0 ? Double(acknowledged) / seconds : 0 }
   public var serverSeconds: Double { serverUserSeconds + serverSystemSeconds }
-  public var serverMicrosecondsPerDelivery: Double? { microsecondsPer(delivered, serverSeconds, known: hasServerMetrics) }
-  public var serverMicrosecondsPerPublish: Double? { microsecondsPer(published, serverSeconds, known: hasServerMetrics) }
+  public var serverMicrosecondsPerDelivery: Double? {
+    microsecondsPer(delivered, serverSeconds, known: hasServerMetrics)
+  }
+  public var serverMicrosecondsPerPublish: Double? {
+    microsecondsPer(published, serverSeconds, known: hasServerMetrics)
+  }
   public var generatorMicrosecondsPerDelivery: Double? { microsecondsPer(delivered, generatorSeconds, known: true) }
   public var bytesPerConnection: Double? {
     hasServerMetrics && connected > 0 ? Double(residentBytesOpen - residentBytesBefore) / Double(connected) : nil
@@ -84,7 +88,8 @@ public struct BenchReport: Sendable {
 
   /// If other processes use more than this share of the machine, the results are not reliable.
   public static let noisyShare = 0.03
-  /// The share of the machine that other processes used; nil if the server was not measured, because it would count as one of them.
+  /// The share of the machine that other processes used; nil if the server was not measured, because it would count as
+  /// one of them.
   public var foreignShare: Double? {
     hasServerMetrics && wallSeconds > 0 ? max(0, foreignSeconds) / wallSeconds / Double(processors) : nil
   }

@@ -121,16 +121,20 @@ public enum BenchRun {
     progress("disconnecting all subscribers")
     generator.startStorm()
     let closed = LoadGenerator.now()
-    let isOver = generator.runLoop(for: generator.plan.duration) { generator.caughtUpCount >= generator.subscribers.count }
+    let isOver = generator.runLoop(for: generator.plan.duration) {
+      generator.caughtUpCount >= generator.subscribers.count
+    }
     let ended = LoadGenerator.now()
     let used = TimeSpan(nanoseconds: Int64(ended - generator.stormStart))
-    generator.runLoop(for: max(.milliseconds(200), TimeSpan(nanoseconds: generator.plan.duration.nanoseconds - used.nanoseconds)))
+    generator.runLoop(
+      for: max(.milliseconds(200), TimeSpan(nanoseconds: generator.plan.duration.nanoseconds - used.nanoseconds)))
     generator.isPublishing = false
     waitForDeliveries(generator)
     func seconds(_ time: UInt64) -> Double { Double(time - generator.stormStart) / 1e9 }
     return BenchReport.Storm(
       closeSeconds: seconds(closed), allOpenSeconds: generator.allOpenAt > 0 ? seconds(generator.allOpenAt) : nil,
-      allCaughtUpSeconds: isOver ? seconds(ended) : nil, catchUp: BenchReport.LatencySummary(generator.counters.catchUp))
+      allCaughtUpSeconds: isOver ? seconds(ended) : nil, catchUp: BenchReport.LatencySummary(generator.counters.catchUp)
+    )
   }
 
   private static func fillReport(
@@ -160,7 +164,8 @@ public enum BenchRun {
     report.serverSystemSeconds = samples.end.serverSystem - samples.start.serverSystem
     report.generatorSeconds = samples.end.generator - samples.start.generator
     report.wallSeconds = Double(samples.end.time - samples.start.time) / 1e9
-    report.foreignSeconds = samples.end.busySeconds - samples.start.busySeconds - report.generatorSeconds - report.serverSeconds
+    report.foreignSeconds =
+      samples.end.busySeconds - samples.start.busySeconds - report.generatorSeconds - report.serverSeconds
     report.residentBytesEnd = samples.end.residentBytes
     report.complaints = generator.complaints
   }
@@ -172,7 +177,8 @@ public enum BenchRun {
     setrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit)
     guard limit.rlim_cur >= UInt(wanted) else {
       throw BenchError(
-        "\(wanted) open files are needed, but the limit is \(limit.rlim_cur); use fewer subscribers or raise the limit (ulimit -n)")
+        "\(wanted) open files are needed, but the limit is \(limit.rlim_cur); use fewer subscribers or raise the limit (ulimit -n)"
+      )
     }
   }
 }

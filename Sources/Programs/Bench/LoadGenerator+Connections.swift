@@ -63,7 +63,9 @@ extension LoadGenerator {
 
   func handleConnected(_ subscriber: LoadSubscriber) {
     let failure = subscriber.socket.connectFailure()
-    guard failure == 0 else { return handleDisconnect(subscriber, "cannot connect: \(String(cString: strerror(failure)))") }
+    guard failure == 0 else {
+      return handleDisconnect(subscriber, "cannot connect: \(String(cString: strerror(failure)))")
+    }
     subscriber.state = .requesting
     subscriber.socket.enqueue { writeSubscribeRequest(subscriber, into: &$0) }
     _ = flush(subscriber)
@@ -71,7 +73,9 @@ extension LoadGenerator {
 
   func handleConnected(_ publisher: LoadPublisher) {
     let failure = publisher.socket.connectFailure()
-    guard failure == 0 else { return handleDisconnect(publisher, "cannot connect: \(String(cString: strerror(failure)))") }
+    guard failure == 0 else {
+      return handleDisconnect(publisher, "cannot connect: \(String(cString: strerror(failure)))")
+    }
     publisher.isConnecting = false
     if plan.transport == .mqtt {
       publisher.socket.enqueue { writeMQTTHandshake(publisher, into: &$0) }
@@ -182,6 +186,7 @@ extension LoadGenerator {
     guard socket.awaitsWritable != waitsForWritable else { return }
     socket.awaitsWritable = waitsForWritable
     _ = tidings_poll_change(
-      poller, socket.descriptor, LoadGenerator.readable | (waitsForWritable ? LoadGenerator.writable : 0), token(index, socket.generation))
+      poller, socket.descriptor, LoadGenerator.readable | (waitsForWritable ? LoadGenerator.writable : 0),
+      token(index, socket.generation))
   }
 }

@@ -24,7 +24,9 @@ extension LoadGenerator {
       case .packet(let packet):
         switch packet.kind {
         case .publish:
-          guard let (identifier, payload) = packet.parseMessage(rest) else { return handleInvalidPacket(subscriber, "invalid PUBLISH packet") }
+          guard let (identifier, payload) = packet.parseMessage(rest) else {
+            return handleInvalidPacket(subscriber, "invalid PUBLISH packet")
+          }
           _ = scan(subscriber, UnsafeRawBufferPointer(rebasing: rest[payload]), now: now)
           if identifier > 0 {
             subscriber.socket.enqueue { MQTTClientPacket.writeAcknowledgement(identifier, into: &$0) }
@@ -49,7 +51,8 @@ extension LoadGenerator {
     return at..<bytes.count
   }
 
-  /// Handles the packets that a publisher receives. Returns how many bytes were used, or nil if the connection is closed.
+  /// Handles the packets that a publisher receives. Returns how many bytes were used, or nil if the connection is
+  /// closed.
   func handlePublisherPackets(_ publisher: LoadPublisher, _ bytes: UnsafeRawBufferPointer) -> Int? {
     let now = LoadGenerator.now()
     var at = 0
@@ -69,7 +72,8 @@ extension LoadGenerator {
         publisher.isReady = true
       case .publishAcknowledgement:
         // [MQTT-4.6.0-2]: acknowledgements arrive in the order of the messages.
-        guard packet.body.count == 2, MQTTClientPacket.number(rest, packet.body.lowerBound) == publisher.nextAcknowledgedIdentifier,
+        guard packet.body.count == 2,
+          MQTTClientPacket.number(rest, packet.body.lowerBound) == publisher.nextAcknowledgedIdentifier,
           let sentAt = publisher.recordResponse()
         else { return handleInvalidPacket(publisher, "a message was acknowledged out of order") }
         publisher.nextAcknowledgedIdentifier = LoadGenerator.identifier(after: publisher.nextAcknowledgedIdentifier)
@@ -84,14 +88,16 @@ extension LoadGenerator {
   func sendMQTT(_ publisher: LoadPublisher, topic: Int, _ marker: Marker) {
     publisher.socket.enqueue { buffer in
       MQTTClientPacket.writePublish(
-        topicPrefixBytes, topic, identifier: publisher.nextIdentifier, payloadLength: Marker.length + filler.count, into: &buffer)
+        topicPrefixBytes, topic, identifier: publisher.nextIdentifier, payloadLength: Marker.length + filler.count,
+        into: &buffer)
       marker.write(into: &buffer)
       buffer.append(filler)
     }
     publisher.nextIdentifier = LoadGenerator.identifier(after: publisher.nextIdentifier)
   }
 
-  /// Returns the next packet identifier, which is never 0. The window is smaller than the number of identifiers, so none is in use twice.
+  /// Returns the next packet identifier, which is never 0. The window is smaller than the number of identifiers, so
+  /// none is in use twice.
   private static func identifier(after identifier: UInt16) -> UInt16 { identifier == UInt16.max ? 1 : identifier + 1 }
 
   private func handleInvalidPacket(_ subscriber: LoadSubscriber, _ what: String) -> Range<Int>? {

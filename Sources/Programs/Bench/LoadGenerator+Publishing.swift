@@ -30,13 +30,16 @@ extension LoadGenerator {
       if plan.topics > 1 { nextTopic = randomGenerator.below(plan.topics) }
       send(publisher, topic: topic, at: now)
     }
-    for publisher in publishers where publisher.socket.unsentCount > 0 && !publisher.socket.awaitsWritable { _ = flush(publisher) }
+    for publisher in publishers where publisher.socket.unsentCount > 0 && !publisher.socket.awaitsWritable {
+      _ = flush(publisher)
+    }
     return again
   }
 
   func send(_ publisher: LoadPublisher, topic: Int, at now: UInt64) {
     publisher.sequences[topic] += 1
-    let marker = Marker(nanoseconds: now, run: run, publisher: UInt16(publisher.number), sequence: publisher.sequences[topic])
+    let marker = Marker(
+      nanoseconds: now, run: run, publisher: UInt16(publisher.number), sequence: publisher.sequences[topic])
     if plan.transport == .mqtt {
       sendMQTT(publisher, topic: topic, marker)
     } else {

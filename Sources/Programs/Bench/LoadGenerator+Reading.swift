@@ -13,7 +13,9 @@ extension LoadGenerator {
 
   func receive(_ socket: inout LoadSocket) -> ReceiveResult {
     let carried = socket.partialInput.count
-    guard carried <= LoadGenerator.maximumPartialInput else { return .failed("a frame is longer than \(LoadGenerator.maximumPartialInput) bytes") }
+    guard carried <= LoadGenerator.maximumPartialInput else {
+      return .failed("a frame is longer than \(LoadGenerator.maximumPartialInput) bytes")
+    }
     let target = readBuffer + LoadGenerator.maximumPartialInput
     let count = tidings_receive(socket.descriptor, target, UInt(LoadGenerator.readSize))
     if count == -Int(EAGAIN) || count == -Int(EINTR) { return .nothing }
@@ -23,7 +25,8 @@ extension LoadGenerator {
     if carried > 0 { start.copyMemory(from: socket.partialInput.readPointer, byteCount: carried) }
     socket.partialInput.removeAll()
     return .bytes(
-      UnsafeMutableRawBufferPointer(start: start, count: carried + count), fresh: count, isAll: count < LoadGenerator.readSize)
+      UnsafeMutableRawBufferPointer(start: start, count: carried + count), fresh: count,
+      isAll: count < LoadGenerator.readSize)
   }
 
   func read(_ subscriber: LoadSubscriber) {
@@ -54,7 +57,9 @@ extension LoadGenerator {
       case .failed(let reason): return handleDisconnect(publisher, reason)
       case .bytes(let bytes, _, let isAll):
         let isMQTT = plan.transport == .mqtt
-        guard let used = isMQTT ? handlePublisherPackets(publisher, UnsafeRawBufferPointer(bytes)) : readAcknowledgements(publisher, bytes)
+        guard
+          let used = isMQTT
+            ? handlePublisherPackets(publisher, UnsafeRawBufferPointer(bytes)) : readAcknowledgements(publisher, bytes)
         else { return }
         if used < bytes.count { publisher.socket.partialInput.append(UnsafeRawBufferPointer(rebasing: bytes[used...])) }
         if isAll { return }
@@ -81,7 +86,9 @@ extension LoadGenerator {
         } else {
           counters.acknowledged += 1
         }
-        if let sentAt = publisher.recordResponse(), isMeasuring { counters.acknowledgement.record(nanoseconds: now - sentAt) }
+        if let sentAt = publisher.recordResponse(), isMeasuring {
+          counters.acknowledgement.record(nanoseconds: now - sentAt)
+        }
         at += length
         if head.closesConnection {
           handleDisconnect(publisher, "the server closed the connection after a response")
@@ -101,7 +108,9 @@ extension LoadGenerator {
       counters.foreign += 1
       return
     }
-    if subscriber.windows.isEmpty { subscriber.windows = [SequenceWindow](repeating: SequenceWindow(), count: publishers.count) }
+    if subscriber.windows.isEmpty {
+      subscriber.windows = [SequenceWindow](repeating: SequenceWindow(), count: publishers.count)
+    }
     switch subscriber.windows[Int(marker.publisher)].record(marker.sequence) {
     case .duplicate:
       counters.duplicates += 1

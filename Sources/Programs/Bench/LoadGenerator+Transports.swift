@@ -1,8 +1,8 @@
 import Core
 import Glibc
 
-/// Subscribing over each transport. The reading functions return the bytes that are incomplete and must be kept for the next read, or nil
-/// if the connection is closed.
+/// Subscribing over each transport. The reading functions return the bytes that are incomplete and must be kept for the
+/// next read, or nil if the connection is closed.
 extension LoadGenerator {
   // These names are searched for only in a few messages, so the search need not be fast.
   private static let cursorName = Array(#""cursor":""#.utf8)
@@ -57,7 +57,9 @@ extension LoadGenerator {
     buffer.append("\r\n")
   }
 
-  private func handleInvalidResponse(_ subscriber: LoadSubscriber, _ what: String, _ bytes: UnsafeMutableRawBufferPointer) -> Range<Int>? {
+  private func handleInvalidResponse(
+    _ subscriber: LoadSubscriber, _ what: String, _ bytes: UnsafeMutableRawBufferPointer
+  ) -> Range<Int>? {
     counters.badAnswers += 1
     addComplaint("\(what): \(String(decoding: bytes.prefix(200), as: UTF8.self))")
     handleDisconnect(subscriber, nil)
@@ -66,7 +68,9 @@ extension LoadGenerator {
 
   // MARK: SSE
 
-  func readEvents(_ subscriber: LoadSubscriber, _ bytes: UnsafeMutableRawBufferPointer, fresh: Int, now: UInt64) -> Range<Int>? {
+  func readEvents(_ subscriber: LoadSubscriber, _ bytes: UnsafeMutableRawBufferPointer, fresh: Int, now: UInt64)
+    -> Range<Int>?
+  {
     var start = 0
     var firstFresh = bytes.count - fresh
     if subscriber.state == .requesting {
@@ -74,7 +78,9 @@ extension LoadGenerator {
       case .needMore: return 0..<bytes.count
       case .malformed: return handleInvalidResponse(subscriber, "the response is not valid HTTP", bytes)
       case .head(let head, let length):
-        guard head.status == 200 else { return handleInvalidResponse(subscriber, "the server refuses the subscription", bytes) }
+        guard head.status == 200 else {
+          return handleInvalidResponse(subscriber, "the server refuses the subscription", bytes)
+        }
         subscriber.isChunked = head.isChunked
         subscriber.dechunker = ChunkedDecoder()
         start = length
@@ -95,7 +101,8 @@ extension LoadGenerator {
     return start + used..<end
   }
 
-  /// Handles only complete events, so that the stored cursor matches the counted messages. Returns the length of these events.
+  /// Handles only complete events, so that the stored cursor matches the counted messages. Returns the length of these
+  /// events.
   private func handleCompleteEvents(_ subscriber: LoadSubscriber, _ bytes: UnsafeRawBufferPointer, now: UInt64) -> Int {
     guard let base = bytes.baseAddress else { return 0 }
     var eventStart = 0
@@ -110,8 +117,8 @@ extension LoadGenerator {
         if let id { subscriber.cursor = Array(bytes[id]) }
         id = nil
         eventStart = lineStart
-      } else if line.count >= 3, bytes[line.lowerBound] == UInt8(ascii: "i"), bytes[line.lowerBound + 1] == UInt8(ascii: "d"),
-        bytes[line.lowerBound + 2] == UInt8(ascii: ":")
+      } else if line.count >= 3, bytes[line.lowerBound] == UInt8(ascii: "i"),
+        bytes[line.lowerBound + 1] == UInt8(ascii: "d"), bytes[line.lowerBound + 2] == UInt8(ascii: ":")
       {
         let skipped = line.count > 3 && bytes[line.lowerBound + 3] == UInt8(ascii: " ") ? 4 : 3
         id = line.lowerBound + skipped..<line.upperBound
@@ -129,7 +136,9 @@ extension LoadGenerator {
       case .needMore: return 0..<bytes.count
       case .malformed: return handleInvalidResponse(subscriber, "the response is not valid HTTP", bytes)
       case .head(let head, let length):
-        guard head.status == 101 else { return handleInvalidResponse(subscriber, "the server refuses the WebSocket", bytes) }
+        guard head.status == 101 else {
+          return handleInvalidResponse(subscriber, "the server refuses the WebSocket", bytes)
+        }
         at = length
         subscriber.state = .subscribing
         guard subscribe(subscriber) else { return nil }
@@ -139,7 +148,9 @@ extension LoadGenerator {
       let rest = UnsafeRawBufferPointer(rebasing: bytes[at...])
       switch WebSocketFrame.parse(rest) {
       case .needMore: return at..<bytes.count
-      case .malformed: return handleInvalidResponse(subscriber, "invalid WebSocket frame", UnsafeMutableRawBufferPointer(rebasing: bytes[at...]))
+      case .malformed:
+        return handleInvalidResponse(
+          subscriber, "invalid WebSocket frame", UnsafeMutableRawBufferPointer(rebasing: bytes[at...]))
       case .frame(let frame):
         let payload = UnsafeRawBufferPointer(rebasing: rest[frame.payload])
         guard handleFrame(frame.kind, payload, subscriber, now: now) else { return nil }
@@ -164,13 +175,17 @@ extension LoadGenerator {
     return flush(subscriber)
   }
 
-  private func handleFrame(_ kind: WebSocketFrame.Kind, _ payload: UnsafeRawBufferPointer, _ subscriber: LoadSubscriber, now: UInt64) -> Bool {
+  private func handleFrame(
+    _ kind: WebSocketFrame.Kind, _ payload: UnsafeRawBufferPointer, _ subscriber: LoadSubscriber, now: UInt64
+  ) -> Bool {
     switch kind {
     case .text, .binary, .continuation:
       if subscriber.state == .subscribing, payload.position(after: LoadGenerator.subscribedName) != nil {
         if storesCursors { storeCursor(subscriber, payload) }
         markSubscribed(subscriber)
-      } else if storesCursors, let position = value(of: LoadGenerator.positionName, in: payload), let folded = subscriber.webSocketCursor {
+      } else if storesCursors, let position = value(of: LoadGenerator.positionName, in: payload),
+        let folded = subscriber.webSocketCursor
+      {
         subscriber.webSocketCursor = fold(position, into: folded)
       }
       _ = scan(subscriber, payload, now: now)
@@ -204,7 +219,8 @@ extension LoadGenerator {
   }
 
   private func value(of name: [UInt8], in payload: UnsafeRawBufferPointer) -> String? {
-    guard let start = payload.position(after: name), let end = payload[start...].firstIndex(of: UInt8(ascii: "\"")) else {
+    guard let start = payload.position(after: name), let end = payload[start...].firstIndex(of: UInt8(ascii: "\""))
+    else {
       return nil
     }
     return String(decoding: payload[start..<end], as: UTF8.self)

@@ -31,7 +31,8 @@ final class LoadGenerator {
   var complaints: [String] = []
   static let maximumComplaints = 5
 
-  // Reading: all connections share one buffer. The incomplete input of a connection is copied in front of the new bytes.
+  // Reading: all connections share one buffer. The incomplete input of a connection is copied in front of the new
+  // bytes.
   static let maximumPartialInput = 1 << 20
   static let readSize = 256 << 10
   let readBuffer: UnsafeMutableRawPointer
@@ -78,7 +79,9 @@ final class LoadGenerator {
     topicPrefixBytes = Array(topicPrefix.utf8)
     subscribers = (0..<plan.subscribers).map { LoadSubscriber(index: $0, topic: $0 % plan.topics) }
     let mostInFlight = plan.waitsForDeliveries ? plan.pipeline : plan.window
-    publishers = (0..<plan.publishers).map { LoadPublisher(number: $0, topics: plan.topics, mostInFlight: mostInFlight) }
+    publishers = (0..<plan.publishers).map {
+      LoadPublisher(number: $0, topics: plan.topics, mostInFlight: mostInFlight)
+    }
     subscribersByTopic = [Int](repeating: 0, count: plan.topics)
     publishedByTopic = [UInt32](repeating: 0, count: plan.topics)
     for subscriber in subscribers { subscribersByTopic[subscriber.topic] += 1 }
@@ -94,7 +97,9 @@ final class LoadGenerator {
     tokens = .allocate(capacity: Int(TIDINGS_POLL_EVENTS))
     events = .allocate(capacity: Int(TIDINGS_POLL_EVENTS))
     readBuffer = .allocate(byteCount: LoadGenerator.maximumPartialInput + LoadGenerator.readSize, alignment: 64)
-    guard poller >= 0, signals >= 0, tidings_poll_add(poller, signals, LoadGenerator.readable, LoadGenerator.signalToken) == 0 else {
+    guard poller >= 0, signals >= 0,
+      tidings_poll_add(poller, signals, LoadGenerator.readable, LoadGenerator.signalToken) == 0
+    else {
       throw BenchError("cannot create the event loop: \(String(cString: strerror(errno)))")
     }
   }
@@ -138,7 +143,8 @@ final class LoadGenerator {
       if let at = publish(at: now) { timeout = at > now ? min(timeout, at - now) : 0 }
     }
     openQueuedConnections()
-    // The poller waits in whole milliseconds. A busy wait instead would keep a server on the same core waiting for a whole time slice.
+    // The poller waits in whole milliseconds. A busy wait instead would keep a server on the same core waiting for a
+    // whole time slice.
     if timeout > 0, timeout < 1_000_000 { tidings_poll_pause(poller, Int(timeout)) }
     let count = tidings_poll_wait(poller, tokens, events, Int32(timeout / 1_000_000))
     guard count > 0 else { return }

@@ -24,7 +24,8 @@ struct LoadSocket: ~Copyable {
   var isOpen: Bool { descriptor >= 0 }
   var unsentCount: Int { unsent.count - sent }
 
-  /// Connections per source address. Each address has a limited number of ports, so more connections use further addresses of 127.0.0.0/8.
+  /// Connections per source address. Each address has a limited number of ports, so more connections use further
+  /// addresses of 127.0.0.0/8.
   static let connectionsPerSource = 20_000
 
   /// Starts to connect. Returns 0, or a negative error number on failure.
@@ -36,7 +37,8 @@ struct LoadSocket: ~Copyable {
     let size = socklen_t(MemoryLayout<Int32>.size)
     setsockopt(fd, Int32(IPPROTO_TCP), TCP_NODELAY, &one, size)
     if address.isIPv4Loopback {
-      // Each run has its own source address, so that it does not collide with ports that earlier runs left in TIME_WAIT.
+      // Each run has its own source address, so that it does not collide with ports that earlier runs left in
+      // TIME_WAIT.
       let bindAddressNoPort: Int32 = 24
       setsockopt(fd, Int32(IPPROTO_IP), bindAddressNoPort, &one, size)
       let host =
@@ -44,7 +46,9 @@ struct LoadSocket: ~Copyable {
         | UInt32(1 + index / LoadSocket.connectionsPerSource % 200)
       var source = ServerAddress.loopback(port: 0, host: host)
       let failure = withUnsafePointer(to: &source) { pointer in
-        pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { bind(fd, $0, socklen_t(MemoryLayout<sockaddr_in>.size)) }
+        pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
+          bind(fd, $0, socklen_t(MemoryLayout<sockaddr_in>.size))
+        }
       }
       if failure != 0 { return LoadSocket.closeReturningError(fd) }
     }

@@ -2,8 +2,8 @@ import Core
 
 /// An MQTT 3.1.1 packet, as a client reads and writes it.
 ///
-/// This module has its own codec, because the MQTT module is part of the server that is measured. It uses version 3.1.1 because every
-/// server supports it and its packets are small.
+/// This module has its own codec, because the MQTT module is part of the server that is measured. It uses version 3.1.1
+/// because every server supports it and its packets are small.
 struct MQTTClientPacket: Equatable {
   enum Kind: UInt8 {
     case connectAcknowledgement = 2
@@ -40,10 +40,12 @@ struct MQTTClientPacket: Equatable {
       guard at <= 4 else { return .malformed }
     }
     guard bytes.count >= at + remaining else { return .needMore }
-    return .packet(MQTTClientPacket(kind: Kind(rawValue: bytes[0] >> 4) ?? .other, flags: bytes[0] & 15, body: at..<at + remaining))
+    return .packet(
+      MQTTClientPacket(kind: Kind(rawValue: bytes[0] >> 4) ?? .other, flags: bytes[0] & 15, body: at..<at + remaining))
   }
 
-  /// Parses a PUBLISH packet. Returns its packet identifier, which is 0 for QoS 0, and the range of its payload, or nil if it is not valid.
+  /// Parses a PUBLISH packet. Returns its packet identifier, which is 0 for QoS 0, and the range of its payload, or nil
+  /// if it is not valid.
   func parseMessage(_ bytes: UnsafeRawBufferPointer) -> (identifier: UInt16, payload: Range<Int>)? {
     guard body.count >= 2 else { return nil }
     var at = body.lowerBound + 2 + Int(MQTTClientPacket.number(bytes, body.lowerBound))
@@ -57,7 +59,9 @@ struct MQTTClientPacket: Equatable {
   }
 
   /// Returns the 16-bit number at offset `offset`.
-  static func number(_ bytes: UnsafeRawBufferPointer, _ offset: Int) -> UInt16 { UInt16(bytes[offset]) << 8 | UInt16(bytes[offset + 1]) }
+  static func number(_ bytes: UnsafeRawBufferPointer, _ offset: Int) -> UInt16 {
+    UInt16(bytes[offset]) << 8 | UInt16(bytes[offset + 1])
+  }
 
   // MARK: Writing
 
@@ -76,7 +80,9 @@ struct MQTTClientPacket: Equatable {
   }
 
   /// Appends a PUBLISH packet with QoS 1, except for its payload. The caller appends `payloadLength` bytes of payload.
-  static func writePublish(_ prefix: [UInt8], _ topic: Int, identifier: UInt16, payloadLength: Int, into buffer: inout ByteBuffer) {
+  static func writePublish(
+    _ prefix: [UInt8], _ topic: Int, identifier: UInt16, payloadLength: Int, into buffer: inout ByteBuffer
+  ) {
     let topicLength = prefix.count + decimalLength(topic)
     begin(0x32, 2 + topicLength + 2 + payloadLength, into: &buffer)
     buffer.append(bigEndian: UInt16(topicLength))

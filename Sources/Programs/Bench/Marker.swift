@@ -45,7 +45,8 @@ public struct Marker: Equatable, Sendable {
     self.sequence = sequence
   }
 
-  /// Calls `found` for each complete marker. Returns how many bytes were used: a marker that is cut off at the end is not used yet.
+  /// Calls `found` for each complete marker. Returns how many bytes were used: a marker that is cut off at the end is
+  /// not used yet.
   @inline(__always) static func scan(_ bytes: UnsafeRawBufferPointer, _ found: (Marker) -> Void) -> Int {
     guard let base = bytes.baseAddress else { return 0 }
     var at = 0

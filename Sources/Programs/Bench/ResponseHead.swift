@@ -47,7 +47,8 @@ struct ResponseHead: Equatable {
   }
 
   private mutating func parseStatus(_ bytes: UnsafeRawBufferPointer, _ line: Range<Int>) -> Bool {
-    guard line.count >= 12, bytes[0] == UInt8(ascii: "H"), bytes[5] == UInt8(ascii: "1"), bytes[8] == UInt8(ascii: " ") else {
+    guard line.count >= 12, bytes[0] == UInt8(ascii: "H"), bytes[5] == UInt8(ascii: "1"), bytes[8] == UInt8(ascii: " ")
+    else {
       return false
     }
     for index in 9..<12 {
@@ -69,8 +70,10 @@ struct ResponseHead: Equatable {
         length = length * 10 + Int(bytes[index] - UInt8(ascii: "0"))
       }
       contentLength = length
-    case 17 where ResponseHead.matches(bytes, name, "transfer-encoding"): isChunked = ResponseHead.matches(bytes, value, "chunked")
-    case 10 where ResponseHead.matches(bytes, name, "connection"): closesConnection = ResponseHead.matches(bytes, value, "close")
+    case 17 where ResponseHead.matches(bytes, name, "transfer-encoding"):
+      isChunked = ResponseHead.matches(bytes, value, "chunked")
+    case 10 where ResponseHead.matches(bytes, name, "connection"):
+      closesConnection = ResponseHead.matches(bytes, value, "close")
     case 14 where ResponseHead.matches(bytes, name, "tidings-cursor"): cursor = value
     default: break
     }
@@ -105,13 +108,16 @@ enum FullResponse {
         return .response(head, body: start..<start, length: start)
       }
       if head.isChunked {
-        guard let length = ChunkedDecoder.encodedLength(UnsafeRawBufferPointer(rebasing: bytes[start...])) else { return .needMore }
+        guard let length = ChunkedDecoder.encodedLength(UnsafeRawBufferPointer(rebasing: bytes[start...])) else {
+          return .needMore
+        }
         var dechunker = ChunkedDecoder()
         let count = dechunker.decode(UnsafeMutableRawBufferPointer(rebasing: bytes[start..<start + length]))
         return .response(head, body: start..<start + count, length: start + length)
       }
       guard let length = head.contentLength else { return .malformed }
-      return bytes.count - start < length ? .needMore : .response(head, body: start..<start + length, length: start + length)
+      return bytes.count - start < length
+        ? .needMore : .response(head, body: start..<start + length, length: start + length)
     }
   }
 }

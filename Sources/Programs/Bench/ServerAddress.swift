@@ -20,7 +20,9 @@ public struct ServerAddress: Sendable {
   /// Parses `http://HOST:PORT` or `mqtt://HOST:PORT` and resolves the host.
   public init(url: String) throws(BenchError) {
     let hint = "use http://127.0.0.1:8080 or mqtt://127.0.0.1:1883"
-    guard let colon = url.firstIndex(of: ":"), let kind = Kind(rawValue: url[..<colon].lowercased()), url[colon...].hasPrefix("://") else {
+    guard let colon = url.firstIndex(of: ":"), let kind = Kind(rawValue: url[..<colon].lowercased()),
+      url[colon...].hasPrefix("://")
+    else {
       throw BenchError("'\(url)' is not a supported URL; \(hint)")
     }
     self.kind = kind

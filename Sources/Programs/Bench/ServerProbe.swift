@@ -44,7 +44,9 @@ struct ServerProbe {
     if let line = ProcFile.text("/proc/stat").split(separator: "\n").first {
       // user, nice, system, idle, iowait, irq, softirq
       let numbers = line.split(separator: " ").dropFirst().map { Double($0) ?? 0 }
-      if numbers.count >= 7 { sample.busySeconds = (numbers[0] + numbers[1] + numbers[2] + numbers[5] + numbers[6]) / ticks }
+      if numbers.count >= 7 {
+        sample.busySeconds = (numbers[0] + numbers[1] + numbers[2] + numbers[5] + numbers[6]) / ticks
+      }
     }
     return sample
   }
@@ -72,7 +74,9 @@ enum ProcFile {
     var bytes = [UInt8](repeating: 0, count: maximumLength)
     var count = 0
     while count < maximumLength {
-      let more = bytes.withUnsafeMutableBytes { read(descriptor, $0.baseAddress.unsafelyUnwrapped + count, maximumLength - count) }
+      let more = bytes.withUnsafeMutableBytes {
+        read(descriptor, $0.baseAddress.unsafelyUnwrapped + count, maximumLength - count)
+      }
       if more <= 0 { break }
       count += more
     }

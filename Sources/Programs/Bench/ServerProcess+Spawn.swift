@@ -18,8 +18,8 @@ extension ServerProcess {
 
   /// Starts the program `tidings` that lies beside this one. The first of `words` is the program's name.
   ///
-  /// A process inherits the processor affinity of the thread that starts it. A separate thread can be pinned to the first processor without
-  /// pinning the generator.
+  /// A process inherits the processor affinity of the thread that starts it. A separate thread can be pinned to the
+  /// first processor without pinning the generator.
   static func spawn(_ words: [String], isPinned: Bool) throws(BenchError) -> pid_t {
     let order = SpawnRequest(words, isPinned: isPinned)
     var thread = pthread_t()
@@ -33,7 +33,8 @@ extension ServerProcess {
     guard failure == 0 else { throw BenchError("cannot start a thread: \(String(cString: strerror(failure)))") }
     pthread_join(thread, nil)
     guard order.failure == 0 else {
-      throw BenchError("cannot start the program 'tidings' beside tidings-lab: \(String(cString: strerror(order.failure)))")
+      throw BenchError(
+        "cannot start the program 'tidings' beside tidings-lab: \(String(cString: strerror(order.failure)))")
     }
     return order.processID
   }
@@ -53,13 +54,15 @@ extension ServerProcess.SpawnRequest {
     sigemptyset(&none)
     posix_spawnattr_setsigmask(&attributes, &none)
     posix_spawnattr_setflags(&attributes, Int16(POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETPGROUP))
-    // The node gets its own process group, so that Ctrl-C at the terminal does not stop it before the generator has finished.
+    // The node gets its own process group, so that Ctrl-C at the terminal does not stop it before the generator has
+    // finished.
     posix_spawnattr_setpgroup(&attributes, 0)
     var pointers: [UnsafeMutablePointer<CChar>?] = words.map { strdup($0) } + [nil]
     defer { for pointer in pointers { free(pointer) } }
     var path = [UInt8](repeating: 0, count: Int(PATH_MAX))
     let length = max(0, readlink("/proc/self/exe", &path, path.count))
     let folder = path[..<(path[..<length].lastIndex(of: UInt8(ascii: "/")) ?? 0)]
-    failure = posix_spawn(&processID, String(decoding: folder, as: UTF8.self) + "/tidings", nil, &attributes, &pointers, environ)
+    failure = posix_spawn(
+      &processID, String(decoding: folder, as: UTF8.self) + "/tidings", nil, &attributes, &pointers, environ)
   }
 }

@@ -21,13 +21,15 @@ public struct ServerProcess: Sendable {
   ///   - kind: the protocol that is measured.
   ///   - options: more options for `tidings serve`.
   ///   - isPinned: whether the node runs on the first processor and this thread on the second.
-  public static func start(_ kind: ServerAddress.Kind, options: [String], isPinned: Bool) throws(BenchError) -> ServerProcess {
+  public static func start(_ kind: ServerAddress.Kind, options: [String], isPinned: Bool) throws(BenchError)
+    -> ServerProcess
+  {
     let port = try freePort()
     let mqtt = kind == .mqtt ? try freePort() : nil
     let folder = try createFolder()
     let words = [
-      "tidings", "serve", "--http", "127.0.0.1:\(port)", "--mqtt", mqtt.map { "127.0.0.1:\($0)" } ?? "off", "--cluster", "off", "--data",
-      folder + "/data",
+      "tidings", "serve", "--http", "127.0.0.1:\(port)", "--mqtt", mqtt.map { "127.0.0.1:\($0)" } ?? "off", "--cluster",
+      "off", "--data", folder + "/data",
       "--log-level", "warning",
     ]
     let process: pid_t
@@ -70,11 +72,15 @@ public struct ServerProcess: Sendable {
     let end = LoadGenerator.now() + ServerProcess.readyTimeout
     while LoadGenerator.now() < end {
       var status: Int32 = 0
-      if waitpid(processID, &status, WNOHANG) == processID { throw BenchError("the node that was started for the benchmark has exited") }
+      if waitpid(processID, &status, WNOHANG) == processID {
+        throw BenchError("the node that was started for the benchmark has exited")
+      }
       if isReady() { return }
       usleep(ServerProcess.pollInterval)
     }
-    throw BenchError("the node that was started for the benchmark was not ready within \(ServerProcess.readyTimeout / 1_000_000_000) s")
+    throw BenchError(
+      "the node that was started for the benchmark was not ready within \(ServerProcess.readyTimeout / 1_000_000_000) s"
+    )
   }
 
   private func isReady() -> Bool {

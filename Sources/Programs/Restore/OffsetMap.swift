@@ -2,11 +2,12 @@ internal import Core
 
 /// Translates old positions when the number of shards changes.
 ///
-/// A table of all messages would not fit into memory. So every question is asked twice: before the messages are copied, when it is only noted,
-/// and after that.
+/// A table of all messages would not fit into memory. So every question is asked twice: before the messages are copied,
+/// when it is only noted, and after that.
 struct OffsetMap {
   private var isCollecting = true
-  /// The cursors that were asked for, with the ends of all new logs just before the next message of the cursor's shard was copied.
+  /// The cursors that were asked for, with the ends of all new logs just before the next message of the cursor's shard
+  /// was copied.
   private var cursors: [Position: [Offset]] = [:]
   /// For each old shard, the cursors that its messages have not passed yet, lowest last.
   private var waiting: [[Offset]] = []

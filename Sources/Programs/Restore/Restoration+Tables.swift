@@ -61,7 +61,8 @@ extension Restoration {
 
   // MARK: Cursors
 
-  /// The shards were copied one after the other, so a cursor can be beyond the end of another shard. It would skip new messages there.
+  /// The shards were copied one after the other, so a cursor can be beyond the end of another shard. It would skip new
+  /// messages there.
   private func limited(_ offset: Offset, to shard: ShardID) -> Offset {
     shard.index < sources.count ? min(offset, sources[shard.index].state.applied) : .zero
   }
@@ -70,7 +71,8 @@ extension Restoration {
     old < source.start ? base : map.offset(after: Position(source.id, old), in: target)
   }
 
-  /// With other shards: the latest positions after which the filters find every message that followed the `old` offsets.
+  /// With other shards: the latest positions after which the filters find every message that followed the `old`
+  /// offsets.
   private func positions(of filters: [Filter], after old: (ShardID) -> Offset?) -> [Position] {
     var divisor = sources.count
     var rest = targets.count
@@ -82,7 +84,8 @@ extension Restoration {
       for shard in shards where offsets[shard] == nil { offsets[shard] = ends[shard.index] }
       for source in oldShards.shards(of: filter).map({ sources[$0.index] }) {
         guard let cursor = old(source.id), source.hasMessages(matching: filter, after: cursor) else { continue }
-        // Where a shard is the remainder of the same hash, topics move only between shards that agree modulo the common divisor of both counts.
+        // Where a shard is the remainder of the same hash, topics move only between shards that agree modulo the common
+        // divisor of both counts.
         for shard in shards where shard.index % divisor == source.id.index % divisor {
           offsets[shard] = min(offsets[shard] ?? ends[shard.index], offset(after: cursor, of: source, in: shard))
         }
@@ -94,7 +97,9 @@ extension Restoration {
   // MARK: Consumers, groups and streams
 
   private func cursor(of filters: [Filter], after old: Cursor) -> Cursor {
-    let positions = keepsPositions ? old.positions.map { Position($0.shard, limited($0.offset, to: $0.shard)) } : positions(of: filters) { old[$0] }
+    let positions =
+      keepsPositions
+      ? old.positions.map { Position($0.shard, limited($0.offset, to: $0.shard)) } : positions(of: filters) { old[$0] }
     return Cursor(cluster: cluster, positions: positions)
   }
 
@@ -107,13 +112,16 @@ extension Restoration {
   private func copy(_ name: GroupName, _ old: [ShardID: GroupProgress]) throws(RestoreError) {
     func add(_ progress: GroupProgress, to shard: ShardID, cursor: Offset?) throws(RestoreError) {
       guard targets[shard.index].add(cursor.map(progress.moved) ?? progress, to: GroupTable.self) else {
-        throw RestoreError("shard \(shard) would have more than \(GroupLimits.perShard) shared subscriptions; choose more shards")
+        throw RestoreError(
+          "shard \(shard) would have more than \(GroupLimits.perShard) shared subscriptions; choose more shards")
       }
     }
     if keepsPositions {
       for (shard, progress) in old { try add(progress, to: shard, cursor: nil) }
     } else if let newest = old.values.max(by: { $0.updated < $1.updated }) {
-      for position in positions(of: [name.filter], after: { old[$0]?.cursor }) { try add(newest, to: position.shard, cursor: position.offset) }
+      for position in positions(of: [name.filter], after: { old[$0]?.cursor }) {
+        try add(newest, to: position.shard, cursor: position.offset)
+      }
     }
   }
 
@@ -129,7 +137,8 @@ extension Restoration {
       item.stream.lastChange = ends[target.index]
     }
     // Otherwise only its name remains, which can be personal data.
-    guard old.stream.reservesName || old.topic.withUnsafeBytes({ targets[target.index].state.topics.head($0) != nil }) else { return }
+    guard old.stream.reservesName || old.topic.withUnsafeBytes({ targets[target.index].state.topics.head($0) != nil })
+    else { return }
     _ = targets[target.index].add(item, to: StreamTable.self)
   }
 
@@ -167,16 +176,21 @@ extension Restoration {
     var bytes = ByteBuffer()
     progress.encode(into: &bytes)
     guard bytes.count <= SessionChange.maximumPartLength else {
-      throw RestoreError("the MQTT session of '\(Owner.unqualify(client).text)' would be too large; choose fewer shards")
+      throw RestoreError(
+        "the MQTT session of '\(Owner.unqualify(client).text)' would be too large; choose fewer shards")
     }
     return bytes.freeze()
   }
 
-  private func shardCursors(_ old: [MQTTSessionProgress.ShardCursor], of filters: [Filter]) -> [MQTTSessionProgress.ShardCursor] {
+  private func shardCursors(_ old: [MQTTSessionProgress.ShardCursor], of filters: [Filter]) -> [MQTTSessionProgress
+    .ShardCursor]
+  {
     guard !keepsPositions else {
       return old.map { cursor in
         func limit(_ offset: UInt64) -> UInt64 { limited(Offset(offset), to: ShardID(cursor.shard)).value }
-        return .init(shard: cursor.shard, start: limit(cursor.start), offset: limit(cursor.offset), valuesAfter: cursor.valuesAfter.map(limit))
+        return .init(
+          shard: cursor.shard, start: limit(cursor.start), offset: limit(cursor.offset),
+          valuesAfter: cursor.valuesAfter.map(limit))
       }
     }
     // Current values have another order now. A session that was receiving them starts again.
@@ -193,6 +207,7 @@ extension Restoration {
     guard !keepsPositions else { return old }
     // If the message has expired, the old offset is before the new log, and the client gets a gap.
     let new = map.position(of: Position(shard, offset)) ?? Position(ShardID(shard.index % targets.count), offset)
-    return MQTTDeliveryToken.make(new.shard, new.offset, isCurrent: isCurrent, isShared: MQTTDeliveryToken.isShared(old))
+    return MQTTDeliveryToken.make(
+      new.shard, new.offset, isCurrent: isCurrent, isShared: MQTTDeliveryToken.isShared(old))
   }
 }

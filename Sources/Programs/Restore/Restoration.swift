@@ -35,10 +35,14 @@ public final class Restoration {
     base = (sources.map(\.state.applied).max() ?? .zero).next
     var empty = RestoredState(tables: .restorable)
     // Lower numbers are in the keys of published wills.
-    _ = empty.add(.newestWill(sources.map { $0.state.tables[SessionTable.self].newestWill }.max() ?? 0), to: SessionTable.self)
+    _ = empty.add(
+      .newestWill(sources.map { $0.state.tables[SessionTable.self].newestWill }.max() ?? 0), to: SessionTable.self)
     targets = Array(repeating: empty, count: newShards.count)
-    // The inherited messages of a fork are counted from its start, and must not reach into the log if that start has expired.
-    ends = keepsPositions ? sources.map(\.start) : Array(repeating: base.advanced(by: TopicChange.maximumRecords), count: newShards.count)
+    // The inherited messages of a fork are counted from its start, and must not reach into the log if that start has
+    // expired.
+    ends =
+      keepsPositions
+      ? sources.map(\.start) : Array(repeating: base.advanced(by: TopicChange.maximumRecords), count: newShards.count)
   }
 
   /// Writes the shards to empty disks, one for each, and returns the number of messages.
@@ -83,7 +87,8 @@ public final class Restoration {
     }
   }
 
-  /// Copies the topics and current values that are older than the logs. They stay before the new logs, so that they are no messages again.
+  /// Copies the topics and current values that are older than the logs. They stay before the new logs, so that they are
+  /// no messages again.
   private func copyTopicsBeforeLogs() {
     forEachTopic { topic, index, source in
       let head = source.state.topics.head(at: index)
@@ -105,12 +110,15 @@ public final class Restoration {
       let head = source.state.topics.head(at: index)
       guard head.isClosed else { return }
       let target = shard(of: topic, in: source)
-      if targets[target].state.topics.head(topic) == nil { targets[target].add(topic, head, newest: starts[target], value: nil) }
+      if targets[target].state.topics.head(topic) == nil {
+        targets[target].add(topic, head, newest: starts[target], value: nil)
+      }
       targets[target].close(topic)
     }
   }
 
-  /// The next message of an old shard. With equal times, one shard comes after the other, so the messages of a request stay together.
+  /// The next message of an old shard. With equal times, one shard comes after the other, so the messages of a request
+  /// stay together.
   private struct NextMessage: Comparable {
     let record: RecordView
     let source: Int
@@ -122,7 +130,9 @@ public final class Restoration {
   /// Copies all messages in the order of their times, which must not decrease within a shard. Returns the newest time.
   private func copyMessages<Storage: Disk>(to logs: [ReplicaBuilder<Storage>]) throws -> WallTime {
     var queue = PriorityQueue<NextMessage>()
-    for (index, source) in sources.enumerated() { if let record = try source.next() { queue.add(NextMessage(record: record, source: index)) } }
+    for (index, source) in sources.enumerated() {
+      if let record = try source.next() { queue.add(NextMessage(record: record, source: index)) }
+    }
     var time = WallTime(milliseconds: 0)
     var copy = ByteBuffer()
     while !queue.isEmpty {
@@ -132,22 +142,24 @@ public final class Restoration {
       let target = shard(of: old.topic, in: source)
       time = max(time, old.time)
       let stamp = RecordStamp(
-        offset: keepsPositions ? old.offset : ends[target].next, previous: previous(of: old, from: source, in: target), time: time,
-        term: ReplicaBuilder<Storage>.term)
+        offset: keepsPositions ? old.offset : ends[target].next, previous: previous(of: old, from: source, in: target),
+        time: time, term: ReplicaBuilder<Storage>.term)
       map.note(Position(source.id, old.offset), movesTo: Position(ShardID(target), stamp.offset), ends: ends)
       ends[target] = stamp.offset
       copy.removeAll()
       copy.append(old.encoded)
       copy.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped) }
       let new = RecordView(trusting: copy.readPointer)
-      targets[target].add(new, isCurrentValue: source.isCurrentValue(old), countsOwner: target >= newShards.generalCount)
+      targets[target].add(
+        new, isCurrentValue: source.isCurrentValue(old), countsOwner: target >= newShards.generalCount)
       try logs[target].add(new)
       if let record = try source.next() { queue.add(NextMessage(record: record, source: next.source)) }
     }
     return sources.reduce(time) { max($0, $1.state.time) }
   }
 
-  /// Readers follow these offsets, so they must skip the messages that the backup lacks. One before the log tells them that messages have expired.
+  /// Readers follow these offsets, so they must skip the messages that the backup lacks. One before the log tells them
+  /// that messages have expired.
   private func previous(of old: RecordView, from source: ShardBackup, in target: Int) -> Offset {
     let newest = targets[target].state.topics.newest(old.topic)
     guard newest <= starts[target], old.previous > .zero, old.previous <= source.start else { return newest }

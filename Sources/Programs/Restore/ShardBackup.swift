@@ -33,7 +33,9 @@ public final class ShardBackup {
   private var newestMatch: [Filter: Offset] = [:]
 
   /// `nextPart` returns the records in order, in parts that end with a record, and then nil.
-  public convenience init(_ id: ShardID, snapshot: Bytes, start: Offset, nextPart: @escaping () throws -> Bytes?) throws(RestoreError) {
+  public convenience init(_ id: ShardID, snapshot: Bytes, start: Offset, nextPart: @escaping () throws -> Bytes?)
+    throws(RestoreError)
+  {
     let state: ShardState
     do throws(ShardStateError) { state = try ShardState(snapshot: snapshot, tables: .restorable) } catch {
       throw RestoreError("shard \(id): \(error)")
@@ -46,7 +48,9 @@ public final class ShardBackup {
     self.state = state
     self.start = start
     self.nextPart = nextPart
-    guard start <= state.applied, state.applied.value < ShardBackup.maximumOffset else { throw RestoreError("shard \(id) has invalid offsets") }
+    guard start <= state.applied, state.applied.value < ShardBackup.maximumOffset else {
+      throw RestoreError("shard \(id) has invalid offsets")
+    }
   }
 
   /// The newest settings of the cluster that the shard knew.
@@ -61,8 +65,10 @@ public final class ShardBackup {
         position = 0
       }
       let record = RecordView(trusting: part.readPointer + position)
-      guard case .valid(let length) = RecordView.check(UnsafeRawBufferPointer(start: record.start, count: part.count - position)),
-        record.kind == .record, record.offset > last
+      guard
+        case .valid(let length) = RecordView.check(
+          UnsafeRawBufferPointer(start: record.start, count: part.count - position)), record.kind == .record,
+        record.offset > last
       else { throw RestoreError("shard \(id) has an invalid message after offset \(last)") }
       position += length
       last = record.offset

@@ -44,7 +44,9 @@ package struct SurvivingShard {
     }
     candidates.sort { $0.isPreferred(to: $1) }
     // A damaged replica can lack more than one that is a little behind.
-    guard let newest = candidates.first, let best = candidates.min(by: { $0.entriesMissing(of: newest) < $1.entriesMissing(of: newest) }) else {
+    guard let newest = candidates.first,
+      let best = candidates.min(by: { $0.entriesMissing(of: newest) < $1.entriesMissing(of: newest) })
+    else {
       backup = try ShardBackup(id, state: ShardState(tables: .restorable), start: .zero) { nil }
       directory = nil
       losses = unreadable + ["no directory has a replica, so all messages and state are missing"]
@@ -53,10 +55,13 @@ package struct SurvivingShard {
     var losses = unreadable + best.losses
     if best.entriesBehind(newest) > 0 {
       losses.append(
-        "the newest \(best.entriesBehind(newest)) entries are left out, because only the damaged replica in \(newest.files.directory) has them")
+        "the newest \(best.entriesBehind(newest)) entries are left out, because only the damaged replica in \(newest.files.directory) has them"
+      )
     }
     for diverged in candidates where diverged.replica.hasDiverged {
-      losses.append("\(diverged.files.directory): the replica has diverged, and only one version is restored; 'tidings export' prints each")
+      losses.append(
+        "\(diverged.files.directory): the replica has diverged, and only one version is restored; 'tidings export' prints each"
+      )
     }
     self.losses = losses
     directory = best.files.directory
@@ -70,14 +75,19 @@ private struct Candidate<Storage: Disk> {
 
   var losses: [String] {
     var losses = files.losses + replica.losses
-    if let broker = files.broker, !replica.isVoter(broker) { losses.append("the replica was being copied or removed, so it can be far behind") }
+    if let broker = files.broker, !replica.isVoter(broker) {
+      losses.append("the replica was being copied or removed, so it can be far behind")
+    }
     return losses.map { "\(files.directory): \($0)" }
   }
 
-  /// As in an election, the term comes first: a longer log of an older term ends with entries that were never committed.
+  /// As in an election, the term comes first: a longer log of an older term ends with entries that were never
+  /// committed.
   func isPreferred(to other: Candidate) -> Bool {
     if replica.term != other.replica.term { return replica.term > other.replica.term }
-    if replica.state.applied != other.replica.state.applied { return replica.state.applied > other.replica.state.applied }
+    if replica.state.applied != other.replica.state.applied {
+      return replica.state.applied > other.replica.state.applied
+    }
     if losses.count != other.losses.count { return losses.count < other.losses.count }
     return replica.start < other.replica.start
   }
@@ -113,17 +123,24 @@ private struct Candidate<Storage: Disk> {
     }
   }
 
-  /// Leaves out what a backup does not have: entries that are no messages, and the current value that describes the nodes of the old cluster.
-  private static func messages(in entries: UnsafeRawBufferPointer, of id: ShardID, expectedBytes: Int) throws(RestoreError) -> Bytes {
+  /// Leaves out what a backup does not have: entries that are no messages, and the current value that describes the
+  /// nodes of the old cluster.
+  private static func messages(in entries: UnsafeRawBufferPointer, of id: ShardID, expectedBytes: Int)
+    throws(RestoreError) -> Bytes
+  {
     var messages = ByteBuffer(capacity: expectedBytes)
     var position = 0
     while position < expectedBytes {
       let rest = UnsafeRawBufferPointer(rebasing: entries[position...])
       guard let start = rest.baseAddress, case .valid(let length) = RecordView.check(rest) else {
-        throw RestoreError("the files of shard \(id) have changed while they were read; copy the directory to a sound disk, and use the copy")
+        throw RestoreError(
+          "the files of shard \(id) have changed while they were read; copy the directory to a sound disk, and use the copy"
+        )
       }
       let entry = RecordView(trusting: start)
-      if entry.kind == .record, !(entry.flags.contains(.retain) && Topic.isSystem(entry.topic)) { messages.append(entry.encoded) }
+      if entry.kind == .record, !(entry.flags.contains(.retain) && Topic.isSystem(entry.topic)) {
+        messages.append(entry.encoded)
+      }
       position += length
     }
     return messages.freeze()

@@ -13,7 +13,8 @@ public enum Console {
   public static let isTerminal = isatty(1) == 1
 
   private static func wantsColour(_ descriptor: Int32) -> Bool {
-    isatty(descriptor) == 1 && (getenv("NO_COLOR")?.pointee ?? 0) == 0 && getenv("TERM").map { String(cString: $0) } != "dumb"
+    isatty(descriptor) == 1 && (getenv("NO_COLOR")?.pointee ?? 0) == 0
+      && getenv("TERM").map { String(cString: $0) } != "dumb"
   }
 
   /// Whether standard output shows colour.
@@ -24,7 +25,8 @@ public enum Console {
     colourOnOutput ? "\u{1b}[\(style.rawValue)m\(text)\u{1b}[0m" : text
   }
 
-  /// Writes to standard output. Returns false if that fails, for example because the reader has closed the pipe (`tidings sub | head`).
+  /// Writes to standard output. Returns false if that fails, for example because the reader has closed the pipe
+  /// (`tidings sub | head`).
   @discardableResult public static func print(_ text: String) -> Bool { write(text, to: 1) }
 
   /// Prints an error and, in `hint`, what to do about it.

@@ -8,14 +8,17 @@ import Terminal
 enum BenchCommand {
   private static let url = OptionDescription(
     "url", "URL",
-    "the node to measure; with --transport mqtt, any MQTT server: mqtt://HOST:PORT. Without --url, a new node is started on this machine")
+    "the node to measure; with --transport mqtt, any MQTT server: mqtt://HOST:PORT. Without --url, a new node is started on this machine"
+  )
   private static let common = [
     url,
     OptionDescription("server-pid", "PID", "with --url: also measure the CPU time and memory of this process"),
     OptionDescription(switch: "yes", "allow measuring a node on another machine"),
-    OptionDescription("durability", "KIND", default: "fsync", "durability of the node that is started: 'fsync' or 'memory'"),
+    OptionDescription(
+      "durability", "KIND", default: "fsync", "durability of the node that is started: 'fsync' or 'memory'"),
     OptionDescription("reactors", "COUNT", "event loops of the node that is started"),
-    OptionDescription(switch: "pin", "run the node that is started on the first processor and the load generator on the second"),
+    OptionDescription(
+      switch: "pin", "run the node that is started on the first processor and the load generator on the second"),
     OptionDescription(switch: "json", "print one line of JSON instead of a table"),
   ]
 
@@ -29,10 +32,13 @@ enum BenchCommand {
       ]
       if scenario != .storm {
         options.append(
-          OptionDescription("qos", "NUMBER", default: "\(plan.qos.rawValue)", "with --transport mqtt: the subscribers' QoS, 0 or 1"))
+          OptionDescription(
+            "qos", "NUMBER", default: "\(plan.qos.rawValue)", "with --transport mqtt: the subscribers' QoS, 0 or 1"))
       }
     } else {
-      options.append(OptionDescription("transport", "KIND", default: "http", "the publishers' transport: 'http', or 'mqtt' with QoS 1"))
+      options.append(
+        OptionDescription(
+          "transport", "KIND", default: "http", "the publishers' transport: 'http', or 'mqtt' with QoS 1"))
     }
     options.append(
       OptionDescription("topics", "COUNT", default: "\(plan.topics)", "topics; the subscribers are divided among them"))
@@ -47,15 +53,18 @@ enum BenchCommand {
             ? "messages not yet delivered to all subscribers, all publishers together; with --rate, requests in flight per publisher"
             : "requests in flight per publisher"),
         OptionDescription(
-          "rate", "NUMBER", default: plan.rate.map { "\($0)" } ?? "no limit", "messages per second, all publishers together"),
+          "rate", "NUMBER", default: plan.rate.map { "\($0)" } ?? "no limit",
+          "messages per second, all publishers together"),
         OptionDescription("size", "SIZE", default: "\(plan.messageBytes)", "bytes per message"),
       ]
       if scenario == .fanout {
         options.append(
-          OptionDescription("pipeline", "COUNT", default: "\(plan.pipeline)", "without --rate: requests in flight per publisher"))
+          OptionDescription(
+            "pipeline", "COUNT", default: "\(plan.pipeline)", "without --rate: requests in flight per publisher"))
       }
       if scenario != .storm {
-        options.append(OptionDescription("warmup", "TIME", default: plan.warmup.text, "time to publish before measuring"))
+        options.append(
+          OptionDescription("warmup", "TIME", default: plan.warmup.text, "time to publish before measuring"))
       }
     }
     if scenario == .storm {
@@ -64,10 +73,12 @@ enum BenchCommand {
     }
     options.append(OptionDescription("duration", "TIME", default: plan.duration.text, "time to measure"))
     if scenario != .publish {
-      options.append(OptionDescription("burst", "COUNT", default: "\(plan.burst)", "connections opened at the same time"))
+      options.append(
+        OptionDescription("burst", "COUNT", default: "\(plan.burst)", "connections opened at the same time"))
     }
     return CommandDescription(
-      name: "tidings-lab bench \(scenario.rawValue)", synopsis: "[OPTION…]", summary: summary(scenario), options: options + common,
+      name: "tidings-lab bench \(scenario.rawValue)", synopsis: "[OPTION…]", summary: summary(scenario),
+      options: options + common,
       notes: ["The exit code is 1 if a message was lost, duplicated, out of order or refused."],
       examples: [
         "tidings-lab bench \(scenario.rawValue) --pin",
@@ -77,7 +88,8 @@ enum BenchCommand {
 
   private static func transportHelp(_ scenario: BenchScenario) -> String {
     switch scenario {
-    case .fanout: "the subscribers' transport: 'sse', 'ws', 'longpoll' or 'mqtt'; with 'mqtt', publishers use MQTT too, with QoS 1"
+    case .fanout:
+      "the subscribers' transport: 'sse', 'ws', 'longpoll' or 'mqtt'; with 'mqtt', publishers use MQTT too, with QoS 1"
     case .idle: "the subscribers' transport: 'sse', 'ws', 'longpoll' or 'mqtt'"
     case .publish, .storm: "the subscribers' transport: 'sse', 'ws' or 'longpoll'"
     }
@@ -88,7 +100,8 @@ enum BenchCommand {
     switch scenario {
     case .fanout, .idle: BenchTransport.allCases.map(\.rawValue)
     case .publish: ["http", BenchTransport.mqtt.rawValue]
-    // The generator's MQTT sessions are clean, so a subscriber that reconnects cannot resume. Its missed messages would count as lost.
+    // The generator's MQTT sessions are clean, so a subscriber that reconnects cannot resume. Its missed messages would
+    // count as lost.
     case .storm: BenchTransport.allCases.filter { $0 != .mqtt }.map(\.rawValue)
     }
   }
@@ -104,8 +117,8 @@ enum BenchCommand {
   }
 
   private static let overview = CommandDescription(
-    name: "tidings-lab bench", synopsis: "SCENARIO [OPTION…]", summary: "Measure the performance of a node.", options: [],
-    operands: 0...1,
+    name: "tidings-lab bench", synopsis: "SCENARIO [OPTION…]", summary: "Measure the performance of a node.",
+    options: [], operands: 0...1,
     notes: BenchScenario.allCases.map { "\($0.rawValue): \(summary($0))" } + [
       "'tidings-lab bench SCENARIO --help' shows the options of a scenario."
     ])
@@ -154,7 +167,8 @@ enum BenchCommand {
     if let value = try arguments.number("burst", in: BenchPlan.Bounds.burst) { plan.burst = value }
     if plan.topics > plan.subscribers, plan.subscribers > 0 {
       throw UsageError(
-        "--topics \(plan.topics) is more than the number of subscribers", hint: "every topic needs one: use --subs \(plan.topics) or more"
+        "--topics \(plan.topics) is more than the number of subscribers",
+        hint: "every topic needs one: use --subs \(plan.topics) or more"
       )
     }
     return plan
@@ -166,18 +180,22 @@ enum BenchCommand {
     let report: BenchReport
     if let url = arguments.text("url") {
       for name in ["durability", "reactors", "pin"] where arguments.text(name) != nil {
-        throw UsageError("--\(name) and --url cannot be used together", hint: "--\(name) configures the node that is started without --url")
+        throw UsageError(
+          "--\(name) and --url cannot be used together",
+          hint: "--\(name) configures the node that is started without --url")
       }
       let address: ServerAddress
       do { address = try ServerAddress(url: url) } catch { throw UsageError("--url: \(error)") }
       let kind = kind(plan)
       guard address.kind == kind else {
         throw UsageError(
-          "--url \(url) does not match --transport \(arguments.text("transport") ?? "sse")", hint: "write \(kind.rawValue)://\(address.text)")
+          "--url \(url) does not match --transport \(arguments.text("transport") ?? "sse")",
+          hint: "write \(kind.rawValue)://\(address.text)")
       }
       guard address.isLoopback || arguments.has("yes") else {
         throw UsageError(
-          "\(url) is on another machine, and a measurement puts it under heavy load", hint: "add --yes if you operate that node")
+          "\(url) is on another machine, and a measurement puts it under heavy load",
+          hint: "add --yes if you operate that node")
       }
       let process = try arguments.number("server-pid", in: 1...Int(Int32.max)).map { Int32($0) }
       report = try BenchRun.run(plan, at: address, serverProcess: process, progress: progress)

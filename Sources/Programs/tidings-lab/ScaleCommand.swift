@@ -9,7 +9,8 @@ enum ScaleCommand {
     name: "tidings-lab scale", synopsis: "[OPTION…]",
     summary: "Simulate a large cluster, and print what its nodes send to each other and how quickly it recovers.",
     options: [
-      OptionDescription("brokers", "COUNT", default: "3", "number of brokers"), OptionDescription("edges", "COUNT", default: "10", "number of edges"),
+      OptionDescription("brokers", "COUNT", default: "3", "number of brokers"),
+      OptionDescription("edges", "COUNT", default: "10", "number of edges"),
       OptionDescription("shards", "COUNT", default: "16", "number of shards"),
     ], examples: ["tidings-lab scale --brokers 10 --edges 300 --shards 64"])
 
@@ -22,7 +23,9 @@ enum ScaleCommand {
     let report = try ScaleReport(
       brokers: arguments.number("brokers", in: 3...255) ?? 3, edges: arguments.number("edges", in: 1...2000) ?? 10,
       shards: arguments.number("shards", in: 1...Cursor.maximumPositions) ?? 16)
-    func text(_ traffic: Traffic) -> String { "\(traffic.linkBytes) bytes/s on links, \(traffic.gossipBytes) by gossip" }
+    func text(_ traffic: Traffic) -> String {
+      "\(traffic.linkBytes) bytes/s on links, \(traffic.gossipBytes) by gossip"
+    }
     Console.print(
       """
       all nodes listed    \(report.forming.milliseconds) ms after the start

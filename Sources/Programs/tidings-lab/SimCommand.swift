@@ -15,9 +15,12 @@ enum SimCommand {
       OptionDescription("seeds", "A..B", "run all these seeds"),
       OptionDescription("duration", "TIME", default: "5m", "simulated time before all failures are repaired"),
       OptionDescription("jobs", "COUNT", default: "1", "seeds to run at the same time"),
-      OptionDescription(switch: "verbose", "with --seed: print the whole log; with --seeds: print each seed before it runs"),
+      OptionDescription(
+        switch: "verbose", "with --seed: print the whole log; with --seeds: print each seed before it runs"),
     ],
-    examples: ["tidings-lab sim --seed 42", "tidings-lab sim --seeds 1..2000 --jobs 2", "tidings-lab sim --seed 42 --verbose"])
+    examples: [
+      "tidings-lab sim --seed 42", "tidings-lab sim --seeds 1..2000 --jobs 2", "tidings-lab sim --seed 42 --verbose",
+    ])
 
   private static let shownLogLines = 60
 
@@ -31,16 +34,21 @@ enum SimCommand {
     let jobs = try arguments.number("jobs", in: 1...64) ?? 1
     switch (arguments.text("seed"), arguments.text("seeds")) {
     case (let text?, nil):
-      guard let seed = UInt64(text) else { throw UsageError("--seed cannot be '\(text)'", hint: "write a whole number, such as --seed 42") }
+      guard let seed = UInt64(text) else {
+        throw UsageError("--seed cannot be '\(text)'", hint: "write a whole number, such as --seed 42")
+      }
       return runOne(SimulationPlan(seed: seed, duration: duration), everything: arguments.has("verbose"))
-    case (nil, let text?): return try runAll(try range(text), duration: duration, jobs: jobs, isVerbose: arguments.has("verbose"))
+    case (nil, let text?):
+      return try runAll(try range(text), duration: duration, jobs: jobs, isVerbose: arguments.has("verbose"))
     default: throw UsageError("use either --seed or --seeds", hint: "write, for example, --seed 42 or --seeds 1..200")
     }
   }
 
   private static func range(_ text: String) throws -> ClosedRange<UInt64> {
     let parts = text.split(separator: ".", omittingEmptySubsequences: true)
-    guard parts.count == 2, text.contains(".."), let first = UInt64(parts[0]), let last = UInt64(parts[1]), first <= last else {
+    guard parts.count == 2, text.contains(".."), let first = UInt64(parts[0]), let last = UInt64(parts[1]),
+      first <= last
+    else {
       throw UsageError("--seeds cannot be '\(text)'", hint: "write the first and the last seed, such as --seeds 1..200")
     }
     return first...last
@@ -53,7 +61,9 @@ enum SimCommand {
       if everything { Console.print(line + "\n") } else { last.append(line) }
       if last.count > 2 * shownLogLines { last.removeFirst(shownLogLines) }
     }
-    Console.print("seed \(plan.seed): \(simulation.plan.brokers) brokers, \(simulation.plan.replicas) replicas, \(simulation.plan.edges) edges\n")
+    Console.print(
+      "seed \(plan.seed): \(simulation.plan.brokers) brokers, \(simulation.plan.replicas) replicas, \(simulation.plan.edges) edges\n"
+    )
     do throws(Violation) {
       try simulation.run()
     } catch {
@@ -73,7 +83,9 @@ enum SimCommand {
     var violations: [(seed: UInt64, text: String)] = []
   }
 
-  private static func runAll(_ seeds: ClosedRange<UInt64>, duration: TimeSpan, jobs: Int, isVerbose: Bool) throws -> Int32 {
+  private static func runAll(_ seeds: ClosedRange<UInt64>, duration: TimeSpan, jobs: Int, isVerbose: Bool) throws
+    -> Int32
+  {
     let progress = Mutex(Progress(next: seeds.lowerBound))
     let start = ContinuousClock.now
     let work: @Sendable () -> Void = {
@@ -117,10 +129,13 @@ enum SimCommand {
     let seconds = Double(report.simulatedTime.milliseconds) / 1000
     var lines = [
       "seeds             \(seeds)",
-      "simulated hours   \(formatTenths(seconds / 3600))" + (wall.map { " (\(Int(seconds / max($0, 0.001))) times faster than real time)" } ?? ""),
+      "simulated hours   \(formatTenths(seconds / 3600))"
+        + (wall.map { " (\(Int(seconds / max($0, 0.001))) times faster than real time)" } ?? ""),
       "faults            \(report.faultCount)",
     ]
-    for kind in FaultKind.allCases { if let count = report.faults[kind] { lines.append("  \(count) × \(kind.rawValue)") } }
+    for kind in FaultKind.allCases {
+      if let count = report.faults[kind] { lines.append("  \(count) × \(kind.rawValue)") }
+    }
     lines.append("faults that stay  with the longest time until all clients were served")
     for kind in LastingFault.allCases {
       guard let (count, pause) = report.lastingFaults[kind] else { continue }
@@ -147,7 +162,8 @@ enum SimCommand {
       "damage            found \(report.damageFound) times, repaired \(report.repaired) times; "
         + "\(report.stoppedShards) shards stopped because a majority of replicas was damaged",
       "recovered         within \(formatTenths(Double(report.recoveryTime.milliseconds) / 1000)) s",
-      "violations        \(violations.count)" + (violations.isEmpty ? "" : ": seeds \(violations.sorted().map(String.init).joined(separator: " "))"),
+      "violations        \(violations.count)"
+        + (violations.isEmpty ? "" : ": seeds \(violations.sorted().map(String.init).joined(separator: " "))"),
     ]
     return lines.joined(separator: "\n") + "\n"
   }

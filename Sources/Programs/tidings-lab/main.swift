@@ -23,7 +23,9 @@ do {
   case "scale": _exit(try ScaleCommand.run(words))
   case "--help", "-h", "help": Console.print(help)
   case let other:
-    throw UsageError(other.map { "unknown command '\($0)'" } ?? "no command given", hint: "run 'tidings-lab --help' to see all commands")
+    throw UsageError(
+      other.map { "unknown command '\($0)'" } ?? "no command given",
+      hint: "run 'tidings-lab --help' to see all commands")
   }
 } catch let error as UsageError {
   Console.show(problem: error.problem, hint: error.hint)

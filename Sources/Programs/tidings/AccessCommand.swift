@@ -10,12 +10,17 @@ import Terminal
 /// `tidings access`: explains what allows or forbids a request, and converts the rules of Mosquitto.
 enum AccessCommand {
   static let description = CommandDescription(
-    name: "tidings access", synopsis: "explain [OPTION…] USER publish|subscribe TOPIC, explain USER status|admin, or convert FILE",
-    summary: "Explain whether a client may do something, and which rule decides. Or convert an ACL file of Mosquitto into rules.",
+    name: "tidings access",
+    synopsis: "explain [OPTION…] USER publish|subscribe TOPIC, explain USER status|admin, or convert FILE",
+    summary:
+      "Explain whether a client may do something, and which rule decides. Or convert an ACL file of Mosquitto into rules.",
     options: [
-      OptionDescription("access", "FILE", default: "TIDINGS_ACCESS", "a file with rules; without one, the command asks the node at --url"),
+      OptionDescription(
+        "access", "FILE", default: "TIDINGS_ACCESS",
+        "a file with rules; without one, the command asks the node at --url"),
       OptionDescription("claim", "NAME=VALUE", "a claim of the user's token; can be repeated"),
-      OptionDescription("jwt", "TOKEN", "use the user, claims and grants of this token; needs --jwt-secret-file or --jwt-keys"),
+      OptionDescription(
+        "jwt", "TOKEN", "use the user, claims and grants of this token; needs --jwt-secret-file or --jwt-keys"),
       OptionDescription("jwt-secret-file", "FILE", "as on the node"),
       OptionDescription("jwt-keys", "FILE", "as on the node"),
     ] + NodeConnection.options,
@@ -25,8 +30,8 @@ enum AccessCommand {
       "The node at --url explains its decisions only to administrators.",
     ],
     examples: [
-      "tidings access explain --access access ann subscribe orders/42", "tidings access explain --access access - status",
-      "tidings access convert /etc/mosquitto/acl >access",
+      "tidings access explain --access access ann subscribe orders/42",
+      "tidings access explain --access access - status", "tidings access convert /etc/mosquitto/acl >access",
     ])
 
   static func run(_ arguments: Arguments) throws -> Int32 {
@@ -37,10 +42,13 @@ enum AccessCommand {
       let rules = try AccessOptions.rules(fromMosquitto: operands[operands.startIndex])
       Output.result(rules, arguments) { $0.member("rules", rules) }
       guard rules.contains(MosquittoRules.notConverted) else { return ExitCode.ok }
-      Console.show(problem: "some lines have no equivalent", hint: "search for '\(MosquittoRules.notConverted)' in the result, and decide what to do")
+      Console.show(
+        problem: "some lines have no equivalent",
+        hint: "search for '\(MosquittoRules.notConverted)' in the result, and decide what to do")
       return ExitCode.failed
     default:
-      throw UsageError("unknown action", hint: "write 'tidings access explain USER subscribe TOPIC' or 'tidings access convert FILE'")
+      throw UsageError(
+        "unknown action", hint: "write 'tidings access explain USER subscribe TOPIC' or 'tidings access convert FILE'")
     }
   }
 
@@ -52,7 +60,9 @@ enum AccessCommand {
     }
     let topic = operands.count == 2 ? operands.last : nil
     let request: AccessPolicy.Request
-    do throws(AccessRequestError) { request = try AccessPolicy.Request(action, topic) } catch { throw UsageError("\(error)") }
+    do throws(AccessRequestError) { request = try AccessPolicy.Request(action, topic) } catch {
+      throw UsageError("\(error)")
+    }
     let isAllowed: Bool
     let reason: String
     if let file = arguments.text("access") ?? ProcessEnvironment.variables["TIDINGS_ACCESS"] {
@@ -60,12 +70,18 @@ enum AccessCommand {
       isAllowed = policy.explain(request, by: identity).isAllowed
       reason = policy.reason(for: request, by: identity)
     } else {
-      guard !arguments.has("jwt") else { throw UsageError("--jwt needs the rules of the node", hint: "add --access FILE") }
+      guard !arguments.has("jwt") else {
+        throw UsageError("--jwt needs the rules of the node", hint: "add --access FILE")
+      }
       (isAllowed, reason) = try ask(arguments, identity, action, topic)
     }
-    let subject = identity.user.map { "'\($0)'" } ?? (identity.isSignedIn ? "a client with this token" : "a client that has not signed in")
-    Output.result("\(isAllowed ? "yes" : "no"), \(subject) may \(isAllowed ? "" : "not ")\(operands.joined(separator: " ")): \(reason)\n", arguments)
-    {
+    let subject =
+      identity.user.map { "'\($0)'" }
+      ?? (identity.isSignedIn ? "a client with this token" : "a client that has not signed in")
+    Output.result(
+      "\(isAllowed ? "yes" : "no"), \(subject) may \(isAllowed ? "" : "not ")\(operands.joined(separator: " ")): \(reason)\n",
+      arguments
+    ) {
       $0.member("allowed", isAllowed)
       $0.member("reason", reason)
     }
@@ -73,23 +89,34 @@ enum AccessCommand {
   }
 
   /// Asks a node, which knows its current rules.
-  private static func ask(_ arguments: Arguments, _ identity: Identity, _ action: String, _ topic: String?) throws -> (Bool, String) {
+  private static func ask(_ arguments: Arguments, _ identity: Identity, _ action: String, _ topic: String?) throws -> (
+    Bool, String
+  ) {
     let query: QueryParameters = [("action", action), ("topic", topic), ("user", identity.user)]
-    let answer = try NodeConnection.client(arguments).send(.get, "/v1/access", query + arguments.texts("claim").map { ("claim", $0) }).document()
+    let answer = try NodeConnection.client(arguments).send(
+      .get, "/v1/access", query + arguments.texts("claim").map { ("claim", $0) }
+    ).document()
     guard let isAllowed = answer["allowed"]?.boolean, let reason = answer["reason"]?.string else {
       throw ClientError.malformedResponse("it does not say whether the request is allowed")
     }
     return (isAllowed, reason)
   }
 
-  private static func identity(_ arguments: Arguments, _ operands: inout ArraySlice<String>) throws(UsageError) -> Identity {
+  private static func identity(_ arguments: Arguments, _ operands: inout ArraySlice<String>) throws(UsageError)
+    -> Identity
+  {
     if let token = arguments.text("jwt") {
-      return try AccessOptions.identity(of: token, secretFile: arguments.text("jwt-secret-file"), keyFiles: arguments.texts("jwt-keys"))
+      return try AccessOptions.identity(
+        of: token, secretFile: arguments.text("jwt-secret-file"), keyFiles: arguments.texts("jwt-keys"))
     }
-    guard let name = operands.popFirst() else { throw UsageError("the user is missing", hint: "write '-' for a client that has not signed in") }
+    guard let name = operands.popFirst() else {
+      throw UsageError("the user is missing", hint: "write '-' for a client that has not signed in")
+    }
     var identity = Identity(user: name == "-" ? nil : name)
     for claim in arguments.texts("claim") {
-      guard identity.addClaim(claim) else { throw UsageError("--claim \(claim) has no value", hint: "write --claim NAME=VALUE") }
+      guard identity.addClaim(claim) else {
+        throw UsageError("--claim \(claim) has no value", hint: "write --claim NAME=VALUE")
+      }
     }
     return identity
   }

@@ -10,7 +10,8 @@ import TLS
 enum CertificateCommand {
   static let description = CommandDescription(
     name: "tidings certificate", synopsis: "[--out DIR] [HOST…] | --client NAME",
-    summary: "Create a certificate for development. Use a public authority, such as Let's Encrypt, for nodes that others reach.",
+    summary:
+      "Create a certificate for development. Use a public authority, such as Let's Encrypt, for nodes that others reach.",
     options: [
       OptionDescription("out", "DIR", default: "tidings-certificates", "directory for the files"),
       OptionDescription("client", "NAME", "create a certificate with which a client signs in as the user NAME"),
@@ -32,7 +33,9 @@ enum CertificateCommand {
   static func run(_ arguments: Arguments) throws -> Int32 {
     let folder = arguments.text("out") ?? "tidings-certificates"
     if let client = arguments.text("client") {
-      guard arguments.operands.isEmpty else { throw UsageError("--client takes no HOST", hint: "create the node's certificate separately") }
+      guard arguments.operands.isEmpty else {
+        throw UsageError("--client takes no HOST", hint: "create the node's certificate separately")
+      }
       return try createCertificate(ofClient: client, in: folder, arguments)
     }
     var hosts = arguments.operands
@@ -41,7 +44,8 @@ enum CertificateCommand {
       if ProcessEnvironment.hostName != "localhost" { hosts.append(ProcessEnvironment.hostName) }
     }
     for host in hosts where !host.utf8.allSatisfy({ isHostByte($0) }) {
-      throw UsageError("'\(host)' is not a host name or an IP address", hint: "write only the host, without scheme and port")
+      throw UsageError(
+        "'\(host)' is not a host name or an IP address", hint: "write only the host, without scheme and port")
     }
     try create("node", in: folder) { authority throws(TLSError) in try authority.issue(for: hosts) }
     return report(
@@ -54,11 +58,16 @@ enum CertificateCommand {
       """, of: "node", in: folder, arguments)
   }
 
-  private static func createCertificate(ofClient name: String, in folder: String, _ arguments: Arguments) throws -> Int32 {
+  private static func createCertificate(ofClient name: String, in folder: String, _ arguments: Arguments) throws
+    -> Int32
+  {
     // The name is part of the files' names.
     guard !name.isEmpty, name.utf8.count <= 64, name.utf8.allSatisfy({ isHostByte($0) || $0 == UInt8(ascii: "@") }),
       name.utf8.first != UInt8(ascii: ".")
-    else { throw UsageError("--client '\(name)' is not allowed", hint: "use up to 64 letters, digits and '-', '_', '.' or '@'") }
+    else {
+      throw UsageError(
+        "--client '\(name)' is not allowed", hint: "use up to 64 letters, digits and '-', '_', '.' or '@'")
+    }
     guard !["node", "ca"].contains(name), !name.hasSuffix("-key") else {
       throw UsageError("--client \(name) would replace another file", hint: "use another name")
     }
@@ -83,19 +92,26 @@ enum CertificateCommand {
   }
 
   private static func create(
-    _ name: String, in folder: String, _ issue: (CertificateAuthority) throws(TLSError) -> (certificate: Bytes, key: Bytes)
+    _ name: String, in folder: String,
+    _ issue: (CertificateAuthority) throws(TLSError) -> (certificate: Bytes, key: Bytes)
   ) throws {
-    guard mkdir(folder, 0o755) == 0 || errno == EEXIST else { throw UsageError("\(folder) cannot be created: \(String(cString: strerror(errno)))") }
+    guard mkdir(folder, 0o755) == 0 || errno == EEXIST else {
+      throw UsageError("\(folder) cannot be created: \(String(cString: strerror(errno)))")
+    }
     let authority = try authority(in: folder)
     let (certificate, key): (Bytes, Bytes)
-    do throws(TLSError) { (certificate, key) = try issue(authority) } catch { throw UsageError("no certificate was created: \(error)") }
+    do throws(TLSError) { (certificate, key) = try issue(authority) } catch {
+      throw UsageError("no certificate was created: \(error)")
+    }
     try OutputFile.write(key, to: "\(folder)/\(name)-key.pem", isSecret: true)
     try OutputFile.write(certificate, to: "\(folder)/\(name).pem")
   }
 
   private static func isHostByte(_ byte: UInt8) -> Bool {
     switch byte {
-    case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"), UInt8(ascii: "0")...UInt8(ascii: "9"): true
+    case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"),
+      UInt8(ascii: "0")...UInt8(ascii: "9"):
+      true
     default: "-._:*".utf8.contains(byte)
     }
   }
@@ -114,7 +130,9 @@ enum CertificateCommand {
         certificate: try FileReader.read(file, atMost: 1 << 20), key: try FileReader.read(keyFile, atMost: 1 << 20))
     } catch {
       let reason = (error as? FileReadError)?.reason ?? "\(error)"
-      throw UsageError("the authority in \(folder) cannot be used: \(reason)", hint: "remove ca.pem and ca-key.pem to create a new one")
+      throw UsageError(
+        "the authority in \(folder) cannot be used: \(reason)", hint: "remove ca.pem and ca-key.pem to create a new one"
+      )
     }
   }
 }

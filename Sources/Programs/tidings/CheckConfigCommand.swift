@@ -17,7 +17,10 @@ enum CheckConfigCommand {
       "This command accepts all options of 'tidings serve' and reads the same variables and the same file. The exit code is 0 if a node would "
         + "start, otherwise 1. Run it on the machine and as the user that will run the node: the warnings depend on both."
     ],
-    examples: ["tidings check-config --config tidings.json5", "sudo -u tidings tidings check-config --config /etc/tidings.json5 --json"])
+    examples: [
+      "tidings check-config --config tidings.json5",
+      "sudo -u tidings tidings check-config --config /etc/tidings.json5 --json",
+    ])
 
   /// Reports the mistakes in the arguments together with all others.
   static func run(_ arguments: Arguments, mistakes: [UsageError]) -> Int32 {
@@ -34,10 +37,12 @@ enum CheckConfigCommand {
       mistakes.append(error)
     }
     var reading = ConfigurationReader.readAll(
-      arguments: arguments, environment: environment, file: file, hostName: ProcessEnvironment.hostName, processors: processors,
-      memory: SystemResources.usableMemory())
+      arguments: arguments, environment: environment, file: file, hostName: ProcessEnvironment.hostName,
+      processors: processors, memory: SystemResources.usableMemory())
     do throws(UsageError) {
-      if let name = reading.configuration.clusterSecretFile { secret = try NodeConfiguration.readSecret(name, in: LinuxFiles()) }
+      if let name = reading.configuration.clusterSecretFile {
+        secret = try NodeConfiguration.readSecret(name, in: LinuxFiles())
+      }
     } catch {
       mistakes.append(error)
     }
@@ -60,12 +65,16 @@ enum CheckConfigCommand {
     Console.printNotice(counts.isEmpty ? "no errors or warnings" : counts.joined(separator: ", "))
   }
 
-  private static func count(_ number: Int, _ noun: String) -> String? { number == 0 ? nil : "\(number) \(noun)\(number == 1 ? "" : "s")" }
+  private static func count(_ number: Int, _ noun: String) -> String? {
+    number == 0 ? nil : "\(number) \(noun)\(number == 1 ? "" : "s")"
+  }
 
   private static func table(_ rows: [ConfigurationCheck.Row]) -> String {
     let first = rows.map(\.option.count).max() ?? 0
     let second = min(maximumColumnWidth, rows.map(\.value.count).max() ?? 0)
-    func line(_ option: String, _ value: String, _ source: String) -> String { "\(pad(option, first))  \(pad(value, second))  \(source)\n" }
+    func line(_ option: String, _ value: String, _ source: String) -> String {
+      "\(pad(option, first))  \(pad(value, second))  \(source)\n"
+    }
     return Console.styled(line("OPTION", "VALUE", "FROM"), .bold)
       + rows.map { row in
         let text = line(row.option, row.value, row.source)
@@ -76,7 +85,9 @@ enum CheckConfigCommand {
   /// The widest that the column of values gets. A longer value moves only the rest of its own line.
   private static let maximumColumnWidth = 40
 
-  private static func pad(_ text: String, _ width: Int) -> String { text + String(repeating: " ", count: max(0, width - text.count)) }
+  private static func pad(_ text: String, _ width: Int) -> String {
+    text + String(repeating: " ", count: max(0, width - text.count))
+  }
 
   private static func json(_ check: ConfigurationCheck) -> String {
     var json = JSONWriter()

@@ -17,7 +17,8 @@ enum ClientsCommand {
     let options = [
       user, OptionDescription("topic", "TOPIC", "the subscribers of this topic"),
       OptionDescription("transport", "NAME", "the clients with this transport, for example mqtt"),
-      OptionDescription("node", "NAME", "the clients of this node"), OptionDescription(switch: "behind", "the clients that are behind"),
+      OptionDescription("node", "NAME", "the clients of this node"),
+      OptionDescription(switch: "behind", "the clients that are behind"),
     ]
     return Command(
       "clients", "list the connected clients", about: "List the clients that are connected to the cluster.",
@@ -34,13 +35,16 @@ enum ClientsCommand {
       .init("since", as: "connected", Listing.relativeTime), .init("behind", behind), .init("id"), filters,
     ]
     let query: QueryParameters = [("user", arguments.text("of")), ("behind", arguments.has("behind") ? "true" : nil)]
-    return try Listing(path: "/v1/clients", noun: "clients", columns: columns).print(arguments, query + arguments.query("topic", "transport", "node"))
+    return try Listing(path: "/v1/clients", noun: "clients", columns: columns).print(
+      arguments, query + arguments.query("topic", "transport", "node"))
   }
 
   private static func behind(_ value: JSONValue?) -> String {
     let entries = value?["entries"]?.integer ?? 0
     let bytes = value?["bytes"]?.integer ?? 0
-    let parts = [entries > 0 ? "up to \(ValueText.counted(entries, "message"))" : nil, bytes > 0 ? ByteSize.rounded(bytes) : nil]
+    let parts = [
+      entries > 0 ? "up to \(ValueText.counted(entries, "message"))" : nil, bytes > 0 ? ByteSize.rounded(bytes) : nil,
+    ]
     return parts.compactMap(\.self).joined(separator: ", ")
   }
 
@@ -49,7 +53,8 @@ enum ClientsCommand {
       return try DevicesCommand.show(names[0], arguments)
     } catch  where names[0].utf8.count == 32 && names[0].allSatisfy(\.isHexDigit) {
       // A client identifier can look like the ID of a connection, so the name is tried first.
-      return try Output.details(NodeConnection.client(arguments).send(.get, RequestTarget.path("/v1/clients", names[0])), arguments)
+      return try Output.details(
+        NodeConnection.client(arguments).send(.get, RequestTarget.path("/v1/clients", names[0])), arguments)
     }
   }
 
@@ -57,7 +62,8 @@ enum ClientsCommand {
     let description = CommandDescription(
       name: "tidings disconnect", synopsis: "[OPTION…] [NAME]",
       summary: "Disconnect (kick) the clients that have this name as their user or their client identifier.",
-      options: [user, OptionDescription("id", "ID", "the connection with this ID in 'tidings clients'")] + NodeConnection.options, operands: 0...1,
+      options: [user, OptionDescription("id", "ID", "the connection with this ID in 'tidings clients'")]
+        + NodeConnection.options, operands: 0...1,
       notes: ["The clients can connect again. To prevent that, use 'tidings revoke'."],
       examples: ["tidings disconnect sensor-7", "tidings disconnect --of ann"])
     return Command(description, "NAME", "disconnect a device, a client or a user") { arguments in
@@ -66,9 +72,12 @@ enum ClientsCommand {
       guard query.contains(where: { $0.value != nil }) == (id == nil) else {
         throw UsageError("it is unclear which clients you mean", hint: "write NAME, --of USER or both; or only --id ID")
       }
-      let response = try NodeConnection.client(arguments).send(.delete, id.map { RequestTarget.path("/v1/clients", $0) } ?? "/v1/clients", query)
+      let response = try NodeConnection.client(arguments).send(
+        .delete, id.map { RequestTarget.path("/v1/clients", $0) } ?? "/v1/clients", query)
       let result = try response.document()
-      Output.done("\(ValueText.counted(result["disconnected"]?.integer ?? 0, "client")) disconnected", arguments, json: response.body)
+      Output.done(
+        "\(ValueText.counted(result["disconnected"]?.integer ?? 0, "client")) disconnected", arguments,
+        json: response.body)
       return Output.exitCode(missing: result.missing)
     }
   }

@@ -21,10 +21,11 @@ struct Command {
 extension Command {
   /// Creates a command that runs only if the parser has found no mistake.
   init(
-    _ description: CommandDescription, _ synopsis: String, _ summary: String, alias: String? = nil, words: [String] = [],
-    _ run: @escaping (Arguments) throws -> Int32
+    _ description: CommandDescription, _ synopsis: String, _ summary: String, alias: String? = nil,
+    words: [String] = [], _ run: @escaping (Arguments) throws -> Int32
   ) {
-    self.init(description: description, synopsis: synopsis, summary: summary, alias: alias, words: words) { arguments, mistakes in
+    self.init(description: description, synopsis: synopsis, summary: summary, alias: alias, words: words) {
+      arguments, mistakes in
       if let first = mistakes.first { throw first }
       return try run(arguments)
     }
@@ -36,7 +37,9 @@ extension Command {
   private static var groups: [(heading: String, commands: [Command])] {
     let node: [Command] = [
       Command(ServeOption.command, "", "run a node", ServeCommand.run),
-      Command(description: CheckConfigCommand.description, synopsis: "", summary: "check a node's configuration", run: CheckConfigCommand.run),
+      Command(
+        description: CheckConfigCommand.description, synopsis: "", summary: "check a node's configuration",
+        run: CheckConfigCommand.run),
     ]
     let messages: [Command] = [
       Command(PubCommand.description, "TOPIC [MESSAGE | -]", "publish messages", alias: "publish", PubCommand.run),
@@ -44,27 +47,41 @@ extension Command {
       Command(DeleteCommand.description, "FILTER…", "delete the messages and values of topics", DeleteCommand.run),
       TopicsCommand.command, ConsumersCommand.consumers, ConsumersCommand.groups, WebhooksCommand.command,
     ]
-    let clients = [DevicesCommand.command, ClientsCommand.clients, ClientsCommand.disconnect, RefusalsCommand.refusals, RefusalsCommand.trace]
+    let clients = [
+      DevicesCommand.command, ClientsCommand.clients, ClientsCommand.disconnect, RefusalsCommand.refusals,
+      RefusalsCommand.trace,
+    ]
     let access: [Command] = [
-      Command(CertificateCommand.description, "[HOST…]", "create a certificate for development", CertificateCommand.run),
+      Command(
+        CertificateCommand.description, "[HOST…]", "create a certificate for development", CertificateCommand.run),
       Command(PasswordCommand.description, "FILE NAME", "add, change or delete a user's password", PasswordCommand.run),
       Command(TokenCommand.description, "--user NAME", "create a token for a client", TokenCommand.run),
-      Command(AccessCommand.description, "explain", "explain who may do what", words: ["explain", "convert"], AccessCommand.run),
-      CredentialsCommand.revoke,
-      Command(OwnedCommand.description, "KIND", "list and remove what clients have created", words: OwnedCommand.kinds, OwnedCommand.run),
+      Command(
+        AccessCommand.description, "explain", "explain who may do what", words: ["explain", "convert"],
+        AccessCommand.run), CredentialsCommand.revoke,
+      Command(
+        OwnedCommand.description, "KIND", "list and remove what clients have created", words: OwnedCommand.kinds,
+        OwnedCommand.run),
     ]
     let cluster: [Command] = [
       Command(StatusCommand.description, "[--watch]", "show the cluster", StatusCommand.run),
       SettingsCommand.command,
-      Command(ExportCommand.description, "--data DIR", "print the messages in a stopped node's data directory", ExportCommand.run),
-      Command(RebuildCommand.description, "--data DIR --shard N", "replace a diverged replica with the cluster's version", RebuildCommand.run),
+      Command(
+        ExportCommand.description, "--data DIR", "print the messages in a stopped node's data directory",
+        ExportCommand.run),
+      Command(
+        RebuildCommand.description, "--data DIR --shard N", "replace a diverged replica with the cluster's version",
+        RebuildCommand.run),
       Command(BackupCommand.description, "PLACE", "copy a running cluster to a folder or to S3", BackupCommand.run),
-      Command(RestoreCommand.description, "--data DIR PLACE", "create a new cluster from a backup, or from surviving brokers", RestoreCommand.run),
+      Command(
+        RestoreCommand.description, "--data DIR PLACE", "create a new cluster from a backup, or from surviving brokers",
+        RestoreCommand.run),
       Command(NodeCommand.drain, "NODE", "move leaderships and clients away from a node", NodeCommand.runDrain),
       Command(NodeCommand.leave, "NODE", "remove a node from the cluster permanently", NodeCommand.runLeave),
     ]
     return [
-      ("Run a node", node), ("Publish and subscribe", messages), ("Look after clients", clients), ("Control access", access),
+      ("Run a node", node), ("Publish and subscribe", messages), ("Look after clients", clients),
+      ("Control access", access),
       ("Operate a cluster", cluster), ("Set up your shell", [ContextCommand.command, CompletionCommand.command]),
     ]
   }
@@ -99,7 +116,8 @@ extension Command {
       guard let command = all.first(where: { $0.names.contains(first) }) else {
         let near = NearestName.of(first, among: all.flatMap(\.names))
         throw UsageError(
-          "unknown \(first.hasPrefix("-") ? "option" : "command") '\(first)'", hint: near.map { "did you mean 'tidings \($0)'?" } ?? hint)
+          "unknown \(first.hasPrefix("-") ? "option" : "command") '\(first)'",
+          hint: near.map { "did you mean 'tidings \($0)'?" } ?? hint)
       }
       var mistakes: [UsageError] = []
       let arguments = Arguments(reading: Array(words.dropFirst()), for: command.description, mistakes: &mistakes)
@@ -115,7 +133,8 @@ extension Command {
     let paragraphs = groups.map { heading, commands in
       let lines = commands.map { command in
         let alias = command.alias.map { " (also '\($0)')" } ?? ""
-        return "  \(usage(command))\(String(repeating: " ", count: width - usage(command).count))  \(command.summary)\(alias)\n"
+        return
+          "  \(usage(command))\(String(repeating: " ", count: width - usage(command).count))  \(command.summary)\(alias)\n"
       }
       return "\(Console.styled(heading + ":", .bold))\n\(lines.joined())"
     }

@@ -10,14 +10,21 @@ enum CompletionCommand {
       name: "tidings completion", synopsis: shells.joined(separator: " | "),
       summary: "Print the script that completes commands and options in a shell.",
       options: [], operands: 1...1,
-      notes: ["The Debian package installs these scripts. Otherwise, add one of these lines to your shell's start file."],
-      examples: ["source <(tidings completion bash)", "source <(tidings completion zsh)", "tidings completion fish | source"])
-    return Command(description, "SHELL", "print the completion script for bash, zsh or fish", words: shells) { arguments in
+      notes: [
+        "The Debian package installs these scripts. Otherwise, add one of these lines to your shell's start file."
+      ],
+      examples: [
+        "source <(tidings completion bash)", "source <(tidings completion zsh)", "tidings completion fish | source",
+      ])
+    return Command(description, "SHELL", "print the completion script for bash, zsh or fish", words: shells) {
+      arguments in
       switch arguments.operands[0] {
       case "bash": Console.print(bash(Command.all))
       case "zsh": Console.print(zsh(Command.all))
       case "fish": Console.print(fish(Command.all))
-      case let other: throw UsageError("there is no completion for '\(other)'", hint: "choose one of \(shells.joined(separator: ", "))")
+      case let other:
+        throw UsageError(
+          "there is no completion for '\(other)'", hint: "choose one of \(shells.joined(separator: ", "))")
       }
       return ExitCode.ok
     }
@@ -27,7 +34,8 @@ enum CompletionCommand {
     let cases = commands.map { command in
       let options = command.options.map { "--\($0.name)" }.joined(separator: " ")
       let valued = command.options.filter { !$0.isSwitch }.map { "--\($0.name)" }.joined(separator: " ")
-      return "    \(command.names.joined(separator: "|"))) words='\(command.words.joined(separator: " "))' options='\(options)' valued='\(valued)' ;;"
+      return
+        "    \(command.names.joined(separator: "|"))) words='\(command.words.joined(separator: " "))' options='\(options)' valued='\(valued)' ;;"
     }
     return #"""
       _tidings() {
@@ -82,7 +90,8 @@ enum CompletionCommand {
   private static func fish(_ commands: [Command]) -> String {
     var lines = ["-f"]
     for command in commands {
-      lines.append("-n __fish_use_subcommand -a '\(command.names.joined(separator: " "))' -d '\(escaped(command.summary, "'"))'")
+      lines.append(
+        "-n __fish_use_subcommand -a '\(command.names.joined(separator: " "))' -d '\(escaped(command.summary, "'"))'")
       let within = "-n '__tidings_command \(command.names.joined(separator: " "))'"
       let words = command.words.joined(separator: " ")
       if !words.isEmpty { lines.append("\(within) -n 'not __fish_seen_subcommand_from \(words)' -a '\(words)'") }
@@ -92,7 +101,8 @@ enum CompletionCommand {
         lines.append("\(within) -l \(option.name)\(value) -d '\(escaped(option.summary, "'"))'")
       }
     }
-    let function = "function __tidings_command\n  set -l words (commandline -opc)\n  contains -- \"$words[2]\" $argv\nend\n"
+    let function =
+      "function __tidings_command\n  set -l words (commandline -opc)\n  contains -- \"$words[2]\" $argv\nend\n"
     return function + lines.map { "complete -c tidings \($0)\n" }.joined()
   }
 

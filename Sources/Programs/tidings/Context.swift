@@ -44,17 +44,23 @@ struct ContextFile {
   var current: String?
 
   init() throws(UsageError) {
-    folder = (ProcessEnvironment.setting("XDG_CONFIG_HOME") ?? ProcessEnvironment.setting("HOME").map { $0 + "/.config" }).map { $0 + "/tidings" }
+    folder =
+      (ProcessEnvironment.setting("XDG_CONFIG_HOME") ?? ProcessEnvironment.setting("HOME").map { $0 + "/.config" }).map
+    { $0 + "/tidings" }
     guard let path, access(path, F_OK) == 0 else { return }
     let document: JSONValue
     do {
       let text = try FileReader.read(path, atMost: ContextFile.maximumSize)
       document = try JSONValue(parsing: text.bytes)
     } catch {
-      throw UsageError("\(path) cannot be read: \((error as? FileReadError)?.reason ?? "\(error)")", hint: "correct the file, or delete it")
+      throw UsageError(
+        "\(path) cannot be read: \((error as? FileReadError)?.reason ?? "\(error)")",
+        hint: "correct the file, or delete it")
     }
     current = document["current"]?.string
-    for entry in document["contexts"]?.array ?? [] { contexts[entry["name"]?.string ?? ""] = Context { entry[$0]?.string } }
+    for entry in document["contexts"]?.array ?? [] {
+      contexts[entry["name"]?.string ?? ""] = Context { entry[$0]?.string }
+    }
   }
 
   private var path: String? { folder.map { $0 + "/contexts.json" } }
@@ -63,12 +69,16 @@ struct ContextFile {
   var sorted: [(key: String, value: Context)] { contexts.sorted { $0.key < $1.key } }
 
   func context(named name: String) throws(UsageError) -> Context {
-    guard let context = contexts[name] else { throw UsageError("there is no context '\(name)'", hint: "'tidings context' lists them") }
+    guard let context = contexts[name] else {
+      throw UsageError("there is no context '\(name)'", hint: "'tidings context' lists them")
+    }
     return context
   }
 
   func write() throws {
-    guard let folder, let path else { throw UsageError("there is no home directory to save the context in", hint: "set HOME or XDG_CONFIG_HOME") }
+    guard let folder, let path else {
+      throw UsageError("there is no home directory to save the context in", hint: "set HOME or XDG_CONFIG_HOME")
+    }
     let text = Bytes.object { json in
       if let current { json.member("current", current) }
       json.array("contexts") { json in

@@ -30,7 +30,10 @@ enum ContextCommand {
         "'save' also makes the context the current one. Contexts are stored in ~/.config/tidings/contexts.json, with their tokens and passwords. "
           + "Only you can read the file. A command with --url or TIDINGS_URL does not use the current context."
       ],
-      examples: ["tidings context save production --url https://tidings.example --user ann", "tidings status --context production"])
+      examples: [
+        "tidings context save production --url https://tidings.example --user ann",
+        "tidings status --context production",
+      ])
   }
 
   /// Prints no secrets.
@@ -48,7 +51,11 @@ enum ContextCommand {
       }
     }
     guard !arguments.has("json") else { return ExitCode.ok }
-    if table.rows.isEmpty { Console.printNotice("no contexts found") } else { Console.print(table.text(Output.palette)) }
+    if table.rows.isEmpty {
+      Console.printNotice("no contexts found")
+    } else {
+      Console.print(table.text(Output.palette))
+    }
     return ExitCode.ok
   }
 
@@ -77,7 +84,9 @@ enum ContextCommand {
     file.current = name
     try file.write()
     if Context.variables.url != nil {
-      Console.show(warning: "commands do not use the current context while TIDINGS_URL is set", hint: "unset it, or add --context \(name)")
+      Console.show(
+        warning: "commands do not use the current context while TIDINGS_URL is set",
+        hint: "unset it, or add --context \(name)")
     }
     return Output.done("the current context is '\(name)', at \(url)", arguments) { $0.member("current", name) }
   }

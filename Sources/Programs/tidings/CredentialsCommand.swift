@@ -10,9 +10,11 @@ enum CredentialsCommand {
 
   static var revoke: Command {
     let before = OptionDescription("before", "TIME", "revoke only what was issued before this time, or before 'now'")
-    let topic = OptionDescription("topic", "TOPIC", "revoke only the grants that the user has for this topic; with /#, also for those below")
+    let topic = OptionDescription(
+      "topic", "TOPIC", "revoke only the grants that the user has for this topic; with /#, also for those below")
     return Command(
-      "revoke", "revoke a user or a token on all nodes", about: "Revoke a user or a token on all nodes, and disconnect its clients.",
+      "revoke", "revoke a user or a token on all nodes",
+      about: "Revoke a user or a token on all nodes, and disconnect its clients.",
       actions: [
         Action("list", options: Listing.options) { arguments, _ in
           let columns = ["user", "token", "topic", "before", "time", "by", "reason"].map { Listing.Column($0) }
@@ -21,12 +23,20 @@ enum CredentialsCommand {
         Action("user", "NAME", options: [topic, before, reason]) { try add("user", $1[0], $0) },
         Action("token", "ID", options: [reason]) { try add("token", $1[0], $0) },
         Action("undo", "user|token NAME") { arguments, words in
-          guard ["user", "token"].contains(words[0]) else { throw UsageError("unknown kind '\(words[0])'", hint: "write 'user' or 'token'") }
+          guard ["user", "token"].contains(words[0]) else {
+            throw UsageError("unknown kind '\(words[0])'", hint: "write 'user' or 'token'")
+          }
           let response = try NodeConnection.client(arguments).send(.delete, "/v1/revocations", [(words[0], words[1])])
-          guard try response.document()["removed"]?.integer != 0 else { throw NotFoundError("the \(words[0]) '\(words[1])' is not revoked") }
+          guard try response.document()["removed"]?.integer != 0 else {
+            throw NotFoundError("the \(words[0]) '\(words[1])' is not revoked")
+          }
           return Output.done("the \(words[0]) '\(words[1])' is no longer revoked", arguments, json: response.body)
         },
-      ], examples: ["tidings revoke user bob --reason 'has left'", "tidings revoke user ann --topic rooms/7", "tidings revoke undo user bob"])
+      ],
+      examples: [
+        "tidings revoke user bob --reason 'has left'", "tidings revoke user ann --topic rooms/7",
+        "tidings revoke undo user bob",
+      ])
   }
 
   private static func add(_ kind: StaticString, _ name: String, _ arguments: Arguments) throws -> Int32 {

@@ -9,11 +9,15 @@ enum DeleteCommand {
   static let description = CommandDescription(
     name: "tidings delete", synopsis: "[OPTION…] FILTER…",
     summary: "Delete all messages and current values of the topics that match, for example those of a person.",
-    options: [OptionDescription(switch: "dry-run", "only print the topics"), OptionDescription(switch: "yes", letter: "y", "do not ask")]
+    options: [
+      OptionDescription(switch: "dry-run", "only print the topics"),
+      OptionDescription(switch: "yes", letter: "y", "do not ask"),
+    ]
       + NodeConnection.options,
     operands: 0...1000,
-    notes: ["You cannot undo this, so on a terminal the command asks first. New messages can be published on the topics immediately."],
-    examples: ["tidings delete 'users/42/#' --dry-run", "tidings delete 'users/42/#'"])
+    notes: [
+      "You cannot undo this, so on a terminal the command asks first. New messages can be published on the topics immediately."
+    ], examples: ["tidings delete 'users/42/#' --dry-run", "tidings delete 'users/42/#'"])
 
   /// How many topics the question names.
   private static let namedTopics = 10
@@ -34,7 +38,11 @@ enum DeleteCommand {
       }
       for topic in topics.prefix(namedTopics) { Console.printNotice("  " + topic.printable()) }
       if topics.count > namedTopics { Console.printNotice("  and \(topics.count - namedTopics) more") }
-      guard Console.confirm("Delete \(ValueText.counted(topics.count, "topic")) with \(size ?? "all their messages")? You cannot undo this.") else {
+      guard
+        Console.confirm(
+          "Delete \(ValueText.counted(topics.count, "topic")) with \(size ?? "all their messages")? You cannot undo this."
+        )
+      else {
         Console.printNotice("nothing was deleted")
         return ExitCode.failed
       }

@@ -24,16 +24,19 @@ enum DevicesCommand {
         Action("show", "NAME", options: [owner]) { try show($1[0], $0) },
         Action("add", "NAME…", options: [grants], run: addDevices),
         Action("rotate", "NAME", options: [grace]) { arguments, names in
-          let response = try NodeConnection.client(arguments).send(.post, path(names[0]) + "/secret", arguments.query("grace"))
+          let response = try NodeConnection.client(arguments).send(
+            .post, path(names[0]) + "/secret", arguments.query("grace"))
           try printSecret(of: response.document(), in: response, arguments)
           return ExitCode.ok
         },
         Action("grant", "NAME GRANTS") { arguments, words in
-          let response = try NodeConnection.client(arguments).send(.put, path(words[0]) + "/grants", json: .object { $0.member("grants", words[1]) })
+          let response = try NodeConnection.client(arguments).send(
+            .put, path(words[0]) + "/grants", json: .object { $0.member("grants", words[1]) })
           return Output.done("the grants of '\(words[0])' were replaced", arguments, json: response.body)
         },
-        Action("delete", "NAME") { try Output.deleted($1[0], NodeConnection.client($0).send(.delete, path($1[0])), $0) },
-        Action("delete-session", "NAME", options: [owner]) { try deleteSession(of: $1[0], $0) },
+        Action("delete", "NAME") {
+          try Output.deleted($1[0], NodeConnection.client($0).send(.delete, path($1[0])), $0)
+        }, Action("delete-session", "NAME", options: [owner]) { try deleteSession(of: $1[0], $0) },
       ], notes: ["'add' and 'rotate' print each name with its secret. You cannot see a secret again."],
       examples: [
         "tidings devices --state offline --sort oldest", "tidings devices show sensor-7",
@@ -44,21 +47,28 @@ enum DevicesCommand {
   private static func list(_ arguments: Arguments, _: [String]) throws -> Int32 {
     /// Leaves out what only repeats the name.
     func other(_ field: String, as heading: String) -> Listing.Column {
-      Listing.Column(heading: heading) { item, _ in item[field]?.string == item["name"]?.string ? "" : ValueText.plain(item[field]) }
+      Listing.Column(heading: heading) { item, _ in
+        item[field]?.string == item["name"]?.string ? "" : ValueText.plain(item[field])
+      }
     }
     let columns: [Listing.Column] = [
       .init("name"),
-      .init(heading: "state") { item, _ in ValueText.plain(item["state"]) + (item["revoked"] == nil ? "" : ", revoked") },
+      .init(heading: "state") { item, _ in ValueText.plain(item["state"]) + (item["revoked"] == nil ? "" : ", revoked")
+      },
       .init("since", as: "connected", Listing.relativeTime), .init("lastSeen", as: "last seen", Listing.relativeTime),
       other("user", as: "user"), other("clientId", as: "client"), .init("address"),
-      .init(heading: "protocol") { item, _ in [item["transport"], item["protocolVersion"]].compactMap { $0?.string }.joined(separator: " ") },
+      .init(heading: "protocol") { item, _ in
+        [item["transport"], item["protocolVersion"]].compactMap { $0?.string }.joined(separator: " ")
+      },
       .init("keepAlive", as: "keep-alive") { ValueText.duration($0?.integer) },
       .init("session") { session in
-        session?["expiresAt"].map { "ends " + Listing.relativeTime($0) } ?? ValueText.duration(session?["expiry"]?.integer)
+        session?["expiresAt"].map { "ends " + Listing.relativeTime($0) }
+          ?? ValueText.duration(session?["expiry"]?.integer)
       },
       .init("will") { ValueText.plain($0?["topic"]) },
     ]
-    return try Listing(path: "/v1/devices", noun: "devices", columns: columns).print(arguments, arguments.query("state", "sort"))
+    return try Listing(path: "/v1/devices", noun: "devices", columns: columns).print(
+      arguments, arguments.query("state", "sort"))
   }
 
   static func show(_ name: String, _ arguments: Arguments) throws -> Int32 {
@@ -73,11 +83,14 @@ enum DevicesCommand {
     let identifiers = (device["sessions"]?.array ?? []).map { ValueText.plain($0["clientId"]) }
     guard let first = identifiers.first else { throw NotFoundError("'\(name)' has no stored session") }
     guard identifiers.contains(name) || identifiers.count == 1 else {
-      throw UsageError("'\(name)' has several sessions", hint: "name one: \(identifiers.joined(separator: ", ").printable())")
+      throw UsageError(
+        "'\(name)' has several sessions", hint: "name one: \(identifiers.joined(separator: ", ").printable())")
     }
     let identifier = identifiers.contains(name) ? name : first
     let query: QueryParameters = [("kind", "sessions"), ("owner", device["owner"]?.string), ("name", identifier)]
-    guard try client.send(.delete, "/v1/owned", query).document()["removed"]?.integer != 0 else { throw NotFoundError("the session has ended") }
+    guard try client.send(.delete, "/v1/owned", query).document()["removed"]?.integer != 0 else {
+      throw NotFoundError("the session has ended")
+    }
     return Output.done("the session '\(identifier)' was deleted", arguments) { $0.member("deleted", identifier) }
   }
 
@@ -91,7 +104,9 @@ enum DevicesCommand {
         json.members("grants", from: arguments)
       }
       let response = try client.send(.post, "/v1/devices", json: body)
-      for device in try response.document()["items"]?.array ?? [] { try printSecret(of: device, in: response, arguments) }
+      for device in try response.document()["items"]?.array ?? [] {
+        try printSecret(of: device, in: response, arguments)
+      }
     }
     return ExitCode.ok
   }

@@ -75,11 +75,13 @@ struct EventLineEncoder {
 
   /// Returns the idempotency key of the line, so that publishing it again creates no duplicate.
   ///
-  /// This is the publisher's own key, if it has no owner: those of different users can be equal, and like those of edges they contain a zero
-  /// byte. Otherwise the key consists of the cluster, the position and the checksum, so that
+  /// This is the publisher's own key, if it has no owner: those of different users can be equal, and like those of
+  /// edges they contain a zero byte. Otherwise the key consists of the cluster, the position and the checksum, so that
   /// every export of the same message has the same key, from every broker.
   private func key(of record: RecordView, _ shard: ShardID) -> String {
-    if !record.key.isEmpty, !record.key.contains(0), let own = String(validating: record.key, as: UTF8.self) { return own }
+    if !record.key.isEmpty, !record.key.contains(0), let own = String(validating: record.key, as: UTF8.self) {
+      return own
+    }
     return "rescued-\(cluster)-\(shard).\(record.offset)-\(String(record.checksum, radix: 16))"
   }
 

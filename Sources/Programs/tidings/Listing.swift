@@ -17,7 +17,8 @@ struct Listing {
   /// The rows on a terminal, unless `--limit` asks for more. A list can have a million.
   private static let terminalRows = 100
 
-  static let limit = OptionDescription("limit", "COUNT", letter: "n", default: "\(terminalRows) on a terminal, else all", "the most rows to print")
+  static let limit = OptionDescription(
+    "limit", "COUNT", letter: "n", default: "\(terminalRows) on a terminal, else all", "the most rows to print")
   static let options = [OptionDescription("search", "TEXT", "only the rows that contain this text"), limit]
 
   let path: String
@@ -32,13 +33,16 @@ struct Listing {
     var columns = self.columns
     var rows = [[String]]()
     var count = 0
-    let end = try NodeConnection.client(arguments).list(path, query + arguments.query("search"), shape: shape, limit: limit) { item, json in
+    let end = try NodeConnection.client(arguments).list(
+      path, query + arguments.query("search"), shape: shape, limit: limit
+    ) { item, json in
       count += 1
       if arguments.has("json") {
         guard Output.print(json: json) else { throw ClientError.output(reason: String(cString: strerror(errno))) }
         return
       }
-      for field in self.columns.isEmpty ? item.object?.members ?? [] : [] where !columns.contains(where: { $0.heading == field.name }) {
+      for field in self.columns.isEmpty ? item.object?.members ?? [] : []
+      where !columns.contains(where: { $0.heading == field.name }) {
         columns.append(Column(field.name))
       }
       rows.append(columns.map { $0.cell(item, json) })
@@ -65,7 +69,9 @@ struct Listing {
 
 extension Listing.Column {
   /// Creates a column that shows one field of the items.
-  init(_ field: String, as heading: String? = nil, _ format: @escaping @Sendable (JSONValue?) -> String = ValueText.plain) {
+  init(
+    _ field: String, as heading: String? = nil, _ format: @escaping @Sendable (JSONValue?) -> String = ValueText.plain
+  ) {
     self.init(heading: heading ?? field) { item, _ in format(item[field]) }
   }
 }

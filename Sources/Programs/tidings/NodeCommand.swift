@@ -19,12 +19,14 @@ enum NodeCommand {
       OptionDescription(switch: "no-wait", "return as soon as the cluster has accepted the command"),
     ] + NodeConnection.options,
     operands: 1...1,
-    notes: ["NODE is the name that 'tidings status' shows, or the node's identifier. You can send this command to any node of the cluster."],
-    examples: ["tidings drain broker-2", "tidings drain --undo broker-2"])
+    notes: [
+      "NODE is the name that 'tidings status' shows, or the node's identifier. You can send this command to any node of the cluster."
+    ], examples: ["tidings drain broker-2", "tidings drain --undo broker-2"])
 
   static let leave = CommandDescription(
     name: "tidings leave", synopsis: "[OPTION…] NODE",
-    summary: "Remove a node from the cluster permanently. Other nodes take over its shards and clients, and its process ends.",
+    summary:
+      "Remove a node from the cluster permanently. Other nodes take over its shards and clients, and its process ends.",
     options: [
       OptionDescription(switch: "yes", letter: "y", "do not ask if shards will have fewer replicas"),
       OptionDescription(switch: "no-wait", "return as soon as the cluster has accepted the command"),
@@ -52,7 +54,9 @@ enum NodeCommand {
     try pollProgress(identity, admin, until: \.hasDrained) {
       "waiting for '\(name)': it leads \(ValueText.counted($0.ledShards, "shard")) and has \(ValueText.counted($0.connections, "client"))"
     }
-    return report("'\(name)' is drained; you can stop it now, or let it take part again with 'tidings drain --undo \(name)'", identity, arguments)
+    return report(
+      "'\(name)' is drained; you can stop it now, or let it take part again with 'tidings drain --undo \(name)'",
+      identity, arguments)
   }
 
   static func runLeave(_ arguments: Arguments) throws -> Int32 {
@@ -60,7 +64,9 @@ enum NodeCommand {
     let admin = NodeAdminClient(client: try NodeConnection.client(arguments))
     let identity: String
     do throws(ClientError) {
-      guard let accepted = try requestLeave(of: name, admin, isConfirmed: arguments.has("yes")) else { return ExitCode.failed }
+      guard let accepted = try requestLeave(of: name, admin, isConfirmed: arguments.has("yes")) else {
+        return ExitCode.failed
+      }
       identity = accepted
     } catch {
       guard case .rejected(let problem) = error, problem.status == 503 else { throw error }
@@ -81,7 +87,9 @@ enum NodeCommand {
   }
 
   /// Returns the identity of the node, or nil if the operator does not accept the cost.
-  private static func requestLeave(of name: String, _ admin: NodeAdminClient, isConfirmed: Bool) throws(ClientError) -> String? {
+  private static func requestLeave(of name: String, _ admin: NodeAdminClient, isConfirmed: Bool) throws(ClientError)
+    -> String?
+  {
     do throws(ClientError) {
       return try admin.request(.leave, for: name)
     } catch {
@@ -106,7 +114,8 @@ enum NodeCommand {
 
   /// Polls the status until `isDone` returns true, and prints each change.
   private static func pollProgress(
-    _ identity: String, _ admin: NodeAdminClient, until isDone: (NodeAdminClient.Progress) -> Bool, line: (NodeAdminClient.Progress) -> String
+    _ identity: String, _ admin: NodeAdminClient, until isDone: (NodeAdminClient.Progress) -> Bool,
+    line: (NodeAdminClient.Progress) -> String
   ) throws(ClientError) {
     var shown = ""
     while true {

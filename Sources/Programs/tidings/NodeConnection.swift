@@ -9,15 +9,20 @@ import Terminal
 struct NodeConnection {
   /// The options that a context saves.
   static let settings = [
-    OptionDescription("url", "URL", default: "TIDINGS_URL, else the current context, else \(ServerURL.defaultURL)", "the node to connect to"),
     OptionDescription(
-      "ca", "FILE", default: "TIDINGS_CA, else the system's", "PEM file with the certificate authority that has signed the node's certificate"),
+      "url", "URL", default: "TIDINGS_URL, else the current context, else \(ServerURL.defaultURL)",
+      "the node to connect to"),
+    OptionDescription(
+      "ca", "FILE", default: "TIDINGS_CA, else the system's",
+      "PEM file with the certificate authority that has signed the node's certificate"),
     OptionDescription("token", "TOKEN", default: "TIDINGS_TOKEN, else none", "the token to sign in with"),
     OptionDescription(
-      "user", "NAME", default: "TIDINGS_USER, else none", "the user to sign in as; the password is in TIDINGS_PASSWORD, or asked for on a terminal"),
+      "user", "NAME", default: "TIDINGS_USER, else none",
+      "the user to sign in as; the password is in TIDINGS_PASSWORD, or asked for on a terminal"),
   ]
   /// The options of all commands that connect to a node.
-  static let options = [Output.option] + settings + [OptionDescription("context", "NAME", "use this saved context, and not the variables")]
+  static let options =
+    [Output.option] + settings + [OptionDescription("context", "NAME", "use this saved context, and not the variables")]
 
   private(set) var server = ServerURL.defaultURL
   private(set) var credentials: ClientCredentials?
@@ -40,17 +45,22 @@ struct NodeConnection {
   /// A password never comes from an option, because other users of the machine can see command lines.
   init(_ context: Context) throws(UsageError) {
     if let url = context.url {
-      do throws(TextParseError) { server = try ServerURL(reading: url) } catch { throw UsageError("--url or TIDINGS_URL: \(error)") }
+      do throws(TextParseError) { server = try ServerURL(reading: url) } catch {
+        throw UsageError("--url or TIDINGS_URL: \(error)")
+      }
     }
     if server.isSecure, let file = context.ca {
       do throws(FileReadError) {
         server.trustedAuthorities = try FileReader.read(file, atMost: 16 << 20)
       } catch {
-        throw UsageError("the certificate authority \(file) cannot be read: \(error.reason)", hint: "check --ca, TIDINGS_CA or the context")
+        throw UsageError(
+          "the certificate authority \(file) cannot be read: \(error.reason)",
+          hint: "check --ca, TIDINGS_CA or the context")
       }
     }
     guard context.token?.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7f }) ?? true else {
-      throw UsageError("the token contains invalid characters", hint: "check --token or TIDINGS_TOKEN for spaces and line breaks")
+      throw UsageError(
+        "the token contains invalid characters", hint: "check --token or TIDINGS_TOKEN for spaces and line breaks")
     }
     guard let user = context.user else {
       credentials = context.token.map { .token($0) }
@@ -60,12 +70,15 @@ struct NodeConnection {
     var password = context.password ?? ProcessEnvironment.variables["TIDINGS_PASSWORD"]
     if password == nil { password = try Console.askPassword("Password of \(user): ") }
     guard let password else {
-      throw UsageError("there is no password for \(user)", hint: "set TIDINGS_PASSWORD, or run the command on a terminal")
+      throw UsageError(
+        "there is no password for \(user)", hint: "set TIDINGS_PASSWORD, or run the command on a terminal")
     }
     credentials = .password(user: user, password: password)
   }
 
   func makeClient() -> HTTPClient { HTTPClient(server: server, credentials: credentials) }
 
-  static func client(_ arguments: Arguments) throws(UsageError) -> HTTPClient { try NodeConnection(arguments).makeClient() }
+  static func client(_ arguments: Arguments) throws(UsageError) -> HTTPClient {
+    try NodeConnection(arguments).makeClient()
+  }
 }

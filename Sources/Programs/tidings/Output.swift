@@ -17,13 +17,17 @@ enum Output {
   }
 
   /// Prints a result on standard output.
-  @discardableResult static func result(_ text: String, _ arguments: Arguments, json: (inout JSONBuilder) -> Void) -> Int32 {
+  @discardableResult static func result(_ text: String, _ arguments: Arguments, json: (inout JSONBuilder) -> Void)
+    -> Int32
+  {
     if arguments.has("json") { print(json: .object(json)) } else { Console.print(text) }
     return ExitCode.ok
   }
 
   /// Says on standard error what the command has changed.
-  @discardableResult static func done(_ text: String, _ arguments: Arguments, json: (inout JSONBuilder) -> Void) -> Int32 {
+  @discardableResult static func done(_ text: String, _ arguments: Arguments, json: (inout JSONBuilder) -> Void)
+    -> Int32
+  {
     done(text, arguments, json: .object(json))
   }
 
@@ -34,7 +38,9 @@ enum Output {
 
   /// Reports the answer to a DELETE. Some routes say with a count that there was nothing to delete.
   static func deleted(_ name: String, _ response: ClientResponse, _ arguments: Arguments) throws -> Int32 {
-    guard try response.body.isEmpty || response.document()["removed"]?.integer != 0 else { throw NotFoundError("'\(name)' does not exist") }
+    guard try response.body.isEmpty || response.document()["removed"]?.integer != 0 else {
+      throw NotFoundError("'\(name)' does not exist")
+    }
     return done("'\(name)' was deleted", arguments) { $0.member("deleted", name) }
   }
 
@@ -45,11 +51,13 @@ enum Output {
     return exitCode(missing: document.missing)
   }
 
-  /// Warns if some nodes or shards did not answer. The command then fails, so that a script does not take a part for the whole.
+  /// Warns if some nodes or shards did not answer. The command then fails, so that a script does not take a part for
+  /// the whole.
   static func exitCode(missing: [String]) -> Int32 {
     guard !missing.isEmpty else { return ExitCode.ok }
     Console.show(
-      warning: "this is incomplete: no answer from \(missing.joined(separator: ", ").printable())", hint: "run 'tidings status' to see why")
+      warning: "this is incomplete: no answer from \(missing.joined(separator: ", ").printable())",
+      hint: "run 'tidings status' to see why")
     return ExitCode.failed
   }
 }

@@ -17,14 +17,22 @@ enum OwnedCommand {
       Listing.limit,
     ] + NodeConnection.options,
     operands: 1...2,
-    examples: ["tidings owned sessions", "tidings owned sessions --owner anonymous --remove", "tidings owned keys invoice-7 --owner user:ann"])
+    examples: [
+      "tidings owned sessions", "tidings owned sessions --owner anonymous --remove",
+      "tidings owned keys invoice-7 --owner user:ann",
+    ])
 
   static func run(_ arguments: Arguments) throws -> Int32 {
     let kind = arguments.operands[0]
-    let query: QueryParameters = [("kind", kind), ("owner", arguments.text("owner")), ("name", arguments.operands.dropFirst().first)]
+    let query: QueryParameters = [
+      ("kind", kind), ("owner", arguments.text("owner")), ("name", arguments.operands.dropFirst().first),
+    ]
     guard arguments.has("remove") else { return try Listing(path: "/v1/owned", noun: kind).print(arguments, query) }
-    guard arguments.text("limit") == nil else { throw UsageError("--limit and --remove cannot be used together", hint: "leave out one of them") }
+    guard arguments.text("limit") == nil else {
+      throw UsageError("--limit and --remove cannot be used together", hint: "leave out one of them")
+    }
     let response = try NodeConnection.client(arguments).send(.delete, "/v1/owned", query)
-    return Output.done("removed: \(ValueText.plain(try response.document()["removed"]))", arguments, json: response.body)
+    return Output.done(
+      "removed: \(ValueText.plain(try response.document()["removed"]))", arguments, json: response.body)
   }
 }

@@ -16,24 +16,33 @@ enum PasswordCommand {
       "The command asks for the password, or reads it from standard input. The file stores only a hash. A running node uses the new file within a "
         + "second, and disconnects clients whose password has changed."
     ],
-    examples: ["tidings passwd users ann", "printf %s \"$PASSWORD\" | tidings passwd users sensor-7", "tidings passwd --delete users ann"])
+    examples: [
+      "tidings passwd users ann", "printf %s \"$PASSWORD\" | tidings passwd users sensor-7",
+      "tidings passwd --delete users ann",
+    ])
 
   private static let maximumBytes = 1024
 
   static func run(_ arguments: Arguments) throws -> Int32 {
     let path = arguments.operands[0]
     let name = arguments.operands[1]
-    guard !name.isEmpty, !name.utf8.contains(UInt8(ascii: ":")), !name.contains(where: \.isNewline), name.utf8.first != UInt8(ascii: "#") else {
-      throw UsageError("'\(name)' cannot be a user name", hint: "use a name without colons and line breaks that does not begin with '#'")
+    guard !name.isEmpty, !name.utf8.contains(UInt8(ascii: ":")), !name.contains(where: \.isNewline),
+      name.utf8.first != UInt8(ascii: "#")
+    else {
+      throw UsageError(
+        "'\(name)' cannot be a user name",
+        hint: "use a name without colons and line breaks that does not begin with '#'")
     }
     if access(path, F_OK) != 0, access(name, F_OK) == 0 {
-      throw UsageError("there is no file '\(path)', but one with the name of the user", hint: "write 'tidings passwd FILE NAME'")
+      throw UsageError(
+        "there is no file '\(path)', but one with the name of the user", hint: "write 'tidings passwd FILE NAME'")
     }
     var lines = try readLines(path)
     // The node compares bytes. As strings, the names of two users can be equal.
     let start = Array("\(name):".utf8)
     let index = lines.firstIndex { line in
-      line.utf8.starts(with: start) && PasswordHash(parsing: String(decoding: line.utf8.dropFirst(start.count), as: UTF8.self)) != nil
+      line.utf8.starts(with: start)
+        && PasswordHash(parsing: String(decoding: line.utf8.dropFirst(start.count), as: UTF8.self)) != nil
     }
     if arguments.has("delete") {
       guard let index else { throw UsageError("there is no user '\(name)' in \(path)") }
@@ -58,14 +67,18 @@ enum PasswordCommand {
 
   private static func readPassword(of name: String) throws(UsageError) -> Bytes {
     if let first = try Console.askPassword("New password of \(name): ") {
-      guard try Console.askPassword("Repeat it: ") == first else { throw UsageError("the passwords differ; nothing was changed") }
+      guard try Console.askPassword("Repeat it: ") == first else {
+        throw UsageError("the passwords differ; nothing was changed")
+      }
       return try checked(Bytes(first))
     }
     var password: Bytes
     do throws(FileReadError) { password = try FileReader.read(descriptor: 0, atMost: maximumBytes) } catch {
       throw UsageError("the password cannot be read: \(error.reason)")
     }
-    if !password.isEmpty, password[password.count - 1] == UInt8(ascii: "\n") { password = password.slice(0..<password.count - 1) }
+    if !password.isEmpty, password[password.count - 1] == UInt8(ascii: "\n") {
+      password = password.slice(0..<password.count - 1)
+    }
     return try checked(password)
   }
 

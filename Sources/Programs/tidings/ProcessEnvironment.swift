@@ -10,7 +10,9 @@ enum ProcessEnvironment {
   }
 
   /// The value of a variable, unless it is empty.
-  static func setting(_ name: String) -> String? { getenv(name).flatMap { $0.pointee == 0 ? nil : String(cString: $0) } }
+  static func setting(_ name: String) -> String? {
+    getenv(name).flatMap { $0.pointee == 0 ? nil : String(cString: $0) }
+  }
 
   /// The environment variables that the process was started with.
   static var variables: [String: String] {

@@ -10,10 +10,12 @@ import Terminal
 /// `tidings pub`: publishes one message, or one message per line of standard input.
 enum PubCommand {
   static let description = CommandDescription(
-    name: "tidings pub", synopsis: "[OPTION…] TOPIC [MESSAGE | -]", summary: "Publish one message, or one message per line of standard input.",
+    name: "tidings pub", synopsis: "[OPTION…] TOPIC [MESSAGE | -]",
+    summary: "Publish one message, or one message per line of standard input.",
     options: [
       OptionDescription(
-        "type", "TYPE", default: PublishOptions.plainText, "content type; with a JSON type, the message must be valid JSON"),
+        "type", "TYPE", default: PublishOptions.plainText,
+        "content type; with a JSON type, the message must be valid JSON"),
       OptionDescription("event", "NAME", "event type"),
       OptionDescription("property", "NAME=VALUE", "a property of the message, such as traceparent; can be repeated"),
       OptionDescription("response-topic", "TOPIC", "where the receiver should publish its answer"),
@@ -21,14 +23,19 @@ enum PubCommand {
       OptionDescription(switch: "retain", "also make the message the topic's current value"),
       OptionDescription(switch: "clear", "clear the topic's current value instead of publishing"),
       OptionDescription(
-        switch: "close", "close the topic after the message, or after the last line: subscribers are told, and later messages are refused"),
-      OptionDescription(switch: "unstored", "do not store the message; only current subscribers receive it"),
+        switch: "close",
+        "close the topic after the message, or after the last line: subscribers are told, and later messages are refused"
+      ), OptionDescription(switch: "unstored", "do not store the message; only current subscribers receive it"),
       OptionDescription("ttl", "TIME", "time to live"),
-      OptionDescription("key", "KEY", "idempotency key: the message is published only once, even if you repeat the command"),
-      OptionDescription("if-match", "OFFSET", "publish only if the topic's newest message has this offset"),
-      OptionDescription("ack", "KIND", default: "committed", "'committed': wait until the message is on disk; 'none': do not wait"),
       OptionDescription(
-        switch: "events", "each line of standard input is an event with its own topic, as 'tidings export' and 'tidings sub --json' print them"),
+        "key", "KEY", "idempotency key: the message is published only once, even if you repeat the command"),
+      OptionDescription("if-match", "OFFSET", "publish only if the topic's newest message has this offset"),
+      OptionDescription(
+        "ack", "KIND", default: "committed", "'committed': wait until the message is on disk; 'none': do not wait"),
+      OptionDescription(
+        switch: "events",
+        "each line of standard input is an event with its own topic, as 'tidings export' and 'tidings sub --json' print them"
+      ),
     ] + NodeConnection.options,
     operands: 0...2,
     notes: [
@@ -55,14 +62,17 @@ enum PubCommand {
       try show(Publisher(client: client).clear(options), arguments)
       return ExitCode.ok
     }
-    if arguments.operands.count == 2, arguments.operands[1] == "-" { return try publishInput(client, options, arguments) }
+    if arguments.operands.count == 2, arguments.operands[1] == "-" {
+      return try publishInput(client, options, arguments)
+    }
     let isOneMessage = options.isJSON || options.idempotencyKey != nil || options.ifMatch != nil
     if arguments.operands.count == 1, options.closesTopic, !isOneMessage, isatty(0) == 0 {
       return try publishInput(client, options, arguments, dividesLines: false)
     }
     let message = try readMessage(arguments)
     if !message.isEmpty || !options.closesTopic, let complaint = options.validationError(for: message.bytes) {
-      throw UsageError("--type \(options.contentType): the message is \(complaint)", hint: "correct the message, or leave out --type")
+      throw UsageError(
+        "--type \(options.contentType): the message is \(complaint)", hint: "correct the message, or leave out --type")
     }
     try show(Publisher(client: client).publish(message, options), arguments)
     return ExitCode.ok
@@ -83,7 +93,9 @@ enum PubCommand {
     options.responseTopic = try header("response-topic", arguments)
     options.correlationData = try header("correlation-data", arguments)
     for text in arguments.texts("property") {
-      guard let equals = text.firstIndex(of: "=") else { throw UsageError("--property has no value", hint: "write it as NAME=VALUE") }
+      guard let equals = text.firstIndex(of: "=") else {
+        throw UsageError("--property has no value", hint: "write it as NAME=VALUE")
+      }
       options.properties.append((String(text[..<equals]), String(text[equals...].dropFirst())))
     }
     // This only reports errors early. The node gets the text as it was written.
@@ -124,12 +136,16 @@ enum PubCommand {
     }
   }
 
-  /// Publishes each line as an event. An event contains what `--type`, `--event` and the other options set for plain messages.
+  /// Publishes each line as an event. An event contains what `--type`, `--event` and the other options set for plain
+  /// messages.
   private static func publishEvents(_ arguments: Arguments) throws -> Int32 {
     guard arguments.operands.isEmpty || arguments.operands == ["-"] else {
       throw UsageError("--events takes no topic", hint: "each event has its own topic: tidings pub --events <FILE")
     }
-    let names = ["type", "event", "property", "response-topic", "correlation-data", "retain", "clear", "close", "unstored", "ttl", "key", "if-match"]
+    let names = [
+      "type", "event", "property", "response-topic", "correlation-data", "retain", "clear", "close", "unstored", "ttl",
+      "key", "if-match",
+    ]
     for name in names where arguments.text(name) != nil {
       throw UsageError("--\(name) and --events cannot be used together", hint: "set this in each event instead")
     }
@@ -143,7 +159,8 @@ enum PubCommand {
     _ client: HTTPClient, _ options: PublishOptions, _ arguments: Arguments, dividesLines: Bool = true
   ) throws -> Int32 {
     for name in ["key", "if-match"] where arguments.text(name) != nil {
-      throw UsageError("--\(name) applies to one message, but '-' publishes one message per line", hint: "leave out --\(name)")
+      throw UsageError(
+        "--\(name) applies to one message, but '-' publishes one message per line", hint: "leave out --\(name)")
     }
     var generator = SystemRandomNumberGenerator()
     let prefix = String(generator.next() as UInt64, radix: 36)

@@ -9,7 +9,8 @@ import Terminal
 enum RebuildCommand {
   static let description = CommandDescription(
     name: "tidings rebuild", synopsis: "--data DIR --shard N",
-    summary: "Discard a replica that has diverged. When the broker starts again, it copies the shard from the other brokers.",
+    summary:
+      "Discard a replica that has diverged. When the broker starts again, it copies the shard from the other brokers.",
     options: [
       OptionDescription("data", "DIR", "the broker's data directory; stop the broker first"),
       OptionDescription("shard", "N", "the shard that 'tidings status' reports as diverged"),
@@ -33,6 +34,8 @@ enum RebuildCommand {
         hint: "'tidings status' names the broker and the shard that have diverged")
       return ExitCode.failed
     }
-    return Output.done("when this broker starts, it copies shard \(shard) from the other brokers", arguments) { $0.member("shard", number) }
+    return Output.done("when this broker starts, it copies shard \(shard) from the other brokers", arguments) {
+      $0.member("shard", number)
+    }
   }
 }

@@ -12,21 +12,28 @@ enum RefusalsCommand {
     let description = CommandDescription(
       name: "tidings refusals", synopsis: "[OPTION…]",
       summary: "List what the cluster has refused recently, and why. The newest refusal comes first.",
-      options: Listing.options + [OptionDescription("reason", "REASON", "only this reason, for example tls, credentials, forbidden or limit")]
+      options: Listing.options + [
+        OptionDescription("reason", "REASON", "only this reason, for example tls, credentials, forbidden or limit")
+      ]
         + NodeConnection.options,
       examples: ["tidings refusals --search sensor-7", "tidings refusals --reason tls"])
     return Command(description, "", "list what was refused, and why") { arguments in
-      let columns = ["time", "count", "reason", "client", "user", "address", "transport", "topic", "node", "detail"].map { Listing.Column($0) }
-      return try Listing(path: "/v1/refusals", noun: "refusals", columns: columns).print(arguments, arguments.query("reason"))
+      let columns = ["time", "count", "reason", "client", "user", "address", "transport", "topic", "node", "detail"].map
+      { Listing.Column($0) }
+      return try Listing(path: "/v1/refusals", noun: "refusals", columns: columns).print(
+        arguments, arguments.query("reason"))
     }
   }
 
   static var trace: Command {
     let description = CommandDescription(
-      name: "tidings trace", synopsis: "[OPTION…]", summary: "Print what happens to one client or topic on all nodes, for some minutes.",
+      name: "tidings trace", synopsis: "[OPTION…]",
+      summary: "Print what happens to one client or topic on all nodes, for some minutes.",
       options: [
-        OptionDescription("client", "CLIENT", "the client with this identifier"), OptionDescription("of", "USER", "the clients of this user"),
-        OptionDescription("address", "IP", "the clients at this address"), OptionDescription("topic", "FILTER", "the topics that match"),
+        OptionDescription("client", "CLIENT", "the client with this identifier"),
+        OptionDescription("of", "USER", "the clients of this user"),
+        OptionDescription("address", "IP", "the clients at this address"),
+        OptionDescription("topic", "FILTER", "the topics that match"),
         OptionDescription("for", "TIME", default: "5m", "how long the trace runs, unless you interrupt it"),
       ] + NodeConnection.options,
       notes: ["Give at least one of --client, --of, --address and --topic. An event must match all that you give."],
@@ -37,7 +44,8 @@ enum RefusalsCommand {
   private static func runTrace(_ arguments: Arguments) throws -> Int32 {
     let subject = arguments.query("client", "address", "topic") + [("user", arguments.text("of"))]
     guard subject.contains(where: { $0.value != nil }) else {
-      throw UsageError("there is nothing to trace", hint: "add --client CLIENT, --of USER, --address IP or --topic FILTER")
+      throw UsageError(
+        "there is nothing to trace", hint: "add --client CLIENT, --of USER, --address IP or --topic FILTER")
     }
     let client = try NodeConnection.client(arguments)
     // The cluster runs only a few traces at a time, so the command must live to delete its own.
@@ -63,7 +71,9 @@ enum RefusalsCommand {
   private static let pollInterval = TimeSpan.milliseconds(500)
 
   /// Prints events until the trace ends or `wait` returns false. Returns the nodes that did not always answer.
-  private static func follow(_ path: String, _ client: HTTPClient, _ arguments: Arguments, wait: (TimeSpan) -> Bool) throws -> Set<String> {
+  private static func follow(_ path: String, _ client: HTTPClient, _ arguments: Arguments, wait: (TimeSpan) -> Bool)
+    throws -> Set<String>
+  {
     var cursor = String?.none
     var dropped = 0
     var missing = Set<String>()
@@ -71,10 +81,12 @@ enum RefusalsCommand {
       let response = try client.send(.get, path, [("after", cursor)])
       let page = try response.document()
       for event in page["items"]?.array ?? [] {
-        guard arguments.has("json") ? Output.print(json: response.body.slice(event.range)) : Console.print(line(event)) else { return missing }
+        guard arguments.has("json") ? Output.print(json: response.body.slice(event.range)) : Console.print(line(event))
+        else { return missing }
       }
       if let count = page["dropped"]?.integer, count > dropped {
-        Console.printNotice("the nodes have dropped \(ValueText.counted(count, "event")) of this trace; some may be missing here")
+        Console.printNotice(
+          "the nodes have dropped \(ValueText.counted(count, "event")) of this trace; some may be missing here")
         dropped = count
       }
       missing.formUnion(page.missing)

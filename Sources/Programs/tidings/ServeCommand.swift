@@ -11,7 +11,7 @@ enum ServeCommand {
     let host = LinuxHost()
     return try host.serve(
       NodeConfiguration.load(
-        arguments, environment: ProcessEnvironment.variables, hostName: ProcessEnvironment.hostName, processors: SystemResources.usableProcessors(),
-        memory: SystemResources.usableMemory(), on: host))
+        arguments, environment: ProcessEnvironment.variables, hostName: ProcessEnvironment.hostName,
+        processors: SystemResources.usableProcessors(), memory: SystemResources.usableMemory(), on: host))
   }
 }

@@ -20,7 +20,8 @@ enum SettingsCommand {
       OptionDescription(switch: "yes", letter: "y", "do not ask before deleting messages"),
     ]
     return Command(
-      "settings", "show and change the settings of the cluster", about: "Show and change the settings of the cluster, while it runs.",
+      "settings", "show and change the settings of the cluster",
+      about: "Show and change the settings of the cluster, while it runs.",
       actions: [
         Action("show") { arguments, _ in try show(arguments) },
         Action("set", "NAME VALUE", options: options) { try change(.post, [($1[0], $1[1])], $0) },
@@ -38,7 +39,9 @@ enum SettingsCommand {
   private static func show(_ arguments: Arguments) throws -> Int32 {
     let response = try NodeConnection.client(arguments).send(.get, path)
     var table = TextTable(["setting", "value"])
-    for field in try response.document()["settings"]?.object?.members ?? [] { table.add([field.name, ValueText.plain(field.value)]) }
+    for field in try response.document()["settings"]?.object?.members ?? [] {
+      table.add([field.name, ValueText.plain(field.value)])
+    }
     if arguments.has("json") { Output.print(json: response.body) } else { Console.print(table.text(Output.palette)) }
     return ExitCode.ok
   }
@@ -51,10 +54,14 @@ enum SettingsCommand {
     } catch {
       throw UsageError("\(name) cannot be read: \(error.reason)")
     }
-    return try ConfigurationFile(reading: text, name: name).clusterSettings(skipsOptions: true).map { ($0.setting.rawValue, $0.text) }
+    return try ConfigurationFile(reading: text, name: name).clusterSettings(skipsOptions: true).map {
+      ($0.setting.rawValue, $0.text)
+    }
   }
 
-  private static func change(_ method: HTTPMethod, _ values: [(name: String, text: String)], _ arguments: Arguments) throws -> Int32 {
+  private static func change(_ method: HTTPMethod, _ values: [(name: String, text: String)], _ arguments: Arguments)
+    throws -> Int32
+  {
     let client = try NodeConnection.client(arguments)
     let body = Setting.json(values)
     let preview = try client.send(method, path, [("dry-run", "true")], json: body)
@@ -62,12 +69,19 @@ enum SettingsCommand {
     let changes = document["changes"]?.array ?? []
     let deleted = document["deletes"]?.integer ?? 0
     for change in changes where !arguments.has("json") {
-      Console.print("\(ValueText.plain(change["name"])): \(ValueText.plain(change["from"])) -> \(ValueText.plain(change["to"]))\n")
+      Console.print(
+        "\(ValueText.plain(change["name"])): \(ValueText.plain(change["from"])) -> \(ValueText.plain(change["to"]))\n")
     }
     if deleted > 0 { Console.printNotice("this deletes about \(ValueText.counted(deleted, "message"))") }
-    guard !changes.isEmpty else { return Output.done("the settings are like this already", arguments, json: preview.body) }
-    guard !arguments.has("dry-run") else { return Output.done("nothing was changed, because this is a dry run", arguments, json: preview.body) }
-    let isConfirmed = arguments.has("yes") || (deleted > 0 && Console.isInteractive && Console.confirm("Delete them? You cannot undo this."))
+    guard !changes.isEmpty else {
+      return Output.done("the settings are like this already", arguments, json: preview.body)
+    }
+    guard !arguments.has("dry-run") else {
+      return Output.done("nothing was changed, because this is a dry run", arguments, json: preview.body)
+    }
+    let isConfirmed =
+      arguments.has("yes")
+      || (deleted > 0 && Console.isInteractive && Console.confirm("Delete them? You cannot undo this."))
     guard deleted == 0 || isConfirmed else {
       Console.show(problem: "nothing was changed", hint: "accept the deletion with --yes")
       return ExitCode.failed
@@ -92,6 +106,8 @@ enum SettingsCommand {
       if late.isEmpty { return }
       usleep(UInt32(poll.interval.nanoseconds / 1000))
     }
-    Console.show(warning: "these nodes do not have the change yet: \(late.joined(separator: ", "))", hint: "run 'tidings status' to see why")
+    Console.show(
+      warning: "these nodes do not have the change yet: \(late.joined(separator: ", "))",
+      hint: "run 'tidings status' to see why")
   }
 }

@@ -13,9 +13,11 @@ enum StatusCommand {
     options: [
       OptionDescription(switch: "watch", "repeat until interrupted"),
       OptionDescription("every", "TIME", default: "2s", "with --watch: the interval"),
-      OptionDescription(switch: "ready", "only check whether the node accepts clients; the exit code is 1 if it does not"),
       OptionDescription(
-        "wait", "TIME", "wait until you can safely stop, upgrade or replace a broker; the exit code is 1 if this takes longer"),
+        switch: "ready", "only check whether the node accepts clients; the exit code is 1 if it does not"),
+      OptionDescription(
+        "wait", "TIME",
+        "wait until you can safely stop, upgrade or replace a broker; the exit code is 1 if this takes longer"),
     ] + NodeConnection.options,
     examples: ["tidings status", "tidings status --watch --url http://10.0.0.5:8080"])
 
@@ -57,10 +59,12 @@ enum StatusCommand {
   }
 
   private static let waitRange = TimeSpan.zero...TimeSpan.seconds(24 * 3600)
-  /// The longest time in seconds that one request waits. The command then prints the current reason and sends the next request.
+  /// The longest time in seconds that one request waits. The command then prints the current reason and sends the next
+  /// request.
   private static let maximumRequestWait = 10
 
-  /// Polls until it is safe to stop a broker, or until `timeout` has passed. A node that has just started may not respond at first.
+  /// Polls until it is safe to stop a broker, or until `timeout` has passed. A node that has just started may not
+  /// respond at first.
   private static func wait(for timeout: TimeSpan, _ node: NodeConnection, _ arguments: Arguments) throws -> Int32 {
     let deadline = ClientClock.now + timeout
     var lastReason = ""

@@ -18,8 +18,11 @@ enum SubCommand {
       OptionDescription("cursor", "CURSOR", "start after this cursor"),
       OptionDescription(
         "cursor-file", "FILE",
-        "start after the cursor in this file, if the file exists, and keep the file up to date; a restarted command misses no message"),
-      OptionDescription("consumer", "NAME", "subscribe as this consumer, whose cursor the cluster stores; a new consumer starts at --since"),
+        "start after the cursor in this file, if the file exists, and keep the file up to date; a restarted command misses no message"
+      ),
+      OptionDescription(
+        "consumer", "NAME",
+        "subscribe as this consumer, whose cursor the cluster stores; a new consumer starts at --since"),
       OptionDescription(switch: "retained", "start with the current value of each topic"),
       OptionDescription(switch: "newest", "while behind, receive only the newest message of each topic"),
       OptionDescription("count", "COUNT", letter: "n", "stop after this number of messages"),
@@ -42,10 +45,14 @@ enum SubCommand {
         throw UsageError("'\(filter)': \(error)")
       }
     }
-    var request = SubscriptionRequest(filters: arguments.operands, start: try start(arguments), retained: arguments.has("retained"))
+    var request = SubscriptionRequest(
+      filters: arguments.operands, start: try start(arguments), retained: arguments.has("retained"))
     request.wantsNewest = arguments.has("newest")
-    let style: EventPrinter.Style = arguments.has("json") ? .json : arguments.has("verbose") ? .topicAndPayload : .payload
-    let printer = EventPrinter(style: style, terminal: Console.isTerminal ? Output.palette : nil) { Console.printNotice("tidings: \($0)") }
+    let style: EventPrinter.Style =
+      arguments.has("json") ? .json : arguments.has("verbose") ? .topicAndPayload : .payload
+    let printer = EventPrinter(style: style, terminal: Console.isTerminal ? Output.palette : nil) {
+      Console.printNotice("tidings: \($0)")
+    }
     var generator = SystemRandomNumberGenerator()
     let node = try NodeConnection(arguments)
     let subscriber = Subscriber(
@@ -58,7 +65,8 @@ enum SubCommand {
   }
 
   private static func start(_ arguments: Arguments) throws(UsageError) -> SubscriptionRequest.Start {
-    if let name = arguments.text("consumer"), let since = arguments.text("since"), !["last", "cursor"].contains(where: { arguments.text($0) != nil })
+    if let name = arguments.text("consumer"), let since = arguments.text("since"),
+      !["last", "cursor"].contains(where: { arguments.text($0) != nil })
     {
       _ = try SinceOption.parse(since, option: "--since")
       guard arguments.text("cursor-file") == nil else {
@@ -68,7 +76,8 @@ enum SubCommand {
     }
     let givenOptions = startOptions.filter { arguments.text($0) != nil }
     if givenOptions.count > 1 {
-      throw UsageError("--\(givenOptions[0]) and --\(givenOptions[1]) cannot be used together", hint: "leave out one of them")
+      throw UsageError(
+        "--\(givenOptions[0]) and --\(givenOptions[1]) cannot be used together", hint: "leave out one of them")
     }
     if givenOptions == ["consumer"], arguments.text("cursor-file") != nil {
       throw UsageError("--consumer and --cursor-file cannot be used together", hint: "leave out one of them")

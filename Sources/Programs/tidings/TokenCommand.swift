@@ -12,7 +12,8 @@ enum TokenCommand {
     name: "tidings token", synopsis: "[OPTION…]", summary: "Create a token with which a client can sign in.",
     options: [
       OptionDescription("secret-file", "FILE", "the secret of the nodes (their --jwt-secret-file)"),
-      OptionDescription("key", "FILE", "instead of a secret: a PEM file with a private key; nodes have the public key (--jwt-keys)"),
+      OptionDescription(
+        "key", "FILE", "instead of a secret: a PEM file with a private key; nodes have the public key (--jwt-keys)"),
       OptionDescription("user", "NAME", "the user, for rules such as 'user NAME …' and '{user}'"),
       OptionDescription("publish", "FILTER", "allow to publish to these topics; can be repeated"),
       OptionDescription("subscribe", "FILTER", "allow to subscribe to these topics; can be repeated"),
@@ -27,7 +28,8 @@ enum TokenCommand {
     ],
     notes: ["The rules of the nodes apply as well: what a token allows is added to them."],
     examples: [
-      "openssl rand -hex 32 >token.secret", "tidings token --secret-file token.secret --user ann --subscribe 'orders/#' --expires 8h",
+      "openssl rand -hex 32 >token.secret",
+      "tidings token --secret-file token.secret --user ann --subscribe 'orders/#' --expires 8h",
     ])
 
   private static let expiries = TimeSpan.seconds(1)...TimeSpan.seconds(3650 * 24 * 3600)
@@ -43,7 +45,9 @@ enum TokenCommand {
 
   private static func signer(_ arguments: Arguments) throws(UsageError) -> TokenSigner {
     func sign(_ option: String, _ make: () throws(TokenError) -> TokenSigner) throws(UsageError) -> TokenSigner {
-      do throws(TokenError) { return try make() } catch { throw UsageError("--\(option) \(arguments.text(option) ?? ""): \(error)") }
+      do throws(TokenError) { return try make() } catch {
+        throw UsageError("--\(option) \(arguments.text(option) ?? ""): \(error)")
+      }
     }
     switch (arguments.text("secret-file"), arguments.text("key")) {
     case (let file?, nil):
@@ -56,7 +60,9 @@ enum TokenCommand {
       }
       return try sign("key") { () throws(TokenError) in try TokenSigner(privateKey: key) }
     default:
-      throw UsageError("there must be either --secret-file or --key", hint: "create a secret with 'openssl rand -hex 32 >token.secret'")
+      throw UsageError(
+        "there must be either --secret-file or --key", hint: "create a secret with 'openssl rand -hex 32 >token.secret'"
+      )
     }
   }
 
@@ -78,7 +84,9 @@ enum TokenCommand {
     json.member("exp", Int(now) + Int(span.milliseconds / 1000), into: &buffer)
     for claim in arguments.texts("claim") {
       let parts = claim.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
-      guard parts.count == 2, !parts[0].isEmpty else { throw UsageError("--claim \(claim) has no value", hint: "write --claim NAME=VALUE") }
+      guard parts.count == 2, !parts[0].isEmpty else {
+        throw UsageError("--claim \(claim) has no value", hint: "write --claim NAME=VALUE")
+      }
       json.name(text: String(parts[0]), into: &buffer)
       json.string(String(parts[1]), into: &buffer)
     }
@@ -88,7 +96,9 @@ enum TokenCommand {
       json.name(text: verb, into: &buffer)
       json.beginArray(into: &buffer)
       for filter in arguments.texts(verb) {
-        do throws(TopicError) { _ = try FilterTemplate(filter) } catch { throw UsageError("--\(verb) \(filter): \(error)") }
+        do throws(TopicError) { _ = try FilterTemplate(filter) } catch {
+          throw UsageError("--\(verb) \(filter): \(error)")
+        }
         json.string(filter, into: &buffer)
       }
       json.endArray(into: &buffer)

@@ -8,29 +8,37 @@ import Terminal
 /// `tidings topics`: lists topics, shows what they store, and closes them.
 enum TopicsCommand {
   private static let numbers: [Listing.Column] = [
-    .init("messages"), .init("bytes", as: "size", ValueText.size), .init("rate", ValueText.rate), .init("updated", Listing.relativeTime),
+    .init("messages"), .init("bytes", as: "size", ValueText.size), .init("rate", ValueText.rate),
+    .init("updated", Listing.relativeTime),
   ]
   /// The most characters of a payload that a table shows.
   private static let payloadWidth = 200
 
   static var command: Command {
-    let sort = OptionDescription("sort", "ORDER", default: "name", "'name', or the highest 'rate', 'messages' or 'bytes' first")
+    let sort = OptionDescription(
+      "sort", "ORDER", default: "name", "'name', or the highest 'rate', 'messages' or 'bytes' first")
     return Command(
-      "topics", "list topics and their messages; close a topic", about: "List topics, show what they store, and close them.",
+      "topics", "list topics and their messages; close a topic",
+      about: "List topics, show what they store, and close them.",
       actions: [
         Action("list", "[FILTER…]", options: Listing.options + [sort]) { arguments, filters in
-          let columns: [Listing.Column] = [.init("name")] + numbers + [.init("hasValue", as: "value", ifTrue), .init("closed", ifTrue)]
+          let columns: [Listing.Column] =
+            [.init("name")] + numbers + [.init("hasValue", as: "value", ifTrue), .init("closed", ifTrue)]
           let listing = Listing(path: "/v1/cluster/topics", noun: "topics", columns: columns)
           return try listing.print(arguments, arguments.query("sort") + filters.map { ("topic", $0) })
         },
         Action("tree", "[PREFIX]", options: Listing.options) { arguments, words in
           let prefix = words.first.map { $0.hasSuffix("/") ? $0 : $0 + "/" }
-          let listing = Listing(path: "/v1/cluster/tree", noun: "topics", columns: [.init("name"), .init("topics")] + numbers)
+          let listing = Listing(
+            path: "/v1/cluster/tree", noun: "topics", columns: [.init("name"), .init("topics")] + numbers)
           return try listing.print(arguments, [("prefix", prefix)])
         },
         Action("messages", "TOPIC", options: [Listing.limit]) { arguments, topics in
-          let columns: [Listing.Column] = [.init("time"), .init("position"), .init("type"), .init(heading: "payload", cell: payload)]
-          return try Listing(path: "/v1/history", noun: "messages", columns: columns, shape: .history).print(arguments, [("topic", topics[0])])
+          let columns: [Listing.Column] = [
+            .init("time"), .init("position"), .init("type"), .init(heading: "payload", cell: payload),
+          ]
+          return try Listing(path: "/v1/history", noun: "messages", columns: columns, shape: .history).print(
+            arguments, [("topic", topics[0])])
         },
         Action("value", "TOPIC", run: printValue),
         Action("close", "TOPIC") { arguments, topics in
@@ -40,7 +48,9 @@ enum TopicsCommand {
           return Output.done("'\(topics[0])' was closed", arguments, json: response.body)
         },
       ], notes: ["'tidings clients --topic TOPIC' lists the subscribers of a topic. 'tidings delete' deletes topics."],
-      examples: ["tidings topics --sort rate -n 10", "tidings topics tree sensors", "tidings topics messages orders/42"])
+      examples: [
+        "tidings topics --sort rate -n 10", "tidings topics tree sensors", "tidings topics messages orders/42",
+      ])
   }
 
   private static func ifTrue(_ value: JSONValue?) -> String { value?.boolean == true ? "yes" : "" }

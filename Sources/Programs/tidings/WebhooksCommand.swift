@@ -10,29 +10,41 @@ enum WebhooksCommand {
   static var command: Command {
     let position = [ConsumersCommand.since, ConsumersCommand.cursor]
     let changes = [
-      OptionDescription("to", "URL", "post to this URL"), OptionDescription("topic", "FILTER", "post these topics instead; can be repeated"),
+      OptionDescription("to", "URL", "post to this URL"),
+      OptionDescription("topic", "FILTER", "post these topics instead; can be repeated"),
       OptionDescription(switch: "new-secret", "replace the secret, and print it"),
     ]
     return Command(
-      "webhooks", "post messages to URLs", about: "Manage webhooks. A webhook posts the messages of its filters to a URL, each topic in order.",
+      "webhooks", "post messages to URLs",
+      about: "Manage webhooks. A webhook posts the messages of its filters to a URL, each topic in order.",
       actions: [
         Action("list", options: Listing.options) { arguments, _ in
           let columns: [Listing.Column] = [
-            .init("name"), .init("state"), .init("lagSeconds", as: "lag") { ValueText.duration($0?.integer) }, .init("delivered"), .init("node"),
+            .init("name"), .init("state"), .init("lagSeconds", as: "lag") { ValueText.duration($0?.integer) },
+            .init("delivered"), .init("node"),
             .init("url"), .init("topics"), .init("lastError", as: "last error", lastError),
           ]
           return try Listing(path: "/v1/webhooks", noun: "webhooks", columns: columns).print(arguments)
         },
         Action("show", "NAME") { try Output.details(NodeConnection.client($0).send(.get, path($1[0])), $0) },
-        Action("add", "NAME URL FILTER…", options: position) { try write(.post, $1[0], url: $1[1], filters: Array($1[2...]), $0) },
-        Action("change", "NAME", options: changes + position) { try write(.put, $1[0], url: $0.text("to"), filters: $0.texts("topic"), $0) },
-        Action("delete", "NAME") { try Output.deleted($1[0], NodeConnection.client($0).send(.delete, path($1[0])), $0) },
+        Action("add", "NAME URL FILTER…", options: position) {
+          try write(.post, $1[0], url: $1[1], filters: Array($1[2...]), $0)
+        },
+        Action("change", "NAME", options: changes + position) {
+          try write(.put, $1[0], url: $0.text("to"), filters: $0.texts("topic"), $0)
+        },
+        Action("delete", "NAME") {
+          try Output.deleted($1[0], NodeConnection.client($0).send(.delete, path($1[0])), $0)
+        },
       ],
       notes: [
         "'add' prints the secret with which the posts are signed. You cannot see it again. After 'change', also without options, a failing webhook "
           + "tries again at once."
       ],
-      examples: ["tidings webhooks add billing https://billing.example/hook 'orders/#'", "tidings webhooks change billing --since 1h"])
+      examples: [
+        "tidings webhooks add billing https://billing.example/hook 'orders/#'",
+        "tidings webhooks change billing --since 1h",
+      ])
   }
 
   private static func path(_ name: String) -> String { RequestTarget.path("/v1/webhooks", name) }
@@ -41,7 +53,9 @@ enum WebhooksCommand {
     error?["reason"]?.string.map { "\(Listing.relativeTime(error?["time"])): \($0)" } ?? ""
   }
 
-  private static func write(_ method: HTTPMethod, _ name: String, url: String?, filters: [String], _ arguments: Arguments) throws -> Int32 {
+  private static func write(
+    _ method: HTTPMethod, _ name: String, url: String?, filters: [String], _ arguments: Arguments
+  ) throws -> Int32 {
     let body = Bytes.object { json in
       if let url { json.member("url", url) }
       if !filters.isEmpty { json.array("topics") { for filter in filters { $0.member(nil, filter) } } }
@@ -50,7 +64,9 @@ enum WebhooksCommand {
     }
     let response = try NodeConnection.client(arguments).send(method, path(name), json: body)
     Output.done("'\(name)' was \(method == .post ? "created" : "changed")", arguments, json: response.body)
-    if !arguments.has("json"), let secret = try response.document()["secret"]?.string { Console.print(secret.printable() + "\n") }
+    if !arguments.has("json"), let secret = try response.document()["secret"]?.string {
+      Console.print(secret.printable() + "\n")
+    }
     return ExitCode.ok
   }
 }

@@ -25,17 +25,22 @@ final class Batch {
     let span = request.headSpan
     let type = request.head.first(.contentType)
     let isLines =
-      type.map { MediaType.matches("application/x-ndjson", $0, in: span) || MediaType.matches("application/jsonl", $0, in: span) } ?? false
+      type.map {
+        MediaType.matches("application/x-ndjson", $0, in: span) || MediaType.matches("application/jsonl", $0, in: span)
+      } ?? false
     let ranges = try events(in: body.bytes, isLines: isLines)
     let shared = try request.properties()
-    // Each record repeats the headers, and the name of an array for each element. So a small request could become records of any size.
+    // Each record repeats the headers, and the name of an array for each element. So a small request could become
+    // records of any size.
     var roomForProperties = body.count + RequestLimits.unansweredBytes
     guard shared.size * ranges.count <= roomForProperties else { throw propertiesTooLarge }
     if let problem = client.admitRequest() { throw problem }
     let batch = Batch(request)
     let first = request.edge.requestNumbers.reserve(ranges.count)
     for (index, range) in ranges.enumerated() {
-      switch roomForProperties < 0 ? .failure(propertiesTooLarge) : EventDraft.decode(body.bytes, range, isLine: isLines, defaults: shared) {
+      switch roomForProperties < 0
+        ? .failure(propertiesTooLarge) : EventDraft.decode(body.bytes, range, isLine: isLines, defaults: shared)
+      {
       case .failure(let problem):
         request.edge.counters.publishErrors += 1
         batch.items.append(.failed(client.recorded(problem)))
@@ -46,10 +51,16 @@ final class Batch {
         if problem == nil { batch.waiting += 1 }
       }
     }
-    if batch.waiting == 0 { batch.respond() } else { request.awaitPublishes(from: first, count: ranges.count, then: batch.finish) }
+    if batch.waiting == 0 {
+      batch.respond()
+    } else {
+      request.awaitPublishes(from: first, count: ranges.count, then: batch.finish)
+    }
   }
 
-  private static var propertiesTooLarge: Problem { Problem(.contentTooLarge, "The properties of this batch are too large in total. Split it.") }
+  private static var propertiesTooLarge: Problem {
+    Problem(.contentTooLarge, "The properties of this batch are too large in total. Split it.")
+  }
 
   /// Finds the events in the body.
   private static func events(in body: RawSpan, isLines: Bool) throws(Problem) -> [Range<Int>] {
@@ -58,7 +69,9 @@ final class Batch {
       var lines = JSONLinesReader(body)
       while ranges.count <= RequestLimits.batch, let line = lines.next() { ranges.append(line.range) }
     } else {
-      if let error = JSONValidator.validate(body) { throw Problem(.badRequest, "The body is not JSON: \(error.description).") }
+      if let error = JSONValidator.validate(body) {
+        throw Problem(.badRequest, "The body is not JSON: \(error.description).")
+      }
       let first = body.withUnsafeBytes { $0.first { $0 > 0x20 } }
       if first == UInt8(ascii: "{") { return [0..<body.byteCount] }
       guard first == UInt8(ascii: "[") else {
@@ -79,8 +92,10 @@ final class Batch {
   private func finish(_ index: Int, _ shard: ShardID, _ outcome: PublishResult.Outcome) -> Bool {
     guard case .waiting(let topic) = items[index] else { return true }
     switch outcome {
-    case .accepted(let offset, let time): items[index] = .published(topic: topic, shard, offset, time, isDuplicate: false)
-    case .duplicate(let offset, let time): items[index] = .published(topic: topic, shard, offset, time, isDuplicate: true)
+    case .accepted(let offset, let time):
+      items[index] = .published(topic: topic, shard, offset, time, isDuplicate: false)
+    case .duplicate(let offset, let time):
+      items[index] = .published(topic: topic, shard, offset, time, isDuplicate: true)
     case .refused(let refusal): items[index] = .failed(Problem(ofPublish: refusal))
     }
     waiting -= 1
@@ -88,7 +103,8 @@ final class Batch {
     return waiting > 0
   }
 
-  /// Sends one result for each message, in order. The status is 200 even if some messages failed; their results contain the errors.
+  /// Sends one result for each message, in order. The status is 200 even if some messages failed; their results contain
+  /// the errors.
   private func respond() {
     var failures = 0
     let renderer = request.edge.renderer
@@ -99,7 +115,10 @@ final class Batch {
           case .waiting: preconditionFailure("a batch finished before all of its messages")
           case .published(var topic, let shard, let offset, let time, let isDuplicate):
             json.value(nil) { buffer in
-              topic.withUTF8 { renderer.appendPublished(UnsafeRawBufferPointer($0), shard, offset, time, isDuplicate: isDuplicate, into: &buffer) }
+              topic.withUTF8 {
+                renderer.appendPublished(
+                  UnsafeRawBufferPointer($0), shard, offset, time, isDuplicate: isDuplicate, into: &buffer)
+              }
             }
           case .failed(let problem):
             failures += 1

@@ -22,7 +22,9 @@ struct ConsumerRoutes {
     let owner = named ?? client.owner
     let isAdministrator = !request.edge.isAccessEnforced || client.isAdministrator
     if !isAdministrator, let problem = consumers.refusal(client) { throw problem }
-    guard isAdministrator || owner == client.owner else { throw client.accessProblem("The consumers of other users require the grant 'admin'.") }
+    guard isAdministrator || owner == client.owner else {
+      throw client.accessProblem("The consumers of other users require the grant 'admin'.")
+    }
     guard ReadParameters.isConsumerName(name) else { throw Problem(ofConsumer: .noSuchConsumer) }
     let stored = owner.qualify(name)
     if isAdministrator { return then(stored) }
@@ -33,14 +35,19 @@ struct ConsumerRoutes {
     }
   }
 
-  private func send(_ operation: ConsumerOperation, _ name: String, _ request: Request, then: @escaping (Consumer) throws(Problem) -> Void) {
+  private func send(
+    _ operation: ConsumerOperation, _ name: String, _ request: Request,
+    then: @escaping (Consumer) throws(Problem) -> Void
+  ) {
     consumers.request(operation, named: name, request.client, then: request.onSuccess(then))
   }
 
   func showOrDelete(_ request: Request) throws(Problem) {
     try withConsumer(request) { stored in
       guard request.head.method == .delete else {
-        return send(.show(name: stored), stored, request) { consumer in request.respond(json: { $0.members(of: consumer) }) }
+        return send(.show(name: stored), stored, request) { consumer in
+          request.respond(json: { $0.members(of: consumer) })
+        }
       }
       send(.delete(name: stored), stored, request) { _ in
         record("delete", stored, request.client)
@@ -65,13 +72,17 @@ struct ConsumerRoutes {
   }
 
   private func record(_ command: String, _ stored: String, _ client: Client) {
-    if client.isAdministrator { client.recordCommand("\(command) consumer \(Owner.unqualify(Bytes(stored)).text) of \(Owner(of: Bytes(stored)))") }
+    if client.isAdministrator {
+      client.recordCommand("\(command) consumer \(Owner.unqualify(Bytes(stored)).text) of \(Owner(of: Bytes(stored)))")
+    }
   }
 
   /// The body is `{"cursor":"…"}`. With `"reset":true` the cursor may move backwards.
   func acknowledge(_ request: Request) throws(Problem) {
     let body = request.body
-    if let error = JSONValidator.validate(body.bytes) { throw Problem(.badRequest, "The body is not JSON: \(error.description).") }
+    if let error = JSONValidator.validate(body.bytes) {
+      throw Problem(.badRequest, "The body is not JSON: \(error.description).")
+    }
     var text: String?
     var reset = false
     var grants: [Bytes] = []
@@ -93,8 +104,12 @@ struct ConsumerRoutes {
     } catch { throw Problem(.badRequest, "The body is not a JSON object: \(error.description).") }
     guard let text else { throw Problem(.badRequest, "The body must be {\"cursor\":\"…\"}.") }
     let cursor: Cursor
-    do throws(CursorError) { cursor = try Cursor(parsing: text) } catch { throw Problem(.badRequest, "\(error.description).") }
-    guard consumers.isFromThisCluster(cursor) else { throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was acknowledged.") }
+    do throws(CursorError) { cursor = try Cursor(parsing: text) } catch {
+      throw Problem(.badRequest, "\(error.description).")
+    }
+    guard consumers.isFromThisCluster(cursor) else {
+      throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was acknowledged.")
+    }
     if let problem = request.client.present(grants: grants) { throw problem }
     try withConsumer(request) { [reset] stored in
       send(.acknowledge(name: stored, cursor: cursor, reset: reset), stored, request) { consumer in
@@ -105,7 +120,9 @@ struct ConsumerRoutes {
 }
 
 extension Problem {
-  public static var invalidOwner: Problem { Problem(.badRequest, "'owner' must be written as in the lists, for example user:ann or anonymous.") }
+  public static var invalidOwner: Problem {
+    Problem(.badRequest, "'owner' must be written as in the lists, for example user:ann or anonymous.")
+  }
 }
 
 extension JSONBuilder {

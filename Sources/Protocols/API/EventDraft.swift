@@ -30,9 +30,12 @@ public struct EventDraft {
   /// The bytes that the client has chosen freely.
   public var size: Int { payload.count + properties.size }
 
-  /// Decodes the object in `range` of `input`. Unknown members are properties, like the attributes of a CloudEvent. It ignores
-  /// what the node adds to an event, such as `position` and `sender`, so a client can publish a received event again.
-  public static func decode(_ input: RawSpan, _ range: Range<Int>, isLine: Bool, defaults: MessageProperties = MessageProperties()) -> Result<
+  /// Decodes the object in `range` of `input`. Unknown members are properties, like the attributes of a CloudEvent. It
+  /// ignores what the node adds to an event, such as `position` and `sender`, so a client can publish a received event
+  /// again.
+  public static func decode(
+    _ input: RawSpan, _ range: Range<Int>, isLine: Bool, defaults: MessageProperties = MessageProperties()
+  ) -> Result<
     EventDraft, Problem
   > {
     var event = EventDraft()
@@ -47,7 +50,9 @@ public struct EventDraft {
       if isLine, let error = JSONValidator.validate(input.extracting(range)) {
         return .failure(Problem(.badRequest, "This line is not JSON: \(error.description)."))
       }
-      guard firstKind(input, range) == .object else { return .failure(Problem(.badRequest, "An event must be a JSON object.")) }
+      guard firstKind(input, range) == .object else {
+        return .failure(Problem(.badRequest, "An event must be a JSON object."))
+      }
       var members = JSONObjectReader(input, in: range)
       while let member = try members.next() {
         switch try JSONText.name(of: member, in: input) {
@@ -58,47 +63,62 @@ public struct EventDraft {
         case "specversion":
           let version = member.kind == .string ? try JSONText.string(input, member.value) : input.text(member.value)
           guard version == "1.0" else {
-            return .failure(Problem(.badRequest, "Version '\(version.prefix(16))' is not supported. 'specversion' must be \"1.0\" or omitted."))
+            return .failure(
+              Problem(
+                .badRequest,
+                "Version '\(version.prefix(16))' is not supported. 'specversion' must be \"1.0\" or omitted."))
           }
           isCloudEvent = true
         case "type":
           guard member.kind == .string else { return .failure(Problem(.badRequest, "'type' must be a string.")) }
           event.type = try JSONText.string(input, member.value)
         case "datacontenttype":
-          guard member.kind == .string else { return .failure(Problem(.badRequest, "'datacontenttype' must be a string.")) }
+          guard member.kind == .string else {
+            return .failure(Problem(.badRequest, "'datacontenttype' must be a string."))
+          }
           event.contentType = try JSONText.string(input, member.value)
         case "key":
           guard member.kind == .string else { return .failure(Problem(.badRequest, "'key' must be a string.")) }
           event.key = try JSONText.string(input, member.value)
         case "retain":
-          guard member.kind == .boolean else { return .failure(Problem(.badRequest, "'retain' must be true or false.")) }
+          guard member.kind == .boolean else {
+            return .failure(Problem(.badRequest, "'retain' must be true or false."))
+          }
           event.retain = input.byte(at: member.value.lowerBound) == UInt8(ascii: "t")
         case "stored":
-          guard member.kind == .boolean else { return .failure(Problem(.badRequest, "'stored' must be true or false.")) }
+          guard member.kind == .boolean else {
+            return .failure(Problem(.badRequest, "'stored' must be true or false."))
+          }
           event.isStored = input.byte(at: member.value.lowerBound) == UInt8(ascii: "t")
         case "close":
           guard member.kind == .boolean else { return .failure(Problem(.badRequest, "'close' must be true or false.")) }
           event.closesTopic = input.byte(at: member.value.lowerBound) == UInt8(ascii: "t")
         case "ttl":
-          guard member.kind == .string else { return .failure(Problem(.badRequest, "'ttl' must be a string such as \"30s\".")) }
+          guard member.kind == .string else {
+            return .failure(Problem(.badRequest, "'ttl' must be a string such as \"30s\"."))
+          }
           switch RequestValueParser.timeToLive(try JSONText.string(input, member.value)) {
           case .success(let milliseconds): event.timeToLive = milliseconds
           case .failure(let error): return .failure(Problem(.badRequest, "'ttl': \(error.description)"))
           }
         case "lease":
-          guard member.kind == .string, let lease = RequestValueParser.lease(try JSONText.string(input, member.value)) else {
+          guard member.kind == .string, let lease = RequestValueParser.lease(try JSONText.string(input, member.value))
+          else {
             return .failure(Problem(.badRequest, RequestValueParser.leaseRule("'lease'")))
           }
           event.lease = lease
         case "ifMatch":
           guard
-            let head = RequestValueParser.expectedHead(member.kind == .string ? try JSONText.string(input, member.value) : input.text(member.value))
+            let head = RequestValueParser.expectedHead(
+              member.kind == .string ? try JSONText.string(input, member.value) : input.text(member.value))
           else {
             return .failure(Problem(.badRequest, "'ifMatch' must be the topic's newest offset."))
           }
           event.expectedHead = head
         case "data":
-          guard !hasData else { return .failure(Problem(.badRequest, "An event can have 'data' or 'data_base64', but not both.")) }
+          guard !hasData else {
+            return .failure(Problem(.badRequest, "An event can have 'data' or 'data_base64', but not both."))
+          }
           hasData = true
           if member.kind == .string {
             event.payload = Bytes(try JSONText.string(input, member.value))
@@ -109,7 +129,9 @@ public struct EventDraft {
             event.isValidated = true
           }
         case "data_base64":
-          guard !hasData else { return .failure(Problem(.badRequest, "An event can have 'data' or 'data_base64', but not both.")) }
+          guard !hasData else {
+            return .failure(Problem(.badRequest, "An event can have 'data' or 'data_base64', but not both."))
+          }
           hasData = true
           var buffer = ByteBuffer()
           guard member.kind == .string else { return .failure(Problem(.badRequest, "'data_base64' must be a string.")) }
@@ -133,7 +155,8 @@ public struct EventDraft {
     if let quoted, event.hasJSONContentType { event.payload = quoted }
     // In a received event, `id` is that of a worker's subscription, and `time` is the node's.
     let hasPosition = nodeMembers.contains { $0.name == "position" }
-    for (name, member) in nodeMembers where isCloudEvent || (!hasPosition && (name == "id" || (name == "time" && event.isStored))) {
+    for (name, member) in nodeMembers
+    where isCloudEvent || (!hasPosition && (name == "id" || (name == "time" && event.isStored))) {
       if let problem = event.properties.read(member, named: name, in: input) { return .failure(problem) }
     }
     do throws(Problem) {
@@ -150,7 +173,9 @@ public struct EventDraft {
 
   /// Returns why the client may not publish the event, or nil.
   public func publish(by client: Client, as number: UInt32, isAdmitted: Bool = false) -> Problem? {
-    NewMessage.with(topic: Bytes(topic), type: Bytes(type), contentType: Bytes(contentType), key: Bytes(key), payload: payload) { message in
+    NewMessage.with(
+      topic: Bytes(topic), type: Bytes(type), contentType: Bytes(contentType), key: Bytes(key), payload: payload
+    ) { message in
       message.draft.flags = clearsValue ? [.clear, .text] : payloadFlags.union(retain ? .retain : [])
       if !isStored { message.draft.flags.insert(.unstored) }
       let hasMessage = retain || clearsValue || payload.count > 0 || !type.isEmpty
@@ -164,7 +189,9 @@ public struct EventDraft {
     }
   }
 
-  private var payloadFlags: RecordFlags { isValidated && isJSON ? [.text, .json] : RecordFlags(payload: payload.bytes, isJSON: isJSON) }
+  private var payloadFlags: RecordFlags {
+    isValidated && isJSON ? [.text, .json] : RecordFlags(payload: payload.bytes, isJSON: isJSON)
+  }
 
   private var hasJSONContentType: Bool {
     let value = Bytes(contentType)
@@ -183,7 +210,9 @@ public struct EventDraft {
       if isJSON { event.contentType = "application/json" }
     } else {
       let value = Bytes(contentType)
-      guard contentType.utf8.count <= RequestLimits.contentTypeLength, MediaType.isWellFormed(0..<value.count, in: value.bytes) else {
+      guard contentType.utf8.count <= RequestLimits.contentTypeLength,
+        MediaType.isWellFormed(0..<value.count, in: value.bytes)
+      else {
         return .failure(Problem(.badRequest, "'datacontenttype' is not a valid media type. Example: application/json."))
       }
       event.isJSON = MediaType.isJSON(0..<value.count, in: value.bytes)
@@ -195,10 +224,13 @@ public struct EventDraft {
     return .success(event)
   }
 
-  /// Returns what is wrong with the type, or nil. The reserved types that a publisher can cause have their effect, so that they can be published again.
+  /// Returns what is wrong with the type, or nil. The reserved types that a publisher can cause have their effect, so
+  /// that they can be published again.
   private mutating func applyType() -> String? {
     let type = Bytes(self.type)
-    func isType(_ name: StaticString) -> Bool { type.withUnsafeBytes { bytes in name.withUTF8Buffer { bytes.elementsEqual($0) } } }
+    func isType(_ name: StaticString) -> Bool {
+      type.withUnsafeBytes { bytes in name.withUTF8Buffer { bytes.elementsEqual($0) } }
+    }
     guard isType(EventType.closed) || isType(EventType.cleared) || isType(EventType.interrupted) else {
       return type.withUnsafeBytes(EventType.problem)
     }

@@ -27,7 +27,8 @@ final class Events {
     func streams(isLines: Bool, _ makeEncoder: (_ isChunked: Bool) -> any EventEncoder) -> Streams {
       let both = [false, true].map { isChunked in
         let session = EventStreamProtocol(registry, isLines: isLines, isChunked: isChunked)
-        return EventStream(session: session, format: registry.addFormat(makeEncoder(isChunked), of: session.profile.transport))
+        return EventStream(
+          session: session, format: registry.addFormat(makeEncoder(isChunked), of: session.profile.transport))
       }
       return (both[0], both[1])
     }
@@ -46,9 +47,13 @@ final class Events {
     if method == .post || method == .query, let problem = parameters.parseBody(body.bytes) { throw problem }
     if let problem = client.present(grants: parameters.grants) { throw problem }
     let worker = try parameters.workerOptions()
-    if let problem = parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime) { throw problem }
+    if let problem = parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime) {
+      throw problem
+    }
     // No consumer is created for a request that is refused.
-    if let problem = client.refusal(of: parameters.filters) ?? client.budgetProblem(of: parameters.filters) { throw problem }
+    if let problem = client.refusal(of: parameters.filters) ?? client.budgetProblem(of: parameters.filters) {
+      throw problem
+    }
     let stream = try stream(for: request, parameters)
     // Browsers send such a request for an image of another site, without an origin that could be checked.
     let isForeign = request.options.origin == nil && request.field(.secFetchSite) == "cross-site"
@@ -57,10 +62,13 @@ final class Events {
     }
     if let worker { return try workers.join(worker, stream?.session, waitSeconds: parameters.waitSeconds, request) }
     if stream == nil, !parameters.presence.topicsToWatch.isEmpty {
-      throw Problem(.badRequest, "presence=TOPIC requires a stream. Accept text/event-stream, or query GET /v1/presence.")
+      throw Problem(
+        .badRequest, "presence=TOPIC requires a stream. Accept text/event-stream, or query GET /v1/presence.")
     }
     if stream == nil, !parameters.presence.topicsToEnter.isEmpty, (parameters.waitSeconds ?? 0) == 0 {
-      throw Problem(.badRequest, "enter=TOPIC requires a connection that stays open. Add wait=SECONDS, or accept text/event-stream.")
+      throw Problem(
+        .badRequest, "enter=TOPIC requires a connection that stays open. Add wait=SECONDS, or accept text/event-stream."
+      )
     }
     if let problem = presence.refusal(of: parameters.presence, client) { throw problem }
     guard let name = parameters.consumer else { return try start(parameters.query, nil, parameters, stream, request) }
@@ -88,13 +96,18 @@ final class Events {
     return request.isChunked ? streams.chunked : streams.untilClose
   }
 
-  private func start(_ query: ReadQuery, _ cursor: StoredCursor?, _ parameters: ReadParameters, _ stream: EventStream?, _ request: Request)
+  private func start(
+    _ query: ReadQuery, _ cursor: StoredCursor?, _ parameters: ReadParameters, _ stream: EventStream?,
+    _ request: Request
+  )
     throws(Problem)
   {
     guard let stream else { return try polls.start(query, cursor, parameters, request) }
     if request.options.isHead { return stream.session.begin(request) }
     if let problem = request.client.subscribe(to: query, as: stream.format, advancing: cursor) { throw problem }
-    let starting = StartingStream(request, stream.session) { [presence] in presence.apply(parameters.presence, request.client) }
+    let starting = StartingStream(request, stream.session) { [presence] in
+      presence.apply(parameters.presence, request.client)
+    }
     if query.filters.contains(where: \.hasWildcard) { starting.begin() } else { starting.wait() }
   }
 }

@@ -16,10 +16,14 @@ extension MessageProperties {
       case "correlationData_base64":
         var data = ByteBuffer()
         let text = try Self.text(member.kind, member.value, of: name, in: input)
-        guard text.withUnsafeBytes({ Base64.append(decoded: $0, into: &data) }) else { throw Problem(.badRequest, "'\(name)' is not valid base64.") }
+        guard text.withUnsafeBytes({ Base64.append(decoded: $0, into: &data) }) else {
+          throw Problem(.badRequest, "'\(name)' is not valid base64.")
+        }
         correlationData = data.freeze()
       case "token", "access_token", "grant", "grants":
-        throw Problem(.badRequest, "An event cannot have '\(name)', because all its subscribers would get it. Sign in before you publish.")
+        throw Problem(
+          .badRequest,
+          "An event cannot have '\(name)', because all its subscribers would get it. Sign in before you publish.")
       default: try add(member, named: name, in: input)
       }
       return nil
@@ -52,7 +56,9 @@ extension MessageProperties {
   /// An array repeats the name.
   private mutating func add(_ member: JSONMember, named name: String, in input: RawSpan) throws(Problem) {
     let nameBytes = Bytes(name)
-    guard member.kind == .array else { return try add(nameBytes, try Self.text(member.kind, member.value, of: name, in: input)) }
+    guard member.kind == .array else {
+      return try add(nameBytes, try Self.text(member.kind, member.value, of: name, in: input))
+    }
     var elements = JSONArrayReader(input, in: member.value)
     var values: [Bytes] = []
     while values.count <= Self.maximumCount {
@@ -65,13 +71,19 @@ extension MessageProperties {
   }
 
   /// Numbers and booleans become text, as CloudEvents prescribes for headers.
-  private static func text(_ kind: JSONKind, _ range: Range<Int>, of name: String, in input: RawSpan) throws(Problem) -> Bytes {
+  private static func text(_ kind: JSONKind, _ range: Range<Int>, of name: String, in input: RawSpan) throws(Problem)
+    -> Bytes
+  {
     if kind == .number || kind == .boolean { return Bytes(copying: input.extracting(range)) }
     guard kind == .string else {
-      throw Problem(.badRequest, "The property '\(name.prefix(64))' must be a string, a number or a boolean. Put other values into 'data'.")
+      throw Problem(
+        .badRequest,
+        "The property '\(name.prefix(64))' must be a string, a number or a boolean. Put other values into 'data'.")
     }
     do throws(JSONError) { return Bytes(try JSONText.string(input, range)) } catch { throw problem(error) }
   }
 
-  private static func problem(_ error: JSONError) -> Problem { Problem(.badRequest, "The event is not JSON: \(error.description).") }
+  private static func problem(_ error: JSONError) -> Problem {
+    Problem(.badRequest, "The event is not JSON: \(error.description).")
+  }
 }

@@ -8,7 +8,9 @@ final class PollEventEncoder: EventEncoder {
 
   init(_ renderer: EventRenderer) { self.renderer = renderer }
 
-  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+  func appendMessage(
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+  ) {
     record.forEachEvent(isCurrent: isCurrent) { kind in
       renderer.appendEvent(kind, record, shard, into: &buffer)
       buffer.append(",")
@@ -19,6 +21,8 @@ final class PollEventEncoder: EventEncoder {
 extension JSONBuilder {
   /// The member `events`, from the output of a `PollEventEncoder`.
   mutating func member(events: UnsafeRawBufferPointer) {
-    array("events") { if !events.isEmpty { $0.value(nil) { $0.append(UnsafeRawBufferPointer(rebasing: events.dropLast())) } } }
+    array("events") {
+      if !events.isEmpty { $0.value(nil) { $0.append(UnsafeRawBufferPointer(rebasing: events.dropLast())) } }
+    }
   }
 }

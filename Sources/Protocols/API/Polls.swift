@@ -10,7 +10,8 @@ internal import Reading
 
 /// Polls and long-polls: one response with the available messages. A long-poll waits for the first one.
 final class Polls {
-  /// A head can have the cursor twice, and nginx refuses a response whose head exceeds 4 KiB. A longer cursor is only in the body.
+  /// A head can have the cursor twice, and nginx refuses a response whose head exceeds 4 KiB. A longer cursor is only
+  /// in the body.
   private static let longestCursorInHead = 1500
 
   private let consumers: ConsumerService
@@ -25,11 +26,17 @@ final class Polls {
     format = registry.addFormat(PollEventEncoder(registry.edge.renderer), of: transport)
   }
 
-  func start(_ query: ReadQuery, _ cursor: StoredCursor?, _ parameters: ReadParameters, _ request: Request) throws(Problem) {
+  func start(_ query: ReadQuery, _ cursor: StoredCursor?, _ parameters: ReadParameters, _ request: Request)
+    throws(Problem)
+  {
     let client = request.client
     let wait = TimeSpan.seconds(parameters.waitSeconds ?? 0)
     let poll = PendingPoll(request, self, advancing: cursor, waits: wait > .zero)
-    if let problem = client.poll(PollRequest(query, as: format, limit: parameters.limit, wait: wait), then: { poll.finish($0) }) { throw problem }
+    if let problem = client.poll(
+      PollRequest(query, as: format, limit: parameters.limit, wait: wait), then: { poll.finish($0) })
+    {
+      throw problem
+    }
     if poll.waits { client.speak(poll) }
     presence.apply(parameters.presence, client)
   }
@@ -39,21 +46,26 @@ final class Polls {
     presence.clientEnded(request.client)
     switch result {
     case .failure(let error): request.respond(Problem(error))
-    case .success(let result): acknowledge(result, poll.cursor, request) { Self.respond(with: result, waits: poll.waits, request) }
+    case .success(let result):
+      acknowledge(result, poll.cursor, request) { Self.respond(with: result, waits: poll.waits, request) }
     }
   }
 
-  /// A response with messages waits for the acknowledgement, which the client's next poll could otherwise overtake on another event loop or node.
-  /// If it fails, it may have been stored nevertheless, so the messages are sent. Only a full disk has certainly refused it, and would make
-  /// every poll repeat the same messages.
-  private func acknowledge(_ result: PollResult, _ stored: StoredCursor?, _ request: Request, then: @escaping () -> Void) {
+  /// A response with messages waits for the acknowledgement, which the client's next poll could otherwise overtake on
+  /// another event loop or node. If it fails, it may have been stored nevertheless, so the messages are sent. Only a
+  /// full disk has certainly refused it, and would make every poll repeat the same messages.
+  private func acknowledge(
+    _ result: PollResult, _ stored: StoredCursor?, _ request: Request, then: @escaping () -> Void
+  ) {
     guard let stored, stored.acknowledgesAutomatically else { return then() }
     let cursor = Cursor(cluster: request.edge.settings.cluster, positions: result.positions)
     let waits = result.count > 0 || result.gap != nil
-    consumers.request(.acknowledge(name: stored.name, cursor: cursor, reset: false), named: stored.name, request.client) { answer in
+    consumers.request(.acknowledge(name: stored.name, cursor: cursor, reset: false), named: stored.name, request.client)
+    { answer in
       guard waits else { return }
       guard case .failure(let problem) = answer, problem.cause == .diskFull else { return then() }
-      let detail = "The disk has no room for the consumer's progress. Its messages are kept. Try again later, or read them with ack=explicit."
+      let detail =
+        "The disk has no room for the consumer's progress. Its messages are kept. Try again later, or read them with ack=explicit."
       request.respond(Problem(.insufficientStorage, detail, cause: .diskFull))
     }
     if !waits { then() }
@@ -79,12 +91,18 @@ final class Polls {
       if !waits || edge.isDraining { HTTPFieldEncoder.field("Retry-After", decimal: 1, into: &buffer) }
     }
     // What only one client gets must be in its own output, which counts for its budget.
-    if result.isLive { request.respond(status, sharing: body, fields: fields) } else { request.respond(status, body.bytes, fields: fields) }
+    if result.isLive {
+      request.respond(status, sharing: body, fields: fields)
+    } else {
+      request.respond(status, body.bytes, fields: fields)
+    }
   }
 
   private static func render(_ result: PollResult, _ renderer: EventRenderer) -> (cursor: Bytes, body: SharedBody) {
     var cursor = renderer.text(of: result.positions, namingAll: !result.isLive)
-    if let position = result.valuesPosition { cursor = Bytes(cursor.text + ReadQuery.Start.valuesMark + position.description) }
+    if let position = result.valuesPosition {
+      cursor = Bytes(cursor.text + ReadQuery.Start.valuesMark + position.description)
+    }
     var body = ByteBuffer(capacity: result.events.count + cursor.count + 256)
     body.appendObject { json in
       result.events.withUnsafeBytes { json.member(events: $0) }
@@ -96,7 +114,8 @@ final class Polls {
   }
 }
 
-/// All that a poll needs for its response, in one small object. If the poll may wait, this is the protocol of its client meanwhile.
+/// All that a poll needs for its response, in one small object. If the poll may wait, this is the protocol of its
+/// client meanwhile.
 private final class PendingPoll: RequestProtocol {
   let request: Request
   private let polls: Polls

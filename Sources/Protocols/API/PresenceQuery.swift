@@ -22,7 +22,9 @@ struct PresenceParameters {
   mutating func apply(_ name: String, _ value: String) -> Problem? {
     switch name {
     case "topic", "topics":
-      guard filters.count < RequestLimits.filters else { return Problem(.badRequest, "A query can have at most \(RequestLimits.filters) filters.") }
+      guard filters.count < RequestLimits.filters else {
+        return Problem(.badRequest, "A query can have at most \(RequestLimits.filters) filters.")
+      }
       do throws(TopicError) {
         let filter = try Filter(value)
         if !filters.contains(filter) { filters.append(filter) }
@@ -36,7 +38,9 @@ struct PresenceParameters {
       }
       limit = count
     case "after":
-      guard let id = PresenceOptions.parseID(value) else { return Problem(.badRequest, PresenceOptions.idRule("after")) }
+      guard let id = PresenceOptions.parseID(value) else {
+        return Problem(.badRequest, PresenceOptions.idRule("after"))
+      }
       after = id
     case "access_token", "_": break
     default: return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
@@ -46,8 +50,12 @@ struct PresenceParameters {
 
   /// Returns what is wrong with the combination of parameters.
   var problem: Problem? {
-    if filters.isEmpty { return Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.") }
-    if after != nil, topic == nil { return Problem(.badRequest, "after requires a single topic=TOPIC without wildcards.") }
+    if filters.isEmpty {
+      return Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.")
+    }
+    if after != nil, topic == nil {
+      return Problem(.badRequest, "after requires a single topic=TOPIC without wildcards.")
+    }
     return nil
   }
 }

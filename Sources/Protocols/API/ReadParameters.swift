@@ -60,14 +60,18 @@ public struct ReadParameters {
   /// `cursor` must not silently start at the end.
   public mutating func apply(_ name: String, _ value: String) -> Problem? {
     count += 1
-    guard count <= RequestLimits.parameters else { return Problem(.badRequest, "A request can have at most \(RequestLimits.parameters) parameters.") }
+    guard count <= RequestLimits.parameters else {
+      return Problem(.badRequest, "A request can have at most \(RequestLimits.parameters) parameters.")
+    }
     switch name {
     case "topic", "topics":
       guard filters.count < RequestLimits.filters else {
         return Problem(.badRequest, "A subscriber can have at most \(RequestLimits.filters) filters.")
       }
       if value.utf8.starts(with: "$share/".utf8) {
-        return Problem(.badRequest, "Only MQTT writes a shared subscription as '$share/NAME/FILTER'. Use group=NAME and topic=FILTER.")
+        return Problem(
+          .badRequest,
+          "Only MQTT writes a shared subscription as '$share/NAME/FILTER'. Use group=NAME and topic=FILTER.")
       }
       do throws(TopicError) {
         let filter = try Filter(value)
@@ -80,7 +84,9 @@ public struct ReadParameters {
       }
     case "cursor", "lastEventId", "lastEventID", "last-event-id":
       if value.isEmpty { return nil }
-      do throws(CursorError) { cursor = try ReadQuery.Start(cursor: value) } catch { return Problem(.badRequest, "\(error.description).") }
+      do throws(CursorError) { cursor = try ReadQuery.Start(cursor: value) } catch {
+        return Problem(.badRequest, "\(error.description).")
+      }
     case "since":
       switch value {
       case "latest": since = .start(.latest)
@@ -92,7 +98,9 @@ public struct ReadParameters {
           since = .ago(span)
         } else {
           return Problem(
-            .badRequest, "since must be 'latest', 'earliest', a duration such as 5m, or an RFC 3339 time, but it is '\(value.prefix(64))'.")
+            .badRequest,
+            "since must be 'latest', 'earliest', a duration such as 5m, or an RFC 3339 time, but it is '\(value.prefix(64))'."
+          )
         }
       }
     case "last":
@@ -102,11 +110,14 @@ public struct ReadParameters {
       last = count
     case "consumer":
       guard ReadParameters.isConsumerName(value) else {
-        return Problem(.badRequest, "A consumer name must have 1 to 128 characters: letters, digits, '.', '_', '-' and ':'.")
+        return Problem(
+          .badRequest, "A consumer name must have 1 to 128 characters: letters, digits, '.', '_', '-' and ':'.")
       }
       consumer = value
     case "ack":
-      guard value == "auto" || value == "explicit" else { return Problem(.badRequest, "ack must be 'auto' or 'explicit'.") }
+      guard value == "auto" || value == "explicit" else {
+        return Problem(.badRequest, "ack must be 'auto' or 'explicit'.")
+      }
       acknowledgesAutomatically = value == "auto"
       hasAck = true
     case "group": group = value
@@ -122,21 +133,28 @@ public struct ReadParameters {
       // Longer values are reduced to the maximum. They may not fit into a `TimeSpan`.
       waitSeconds = min(seconds, RequestLimits.waitSeconds)
     case "limit":
-      guard let count = Int(value), count >= 1 else { return Problem(.badRequest, "limit must be a number of at least 1.") }
+      guard let count = Int(value), count >= 1 else {
+        return Problem(.badRequest, "limit must be a number of at least 1.")
+      }
       limit = min(count, RequestLimits.eventsPerResponse)
       hasLimit = true
     case "format":
       guard value == "json" || value == "raw" else { return Problem(.badRequest, "format must be 'json' or 'raw'.") }
       wantsWholeEvents = value == "json"
     case "retained":
-      guard value == "true" || value == "false" else { return Problem(.badRequest, "retained must be 'true' or 'false'.") }
+      guard value == "true" || value == "false" else {
+        return Problem(.badRequest, "retained must be 'true' or 'false'.")
+      }
       retained = value == "true"
     case "newest":
-      guard value == "true" || value == "false" else { return Problem(.badRequest, "newest must be 'true' or 'false'.") }
+      guard value == "true" || value == "false" else {
+        return Problem(.badRequest, "newest must be 'true' or 'false'.")
+      }
       wantsNewest = value == "true"
     case "before":
       do throws(CursorError) { before = try Position(parsing: value[...]) } catch {
-        return Problem(.badRequest, "before must be the position of a message, such as 3.17, but it is '\(value.prefix(64))'.")
+        return Problem(
+          .badRequest, "before must be the position of a message, such as 3.17, but it is '\(value.prefix(64))'.")
       }
     case "grant", "grants": grants.append(Bytes(value))
     case "enter": return presence.addTopicToEnter(value)
@@ -166,9 +184,14 @@ public struct ReadParameters {
 
   /// Finds the cursor that `since` stands for. A failure is the response.
   func findReset(of filters: [Filter], _ request: Request, then: @escaping (Cursor) -> Void) throws(Problem) {
-    guard let since else { throw Problem(.badRequest, "Say where to continue: since=earliest, since=latest, a duration such as 5m, or a time.") }
+    guard let since else {
+      throw Problem(
+        .badRequest, "Say where to continue: since=earliest, since=latest, a duration such as 5m, or a time.")
+    }
     let found = request.onSuccess { (cursor: Cursor) in then(cursor) }
-    request.client.findStart(of: ReadQuery(filters: filters, start: since.start(at: request.edge.wallTime))) { found($0.mapError { Problem($0) }) }
+    request.client.findStart(of: ReadQuery(filters: filters, start: since.start(at: request.edge.wallTime))) {
+      found($0.mapError { Problem($0) })
+    }
   }
 
   /// Nil unless the client wants to be a worker of a group.
@@ -178,24 +201,30 @@ public struct ReadParameters {
       return nil
     }
     guard filters.count == 1 else { throw Problem(.badRequest, "A group has exactly one topic=FILTER.") }
-    guard consumer == nil, cursor == nil, since == nil, last == nil, !retained, !wantsNewest, presence.isEmpty, !(hasAck && acknowledgesAutomatically)
+    guard consumer == nil, cursor == nil, since == nil, last == nil, !retained, !wantsNewest, presence.isEmpty,
+      !(hasAck && acknowledgesAutomatically)
     else {
-      throw Problem(.badRequest, "group cannot be combined with consumer, cursor, since, last, retained, newest, presence or ack=auto.")
+      throw Problem(
+        .badRequest,
+        "group cannot be combined with consumer, cursor, since, last, retained, newest, presence or ack=auto.")
     }
-    return GroupWorker.Options(group: group, filter: filters[0], limit: hasLimit ? limit : 1, ackWait: ackWait ?? RequestLimits.defaultAckWait)
+    return GroupWorker.Options(
+      group: group, filter: filters[0], limit: hasLimit ? limit : 1, ackWait: ackWait ?? RequestLimits.defaultAckWait)
   }
 
   public static func isConsumerName(_ text: String) -> Bool {
     (1...Consumer.maximumChosenNameLength).contains(text.utf8.count)
       && text.utf8.allSatisfy {
-        $0.isDigit || ($0 | 0x20 >= UInt8(ascii: "a") && $0 | 0x20 <= UInt8(ascii: "z")) || $0 == UInt8(ascii: ".") || $0 == UInt8(ascii: "_")
-          || $0 == UInt8(ascii: "-") || $0 == UInt8(ascii: ":")
+        $0.isDigit || ($0 | 0x20 >= UInt8(ascii: "a") && $0 | 0x20 <= UInt8(ascii: "z")) || $0 == UInt8(ascii: ".")
+          || $0 == UInt8(ascii: "_") || $0 == UInt8(ascii: "-") || $0 == UInt8(ascii: ":")
       }
   }
 
   /// Parses the members of a JSON object. Topics can be arrays.
   mutating func parseBody(_ body: RawSpan) -> Problem? {
-    if let error = JSONValidator.validate(body) { return Problem(.badRequest, "The body is not JSON: \(error.description).") }
+    if let error = JSONValidator.validate(body) {
+      return Problem(.badRequest, "The body is not JSON: \(error.description).")
+    }
     do throws(JSONError) {
       var members = JSONObjectReader(body)
       while let member = try members.next() {
@@ -204,7 +233,9 @@ public struct ReadParameters {
           if let problem = presence.setMemberData(body.extracting(member.value)) { return problem }
           continue
         }
-        if member.kind == .array, name == "topic" || name == "topics" || name == "grants" || name == "enter" || name == "presence" {
+        if member.kind == .array,
+          name == "topic" || name == "topics" || name == "grants" || name == "enter" || name == "presence"
+        {
           var elements = JSONArrayReader(body, in: member.value)
           while let element = try elements.next() {
             guard element.kind == .string else { return Problem(.badRequest, "'\(name)' must be an array of strings.") }

@@ -4,7 +4,8 @@ internal import HTTPServer
 internal import JSON
 internal import SubscriberCounts
 
-/// `GET /v1/subscribers`: the subscriptions in the whole cluster to the channel of a topic, and to the patterns that match it.
+/// `GET /v1/subscribers`: the subscriptions in the whole cluster to the channel of a topic, and to the patterns that
+/// match it.
 struct SubscriberQuery {
   let counts: SubscriberCountService
 
@@ -12,11 +13,14 @@ struct SubscriberQuery {
     var topics: [String] = []
     try request.parameters { name, value in
       if name == "topic" { topics.append(value) }
-      return ["topic", "access_token", "_"].contains(name) ? nil : Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
+      return ["topic", "access_token", "_"].contains(name)
+        ? nil : Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
     }
     guard topics.count == 1 else { throw Problem(.badRequest, "Add topic=TOPIC exactly once.") }
     let topic: Topic
-    do throws(TopicError) { topic = try Topic(topics[0]) } catch { throw Problem(.badRequest, "topic: \(error.description).") }
+    do throws(TopicError) { topic = try Topic(topics[0]) } catch {
+      throw Problem(.badRequest, "topic: \(error.description).")
+    }
     guard request.client.mayCount(topic) else {
       throw request.client.accessProblem("You may neither publish nor subscribe to '\(topic)'.", topic: topic.bytes)
     }

@@ -23,7 +23,8 @@ final class TopicReads {
   }
 
   private func read(
-    _ filters: [Filter], _ start: ReadStart, from shard: ShardID, _ request: Request, then: @escaping (ReadReply.Page) throws(Problem) -> Void
+    _ filters: [Filter], _ start: ReadStart, from shard: ShardID, _ request: Request,
+    then: @escaping (ReadReply.Page) throws(Problem) -> Void
   ) {
     let read = ReadRequest(filters: filters, start: start, maximumBytes: request.edge.settings.reading.pageBytes)
     request.client.read(read, from: shard, then: request.onSuccess(then))
@@ -32,20 +33,30 @@ final class TopicReads {
   /// `GET /v1/topics/{topic}`: the current value, as it was published.
   func readCurrentValue(_ request: Request) throws(Problem) {
     let topic = try request.name()
-    if let problem = topic.withUnsafeBytes(Topic.validationError) { throw Problem(.badRequest, "Invalid topic: \(problem.description).") }
-    guard request.client.allows(.subscribe, topic) else { throw request.client.accessProblem("You may not read this topic.", topic: topic) }
+    if let problem = topic.withUnsafeBytes(Topic.validationError) {
+      throw Problem(.badRequest, "Invalid topic: \(problem.description).")
+    }
+    guard request.client.allows(.subscribe, topic) else {
+      throw request.client.accessProblem("You may not read this topic.", topic: topic)
+    }
     let shard = request.edge.shard(of: topic)
     read([Filter(Topic(trusting: topic))], .current, from: shard, request) { [self] page throws(Problem) in
       guard let value = page.pieces.first(where: { $0.count > 0 }) else {
-        var problem = Problem(.notFound, "This topic has no current value. Set one with PUT, or read its messages at /v1/events or /v1/history.")
+        var problem = Problem(
+          .notFound,
+          "This topic has no current value. Set one with PUT, or read its messages at /v1/events or /v1/history.")
         problem.isBehind = page.isBehind
         throw problem
       }
-      value.withUnsafeBytes { respond(with: RecordView(trusting: $0.baseAddress.unsafelyUnwrapped), in: value, page, shard, request) }
+      value.withUnsafeBytes {
+        respond(with: RecordView(trusting: $0.baseAddress.unsafelyUnwrapped), in: value, page, shard, request)
+      }
     }
   }
 
-  private func respond(with record: RecordView, in value: Bytes, _ page: ReadReply.Page, _ shard: ShardID, _ request: Request) {
+  private func respond(
+    with record: RecordView, in value: Bytes, _ page: ReadReply.Page, _ shard: ShardID, _ request: Request
+  ) {
     let position = Position(shard, record.offset)
     let options = request.options
     let payload = record.payload
@@ -74,7 +85,8 @@ final class TopicReads {
         buffer.append(httpDate: record.time)
         buffer.append("\r\n")
         HTTPFieldEncoder.field("Tidings-Position", text: position.description, into: &buffer)
-        HTTPFieldEncoder.field("Tidings-Cursor", text: request.edge.renderer.text(of: [Position(shard, page.upTo)]).text, into: &buffer)
+        HTTPFieldEncoder.field(
+          "Tidings-Cursor", text: request.edge.renderer.text(of: [Position(shard, page.upTo)]).text, into: &buffer)
         if !record.type.isEmpty { HTTPFieldEncoder.field("Tidings-Event", bytes: record.type.bytes, into: &buffer) }
         if !record.sender.isEmpty {
           // Clients remove the spaces around a header's value, which would turn one user into another.
@@ -98,7 +110,9 @@ final class TopicReads {
     var parameters = ReadParameters()
     try request.parameters { parameters.apply($0, $1) }
     if let problem = request.client.present(grants: parameters.grants) { throw problem }
-    if let problem = parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime) ?? request.client.refusal(of: parameters.filters) {
+    if let problem = parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime)
+      ?? request.client.refusal(of: parameters.filters)
+    {
       throw problem
     }
     let cluster = request.edge.settings.cluster
@@ -107,14 +121,23 @@ final class TopicReads {
     var start = shards.first.map { Position($0, .zero) }
     if case .cursor(let cursor) = parameters.start { start = cursor.cluster == cluster ? cursor.positions.first : nil }
     guard let start, let index = shards.firstIndex(of: start.shard) else {
-      throw Problem(.badRequest, "Add topic=FILTER, and as the cursor only the one from the previous response for these filters.")
+      throw Problem(
+        .badRequest, "Add topic=FILTER, and as the cursor only the one from the previous response for these filters.")
     }
-    read(shardMap.filters(parameters.filters, in: start.shard), .topics(after: start.offset), from: start.shard, request) { page in
-      let next = page.upTo < page.committed ? Position(start.shard, page.upTo) : shards.dropFirst(index + 1).first.map { Position($0, .zero) }
+    read(
+      shardMap.filters(parameters.filters, in: start.shard), .topics(after: start.offset), from: start.shard, request
+    ) { page in
+      let next =
+        page.upTo < page.committed
+        ? Position(start.shard, page.upTo) : shards.dropFirst(index + 1).first.map { Position($0, .zero) }
       request.respond(json: { json in
         json.array("topics") { json in
           for piece in page.pieces {
-            piece.withUnsafeBytes { for record in RecordSequence(trusting: $0) { json.member(nil, String(decoding: record.topic, as: UTF8.self)) } }
+            piece.withUnsafeBytes {
+              for record in RecordSequence(trusting: $0) {
+                json.member(nil, String(decoding: record.topic, as: UTF8.self))
+              }
+            }
           }
         }
         if let next { json.member("cursor", Cursor(cluster: cluster, positions: [next]).description) }
@@ -134,7 +157,9 @@ final class TopicReads {
     else { throw Problem(.badRequest, "History requires exactly one topic=TOPIC without wildcards.") }
     let shard = edge.shard(of: filter.bytes)
     if let before = parameters.before, before.shard != shard {
-      throw Problem(.badRequest, "\(before) is not the position of a message on this topic. Omit before to start at the newest message.")
+      throw Problem(
+        .badRequest,
+        "\(before) is not the position of a message on this topic. Omit before to start at the newest message.")
     }
     let limit = min(parameters.limit, RequestLimits.history)
     let respond = request.onSuccess { [encoder] (reply: ShardReply) throws(Problem) in
@@ -152,7 +177,8 @@ final class TopicReads {
           before = view.previous > .zero ? view.offset : nil
         }
       }
-      let isFull = rendered < records.count || rendered == limit || records.reduce(0) { $0 + $1.count } >= HistoryRequest.pageBytes
+      let isFull =
+        rendered < records.count || rendered == limit || records.reduce(0) { $0 + $1.count } >= HistoryRequest.pageBytes
       let body = Bytes.object { json in
         events.withUnsafeBytes { json.member(events: $0) }
         if let newest { json.member("cursor", text: edge.renderer.text(of: [Position(shard, newest)])) }

@@ -25,12 +25,15 @@ final class Workers {
   }
 
   /// Without a stream, the worker is a member only until its response.
-  func join(_ options: GroupWorker.Options, _ stream: EventStreamProtocol?, waitSeconds: Int?, _ request: Request) throws(Problem) {
+  func join(_ options: GroupWorker.Options, _ stream: EventStreamProtocol?, waitSeconds: Int?, _ request: Request)
+    throws(Problem)
+  {
     guard !request.options.isHead else {
       _ = try groups.name(options.group, options.filter, request.client)
       return stream?.begin(request) ?? request.respond(.noContent)
     }
-    // The shards assign messages only after they have accepted the worker, so it cannot know at once that there are none.
+    // The shards assign messages only after they have accepted the worker, so it cannot know at once that there are
+    // none.
     try WorkerRequest(self, request, stream, wait: .seconds(max(1, waitSeconds ?? 0))).join(options)
   }
 
@@ -38,7 +41,9 @@ final class Workers {
   func acknowledge(_ request: Request) throws(Problem) {
     let name = try group(of: request, accepting: ["topic"]).name
     let body = request.body
-    if let error = JSONValidator.validate(body.bytes) { throw Problem(.badRequest, "The body is not JSON: \(error.description).") }
+    if let error = JSONValidator.validate(body.bytes) {
+      throw Problem(.badRequest, "The body is not JSON: \(error.description).")
+    }
     var positions: [Position] = []
     do throws(JSONError) {
       var members = JSONObjectReader(body.bytes)
@@ -46,14 +51,18 @@ final class Workers {
         guard member.kind == .array, JSONText.member(member, in: body.bytes, isNamed: "positions") else { continue }
         var elements = JSONArrayReader(body.bytes, in: member.value)
         while positions.count <= GroupLimits.offsets, let element = try elements.next() {
-          guard element.kind == .string, let position = request.edge.position(try JSONText.string(body.bytes, element.range)) else {
-            return request.respond(Problem(.badRequest, "Each of 'positions' must be the 'position' of an event, such as \"3.17\"."))
+          guard element.kind == .string,
+            let position = request.edge.position(try JSONText.string(body.bytes, element.range))
+          else {
+            return request.respond(
+              Problem(.badRequest, "Each of 'positions' must be the 'position' of an event, such as \"3.17\"."))
           }
           positions.append(position)
         }
       }
     } catch { throw Problem(.badRequest, "The body is not a JSON object: \(error.description).") }
-    groups.acknowledge(positions, of: name, request.client, then: request.onSuccess { _ in request.respond(.noContent) })
+    groups.acknowledge(
+      positions, of: name, request.client, then: request.onSuccess { _ in request.respond(.noContent) })
   }
 
   func delete(_ request: Request) throws(Problem) {
@@ -63,7 +72,8 @@ final class Workers {
 
   func reset(_ request: Request) throws(Problem) {
     let (name, parameters) = try group(of: request, accepting: ["topic", "owner", "since"])
-    try parameters.findReset(of: [name.filter], request) { [self] in groups.reset(name, to: $0, request.client, then: confirm("reset", name, request))
+    try parameters.findReset(of: [name.filter], request) { [self] in
+      groups.reset(name, to: $0, request.client, then: confirm("reset", name, request))
     }
   }
 
@@ -76,7 +86,9 @@ final class Workers {
     }
   }
 
-  private func group(of request: Request, accepting names: [String]) throws(Problem) -> (name: GroupName, parameters: ReadParameters) {
+  private func group(of request: Request, accepting names: [String]) throws(Problem) -> (
+    name: GroupName, parameters: ReadParameters
+  ) {
     var parameters = ReadParameters()
     let owner = try parameters.parse(request, accepting: names)
     guard parameters.filters.count == 1 else {
@@ -89,7 +101,8 @@ final class Workers {
 extension EdgeCommands {
   /// Reads the `position` of an event.
   public func position(_ text: String) -> Position? {
-    guard let positions = (try? Cursor(parsing: "v1~\(settings.cluster)~\(text)"))?.positions, positions.count == 1 else { return nil }
+    guard let positions = (try? Cursor(parsing: "v1~\(settings.cluster)~\(text)"))?.positions, positions.count == 1
+    else { return nil }
     return positions[0]
   }
 }
@@ -123,7 +136,8 @@ private final class WorkerRequest: RequestProtocol {
   }
 
   func status(of client: Client) -> ClientStatus {
-    ClientStatus(heldBytes: request.heldBytes + events.count, mayContinue: client.allows(.subscribe, worker.options.filter.bytes))
+    ClientStatus(
+      heldBytes: request.heldBytes + events.count, mayContinue: client.allows(.subscribe, worker.options.filter.bytes))
   }
 
   private func handle(_ event: GroupWorker.Event, _ client: Client) {
@@ -157,7 +171,9 @@ private final class WorkerRequest: RequestProtocol {
 
   private func respond() {
     worker.leave(keepingMessages: true)
-    guard hasStarted else { return request.respond(Problem(.unavailable, "The worker could not join its group. Try again.")) }
+    guard hasStarted else {
+      return request.respond(Problem(.unavailable, "The worker could not join its group. Try again."))
+    }
     guard events.count > 0 || !gaps.isEmpty else { return request.respond(.noContent) { $0.appendNoStoreField() } }
     request.respond(json: { json in
       events.withUnsafeBytes { json.member(events: $0) }
@@ -197,7 +213,9 @@ private final class WorkerStream: ClientProtocol {
   private func handle(_ event: GroupWorker.Event, _ client: Client) {
     switch event {
     case .message(let record, let shard):
-      client.write(asChunk: stream.isChunked) { encoder.appendMessage(record, shard, at: client.context.wallTime, isCurrent: false, into: &$0) }
+      client.write(asChunk: stream.isChunked) {
+        encoder.appendMessage(record, shard, at: client.context.wallTime, isCurrent: false, into: &$0)
+      }
     case .gap(let gap): stream.handle(.notice(Notice("gap") { $0.members(of: gap) }), client)
     case .started, .refused: break
     }

@@ -24,7 +24,8 @@ private struct ExplainParameters {
   }
 }
 
-/// `GET /v1/access`: tells the client who it is. With an action, it tells administrators whether some client may do it, and why.
+/// `GET /v1/access`: tells the client who it is. With an action, it tells administrators whether some client may do it,
+/// and why.
 enum AccessExplanation {
   static func respond(_ request: Request) throws(Problem) {
     let client = request.client
@@ -40,10 +41,16 @@ enum AccessExplanation {
     }
     guard client.isAdministrator else { throw client.accessProblem("This requires the grant 'admin'.") }
     let asked: AccessPolicy.Request
-    do throws(AccessRequestError) { asked = try AccessPolicy.Request(action, parameters.topic) } catch { throw Problem(.badRequest, "\(error)") }
+    do throws(AccessRequestError) { asked = try AccessPolicy.Request(action, parameters.topic) } catch {
+      throw Problem(.badRequest, "\(error)")
+    }
     let explanation = control?.policy.explain(asked, by: parameters.identity)
-    var reason = control?.policy.reason(for: asked, by: parameters.identity) ?? "this node has no access rules, so everybody may do everything"
-    if explanation == .nothing, control?.asksApplication == true { reason += " (this does not include what your application allows in its answers)" }
+    var reason =
+      control?.policy.reason(for: asked, by: parameters.identity)
+      ?? "this node has no access rules, so everybody may do everything"
+    if explanation == .nothing, control?.asksApplication == true {
+      reason += " (this does not include what your application allows in its answers)"
+    }
     request.respond(json: { json in
       json.member("enforced", control != nil)
       json.member("allowed", explanation?.isAllowed ?? true)

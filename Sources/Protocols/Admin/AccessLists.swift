@@ -24,15 +24,20 @@ enum AccessLists<Row: ListedRow> {
   }
 
   /// `command` is what the topic `$tidings/access` says about it. `then` gets the row that was stored or removed.
-  static func change(_ change: Row.Change, _ command: String, _ request: Request, then: @escaping (Row?) throws(Problem) -> Void) throws(Problem) {
+  static func change(
+    _ change: Row.Change, _ command: String, _ request: Request, then: @escaping (Row?) throws(Problem) -> Void
+  ) throws(Problem) {
     guard request.edge.isAccessEnforced else {
-      throw Problem(.conflict, "This node has no access control, so everybody may do everything. Start the nodes with --access.")
+      throw Problem(
+        .conflict, "This node has no access control, so everybody may do everything. Start the nodes with --access.")
     }
     request.client.recordCommand(command)
     ask(.change(change), request) { answer throws(Problem) in
       switch answer {
       case .changed(let row): try then(row)
-      case .exists(let name): throw Problem(.conflict, "'\(name.text)' exists already, so nothing was created. Rotate its secret, or delete it.")
+      case .exists(let name):
+        throw Problem(
+          .conflict, "'\(name.text)' exists already, so nothing was created. Rotate its secret, or delete it.")
       case .page, .changes, .outdated: throw Problem(.unknownOutcome)
       }
     }
@@ -46,18 +51,26 @@ enum AccessLists<Row: ListedRow> {
   static func body(of request: Request, fields: [String]) throws(Problem) -> JSONValue {
     try request.parameters { name, _ in Problem(unknownParameter: name) }
     let bytes = request.body
-    guard bytes.count <= maximumBodyBytes else { throw Problem(.contentTooLarge, "The body can have at most \(maximumBodyBytes) bytes.") }
+    guard bytes.count <= maximumBodyBytes else {
+      throw Problem(.contentTooLarge, "The body can have at most \(maximumBodyBytes) bytes.")
+    }
     let body: JSONValue
-    do throws(JSONError) { body = try JSONValue(parsing: bytes.bytes) } catch { throw Problem(.badRequest, "The body is not JSON: \(error).") }
+    do throws(JSONError) { body = try JSONValue(parsing: bytes.bytes) } catch {
+      throw Problem(.badRequest, "The body is not JSON: \(error).")
+    }
     guard let members = body.object?.members, members.allSatisfy({ fields.contains($0.name) }) else {
-      throw Problem(.badRequest, "The body must be a JSON object with no other fields than \(fields.joined(separator: ", ")).")
+      throw Problem(
+        .badRequest, "The body must be a JSON object with no other fields than \(fields.joined(separator: ", ")).")
     }
     return body
   }
 
-  static func ask(_ operation: ListOperation<Row>, _ request: Request, then: @escaping (ListAnswer<Row>) throws(Problem) -> Void) {
+  static func ask(
+    _ operation: ListOperation<Row>, _ request: Request, then: @escaping (ListAnswer<Row>) throws(Problem) -> Void
+  ) {
     let respond = request.onSuccess(then)
-    request.client.ask(ListLimits.shard, .feature(FeatureRequest(operation, .forClient))) { (result: Result<ListAnswer<Row>, ShardError>) in
+    request.client.ask(ListLimits.shard, .feature(FeatureRequest(operation, .forClient))) {
+      (result: Result<ListAnswer<Row>, ShardError>) in
       respond(result.mapError(problem))
     }
   }
@@ -69,7 +82,9 @@ enum AccessLists<Row: ListedRow> {
         .conflict,
         "The list can have at most \(ListLimits.rows) entries, and accepts no topics beyond \(ListLimits.rowsWithTopics). Delete what you no longer need."
       )
-    case .unknownOutcome: Problem(.unavailable, "A broker failed or is too slow, so the outcome is unknown. Look at the list, and try again.")
+    case .unknownOutcome:
+      Problem(
+        .unavailable, "A broker failed or is too slow, so the outcome is unknown. Look at the list, and try again.")
     default: Problem(error)
     }
   }
@@ -79,7 +94,9 @@ extension JSONValue {
   /// A field that must be a text if it exists.
   func text(_ name: String, atMost limit: Int) throws(Problem) -> String? {
     guard let value = self[name] else { return nil }
-    guard let text = value.string, text.utf8.count <= limit else { throw Problem(.badRequest, "'\(name)' must be a text of at most \(limit) bytes.") }
+    guard let text = value.string, text.utf8.count <= limit else {
+      throw Problem(.badRequest, "'\(name)' must be a text of at most \(limit) bytes.")
+    }
     return text
   }
 }

@@ -21,12 +21,15 @@ public struct AdminPlugin: Plugin {
     http.add([.get, .head], "/readyz", health, Self.checkReadiness)
     http.add([.get, .head], "/readyz/cluster", [.isPublic, .needsNoCluster], Self.awaitMaintenance)
     http.add([.get, .head], "/metrics", forPeople.union(.isHealthCheck), for: .status) { request in
-      request.edge.node.metrics { request.respond(.ok, type: "text/plain; version=0.0.4; charset=utf-8", $0) { $0.appendNoStoreField() } }
+      request.edge.node.metrics {
+        request.respond(.ok, type: "text/plain; version=0.0.4; charset=utf-8", $0) { $0.appendNoStoreField() }
+      }
     }
     http.add([.get, .head], "/v1/cluster", forPeople.union(.isHealthCheck), for: .status, status.show)
     http.add([.get, .head], "/v1/cluster/events", [.isLongLived, .needsNoCluster], for: .status, status.subscribe)
     for command in [AdminCommand.drain, .resume] {
-      http.add([.post], "/v1/cluster/nodes/*/\(command.name)", .needsNoCluster, for: .admin) { request throws(Problem) in
+      http.add([.post], "/v1/cluster/nodes/*/\(command.name)", .needsNoCluster, for: .admin) {
+        request throws(Problem) in
         try Self.run(command, request)
       }
     }
@@ -51,7 +54,9 @@ public struct AdminPlugin: Plugin {
     RefusalRoutes.install(in: registry, http)
     TraceRoutes.install(in: registry, http)
     // The files contain no data. The dashboard asks for credentials itself, and sends them with its requests.
-    for path in WebPage.paths { http.add([.get, .head], path, [.isPublic, .isPipelined, .needsNoCluster], WebPage(path).respond) }
+    for path in WebPage.paths {
+      http.add([.get, .head], path, [.isPublic, .isPipelined, .needsNoCluster], WebPage(path).respond)
+    }
   }
 
   private static func run(_ command: AdminCommand, _ request: Request) throws(Problem) {
@@ -80,17 +85,23 @@ public struct AdminPlugin: Plugin {
   private static func awaitMaintenance(_ request: Request) throws(Problem) {
     var seconds = 0
     try request.parameters { name, value in
-      guard name == "wait" else { return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'. Only wait is supported.") }
-      guard let wanted = Int(value.hasSuffix("s") ? String(value.dropLast()) : value), (0...maintenanceWaitSeconds).contains(wanted)
+      guard name == "wait" else {
+        return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'. Only wait is supported.")
+      }
+      guard let wanted = Int(value.hasSuffix("s") ? String(value.dropLast()) : value),
+        (0...maintenanceWaitSeconds).contains(wanted)
       else { return Problem(.badRequest, "wait must be a number of seconds from 0 to \(maintenanceWaitSeconds).") }
       seconds = wanted
       return nil
     }
     request.edge.node.awaitMaintenance(
-      within: .seconds(seconds), while: { request.isWaiting }, then: request.onSuccess { request.respond(text: $0.text) })
+      within: .seconds(seconds), while: { request.isWaiting },
+      then: request.onSuccess { request.respond(text: $0.text) })
   }
 }
 
 extension Request {
-  fileprivate func respond(text: String) { respond(.ok, type: "text/plain; charset=utf-8", Bytes(text + "\n")) { $0.appendNoStoreField() } }
+  fileprivate func respond(text: String) {
+    respond(.ok, type: "text/plain; charset=utf-8", Bytes(text + "\n")) { $0.appendNoStoreField() }
+  }
 }

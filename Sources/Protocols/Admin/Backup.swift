@@ -11,7 +11,8 @@ enum Backup {
     do throws(TopicError) { return try Filter(text) } catch { preconditionFailure("\(error)") }
   }
 
-  /// `GET /v1/backup`: a page of a shard's state (with `state`) or of its messages. The client asks for the next page, so it sets the pace.
+  /// `GET /v1/backup`: a page of a shard's state (with `state`) or of its messages. The client asks for the next page,
+  /// so it sets the pace.
   static func readPage(_ request: Request) throws(Problem) {
     var numbers: [String: UInt64] = [:]
     try request.parameters { name, value in
@@ -23,22 +24,30 @@ enum Backup {
     let shard = numbers["shard"] ?? 0
     let offset = Offset(numbers["offset"] ?? 0)
     let position = numbers["state"]
-    guard shard < UInt64(settings.shardCount) else { throw Problem(.badRequest, "'shard' must be 0 to \(settings.shardCount - 1).") }
-    if (position ?? offset.value) == 0, shard == 0 { request.client.recordCommand("backup of the \(position == nil ? "messages" : "state")") }
+    guard shard < UInt64(settings.shardCount) else {
+      throw Problem(.badRequest, "'shard' must be 0 to \(settings.shardCount - 1).")
+    }
+    if (position ?? offset.value) == 0, shard == 0 {
+      request.client.recordCommand("backup of the \(position == nil ? "messages" : "state")")
+    }
     let start: ReadStart = position.map { .state(at: offset, position: $0) } ?? .after(offset)
     let read = ReadRequest(filters: filters, start: start, maximumBytes: BackupPage.contentBytes)
     // The grant `admin` suffices for all topics.
     request.client.read(read, from: ShardID(Int(shard)), checksGrants: false) { result in
       switch result {
       case .failure(let problem) where problem.cause == .overloaded && position != nil:
-        request.respond(Problem(.conflict, "Another backup is reading this shard, or the shard has a new leader. Start again with state=0."))
+        request.respond(
+          Problem(
+            .conflict, "Another backup is reading this shard, or the shard has a new leader. Start again with state=0.")
+        )
       case .failure(let problem): request.respond(problem)
       case .success(let read):
         var content = Bytes(joining: read.pieces)
         if position != nil { content = content.slice(min(RecordLayout.headerSize, content.count)..<content.count) }
         let page = BackupPage(
           cluster: settings.cluster, shardMap: settings.shardMap, release: settings.version,
-          start: read.gap?.reason == .expired ? read.gap?.to ?? .zero : .zero, end: read.upTo, hasMore: read.hasMoreValues, content: content)
+          start: read.gap?.reason == .expired ? read.gap?.to ?? .zero : .zero, end: read.upTo,
+          hasMore: read.hasMoreValues, content: content)
         var body = ByteBuffer()
         page.encode(into: &body)
         request.respond(.ok, type: "application/octet-stream", body.freeze()) { $0.appendNoStoreField() }

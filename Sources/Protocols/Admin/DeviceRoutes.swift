@@ -17,18 +17,27 @@ enum DeviceRoutes {
   static func create(_ request: Request) throws(Problem) {
     let body = try List.body(of: request, fields: ["names", "grants"])
     guard let values = body["names"]?.array, (1...ListLimits.rowsPerMessage).contains(values.count) else {
-      throw Problem(.badRequest, "'names' must be a list of 1 to \(ListLimits.rowsPerMessage) names. Create more devices with several requests.")
+      throw Problem(
+        .badRequest,
+        "'names' must be a list of 1 to \(ListLimits.rowsPerMessage) names. Create more devices with several requests.")
     }
     let names = values.map { $0.string ?? "" }
-    if let wrong = names.firstIndex(where: { !Device.isName($0) }) { throw Problem(.badRequest, "Name \(wrong + 1) is not valid. \(nameRule)") }
+    if let wrong = names.firstIndex(where: { !Device.isName($0) }) {
+      throw Problem(.badRequest, "Name \(wrong + 1) is not valid. \(nameRule)")
+    }
     guard Set(names).count == names.count else { throw Problem(.badRequest, "'names' contains a name twice.") }
     let grants = try grants(in: body) ?? ""
     let devices = names.map { (name: $0, secret: DeviceSecret.generate { request.edge.randomNumber() }) }
-    let change = DeviceChange.create(devices.map { (name: Bytes($0.name), secret: DeviceSecret(of: Bytes($0.secret))) }, grants: Bytes(grants))
-    let command = "create device \(names[0])" + (names.count > 1 ? " and \(names.count - 1) more" : "") + (grants.isEmpty ? "" : ": \(grants)")
+    let change = DeviceChange.create(
+      devices.map { (name: Bytes($0.name), secret: DeviceSecret(of: Bytes($0.secret))) }, grants: Bytes(grants))
+    let command =
+      "create device \(names[0])" + (names.count > 1 ? " and \(names.count - 1) more" : "")
+      + (grants.isEmpty ? "" : ": \(grants)")
     try List.change(change, command, request) { _ in
       let items = Bytes.object { json in
-        json.array("items") { json in for device in devices { json.object { write(device.name, secret: device.secret, &$0) } } }
+        json.array("items") { json in
+          for device in devices { json.object { write(device.name, secret: device.secret, &$0) } }
+        }
       }
       request.respond(.created, items) { $0.appendNoStoreField() }
     }
@@ -39,7 +48,8 @@ enum DeviceRoutes {
     try request.parameters { parameter, value in
       guard parameter == "grace" else { return Problem(unknownParameter: parameter) }
       guard let span = try? TimeSpan(reading: value), span <= DeviceChange.longestGrace else {
-        return Problem(.badRequest, "'grace' must be a duration of at most \(DeviceChange.longestGrace.text), such as 30m or 24h.")
+        return Problem(
+          .badRequest, "'grace' must be a duration of at most \(DeviceChange.longestGrace.text), such as 30m or 24h.")
       }
       grace = span
       return nil
@@ -55,8 +65,11 @@ enum DeviceRoutes {
 
   static func setGrants(_ request: Request) throws(Problem) {
     let name = try name(in: request)
-    guard let grants = try grants(in: List.body(of: request, fields: ["grants"])) else { throw Problem(.badRequest, "'grants' is missing.") }
-    try List.change(.setGrants(Bytes(name), to: Bytes(grants)), "set the grants of device \(name): \(grants)", request) { device throws(Problem) in
+    guard let grants = try grants(in: List.body(of: request, fields: ["grants"])) else {
+      throw Problem(.badRequest, "'grants' is missing.")
+    }
+    try List.change(.setGrants(Bytes(name), to: Bytes(grants)), "set the grants of device \(name): \(grants)", request)
+    { device throws(Problem) in
       guard let device else { throw notFound }
       request.respond(json: { json in
         json.member("name", name)
@@ -69,7 +82,8 @@ enum DeviceRoutes {
     try request.parameters { name, _ in Problem(unknownParameter: name) }
     let name = try name(in: request)
     try List.change(.remove(Bytes(name)), "delete device \(name)", request) { device in
-      AccessLists<Sighting>.ask(.change(.forget(Bytes(name))), request) { _ in request.respond(json: { $0.member("removed", device == nil ? 0 : 1) })
+      AccessLists<Sighting>.ask(.change(.forget(Bytes(name))), request) { _ in
+        request.respond(json: { $0.member("removed", device == nil ? 0 : 1) })
       }
     }
   }
@@ -83,7 +97,8 @@ enum DeviceRoutes {
   private static func grants(in body: JSONValue) throws(Problem) -> String? {
     guard let text = try body.text("grants", atMost: Device.maximumGrantsLength) else { return nil }
     do throws(AccessFileError) { _ = try AccessFile.grants(parsing: text) } catch {
-      throw Problem(.badRequest, "'grants' is not valid: \(error.problem)\(error.hint.isEmpty ? "" : "; \(error.hint)").")
+      throw Problem(
+        .badRequest, "'grants' is not valid: \(error.problem)\(error.hint.isEmpty ? "" : "; \(error.hint)").")
     }
     return text
   }

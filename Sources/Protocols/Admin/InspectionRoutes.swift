@@ -18,9 +18,12 @@ struct InspectionRoutes {
     var parameters = ReadParameters()
     var order = TopicQuery.Order.name
     let list = try ListQuery(request) { name, value in
-      guard name == "sort" else { return name == "topic" ? parameters.apply(name, value) : Problem(unknownParameter: name) }
+      guard name == "sort" else {
+        return name == "topic" ? parameters.apply(name, value) : Problem(unknownParameter: name)
+      }
       guard let chosen = TopicQuery.Order.allCases.first(where: { $0.name == value }) else {
-        return Problem(.badRequest, "'sort' must be one of \(TopicQuery.Order.allCases.map(\.name).joined(separator: ", ")).")
+        return Problem(
+          .badRequest, "'sort' must be one of \(TopicQuery.Order.allCases.map(\.name).joined(separator: ", ")).")
       }
       order = chosen
       return nil
@@ -37,7 +40,9 @@ struct InspectionRoutes {
     let list = try ListQuery(request) { name, value in
       guard name == "prefix" else { return Problem(unknownParameter: name) }
       prefix = Bytes(value)
-      guard prefix.count > Topic.maximumLength || value.utf8.last ?? UInt8(ascii: "/") != UInt8(ascii: "/") else { return nil }
+      guard prefix.count > Topic.maximumLength || value.utf8.last ?? UInt8(ascii: "/") != UInt8(ascii: "/") else {
+        return nil
+      }
       return Problem(.badRequest, "'prefix' must be empty, or the beginning of a topic that ends with '/'.")
     }
     try respond(to: request, list, filters: [], prefix: prefix, .name) { row, json in
@@ -50,10 +55,15 @@ struct InspectionRoutes {
     to request: Request, _ list: ListQuery, filters: [Filter], prefix: Bytes?, _ order: TopicQuery.Order,
     details: @escaping (TopicRow, inout JSONBuilder) -> Void
   ) throws(Problem) {
-    guard filters.count <= InspectionLimits.filters else { throw Problem(.badRequest, "A list can have \(InspectionLimits.filters) filters.") }
-    guard list.after.count <= TopicQuery.maximumStartLength, order == .name || list.after.isEmpty else { throw .invalidPage }
+    guard filters.count <= InspectionLimits.filters else {
+      throw Problem(.badRequest, "A list can have \(InspectionLimits.filters) filters.")
+    }
+    guard list.after.count <= TopicQuery.maximumStartLength, order == .name || list.after.isEmpty else {
+      throw .invalidPage
+    }
     let query = TopicQuery(
-      filters: filters.isEmpty ? [Self.everything] : filters, search: list.search, prefix: prefix, order: order, start: list.after, limit: list.limit)
+      filters: filters.isEmpty ? [Self.everything] : filters, search: list.search, prefix: prefix, order: order,
+      start: list.after, limit: list.limit)
     inspector.listTopics(query, for: request.client.key) { page, total in
       request.respond(page) { row, json in
         json.member("name", row.name.text)
@@ -109,7 +119,8 @@ struct InspectionRoutes {
 
 extension Request {
   fileprivate func respond<Item>(
-    _ page: InspectedPage<Item>, _ members: (Item, inout JSONBuilder) -> Void, more: (inout JSONBuilder) -> Void = { _ in }
+    _ page: InspectedPage<Item>, _ members: (Item, inout JSONBuilder) -> Void,
+    more: (inout JSONBuilder) -> Void = { _ in }
   ) {
     // The rules may have changed while the shards were asked.
     guard client.isAdministrator else { return respond(client.accessProblem("This requires the grant 'admin'.")) }

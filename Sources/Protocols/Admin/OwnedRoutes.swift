@@ -15,7 +15,8 @@ enum OwnedRoutes {
     var query = OwnedQuery()
     let list = try ListQuery(request) { query.apply($0, $1) }
     guard list.search.isEmpty else { throw Problem(unknownParameter: "search") }
-    askAllShards(.list(try query.selection, after: list.after, limit: list.limit), limit: list.limit, request) { page, json in
+    askAllShards(.list(try query.selection, after: list.after, limit: list.limit), limit: list.limit, request) {
+      page, json in
       json.array("items") { json in
         for item in page.items {
           json.object { json in
@@ -36,15 +37,19 @@ enum OwnedRoutes {
     // A forgotten parameter must not remove the things of all users.
     guard selection.owner != nil || (selection.name != nil && !request.edge.isAccessEnforced) else {
       throw Problem(
-        .badRequest, "Say whose things to remove, for example owner=user:ann. Without access control, give 'name', or an empty 'owner' for all.")
+        .badRequest,
+        "Say whose things to remove, for example owner=user:ann. Without access control, give 'name', or an empty 'owner' for all."
+      )
     }
-    request.client.recordCommand("remove \(selection.kind.name) \(selection.name?.text ?? "*") of \(selection.owner ?? .implicit)")
+    request.client.recordCommand(
+      "remove \(selection.kind.name) \(selection.name?.text ?? "*") of \(selection.owner ?? .implicit)")
     askAllShards(.remove(selection), limit: 0, request) { page, json in json.member("removed", page.removed) }
   }
 
   /// Responds with the merged result, or with the first error.
   private static func askAllShards(
-    _ operation: OwnedOperation, limit: Int, _ request: Request, _ write: @escaping (OwnedPage, inout JSONBuilder) -> Void
+    _ operation: OwnedOperation, limit: Int, _ request: Request,
+    _ write: @escaping (OwnedPage, inout JSONBuilder) -> Void
   ) {
     var page = OwnedPage()
     var remaining = request.edge.settings.shardCount
@@ -54,7 +59,9 @@ enum OwnedRoutes {
       remaining -= 1
       if remaining == 0 { request.respond(json: { write(page, &$0) }) }
     }
-    for shard in 0..<request.edge.settings.shardCount { request.client.ask(ShardID(shard), .owned(operation), checksGrants: true, then: merge) }
+    for shard in 0..<request.edge.settings.shardCount {
+      request.client.ask(ShardID(shard), .owned(operation), checksGrants: true, then: merge)
+    }
   }
 }
 
@@ -65,7 +72,10 @@ private struct OwnedQuery {
 
   var selection: OwnedSelection {
     get throws(Problem) {
-      guard let kind else { throw Problem(.badRequest, "'kind' must be one of \(OwnedSelection.Kind.listed.map(\.name).joined(separator: ", ")).") }
+      guard let kind else {
+        throw Problem(
+          .badRequest, "'kind' must be one of \(OwnedSelection.Kind.listed.map(\.name).joined(separator: ", ")).")
+      }
       return OwnedSelection(kind, owner: names.owner, name: names.name)
     }
   }
@@ -85,7 +95,9 @@ extension OwnedSelection {
       owner = Owner(value)
       return owner == nil ? .invalidOwner : nil
     case "name":
-      guard value.utf8.count <= Self.maximumNameLength else { return Problem(.badRequest, "'name' is too long. Nothing has such a name.") }
+      guard value.utf8.count <= Self.maximumNameLength else {
+        return Problem(.badRequest, "'name' is too long. Nothing has such a name.")
+      }
       name = Bytes(value)
       return nil
     default: return Problem(unknownParameter: parameter)

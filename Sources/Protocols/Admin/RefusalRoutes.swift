@@ -9,7 +9,9 @@ internal import Security
 /// `GET /v1/refusals`: the `RefusalLog` of all event loops as one list, newest first.
 enum RefusalRoutes {
   static func install(in registry: Registry, _ http: HTTPService) {
-    registry.answer(RefusalQuestion.self) { [unowned registry] question, reply in reply(question.answer(at: registry.edge)) }
+    registry.answer(RefusalQuestion.self) { [unowned registry] question, reply in
+      reply(question.answer(at: registry.edge))
+    }
     http.add([.get, .head], "/v1/refusals", .needsNoCluster, for: .admin, list)
   }
 
@@ -18,19 +20,26 @@ enum RefusalRoutes {
     let query = try ListQuery(request) { name, value in
       guard name == "reason" else { return Problem(unknownParameter: name) }
       reason = RefusalReason.allCases.first { $0.name == value }
-      return reason != nil ? nil : Problem(.badRequest, "'reason' must be one of \(RefusalReason.allCases.map(\.name).joined(separator: ", ")).")
+      return reason != nil
+        ? nil
+        : Problem(.badRequest, "'reason' must be one of \(RefusalReason.allCases.map(\.name).joined(separator: ", ")).")
     }
     let before = try? EventKey(decoding: query.after)
     guard before != nil || query.after.isEmpty else { throw .invalidPage }
     let respond = request.onSuccess { (answers: ClusterAnswers<RefusalPage>) in
-      let all = answers.all.flatMap { node, page in page.items.map { (node: node, item: $0) } }.sorted { $0.item.key > $1.item.key }
+      let all = answers.all.flatMap { node, page in page.items.map { (node: node, item: $0) } }.sorted {
+        $0.item.key > $1.item.key
+      }
       let next = all.count > query.limit ? all[query.limit - 1].item.key.bytes : nil
       request.respond(json: { json in
-        json.array("items") { json in for (node, item) in all.prefix(query.limit) { json.object { item.write(node: node, into: &$0) } } }
+        json.array("items") { json in
+          for (node, item) in all.prefix(query.limit) { json.object { item.write(node: node, into: &$0) } }
+        }
         json.endList(next: next, missing: answers.missing)
       })
     }
-    request.edge.node.ask(RefusalQuestion(search: query.search, reason: reason, before: before, limit: query.limit), then: respond)
+    request.edge.node.ask(
+      RefusalQuestion(search: query.search, reason: reason, before: before, limit: query.limit), then: respond)
   }
 }
 
@@ -69,8 +78,9 @@ private struct RefusalQuestion: ClusterQuestion {
 
   func coded(by c: Coder) -> RefusalQuestion {
     RefusalQuestion(
-      search: c.bytes(search, atMost: ListQuery.maximumSearchLength), reason: c.optional(reason, blank: .invalid) { c.choice($0) },
-      before: c.optional(before), limit: c.number(limit, atMost: OwnedPage.maximumItems))
+      search: c.bytes(search, atMost: ListQuery.maximumSearchLength),
+      reason: c.optional(reason, blank: .invalid) { c.choice($0) }, before: c.optional(before),
+      limit: c.number(limit, atMost: OwnedPage.maximumItems))
   }
 
   /// One item more than the limit shows that there is a further page.
@@ -133,6 +143,9 @@ extension JSONBuilder {
 extension Bytes {
   /// Whether this search text is a part of the client's name, user or address, or of another text.
   func occurs(in client: ClientDescription, _ others: @autoclosure () -> [String]) -> Bool {
-    isEmpty || (others() + [client.name, client.user, client.address.text ?? ""]).contains { Bytes($0).withUnsafeBytes { occurs(in: $0) } }
+    isEmpty
+      || (others() + [client.name, client.user, client.address.text ?? ""]).contains {
+        Bytes($0).withUnsafeBytes { occurs(in: $0) }
+      }
   }
 }

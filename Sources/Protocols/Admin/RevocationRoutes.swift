@@ -15,7 +15,9 @@ enum RevocationRoutes {
     let body = try List.body(of: request, fields: ["user", "token", "topic", "before", "reason"])
     var named: [(String, String)] = []
     for kind in StoredRevocation.Kind.allCases {
-      if let text = try body.text(kind.rawValue, atMost: StoredRevocation.maximumSubjectLength) { named.append((kind.rawValue, text)) }
+      if let text = try body.text(kind.rawValue, atMost: StoredRevocation.maximumSubjectLength) {
+        named.append((kind.rawValue, text))
+      }
     }
     let access = request.client.access
     let now = request.edge.wallTime
@@ -24,13 +26,17 @@ enum RevocationRoutes {
     // The application refuses new grants already, so the only danger is to miss one of the same second.
     if body["topic"] != nil, let time = before, time.milliseconds % 1000 != 0 { before = NextSecond.after(time) }
     let revocation = StoredRevocation(
-      name: try name(among: named), issuedBefore: before, reason: Bytes(try body.text("reason", atMost: StoredRevocation.maximumReasonLength) ?? ""),
+      name: try name(among: named), issuedBefore: before,
+      reason: Bytes(try body.text("reason", atMost: StoredRevocation.maximumReasonLength) ?? ""),
       author: access.publicName ?? Bytes(), time: now)
     guard body["before"] == nil || (before != nil && revocation.kind != .token) else {
       throw Problem(.badRequest, "'before' needs a 'user', and must be 'now' or a time such as 2026-01-31T12:00:00Z.")
     }
     guard before != nil || access.identity.user.map({ StoredRevocation.name(.user, $0) }) != revocation.name else {
-      throw Problem(.conflict, "You cannot revoke your own user, because you could not undo it. Use 'before', or sign in as another administrator.")
+      throw Problem(
+        .conflict,
+        "You cannot revoke your own user, because you could not undo it. Use 'before', or sign in as another administrator."
+      )
     }
     guard isNow else { return try store(revocation, request) }
     NextSecond(request) { () throws(Problem) in try store(revocation, request) }.wait()
@@ -38,8 +44,11 @@ enum RevocationRoutes {
 
   private static func store(_ revocation: StoredRevocation, _ request: Request) throws(Problem) {
     let subject = revocation.topic.map { "the grants for \($0.text) of user" } ?? revocation.kind.rawValue
-    let command = "revoke \(subject) \(revocation.subject)" + (revocation.issuedBefore.map { " before \($0.timestamp)" } ?? "")
-    try List.change(.add(revocation), command, request) { stored in request.respond(json: { write(stored ?? revocation, &$0) }) }
+    let command =
+      "revoke \(subject) \(revocation.subject)" + (revocation.issuedBefore.map { " before \($0.timestamp)" } ?? "")
+    try List.change(.add(revocation), command, request) { stored in
+      request.respond(json: { write(stored ?? revocation, &$0) })
+    }
   }
 
   static func remove(_ request: Request) throws(Problem) {
@@ -56,25 +65,41 @@ enum RevocationRoutes {
     let limit = StoredRevocation.maximumSubjectLength
     let named = fields.filter { $0.kind != "topic" }
     let topics = fields.filter { $0.kind == "topic" }
-    guard named.count == 1, let kind = StoredRevocation.Kind(rawValue: named[0].kind), (1...limit).contains(named[0].subject.utf8.count) else {
-      throw Problem(.badRequest, "Give either 'user', the name of a user, or 'token', the claim 'jti' of a token. It can have 1 to \(limit) bytes.")
+    guard named.count == 1, let kind = StoredRevocation.Kind(rawValue: named[0].kind),
+      (1...limit).contains(named[0].subject.utf8.count)
+    else {
+      throw Problem(
+        .badRequest,
+        "Give either 'user', the name of a user, or 'token', the claim 'jti' of a token. It can have 1 to \(limit) bytes."
+      )
     }
     if let topic = topics.first.map({ Bytes($0.subject) }) {
       let root = topic.array.suffix(2).elementsEqual("/#".utf8) ? topic.slice(0..<topic.count - 2) : topic
-      guard kind == .user, topics.count == 1, topic.count <= Topic.maximumLength, root.withUnsafeBytes(Topic.validationError) == nil else {
-        throw Problem(.badRequest, "'topic' needs a 'user', and must be a topic such as rooms/7, or one with all below it, such as rooms/7/#.")
+      guard kind == .user, topics.count == 1, topic.count <= Topic.maximumLength,
+        root.withUnsafeBytes(Topic.validationError) == nil
+      else {
+        throw Problem(
+          .badRequest,
+          "'topic' needs a 'user', and must be a topic such as rooms/7, or one with all below it, such as rooms/7/#.")
       }
       return StoredRevocation.name(ofTopic: topic, user: named[0].subject)
     }
     // It would revoke nothing, and all administrators could read it in the list.
     guard kind == .user || !TokenVerifier.isToken(Bytes(named[0].subject)) else {
-      throw Problem(.badRequest, "'token' must be the claim 'jti' of the token, not the token itself. If it has none, revoke its user with 'before'.")
+      throw Problem(
+        .badRequest,
+        "'token' must be the claim 'jti' of the token, not the token itself. If it has none, revoke its user with 'before'."
+      )
     }
     return StoredRevocation.name(kind, named[0].subject)
   }
 
   private static func write(_ revocation: StoredRevocation, _ json: inout JSONBuilder) {
-    if revocation.kind == .token { json.member("token", revocation.subject) } else { json.member("user", revocation.subject) }
+    if revocation.kind == .token {
+      json.member("token", revocation.subject)
+    } else {
+      json.member("user", revocation.subject)
+    }
     if let topic = revocation.topic { json.member("topic", text: topic) }
     if let before = revocation.issuedBefore { json.member("before", before) }
     if !revocation.reason.isEmpty { json.member("reason", text: revocation.reason) }
@@ -85,8 +110,8 @@ enum RevocationRoutes {
 
 /// Delays a revocation until the next second begins.
 ///
-/// Most tokens name only the second in which they were made. If the revocation took effect within a second, it would either miss the older tokens
-/// of that second, or hit the one that a client fetches when it is disconnected.
+/// Most tokens name only the second in which they were made. If the revocation took effect within a second, it would
+/// either miss the older tokens of that second, or hit the one that a client fetches when it is disconnected.
 private final class NextSecond: RequestProtocol {
   let request: Request
   let profile: ClientProfile
@@ -119,7 +144,8 @@ private final class NextSecond: RequestProtocol {
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
     // A clock that was set back further must not delay the revocation.
-    case .timer where (1...1000).contains(remainingMilliseconds): client.setTimer(after: .milliseconds(remainingMilliseconds))
+    case .timer where (1...1000).contains(remainingMilliseconds):
+      client.setTimer(after: .milliseconds(remainingMilliseconds))
     case .timer: proceed()
     case .ended:
       // A caller that does not wait for the answer still means the revocation.

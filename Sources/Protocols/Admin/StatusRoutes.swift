@@ -47,7 +47,9 @@ final class StatusRoutes {
     subscribers.removeAll { key in
       guard let client = edge.client(key), let stream = client.session as? EventStreamProtocol else { return true }
       if client.output.isEmpty {
-        client.write(asChunk: stream.isChunked) { buffer in status.withUnsafeBytes { SSEEncoder.append(data: $0, into: &buffer) } }
+        client.write(asChunk: stream.isChunked) { buffer in
+          status.withUnsafeBytes { SSEEncoder.append(data: $0, into: &buffer) }
+        }
       }
       return false
     }

@@ -4,10 +4,12 @@ internal import EdgeKit
 internal import HTTP
 internal import HTTPServer
 
-/// A static file that a node serves to browsers: the dashboard, or the client library for any web page. They load nothing from other servers.
+/// A static file that a node serves to browsers: the dashboard, or the client library for any web page. They load
+/// nothing from other servers.
 final class WebPage {
   static let paths = [
-    "/", "", "/index.html", "/dashboard.css", "/dashboard.js", "/messages.js", "/pages.js", "/widgets.js", "/common.js", "/tidings.js",
+    "/", "", "/index.html", "/dashboard.css", "/dashboard.js", "/messages.js", "/pages.js", "/widgets.js", "/common.js",
+    "/tidings.js",
   ]
 
   /// The content security policy of the dashboard. The dashboard shows names and payloads from anyone. If one of them
@@ -25,7 +27,9 @@ final class WebPage {
 
   private var isScript: Bool { path.hasSuffix(".js") }
   private var isStyle: Bool { path.hasSuffix(".css") }
-  private var type: StaticString { isScript ? "text/javascript; charset=utf-8" : isStyle ? "text/css; charset=utf-8" : "text/html; charset=utf-8" }
+  private var type: StaticString {
+    isScript ? "text/javascript; charset=utf-8" : isStyle ? "text/css; charset=utf-8" : "text/html; charset=utf-8"
+  }
 
   func respond(_ request: Request) {
     let bytes = body.bytes

@@ -7,8 +7,10 @@ internal import Security
 /// Lists clients and devices, disconnects them, and publishes connects and disconnects.
 public struct ClientAdminPlugin: Plugin {
   private static let events = Option(
-    "client-events", "MODE", .choice(ClientEvents.Mode.allCases.map(\.rawValue)), default: ClientEvents.Mode.live.rawValue,
-    "connects and disconnects on the topic $tidings/clients: live (for current subscribers), stored, or off", mustAgree: true)
+    "client-events", "MODE", .choice(ClientEvents.Mode.allCases.map(\.rawValue)),
+    default: ClientEvents.Mode.live.rawValue,
+    "connects and disconnects on the topic $tidings/clients: live (for current subscribers), stored, or off",
+    mustAgree: true)
   public static let options = [events]
 
   private let mode: ClientEvents.Mode

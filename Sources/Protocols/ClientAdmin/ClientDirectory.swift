@@ -52,7 +52,8 @@ final class ClientDirectory {
       guard question.findsAll || facts.terms != nil || devices?[user] != nil,
         [user, facts.clientID].contains(where: { $0.withUnsafeBytes(question.search.occurs) })
       else { return true }
-      found.connections.append(DeviceConnection(id: ClientID(loop: loop, key: client.key), owner: client.owner, since: since, facts: facts))
+      found.connections.append(
+        DeviceConnection(id: ClientID(loop: loop, key: client.key), owner: client.owner, since: since, facts: facts))
       return found.connections.count < FindDevices.connectionsPerStep
     } then: {
       reply(found)

@@ -15,7 +15,8 @@ final class ClientEvents {
   /// After a burst, this many events per second are published. The others are only counted.
   private static let burst = 10_000
   private static let perSecond = 1000
-  /// Events are collected for this time. Published at once, an event would count as its client's message, and the next one would wait for it.
+  /// Events are collected for this time. Published at once, an event would count as its client's message, and the next
+  /// one would wait for it.
   private static let delay = TimeSpan.milliseconds(10)
 
   private unowned(unsafe) let edge: EdgeContext
@@ -70,12 +71,16 @@ final class ClientEvents {
   }
 
   private func publish() {
-    for (type, json) in exchange(&waiting, with: []) { edge.publishEvent(type, on: AccessEvent.clientsTopic, json, isStored: mode == .stored) }
+    for (type, json) in exchange(&waiting, with: []) {
+      edge.publishEvent(type, on: AccessEvent.clientsTopic, json, isStored: mode == .stored)
+    }
   }
 
   private func report(_ report: inout PluginReport) {
     for reason in DisconnectReason.allCases {
-      report.count("tidings_disconnects_total", "Clients that have disconnected.", disconnects[reason] ?? 0, label: ("reason", reason.rawValue))
+      report.count(
+        "tidings_disconnects_total", "Clients that have disconnected.", disconnects[reason] ?? 0,
+        label: ("reason", reason.rawValue))
     }
   }
 }

@@ -14,15 +14,19 @@ struct ClientID: Coded, Comparable, CustomStringConvertible {
 
   var description: String { loop.hexadecimal + (UInt64(key.index) << 32 | UInt64(key.generation)).hexadecimal }
 
-  static func < (a: Self, b: Self) -> Bool { (a.loop, a.key.index, a.key.generation) < (b.loop, b.key.index, b.key.generation) }
+  static func < (a: Self, b: Self) -> Bool {
+    (a.loop, a.key.index, a.key.generation) < (b.loop, b.key.index, b.key.generation)
+  }
 
-  func coded(by c: Coder) -> Self { Self(loop: c.number(loop), key: SlotKey(index: c.number(key.index), generation: c.number(key.generation))) }
+  func coded(by c: Coder) -> Self {
+    Self(loop: c.number(loop), key: SlotKey(index: c.number(key.index), generation: c.number(key.generation)))
+  }
 }
 
 extension ClientID {
   init?(_ text: String) {
-    guard text.utf8.count == 32, text.utf8.allSatisfy(\.isHexadecimalDigit), let loop = UInt64(text.prefix(16), radix: 16),
-      let key = UInt64(text.suffix(16), radix: 16)
+    guard text.utf8.count == 32, text.utf8.allSatisfy(\.isHexadecimalDigit),
+      let loop = UInt64(text.prefix(16), radix: 16), let key = UInt64(text.suffix(16), radix: 16)
     else { return nil }
     self.init(loop: loop, key: SlotKey(index: UInt32(key >> 32), generation: UInt32(truncatingIfNeeded: key)))
   }
@@ -57,10 +61,13 @@ struct ClientSelection: Coded {
   private func isFound(in text: Bytes) -> Bool { text.withUnsafeBytes { search.occurs(in: $0) } }
 
   func coded(by c: Coder) -> Self {
-    func text(_ text: Bytes?) -> Bytes? { c.optional(text, blank: Bytes()) { c.bytes($0, atMost: QuestionLimits.questionBytes) } }
+    func text(_ text: Bytes?) -> Bytes? {
+      c.optional(text, blank: Bytes()) { c.bytes($0, atMost: QuestionLimits.questionBytes) }
+    }
     return Self(
-      id: c.optional(id), search: c.bytes(search, atMost: ListQuery.maximumSearchLength), user: text(user), clientID: text(clientID),
-      transport: text(transport), name: text(name), isBehind: c.optional(isBehind, blank: false, c.flag), topic: c.optional(topic))
+      id: c.optional(id), search: c.bytes(search, atMost: ListQuery.maximumSearchLength), user: text(user),
+      clientID: text(clientID), transport: text(transport), name: text(name),
+      isBehind: c.optional(isBehind, blank: false, c.flag), topic: c.optional(topic))
   }
 }
 
@@ -90,7 +97,8 @@ struct FindClients: ClusterQuestion {
   let limit: Int
 
   func coded(by c: Coder) -> Self {
-    Self(selection: c.value(selection), after: c.optional(after), limit: c.number(limit, atMost: ClientIDs.maximumCount))
+    Self(
+      selection: c.value(selection), after: c.optional(after), limit: c.number(limit, atMost: ClientIDs.maximumCount))
   }
 }
 
@@ -105,7 +113,9 @@ struct DescribeClients: ClusterQuestion {
     func coded(by c: Coder) -> Self {
       Self(
         loop: c.number(loop),
-        objects: c.list(objects, atMost: ClientIDs.maximumCount, blank: Bytes()) { c.bytes($0, atMost: QuestionLimits.answerBytes) })
+        objects: c.list(objects, atMost: ClientIDs.maximumCount, blank: Bytes()) {
+          c.bytes($0, atMost: QuestionLimits.answerBytes)
+        })
     }
   }
 
@@ -116,7 +126,9 @@ struct DescribeClients: ClusterQuestion {
   /// How many filters of each client are wanted.
   let filters: Int
 
-  func coded(by c: Coder) -> Self { Self(clients: c.value(clients), filters: c.number(filters, atMost: ShownLimits.filtersInDetail)) }
+  func coded(by c: Coder) -> Self {
+    Self(clients: c.value(clients), filters: c.number(filters, atMost: ShownLimits.filtersInDetail))
+  }
 }
 
 struct DisconnectClients: ClusterQuestion {

@@ -14,7 +14,9 @@ enum ClientRoutes {
       case "node": nodes = [value]
       case "transport": selection.transport = Bytes(value)
       case "topic":
-        do throws(TopicError) { selection.topic = try Topic(value) } catch { return Problem(.badRequest, "Invalid topic: \(error.description).") }
+        do throws(TopicError) { selection.topic = try Topic(value) } catch {
+          return Problem(.badRequest, "Invalid topic: \(error.description).")
+        }
       case "behind": return .setting(&selection.isBehind, named: name, to: value)
       default: return selection.apply(name, value)
       }
@@ -24,13 +26,15 @@ enum ClientRoutes {
     let after = try? ClientID(decoding: query.after)
     guard after != nil || query.after.isEmpty else { throw .invalidPage }
     let question = FindClients(selection: selection, after: after, limit: query.limit + 1)
-    request.edge.node.ask(question, of: nodes, then: request.onSuccess { respond(withFirst: query.limit, of: $0, request) })
+    request.edge.node.ask(
+      question, of: nodes, then: request.onSuccess { respond(withFirst: query.limit, of: $0, request) })
   }
 
   private static func respond(withFirst limit: Int, of found: ClusterAnswers<ClientIDs>, _ request: Request) {
     var page = [ClientID]()
     var nodes = Set<String>()
-    for (node, answer) in found.all.filter({ !$0.value.ids.isEmpty }).sorted(by: { $0.value.ids[0] < $1.value.ids[0] }) where page.count <= limit {
+    for (node, answer) in found.all.filter({ !$0.value.ids.isEmpty }).sorted(by: { $0.value.ids[0] < $1.value.ids[0] })
+    where page.count <= limit {
       page += answer.ids
       nodes.insert(node)
     }
@@ -38,13 +42,16 @@ enum ClientRoutes {
     let respond = { (described: ClusterAnswers<DescribeClients.Answer>) in
       request.respond(json: { json in
         json.array("items") { json in
-          for object in described.all.map(\.value).sorted(by: { $0.loop < $1.loop }).flatMap(\.objects) { json.member(nil, json: object) }
+          for object in described.all.map(\.value).sorted(by: { $0.loop < $1.loop }).flatMap(\.objects) {
+            json.member(nil, json: object)
+          }
         }
         json.endList(next: next, missing: Set(found.missing + described.missing).sorted())
       })
     }
     guard !page.isEmpty else { return respond(ClusterAnswers()) }
-    let question = DescribeClients(clients: ClientIDs(ids: Array(page.prefix(limit))), filters: ShownLimits.filtersInList)
+    let question = DescribeClients(
+      clients: ClientIDs(ids: Array(page.prefix(limit))), filters: ShownLimits.filtersInList)
     request.edge.node.ask(question, of: nodes, then: request.onSuccess { respond($0) })
   }
 
@@ -68,9 +75,10 @@ enum ClientRoutes {
   static func disconnectAll(_ request: Request) throws(Problem) {
     var selection = ClientSelection()
     try request.parameters { selection.apply($0, $1) }
-    let subjects = [("user", selection.user), ("client identifier", selection.clientID), ("name", selection.name)].compactMap { kind, text in
-      text.map { "\(kind) \($0.text)" }
-    }
+    let subjects = [("user", selection.user), ("client identifier", selection.clientID), ("name", selection.name)]
+      .compactMap { kind, text in
+        text.map { "\(kind) \($0.text)" }
+      }
     // A forgotten parameter must not disconnect everybody.
     guard !subjects.isEmpty, selection.clientID?.isEmpty != true, selection.name?.isEmpty != true else {
       throw Problem(.badRequest, "Say which clients to disconnect, with 'name', 'user' or 'clientId'.")
@@ -84,7 +92,8 @@ enum ClientRoutes {
   }
 
   private static func disconnect(
-    _ selection: ClientSelection, _ subject: String, _ request: Request, then: @escaping (Int, _ missing: [String]) throws(Problem) -> Void
+    _ selection: ClientSelection, _ subject: String, _ request: Request,
+    then: @escaping (Int, _ missing: [String]) throws(Problem) -> Void
   ) {
     request.client.recordCommand("disconnect \(subject)")
     let respond = request.onSuccess { (answers: ClusterAnswers<DisconnectClients.Answer>) throws(Problem) in
@@ -102,8 +111,11 @@ enum ClientRoutes {
   }
 
   private static func notFound(missing: [String]) -> Problem {
-    guard !missing.isEmpty else { return Problem(.notFound, "This client is not connected. A client gets a new 'id' each time it connects.") }
-    return Problem(.unavailable, "The client was not found, but these nodes have not answered: \(missing.joined(separator: ", ")).")
+    guard !missing.isEmpty else {
+      return Problem(.notFound, "This client is not connected. A client gets a new 'id' each time it connects.")
+    }
+    return Problem(
+      .unavailable, "The client was not found, but these nodes have not answered: \(missing.joined(separator: ", ")).")
   }
 }
 

@@ -29,7 +29,9 @@ final class DeviceList {
     }
 
     func coded(by c: Coder) -> Self {
-      Self(rank: c.number(rank), time: c.number(time), name: c.bytes(name, atMost: Owner.maximumStoredNameLength), identity: c.number(identity))
+      Self(
+        rank: c.number(rank), time: c.number(time), name: c.bytes(name, atMost: Owner.maximumStoredNameLength),
+        identity: c.number(identity))
     }
   }
 
@@ -81,7 +83,8 @@ final class DeviceList {
       let isUserFound = user.withUnsafeBytes(query.search.occurs)
       // A shard also finds the sessions in which the text is only a part of the word "user:".
       guard isUserFound || clientID.withUnsafeBytes(query.search.occurs) else { return }
-      // If only the client identifier matches, the scan does not find the rest of the device. So the row is only about this client.
+      // If only the client identifier matches, the scan does not find the rest of the device. So the row is only about
+      // this client.
       if !isUserFound || policy?.stored.devices?[user] == nil {
         let row = DeviceRow(name: clientID, owner: owner)
         row.add(finding)
@@ -94,26 +97,33 @@ final class DeviceList {
   }
 
   private func offer(_ row: DeviceRow) {
-    let states: [State] = [row.connectedSince == nil ? .offline : .online] + (row.isRevoked(by: policy) ? [.revoked] : [])
+    let states: [State] =
+      [row.connectedSince == nil ? .offline : .online] + (row.isRevoked(by: policy) ? [.revoked] : [])
     for state in states { counts[state, default: 0] += 1 }
-    guard state.map(states.contains) ?? true, case let key = key(of: row), after.map({ $0 < key }) ?? true else { return }
+    guard state.map(states.contains) ?? true, case let key = key(of: row), after.map({ $0 < key }) ?? true else {
+      return
+    }
     first.append((key, row))
     if first.count > 2 * OwnedPage.maximumItems { keepOnlyFirst() }
   }
 
   private func key(of row: DeviceRow) -> Key {
     let search = query.search
-    let rank: UInt8 = search.isEmpty || row.name == search ? 0 : row.clientID == search || Bytes(row.owner.user ?? "") == search ? 1 : 2
+    let rank: UInt8 =
+      search.isEmpty || row.name == search ? 0 : row.clientID == search || Bytes(row.owner.user ?? "") == search ? 1 : 2
     let seen = row.connectedSince.map { $0.milliseconds &+ Self.onlineTime } ?? row.lastSeen?.milliseconds ?? 0
     let time = order == .name ? 0 : order == .oldest ? seen : 0 &- seen
-    return Key(rank: rank, time: time, name: row.name, identity: row.owner.qualify(row.name).withUnsafeBytes { StableHash.of($0) })
+    return Key(
+      rank: rank, time: time, name: row.name,
+      identity: row.owner.qualify(row.name).withUnsafeBytes { StableHash.of($0) })
   }
 
   /// Keeps one row more than a page, which shows that another page follows.
   private func keepOnlyFirst() {
     // A client that has left during the scan is found as a connection and as a session.
     var seen: Set<UInt64> = []
-    first = Array(first.sorted { $0.key < $1.key }.filter { seen.insert($0.key.identity).inserted }.prefix(query.limit + 1))
+    first = Array(
+      first.sorted { $0.key < $1.key }.filter { seen.insert($0.key.identity).inserted }.prefix(query.limit + 1))
   }
 
   private func respond(missing: [String]) {
@@ -126,7 +136,9 @@ final class DeviceList {
     keepOnlyFirst()
     let next = first.count > query.limit ? try? first[query.limit - 1].key.encoded() : nil
     request.respond(json: { json in
-      json.array("items") { json in for (_, row) in first.prefix(query.limit) { json.object { row.write(by: policy, into: &$0) } } }
+      json.array("items") { json in
+        for (_, row) in first.prefix(query.limit) { json.object { row.write(by: policy, into: &$0) } }
+      }
       json.object("total") { json in
         json.member("online", counts[.online] ?? 0)
         json.member("offline", counts[.offline] ?? 0)

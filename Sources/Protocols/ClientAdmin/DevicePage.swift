@@ -10,8 +10,9 @@ internal import Sessions
 
 /// `GET /v1/devices/{name}`: the row of a device, with its connections and its sessions.
 ///
-/// The name is that of a user or, if no such user is known, a client identifier. In this order, because any client can choose any identifier.
-/// With the parameter `owner`, the client identifier comes first, unless the user is a stored device.
+/// The name is that of a user or, if no such user is known, a client identifier. In this order, because any client can
+/// choose any identifier. With the parameter `owner`, the client identifier comes first, unless the user is a stored
+/// device.
 final class DevicePage {
   /// The findings about one meaning of the name.
   private final class Subject {
@@ -87,11 +88,13 @@ final class DevicePage {
   private func chooseSubject(missing: [String]) {
     guard user.exists || clients.count <= 1 else {
       let owners = clients.map(\.row.owner.description).sorted().joined(separator: ", ")
-      return request.respond(Problem(.conflict, "Several owners use this client identifier. Choose one with 'owner': \(owners)."))
+      return request.respond(
+        Problem(.conflict, "Several owners use this client identifier. Choose one with 'owner': \(owners)."))
     }
     let prefersUser = owner == nil || user.row.device != nil || clients.isEmpty
     guard let subject = user.exists && prefersUser ? user : clients.first else {
-      let unsure = Problem(.unavailable, "The device was not found, but these have not answered: \(missing.joined(separator: ", ")).")
+      let unsure = Problem(
+        .unavailable, "The device was not found, but these have not answered: \(missing.joined(separator: ", ")).")
       return request.respond(missing.isEmpty ? Self.notFound : unsure)
     }
     self.missing = Set(missing)
@@ -102,7 +105,8 @@ final class DevicePage {
       describedClients = answers.all.map(\.value).sorted { $0.loop < $1.loop }.flatMap(\.objects)
       describeNextSession(of: subject)
     }
-    request.edge.node.ask(DescribeClients(clients: ClientIDs(ids: subject.clients), filters: ShownLimits.filtersInDetail), then: handle)
+    request.edge.node.ask(
+      DescribeClients(clients: ClientIDs(ids: subject.clients), filters: ShownLimits.filtersInDetail), then: handle)
   }
 
   private func describeNextSession(of subject: Subject) {
@@ -110,12 +114,18 @@ final class DevicePage {
     let shard = request.edge.settings.shardMap.shard(storing: name)
     request.client.ask(shard, .sessionQuery(.find(name))) { [self] (result: Result<SessionAnswer, ShardError>) in
       if case .failure = result { missing.insert("shard \(shard.index)") }
-      guard case .success(.found(let sessions, _)) = result, let session = sessions.first else { return describeNextSession(of: subject) }
+      guard case .success(.found(let sessions, _)) = result, let session = sessions.first else {
+        return describeNextSession(of: subject)
+      }
       func describe(_ waiting: WaitingMessages?) {
         describedSessions.append(.object { $0.members(of: session, waiting) })
         describeNextSession(of: subject)
       }
-      if session.disconnectedAt == nil { describe(nil) } else { WaitingMessages(of: session, request.client).count(then: describe) }
+      if session.disconnectedAt == nil {
+        describe(nil)
+      } else {
+        WaitingMessages(of: session, request.client).count(then: describe)
+      }
     }
   }
 
@@ -131,8 +141,11 @@ final class DevicePage {
 }
 
 extension SessionSummary {
-  /// A session that was never saved has none. Nor has one that cannot be decoded, which its client would find empty, too.
-  var filters: [Bytes] { ((try? MQTTSessionState.subscriptions(decoding: subscriptions.bytes)) ?? []).map(\.subscription.filter) }
+  /// A session that was never saved has none. Nor has one that cannot be decoded, which its client would find empty,
+  /// too.
+  var filters: [Bytes] {
+    ((try? MQTTSessionState.subscriptions(decoding: subscriptions.bytes)) ?? []).map(\.subscription.filter)
+  }
 }
 
 extension JSONBuilder {
@@ -143,7 +156,9 @@ extension JSONBuilder {
     if let time = session.disconnectedAt { member("disconnectedAt", time) }
     members(timesOf: session)
     member("subscriptions", filters.count)
-    array("filters") { json in for filter in filters.prefix(ShownLimits.filtersInDetail) { json.member(nil, filter.text) } }
+    array("filters") { json in
+      for filter in filters.prefix(ShownLimits.filtersInDetail) { json.member(nil, filter.text) }
+    }
     guard let waiting else { return }
     object("waiting") { json in
       json.member("messages", waiting.messages)

@@ -27,7 +27,9 @@ final class DeviceRow {
   func add(_ finding: DeviceScan.Finding) {
     switch finding {
     case .connection(let new):
-      func weight(_ connection: DeviceConnection) -> (Int, WallTime) { (connection.facts.terms == nil ? 0 : 1, connection.since) }
+      func weight(_ connection: DeviceConnection) -> (Int, WallTime) {
+        (connection.facts.terms == nil ? 0 : 1, connection.since)
+      }
       connectionCount += 1
       if connection.map({ weight($0) < weight(new) }) ?? true { connection = new }
     case .session(let new):
@@ -50,7 +52,8 @@ final class DeviceRow {
     return known.compactMap(\.self).first { !$0.isEmpty } ?? Bytes()
   }
 
-  /// A revocation with `before` counts only if it covers the current secret. A client with other credentials may have newer ones.
+  /// A revocation with `before` counts only if it covers the current secret. A client with other credentials may have
+  /// newer ones.
   func isRevoked(by policy: AccessPolicy?) -> Bool {
     guard let policy, let user = owner.user else { return false }
     var identity = Identity(user: user)

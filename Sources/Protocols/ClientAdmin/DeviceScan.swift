@@ -6,7 +6,8 @@ internal import HTTPServer
 internal import ManagedAccess
 internal import Sessions
 
-/// Collects what the cluster knows about devices: connections from all event loops, sessions from all shards, and then the stored devices.
+/// Collects what the cluster knows about devices: connections from all event loops, sessions from all shards, and then
+/// the stored devices.
 ///
 /// Each source answers in steps of a bounded size, so a large fleet makes a scan slow, but delays no message.
 final class DeviceScan {
@@ -28,7 +29,10 @@ final class DeviceScan {
   private var missing: Set<String> = []
   private var unfinishedSources = 0
 
-  init(_ request: Request, search: Bytes, findsAll: Bool, visit: @escaping (Finding) -> Void, then finish: @escaping ([String]) -> Void) {
+  init(
+    _ request: Request, search: Bytes, findsAll: Bool, visit: @escaping (Finding) -> Void,
+    then finish: @escaping ([String]) -> Void
+  ) {
     self.request = request
     self.search = search
     self.findsAll = findsAll
@@ -91,9 +95,12 @@ final class DeviceScan {
   }
 
   /// Ends the scan if the shard does not answer.
-  private func readPage<Row: ListedRow>(of type: Row.Type, after name: Bytes, then: @escaping ([Row], _ next: Bytes?) -> Void) {
+  private func readPage<Row: ListedRow>(
+    of type: Row.Type, after name: Bytes, then: @escaping ([Row], _ next: Bytes?) -> Void
+  ) {
     let page = ListOperation<Row>.page(after: name, search: search, limit: ListLimits.rowsPerMessage)
-    request.client.ask(ListLimits.shard, .feature(FeatureRequest(page, .forClient))) { [self] (result: Result<ListAnswer<Row>, ShardError>) in
+    request.client.ask(ListLimits.shard, .feature(FeatureRequest(page, .forClient))) {
+      [self] (result: Result<ListAnswer<Row>, ShardError>) in
       if case .success(.page(let rows, let next, _)) = result { return then(rows, next) }
       missing.insert("shard \(ListLimits.shard.index)")
       finish(missing.sorted())
@@ -110,7 +117,9 @@ struct DeviceConnection: Coded {
   let since: WallTime
   let facts: ConnectionFacts
 
-  func coded(by c: Coder) -> Self { Self(id: c.value(id), owner: c.value(owner), since: c.value(since), facts: c.value(facts)) }
+  func coded(by c: Coder) -> Self {
+    Self(id: c.value(id), owner: c.value(owner), since: c.value(since), facts: c.value(facts))
+  }
 }
 
 /// Asks each event loop for its next connections: those of MQTT, and those of stored devices.
@@ -129,7 +138,8 @@ struct FindDevices: ClusterQuestion {
 
   let search: Bytes
   let findsAll: Bool
-  /// Empty in the first step. Later it has the last connection of each event loop that has more, and the other loops have finished.
+  /// Empty in the first step. Later it has the last connection of each event loop that has more, and the other loops
+  /// have finished.
   let after: [ClientID]
 
   func coded(by c: Coder) -> Self {

@@ -4,7 +4,8 @@ internal import Feeds
 internal import MQTT
 internal import Sessions
 
-/// Counts the messages that the client of a stored session receives when it returns. The session has only cursors, so they are read from the log.
+/// Counts the messages that the client of a stored session receives when it returns. The session has only cursors, so
+/// they are read from the log.
 final class WaitingMessages {
   /// Counting stops at the first of these limits.
   private static let maximumBytes = 16 << 20
@@ -63,7 +64,8 @@ final class WaitingMessages {
     for piece in page.pieces {
       piece.withUnsafeBytes { memory in
         for record in RecordSequence(trusting: memory) where !record.flags.contains(.noMessage) {
-          guard !record.isExpired(at: client.context.wallTime), counted.insert(Position(shard, record.offset)).inserted else { continue }
+          guard !record.isExpired(at: client.context.wallTime), counted.insert(Position(shard, record.offset)).inserted
+          else { continue }
           messages += 1
           bytes += record.payload.count
         }

@@ -5,17 +5,20 @@ internal import HTTP
 internal import HTTPServer
 internal import Security
 
-/// The Durable Streams protocol: another view of the same topics. What is written here is read over every other protocol, and the reverse.
+/// The Durable Streams protocol: another view of the same topics. What is written here is read over every other
+/// protocol, and the reverse.
 public struct DurableStreamsPlugin: Plugin {
   public init() {}
 
   public func install(in registry: Registry) {
     let (http, service): (HTTPService, StreamService) = (registry.service(), StreamService(registry))
     // The protocol's own examples use `/v1/stream/`.
-    for pattern in ["/v1/streams/*", "/v1/stream/*"] { http.add([.get, .head, .post, .put, .delete], pattern, [], service.handle) }
+    for pattern in ["/v1/streams/*", "/v1/stream/*"] {
+      http.add([.get, .head, .post, .put, .delete], pattern, [], service.handle)
+    }
     http.allowedHeaders += [
-      "Stream-Closed", "Stream-Expires-At", "Stream-Fork-Offset", "Stream-Fork-Sub-Offset", "Stream-Forked-From", "Stream-Seq", "Stream-TTL",
-      "Producer-Epoch", "Producer-Id", "Producer-Seq",
+      "Stream-Closed", "Stream-Expires-At", "Stream-Fork-Offset", "Stream-Fork-Sub-Offset", "Stream-Forked-From",
+      "Stream-Seq", "Stream-TTL", "Producer-Epoch", "Producer-Id", "Producer-Seq",
     ]
   }
 }
@@ -39,17 +42,26 @@ final class StreamService {
     let head = http.head
     let client = http.client
     let topic = request.topic
-    if let problem = topic.withUnsafeBytes(Topic.validationError) { throw Problem(.badRequest, "Invalid name of a stream: \(problem.description).") }
+    if let problem = topic.withUnsafeBytes(Topic.validationError) {
+      throw Problem(.badRequest, "Invalid name of a stream: \(problem.description).")
+    }
     if head.method == .get || head.method == .head {
-      guard client.allows(.subscribe, topic) else { throw client.accessProblem("You may not read this stream.", topic: topic) }
+      guard client.allows(.subscribe, topic) else {
+        throw client.accessProblem("You may not read this stream.", topic: topic)
+      }
       return head.method == .get ? request.get(StreamQuery(head.query, http.headSpan)) : request.describe()
     }
     // A record of a stream has its `TopicChange` in the place of properties.
     guard try http.properties().isOnlyTraceContext else {
-      throw Problem(.badRequest, "The messages of a durable stream have no properties. Publish this one to /v1/topics/{topic}.")
+      throw Problem(
+        .badRequest, "The messages of a durable stream have no properties. Publish this one to /v1/topics/{topic}.")
     }
-    if topic.withUnsafeBytes(Topic.isSystem) { throw Problem(.forbidden, "Names that begin with '$' are reserved for the system.") }
-    guard client.allows(.publish, topic) else { throw client.accessProblem("You may not write to this stream.", topic: topic) }
+    if topic.withUnsafeBytes(Topic.isSystem) {
+      throw Problem(.forbidden, "Names that begin with '$' are reserved for the system.")
+    }
+    guard client.allows(.publish, topic) else {
+      throw client.accessProblem("You may not write to this stream.", topic: topic)
+    }
     if head.method == .delete { return request.delete(isForced: StreamQuery(head.query, http.headSpan).isForced) }
     let headers = try StreamHeaders.read(head, http.headSpan).get()
     if head.method == .post { return request.append(headers, http.body) }
@@ -59,6 +71,8 @@ final class StreamService {
     // The address of the stream, as the client knows it.
     let scheme = http.field(.xForwardedProto) ?? (client.isEncrypted ? "https" : "http")
     request.create(
-      headers, http.body, url: "\(scheme)://\(head.authority.map { http.headSpan.text($0) } ?? "localhost")\(http.headSpan.text(head.path))")
+      headers, http.body,
+      url: "\(scheme)://\(head.authority.map { http.headSpan.text($0) } ?? "localhost")\(http.headSpan.text(head.path))"
+    )
   }
 }

@@ -3,7 +3,8 @@ internal import EdgeKit
 internal import Feeds
 internal import Streams
 
-/// The memory that the forks in progress use on one event loop, by owner. A short request can copy much, so their number alone is no limit.
+/// The memory that the forks in progress use on one event loop, by owner. A short request can copy much, so their
+/// number alone is no limit.
 final class ForkMemory {
   static let bytesPerOwner = 8 * StreamLimits.requestBytes
 
@@ -17,7 +18,8 @@ final class ForkMemory {
   }
 }
 
-/// Collects the messages with which a fork begins: those up to its position, and then the first bytes or messages of the next append.
+/// Collects the messages with which a fork begins: those up to its position, and then the first bytes or messages of
+/// the next append.
 final class ForkCopy: StreamSink {
   private static let pageBytes = 128 << 10
 

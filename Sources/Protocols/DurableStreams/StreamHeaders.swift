@@ -50,7 +50,8 @@ struct StreamHeaders {
   private mutating func readLifeSpan(_ head: HTTPRequestHead, _ span: RawSpan) throws(Problem) {
     if let value = head.fields.first(named: "stream-ttl", in: span) {
       guard let seconds = StreamHeaders.number(span, value), let number = UInt32(exactly: seconds) else {
-        throw Problem(.badRequest, "Stream-TTL must be a whole number of seconds without sign or leading zeros, such as 3600.")
+        throw Problem(
+          .badRequest, "Stream-TTL must be a whole number of seconds without sign or leading zeros, such as 3600.")
       }
       timeToLive = number
     }
@@ -60,7 +61,9 @@ struct StreamHeaders {
       }
       expiresAt = time
     }
-    if timeToLive != nil, expiresAt != nil { throw Problem(.badRequest, "Use either Stream-TTL or Stream-Expires-At, not both.") }
+    if timeToLive != nil, expiresAt != nil {
+      throw Problem(.badRequest, "Use either Stream-TTL or Stream-Expires-At, not both.")
+    }
   }
 
   private mutating func readProducer(_ head: HTTPRequestHead, _ span: RawSpan) throws(Problem) {
@@ -75,7 +78,8 @@ struct StreamHeaders {
       throw Problem(.badRequest, "Producer-Id must have 1 to \(StreamLimits.nameLength) bytes.")
     }
     guard let epoch = StreamHeaders.number(span, epoch), let sequence = StreamHeaders.number(span, sequence) else {
-      throw Problem(.badRequest, "Producer-Epoch and Producer-Seq must be whole numbers from 0 to \(StreamLimits.largestNumber).")
+      throw Problem(
+        .badRequest, "Producer-Epoch and Producer-Seq must be whole numbers from 0 to \(StreamLimits.largestNumber).")
     }
     producer = StreamProducer(name: Bytes(copying: span.extracting(name)), epoch: epoch, sequence: sequence)
   }

@@ -45,7 +45,8 @@ struct StreamQuery {
       let text = value.freeze().text
       if pair.isNamed("offset", in: span) {
         guard !hasStart, let start = Start(text) else {
-          problem = Problem(.badRequest, "offset must be used once, and be -1, now, or an offset that this server has returned.")
+          problem = Problem(
+            .badRequest, "offset must be used once, and be -1, now, or an offset that this server has returned.")
           return
         }
         hasStart = true
@@ -87,8 +88,8 @@ extension StreamQuery.Start {
   }
 }
 
-/// Caches on the way combine the requests of clients that wait for the same data. The cursor changes every 20 seconds, and with each request of the
-/// same client, so that none of them receives an old answer forever.
+/// Caches on the way combine the requests of clients that wait for the same data. The cursor changes every 20 seconds,
+/// and with each request of the same client, so that none of them receives an old answer forever.
 enum StreamCursor {
   private static let interval: Int64 = 20_000
   /// 9 October 2024

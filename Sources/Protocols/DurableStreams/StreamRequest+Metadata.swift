@@ -29,21 +29,28 @@ extension StreamRequest {
   /// Finds the type of the newest message.
   func readNewestType(_ status: StreamStatus, then: @escaping (Bytes) -> Void) {
     guard status.newest > status.start else { return then(StreamRequest.defaultType) }
-    read(topic, after: Offset(status.newest.value - 1), maximumBytes: 1) { then($0.firstContentType ?? StreamRequest.defaultType) }
+    read(topic, after: Offset(status.newest.value - 1), maximumBytes: 1) {
+      then($0.firstContentType ?? StreamRequest.defaultType)
+    }
   }
 
   private func respond(describing status: StreamStatus, type: Bytes) {
     respond(.ok, type: type) { buffer in
       buffer.append(nextOffset: status.end)
       if status.isClosed { buffer.appendStreamClosed() }
-      if let seconds = status.properties?.timeToLive { HTTPFieldEncoder.field("Stream-TTL", decimal: Int(seconds), into: &buffer) }
-      if let expiry = status.properties?.expiresAt { HTTPFieldEncoder.field("Stream-Expires-At", text: expiry.timestamp, into: &buffer) }
+      if let seconds = status.properties?.timeToLive {
+        HTTPFieldEncoder.field("Stream-TTL", decimal: Int(seconds), into: &buffer)
+      }
+      if let expiry = status.properties?.expiresAt {
+        HTTPFieldEncoder.field("Stream-Expires-At", text: expiry.timestamp, into: &buffer)
+      }
     }
   }
 
   // MARK: Deleting
 
-  /// `DELETE`: deletes the data immediately. The name stays reserved while the stream has forks, unless the request is forced.
+  /// `DELETE`: deletes the data immediately. The name stays reserved while the stream has forks, unless the request is
+  /// forced.
   func delete(isForced: Bool) {
     findStatus(of: topic) { [unowned self] status in
       guard let status else { return respond(Problem(StreamRefusal.notFound)) }
@@ -76,5 +83,7 @@ extension ReadReply.Page {
   }
 
   /// The type of the first message; nil if there is none.
-  var firstContentType: Bytes? { withFirstRecord { $0.contentType.isEmpty ? StreamRequest.defaultType : Bytes(copying: $0.contentType) } }
+  var firstContentType: Bytes? {
+    withFirstRecord { $0.contentType.isEmpty ? StreamRequest.defaultType : Bytes(copying: $0.contentType) }
+  }
 }

@@ -25,7 +25,9 @@ extension StreamRequest {
     guard status.isRenewalDue else { return get(status, query) }
     write(.renew, to: topic) { [unowned self] outcome in
       // A shard that cannot write at the moment can still be read.
-      guard case .refused(let error) = outcome, let refusal = StreamRefusal(error), refusal != .renewedAlready else { return get(status, query) }
+      guard case .refused(let error) = outcome, let refusal = StreamRefusal(error), refusal != .renewedAlready else {
+        return get(status, query)
+      }
       respond(Problem(refusal))
     }
   }
@@ -36,19 +38,24 @@ extension StreamRequest {
     case .beginning: position = .start
     case .end: position = status.end
     case .position(let given):
-      guard given <= status.end || given.part < status.ownPart else { return respond(Problem(.badRequest, "offset is after the end of the stream.")) }
+      guard given <= status.end || given.part < status.ownPart else {
+        return respond(Problem(.badRequest, "offset is after the end of the stream."))
+      }
       position = given
     }
     findType(status, from: position) { [unowned self] status in
       if query.mode == .content, StreamFormat(status.properties?.contentType ?? Bytes()) == .json {
         return respond(
-          Problem(.badRequest, "live=stream sends text or bytes, but this stream contains JSON messages. Use live=sse or live=long-poll."))
+          Problem(
+            .badRequest,
+            "live=stream sends text or bytes, but this stream contains JSON messages. Use live=sse or live=long-poll."))
       }
       collect(StreamScanner(self, status, topic, from: position), status, from: position, afterGap: false, query)
     }
   }
 
-  /// Adds the content type to the status of a topic that was never created as a stream. It is the type of the next message, or of the newest one.
+  /// Adds the content type to the status of a topic that was never created as a stream. It is the type of the next
+  /// message, or of the newest one.
   private func findType(_ status: StreamStatus, from position: StreamPosition, then: @escaping (StreamStatus) -> Void) {
     guard status.properties == nil else { return then(status) }
     let finish = { (type: Bytes) in
@@ -63,10 +70,12 @@ extension StreamRequest {
 
   /// Collects the first data. No response begins before that, so that its status can tell a gap in every mode.
   private func collect(
-    _ scanner: StreamScanner, _ status: StreamStatus, from position: StreamPosition, afterGap: Bool, _ query: StreamQuery
+    _ scanner: StreamScanner, _ status: StreamStatus, from position: StreamPosition, afterGap: Bool,
+    _ query: StreamQuery
   ) {
     let isStreamed = query.mode == .events || query.mode == .content
-    let data = StreamData(status, from: position, limit: isStreamed ? edge.settings.reading.window : StreamRequest.responseBytes)
+    let data = StreamData(
+      status, from: position, limit: isStreamed ? edge.settings.reading.window : StreamRequest.responseBytes)
     scanner.run(into: data) { [unowned self] in
       if scanner.hasGap {
         // The beginning means the oldest data that still exists, unless the response stands for the whole stream.
@@ -88,7 +97,9 @@ extension StreamRequest {
     }
   }
 
-  static var gapProblem: Problem { Problem(.gone, "Some of the requested data has expired. To read the rest, start again with offset=-1.") }
+  static var gapProblem: Problem {
+    Problem(.gone, "Some of the requested data has expired. To read the rest, start again with offset=-1.")
+  }
 
   /// Responds with the collected data. `afterGap` is whether earlier data has expired.
   func respond(with data: StreamData, isAtEnd: Bool, afterGap: Bool = false, _ query: StreamQuery) {
@@ -97,7 +108,8 @@ extension StreamRequest {
     let next = data.next
     let isClosed = data.isClosed
     let hasNoContent = query.mode == .longPoll && data.isEmpty
-    // Where the stream begins in the log tells it from earlier ones with this name. Positions do not: forks have those of their sources.
+    // Where the stream begins in the log tells it from earlier ones with this name. Positions do not: forks have those
+    // of their sources.
     let range = "\(data.status.start.value):\(data.start):\(next)"
     let tag = isFromEnd || hasNoContent ? nil : "\(range):\(isClosed ? "closed" : "open")\(afterGap ? ":gap" : "")"
     var status: HTTPStatus = hasNoContent ? .noContent : .ok
@@ -113,7 +125,9 @@ extension StreamRequest {
       guard let tag else { return }
       HTTPFieldEncoder.field("ETag", text: "\"\(tag)\"", into: &buffer)
       // Data that something follows never changes. At the end, the next request may find more.
-      HTTPFieldEncoder.field("Cache-Control", isAtEnd ? "private, no-cache" : "private, max-age=60, stale-while-revalidate=300", into: &buffer)
+      HTTPFieldEncoder.field(
+        "Cache-Control", isAtEnd ? "private, no-cache" : "private, max-age=60, stale-while-revalidate=300",
+        into: &buffer)
     }
   }
 
@@ -121,7 +135,8 @@ extension StreamRequest {
 
   private func startEvents(_ scanner: StreamScanner, _ data: StreamData, afterGap: Bool, _ query: StreamQuery) {
     let continuesText = data.format == .text && !afterGap && !(data.isClosed && data.isEmpty)
-    readUnfinishedCharacter(data.status, endingAt: continuesText ? data.status.offset(at: data.start) : .zero) { [unowned self] unfinished in
+    readUnfinishedCharacter(data.status, endingAt: continuesText ? data.status.offset(at: data.start) : .zero) {
+      [unowned self] unfinished in
       startStream(type: Bytes("text/event-stream")) { buffer in
         if data.format == .binary { HTTPFieldEncoder.field("Stream-SSE-Data-Encoding", "base64", into: &buffer) }
         if afterGap { buffer.appendGapField() }
@@ -134,12 +149,16 @@ extension StreamRequest {
     }
   }
 
-  /// Finds the first bytes of a character that the message at `offset` does not complete. Events contain only whole characters, so the client has not
-  /// received them. `later` are the bytes that were found in the messages after it.
-  private func readUnfinishedCharacter(_ status: StreamStatus, endingAt offset: Offset, later: Bytes = Bytes(), then: @escaping (Bytes) -> Void) {
+  /// Finds the first bytes of a character that the message at `offset` does not complete. Events contain only whole
+  /// characters, so the client has not received them. `later` are the bytes that were found in the messages after it.
+  private func readUnfinishedCharacter(
+    _ status: StreamStatus, endingAt offset: Offset, later: Bytes = Bytes(), then: @escaping (Bytes) -> Void
+  ) {
     guard offset > status.start else { return then(Bytes()) }
     read(topic, after: Offset(offset.value - 1), maximumBytes: 1) { [unowned self] page in
-      let found = page.withFirstRecord { (offset: $0.offset, previous: $0.previous, end: [UInt8]($0.payload.suffix(3))) }
+      let found = page.withFirstRecord {
+        (offset: $0.offset, previous: $0.previous, end: [UInt8]($0.payload.suffix(3)))
+      }
       guard let found, found.offset == offset, !found.end.isEmpty else { return then(Bytes()) }
       let end = found.end + later.array
       guard end.count < 3, end.allSatisfy({ $0 & 0xc0 == 0x80 }) else { return then(Bytes(end).unfinishedCharacter) }

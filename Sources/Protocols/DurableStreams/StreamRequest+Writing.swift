@@ -18,14 +18,18 @@ extension StreamRequest {
     if body.isEmpty, !headers.closes {
       return respond(Problem(.badRequest, "The body is empty. Send data, or Stream-Closed: true to close the stream."))
     }
-    if !body.isEmpty, headers.contentType.isEmpty { return respond(Problem(.badRequest, "Content-Type is missing. Send the type of the stream.")) }
+    if !body.isEmpty, headers.contentType.isEmpty {
+      return respond(Problem(.badRequest, "Content-Type is missing. Send the type of the stream."))
+    }
     var request = StreamWrite(StreamChange(.append, producer: headers.producer, sequence: headers.sequence))
     request.contentType = headers.contentType
     request.closes = headers.closes
     if headers.producer != nil { request.change.owner = owner }
     if let problem = request.add(body: body) { return respond(problem) }
     let isClosingOnly = request.messages.isEmpty
-    if isClosingOnly, !body.isEmpty { return respond(Problem(.badRequest, "The array is empty. Send at least one message.")) }
+    if isClosingOnly, !body.isEmpty {
+      return respond(Problem(.badRequest, "The array is empty. Send at least one message."))
+    }
     if let problem = problem(of: request) { return respond(problem) }
     write(request, to: topic) { [unowned self] outcome in
       // Only the stream's shard knows how the stream began, which is a part of its offsets.
@@ -33,7 +37,9 @@ extension StreamRequest {
     }
   }
 
-  private func finishAppend(_ headers: StreamHeaders, _ isClosingOnly: Bool, _ outcome: PublishResult.Outcome, _ status: StreamStatus?) {
+  private func finishAppend(
+    _ headers: StreamHeaders, _ isClosingOnly: Bool, _ outcome: PublishResult.Outcome, _ status: StreamStatus?
+  ) {
     let end = status?.end ?? .start
     switch outcome {
     case .accepted(let offset, _), .duplicate(let offset, _):
@@ -56,14 +62,22 @@ extension StreamRequest {
           buffer.append(nextOffset: end)
           buffer.appendStreamClosed()
         }
-        if isClosingOnly, headers.producer == nil { respond(.noContent, fields) } else { respond(Problem(ofWrite: error), fields) }
+        if isClosingOnly, headers.producer == nil {
+          respond(.noContent, fields)
+        } else {
+          respond(Problem(ofWrite: error), fields)
+        }
       case .deletedWithForks: respondToDeleted(status)
       case .newerEpoch(let epoch):
-        respond(Problem(ofWrite: error)) { HTTPFieldEncoder.field("Producer-Epoch", decimal: Int(clamping: epoch), into: &$0) }
+        respond(Problem(ofWrite: error)) {
+          HTTPFieldEncoder.field("Producer-Epoch", decimal: Int(clamping: epoch), into: &$0)
+        }
       case .sequenceGap(let expected):
         respond(Problem(ofWrite: error)) { buffer in
           HTTPFieldEncoder.field("Producer-Expected-Seq", decimal: Int(clamping: expected), into: &buffer)
-          if let producer = headers.producer { HTTPFieldEncoder.field("Producer-Received-Seq", decimal: Int(producer.sequence), into: &buffer) }
+          if let producer = headers.producer {
+            HTTPFieldEncoder.field("Producer-Received-Seq", decimal: Int(producer.sequence), into: &buffer)
+          }
         }
       default: respond(Problem(ofWrite: error))
       }
@@ -94,11 +108,13 @@ extension StreamRequest {
     let count = UInt64(request.messages.count)
     writeCreation(request) { last in
       let start = Offset(last.value - min(count, last.value))
-      then(StreamStatus(properties: properties, isClosed: headers.closes, start: start, newest: count > 0 ? last : .zero))
+      then(
+        StreamStatus(properties: properties, isClosed: headers.closes, start: start, newest: count > 0 ? last : .zero))
     }
   }
 
-  /// Writes the request, after removing what an earlier stream with this name has left. `then` receives the offset of the last record.
+  /// Writes the request, after removing what an earlier stream with this name has left. `then` receives the offset of
+  /// the last record.
   private func writeCreation(_ request: StreamWrite, then: @escaping (Offset) -> Void) {
     write(request, to: topic) { [unowned self] outcome in
       switch outcome {
@@ -120,7 +136,9 @@ extension StreamRequest {
   private func purge(before request: StreamWrite, then: @escaping (Offset) -> Void) {
     write(.purge, to: topic) { [unowned self] outcome in
       // Another request may have removed it first.
-      if case .refused(let error) = outcome, StreamRefusal(error) != .notFound { return respond(Problem(ofWrite: error)) }
+      if case .refused(let error) = outcome, StreamRefusal(error) != .notFound {
+        return respond(Problem(ofWrite: error))
+      }
       writeCreation(request, then: then)
     }
   }

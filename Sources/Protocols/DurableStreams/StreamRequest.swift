@@ -7,7 +7,8 @@ internal import JSON
 internal import Security
 internal import Streams
 
-/// One request to a durable stream. It lives from the request until its response, and waits for one answer of the shards at a time.
+/// One request to a durable stream. It lives from the request until its response, and waits for one answer of the
+/// shards at a time.
 ///
 /// ```
 ///   status, read, write ─▶ shards
@@ -47,16 +48,24 @@ final class StreamRequest {
     }
   }
 
-  /// Requests the status of a stream; nil means that it does not exist. Only that of this stream is shown to the client.
+  /// Requests the status of a stream; nil means that it does not exist. Only that of this stream is shown to the
+  /// client.
   func findStatus(of topic: Bytes, then: @escaping (StreamStatus?) -> Void) {
     let answer = waiting(then)
-    client.ask(edge.shard(of: topic), .feature(FeatureRequest(StreamLookup(Topic(trusting: topic)), .forClient)), checksGrants: false) { result in
-      answer(result.flatMap { (FeatureAnswer<StreamAnswer>($0)?.result ?? .failure(.unknownOutcome)).map(\.status).mapError { Problem($0) } })
+    client.ask(
+      edge.shard(of: topic), .feature(FeatureRequest(StreamLookup(Topic(trusting: topic)), .forClient)),
+      checksGrants: false
+    ) { result in
+      answer(
+        result.flatMap {
+          (FeatureAnswer<StreamAnswer>($0)?.result ?? .failure(.unknownOutcome)).map(\.status).mapError { Problem($0) }
+        })
     }
   }
 
   func read(_ topic: Bytes, after offset: Offset, maximumBytes: Int, then: @escaping (ReadReply.Page) -> Void) {
-    let request = ReadRequest(filters: [Filter(Topic(trusting: topic))], start: .after(offset), maximumBytes: maximumBytes)
+    let request = ReadRequest(
+      filters: [Filter(Topic(trusting: topic))], start: .after(offset), maximumBytes: maximumBytes)
     client.read(request, from: edge.shard(of: topic), then: waiting(then))
   }
 
@@ -70,7 +79,8 @@ final class StreamRequest {
     var problem: Problem?
     write.forEachRecord { draft, properties, payload, index, isLast in
       guard problem == nil else { return }
-      problem = NewMessage.with(topic: topic, contentType: write.contentType, properties: properties, payload: payload) { message in
+      problem = NewMessage.with(topic: topic, contentType: write.contentType, properties: properties, payload: payload)
+      { message in
         message.draft = draft
         message.number = number
         message.grant = grant
@@ -87,7 +97,8 @@ final class StreamRequest {
     }
   }
 
-  /// Writes a change without a message. It removes a stream, or follows from a request that was admitted, so no limit refuses it.
+  /// Writes a change without a message. It removes a stream, or follows from a request that was admitted, so no limit
+  /// refuses it.
   func write(_ action: StreamChange.Action, to topic: Bytes, then: @escaping (PublishResult.Outcome) -> Void) {
     let grant: Permissions.Action = if case .renew = action { .subscribe } else { .publish }
     write(StreamWrite(StreamChange(action)), to: topic, with: grant, isAdmitted: true, then: then)
@@ -102,7 +113,8 @@ final class StreamRequest {
 
   /// Ends the request with a response.
   func respond(
-    _ status: HTTPStatus, type: Bytes? = nil, body: Bytes = Bytes(), isCacheable: Bool = false, _ fields: (inout ByteBuffer) -> Void = { _ in }
+    _ status: HTTPStatus, type: Bytes? = nil, body: Bytes = Bytes(), isCacheable: Bool = false,
+    _ fields: (inout ByteBuffer) -> Void = { _ in }
   ) {
     let options = http.options
     http.respond(raw: { buffer in
@@ -119,8 +131,11 @@ final class StreamRequest {
   }
 
   func respond(_ problem: Problem, _ fields: (inout ByteBuffer) -> Void = { _ in }) {
-    respond(problem.status, type: Bytes("application/problem+json"), body: .object { $0.members(of: problem) }) { buffer in
-      if let seconds = problem.retryAfterSeconds { HTTPFieldEncoder.field("Retry-After", decimal: seconds, into: &buffer) }
+    respond(problem.status, type: Bytes("application/problem+json"), body: .object { $0.members(of: problem) }) {
+      buffer in
+      if let seconds = problem.retryAfterSeconds {
+        HTTPFieldEncoder.field("Retry-After", decimal: seconds, into: &buffer)
+      }
       fields(&buffer)
     }
   }
@@ -139,6 +154,8 @@ final class StreamRequest {
 }
 
 extension ByteBuffer {
-  mutating func append(nextOffset position: StreamPosition) { HTTPFieldEncoder.field("Stream-Next-Offset", text: position.description, into: &self) }
+  mutating func append(nextOffset position: StreamPosition) {
+    HTTPFieldEncoder.field("Stream-Next-Offset", text: position.description, into: &self)
+  }
   mutating func appendStreamClosed() { HTTPFieldEncoder.field("Stream-Closed", "true", into: &self) }
 }

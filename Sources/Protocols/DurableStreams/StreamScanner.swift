@@ -10,8 +10,8 @@ protocol StreamSink: AnyObject {
   func add(_ record: RecordView)
 }
 
-/// Reads the records of a stream from a position on, page by page. It never passes over missing messages: it stops at a gap, and the request fails
-/// if the stream was deleted in the meantime.
+/// Reads the records of a stream from a position on, page by page. It never passes over missing messages: it stops at a
+/// gap, and the request fails if the stream was deleted in the meantime.
 final class StreamScanner {
   private unowned(unsafe) let request: StreamRequest
   private let topic: Bytes

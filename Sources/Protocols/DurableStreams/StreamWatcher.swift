@@ -16,7 +16,8 @@ internal import Streams
 ///   subscribe ─────────▶ deliver ─┴▶ caughtUp ─▶ event, or the response of the long-poll
 /// ```
 final class StreamWatcher: RequestProtocol {
-  /// Server-sent events end after this time. The client continues with another request, which caches can combine with those of others.
+  /// Server-sent events end after this time. The client continues with another request, which caches can combine with
+  /// those of others.
   static let lifetime = TimeSpan.seconds(55)
   /// How often a response with the data itself finds out whether the stream still exists.
   static let checkInterval = TimeSpan.seconds(20)
@@ -46,7 +47,9 @@ final class StreamWatcher: RequestProtocol {
   }
 
   private var isLongPoll: Bool { query.mode == .longPoll }
-  var profile: ClientProfile { ClientProfile(isLongPoll ? stream.service.longPolls : stream.service.events, traits: .deliversItself) }
+  var profile: ClientProfile {
+    ClientProfile(isLongPoll ? stream.service.longPolls : stream.service.events, traits: .deliversItself)
+  }
   var request: Request { stream.http }
 
   func handle(_ event: ClientEvent, _ client: Client) {
@@ -99,7 +102,8 @@ final class StreamWatcher: RequestProtocol {
     client.speak(self)
     if !isLongPoll { client.markConnected() }
     let edge = client.context
-    let cursor = Cursor(cluster: edge.settings.cluster, positions: [Position(edge.shard(of: stream.topic), scanner.after)])
+    let cursor = Cursor(
+      cluster: edge.settings.cluster, positions: [Position(edge.shard(of: stream.topic), scanner.after)])
     let query = ReadQuery(filters: [Filter(Topic(trusting: stream.topic))], start: .cursor(cursor))
     if client.subscribe(to: query, as: .individual, advancing: nil) != nil { drain(client) }
   }
@@ -149,10 +153,12 @@ final class StreamWatcher: RequestProtocol {
   }
 
   /// It has no reader while it catches up, so the topic of the request counts.
-  func status(of client: Client) -> ClientStatus { ClientStatus(heldBytes: request.heldBytes, mayContinue: client.allows(.subscribe, stream.topic)) }
+  func status(of client: Client) -> ClientStatus {
+    ClientStatus(heldBytes: request.heldBytes, mayContinue: client.allows(.subscribe, stream.topic))
+  }
 
-  /// Ends the response at the end of a closed stream, or if the stream was deleted. Its last data may then be missing, and nobody may take the rest for
-  /// the whole.
+  /// Ends the response at the end of a closed stream, or if the stream was deleted. Its last data may then be missing,
+  /// and nobody may take the rest for the whole.
   private func checkExistence(atEnd isAtEnd: Bool, _ client: Client) {
     stream.reportFailure = { _ in if isAtEnd { client.closeWhenSent() } }
     stream.findStatus(of: stream.topic) { [unowned self] current in
@@ -173,7 +179,8 @@ final class StreamWatcher: RequestProtocol {
     client.stopReading()
     // The client receives what was appended together with its next request, when all of it has arrived.
     let isWhole = !data.isWithinAppend
-    stream.respond(with: isWhole ? data : StreamData(data.status, from: data.start, limit: 0), isAtEnd: isAtEnd && isWhole, query)
+    stream.respond(
+      with: isWhole ? data : StreamData(data.status, from: data.start, limit: 0), isAtEnd: isAtEnd && isWhole, query)
   }
 
   func sendGap(_ client: Client) {
@@ -213,7 +220,9 @@ final class StreamWatcher: RequestProtocol {
           buffer.append("\n\n")
         } else {
           let type = Bytes("data")
-          type.withUnsafeBytes { type in body.withUnsafeBytes { SSEEncoder.append(type: type, data: $0, isCompact: true, into: &buffer) } }
+          type.withUnsafeBytes { type in
+            body.withUnsafeBytes { SSEEncoder.append(type: type, data: $0, isCompact: true, into: &buffer) }
+          }
         }
       }
       buffer.append("event: control\ndata:")

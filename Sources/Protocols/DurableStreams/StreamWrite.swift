@@ -19,7 +19,9 @@ struct StreamMessage {
     self.flags = flags
   }
 
-  init(_ payload: Bytes, isJSON: Bool) { self.init(payload, flags: RecordFlags(payload: payload.bytes, isJSON: isJSON)) }
+  init(_ payload: Bytes, isJSON: Bool) {
+    self.init(payload, flags: RecordFlags(payload: payload.bytes, isJSON: isJSON))
+  }
 }
 
 /// What one request writes to a stream. The shard stores all of it or nothing.
@@ -46,7 +48,8 @@ struct StreamWrite {
   /// Whether the records fit into one batch. A single message can be as large as any other.
   func fits(in topic: Bytes, sender: Bytes, owner: Owner) -> Bool {
     let overhead =
-      StreamWrite.recordOverhead + topic.count + contentType.count + (sender.isEmpty ? 0 : sender.count + 1) + owner.qualify("").utf8.count
+      StreamWrite.recordOverhead + topic.count + contentType.count + (sender.isEmpty ? 0 : sender.count + 1)
+      + owner.qualify("").utf8.count
     let size = messages.reduce(StreamWrite.longestChange) { $0 + overhead + $1.payload.count }
     return messages.count <= 1 || (messages.count <= StreamLimits.messages && size <= StreamLimits.requestBytes)
   }
@@ -73,7 +76,8 @@ struct StreamWrite {
     return nil
   }
 
-  /// Passes the draft, the properties, the payload and the number of each record, and whether it is the last one. That one contains the change.
+  /// Passes the draft, the properties, the payload and the number of each record, and whether it is the last one. That
+  /// one contains the change.
   func forEachRecord(_ body: (RecordDraft, Bytes, Bytes, Int, Bool) -> Void) {
     let all = messages.isEmpty ? [StreamMessage(Bytes(), flags: .noMessage)] : messages
     for (index, message) in all.enumerated() {

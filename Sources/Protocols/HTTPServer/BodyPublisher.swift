@@ -14,8 +14,8 @@ internal import Security
 ///                           interrupt ▶ the event tidings.interrupted
 /// ```
 ///
-/// The producer may pause for any time. While its connection is open, the node renews the topic's lease for it. So the topic also ends if this
-/// node fails.
+/// The producer may pause for any time. While its connection is open, the node renews the topic's lease for it. So the
+/// topic also ends if this node fails.
 final class BodyPublisher {
   enum Split: String {
     case lines, events, chunks
@@ -25,7 +25,8 @@ final class BodyPublisher {
   private static let maximumWaiting = 16
   /// The most that a record has besides its topic and its payload.
   private static let largestOverhead =
-    RecordLayout.headerSize + RequestLimits.typeLength + RequestLimits.contentTypeLength + Owner.prefixLength + EdgeKey.length
+    RecordLayout.headerSize + RequestLimits.typeLength + RequestLimits.contentTypeLength + Owner.prefixLength
+    + EdgeKey.length
     + RecordLayout.longestSender + 1
   /// The event type that tells subscribers that the producer has gone before the end.
   static let interruptedType = Bytes(EventType.interrupted.description)
@@ -67,8 +68,8 @@ final class BodyPublisher {
   private(set) var newest: (shard: ShardID, offset: Offset, time: WallTime)?
 
   init(
-    _ edge: EdgeContext, _ split: Split, to topic: Bytes, _ headers: PublishHeaders, _ properties: MessageProperties, closes: Bool,
-    _ head: RawSpan, response: UInt32
+    _ edge: EdgeContext, _ split: Split, to topic: Bytes, _ headers: PublishHeaders, _ properties: MessageProperties,
+    closes: Bool, _ head: RawSpan, response: UInt32
   ) {
     self.edge = edge
     self.split = split
@@ -78,9 +79,12 @@ final class BodyPublisher {
     type = headers.type.isEmpty ? properties.cloudEventType : Bytes(copying: head.extracting(headers.type))
     self.properties = properties.encoded
     let sent = headers.contentType
-    let isLines = MediaType.matches("application/x-ndjson", sent, in: head) || MediaType.matches("application/jsonl", sent, in: head)
+    let isLines =
+      MediaType.matches("application/x-ndjson", sent, in: head)
+      || MediaType.matches("application/jsonl", sent, in: head)
     // The type of the whole body is not the type of one line or event.
-    contentType = isLines ? Bytes("application/json") : split == .events ? Bytes() : Bytes(copying: head.extracting(sent))
+    contentType =
+      isLines ? Bytes("application/json") : split == .events ? Bytes() : Bytes(copying: head.extracting(sent))
     isJSON = isLines || headers.isJSON
     timeToLive = headers.timeToLive
     closesTopic = closes
@@ -90,7 +94,9 @@ final class BodyPublisher {
 
   /// Whether the rest of the body must wait.
   var isFull: Bool { !hasRoom || !unsplit.isEmpty }
-  private var hasRoom: Bool { waiting.count < BodyPublisher.maximumWaiting && unansweredBytes < RequestLimits.unansweredBytes }
+  private var hasRoom: Bool {
+    waiting.count < BodyPublisher.maximumWaiting && unansweredBytes < RequestLimits.unansweredBytes
+  }
   var unfinishedBytes: Int { pending.count + events.heldBytes }
   var isComplete: Bool { hasEnded && waiting.isEmpty }
 
@@ -121,7 +127,8 @@ final class BodyPublisher {
             offset = bytes.count
             return
           case .retry: continue
-          case .event: events.withEvent { _, type, data in publish(Bytes(copying: data), type: Bytes(copying: type), client) }
+          case .event:
+            events.withEvent { _, type, data in publish(Bytes(copying: data), type: Bytes(copying: type), client) }
           case .tooBig: fail(Problem(.contentTooLarge, "An event is larger than --max-message."))
           }
         }
@@ -142,7 +149,9 @@ final class BodyPublisher {
   }
 
   private func publishLine(_ client: Client) {
-    if pending.count > 0, pending.bytes.byte(at: pending.count - 1) == UInt8(ascii: "\r") { pending.truncate(to: pending.count - 1) }
+    if pending.count > 0, pending.bytes.byte(at: pending.count - 1) == UInt8(ascii: "\r") {
+      pending.truncate(to: pending.count - 1)
+    }
     guard pending.count <= edge.clusterSettings.maximumMessage else { return fail(Self.lineTooLarge) }
     publish(Bytes(copying: pending.bytes), type: type, client)
     pending.removeAll()
@@ -154,7 +163,11 @@ final class BodyPublisher {
       let available = min(pending.count, largestChunk)
       let isLast = hasEnded && available == pending.count
       let length =
-        isLast ? available : pending.withUnsafeBytes { UTF8Validator.completeLength(of: UnsafeRawBufferPointer(rebasing: $0[..<available])) }
+        isLast
+        ? available
+        : pending.withUnsafeBytes {
+          UTF8Validator.completeLength(of: UnsafeRawBufferPointer(rebasing: $0[..<available]))
+        }
       guard length > 0 else { return }
       publish(Bytes(copying: pending.bytes.extracting(0..<length)), type: type, client)
       pending.removeFirst(length)
@@ -170,7 +183,9 @@ final class BodyPublisher {
   // MARK: Publishing
 
   private func publish(_ payload: Bytes, type: Bytes, _ client: Client) {
-    if type.withUnsafeBytes(EventType.problem) != nil { return fail(Problem(.badRequest, "An event has an invalid type.")) }
+    if type.withUnsafeBytes(EventType.problem) != nil {
+      return fail(Problem(.badRequest, "An event has an invalid type."))
+    }
     guard checkAccess(client) else { return }
     // If the two messages get into different batches, the shard can refuse the first one alone.
     let both = 2 * (topic.count + properties.count + Self.largestOverhead) + payload.count + (next?.payload.count ?? 0)
@@ -191,8 +206,13 @@ final class BodyPublisher {
   func renewLease(_ client: Client) {
     client.setTimer(after: (lease ?? Lease.standard).renewalInterval)
     guard let lease, !hasEnded, checkAccess(client) else { return }
-    // Otherwise silent requests with short leases could write more than their user may. The first renewal was admitted with the request.
-    if renewal != nil, lease.milliseconds < Lease.standard.milliseconds, (client.rateProblem ?? client.writeProblem) != nil { return }
+    // Otherwise silent requests with short leases could write more than their user may. The first renewal was admitted
+    // with the request.
+    if renewal != nil, lease.milliseconds < Lease.standard.milliseconds,
+      (client.rateProblem ?? client.writeProblem) != nil
+    {
+      return
+    }
     var draft = RecordDraft()
     draft.renew(lease, hasMessage: false)
     let number = edge.requestNumbers.next()
@@ -210,7 +230,9 @@ final class BodyPublisher {
     send(draft, type: message.type, contentType, message.payload, client, wantsAnswer: wantsAnswer)
   }
 
-  private func send(_ draft: RecordDraft, type: Bytes, _ contentType: Bytes, _ payload: Bytes, _ client: Client, wantsAnswer: Bool) {
+  private func send(
+    _ draft: RecordDraft, type: Bytes, _ contentType: Bytes, _ payload: Bytes, _ client: Client, wantsAnswer: Bool
+  ) {
     var draft = draft
     draft.timeToLiveMilliseconds = timeToLive
     let parts = topic.count + type.count + contentType.count + properties.count + payload.count
@@ -223,9 +245,12 @@ final class BodyPublisher {
   }
 
   private func enqueue(
-    _ draft: RecordDraft, type: Bytes, _ contentType: Bytes, properties: Bytes, _ payload: Bytes, as number: UInt32?, _ client: Client
+    _ draft: RecordDraft, type: Bytes, _ contentType: Bytes, properties: Bytes, _ payload: Bytes, as number: UInt32?,
+    _ client: Client
   ) {
-    let problem = NewMessage.with(topic: topic, type: type, contentType: contentType, properties: properties, payload: payload) { message in
+    let problem = NewMessage.with(
+      topic: topic, type: type, contentType: contentType, properties: properties, payload: payload
+    ) { message in
       message.draft = draft
       message.number = number
       // A request whose messages were all accepted must be able to keep its topic open, and to close it.
@@ -248,7 +273,8 @@ final class BodyPublisher {
     send(draft, type: Bytes(), Bytes(), Bytes(), client, wantsAnswer: true)
   }
 
-  /// The producer has gone. Subscribers are told, and the topic stays open for the time of the lease, so that the producer can continue.
+  /// The producer has gone. Subscribers are told, and the topic stays open for the time of the lease, so that the
+  /// producer can continue.
   func interrupt(_ client: Client) {
     guard !hasEnded else { return }
     hasEnded = true
@@ -301,7 +327,8 @@ extension HTTPSession {
     finishPublishingBody(client)
   }
 
-  /// Checks the request before its body is published. Returns nil if the request has been refused. Then no more of it is read.
+  /// Checks the request before its body is published. Returns nil if the request has been refused. Then no more of it
+  /// is read.
   @discardableResult func beginPublishingBody(_ client: Client) -> BodyPublisher? {
     guard let split = head.first(.tidingsSplit) else { return nil }
     let span = headSpan
@@ -309,7 +336,8 @@ extension HTTPSession {
     options.connection = .close
     guard route.handler == nil, head.method == .post else {
       respondWithProblem(
-        client, reserveResponse(options), problem ?? Problem(.badRequest, "Tidings-Split can only be used with POST /v1/topics/{topic}."))
+        client, reserveResponse(options),
+        problem ?? Problem(.badRequest, "Tidings-Split can only be used with POST /v1/topics/{topic}."))
       return nil
     }
     var facts = PublishHeaders()
@@ -318,11 +346,17 @@ extension HTTPSession {
     if kind == nil { problem = problem ?? Problem(.badRequest, "Tidings-Split must be 'lines', 'events' or 'chunks'.") }
     problem = problem ?? decodeTopic()
     let topic = Bytes(copying: topics.bytes.extracting(topicStart..<topics.count))
-    problem = problem ?? topic.withUnsafeBytes { client.refusal(ofTopic: $0) } ?? client.admitRequest(topic: topic) ?? facts.parse(&head, span, http)
+    problem =
+      problem ?? topic.withUnsafeBytes { client.refusal(ofTopic: $0) } ?? client.admitRequest(topic: topic)
+      ?? facts.parse(&head, span, http)
     if problem == nil, facts.expectedHead != nil || !facts.key.isEmpty {
-      problem = Problem(.badRequest, "Tidings-Split cannot be combined with If-Match or Idempotency-Key, because the body becomes several messages.")
+      problem = Problem(
+        .badRequest,
+        "Tidings-Split cannot be combined with If-Match or Idempotency-Key, because the body becomes several messages.")
     }
-    if problem == nil, !facts.isStored || topic.withUnsafeBytes(edge.clusterSettings.isUnstored) { problem = Problem(needsStorage: "Tidings-Split") }
+    if problem == nil, !facts.isStored || topic.withUnsafeBytes(edge.clusterSettings.isUnstored) {
+      problem = Problem(needsStorage: "Tidings-Split")
+    }
     var properties = MessageProperties()
     do throws(Problem) { properties = try MessageProperties(head.fields, span) } catch { problem = problem ?? error }
     let response = reserveResponse(options)
@@ -331,14 +365,16 @@ extension HTTPSession {
       return nil
     }
     let closes = head.first(.tidingsClose).map { span.text($0) != "false" } ?? true
-    let publisher = BodyPublisher(edge, kind ?? .lines, to: topic, facts, properties, closes: closes, span, response: response)
+    let publisher = BodyPublisher(
+      edge, kind ?? .lines, to: topic, facts, properties, closes: closes, span, response: response)
     bodyPublisher = publisher
     publisher.renewLease(client)
     return publisher
   }
 
   /// Handles the result of a message. Returns false if it belongs to another request.
-  func continueBody(after outcome: PublishResult.Outcome, _ number: UInt32, _ shard: ShardID, _ client: Client) -> Bool {
+  func continueBody(after outcome: PublishResult.Outcome, _ number: UInt32, _ shard: ShardID, _ client: Client) -> Bool
+  {
     guard let publisher = bodyPublisher else { return false }
     let wasFull = publisher.isFull
     guard publisher.receive(outcome, number, shard) else { return false }
@@ -365,7 +401,9 @@ extension HTTPSession {
       json.member("time", newest.time)
     }
     sendResponse(client, publisher.response) { options, buffer in
-      body.withUnsafeBytes { http.appendResponse(.ok, "application/json", $0, options, into: &buffer) { $0.appendNoStoreField() } }
+      body.withUnsafeBytes {
+        http.appendResponse(.ok, "application/json", $0, options, into: &buffer) { $0.appendNoStoreField() }
+      }
     }
   }
 }

@@ -2,7 +2,8 @@ internal import Core
 internal import EdgeKit
 internal import HTTP
 
-/// The header in which trusted proxies say where a client is. Only one counts: a proxy passes on the other one as the client has sent it.
+/// The header in which trusted proxies say where a client is. Only one counts: a proxy passes on the other one as the
+/// client has sent it.
 public enum ForwardedHeader: String, Sendable {
   case xForwardedFor = "x-forwarded-for"
   /// RFC 7239.
@@ -11,7 +12,8 @@ public enum ForwardedHeader: String, Sendable {
   /// The most proxies between a client and the node.
   private static let maximumProxies = 16
 
-  /// Returns the address of the client. Each proxy appends the address of its peer, so what stands before the first other address can be forged.
+  /// Returns the address of the client. Each proxy appends the address of its peer, so what stands before the first
+  /// other address can be forged.
   fileprivate func client(behind proxy: RemoteAddress, in header: String, _ settings: EdgeSettings) -> RemoteAddress {
     var client = proxy
     var rest = Array(header.utf8)[...]
@@ -36,13 +38,15 @@ public enum ForwardedHeader: String, Sendable {
     let host = text[..<(colon ?? text.endIndex)]
     // A proxy may hide the port behind a name.
     let port = colon.flatMap { UInt16(text[$0...].dropFirst()) } ?? 0
-    return RemoteAddress(host: String(host.hasPrefix("[") && host.hasSuffix("]") ? host.dropFirst().dropLast() : host), port: port)
+    return RemoteAddress(
+      host: String(host.hasPrefix("[") && host.hasSuffix("]") ? host.dropFirst().dropLast() : host), port: port)
   }
 }
 
 extension ArraySlice<UInt8> {
-  /// Removes what follows the last separator outside of quotes: a proxy quotes what the client has chosen, such as the host. The search begins at the
-  /// end, so that a client cannot open a quotation that contains what the proxy has added.
+  /// Removes what follows the last separator outside of quotes: a proxy quotes what the client has chosen, such as the
+  /// host. The search begins at the end, so that a client cannot open a quotation that contains what the proxy has
+  /// added.
   fileprivate mutating func removeLastPart(after separator: Unicode.Scalar) -> ArraySlice {
     var start = endIndex
     var isQuoted = false

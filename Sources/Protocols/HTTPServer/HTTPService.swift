@@ -18,8 +18,11 @@ public struct HTTPPlugin: Plugin {
     // The output of the streams moves to their connections.
     registry.carriedOutput.append(
       Registry.Batch(
-        isDue: { !http.sessionsWithOutput.isEmpty }, flush: { while let session = http.sessionsWithOutput.popLast() { session.flush() } }))
-    http.add([.delete], "/v1/topics/*", .isPipelined) { request throws(Problem) in try request.session.clearValue(request) }
+        isDue: { !http.sessionsWithOutput.isEmpty },
+        flush: { while let session = http.sessionsWithOutput.popLast() { session.flush() } }))
+    http.add([.delete], "/v1/topics/*", .isPipelined) { request throws(Problem) in
+      try request.session.clearValue(request)
+    }
     http.add([.post], "/v1/session", .needsNoCluster, SessionCookie.start)
     // A page must be able to remove a cookie that is no longer valid.
     http.add([.delete], "/v1/session", [.isPublic, .needsNoCluster], SessionCookie.end)
@@ -46,7 +49,8 @@ extension ListenerProtocol {
   /// HTTP/1.1, which clients can change to event streams and WebSockets, and HTTP/2.
   public static let http = ListenerProtocol(
     "HTTP", option: "http", tlsOption: "https", applicationProtocols: ["h2", "http/1.1"], servesHealthChecks: true,
-    busyResponse: "HTTP/1.1 503 Service Unavailable\r\nRetry-After: 5\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+    busyResponse: "HTTP/1.1 503 Service Unavailable\r\nRetry-After: 5\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+  )
 }
 
 /// What the HTTP clients of an event loop share.
@@ -57,9 +61,10 @@ public final class HTTPService {
   private(set) var router = Router()
   /// The headers that pages of other origins may send.
   public var allowedHeaders = [
-    "Authorization", "Content-Type", "Accept", "Cache-Control", "Datastar-Request", "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-ID",
-    "Tidings-Ack",
-    "Tidings-Close", "Tidings-Event", "Tidings-Grant", "Tidings-Lease", "Tidings-Split", "Tidings-Stored", "Tidings-TTL",
+    "Authorization", "Content-Type", "Accept", "Cache-Control", "Datastar-Request", "Idempotency-Key", "If-Match",
+    "If-None-Match", "Last-Event-ID", "Tidings-Ack",
+    "Tidings-Close", "Tidings-Event", "Tidings-Grant", "Tidings-Lease", "Tidings-Split", "Tidings-Stored",
+    "Tidings-TTL",
   ]
   /// For all protocols over WebSocket.
   public let inflater = Inflater()
@@ -83,14 +88,15 @@ public final class HTTPService {
 
   /// Adds a route. A `*` in the pattern stands for any text, see `Request.name`.
   public func add(
-    _ methods: [HTTPMethod], _ pattern: String, _ traits: Route.Traits = [], for privilege: Permissions.Privilege? = nil,
-    _ handler: @escaping Route.Handler
+    _ methods: [HTTPMethod], _ pattern: String, _ traits: Route.Traits = [],
+    for privilege: Permissions.Privilege? = nil, _ handler: @escaping Route.Handler
   ) {
     router.routes.append(Route(methods, pattern, traits, privilege, handler))
   }
 
   fileprivate func nodeFullResponse() -> Bytes {
-    var problem = Problem(.unavailable, "This node has reached its connection limit. Try again later, or connect to another node.")
+    var problem = Problem(
+      .unavailable, "This node has reached its connection limit. Try again later, or connect to another node.")
     problem.retryAfterSeconds = 5
     var response = ByteBuffer(capacity: 512)
     append(problem, ResponseOptions(connection: .close), into: &response) { _ in }
@@ -99,13 +105,18 @@ public final class HTTPService {
 
   /// Appends a response of the type `application/problem+json` (RFC 9457).
   func append(
-    _ problem: Problem, as status: HTTPStatus? = nil, _ options: ResponseOptions, into buffer: inout ByteBuffer, fields: (inout ByteBuffer) -> Void
+    _ problem: Problem, as status: HTTPStatus? = nil, _ options: ResponseOptions, into buffer: inout ByteBuffer,
+    fields: (inout ByteBuffer) -> Void
   ) {
     let status = status ?? problem.status
     Bytes.object { $0.members(of: problem, status) }.withUnsafeBytes { body in
       appendResponse(status, "application/problem+json", body, options, into: &buffer) { buffer in
-        if let seconds = problem.retryAfterSeconds { HTTPFieldEncoder.field("Retry-After", decimal: seconds, into: &buffer) }
-        if let outcome = problem.outcome { HTTPFieldEncoder.field("Tidings-Outcome", text: outcome.rawValue, into: &buffer) }
+        if let seconds = problem.retryAfterSeconds {
+          HTTPFieldEncoder.field("Retry-After", decimal: seconds, into: &buffer)
+        }
+        if let outcome = problem.outcome {
+          HTTPFieldEncoder.field("Tidings-Outcome", text: outcome.rawValue, into: &buffer)
+        }
         buffer.appendBehindField(if: problem.isBehind)
         fields(&buffer)
       }
@@ -124,8 +135,8 @@ public final class HTTPService {
 
   /// Appends a response with the headers that all responses have. `fields` adds more headers.
   func appendResponse(
-    _ status: HTTPStatus, _ type: StaticString, _ body: UnsafeRawBufferPointer, _ options: ResponseOptions, into buffer: inout ByteBuffer,
-    fields: (inout ByteBuffer) -> Void
+    _ status: HTTPStatus, _ type: StaticString, _ body: UnsafeRawBufferPointer, _ options: ResponseOptions,
+    into buffer: inout ByteBuffer, fields: (inout ByteBuffer) -> Void
   ) {
     HTTPResponseEncoder.start(status, date: date(), into: &buffer)
     if !status.hasNoBody { HTTPResponseEncoder.contentType(type, into: &buffer) }
@@ -139,21 +150,24 @@ public final class HTTPService {
 
   /// Appends the response to a publish. Most have the same head as the previous one, which is then only copied.
   @inline(always) func appendPublishResponse(
-    _ topic: UnsafeRawBufferPointer, _ position: Position, _ time: WallTime, isDuplicate: Bool, _ options: ResponseOptions,
-    into buffer: inout ByteBuffer
+    _ topic: UnsafeRawBufferPointer, _ position: Position, _ time: WallTime, isDuplicate: Bool,
+    _ options: ResponseOptions, into buffer: inout ByteBuffer
   ) {
     publishBody.removeAll()
     renderer.appendPublished(topic, position.shard, position.offset, time, isDuplicate: isDuplicate, into: &publishBody)
     let body = UnsafeRawBufferPointer(start: publishBody.readPointer, count: publishBody.count)
     guard options.connection == .persistent, options.origin == nil, position.offset > .zero else {
-      return appendResponse(position.offset > .zero ? .ok : .accepted, "application/json", body, options, into: &buffer) { _ in }
+      return appendResponse(position.offset > .zero ? .ok : .accepted, "application/json", body, options, into: &buffer)
+      { _ in }
     }
     // The time of a new message is as good as the clock, and costs no call.
     let second = (isDuplicate ? edge.wallTime : time).milliseconds / 1000
     if lastPublish != (second, body.count) {
       lastPublish = (second, body.count)
       lastPublishHead.removeAll()
-      appendResponse(.ok, "application/json", body, ResponseOptions(connection: .persistent, isHead: true), into: &lastPublishHead) { _ in }
+      appendResponse(
+        .ok, "application/json", body, ResponseOptions(connection: .persistent, isHead: true), into: &lastPublishHead
+      ) { _ in }
     }
     buffer.append(contentsOf: lastPublishHead)
     buffer.append(body)
@@ -210,8 +224,11 @@ extension JSONBuilder {
 }
 
 extension ByteBuffer {
-  /// Marks a response from a broker that is cut off from the others. They may have newer messages, or may have deleted these.
-  public mutating func appendBehindField(if isBehind: Bool) { if isBehind { HTTPFieldEncoder.field("Tidings-Behind", "true", into: &self) } }
+  /// Marks a response from a broker that is cut off from the others. They may have newer messages, or may have deleted
+  /// these.
+  public mutating func appendBehindField(if isBehind: Bool) {
+    if isBehind { HTTPFieldEncoder.field("Tidings-Behind", "true", into: &self) }
+  }
 
   public mutating func appendNoStoreField() { HTTPFieldEncoder.field("Cache-Control", "no-store", into: &self) }
 }

@@ -4,8 +4,8 @@ internal import EdgeKit
 internal import HTTP
 internal import Security
 
-/// Who sends a request, and whether it may be made. Each request can have other credentials, because a proxy sends the requests of many users over
-/// one connection.
+/// Who sends a request, and whether it may be made. Each request can have other credentials, because a proxy sends the
+/// requests of many users over one connection.
 extension HTTPSession {
   /// Finds out who has sent the request whose head has just arrived.
   func signIn(_ client: Client) {
@@ -57,13 +57,16 @@ extension HTTPSession {
     client.resumeInput(evenIfEmpty: true)
   }
 
-  /// Whether a page has sent the request that may not act as the browser's user. Browsers add cookies, passwords and certificates by themselves.
+  /// Whether a page has sent the request that may not act as the browser's user. Browsers add cookies, passwords and
+  /// certificates by themselves.
   private var isForeignPage: Bool {
     guard let origin = head.first(.origin) else { return !route.traits.contains(.isForPeople) && isFromOtherSite }
-    return !http.settings.origins.allowsUserCredentials(origin: headSpan.text(origin), host: head.authority.map { headSpan.text($0) })
+    return !http.settings.origins.allowsUserCredentials(
+      origin: headSpan.text(origin), host: head.authority.map { headSpan.text($0) })
   }
 
-  /// Links and images send no origin. They cannot read the response, but a request can change something, such as the cursor of a consumer.
+  /// Links and images send no origin. They cannot read the response, but a request can change something, such as the
+  /// cursor of a consumer.
   private var isFromOtherSite: Bool { head.first(.secFetchSite).map { headSpan.text($0) == "cross-site" } ?? false }
 
   /// The credentials of the current request: the header `Authorization`, or else the cookie of `/v1/session`.
@@ -84,11 +87,14 @@ extension HTTPSession {
         return .success(.password(user: pair.slice(0..<colon).text, password: pair.slice(colon + 1..<pair.count)))
       default: break
       }
-      return .failure(Problem(.badRequest, "The header Authorization must be 'Bearer TOKEN' or 'Basic' with a name and a password."))
+      return .failure(
+        Problem(.badRequest, "The header Authorization must be 'Bearer TOKEN' or 'Basic' with a name and a password."))
     }
     guard head.fields.contains(.cookie), !isForeignPage else { return .success(nil) }
     // Behind a proxy, not every request shows that it came over HTTPS.
-    let token = cookieValue(SessionCookie.name(isSecure: true)) ?? (usesHTTPS(client) ? nil : cookieValue(SessionCookie.name(isSecure: false)))
+    let token =
+      cookieValue(SessionCookie.name(isSecure: true))
+      ?? (usesHTTPS(client) ? nil : cookieValue(SessionCookie.name(isSecure: false)))
     return .success(token.map { .token($0) })
   }
 
@@ -113,10 +119,13 @@ extension HTTPSession {
   /// Why the node does not answer to the name in `Host`; nil if it does.
   func hostProblem(_ client: Client) -> Problem? {
     guard let hosts = http.settings.hosts, let name = head.authority else { return nil }
-    let isAllowed = headBytes.withUnsafeBytes { hosts.allows(UnsafeRawBufferPointer(rebasing: $0[name]), isFromBrowser: { isFromBrowser }) }
+    let isAllowed = headBytes.withUnsafeBytes {
+      hosts.allows(UnsafeRawBufferPointer(rebasing: $0[name]), isFromBrowser: { isFromBrowser })
+    }
     // With TLS, the browser has checked the name against the certificate.
     if isAllowed || client.isEncrypted || route.traits.contains(.acceptsAnyHost) { return nil }
-    return Problem(.forbidden, "This node does not answer to the name in the header Host. To allow the name, add it to --hosts.")
+    return Problem(
+      .forbidden, "This node does not answer to the name in the header Host. To allow the name, add it to --hosts.")
   }
 
   private var isFromBrowser: Bool {
@@ -128,11 +137,14 @@ extension HTTPSession {
   /// Why the current request is refused, whatever it contains; nil if it may be made.
   func refusal(_ client: Client) -> Problem? {
     if let signInProblem, !route.traits.contains(.isPublic) { return signInProblem }
-    guard let privilege = route.privilege, edge.isAccessEnforced, !client.access.permissions.allows(privilege) else { return nil }
+    guard let privilege = route.privilege, edge.isAccessEnforced, !client.access.permissions.allows(privilege) else {
+      return nil
+    }
     return client.accessProblem("This requires the grant '\(privilege == .admin ? "admin" : "status")'.")
   }
 
-  /// Says how to sign in. Browsers ask for a name and a password only if the answer says `Basic`. On other pages, that would disturb their users.
+  /// Says how to sign in. Browsers ask for a name and a password only if the answer says `Basic`. On other pages, that
+  /// would disturb their users.
   func appendChallenge(into buffer: inout ByteBuffer) {
     if route.traits.contains(.isForPeople), edge.accessControl?.hasPasswords == true {
       HTTPFieldEncoder.field("WWW-Authenticate", "Basic realm=\"Tidings\", charset=\"UTF-8\"", into: &buffer)

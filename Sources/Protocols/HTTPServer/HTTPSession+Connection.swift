@@ -112,7 +112,8 @@ extension HTTPSession: ClientProtocol {
 
   /// Whether the connection is between two requests.
   func isIdle(_ client: Client) -> Bool {
-    pendingResponses.isEmpty && deferredRequest == nil && client.output.isEmpty && !decoder.isInsideMessage(pending: client.undecodedBytes)
+    pendingResponses.isEmpty && deferredRequest == nil && client.output.isEmpty
+      && !decoder.isInsideMessage(pending: client.undecodedBytes)
   }
 
   // MARK: Timeouts
@@ -148,7 +149,9 @@ extension HTTPSession: ClientProtocol {
     if pendingResponses.isEmpty, deferredRequest == nil, client.output.isEmpty, idle >= http.settings.idleTimeout {
       client.close()
     } else {
-      client.setTimer(after: max(TimeSpan.seconds(1), TimeSpan(nanoseconds: http.settings.idleTimeout.nanoseconds - idle.nanoseconds)))
+      client.setTimer(
+        after: max(TimeSpan.seconds(1), TimeSpan(nanoseconds: http.settings.idleTimeout.nanoseconds - idle.nanoseconds))
+      )
     }
   }
 }

@@ -17,19 +17,24 @@ extension HTTPSession {
     guard let index = pendingIndex(number) else {
       if continueBody(after: outcome, number, shard, client) { return }
       guard let awaited = awaitedPublishes.first(where: { Int(number &- $0.first) < $0.count }) else { return }
-      if !awaited.then(Int(number &- awaited.first), shard, outcome) { awaitedPublishes.removeAll { $0.first == awaited.first } }
+      if !awaited.then(Int(number &- awaited.first), shard, outcome) {
+        awaitedPublishes.removeAll { $0.first == awaited.first }
+      }
       return
     }
-    // Nothing but the response is due for most publishes of a pipeline. The first of a turn has done the rest, see `sendReadyResponses`.
-    if index == 0, case .accepted(let offset, let time) = outcome, pendingResponses.count > 1, case .waiting = pendingResponses[1].state,
-      client.isWriteScheduled, !isPaused, !hasFinalRequest
+    // Nothing but the response is due for most publishes of a pipeline. The first of a turn has done the rest, see
+    // `sendReadyResponses`.
+    if index == 0, case .accepted(let offset, let time) = outcome, pendingResponses.count > 1,
+      case .waiting = pendingResponses[1].state, client.isWriteScheduled, !isPaused, !hasFinalRequest
     {
       appendPublishResponse(pendingResponses[0], Position(shard, offset), time, isDuplicate: false, client)
       return removeFirstResponse()
     }
     switch outcome {
-    case .accepted(let offset, let time): pendingResponses[index].state = .published(shard, offset, time, isDuplicate: false)
-    case .duplicate(let offset, let time): pendingResponses[index].state = .published(shard, offset, time, isDuplicate: true)
+    case .accepted(let offset, let time):
+      pendingResponses[index].state = .published(shard, offset, time, isDuplicate: false)
+    case .duplicate(let offset, let time):
+      pendingResponses[index].state = .published(shard, offset, time, isDuplicate: true)
     case .refused(let refusal): return respondWithProblem(client, number, Problem(ofPublish: refusal))
     }
     if index == 0 { sendReadyResponses(client) }
@@ -40,8 +45,8 @@ extension HTTPSession {
   ) {
     topics.withUnsafeBytes {
       http.appendPublishResponse(
-        UnsafeRawBufferPointer(rebasing: $0[response.topic]), position, time, isDuplicate: isDuplicate, options(of: response),
-        into: &client.output.own)
+        UnsafeRawBufferPointer(rebasing: $0[response.topic]), position, time, isDuplicate: isDuplicate,
+        options(of: response), into: &client.output.own)
     }
   }
 
@@ -67,7 +72,8 @@ extension HTTPSession {
     _ = enqueue(body, topic: topicStart..<topics.count, headers, nil, options, client, edge)
   }
 
-  /// Publishes the requests at the start of `input` that have the same headers as the last one. Returns the number of consumed bytes.
+  /// Publishes the requests at the start of `input` that have the same headers as the last one. Returns the number of
+  /// consumed bytes.
   func publishRepeated(_ input: RawSpan, _ client: Client) -> Int {
     let edge = edge
     guard let last = lastPublish, !edge.isDraining, wasAccessEnforced == edge.isAccessEnforced,
@@ -88,7 +94,9 @@ extension HTTPSession {
       var isValid = true
       let topic: Range<Int>
       if let known,
-        input.withUnsafeBytes({ UnsafeRawBufferPointer(rebasing: $0[known.path]).isEqual(to: .init(rebasing: $0[pathInInput])) })
+        input.withUnsafeBytes({
+          UnsafeRawBufferPointer(rebasing: $0[known.path]).isEqual(to: .init(rebasing: $0[pathInInput]))
+        })
       {
         topic = known.topic
       } else {
@@ -116,8 +124,8 @@ extension HTTPSession {
 
   /// Returns whether the response waits for the shard.
   @inline(__always) private func enqueue(
-    _ body: RawSpan, topic: Range<Int>, _ headers: PublishHeaders, _ properties: MessageProperties?, _ options: ResponseOptions, _ client: Client,
-    _ edge: EdgeContext
+    _ body: RawSpan, topic: Range<Int>, _ headers: PublishHeaders, _ properties: MessageProperties?,
+    _ options: ResponseOptions, _ client: Client, _ edge: EdgeContext
   ) -> Bool {
     let sequence = reserveResponse(edge.requestNumbers.next(), options, topic: topic)
     let problem = body.withUnsafeBytes { payload in
@@ -148,10 +156,15 @@ extension HTTPSession {
   }
 
   /// The message refers to `topics` and to the head.
-  @inline(__always) private func makeMessage(topic: Range<Int>, _ payload: UnsafeRawBufferPointer, _ headers: PublishHeaders) -> NewMessage {
+  @inline(__always) private func makeMessage(
+    topic: Range<Int>, _ payload: UnsafeRawBufferPointer, _ headers: PublishHeaders
+  ) -> NewMessage {
     let head = headBytes.readPointer
-    func part(_ range: Range<Int>) -> UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: head + range.lowerBound, count: range.count) }
-    var message = NewMessage(topic: UnsafeRawBufferPointer(start: topics.readPointer + topic.lowerBound, count: topic.count), payload: payload)
+    func part(_ range: Range<Int>) -> UnsafeRawBufferPointer {
+      UnsafeRawBufferPointer(start: head + range.lowerBound, count: range.count)
+    }
+    var message = NewMessage(
+      topic: UnsafeRawBufferPointer(start: topics.readPointer + topic.lowerBound, count: topic.count), payload: payload)
     message.type = part(headers.type)
     message.contentType = part(headers.contentType)
     message.key = part(headers.key)

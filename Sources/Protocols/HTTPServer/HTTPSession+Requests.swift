@@ -70,7 +70,8 @@ extension HTTPSession {
     return offset
   }
 
-  /// Keeps a large body only if the client may make the request. The response follows the body in any case, because many clients cannot read it earlier.
+  /// Keeps a large body only if the client may make the request. The response follows the body in any case, because
+  /// many clients cannot read it earlier.
   private func keepBody(_ piece: RawSpan, _ client: Client) {
     guard bodyRefusal == nil else { return }
     let limit = RequestLimits.strangerBytes
@@ -85,7 +86,11 @@ extension HTTPSession {
   }
 
   private func refusalOfLargeBody(_ client: Client) -> Problem? {
-    if route.handler == nil, let problem = requestedTopic.withUnsafeBytes({ Topic.validationError($0) == nil ? client.refusal(ofTopic: $0) : nil }) {
+    if route.handler == nil,
+      let problem = requestedTopic.withUnsafeBytes({
+        Topic.validationError($0) == nil ? client.refusal(ofTopic: $0) : nil
+      })
+    {
       edge.counters.publishErrors += 1
       return problem
     }
@@ -128,7 +133,8 @@ extension HTTPSession {
     respondWithProblem(client, reserveResponse(ResponseOptions(connection: .close)), problem, as: failure.status)
   }
 
-  /// How the response to the current request must be sent, and why the request is refused before its operation begins, or nil.
+  /// How the response to the current request must be sent, and why the request is refused before its operation begins,
+  /// or nil.
   func examineRequest(_ client: Client) -> (ResponseOptions, Problem?) {
     let edge = edge
     let span = headSpan
@@ -146,7 +152,9 @@ extension HTTPSession {
       }
     }
     if edge.isDraining, traits.contains(.isLongLived) {
-      return (options, Problem(.unavailable, "This node is draining and accepts no new subscribers. Connect to another node."))
+      return (
+        options, Problem(.unavailable, "This node is draining and accepts no new subscribers. Connect to another node.")
+      )
     }
     if edge.settings.isForming, !traits.contains(.needsNoCluster) {
       let reason = edge.node.notReadyReason ?? "This node is not part of a cluster yet."
@@ -157,7 +165,9 @@ extension HTTPSession {
     if isRefusedOrigin {
       return (
         options,
-        Problem(.forbidden, "This node does not accept requests from web pages of this origin. To allow it, add the origin to --origins.")
+        Problem(
+          .forbidden,
+          "This node does not accept requests from web pages of this origin. To allow it, add the origin to --origins.")
       )
     }
     return (options, refusal(client))
@@ -165,10 +175,14 @@ extension HTTPSession {
 
   func requestArrived(_ client: Client, body: RawSpan) {
     let (options, problem) = examineRequest(client)
-    if let problem { return respondWithProblem(client, reserveResponse(options), record(problem, topic: requestedTopic, client)) }
+    if let problem {
+      return respondWithProblem(client, reserveResponse(options), record(problem, topic: requestedTopic, client))
+    }
     guard route.handler != nil else { return publish(client, options, body: body) }
     let body = Bytes(copying: body)
-    guard !route.traits.contains(.isPipelined), !pendingResponses.isEmpty else { return dispatch(options, body: body, client) }
+    guard !route.traits.contains(.isPipelined), !pendingResponses.isEmpty else {
+      return dispatch(options, body: body, client)
+    }
     isPaused = true
     deferredRequest = (options, body)
   }
@@ -177,15 +191,20 @@ extension HTTPSession {
     let request = Request(self, route, options, body: body, client)
     // The response ends the pause.
     if !route.traits.contains(.isPipelined) { isPaused = true }
-    do throws(Problem) { try route.handler?(request) } catch { request.respond(record(error, topic: requestedTopic, client)) }
+    do throws(Problem) { try route.handler?(request) } catch {
+      request.respond(record(error, topic: requestedTopic, client))
+    }
     request.body = Bytes()
   }
 
   /// Reserves the next response in order, and returns its number. Every reserved response must be sent.
-  func reserveResponse(_ options: ResponseOptions) -> UInt32 { reserveResponse(edge.requestNumbers.next(), options, topic: 0..<0) }
+  func reserveResponse(_ options: ResponseOptions) -> UInt32 {
+    reserveResponse(edge.requestNumbers.next(), options, topic: 0..<0)
+  }
 
   @inline(__always) func reserveResponse(_ sequence: UInt32, _ options: ResponseOptions, topic: Range<Int>) -> UInt32 {
-    pendingResponses.append(PendingResponse(number: sequence, connection: options.connection, isHead: options.isHead, topic: topic))
+    pendingResponses.append(
+      PendingResponse(number: sequence, connection: options.connection, isHead: options.isHead, topic: topic))
     if let origin = options.origin { pendingOrigins[sequence] = origin }
     if options.closes { hasFinalRequest = true }
     return sequence
@@ -204,7 +223,9 @@ extension HTTPSession {
       // The end of the output only served as memory.
       if let body { client.output.own.append(body.bytes) }
       pendingResponses[index].state = .rendered
-      renderedResponses[sequence] = client.output.own.withUnsafeBytes { Bytes(copying: UnsafeRawBufferPointer(rebasing: $0[start...])) }
+      renderedResponses[sequence] = client.output.own.withUnsafeBytes {
+        Bytes(copying: UnsafeRawBufferPointer(rebasing: $0[start...]))
+      }
       renderedBytes += client.output.own.count - start
       return client.output.own.truncate(to: start)
     }
@@ -229,12 +250,15 @@ extension HTTPSession {
         renderedBytes -= bytes.count
         client.output.own.append(bytes)
       case .published(let shard, let offset, let time, let isDuplicate):
-        // The request may have arrived before the draining began. Without the header, the client would send its next one into the closed connection.
+        // The request may have arrived before the draining began. Without the header, the client would send its next
+        // one into the closed connection.
         if pendingResponses.count == 1, closesForDraining(client) { response.connection = .close }
         let start = client.output.own.count
         appendPublishResponse(response, Position(shard, offset), time, isDuplicate: isDuplicate, client)
         // The other responses of a pipeline usually follow in this turn, and are as long.
-        if start == 0 { _ = client.output.own.reserve(min(client.output.own.count * (pendingResponses.count - 1), 64 << 10)) }
+        if start == 0 {
+          _ = client.output.own.reserve(min(client.output.own.count * (pendingResponses.count - 1), 64 << 10))
+        }
       }
       if response.connection == .close { closes = true }
       removeFirstResponse()
@@ -285,7 +309,9 @@ extension HTTPSession {
   }
 
   /// Every problem that a client gets is a refusal, except that something does not exist or that the node is not ready.
-  @discardableResult func record(_ problem: Problem, topic: @autoclosure () -> Bytes = Bytes(), _ client: Client) -> Problem {
+  @discardableResult func record(_ problem: Problem, topic: @autoclosure () -> Bytes = Bytes(), _ client: Client)
+    -> Problem
+  {
     let isAnswer = problem.kind == .notFound || problem.kind == .gone || route.traits.contains(.isPublic)
     return isAnswer || problem.isRecorded ? problem : client.recorded(problem, topic: topic())
   }
@@ -294,7 +320,8 @@ extension HTTPSession {
   var requestedTopic: Bytes {
     let start = Router.topicsPath.description.utf8
     var topic = ByteBuffer()
-    guard headSpan.text(head.path).utf8.starts(with: start), PercentCoding.decode(head.path.dropFirst(start.count), in: headSpan, into: &topic)
+    guard headSpan.text(head.path).utf8.starts(with: start),
+      PercentCoding.decode(head.path.dropFirst(start.count), in: headSpan, into: &topic)
     else { return Bytes() }
     return topic.freeze()
   }
@@ -305,7 +332,8 @@ extension HTTPSession {
   }
 
   func append(
-    _ problem: Problem, as status: HTTPStatus? = nil, _ options: ResponseOptions, into buffer: inout ByteBuffer, fields: (inout ByteBuffer) -> Void
+    _ problem: Problem, as status: HTTPStatus? = nil, _ options: ResponseOptions, into buffer: inout ByteBuffer,
+    fields: (inout ByteBuffer) -> Void
   ) {
     http.append(problem, as: status, options, into: &buffer) { buffer in
       fields(&buffer)

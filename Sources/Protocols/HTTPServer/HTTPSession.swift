@@ -85,13 +85,16 @@ final class HTTPSession {
   /// Removes the topics of publishes that have their response: immediately if no publish is pending, otherwise when
   /// there are many.
   func discardAnsweredTopics() {
-    guard !pendingResponses.isEmpty else { return topics.removeAll(keepingCapacity: topics.capacity <= Self.keptTopicBytes) }
+    guard !pendingResponses.isEmpty else {
+      return topics.removeAll(keepingCapacity: topics.capacity <= Self.keptTopicBytes)
+    }
     guard topics.count > Self.keptTopicBytes else { return }
     let publishes = (0..<pendingResponses.count).filter { !pendingResponses[$0].topic.isEmpty }
     let passed = publishes.first.map { pendingResponses[$0].topic.lowerBound } ?? topics.count
     topics.removeFirst(passed)
     for index in publishes {
-      pendingResponses[index].topic = pendingResponses[index].topic.lowerBound - passed..<pendingResponses[index].topic.upperBound - passed
+      pendingResponses[index].topic =
+        pendingResponses[index].topic.lowerBound - passed..<pendingResponses[index].topic.upperBound - passed
     }
   }
 
@@ -102,11 +105,15 @@ final class HTTPSession {
   static let keptTopicBytes = 4096
 
   @inline(__always) func options(of response: PendingResponse) -> ResponseOptions {
-    ResponseOptions(connection: response.connection, isHead: response.isHead, origin: pendingOrigins.isEmpty ? nil : pendingOrigins[response.number])
+    ResponseOptions(
+      connection: response.connection, isHead: response.isHead,
+      origin: pendingOrigins.isEmpty ? nil : pendingOrigins[response.number])
   }
 
   /// Returns nil if the response has been sent.
-  @inline(__always) func pendingIndex(_ number: UInt32) -> Int? { pendingResponses.index(ofRequest: number) { $0.number } }
+  @inline(__always) func pendingIndex(_ number: UInt32) -> Int? {
+    pendingResponses.index(ofRequest: number) { $0.number }
+  }
 }
 
 /// A response that has not been sent yet.

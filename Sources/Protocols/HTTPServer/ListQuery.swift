@@ -14,33 +14,46 @@ public struct ListQuery {
   public var limit = OwnedPage.maximumItems
 
   /// `other` gets the parameters that only this list has.
-  public init(_ request: Request, other: (_ name: String, _ value: String) -> Problem? = { name, _ in Problem(unknownParameter: name) })
+  public init(
+    _ request: Request,
+    other: (_ name: String, _ value: String) -> Problem? = { name, _ in Problem(unknownParameter: name) }
+  )
     throws(Problem)
   {
-    try request.parameters { name, value in ["search", "after", "limit"].contains(name) ? apply(name, value) : other(name, value) }
+    try request.parameters { name, value in
+      ["search", "after", "limit"].contains(name) ? apply(name, value) : other(name, value)
+    }
   }
 
   private mutating func apply(_ name: String, _ value: String) -> Problem? {
     switch name {
     case "search":
-      guard value.utf8.count <= Self.maximumSearchLength else { return Problem(.badRequest, "'search' can have \(Self.maximumSearchLength) bytes.") }
+      guard value.utf8.count <= Self.maximumSearchLength else {
+        return Problem(.badRequest, "'search' can have \(Self.maximumSearchLength) bytes.")
+      }
       search = Bytes(value)
     case "after":
       var key = ByteBuffer()
-      guard Bytes(value).withUnsafeBytes({ Base64.append(decoded: $0, variant: .urlSafe, into: &key) }), key.count <= OwnedItem.maximumIDLength else {
+      guard Bytes(value).withUnsafeBytes({ Base64.append(decoded: $0, variant: .urlSafe, into: &key) }),
+        key.count <= OwnedItem.maximumIDLength
+      else {
         return .invalidPage
       }
       after = key.freeze()
     default:
       limit = Int(value) ?? 0
-      guard (1...OwnedPage.maximumItems).contains(limit) else { return Problem(.badRequest, "'limit' must be 1 to \(OwnedPage.maximumItems).") }
+      guard (1...OwnedPage.maximumItems).contains(limit) else {
+        return Problem(.badRequest, "'limit' must be 1 to \(OwnedPage.maximumItems).")
+      }
     }
     return nil
   }
 }
 
 extension Problem {
-  public static var invalidPage: Problem { Problem(.badRequest, "'after' must be the value of 'next' in the previous page.") }
+  public static var invalidPage: Problem {
+    Problem(.badRequest, "'after' must be the value of 'next' in the previous page.")
+  }
 }
 
 extension JSONBuilder {
@@ -51,7 +64,8 @@ extension JSONBuilder {
     member(name, String(text.freeze().text.compactMap { $0 == "+" ? "-" : $0 == "/" ? "_" : $0 == "=" ? nil : $0 }))
   }
 
-  /// Follows the items of a list. `next` is the sort key after which the next page begins, and `missing` names what has not answered.
+  /// Follows the items of a list. `next` is the sort key after which the next page begins, and `missing` names what has
+  /// not answered.
   public mutating func endList(next: Bytes?, missing: [String] = []) {
     if let next { member("next", pageKey: next) }
     if !missing.isEmpty { array("missing") { json in for name in missing { json.member(nil, name) } } }

@@ -8,11 +8,15 @@ enum PropertyHeaders {
   /// Proxies refuse a response whose head is larger than their buffer, which has 4 KiB in nginx.
   static let responseBytes = 3 << 10
 
-  /// The headers that a page of another origin may send. Those of CloudEvents have no fixed names, so they are taken from its preflight.
+  /// The headers that a page of another origin may send. Those of CloudEvents have no fixed names, so they are taken
+  /// from its preflight.
   static func allowed(requested: String?) -> [String] {
     let names = (requested ?? "").split { $0 == "," || $0 == " " }.map { $0.lowercased() }
-    let attributes = names.filter { $0.hasPrefix("ce-") && $0.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || $0 == "-" || $0 == "_") } }
-    return ["Tidings-Correlation-Data", "Tidings-Properties", "Tidings-Response-Topic"] + MessageProperties.traceNames.map(\.description) + attributes
+    let attributes = names.filter {
+      $0.hasPrefix("ce-") && $0.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || $0 == "-" || $0 == "_") }
+    }
+    return ["Tidings-Correlation-Data", "Tidings-Properties", "Tidings-Response-Topic"]
+      + MessageProperties.traceNames.map(\.description) + attributes
   }
 }
 
@@ -23,7 +27,9 @@ extension MessageProperties {
     guard fields.contains(.other) else { return }
     var trace = MessageProperties()
     for line in fields.lines where line.known == .other {
-      func isNamed(_ name: StaticString) -> Bool { Self.has(line.name, prefix: name, span) && line.name.count == name.utf8CodeUnitCount }
+      func isNamed(_ name: StaticString) -> Bool {
+        Self.has(line.name, prefix: name, span) && line.name.count == name.utf8CodeUnitCount
+      }
       func lowercased(_ range: Range<Int>) -> Bytes { Bytes(span.text(range).lowercased()) }
       if Self.has(line.name, prefix: "ce-", span) {
         // CloudEvents prescribes percent-encoding, but not all of its libraries use it.
@@ -57,7 +63,8 @@ extension MessageProperties {
   /// `prefix` has only lower-case letters and hyphens.
   private static func has(_ name: Range<Int>, prefix: StaticString, _ span: RawSpan) -> Bool {
     guard name.count >= prefix.utf8CodeUnitCount else { return false }
-    for index in 0..<prefix.utf8CodeUnitCount where span.byte(at: name.lowerBound + index) | 0x20 != prefix.utf8Start[index] { return false }
+    for index in 0..<prefix.utf8CodeUnitCount
+    where span.byte(at: name.lowerBound + index) | 0x20 != prefix.utf8Start[index] { return false }
     return true
   }
 
@@ -67,8 +74,12 @@ extension MessageProperties {
     return buffer.freeze()
   }
 
-  private static func require(_ range: Range<Int>, of header: String, _ span: RawSpan, plusIsSpace: Bool = false) throws(Problem) -> Bytes {
-    guard let decoded = decode(range, span, plusIsSpace: plusIsSpace) else { throw Problem(.badRequest, "\(header) has invalid percent-encoding.") }
+  private static func require(_ range: Range<Int>, of header: String, _ span: RawSpan, plusIsSpace: Bool = false)
+    throws(Problem) -> Bytes
+  {
+    guard let decoded = decode(range, span, plusIsSpace: plusIsSpace) else {
+      throw Problem(.badRequest, "\(header) has invalid percent-encoding.")
+    }
     return decoded
   }
 }
@@ -79,7 +90,8 @@ extension Request {
 }
 
 extension ByteBuffer {
-  /// Appends the headers with the properties of a message. All their text is percent-encoded, so a publisher cannot add a header.
+  /// Appends the headers with the properties of a message. All their text is percent-encoded, so a publisher cannot add
+  /// a header.
   public mutating func appendPropertyFields(of record: RecordView) {
     guard MessageProperties.areIn(record) else { return }
     let properties = MessageProperties(record)

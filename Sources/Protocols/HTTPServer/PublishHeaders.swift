@@ -29,7 +29,9 @@ struct PublishHeaders {
       self.isJSON = isJSON
     }
     if let type = head.first(.tidingsEvent) {
-      guard span.extracting(type).withUnsafeBytes(UTF8Validator.isValid) else { return Problem(.badRequest, "Tidings-Event must be UTF-8 text.") }
+      guard span.extracting(type).withUnsafeBytes(UTF8Validator.isValid) else {
+        return Problem(.badRequest, "Tidings-Event must be UTF-8 text.")
+      }
       let problem = span.extracting(type).withUnsafeBytes(EventType.problem)
       if let problem { return Problem(.badRequest, "Tidings-Event: \(problem)") }
       self.type = type
@@ -47,7 +49,9 @@ struct PublishHeaders {
       }
     }
     if let text = head.first(.tidingsLease) {
-      guard let lease = RequestValueParser.lease(span.text(text)) else { return Problem(.badRequest, RequestValueParser.leaseRule("Tidings-Lease")) }
+      guard let lease = RequestValueParser.lease(span.text(text)) else {
+        return Problem(.badRequest, RequestValueParser.leaseRule("Tidings-Lease"))
+      }
       self.lease = lease
     }
     if let ack = head.first(.tidingsAck) {
@@ -74,7 +78,9 @@ struct PublishHeaders {
     if let condition = head.first(.ifMatch) {
       guard let offset = RequestValueParser.expectedHead(span.text(condition)) else {
         return Problem(
-          .badRequest, "If-Match must be the topic's newest offset as a number, a position or a cursor, or 0 if the topic has no messages.")
+          .badRequest,
+          "If-Match must be the topic's newest offset as a number, a position or a cursor, or 0 if the topic has no messages."
+        )
       }
       self.expectedHead = offset
     }

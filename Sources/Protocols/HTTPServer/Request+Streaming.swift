@@ -6,7 +6,8 @@ extension Request {
   /// HTTP/1.0 has no chunks. An endless body then ends when the connection closes.
   public var isChunked: Bool { session.head.minorVersion > 0 }
 
-  /// Sends the head of an endless response. The connection is not reused afterwards. `fields` adds the type and further headers.
+  /// Sends the head of an endless response. The connection is not reused afterwards. `fields` adds the type and further
+  /// headers.
   public func beginStream(fields: (inout ByteBuffer) -> Void) {
     client.write { buffer in
       HTTPResponseEncoder.start(.ok, date: http.date(), into: &buffer)
@@ -30,5 +31,7 @@ extension ByteBuffer {
 
 extension ClientCommands {
   /// Writes a part of an endless response to this client alone.
-  public func write(asChunk isChunked: Bool, _ content: (inout ByteBuffer) -> Void) { write { $0.append(asChunk: isChunked, content) } }
+  public func write(asChunk isChunked: Bool, _ content: (inout ByteBuffer) -> Void) {
+    write { $0.append(asChunk: isChunked, content) }
+  }
 }

@@ -4,14 +4,18 @@ internal import HTTP
 public import WebSocket
 
 extension Request {
-  /// Turns the connection into a WebSocket. `accept` learns whether the client has offered one of the `protocols`, and how it compresses.
+  /// Turns the connection into a WebSocket. `accept` learns whether the client has offered one of the `protocols`, and
+  /// how it compresses.
   public func upgrade(
-    protocols: [StaticString], allowsCompression: Bool, _ accept: (_ isOffered: Bool, DeflateAgreement?) throws(Problem) -> any ClientProtocol
+    protocols: [StaticString], allowsCompression: Bool,
+    _ accept: (_ isOffered: Bool, DeflateAgreement?) throws(Problem) -> any ClientProtocol
   ) throws(Problem) {
     var handshake = WebSocketHandshake(protocols: protocols, allowsCompression: allowsCompression)
     session.headBytes.withUnsafeBytes { bytes in
       for field in session.head.fields.lines {
-        handshake.addField(name: UnsafeRawBufferPointer(rebasing: bytes[field.name]), value: UnsafeRawBufferPointer(rebasing: bytes[field.value]))
+        handshake.addField(
+          name: UnsafeRawBufferPointer(rebasing: bytes[field.name]),
+          value: UnsafeRawBufferPointer(rebasing: bytes[field.value]))
       }
     }
     let result = Result { () throws(WebSocketHandshakeError) in
@@ -33,7 +37,10 @@ extension Request {
       client.recordRefusal(.invalid, "\(error.reason)")
       let closing = ResponseOptions(connection: .close, origin: options.origin)
       client.write { buffer in
-        http.append(Problem(.badRequest, "\(error.reason)"), as: HTTPStatus(rawValue: UInt16(error.status)), closing, into: &buffer) {
+        http.append(
+          Problem(.badRequest, "\(error.reason)"), as: HTTPStatus(rawValue: UInt16(error.status)), closing,
+          into: &buffer
+        ) {
           if error.status == 426 { $0.append("Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n") }
         }
       }
@@ -41,11 +48,14 @@ extension Request {
     }
   }
 
-  /// The parameters of `/v1/events` are unknown here too: a client that used them would wait for messages that never arrive.
+  /// The parameters of `/v1/events` are unknown here too: a client that used them would wait for messages that never
+  /// arrive.
   public func refuseParametersOfWebSocket() throws(Problem) {
     try parameters { name, _ in
       if name == "access_token" || name == "_" { return nil }
-      return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'. On a WebSocket, subscribe with messages instead of parameters.")
+      return Problem(
+        .badRequest,
+        "Unknown parameter '\(name.prefix(64))'. On a WebSocket, subscribe with messages instead of parameters.")
     }
   }
 }
@@ -78,7 +88,8 @@ extension ClientCommands {
   public func closeForProtocolError(_ code: WebSocketCloseCode, _ reason: StaticString) {
     context.counters.protocolErrors += 1
     noteDisconnect(.protocolError)
-    recordRefusal(code == .messageTooBig ? .tooLarge : .invalid, "The client has violated the WebSocket protocol: \(reason).")
+    recordRefusal(
+      code == .messageTooBig ? .tooLarge : .invalid, "The client has violated the WebSocket protocol: \(reason).")
     closeWebSocket(code, reason)
   }
 }

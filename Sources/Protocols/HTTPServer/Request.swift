@@ -38,7 +38,9 @@ public final class Request {
   /// What the `*` of the route stands for.
   public func name() throws(Problem) -> Bytes {
     var name = ByteBuffer()
-    guard PercentCoding.decode(nameRange, in: headSpan, into: &name) else { throw Problem(.badRequest, "The path has invalid percent-encoding.") }
+    guard PercentCoding.decode(nameRange, in: headSpan, into: &name) else {
+      throw Problem(.badRequest, "The path has invalid percent-encoding.")
+    }
     return name.freeze()
   }
 
@@ -74,7 +76,9 @@ public final class Request {
         let nameText = name.withUnsafeBytes({ String(validating: $0, as: UTF8.self) }),
         let valueText = value.withUnsafeBytes({ String(validating: $0, as: UTF8.self) })
       else { throw Problem(.badRequest, "The query is not valid percent-encoded UTF-8.") }
-      if Self.isFilter(pair, span), let value = pair.value, valueText.isEmpty || span.byte(at: value.upperBound - 1) == UInt8(ascii: "/") {
+      if Self.isFilter(pair, span), let value = pair.value,
+        valueText.isEmpty || span.byte(at: value.upperBound - 1) == UInt8(ascii: "/")
+      {
         throw Self.missingWildcardProblem(nameText, valueText)
       }
       if let problem = take(nameText, valueText) { throw problem }
@@ -106,8 +110,11 @@ public final class Request {
 
   // MARK: Waiting
 
-  /// `then` gets the result of each message with one of these numbers, and its index. It returns whether more will follow.
-  public func awaitPublishes(from first: UInt32, count: Int, then: @escaping (Int, ShardID, PublishResult.Outcome) -> Bool) {
+  /// `then` gets the result of each message with one of these numbers, and its index. It returns whether more will
+  /// follow.
+  public func awaitPublishes(
+    from first: UInt32, count: Int, then: @escaping (Int, ShardID, PublishResult.Outcome) -> Bool
+  ) {
     session.awaitedPublishes.append(AwaitedPublishes(first: first, count: count, then: then))
   }
 
@@ -123,7 +130,8 @@ public final class Request {
   /// False when the request has its response, or its connection has ended.
   public var isWaiting: Bool { session.pendingIndex(number) != nil }
 
-  /// Sends what `render` appends, and then `body`, as soon as all earlier responses have been sent. Only the first response counts.
+  /// Sends what `render` appends, and then `body`, as soon as all earlier responses have been sent. Only the first
+  /// response counts.
   public func respond(followedBy body: SharedBody? = nil, raw render: (inout ByteBuffer) -> Void) {
     guard session.pendingIndex(number) != nil else { return }
     if client.session !== session {
@@ -135,24 +143,35 @@ public final class Request {
 
   /// `fields` adds more headers.
   public func respond(
-    _ status: HTTPStatus, type: StaticString = "application/json", _ body: Bytes = Bytes(), fields: (inout ByteBuffer) -> Void = { _ in }
+    _ status: HTTPStatus, type: StaticString = "application/json", _ body: Bytes = Bytes(),
+    fields: (inout ByteBuffer) -> Void = { _ in }
   ) {
-    respond(raw: { buffer in body.withUnsafeBytes { http.appendResponse(status, type, $0, options, into: &buffer, fields: fields) } })
+    respond(raw: { buffer in
+      body.withUnsafeBytes { http.appendResponse(status, type, $0, options, into: &buffer, fields: fields) }
+    })
   }
 
   /// The same for a body that other clients get too.
-  public func respond(_ status: HTTPStatus, type: StaticString = "application/json", sharing body: SharedBody, fields: (inout ByteBuffer) -> Void) {
+  public func respond(
+    _ status: HTTPStatus, type: StaticString = "application/json", sharing body: SharedBody,
+    fields: (inout ByteBuffer) -> Void
+  ) {
     guard body.bytes.count >= SharedBody.minimumBytes, !options.isHead, !status.hasNoBody else {
       return respond(status, type: type, body.bytes, fields: fields)
     }
     var head = options
     head.isHead = true
     respond(
-      followedBy: body, raw: { buffer in body.bytes.withUnsafeBytes { http.appendResponse(status, type, $0, head, into: &buffer, fields: fields) } })
+      followedBy: body,
+      raw: { buffer in
+        body.bytes.withUnsafeBytes { http.appendResponse(status, type, $0, head, into: &buffer, fields: fields) }
+      })
   }
 
   /// Sends a JSON object that no cache may store.
-  public func respond(json members: (inout JSONBuilder) -> Void) { respond(.ok, .object(members)) { $0.appendNoStoreField() } }
+  public func respond(json members: (inout JSONBuilder) -> Void) {
+    respond(.ok, .object(members)) { $0.appendNoStoreField() }
+  }
 
   public func respond(_ problem: Problem, fields: (inout ByteBuffer) -> Void = { _ in }) {
     if session.pendingIndex(number) != nil { session.record(problem, client) }
@@ -170,7 +189,8 @@ struct AwaitedPublishes {
   let then: (Int, ShardID, PublishResult.Outcome) -> Bool
 }
 
-/// A protocol that serves a client while its request waits for the response, or for the rest of it. Responding returns the client to HTTP.
+/// A protocol that serves a client while its request waits for the response, or for the rest of it. Responding returns
+/// the client to HTTP.
 public protocol RequestProtocol: ClientProtocol {
   var request: Request { get }
 }

@@ -37,7 +37,10 @@ public final class Route {
   /// Nil if the path is exactly the prefix.
   private let suffix: [UInt8]?
 
-  init(_ methods: [HTTPMethod], _ pattern: String, _ traits: Traits, _ privilege: Permissions.Privilege? = nil, _ handler: Handler?) {
+  init(
+    _ methods: [HTTPMethod], _ pattern: String, _ traits: Traits, _ privilege: Permissions.Privilege? = nil,
+    _ handler: Handler?
+  ) {
     self.methods = methods
     self.traits = traits
     self.privilege = privilege
@@ -49,9 +52,12 @@ public final class Route {
 
   /// The part of the path that `*` stands for; nil if the path does not match.
   func name(in path: Range<Int>, _ span: RawSpan) -> Range<Int>? {
-    guard suffix.map({ path.count >= prefix.count + $0.count + min(1, $0.count) }) ?? (path.count == prefix.count) else { return nil }
+    guard suffix.map({ path.count >= prefix.count + $0.count + min(1, $0.count) }) ?? (path.count == prefix.count)
+    else { return nil }
     let name = path.lowerBound + prefix.count..<path.upperBound - (suffix?.count ?? 0)
-    return span.withUnsafeBytes { $0[path].starts(with: prefix) && $0[name.upperBound..<path.upperBound].elementsEqual(suffix ?? []) } ? name : nil
+    return span.withUnsafeBytes {
+      $0[path].starts(with: prefix) && $0[name.upperBound..<path.upperBound].elementsEqual(suffix ?? [])
+    } ? name : nil
   }
 
   /// Of several patterns that match, the longest counts.
@@ -83,12 +89,15 @@ struct Router {
     found.removeAll { $0.patternLength != longest }
     if let route = found.first(where: { $0.methods.contains(head.method) }) { return route }
     let isAboutServer = span.text(head.path) == "*"
-    let allowed = Self.methods.filter { method in isAboutServer || found.contains { $0.methods.contains(method) } } + [.options]
+    let allowed =
+      Self.methods.filter { method in isAboutServer || found.contains { $0.methods.contains(method) } } + [.options]
     let allow = allowed.compactMap { $0.name?.description }.joined(separator: ", ")
     let isPreflight = head.fields.contains(.accessControlRequestMethod)
-    return Route([], "*", [.isPublic, .needsNoCluster, .isPipelined], nil) { [method = head.method] request throws(Problem) in
+    return Route([], "*", [.isPublic, .needsNoCluster, .isPipelined], nil) {
+      [method = head.method] request throws(Problem) in
       guard isAboutServer || !found.isEmpty else {
-        throw Problem(.notFound, "This path does not exist. Publish to /v1/topics/{topic}, and subscribe at /v1/events.")
+        throw Problem(
+          .notFound, "This path does not exist. Publish to /v1/topics/{topic}, and subscribe at /v1/events.")
       }
       guard isAboutServer || method == .options else {
         return request.respond(Problem(.methodNotAllowed, "This path supports only \(allow).")) {
@@ -98,7 +107,8 @@ struct Router {
       request.respond(.noContent) { buffer in
         guard isPreflight else { return HTTPFieldEncoder.field("Allow", text: allow, into: &buffer) }
         HTTPFieldEncoder.field("Access-Control-Allow-Methods", "GET, HEAD, POST, PUT, DELETE, QUERY", into: &buffer)
-        let headers = request.http.allowedHeaders + PropertyHeaders.allowed(requested: request.field(.accessControlRequestHeaders))
+        let headers =
+          request.http.allowedHeaders + PropertyHeaders.allowed(requested: request.field(.accessControlRequestHeaders))
         HTTPFieldEncoder.field("Access-Control-Allow-Headers", text: headers.joined(separator: ", "), into: &buffer)
         HTTPFieldEncoder.field("Access-Control-Max-Age", decimal: 600, into: &buffer)
       }

@@ -5,7 +5,8 @@ internal import HTTP
 
 /// Keeps a token in a cookie, for `EventSource` and WebSockets of browsers, which cannot send headers.
 enum SessionCookie {
-  /// Browsers accept the prefix only from this host, and only over HTTPS. So no other host of the site can plant the token of another user.
+  /// Browsers accept the prefix only from this host, and only over HTTPS. So no other host of the site can plant the
+  /// token of another user.
   static func name(isSecure: Bool) -> String { isSecure ? "__Host-tidings-token" : "tidings-token" }
   /// Browsers ignore cookies of more than 4,096 bytes, with their name and attributes.
   static let maximumBytes = 3900
@@ -16,19 +17,26 @@ enum SessionCookie {
     let client = request.client
     // Without access control, a page that signs in works as well.
     guard edge.isAccessEnforced else { return end(request) }
-    guard case .success(.token(let token)) = request.session.credentials(client), client.access.identity.isSignedIn else {
+    guard case .success(.token(let token)) = request.session.credentials(client), client.access.identity.isSignedIn
+    else {
       throw Problem(.unauthorized, "Send the header 'Authorization: Bearer TOKEN'.")
     }
     guard token.count <= maximumBytes else {
-      throw Problem(.badRequest, "The token has \(token.count) bytes. Browsers store cookies of up to \(maximumBytes) bytes.")
+      throw Problem(
+        .badRequest, "The token has \(token.count) bytes. Browsers store cookies of up to \(maximumBytes) bytes.")
     }
     var stream: UInt64?
     try request.parameters { name, value in
       stream = name == "stream" ? UInt64(value) : nil
-      return stream == nil ? Problem(.badRequest, "The only parameter is 'stream', with the value from the event 'auth-expires'.") : nil
+      return stream == nil
+        ? Problem(.badRequest, "The only parameter is 'stream', with the value from the event 'auth-expires'.") : nil
     }
     if let stream { edge.node.replaceToken(ofStream: stream, by: token) }
-    send(token.text, maximumAge: client.access.identity.expiresAt.map { max(0, ($0.milliseconds - edge.wallTime.milliseconds) / 1000) }, request)
+    send(
+      token.text,
+      maximumAge: client.access.identity.expiresAt.map {
+        max(0, ($0.milliseconds - edge.wallTime.milliseconds) / 1000)
+      }, request)
   }
 
   /// `DELETE /v1/session`: removes the cookie.

@@ -19,7 +19,9 @@ final class MQTTEventEncoder: EventEncoder {
     self.isFramed = isFramed
   }
 
-  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+  func appendMessage(
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+  ) {
     if isFramed {
       packet.removeAll()
       appendPacket(record, wall: time, into: &packet)
@@ -30,11 +32,14 @@ final class MQTTEventEncoder: EventEncoder {
   }
 
   @discardableResult
-  func appendPacket(_ record: RecordView, wall: WallTime, position: Bytes? = nil, into buffer: inout ByteBuffer) -> MQTTPublishRendering {
+  func appendPacket(_ record: RecordView, wall: WallTime, position: Bytes? = nil, into buffer: inout ByteBuffer)
+    -> MQTTPublishRendering
+  {
     properties.removeAll()
     if version == .v5 { appendProperties(record, wall, position) }
     return properties.withUnsafeBytes { properties in
-      MQTTPublishRendering.append(version, topic: record.topic.bytes, properties: properties.bytes, payload: record.payload.bytes, into: &buffer)
+      MQTTPublishRendering.append(
+        version, topic: record.topic.bytes, properties: properties.bytes, payload: record.payload.bytes, into: &buffer)
     }
   }
 
@@ -51,9 +56,13 @@ final class MQTTEventEncoder: EventEncoder {
     } else if !record.type.isEmpty {
       own.appendUserProperty(Bytes(static: MQTTRecordProperties.typeName), Bytes(copying: record.type.bytes))
     }
-    if record.flags.contains(.close) { own.appendUserProperty(Bytes(static: MQTTRecordProperties.closeName), Bytes("true")) }
+    if record.flags.contains(.close) {
+      own.appendUserProperty(Bytes(static: MQTTRecordProperties.closeName), Bytes("true"))
+    }
     if record.isUnstored { own.appendUserProperty(Bytes(static: MQTTRecordProperties.storedName), Bytes("false")) }
-    if !record.sender.isEmpty { own.appendUserProperty(Bytes(static: MQTTRecordProperties.senderName), Bytes(copying: record.sender)) }
+    if !record.sender.isEmpty {
+      own.appendUserProperty(Bytes(static: MQTTRecordProperties.senderName), Bytes(copying: record.sender))
+    }
     if let position { own.appendUserProperty(Bytes(static: MQTTRecordProperties.positionName), position) }
     own.append(into: &properties)
     properties.append(MessageProperties.inMQTTFormat(record))

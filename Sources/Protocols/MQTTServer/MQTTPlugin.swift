@@ -24,8 +24,11 @@ public struct MQTTPlugin: Plugin {
   public func install(in registry: Registry) {
     let mqtt = registry.add(MQTTService(registry, settings, clients))
     registry.listeners[.mqtt] = Registry.Listener(makeSession: { MQTTSession(mqtt) })
-    registry.service(HTTPService.self).add([.get], "/mqtt", .isLongLived) { [unowned mqtt] request throws(Problem) in try mqtt.upgrade(request) }
-    registry.requests.append(Registry.Batch(isDue: { !mqtt.sessions.registry.urgentSaves.isEmpty }, flush: mqtt.sessions.saveUrgent))
+    registry.service(HTTPService.self).add([.get], "/mqtt", .isLongLived) { [unowned mqtt] request throws(Problem) in
+      try mqtt.upgrade(request)
+    }
+    registry.requests.append(
+      Registry.Batch(isDue: { !mqtt.sessions.registry.urgentSaves.isEmpty }, flush: mqtt.sessions.saveUrgent))
     registry.receive[.sessions] = mqtt.sessions.receive
     registry.everySecond += [mqtt.systemTopics.refresh, mqtt.groups.retryPostponedClaims]
     registry.reports.append(mqtt.report)
@@ -51,7 +54,8 @@ public struct MQTTSettings: Sendable {
 }
 
 extension ListenerProtocol {
-  public static let mqtt = ListenerProtocol("MQTT", option: "mqtt", tlsOption: "mqtts", defaultPort: 1883, applicationProtocols: ["mqtt"])
+  public static let mqtt = ListenerProtocol(
+    "MQTT", option: "mqtt", tlsOption: "mqtts", defaultPort: 1883, applicationProtocols: ["mqtt"])
 }
 
 /// The clients of all event loops of a node whose CONNECT was accepted.
@@ -74,7 +78,8 @@ final class MQTTService {
   private(set) var channelSettings: MQTTSharedSettings
   let clients: MQTTClientCount
   let transport: Transport
-  /// PUBLISH packets with QoS 0 and nothing that is specific to a subscriber: 3.1.1 and 5.0, and both in WebSocket messages.
+  /// PUBLISH packets with QoS 0 and nothing that is specific to a subscriber: 3.1.1 and 5.0, and both in WebSocket
+  /// messages.
   private let formats: [EventFormat]
   /// The subscriptions of all connected clients.
   var subscriptionCount = 0
@@ -124,10 +129,14 @@ final class MQTTService {
   func format(isV5: Bool, isFramed: Bool) -> EventFormat { formats[(isFramed ? 2 : 0) + (isV5 ? 1 : 0)] }
 
   fileprivate func upgrade(_ request: Request) throws(Problem) {
-    guard settings.isOn else { throw Problem(.notFound, "This node does not serve MQTT: it was started with --mqtt off.") }
+    guard settings.isOn else {
+      throw Problem(.notFound, "This node does not serve MQTT: it was started with --mqtt off.")
+    }
     try request.upgrade(protocols: ["mqtt", "mqttv3.1"], allowsCompression: false) { isOffered, _ throws(Problem) in
       // The client must offer the subprotocol ([MQTT-6.0.0-3]).
-      guard isOffered else { throw Problem(.badRequest, "This address supports only MQTT over WebSocket. Request the subprotocol mqtt.") }
+      guard isOffered else {
+        throw Problem(.badRequest, "This address supports only MQTT over WebSocket. Request the subprotocol mqtt.")
+      }
       try request.refuseParametersOfWebSocket()
       return MQTTSession(self, framing: MQTTFraming(maximumMessage: settings.channel.maximumPacketSize))
     }
@@ -150,21 +159,30 @@ final class MQTTService {
   fileprivate func report(_ report: inout PluginReport) {
     let counters = output.counters
     edge.counters.protocolErrors += counters.violations - exchange(&reportedViolations, with: counters.violations)
-    report.values.append(MQTTReport(subscriptions: subscriptionCount, traffic: totals, load: systemTopics.publisher.load))
+    report.values.append(
+      MQTTReport(subscriptions: subscriptionCount, traffic: totals, load: systemTopics.publisher.load))
     if edge.id == EdgeReactorID(0) { report.totals[MQTTReport.clientsName] = clients.current }
     for reason in MQTTReasonCode.allCases where reason.isFailure {
       report.count(
-        "tidings_mqtt_refusals_total", "Refusals to MQTT clients, by MQTT 5 reason code.", counters[reason], label: ("reason", reason.text))
+        "tidings_mqtt_refusals_total", "Refusals to MQTT clients, by MQTT 5 reason code.", counters[reason],
+        label: ("reason", reason.text))
     }
     report.count(
       "tidings_mqtt_dropped_messages_total",
       "Messages that were acknowledged but not stored, because clients before MQTT 5 cannot receive a refusal.",
       counters.messagesDropped)
-    report.count("tidings_mqtt_violations_total", "MQTT connections closed because the client violated the protocol.", counters.violations)
-    report.count("tidings_mqtt_strangers_total", "MQTT connections closed because the first packet was not CONNECT.", counters.missingConnects)
-    report.count("tidings_mqtt_connect_timeouts_total", "MQTT connections closed because the client sent no CONNECT.", counters.connectTimeouts)
     report.count(
-      "tidings_mqtt_unknown_acknowledgements_total", "Acknowledgements that match no unacknowledged message.", counters.unknownAcknowledgements)
+      "tidings_mqtt_violations_total", "MQTT connections closed because the client violated the protocol.",
+      counters.violations)
+    report.count(
+      "tidings_mqtt_strangers_total", "MQTT connections closed because the first packet was not CONNECT.",
+      counters.missingConnects)
+    report.count(
+      "tidings_mqtt_connect_timeouts_total", "MQTT connections closed because the client sent no CONNECT.",
+      counters.connectTimeouts)
+    report.count(
+      "tidings_mqtt_unknown_acknowledgements_total", "Acknowledgements that match no unacknowledged message.",
+      counters.unknownAcknowledgements)
     report.count(
       "tidings_mqtt_too_large_total", "Packets that were not sent because they are too large for the client.",
       counters.deliveriesTooLarge + counters.responsesTooLarge)

@@ -20,18 +20,22 @@ enum MQTTRecordProperties {
   /// The verified name of the publisher.
   static let senderName: StaticString = "tidings-sender"
 
-  /// Messages that were not published over MQTT have no QoS of their own, so the subscription decides. An unstored one cannot be sent again.
+  /// Messages that were not published over MQTT have no QoS of their own, so the subscription decides. An unstored one
+  /// cannot be sent again.
   static func qos(of record: RecordView) -> MQTTQoS {
     if record.isUnstored { return .atMostOnce }
     let properties = record.properties
-    guard properties.count >= MessageProperties.headerSize, properties[0] == MessageProperties.layout else { return .exactlyOnce }
+    guard properties.count >= MessageProperties.headerSize, properties[0] == MessageProperties.layout else {
+      return .exactlyOnce
+    }
     return MQTTQoS(rawValue: properties[1]) ?? .exactlyOnce
   }
 
   /// Whether the message was not published over MQTT.
   static func isForeign(_ record: RecordView) -> Bool {
     let properties = record.properties
-    return properties.count < MessageProperties.headerSize || properties[0] != MessageProperties.layout || properties[1] == MessageProperties.noQoS
+    return properties.count < MessageProperties.headerSize || properties[0] != MessageProperties.layout
+      || properties[1] == MessageProperties.noQoS
   }
 
   static func begin(_ qos: MQTTQoS, into buffer: inout ByteBuffer) {
@@ -67,7 +71,9 @@ struct MQTTRecordFields {
         closesTopic = property.value.isEqual(to: "true")
       } else if property.name.isEqual(to: MQTTRecordProperties.storedName) {
         isStored = !property.value.isEqual(to: "false")
-      } else if property.name.isEqual(to: MQTTRecordProperties.positionName) || property.name.isEqual(to: MQTTRecordProperties.senderName) {
+      } else if property.name.isEqual(to: MQTTRecordProperties.positionName)
+        || property.name.isEqual(to: MQTTRecordProperties.senderName)
+      {
         // Subscribers rely on these, so only the node sets them.
         continue
       } else if property.name.isEqual(to: MQTTRecordProperties.grantName) {
@@ -91,6 +97,8 @@ extension Bytes {
 
   func isEqual(to text: StaticString) -> Bool {
     count == text.utf8CodeUnitCount
-      && withUnsafeBytes { $0.elementsEqual(UnsafeRawBufferPointer(start: text.utf8Start, count: text.utf8CodeUnitCount)) }
+      && withUnsafeBytes {
+        $0.elementsEqual(UnsafeRawBufferPointer(start: text.utf8Start, count: text.utf8CodeUnitCount))
+      }
   }
 }

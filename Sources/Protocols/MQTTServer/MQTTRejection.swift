@@ -19,7 +19,9 @@ extension MQTTService {
   func reportDropped(of session: MQTTSession, _ reason: MQTTReasonCode, _ text: Bytes?) {
     let count = (session.pending.dropped?.count ?? 0) + 1
     let identifier = session.clientIdentifier.text
-    if let next = session.pending.dropped?.nextReportAt, edge.now < next { return session.pending.dropped = (count, next) }
+    if let next = session.pending.dropped?.nextReportAt, edge.now < next {
+      return session.pending.dropped = (count, next)
+    }
     session.pending.dropped = (0, edge.now + Self.reportInterval)
     edge.node.warn(
       "mqtt-message-dropped",

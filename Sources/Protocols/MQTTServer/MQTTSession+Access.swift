@@ -14,13 +14,15 @@ extension MQTTSession {
   /// Clients publish the grants for single topics to this one. It is not stored either.
   static var grantTopic: StaticString { "$tidings/grant" }
 
-  /// Continues with the connection if the client may connect. A client that sends neither a password nor a certificate signs in as nobody.
+  /// Continues with the connection if the client may connect. A client that sends neither a password nor a certificate
+  /// signs in as nobody.
   func signIn(_ connect: MQTTConnect, _ client: Client) {
     guard edge.isAccessEnforced else { return mqtt.sessions.openSession(self, connect, client) }
     guard let credentials = credentials(connect, client) else {
       guard client.access.permissions != .nothing else {
         client.recordRefusal(.credentials, "The client has sent no password, token or certificate.")
-        return mqtt.sessions.rejectConnect(self, client, .notAuthorized, "Sign in with a user name and a password, or with a token as the password.")
+        return mqtt.sessions.rejectConnect(
+          self, client, .notAuthorized, "Sign in with a user name and a password, or with a token as the password.")
       }
       return mqtt.sessions.openSession(self, connect, client)
     }
@@ -37,20 +39,27 @@ extension MQTTSession {
     return framing == nil ? client.socketCredentials : nil
   }
 
-  /// Presents the grants in the user properties of CONNECT or SUBSCRIBE. One that is refused costs only the subscription to its topic.
+  /// Presents the grants in the user properties of CONNECT or SUBSCRIBE. One that is refused costs only the
+  /// subscription to its topic.
   func presentGrants(in properties: MQTTProperties, _ client: Client) -> Problem? {
     let lists = properties.userProperties(named: "tidings-grant")
     return lists.isEmpty ? nil : client.present(grantList: Bytes(joining: lists.flatMap { [$0, Bytes(",")] }))
   }
 
   func presentGrants(published request: MQTTPublishRequest, _ client: Client) {
-    guard let problem = client.present(grantList: request.payload) else { return completePublish(request.ticket, .accepted, client) }
-    completePublish(request.ticket, .refused(problem.kind == .tooManyRequests ? .quotaExceeded : .notAuthorized, problem.detail), client)
+    guard let problem = client.present(grantList: request.payload) else {
+      return completePublish(request.ticket, .accepted, client)
+    }
+    completePublish(
+      request.ticket, .refused(problem.kind == .tooManyRequests ? .quotaExceeded : .notAuthorized, problem.detail),
+      client)
   }
 
   /// Replaces the client's token.
   func renew(_ token: Bytes, _ packet: PendingSignIn, _ client: Client) {
-    guard pending.signIn == nil else { return answer(packet, .unavailable("Wait for the answer to the previous token."), client) }
+    guard pending.signIn == nil else {
+      return answer(packet, .unavailable("Wait for the answer to the previous token."), client)
+    }
     pending.signIn = packet
     if let result = client.signIn(with: .token(token)) { signedIn(result, client) }
   }
@@ -92,7 +101,9 @@ extension MQTTSession {
   func revoked(_ filters: [Filter], _ client: Client) {
     let revoked = Set(filters)
     // The client is told the filters as it has sent them.
-    let groups = sharedSubscriptions.groups.filter { revoked.contains($0.name.filter) }.compactMap { sharedSubscriptions[$0]?.filter }
+    let groups = sharedSubscriptions.groups.filter { revoked.contains($0.name.filter) }.compactMap {
+      sharedSubscriptions[$0]?.filter
+    }
     let lost = filters.filter { subscriptions[$0] != nil }.map(\.bytes) + groups
     guard send(.revoked(lost), client) else { return accessEnded(.revoked, client) }
     // Unlike after UNSUBSCRIBE, a group keeps its messages for other members.
@@ -107,8 +118,8 @@ extension MQTTSession {
     channel.isConnected && sendNotice(notice.object, to: Bytes("$tidings/\(notice.name)"), client)
   }
 
-  /// How much input is processed at once. After each part, the next ones may have to wait: for their turn, because a few bytes of SUBSCRIBE are much
-  /// work, or for the limit `messages`, for which no message is refused.
+  /// How much input is processed at once. After each part, the next ones may have to wait: for their turn, because a
+  /// few bytes of SUBSCRIBE are much work, or for the limit `messages`, for which no message is refused.
   func inputPart(of client: Client) -> Int { client.access.limits.messages == nil ? 4096 : 1024 }
 
   /// How many seconds the last messages of a client that has gone can wait.
@@ -122,6 +133,8 @@ extension MQTTSession {
   }
 
   func accessEnded(_ end: AccessEnd, _ client: Client) {
-    withChannel(client) { $0.end(end == .disconnected ? .administrativeAction : .notAuthorized, end.explanation, at: edge.now, into: &$1) }
+    withChannel(client) {
+      $0.end(end == .disconnected ? .administrativeAction : .notAuthorized, end.explanation, at: edge.now, into: &$1)
+    }
   }
 }

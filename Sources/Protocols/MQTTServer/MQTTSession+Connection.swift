@@ -28,10 +28,12 @@ extension MQTTSession: ClientProtocol {
     return status
   }
 
-  /// What happens to the will if the connection is lost now. The client may have lost the permission since it has connected.
+  /// What happens to the will if the connection is lost now. The client may have lost the permission since it has
+  /// connected.
   ///
-  /// Discarding a retained will would leave a status such as `online` for good. So losing the permission for it ends the connection, and publishes
-  /// the will at once. The client gets the last word on a topic where it could publish a moment earlier, but cannot choose a later time.
+  /// Discarding a retained will would leave a status such as `online` for good. So losing the permission for it ends
+  /// the connection, and publishes the will at once. The client gets the last word on a topic where it could publish a
+  /// moment earlier, but cannot choose a later time.
   private func action(for will: MQTTWill, _ client: Client) -> SessionClosing.WillAction {
     if will.topic.withUnsafeBytes({ client.access.permissions.allows(.publish, $0) }) { return .publish }
     return will.isRetained && !will.topic.withUnsafeBytes(Topic.isSystem) ? .publishNow : .discard
@@ -62,7 +64,8 @@ extension MQTTSession: ClientProtocol {
   }
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
-    let consumed = framing == nil ? processInput(UnsafeRawBufferPointer(input).bytes, client) : decodeFrames(input, client)
+    let consumed =
+      framing == nil ? processInput(UnsafeRawBufferPointer(input).bytes, client) : decodeFrames(input, client)
     mqtt.traffic.bytesReceived += consumed
     return consumed
   }
@@ -70,14 +73,17 @@ extension MQTTSession: ClientProtocol {
   var unfinishedBytes: Int { framing == nil ? 0 : framing!.receiver.heldBytes + framing!.input.count }
 
   func isInputPaused(_ client: Client) -> Bool {
-    channel.isPaused || client.isThrottled || isClosing || client.output.pendingBytes > RequestLimits.queuedResponseBytes
+    channel.isPaused || client.isThrottled || isClosing
+      || client.output.pendingBytes > RequestLimits.queuedResponseBytes
   }
 
   /// Whether the client has sent DISCONNECT, and the connection only remains to complete its subscriptions.
   private var isClosing: Bool { channel.hasReceivedDisconnect && pending.closesAt != nil }
 
   func drain(_ client: Client) {
-    withChannel(client) { $0.end(.serverShuttingDown, "This node is draining. Connect to another node.", at: edge.now, into: &$1) }
+    withChannel(client) {
+      $0.end(.serverShuttingDown, "This node is draining. Connect to another node.", at: edge.now, into: &$1)
+    }
   }
 
   /// Handles the end of a connection. The will becomes due unless the client has sent DISCONNECT.
@@ -118,7 +124,9 @@ extension MQTTSession: ClientProtocol {
 
 extension ClientTerms.Will {
   fileprivate init(_ will: MQTTWill) {
-    self.init(topic: will.topic, payload: will.payload, qos: will.qos.rawValue, isRetained: will.isRetained, delay: will.properties.willDelay ?? 0)
+    self.init(
+      topic: will.topic, payload: will.payload, qos: will.qos.rawValue, isRetained: will.isRetained,
+      delay: will.properties.willDelay ?? 0)
   }
 }
 
@@ -128,8 +136,8 @@ extension DisconnectReason {
     case .keepAliveTimeout: self = .keepAliveTimeout
     case .sessionTakenOver: self = .takenOver
     case .notAuthorized: self = .accessRevoked
-    case .malformedPacket, .protocolError, .topicFilterInvalid, .topicNameInvalid, .receiveMaximumExceeded, .topicAliasInvalid, .packetTooLarge,
-      .payloadFormatInvalid:
+    case .malformedPacket, .protocolError, .topicFilterInvalid, .topicNameInvalid, .receiveMaximumExceeded,
+      .topicAliasInvalid, .packetTooLarge, .payloadFormatInvalid:
       self = .protocolError
     default: self = .closedByNode
     }
@@ -139,7 +147,9 @@ extension DisconnectReason {
 extension ClientState {
   var isMQTT: Bool { !isClosed && mqttSession != nil }
   /// `as?` would call the runtime, several times for each packet.
-  var mqttSession: MQTTSession? { type(of: session) == MQTTSession.self ? unsafeDowncast(session, to: MQTTSession.self) : nil }
+  var mqttSession: MQTTSession? {
+    type(of: session) == MQTTSession.self ? unsafeDowncast(session, to: MQTTSession.self) : nil
+  }
 }
 
 extension MQTTSession {
@@ -258,7 +268,8 @@ extension MQTTSession {
 
   func accept(_ connect: MQTTConnect, _ client: Client) {
     if edge.isDraining || edge.settings.isForming {
-      let text = edge.isDraining ? "This node is draining. Connect to another node." : "This node is not part of a cluster yet."
+      let text =
+        edge.isDraining ? "This node is draining. Connect to another node." : "This node is not part of a cluster yet."
       client.recordRefusal(.unavailable, text)
       return withChannel(client) { $0.refuse(.serverUnavailable, text, at: edge.now, into: &$1) }
     }
@@ -268,7 +279,8 @@ extension MQTTSession {
   /// How long the end of a connection can wait for its subscriptions. After that, they are stored without a start.
   private static let longestClosing = TimeSpan.seconds(5)
 
-  /// A stored session must know where its subscriptions start, so that it receives the messages that follow the DISCONNECT.
+  /// A stored session must know where its subscriptions start, so that it receives the messages that follow the
+  /// DISCONNECT.
   private func closeAfterSubscribing(_ client: Client) {
     client.noteDisconnect(channel.hasReceivedDisconnect ? .clientLeft : DisconnectReason(channel.closeReason))
     guard channel.hasReceivedDisconnect, channel.sessionExpiry > 0, !pending.subscribes.isEmpty, client.isMQTT else {

@@ -31,7 +31,8 @@ final class MQTTRenderedMessage {
     encoder = MQTTEventEncoder(version)
     let nothing = Bytes()
     var bytes = ByteBuffer()
-    rendering = MQTTPublishRendering.append(version, topic: nothing.bytes, properties: nothing.bytes, payload: nothing.bytes, into: &bytes)
+    rendering = MQTTPublishRendering.append(
+      version, topic: nothing.bytes, properties: nothing.bytes, payload: nothing.bytes, into: &bytes)
     self.bytes = bytes
   }
 }
@@ -46,15 +47,22 @@ extension MQTTSession {
     {
       return true
     }
-    if delivery.qos != .atMostOnce { delivery.token = MQTTDeliveryToken.make(shard, record.offset, isCurrent: isCurrent) }
-    return send(delivery, record, shard, client, tellsPosition: !isCurrent && wantsPosition(of: record) && !record.isUnstored) != .windowFull
+    if delivery.qos != .atMostOnce {
+      delivery.token = MQTTDeliveryToken.make(shard, record.offset, isCurrent: isCurrent)
+    }
+    return send(
+      delivery, record, shard, client, tellsPosition: !isCurrent && wantsPosition(of: record) && !record.isUnstored)
+      != .windowFull
   }
 
   /// Sends the message if the client can receive it now.
   func send(
     _ delivery: MQTTDelivery, _ record: RecordView, _ shard: ShardID, _ client: Client, tellsPosition: Bool = false
   ) -> MQTTDeliveryOutcome {
-    if let persistence = self.persistence, persistence.isDurable, persistence.heldBytes >= edge.settings.reading.window { return .windowFull }
+    if let persistence = self.persistence, persistence.isDurable, persistence.heldBytes >= edge.settings.reading.window
+    {
+      return .windowFull
+    }
     if delivery.qos != .atMostOnce {
       guard self.channel.window > 0 else { return .windowFull }
       // The session must store which message the packet identifier belongs to before the client sees it.
@@ -84,7 +92,9 @@ extension MQTTSession {
   func deliverCurrent(_ record: RecordView, _ shard: ShardID, _ client: Client) {
     // A cleared value does not exist.
     if record.flags.contains(.clear) { return }
-    guard pending.backlog.isEmpty, deliverNow(record, shard, isCurrent: true, client) else { return pending.backlog.append(record) }
+    guard pending.backlog.isEmpty, deliverNow(record, shard, isCurrent: true, client) else {
+      return pending.backlog.append(record)
+    }
   }
 
   /// Sends the queued current values, which precede everything else. Returns false if some remain.
@@ -104,7 +114,9 @@ extension MQTTSession {
   /// its place. The read is repeated unless the error is permanent.
   func retryRead(_ client: Client, _ refusal: ShardError) {
     if refusal.isPermanent {
-      return withChannel(client) { $0.end(.unspecifiedError, "A subscribed topic cannot be read.", at: edge.now, into: &$1) }
+      return withChannel(client) {
+        $0.end(.unspecifiedError, "A subscribed topic cannot be read.", at: edge.now, into: &$1)
+      }
     }
     pending.readRetryAt = edge.now + mqtt.settings.readRetryDelay
     scheduleMQTTTimer(client)
@@ -114,9 +126,13 @@ extension MQTTSession {
   func sendMQTTGap(_ gap: ReadGap, of shard: ShardID, _ client: Client) {
     edge.counters.gaps += 1
     rememberGap(gap, of: shard, client)
-    func cursor(_ offset: Offset) -> String { Cursor(cluster: edge.settings.cluster, positions: [Position(shard, offset)]).description }
+    func cursor(_ offset: Offset) -> String {
+      Cursor(cluster: edge.settings.cluster, positions: [Position(shard, offset)]).description
+    }
     sendMQTTGap(
-      SubscriptionGap(reason: SubscriptionGap.Reason(gap.reason), from: cursor(gap.from), to: cursor(gap.to), skipped: gap.skipped), client)
+      SubscriptionGap(
+        reason: SubscriptionGap.Reason(gap.reason), from: cursor(gap.from), to: cursor(gap.to), skipped: gap.skipped),
+      client)
   }
 
   /// Stores a gap with the session. If the connection breaks now, the client receives the notification again over the
@@ -135,7 +151,8 @@ extension MQTTSession {
     mqtt.output.counters.deliveriesTooLarge += 1
   }
 
-  /// Sends a message of the node to this client alone, with QoS 0. Returns false if it is too large for the client ([MQTT-3.1.2-24]).
+  /// Sends a message of the node to this client alone, with QoS 0. Returns false if it is too large for the client
+  /// ([MQTT-3.1.2-24]).
   func sendNotice(_ payload: Bytes, to topic: Bytes, _ client: Client) -> Bool {
     // The fixed header, the length of the topic, and the length of the properties.
     guard 5 + 2 + 1 + topic.count + payload.count <= channel.maximumDeliverySize else { return false }
@@ -143,7 +160,8 @@ extension MQTTSession {
     let properties = Bytes()
     mqtt.traffic.publishesSent += 1
     withChannel(client) { _, output in
-      _ = MQTTPublishRendering.append(version, topic: topic.bytes, properties: properties.bytes, payload: payload.bytes, into: &output.bytes)
+      _ = MQTTPublishRendering.append(
+        version, topic: topic.bytes, properties: properties.bytes, payload: payload.bytes, into: &output.bytes)
     }
     return true
   }

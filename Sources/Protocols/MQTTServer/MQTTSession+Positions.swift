@@ -19,7 +19,8 @@ extension MQTTService {
     let position = edge.renderer.text(of: sent.map { $0.shard == shard ? Position(shard, record.offset) : $0 })
     let rendered = rendered[2]
     rendered.bytes.removeAll()
-    rendered.rendering = rendered.encoder.appendPacket(record, wall: edge.time(of: record, shard), position: position, into: &rendered.bytes)
+    rendered.rendering = rendered.encoder.appendPacket(
+      record, wall: edge.time(of: record, shard), position: position, into: &rendered.bytes)
   }
 }
 

@@ -15,8 +15,8 @@ extension MQTTService {
     if will.topic.withUnsafeBytes(Topic.isSystem) { return nil }
     let properties = will.properties
     return refusal(
-      of: will.topic, will.payload, properties.contentType, properties.responseTopic, properties.correlationData, MQTTRecordFields(properties),
-      client)
+      of: will.topic, will.payload, properties.contentType, properties.responseTopic, properties.correlationData,
+      MQTTRecordFields(properties), client)
   }
 
   /// Counts and records the result of `refusal`.
@@ -51,16 +51,24 @@ extension MQTTService {
     return buffer.freeze()
   }
 
-  func refusal(of request: MQTTPublishRequest, _ facts: MQTTRecordFields, _ client: Client) -> (MQTTReasonCode, String)? {
-    let found = refusal(of: request.topic, request.payload, request.contentType, request.responseTopic, request.correlationData, facts, client)
-    guard found == nil, !facts.isStored || request.topic.withUnsafeBytes(edge.clusterSettings.isUnstored) else { return found }
-    let needs = [(request.qos == .exactlyOnce, "QoS 2"), (request.isRetained, "A retained message"), (facts.closesTopic, "tidings-close")]
+  func refusal(of request: MQTTPublishRequest, _ facts: MQTTRecordFields, _ client: Client) -> (MQTTReasonCode, String)?
+  {
+    let found = refusal(
+      of: request.topic, request.payload, request.contentType, request.responseTopic, request.correlationData, facts,
+      client)
+    guard found == nil, !facts.isStored || request.topic.withUnsafeBytes(edge.clusterSettings.isUnstored) else {
+      return found
+    }
+    let needs = [
+      (request.qos == .exactlyOnce, "QoS 2"), (request.isRetained, "A retained message"),
+      (facts.closesTopic, "tidings-close"),
+    ]
     return needs.first(where: \.0).map { (.implementationSpecificError, Problem(needsStorage: $0.1).detail) }
   }
 
   func refusal(
-    of topic: Bytes, _ payload: Bytes, _ contentType: Bytes?, _ responseTopic: Bytes?, _ correlationData: Bytes?, _ facts: MQTTRecordFields,
-    _ client: Client
+    of topic: Bytes, _ payload: Bytes, _ contentType: Bytes?, _ responseTopic: Bytes?, _ correlationData: Bytes?,
+    _ facts: MQTTRecordFields, _ client: Client
   ) -> (MQTTReasonCode, String)? {
     if topic.withUnsafeBytes(Topic.isSystem) {
       return (.topicNameInvalid, "Topics that begin with '$' are reserved for the system. Publish to another topic.")
@@ -72,12 +80,19 @@ extension MQTTService {
     if payload.count > edge.clusterSettings.maximumMessage {
       return (.quotaExceeded, "A message can have at most \(edge.clusterSettings.maximumMessage) bytes.")
     }
-    if let problem = facts.type.withUnsafeBytes(EventType.problem) { return (.implementationSpecificError, "tidings-event: \(problem)") }
+    if let problem = facts.type.withUnsafeBytes(EventType.problem) {
+      return (.implementationSpecificError, "tidings-event: \(problem)")
+    }
     if facts.key.count > RequestLimits.keyLength {
       return (.implementationSpecificError, "tidings-key can have at most \(RequestLimits.keyLength) bytes.")
     }
-    if let contentType, contentType.count > RequestLimits.contentTypeLength || !contentType.withUnsafeBytes(EventType.isOneLine) {
-      return (.implementationSpecificError, "A content type must be a single line of at most \(RequestLimits.contentTypeLength) bytes.")
+    if let contentType,
+      contentType.count > RequestLimits.contentTypeLength || !contentType.withUnsafeBytes(EventType.isOneLine)
+    {
+      return (
+        .implementationSpecificError,
+        "A content type must be a single line of at most \(RequestLimits.contentTypeLength) bytes."
+      )
     }
     let size = facts.properties.encodedSize + (responseTopic?.count ?? 0) + (correlationData?.count ?? 0)
     guard size <= MessageProperties.maximumSize else { return (.quotaExceeded, MessageProperties.tooLarge.detail) }
@@ -93,12 +108,16 @@ extension MQTTPublishOutcome {
       switch refusal {
       case .diskFull: self = .refusedTemporarily(.quotaExceeded, "The disk is full.")
       case .invalid: self = .refused(.implementationSpecificError, "The message exceeds a limit.")
-      case .memoryFull: self = .refused(.quotaExceeded, "Your topics and retained messages, or all together, have reached their limit. Remove some.")
-      case .ownerFull: self = .refused(.quotaExceeded, "Your stored messages have reached their limit. Wait until some expire.")
+      case .memoryFull:
+        self = .refused(
+          .quotaExceeded, "Your topics and retained messages, or all together, have reached their limit. Remove some.")
+      case .ownerFull:
+        self = .refused(.quotaExceeded, "Your stored messages have reached their limit. Wait until some expire.")
       case .topicClosed: self = .refused(.implementationSpecificError, "The topic is closed. Publish to another topic.")
       case .damaged, .headMoved, .incomplete, .feature, .quotaExceeded:
         self = .refusedTemporarily(.unspecifiedError, "The message could not be stored.")
-      case .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .journalFailed, .overloaded, .tooManyReads: self = .retryLater
+      case .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .journalFailed, .overloaded, .tooManyReads:
+        self = .retryLater
       }
     }
   }
@@ -115,33 +134,47 @@ extension MQTTSession {
     // A packet can have 200,000 of them, so they are counted before they are read.
     let isTooMany = request.userPropertyCount > MessageProperties.maximumCount
     let facts = MQTTRecordFields(isTooMany ? [] : request.userProperties)
-    if let (reason, text) = isTooMany ? (.quotaExceeded, MessageProperties.tooMany.detail) : mqtt.refusal(of: request, facts, client) {
+    if let (reason, text) = isTooMany
+      ? (.quotaExceeded, MessageProperties.tooMany.detail) : mqtt.refusal(of: request, facts, client)
+    {
       mqtt.countRefusedMessage(reason, text, topic: request.topic, client)
       return completePublish(request.ticket, .refused(reason, text), client)
     }
-    if let problem = client.writeProblem, facts.isStored, !request.topic.withUnsafeBytes(edge.clusterSettings.isUnstored) {
+    if let problem = client.writeProblem, facts.isStored,
+      !request.topic.withUnsafeBytes(edge.clusterSettings.isUnstored)
+    {
       return refuse(request, overLimit: problem, client)
     }
-    guard let persistence = self.persistence, persistence.isDurable else { return send(request, facts, number: nil, client) }
+    guard let persistence = self.persistence, persistence.isDurable else {
+      return send(request, facts, number: nil, client)
+    }
     switch persistence.handlePublish(request) {
     case .forward(let number): send(request, facts, number: number, client)
     case .hold(let owesSave): if owesSave { mqtt.sessions.requestSave(self, client) }
     }
   }
 
-  /// Waiting, as for the limit `messages`, could take hours. So a message beyond the limit `writes` is refused, as if the disk were full.
+  /// Waiting, as for the limit `messages`, could take hours. So a message beyond the limit `writes` is refused, as if
+  /// the disk were full.
   private func refuse(_ request: MQTTPublishRequest, overLimit problem: Problem, _ client: Client) {
     edge.counters.publishErrors += 1
     client.recorded(problem, topic: request.topic)
-    // After a refusal, the client would use the packet identifier for another message, which would count as a duplicate.
-    if persistence?.isRepeated(request) == true { return withChannel(client) { $0.end(.quotaExceeded, problem.detail, at: edge.now, into: &$1) } }
+    // After a refusal, the client would use the packet identifier for another message, which would count as a
+    // duplicate.
+    if persistence?.isRepeated(request) == true {
+      return withChannel(client) { $0.end(.quotaExceeded, problem.detail, at: edge.now, into: &$1) }
+    }
     completePublish(request.ticket, .refusedTemporarily(.quotaExceeded, problem.detail), client)
   }
 
-  /// Publishes a message that needs none of the work for properties and current values. Returns false if it must be refused.
-  @inline(__always) private func publishPlain(_ request: MQTTPublishRequest, _ client: Client, _ edge: EdgeContext) -> Bool {
+  /// Publishes a message that needs none of the work for properties and current values. Returns false if it must be
+  /// refused.
+  @inline(__always) private func publishPlain(_ request: MQTTPublishRequest, _ client: Client, _ edge: EdgeContext)
+    -> Bool
+  {
     request.withTopicAndPayload { topic, payload in
-      guard !Topic.isSystem(topic), payload.count <= edge.clusterSettings.maximumMessage, client.allows(.publish, topic) else { return false }
+      guard !Topic.isSystem(topic), payload.count <= edge.clusterSettings.maximumMessage, client.allows(.publish, topic)
+      else { return false }
       if request.qos == .exactlyOnce, edge.clusterSettings.isUnstored(topic) { return false }
       if client.access.limits.writes != nil, client.writeProblem != nil { return false }
       var message = NewMessage(topic: topic, payload: payload)
@@ -163,8 +196,11 @@ extension MQTTSession {
     message.number = sequence
     message.isAdmitted = true
     if let problem = client.publish(&message) {
-      // The grant has ended while the message was held. It is not acknowledged, so the client sends it again over its next connection.
-      if client.isMQTT, !channel.isClosed { withChannel(client) { $0.end(.notAuthorized, problem.detail, at: edge.now, into: &$1) } }
+      // The grant has ended while the message was held. It is not acknowledged, so the client sends it again over its
+      // next connection.
+      if client.isMQTT, !channel.isClosed {
+        withChannel(client) { $0.end(.notAuthorized, problem.detail, at: edge.now, into: &$1) }
+      }
       return
     }
     if publishes == nil { publishes = Publishes() }
@@ -201,7 +237,8 @@ extension MQTTSession {
     }
   }
 
-  /// Encodes a will as the record that will be published, followed by its sender if that has signed in; nil for a system topic.
+  /// Encodes a will as the record that will be published, followed by its sender if that has signed in; nil for a
+  /// system topic.
   func encodeWill(_ will: MQTTWill, of access: ClientAccess) -> SessionWill? {
     if will.topic.withUnsafeBytes(Topic.isSystem) {
       edge.counters.publishErrors += 1
@@ -217,7 +254,8 @@ extension MQTTSession {
     facts.properties.responseTopic = will.properties.responseTopic
     facts.properties.correlationData = will.properties.correlationData
     // The key ensures that the will is published only once, even if the shard sends it to an edge several times.
-    let key = owner.qualify(facts.key.isEmpty ? Bytes("\(edge.randomNumber().hexadecimal)\(edge.randomNumber().hexadecimal)") : facts.key)
+    let key = owner.qualify(
+      facts.key.isEmpty ? Bytes("\(edge.randomNumber().hexadecimal)\(edge.randomNumber().hexadecimal)") : facts.key)
     var record = ByteBuffer(capacity: 256 + will.payload.count)
     NewMessage.with(
       topic: will.topic, type: facts.type, contentType: will.properties.contentType ?? Bytes(), key: key,
@@ -226,7 +264,9 @@ extension MQTTSession {
       message.draft = draft
       message.encode(key: message.key, into: &record)
     }
-    if access.identity.isSignedIn { AbsentSender(access.identity, password: access.password, topic: will.topic.text).encode(into: &record) }
+    if access.identity.isSignedIn {
+      AbsentSender(access.identity, password: access.password, topic: will.topic.text).encode(into: &record)
+    }
     return SessionWill(record: record.freeze(), delay: will.properties.willDelay ?? 0)
   }
 

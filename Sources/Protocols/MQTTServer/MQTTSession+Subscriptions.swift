@@ -29,7 +29,8 @@ extension MQTTSession: Subscriber {
 
   var namesSubscriptions: Bool { false }
 
-  /// Adds the subscriptions. The SUBACK is sent when all of them are live, so that the client misses no message after it.
+  /// Adds the subscriptions. The SUBACK is sent when all of them are live, so that the client misses no message after
+  /// it.
   func subscribe(_ request: MQTTSubscribeRequest, _ client: Client) {
     let cursor: Cursor?
     let wantsPositions: Bool
@@ -41,7 +42,8 @@ extension MQTTSession: Subscriber {
       let codes = request.subscriptions.map { _ in MQTTReasonCode.implementationSpecificError }
       return withChannel(client) { $0.subscribed(request.ticket, codes, text.description, at: edge.now, into: &$1) }
     }
-    let isStored = persistence?.isDurable == true || request.subscriptions.contains { MQTTSharedFilter.isShared($0.filter) }
+    let isStored =
+      persistence?.isDurable == true || request.subscriptions.contains { MQTTSharedFilter.isShared($0.filter) }
     if isStored, let problem = client.writeProblem {
       client.recorded(problem)
       let codes = request.subscriptions.map { _ in MQTTReasonCode.quotaExceeded }
@@ -51,7 +53,8 @@ extension MQTTSession: Subscriber {
     var codes: [MQTTReasonCode] = []
     let set = client.subscriptions
     var accepted = set.makeRequest()
-    // Nil without a subscription to `$SYS` topics. These are not stored in a log, and their values always follow the SUBACK.
+    // Nil without a subscription to `$SYS` topics. These are not stored in a log, and their values always follow the
+    // SUBACK.
     var sysFilters: [Filter]?
     defer { if let sysFilters { mqtt.systemTopics.subscribeToSysTopics(self, sysFilters, client) } }
     var groups: [SharedGroup] = []
@@ -67,14 +70,17 @@ extension MQTTSession: Subscriber {
       }
       // Subscriptions without a SUBACK yet count as well.
       let known = subscriptions[filter]
-      let wantsValues = subscription.retainHandling == .always || (subscription.retainHandling == .ifNew && known == nil)
+      let wantsValues =
+        subscription.retainHandling == .always || (subscription.retainHandling == .ifNew && known == nil)
       let refusal: MQTTReasonCode? =
         if known == nil, !mqtt.sessions.hasRoom(self, for: filter.bytes) {
           refuse(oneMore: filter.bytes, client)
         } else if filter.isSysFilter {
           refusal(ofSysFilter: filter, client)
         } else {
-          set.add(filter, from: cursor.map { .cursor($0) } ?? (wantsValues ? .current : .latest), to: &accepted).map { MQTTReasonCode($0) }
+          set.add(filter, from: cursor.map { .cursor($0) } ?? (wantsValues ? .current : .latest), to: &accepted).map {
+            MQTTReasonCode($0)
+          }
         }
       codes.append(refusal ?? MQTTReasonCode(granted: subscription.qos))
       guard refusal == nil else { continue }
@@ -104,7 +110,8 @@ extension MQTTSession: Subscriber {
 
   private func refusal(ofSysFilter filter: Filter, _ client: Client) -> MQTTReasonCode? {
     guard client.refusal(of: [filter]) == nil else { return .notAuthorized }
-    return subscriptions[filter] == nil && subscriptions.totals.sysFilters >= Self.maximumSysFilters ? refuse(oneMore: filter.bytes, client) : nil
+    return subscriptions[filter] == nil && subscriptions.totals.sysFilters >= Self.maximumSysFilters
+      ? refuse(oneMore: filter.bytes, client) : nil
   }
 
   private func refuse(oneMore filter: Bytes, _ client: Client) -> MQTTReasonCode {
@@ -118,12 +125,16 @@ extension MQTTSession: Subscriber {
   }
 
   /// Returns the reason code for each filter.
-  @discardableResult func removeSubscriptions(_ filters: [Bytes], endsGroups: Bool, _ client: Client) -> [MQTTReasonCode] {
+  @discardableResult func removeSubscriptions(_ filters: [Bytes], endsGroups: Bool, _ client: Client)
+    -> [MQTTReasonCode]
+  {
     var codes: [MQTTReasonCode] = []
     var removed: [Filter] = []
     for bytes in filters {
       if MQTTSharedFilter.isShared(bytes) {
-        codes.append(mqtt.groups.unsubscribeFromGroup(self, bytes, isPermanent: endsGroups, client) ? .success : .noSubscriptionExisted)
+        codes.append(
+          mqtt.groups.unsubscribeFromGroup(self, bytes, isPermanent: endsGroups, client)
+            ? .success : .noSubscriptionExisted)
         continue
       }
       guard let filter = mqtt.filter(bytes), subscriptions[filter] != nil else {
@@ -200,5 +211,7 @@ extension MQTTSession: Subscriber {
 }
 
 extension MQTTReasonCode {
-  fileprivate init(_ refusal: SubscriptionRefusal) { if case .forbidden = refusal { self = .notAuthorized } else { self = .quotaExceeded } }
+  fileprivate init(_ refusal: SubscriptionRefusal) {
+    if case .forbidden = refusal { self = .notAuthorized } else { self = .quotaExceeded }
+  }
 }

@@ -22,7 +22,10 @@ final class MQTTSession {
     /// Whether the client has received a SUBACK for this filter.
     var isConfirmed: Bool
 
-    init(filter: Filter, options: MQTTSubscription, identifier: UInt32?, wantsPositions: Bool = false, isConfirmed: Bool = false) {
+    init(
+      filter: Filter, options: MQTTSubscription, identifier: UInt32?, wantsPositions: Bool = false,
+      isConfirmed: Bool = false
+    ) {
       self.filter = filter
       self.identifier = identifier
       qos = options.qos
@@ -93,7 +96,8 @@ final class MQTTSession {
     var readRetryAt: Instant?
     /// Current values that wait for the receive window.
     var backlog = MQTTBacklog()
-    /// Messages that were acknowledged but not published since the last report, and the earliest time of the next report.
+    /// Messages that were acknowledged but not published since the last report, and the earliest time of the next
+    /// report.
     var dropped: (count: Int, nextReportAt: Instant)?
     /// For how many seconds the client has been gone while its input waits.
     var lingering: UInt8 = 0
@@ -103,14 +107,15 @@ final class MQTTSession {
     var closesAt: Instant?
 
     var isUnused: Bool {
-      signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty && dropped == nil && lingering == 0 && will == .discard
-        && closesAt == nil
+      signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty && dropped == nil && lingering == 0
+        && will == .discard && closesAt == nil
     }
   }
 
   /// Decodes the WebSocket frames around the MQTT packets; nil over TCP.
   let framing: MQTTFraming?
-  /// Identifies the session in the cluster. It begins with the user, so that nobody can take over the session of another user.
+  /// Identifies the session in the cluster. It begins with the user, so that nobody can take over the session of
+  /// another user.
   var sessionName: CompactBytes?
   /// The stored state of the session; nil for a client without identifier, will and session.
   var persistence: MQTTSessionPersistence?
@@ -154,7 +159,9 @@ final class MQTTSession {
 
   /// What is stored with the session: all subscriptions that the client knows to have.
   var savedSubscriptions: [MQTTSessionState.Subscription] {
-    subscriptions.all.filter(\.isConfirmed).map { MQTTSessionState.Subscription($0.options, identifier: $0.identifier ?? 0) }
+    subscriptions.all.filter(\.isConfirmed).map {
+      MQTTSessionState.Subscription($0.options, identifier: $0.identifier ?? 0)
+    }
       + sharedSubscriptions.saved
   }
 
@@ -169,7 +176,8 @@ final class MQTTSession {
   /// The shared stream that the client can join. It contains only plain QoS 0 messages; a client that needs more is
   /// served individually. So is one that limits its packets, because the largest message can be raised at any time.
   var format: EventFormat {
-    guard subscriptions.totals.individual == 0, !channel.usesTopicAliases, channel.maximumDeliverySize >= RecordView.maximumLength
+    guard subscriptions.totals.individual == 0, !channel.usesTopicAliases,
+      channel.maximumDeliverySize >= RecordView.maximumLength
     else {
       return .individual
     }
@@ -185,7 +193,9 @@ final class MQTTSession {
       if isOwn, subscription.noLocal { return }
       var delivery = found ?? MQTTDelivery(.atMostOnce)
       delivery.qos = max(delivery.qos, subscription.qos)
-      if subscription.retainAsPublished, record.flags.contains(.retain) || record.flags.contains(.clear) { delivery.isRetained = true }
+      if subscription.retainAsPublished, record.flags.contains(.retain) || record.flags.contains(.clear) {
+        delivery.isRetained = true
+      }
       if let identifier = subscription.identifier { delivery.subscriptionIdentifiers.append(identifier) }
       found = delivery
     }

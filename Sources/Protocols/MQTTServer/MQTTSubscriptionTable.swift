@@ -95,7 +95,8 @@ enum MQTTSubscriptionTable {
 
   @inline(__always) func forEach(matching topic: UnsafeRawBufferPointer, _ body: (Subscription) -> Void) {
     switch self {
-    case .few(let list): list.withElements { for subscription in $0 where subscription.filter.matches(topic) { body(subscription) } }
+    case .few(let list):
+      list.withElements { for subscription in $0 where subscription.filter.matches(topic) { body(subscription) } }
     case .many(let index):
       index.matched.clear()
       index.trie.match(topic, into: &index.matched)

@@ -1,7 +1,8 @@
 internal import Core
 internal import SubscriberCounts
 
-/// The text that a node puts before every channel and pattern, and removes again for its clients. The rest of the cluster sees only the full names.
+/// The text that a node puts before every channel and pattern, and removes again for its clients. The rest of the
+/// cluster sees only the full names.
 ///
 /// ```
 ///   chat:lobby  ⇄  @redis/chat:lobby
@@ -24,7 +25,9 @@ struct ChannelPrefix {
   }
 
   /// Calls `body` with the topic of a client's channel. Returns nil if that would be too long.
-  @inline(__always) func withTopic<Result>(of channel: UnsafeRawBufferPointer, sharded: Bool, _ body: (UnsafeRawBufferPointer) -> Result) -> Result? {
+  @inline(__always) func withTopic<Result>(
+    of channel: UnsafeRawBufferPointer, sharded: Bool, _ body: (UnsafeRawBufferPointer) -> Result
+  ) -> Result? {
     let length = text.count + channel.count
     guard length <= Topic.maximumLength else { return nil }
     return withUnsafeTemporaryAllocation(byteCount: Topic.maximumLength, alignment: 1) { name in
@@ -58,7 +61,9 @@ struct ChannelPrefix {
   func name(of subscription: CountedSubscription) -> Bytes {
     switch subscription {
     case .channel(let topic):
-      topic.bytes.withUnsafeBytes { ChannelName.withName(of: $0, sharded: ChannelName.isSharded($0)) { Bytes(copying: channel(of: $0)) } } ?? Bytes()
+      topic.bytes.withUnsafeBytes {
+        ChannelName.withName(of: $0, sharded: ChannelName.isSharded($0)) { Bytes(copying: channel(of: $0)) }
+      } ?? Bytes()
     case .pattern(let glob, _): pattern(of: glob)
     }
   }

@@ -31,7 +31,9 @@ enum RedisCommand: String {
   var isAllowedBeforeSignIn: Bool { self == .hello || self == .auth || self == .quit || self == .reset }
 
   /// In RESP2, a subscriber could not tell other replies from messages.
-  var isAllowedWhileSubscribed: Bool { change != nil || self == .grant || self == .ping || self == .quit || self == .reset }
+  var isAllowedWhileSubscribed: Bool {
+    change != nil || self == .grant || self == .ping || self == .quit || self == .reset
+  }
 
   /// What the command does with subscriptions.
   var change: (kind: SubscriptionKind, isAdding: Bool)? {

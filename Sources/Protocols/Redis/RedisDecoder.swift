@@ -2,8 +2,8 @@ internal import Core
 
 /// Finds the arguments of one request, which is an array of strings or a line of words. It copies nothing.
 ///
-/// Pass the input from the start of the request again when more has arrived. The decoder continues where it stopped, so the time is linear however
-/// the input is split.
+/// Pass the input from the start of the request again when more has arrived. The decoder continues where it stopped, so
+/// the time is linear however the input is split.
 struct RedisDecoder {
   /// The bytes of a request that is a line of words.
   static let longestLine = 64 << 10
@@ -26,7 +26,8 @@ struct RedisDecoder {
   /// The bytes that have been examined. In the end, they are the whole request.
   private(set) var length = 0
 
-  /// Returns nil until the request is complete. Later calls have the same result, until `beginNext`. It removes the quotes of a line in place.
+  /// Returns nil until the request is complete. Later calls have the same result, until `beginNext`. It removes the
+  /// quotes of a line in place.
   mutating func decode(
     _ input: UnsafeMutableRawBufferPointer, longestRequest: Int, mustSignIn: Bool
   ) throws(RedisProtocolError) -> RedisRequest? {
@@ -53,7 +54,9 @@ struct RedisDecoder {
 
   // MARK: Arrays
 
-  private mutating func decodeCount(_ input: UnsafeMutableRawBufferPointer, _ mustSignIn: Bool) throws(RedisProtocolError) {
+  private mutating func decodeCount(_ input: UnsafeMutableRawBufferPointer, _ mustSignIn: Bool)
+    throws(RedisProtocolError)
+  {
     guard let (count, end) = try number(after: 0, input, orThrow: .arrayLength) else { return }
     guard count <= Self.maximumArguments else { throw .arrayLength }
     guard !mustSignIn || count <= Self.argumentsBeforeSignIn else { throw .arrayBeforeSignIn }
@@ -103,7 +106,9 @@ struct RedisDecoder {
     }
     let line = UnsafeMutableRawBufferPointer(rebasing: input[..<end])
     var at = 0
-    while at < end { if Self.isSpace(line[at]) { at += 1 } else { arguments.append(try Self.unquoteWord(at: &at, line)) } }
+    while at < end {
+      if Self.isSpace(line[at]) { at += 1 } else { arguments.append(try Self.unquoteWord(at: &at, line)) }
+    }
     state = .complete
     length = end + 1
   }
@@ -111,7 +116,9 @@ struct RedisDecoder {
   private static func isSpace(_ byte: UInt8) -> Bool { byte == UInt8(ascii: " ") || (0x09...0x0d).contains(byte) }
 
   /// A word can end with a part in quotes. Without them it is shorter, so it stays where it starts.
-  private static func unquoteWord(at: inout Int, _ line: UnsafeMutableRawBufferPointer) throws(RedisProtocolError) -> Range<Int> {
+  private static func unquoteWord(at: inout Int, _ line: UnsafeMutableRawBufferPointer) throws(RedisProtocolError)
+    -> Range<Int>
+  {
     let start = at
     while at < line.count, !isSpace(line[at]), line[at] != UInt8(ascii: "\""), line[at] != UInt8(ascii: "'") { at += 1 }
     guard at < line.count, !isSpace(line[at]) else { return start..<at }

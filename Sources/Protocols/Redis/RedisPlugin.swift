@@ -10,7 +10,8 @@ public struct RedisPlugin: Plugin {
   public static let options = [prefixOption, messageOption]
   private static let prefixOption = Option(
     "redis-prefix", "TEXT", .text, default: "@redis/",
-    "what precedes a Redis channel in its topic; with 'none', Redis clients reach all topics, but channels have no common order", mustAgree: true,
+    "what precedes a Redis channel in its topic; with 'none', Redis clients reach all topics, but channels have no common order",
+    mustAgree: true,
     check: { text in
       guard text != "none", !ChannelPrefix.isValid(text) else { return nil }
       return "write 'none', or @NAME/ with up to \(ChannelPrefix.nameLength) letters, digits, '-', '_' and '.'"
@@ -35,26 +36,29 @@ public struct RedisPlugin: Plugin {
 
   public func install(in registry: Registry) {
     let redis = registry.add(RedisService(registry, ChannelPrefix(prefix), clientIDs, signedInMessage: signedInMessage))
-    registry.listeners[.redis] = Registry.Listener(makeSession: { RedisSession(redis) }, refusal: { Bytes(ListenerProtocol.redis.busyResponse) })
+    registry.listeners[.redis] = Registry.Listener(
+      makeSession: { RedisSession(redis) }, refusal: { Bytes(ListenerProtocol.redis.busyResponse) })
   }
 }
 
 extension ListenerProtocol {
   public static let redis = ListenerProtocol(
-    "Redis", option: "redis", tlsOption: "redis-tls", applicationProtocols: [], busyResponse: "-ERR max number of clients reached\r\n")
+    "Redis", option: "redis", tlsOption: "redis-tls", applicationProtocols: [],
+    busyResponse: "-ERR max number of clients reached\r\n")
 }
 
 /// The limits of one client, besides those of `RedisDecoder`.
 enum RedisLimits {
-  /// The default of `--redis-max-message`. Socket.IO answers `fetchSockets()` with one message, about 700 bytes for each client of a server.
+  /// The default of `--redis-max-message`. Socket.IO answers `fetchSockets()` with one message, about 700 bytes for
+  /// each client of a server.
   static var signedInMessage: Int { 16 << 20 }
   /// How much longer than the largest message a request can be.
   static var extraRequestBytes: Int { 2 << 20 }
   /// Channels, patterns or commands other than publishes that are handled in one turn. The rest waits.
   static var namesPerStep: Int { 256 }
   static var patterns: Int { 1024 }
-  /// The steps of matching that all clients of an event loop share in one turn. After that, messages wait for a later turn, except as far as they
-  /// fit into the client's own allowance.
+  /// The steps of matching that all clients of an event loop share in one turn. After that, messages wait for a later
+  /// turn, except as far as they fit into the client's own allowance.
   static var matchingPerTurn: Int { 4 << 20 }
   static var matchingAllowance: Int { 16 << 10 }
   /// What it counts when a client gets a message again, for another pattern.
@@ -109,7 +113,9 @@ final class RedisService {
     self.clientIDs = clientIDs
     self.signedInMessage = signedInMessage
     shardMap = registry.edge.settings.shardMap
-    streams = [RedisMessageEncoder(.two, prefix), RedisMessageEncoder(.three, prefix)].map { ($0, registry.addFormat($0, of: transport)) }
+    streams = [RedisMessageEncoder(.two, prefix), RedisMessageEncoder(.three, prefix)].map {
+      ($0, registry.addFormat($0, of: transport))
+    }
   }
 
   /// On a node without access rules, every client counts as signed in.
@@ -119,5 +125,7 @@ final class RedisService {
     return edge.isAccessEnforced && !client.access.identity.isSignedIn ? min(general, signedIn) : signedIn
   }
 
-  func stream(_ version: RESPVersion) -> (encoder: RedisMessageEncoder, format: EventFormat) { streams[version == .two ? 0 : 1] }
+  func stream(_ version: RESPVersion) -> (encoder: RedisMessageEncoder, format: EventFormat) {
+    streams[version == .two ? 0 : 1]
+  }
 }

@@ -35,18 +35,23 @@ extension ByteBuffer {
   }
 
   mutating func appendNull(_ version: RESPVersion) { if version == .two { append("$-1\r\n") } else { append("_\r\n") } }
-  mutating func appendMap(of pairs: Int, _ version: RESPVersion) { version == .two ? appendHead("*", 2 * pairs) : appendHead("%", pairs) }
+  mutating func appendMap(of pairs: Int, _ version: RESPVersion) {
+    version == .two ? appendHead("*", 2 * pairs) : appendHead("%", pairs)
+  }
   mutating func appendPush(of count: Int, _ version: RESPVersion) { appendHead(version == .two ? "*" : ">", count) }
 
   /// The text may repeat what the client has sent, so line breaks are replaced.
   mutating func append(error: RedisError) {
     append(UInt8(ascii: "-"))
-    for byte in error.text.utf8 { append(byte == UInt8(ascii: "\r") || byte == UInt8(ascii: "\n") ? UInt8(ascii: " ") : byte) }
+    for byte in error.text.utf8 {
+      append(byte == UInt8(ascii: "\r") || byte == UInt8(ascii: "\n") ? UInt8(ascii: " ") : byte)
+    }
     append("\r\n")
   }
 }
 
-/// The reply to a command that was refused. Clients look at its first word, and some at more, so the errors that Redis has too are its own.
+/// The reply to a command that was refused. Clients look at its first word, and some at more, so the errors that Redis
+/// has too are its own.
 struct RedisError: Error {
   let text: String
 
@@ -56,20 +61,29 @@ struct RedisError: Error {
     let lacksGrant = problem.cause == nil && (problem.kind == .forbidden || problem.kind == .unauthorized)
     self =
       lacksGrant
-      ? RedisError(code: "NOPERM", "this user has no permissions to access one of the channels used as arguments") : RedisError(problem.detail)
+      ? RedisError(code: "NOPERM", "this user has no permissions to access one of the channels used as arguments")
+      : RedisError(problem.detail)
   }
 
   static var syntax: RedisError { RedisError("syntax error") }
-  static var longChannel: RedisError { RedisError("The topic of a channel can have at most \(Topic.maximumLength) bytes.") }
+  static var longChannel: RedisError {
+    RedisError("The topic of a channel can have at most \(Topic.maximumLength) bytes.")
+  }
 
-  static func argumentCount(of command: String) -> RedisError { RedisError("wrong number of arguments for '\(command)' command") }
+  static func argumentCount(of command: String) -> RedisError {
+    RedisError("wrong number of arguments for '\(command)' command")
+  }
 
   static func unknownCommand(_ request: RedisRequest) -> RedisError {
-    RedisError("unknown command '\(request.text(0))'. Tidings stores no keys: it has only the commands for publishing and subscribing.")
+    RedisError(
+      "unknown command '\(request.text(0))'. Tidings stores no keys: it has only the commands for publishing and subscribing."
+    )
   }
 
   static func unknownSubcommand(_ request: RedisRequest) -> RedisError {
-    RedisError("unknown subcommand '\(request.text(1))'. Tidings stores no keys: it has only the commands for publishing and subscribing.")
+    RedisError(
+      "unknown subcommand '\(request.text(1))'. Tidings stores no keys: it has only the commands for publishing and subscribing."
+    )
   }
 }
 
@@ -85,7 +99,9 @@ final class RedisMessageEncoder: EventEncoder {
     self.prefix = prefix
   }
 
-  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+  func appendMessage(
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+  ) {
     if record.hasMessage { append(record, into: &buffer) }
   }
 

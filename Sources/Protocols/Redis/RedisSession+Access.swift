@@ -49,7 +49,8 @@ extension RedisSession {
     let edge = redis.edge
     signIn.hasStarted = true
     if edge.isDraining || edge.settings.isForming {
-      let reason = edge.isDraining ? "This node is draining. Connect to another node." : "This node is not part of a cluster yet."
+      let reason =
+        edge.isDraining ? "This node is draining. Connect to another node." : "This node is not part of a cluster yet."
       client.recordRefusal(.unavailable, reason)
       end(with: RedisError(code: "LOADING", reason), client)
     } else if edge.isAccessEnforced, let certificate = client.socketCredentials {
@@ -79,8 +80,12 @@ extension RedisSession {
     var name = name
     var credentials = Credentials?.none
     if request.count > 1 {
-      guard let number = Int(redisNumber: request[1]) else { throw RedisError("Protocol version is not an integer or out of range") }
-      guard let chosen = RESPVersion(rawValue: number) else { throw RedisError(code: "NOPROTO", "unsupported protocol version") }
+      guard let number = Int(redisNumber: request[1]) else {
+        throw RedisError("Protocol version is not an integer or out of range")
+      }
+      guard let chosen = RESPVersion(rawValue: number) else {
+        throw RedisError(code: "NOPROTO", "unsupported protocol version")
+      }
       version = chosen
     }
     var at = 2
@@ -122,7 +127,9 @@ extension RedisSession {
 
   /// A password alone belongs to the user `default`, as in Redis. A token is sent as the password.
   private func credentials(_ request: RedisRequest, user: Int?, password: Int) -> Credentials {
-    .password(user: user.map { String(decoding: request[$0], as: UTF8.self) } ?? "default", password: Bytes(copying: request[password]))
+    .password(
+      user: user.map { String(decoding: request[$0], as: UTF8.self) } ?? "default",
+      password: Bytes(copying: request[password]))
   }
 
   private func check(_ credentials: Credentials, for request: RedisSignIn.Request, _ client: Client) {

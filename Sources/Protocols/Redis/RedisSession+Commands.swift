@@ -9,7 +9,8 @@ extension RedisSession {
   func run(_ command: RedisCommand, _ request: RedisRequest, _ client: Client) throws(RedisError) -> Bool {
     switch command {
     case .publish, .spublish: return publish(request, sharded: command == .spublish, client)
-    case .subscribe, .psubscribe, .ssubscribe, .unsubscribe, .punsubscribe, .sunsubscribe: return changeSubscriptions(command, request, client)
+    case .subscribe, .psubscribe, .ssubscribe, .unsubscribe, .punsubscribe, .sunsubscribe:
+      return changeSubscriptions(command, request, client)
     case .pubsub: return try pubsub(request, client)
     case .reset: return reset(client)
     case .hello: try hello(request, client)
@@ -57,7 +58,13 @@ extension RedisSession {
     let isPush = version == .two && !subscriptions.isEmpty
     reply(client) { output in
       if isPush { output.append("*2\r\n$4\r\npong\r\n") }
-      if request.count == 2 { output.append(string: request[1]) } else if isPush { output.append(string: "") } else { output.append("+PONG\r\n") }
+      if request.count == 2 {
+        output.append(string: request[1])
+      } else if isPush {
+        output.append(string: "")
+      } else {
+        output.append("+PONG\r\n")
+      }
     }
   }
 
@@ -82,11 +89,15 @@ extension RedisSession {
   private func info(_ request: RedisRequest, _ client: Client) {
     let wanted = Set((1..<min(request.count, RedisLimits.namesPerStep)).map(request.keyword))
     let wantsAll = wanted.isEmpty || !wanted.isDisjoint(with: ["all", "default", "everything"])
-    let server = "redis_version:\(RedisService.version) redis_mode:standalone server_name:tidings tidings_version:\(redis.edge.settings.version)"
+    let server =
+      "redis_version:\(RedisService.version) redis_mode:standalone server_name:tidings tidings_version:\(redis.edge.settings.version)"
     let encode = { [version] (totals: SubscriptionTotals?, output: inout ByteBuffer) in
-      let stats = totals.map { "pubsub_channels:\($0.channels) pubsub_patterns:\($0.patterns) pubsubshard_channels:\($0.shardChannels)" }
+      let stats = totals.map {
+        "pubsub_channels:\($0.channels) pubsub_patterns:\($0.patterns) pubsubshard_channels:\($0.shardChannels)"
+      }
       let sections: [(title: String, fields: String)] = [
-        ("Server", server), ("Persistence", "loading:0"), ("Stats", stats ?? ""), ("Replication", "role:master connected_slaves:0"),
+        ("Server", server), ("Persistence", "loading:0"), ("Stats", stats ?? ""),
+        ("Replication", "role:master connected_slaves:0"),
         ("Cluster", "cluster_enabled:0"),
       ]
       let texts = sections.filter { wantsAll || wanted.contains($0.title.lowercased()) }.map { title, fields in
@@ -103,8 +114,12 @@ extension RedisSession {
 
   /// An empty name removes the name.
   static func clientName(_ text: UnsafeRawBufferPointer) throws(RedisError) -> Bytes? {
-    guard text.allSatisfy({ $0 > 0x20 && $0 < 0x7f }) else { throw RedisError("Client names cannot contain spaces, newlines or special characters.") }
-    guard text.count <= RedisLimits.nameLength else { throw RedisError("Client names can have at most \(RedisLimits.nameLength) bytes.") }
+    guard text.allSatisfy({ $0 > 0x20 && $0 < 0x7f }) else {
+      throw RedisError("Client names cannot contain spaces, newlines or special characters.")
+    }
+    guard text.count <= RedisLimits.nameLength else {
+      throw RedisError("Client names can have at most \(RedisLimits.nameLength) bytes.")
+    }
     return text.isEmpty ? nil : Bytes(copying: text)
   }
 
@@ -119,8 +134,11 @@ extension RedisSession {
     case ("setinfo", 2), ("no-evict", 1), ("no-touch", 1): reply(client) { $0.append("+OK\r\n") }
     case ("info", 0), ("list", 0):
       // A client sees only itself.
-      let counts = "sub=\(subscriptions.channels.count) psub=\(subscriptions.patterns.count) ssub=\(subscriptions.shardChannels.count)"
-      reply(client) { $0.append(verbatim: "id=\(id) name=\(name?.text ?? "") db=0 \(counts) resp=\(version.rawValue)\n", version) }
+      let counts =
+        "sub=\(subscriptions.channels.count) psub=\(subscriptions.patterns.count) ssub=\(subscriptions.shardChannels.count)"
+      reply(client) {
+        $0.append(verbatim: "id=\(id) name=\(name?.text ?? "") db=0 \(counts) resp=\(version.rawValue)\n", version)
+      }
     case ("reply", 1):
       switch request.keyword(2) {
       case "on":
@@ -130,7 +148,8 @@ extension RedisSession {
       case "skip": if replyMode == .on { replyMode = .skip }
       default: throw .syntax
       }
-    case ("id", _), ("getname", _), ("setname", _), ("setinfo", _), ("no-evict", _), ("no-touch", _), ("info", _), ("reply", _):
+    case ("id", _), ("getname", _), ("setname", _), ("setinfo", _), ("no-evict", _), ("no-touch", _), ("info", _),
+      ("reply", _):
       throw .argumentCount(of: "client|\(subcommand)")
     case ("list", _): throw .syntax
     default: throw .unknownSubcommand(request)
@@ -148,7 +167,9 @@ extension RedisSession {
       guard request.count == 2 else { throw .argumentCount(of: "pubsub|numpat") }
       redis.counts.countPatterns(client, then: answer(client) { count, output in output.append(integer: count) })
     case "channels", "shardchannels":
-      guard request.count <= 3 else { throw RedisError("unknown subcommand or wrong number of arguments for '\(request.text(1))'. Try PUBSUB HELP.") }
+      guard request.count <= 3 else {
+        throw RedisError("unknown subcommand or wrong number of arguments for '\(request.text(1))'. Try PUBSUB HELP.")
+      }
       let glob = request.count == 3 ? try redis.prefix.glob(request[2]) : try redis.prefix.glob("*".utf8)
       let then = answer(client) { [prefix = redis.prefix] (names: [Bytes], output) in
         output.appendHead("*", names.count)
@@ -161,7 +182,9 @@ extension RedisSession {
   }
 
   /// Pauses the input, and returns the closure that replies and continues.
-  private func answer<Value>(_ client: Client, _ encode: @escaping (Value, inout ByteBuffer) -> Void) -> (Result<Value, Problem>) -> Void {
+  private func answer<Value>(_ client: Client, _ encode: @escaping (Value, inout ByteBuffer) -> Void) -> (
+    Result<Value, Problem>
+  ) -> Void {
     pause = .answer
     return { [self] result in
       guard !hasEnded else { return }
@@ -173,7 +196,8 @@ extension RedisSession {
     }
   }
 
-  /// Asks for some of the channels in each step. The reply is written in the last one, because messages must not come in the middle of it.
+  /// Asks for some of the channels in each step. The reply is written in the last one, because messages must not come
+  /// in the middle of it.
   private func countSubscribers(_ request: RedisRequest, sharded: Bool, _ client: Client) throws(RedisError) -> Bool {
     if exchange(&namesDone, with: 1) == 0 { subscriberCounts = .success([]) }
     var counts = try exchange(&subscriberCounts, with: .success([])).get()
@@ -189,7 +213,9 @@ extension RedisSession {
       return true
     }
     // A channel that is too long for a topic has no subscribers.
-    let topics = (first..<min(request.count, first + RedisLimits.namesPerStep)).map { redis.prefix.topic(of: request[$0], sharded: sharded) }
+    let topics = (first..<min(request.count, first + RedisLimits.namesPerStep)).map {
+      redis.prefix.topic(of: request[$0], sharded: sharded)
+    }
     pause = .answer
     redis.counts.count(topics.compactMap(\.self), withPatterns: false, client) { [self] result in
       guard !hasEnded else { return }

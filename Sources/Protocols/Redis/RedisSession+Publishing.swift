@@ -26,8 +26,8 @@ struct RedisPublishes {
 
   var isEmpty: Bool { entries.isEmpty }
 
-  /// Whether the leader may not have pushed all messages to the subscribers yet. The acknowledgement of an unstored message only says that it was
-  /// sent to the leader. Its count follows it there.
+  /// Whether the leader may not have pushed all messages to the subscribers yet. The acknowledgement of an unstored
+  /// message only says that it was sent to the leader. Its count follows it there.
   var canBeOvertaken: Bool { areStored ? bytes > 0 : !isEmpty }
 
   /// Whether they have used a part of their limits.
@@ -36,7 +36,8 @@ struct RedisPublishes {
   }
 }
 
-/// PUBLISH and SPUBLISH. The reply needs two answers of the shard, which travel together: the acknowledgement, and the number of subscribers.
+/// PUBLISH and SPUBLISH. The reply needs two answers of the shard, which travel together: the acknowledgement, and the
+/// number of subscribers.
 extension RedisSession: CountReceiver {
   /// Returns false if the message must wait.
   func publish(_ request: RedisRequest, sharded: Bool, _ client: Client) -> Bool {
@@ -50,9 +51,12 @@ extension RedisSession: CountReceiver {
       ?? refuse(tooLarge: .longChannel, channel, client)
   }
 
-  @inline(__always) private func publish(_ payload: UnsafeRawBufferPointer, to topic: UnsafeRawBufferPointer, _ client: Client) -> Bool {
+  @inline(__always) private func publish(
+    _ payload: UnsafeRawBufferPointer, to topic: UnsafeRawBufferPointer, _ client: Client
+  ) -> Bool {
     // Channels can be in several shards, with another prefix or with rules for retention.
-    // A shard keeps the order of its messages. Another shard could push the next one sooner, or while the first one elects a leader.
+    // A shard keeps the order of its messages. Another shard could push the next one sooner, or while the first one
+    // elects a leader.
     let shard = redis.shardMap.shard(of: topic)
     // An unstored message does not wait for the log, so it too could overtake.
     let isStored = !redis.edge.clusterSettings.isUnstored(topic)
@@ -67,9 +71,12 @@ extension RedisSession: CountReceiver {
     if !isStored { message.draft.flags.insert(.unstored) }
     if let problem = client.publish(&message) { return refusePublish(RedisError(problem), client) }
     let isCounted = !isSilent || !isStored
-    if isCounted { redis.counts.countReceivers(ofPublished: topic, isStored: isStored, number: number, for: self, client) }
+    if isCounted {
+      redis.counts.countReceivers(ofPublished: topic, isStored: isStored, number: number, for: self, client)
+    }
     let bytes = RecordLayout.headerSize + topic.count + payload.count
-    publishes.entries.append(RedisPublishes.Entry(number: number, isSilent: isSilent, bytes: bytes, subscribers: isCounted ? nil : 0))
+    publishes.entries.append(
+      RedisPublishes.Entry(number: number, isSilent: isSilent, bytes: bytes, subscribers: isCounted ? nil : 0))
     publishes.bytes += bytes
     publishes.shard = shard
     publishes.areStored = isStored
@@ -86,7 +93,8 @@ extension RedisSession: CountReceiver {
     if publishes.isEmpty {
       reply(client) { $0.append(error: error) }
     } else {
-      publishes.entries.append(RedisPublishes.Entry(number: redis.edge.requestNumbers.next(), isSilent: isSilent, error: error))
+      publishes.entries.append(
+        RedisPublishes.Entry(number: redis.edge.requestNumbers.next(), isSilent: isSilent, error: error))
       if publishes.exceedsLimits() { pause = .room }
     }
     countWork(1, client)
@@ -98,7 +106,9 @@ extension RedisSession: CountReceiver {
     publishes.bytes -= exchange(&publishes.entries[index].bytes, with: 0)
     if case .refused(let error) = outcome {
       publishes.entries[index].error =
-        error.outcome == .refused ? RedisError(Problem(error)) : RedisError("A broker failed or is too slow. The message may have been published.")
+        error.outcome == .refused
+        ? RedisError(Problem(error))
+        : RedisError("A broker failed or is too slow. The message may have been published.")
     }
     sendReplies(client)
   }
@@ -109,7 +119,8 @@ extension RedisSession: CountReceiver {
     case .success(let count): publishes.entries[index].subscribers = count
     case .failure:
       guard publishes.entries[index].error == nil else { break }
-      publishes.entries[index].error = RedisError("The message was published, but its subscribers could not be counted.")
+      publishes.entries[index].error = RedisError(
+        "The message was published, but its subscribers could not be counted.")
     }
     sendReplies(client)
   }
@@ -118,7 +129,11 @@ extension RedisSession: CountReceiver {
     while !publishes.isEmpty, publishes.entries[0].isComplete {
       let entry = publishes.entries.removeFirst()
       guard !entry.isSilent else { continue }
-      if let error = entry.error { client.output.own.append(error: error) } else { client.output.own.append(integer: entry.subscribers ?? 0) }
+      if let error = entry.error {
+        client.output.own.append(error: error)
+      } else {
+        client.output.own.append(integer: entry.subscribers ?? 0)
+      }
       if !client.isWriteScheduled { client.scheduleWrite() }
     }
     guard !isEnding else { return publishes.isEmpty ? client.closeWhenSent() : () }

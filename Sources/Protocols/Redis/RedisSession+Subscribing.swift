@@ -16,16 +16,20 @@ extension RedisSession: Subscriber {
 
   var namesSubscriptions: Bool { false }
 
-  /// A shared stream could neither repeat a message for each pattern, nor begin or end a channel exactly at its confirmation.
+  /// A shared stream could neither repeat a message for each pattern, nor begin or end a channel exactly at its
+  /// confirmation.
   var format: EventFormat {
-    subscriptions.patterns.isEmpty && subscriptions.change?.subscriptions.isEmpty != false ? redis.stream(version).format : .individual
+    subscriptions.patterns.isEmpty && subscriptions.change?.subscriptions.isEmpty != false
+      ? redis.stream(version).format : .individual
   }
 
   func canRead(_ client: Client) -> Bool { !subscriptions.isReadingDelayed }
 
   // MARK: Commands
 
-  private func subscription(_ kind: SubscriptionKind, _ name: UnsafeRawBufferPointer) throws(RedisError) -> CountedSubscription {
+  private func subscription(_ kind: SubscriptionKind, _ name: UnsafeRawBufferPointer) throws(RedisError)
+    -> CountedSubscription
+  {
     guard kind == .pattern else {
       guard let topic = redis.prefix.topic(of: name, sharded: kind == .shardChannel) else { throw .longChannel }
       return .channel(topic)
@@ -63,7 +67,9 @@ extension RedisSession: Subscriber {
         client.recordRefusal(.invalid, error.text, topic: Bytes(copying: request[index]))
       }
       // As in Redis, one name without a grant refuses the others too.
-      for each in wanted where isAdding { if let problem = client.refusal(of: [try each.get().filter]) { throw RedisError(problem) } }
+      for each in wanted where isAdding {
+        if let problem = client.refusal(of: [try each.get().filter]) { throw RedisError(problem) }
+      }
       for (index, each) in zip(step, wanted) {
         if case .success(let subscription) = each, subscriptions.contains(subscription) != isAdding {
           if isAdding { try add(subscription, change, client) } else { remove(subscription, change) }
@@ -99,14 +105,19 @@ extension RedisSession: Subscriber {
     return change
   }
 
-  private func add(_ subscription: CountedSubscription, _ change: SubscriptionChange, _ client: Client) throws(RedisError) {
+  private func add(_ subscription: CountedSubscription, _ change: SubscriptionChange, _ client: Client)
+    throws(RedisError)
+  {
     if case .pattern = subscription, subscriptions.patterns.count >= RedisLimits.patterns {
       let problem = Problem(.tooManyRequests, "A connection can have at most \(RedisLimits.patterns) patterns.")
       throw RedisError(client.recorded(problem, topic: subscription.filter.bytes))
     }
-    if let problem = redis.counts.add(subscription, client) { throw RedisError(client.recorded(problem, topic: subscription.filter.bytes)) }
+    if let problem = redis.counts.add(subscription, client) {
+      throw RedisError(client.recorded(problem, topic: subscription.filter.bytes))
+    }
     let filter = subscription.filter
-    // A filter that the client has already is added again. Its start tells a client that is behind where the new subscription begins.
+    // A filter that the client has already is added again. Its start tells a client that is behind where the new
+    // subscription begins.
     if !change.filters.contains(filter) {
       var request = change.request.take() ?? client.subscriptions.makeRequest()
       defer { if !request.isEmpty { change.request = request } }
@@ -166,7 +177,8 @@ extension RedisSession: Subscriber {
     change.awaited -= 1
     guard change.awaited == 0 else { return }
     confirm(change, client)
-    // The edge continues with the input when the confirmations are sent. By then it has merged the new subscriptions with the others.
+    // The edge continues with the input when the confirmations are sent. By then it has merged the new subscriptions
+    // with the others.
     if change.replies.isEmpty { resume(client) } else { pause = .nothing }
   }
 
@@ -182,7 +194,9 @@ extension RedisSession: Subscriber {
   func handle(_ event: SubscriptionEvent, _ client: Client) {
     switch event {
     case .started(let cursors):
-      if let change = subscriptions.change, cursors.contains(where: { $0.subscriptionID == changeName }) { answered(change, client) }
+      if let change = subscriptions.change, cursors.contains(where: { $0.subscriptionID == changeName }) {
+        answered(change, client)
+      }
     case .failed(let error) where !error.isPermanent:
       // The client has no cursor, so it would miss messages if it were disconnected.
       subscriptions.isReadingDelayed = true
@@ -232,14 +246,20 @@ extension RedisSession: Subscriber {
       client.write { redis.stream(version).encoder.append(record, into: &$0) }
       client.countDelivery(of: record)
     }
-    if subscriptions.receivesPatterns { ChannelName.withName(of: record.topic) { deliver(record, toPatternsOf: $0, client) } }
+    if subscriptions.receivesPatterns {
+      ChannelName.withName(of: record.topic) { deliver(record, toPatternsOf: $0, client) }
+    }
     return true
   }
 
   private func mayMatch(_ client: Client) -> Bool {
     let now = redis.edge.now
     let own = subscriptions.matching[now]
-    if redis.matching[now] < RedisLimits.matchingPerTurn || own + subscriptions.patternSteps <= RedisLimits.matchingAllowance { return true }
+    if redis.matching[now] < RedisLimits.matchingPerTurn
+      || own + subscriptions.patternSteps <= RedisLimits.matchingAllowance
+    {
+      return true
+    }
     subscriptions.isReadingDelayed = true
     // The clients that have had nothing of this turn go first in the next one.
     continueLater(after: .milliseconds(own == 0 ? 1 : 2), client)
@@ -268,7 +288,9 @@ extension RedisSession: Subscriber {
       client.output.own.append("\r\n")
       client.countDelivery(of: record)
     }
-    for pattern in subscriptions.patterns where pattern.change <= subscriptions.confirmedChanges { deliver(to: pattern.glob) }
+    for pattern in subscriptions.patterns where pattern.change <= subscriptions.confirmedChanges {
+      deliver(to: pattern.glob)
+    }
     subscriptions.change?.leavingPatterns.forEach(deliver)
     steps += max(0, matches - 1) * RedisLimits.stepsPerCopy
     let now = redis.edge.now

@@ -5,8 +5,8 @@ internal import Security
 
 /// The connection of one Redis client. It runs commands in their order, and replies in the same order.
 ///
-/// Publishes run together, and so do consecutive commands that subscribe or unsubscribe. Any other command waits for those before it. A command that
-/// waits, or that needs several steps, stays in the input and is passed again.
+/// Publishes run together, and so do consecutive commands that subscribe or unsubscribe. Any other command waits for
+/// those before it. A command that waits, or that needs several steps, stays in the input and is passed again.
 final class RedisSession: ClientProtocol {
   /// What further input waits for.
   enum Pause {
@@ -58,7 +58,9 @@ final class RedisSession: ClientProtocol {
     id = redis.clientIDs.next()
   }
 
-  var profile: ClientProfile { ClientProfile(redis.transport, traits: [.deliversItself, .finishesInput], subscriber: self) }
+  var profile: ClientProfile {
+    ClientProfile(redis.transport, traits: [.deliversItself, .finishesInput], subscriber: self)
+  }
 
   func status(of client: Client) -> ClientStatus {
     ClientStatus(
@@ -76,7 +78,9 @@ final class RedisSession: ClientProtocol {
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
     var start = 0
-    while start < input.count, !isInputPaused(client), runFirstCommand(of: UnsafeMutableRawBufferPointer(rebasing: input[start...]), client) {
+    while start < input.count, !isInputPaused(client),
+      runFirstCommand(of: UnsafeMutableRawBufferPointer(rebasing: input[start...]), client)
+    {
       start += decoder.length
       decoder.beginNext()
       hasBegun = false
@@ -93,7 +97,8 @@ final class RedisSession: ClientProtocol {
     let mustSignIn = client.isStranger
     let request: RedisRequest?
     do throws(RedisProtocolError) {
-      request = try decoder.decode(input, longestRequest: redis.maximumMessage(of: client) + RedisLimits.extraRequestBytes, mustSignIn: mustSignIn)
+      request = try decoder.decode(
+        input, longestRequest: redis.maximumMessage(of: client) + RedisLimits.extraRequestBytes, mustSignIn: mustSignIn)
     } catch {
       if finishEarlierCommands(client) {
         redis.edge.counters.protocolErrors += 1
@@ -108,9 +113,12 @@ final class RedisSession: ClientProtocol {
     let command = RedisCommand(request)
     let refusal = refusal(of: command, request, mustSignIn: mustSignIn)
     // This is the path of every message, so it uses patterns: `==` may compare the names of the commands.
-    let isPublish = if case .publish = command { refusal == nil } else if case .spublish = command { refusal == nil } else { false }
+    let isPublish =
+      if case .publish = command { refusal == nil } else if case .spublish = command { refusal == nil } else { false }
     let joinsEarlier =
-      if let change = subscriptions.change { refusal == nil && change.hasRoom(for: command, names: request.count - 1) } else { isPublish }
+      if let change = subscriptions.change {
+        refusal == nil && change.hasRoom(for: command, names: request.count - 1)
+      } else { isPublish }
     guard joinsEarlier || finishEarlierCommands(client) else { return false }
     if !exchange(&hasBegun, with: true) {
       isSilent = replyMode != .on
@@ -129,7 +137,9 @@ final class RedisSession: ClientProtocol {
     }
   }
 
-  @inline(__always) private func refusal(of command: RedisCommand?, _ request: RedisRequest, mustSignIn: Bool) -> RedisError? {
+  @inline(__always) private func refusal(of command: RedisCommand?, _ request: RedisRequest, mustSignIn: Bool)
+    -> RedisError?
+  {
     guard let command else { return nil }
     guard command.arguments.contains(request.count - 1) else { return .argumentCount(of: command.rawValue) }
     if mustSignIn, !command.isAllowedBeforeSignIn { return RedisError(code: "NOAUTH", "Authentication required.") }
@@ -203,6 +213,8 @@ final class RedisSession: ClientProtocol {
 
 extension RedisError {
   static func notWhileSubscribed(_ command: String) -> RedisError {
-    RedisError("Can't execute '\(command)': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context")
+    RedisError(
+      "Can't execute '\(command)': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+    )
   }
 }

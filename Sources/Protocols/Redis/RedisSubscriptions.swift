@@ -2,7 +2,8 @@ internal import Core
 internal import EdgeKit
 internal import SubscriberCounts
 
-/// The channels and patterns of one client. Each has the number of the change that added it, and receives messages once that is confirmed.
+/// The channels and patterns of one client. Each has the number of the change that added it, and receives messages once
+/// that is confirmed.
 struct RedisSubscriptions {
   struct Pattern {
     let glob: Glob
@@ -32,7 +33,9 @@ struct RedisSubscriptions {
   var isEmpty: Bool { channels.isEmpty && shardChannels.isEmpty && patterns.isEmpty }
 
   /// The number in a confirmation. Redis counts shard channels separately.
-  func count(with kind: SubscriptionKind) -> Int { kind == .shardChannel ? shardChannels.count : channels.count + patterns.count }
+  func count(with kind: SubscriptionKind) -> Int {
+    kind == .shardChannel ? shardChannels.count : channels.count + patterns.count
+  }
 
   func receives(_ topic: UnsafeRawBufferPointer) -> Bool {
     (channels[topic] ?? shardChannels[topic]).map { $0 <= confirmedChanges } ?? change?.leavingChannels[topic] ?? false
@@ -48,7 +51,9 @@ struct RedisSubscriptions {
   }
 
   /// Several patterns can have the same filter, and a pattern without wildcards has that of a channel.
-  func needs(_ filter: Filter) -> Bool { filter.bytes.withUnsafeBytes { channels[$0] != nil } || patterns.contains { $0.filter == filter } }
+  func needs(_ filter: Filter) -> Bool {
+    filter.bytes.withUnsafeBytes { channels[$0] != nil } || patterns.contains { $0.filter == filter }
+  }
 
   func last(_ kind: SubscriptionKind) -> CountedSubscription? {
     func topic(_ table: ByteKeyTable<Int>) -> Topic? {
@@ -67,7 +72,9 @@ struct RedisSubscriptions {
     let number = confirmedChanges + 1
     switch subscription {
     case .channel(let topic):
-      topic.bytes.withUnsafeBytes { _ = ChannelName.isSharded($0) ? shardChannels.insert($0, default: number) : channels.insert($0, default: number) }
+      topic.bytes.withUnsafeBytes {
+        _ = ChannelName.isSharded($0) ? shardChannels.insert($0, default: number) : channels.insert($0, default: number)
+      }
     case .pattern(let glob, let filter):
       let pattern = Pattern(glob: glob, filter: filter, change: number)
       patterns.append(pattern)
@@ -91,7 +98,8 @@ struct RedisSubscriptions {
 /// Channels and patterns that are added, or removed, in one step. They can belong to several commands.
 final class SubscriptionChange {
   let isAdding: Bool
-  /// The confirmations and errors. They are sent when the subscriptions have started, and the whole cluster counts the change.
+  /// The confirmations and errors. They are sent when the subscriptions have started, and the whole cluster counts the
+  /// change.
   var replies = ByteBuffer()
   var names = 0
   /// The subscriptions and the filters that are added or removed.
@@ -126,9 +134,13 @@ extension Filter {
   init?(covering glob: Glob) {
     let prefix = glob.literalPrefix
     let isLiteral = glob.isLiteral
-    let length = isLiteral ? prefix.count : prefix.withUnsafeBytes { $0.lastIndex(of: UInt8(ascii: "/")) }.map { $0 + 1 } ?? 0
+    let length =
+      isLiteral ? prefix.count : prefix.withUnsafeBytes { $0.lastIndex(of: UInt8(ascii: "/")) }.map { $0 + 1 } ?? 0
     let name = prefix.slice(0..<length)
-    let levels = isLiteral || length > 0 ? name.withUnsafeBytes { ChannelName.withTopic(of: $0) { Bytes(copying: $0) } } : Bytes()
-    do throws(TopicError) { try self.init(isLiteral ? levels : Bytes(joining: [levels, Bytes("#")])) } catch { return nil }
+    let levels =
+      isLiteral || length > 0 ? name.withUnsafeBytes { ChannelName.withTopic(of: $0) { Bytes(copying: $0) } } : Bytes()
+    do throws(TopicError) { try self.init(isLiteral ? levels : Bytes(joining: [levels, Bytes("#")])) } catch {
+      return nil
+    }
   }
 }

@@ -17,7 +17,9 @@ final class WebSocketEventEncoder: EventEncoder {
     deflater = isCompressed ? Deflater() : nil
   }
 
-  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+  func appendMessage(
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+  ) {
     record.forEachEvent(isCurrent: isCurrent) { kind in
       text.removeAll()
       text.appendObject { json in

@@ -16,9 +16,12 @@ public struct WebSocketPlugin: Plugin {
 
   public func install(in registry: Registry) {
     let service = registry.add(WebSocketService(registry))
-    service.http.add([.get], "/v1/ws", .isLongLived) { [unowned service] request throws(Problem) in try service.open(request) }
+    service.http.add([.get], "/v1/ws", .isLongLived) { [unowned service] request throws(Problem) in
+      try service.open(request)
+    }
     guard hasEcho else { return }
-    service.http.add([.get, .head, .post], "/v1/echo", [.isPublic, .needsNoCluster]) { [unowned service] request throws(Problem) in
+    service.http.add([.get, .head, .post], "/v1/echo", [.isPublic, .needsNoCluster]) {
+      [unowned service] request throws(Problem) in
       try service.echo(request)
     }
   }
@@ -62,13 +65,16 @@ final class WebSocketService {
   fileprivate func echo(_ request: Request) throws(Problem) {
     guard !request.head.requestsWebSocket else {
       guard request.head.method == .get else {
-        return request.respond(Problem(.methodNotAllowed, "A WebSocket begins with GET.")) { HTTPFieldEncoder.field("Allow", "GET", into: &$0) }
+        return request.respond(Problem(.methodNotAllowed, "A WebSocket begins with GET.")) {
+          HTTPFieldEncoder.field("Allow", "GET", into: &$0)
+        }
       }
       return try request.upgrade(protocols: [], allowsCompression: true) { WebSocketSession(self, $1, isEcho: true) }
     }
     request.respond(raw: { buffer in
       HTTPResponseEncoder.start(.ok, date: http.date(), into: &buffer)
-      HTTPFieldEncoder.field("Content-Type", text: request.field(.contentType) ?? "application/octet-stream", into: &buffer)
+      HTTPFieldEncoder.field(
+        "Content-Type", text: request.field(.contentType) ?? "application/octet-stream", into: &buffer)
       HTTPResponseEncoder.contentLength(request.body.count, into: &buffer)
       HTTPResponseEncoder.connection(request.options.connection, into: &buffer)
       request.options.appendCrossOrigin(into: &buffer)

@@ -6,13 +6,16 @@ internal import JSON
 internal import Reading
 internal import WebSocket
 
-/// Signing in with `{"op":"auth","token":"…"}`, at any time. So a client can replace a token that expires without a new connection.
+/// Signing in with `{"op":"auth","token":"…"}`, at any time. So a client can replace a token that expires without a new
+/// connection.
 extension WebSocketSession {
   private func token(in text: RawSpan) throws(JSONError) -> String? {
     var token: String?
     var members = JSONObjectReader(text)
     while let member = try members.next() {
-      if member.kind == .string, JSONText.member(member, in: text, isNamed: "token") { token = try JSONText.string(text, member.value) }
+      if member.kind == .string, JSONText.member(member, in: text, isNamed: "token") {
+        token = try JSONText.string(text, member.value)
+      }
     }
     return token
   }
@@ -20,7 +23,9 @@ extension WebSocketSession {
   /// `{"op":"grant","token":"…"}` adds or renews the grant for one topic. It counts for the operations that follow.
   func presentGrant(_ text: RawSpan, _ id: Bytes?, _ reference: Bytes?, _ client: Client) throws(JSONError) {
     guard let token = try token(in: text) else {
-      return sendError(client, OperationError(code: "bad-message", detail: "'grant' requires a 'token'."), id: id, reference: reference)
+      return sendError(
+        client, OperationError(code: "bad-message", detail: "'grant' requires a 'token'."), id: id, reference: reference
+      )
     }
     switch client.present(grant: Bytes(token)) {
     case .failure(let problem): sendError(client, OperationError(ofGrant: problem), id: id, reference: reference)
@@ -37,7 +42,8 @@ extension WebSocketSession {
     let token = try token(in: text)
     guard edge.isAccessEnforced else { return confirmSignIn(reference, client) }
     guard let token else {
-      return sendError(client, OperationError(code: "bad-message", detail: "'auth' requires a 'token'."), reference: reference)
+      return sendError(
+        client, OperationError(code: "bad-message", detail: "'auth' requires a 'token'."), reference: reference)
     }
     isSigningIn = true
     pending.signInReference = reference
@@ -59,12 +65,15 @@ extension WebSocketSession {
     switch result {
     case .accepted(let access):
       if let reason = client.use(access) {
-        return sendError(client, OperationError(code: "too-many-connections", detail: reason, refusal: nil), reference: reference)
+        return sendError(
+          client, OperationError(code: "too-many-connections", detail: reason, refusal: nil), reference: reference)
       }
       confirmSignIn(reference, client)
       client.enforceAccess()
-    case .refused(let reason): sendError(client, OperationError(code: "unauthorized", detail: reason, refusal: nil), reference: reference)
-    case .unavailable(let reason): sendError(client, OperationError(code: "unavailable", detail: reason, refusal: nil), reference: reference)
+    case .refused(let reason):
+      sendError(client, OperationError(code: "unauthorized", detail: reason, refusal: nil), reference: reference)
+    case .unavailable(let reason):
+      sendError(client, OperationError(code: "unavailable", detail: reason, refusal: nil), reference: reference)
     }
   }
 
@@ -76,7 +85,9 @@ extension WebSocketSession {
   }
 
   func accessEnded(_ end: AccessEnd, _ client: Client) {
-    if end == .disconnected { return client.closeWebSocket(.policyViolation, "an administrator has ended this connection") }
+    if end == .disconnected {
+      return client.closeWebSocket(.policyViolation, "an administrator has ended this connection")
+    }
     sendError(client, OperationError(code: "unauthorized", detail: end.explanation, refusal: nil))
     client.closeWebSocket(.policyViolation, "access has ended")
   }

@@ -11,7 +11,8 @@ internal import WebSocket
 enum WebSocketLimits {
   static let pendingPublishes = 1024
   static let pendingAcknowledgements = 1024
-  /// The subscription changes that wait for an earlier one. With this many, or this many bytes of them, no further one is accepted.
+  /// The subscription changes that wait for an earlier one. With this many, or this many bytes of them, no further one
+  /// is accepted.
   static let deferredOperations = 256
   static let deferredBytes = 1 << 20
   /// The groups that it is a worker of.
@@ -63,7 +64,10 @@ extension WebSocketSession: ClientProtocol {
     var offset = 0
     while true {
       // Browsers also compress the message with which they sign in, so a stranger gets a little decompression.
-      if !isEcho { input.receiver.limitNextMessage(to: client.isStranger ? RequestLimits.strangerBytes : edge.clusterSettings.maximumMessage) }
+      if !isEcho {
+        input.receiver.limitNextMessage(
+          to: client.isStranger ? RequestLimits.strangerBytes : edge.clusterSettings.maximumMessage)
+      }
       switch input.receiver.next(bytes, &offset, inflater: service.http.inflater) {
       case .needMore:
         return offset
@@ -94,7 +98,9 @@ extension WebSocketSession: ClientProtocol {
     if isCompressed {
       edge.scratch.removeAll()
       service.echoDeflater.compress(message.bytes, into: &edge.scratch)
-      edge.scratch.withUnsafeBytes { WebSocketEncoder.append(message.kind.opcode, $0, isCompressed: true, into: &client.output.own) }
+      edge.scratch.withUnsafeBytes {
+        WebSocketEncoder.append(message.kind.opcode, $0, isCompressed: true, into: &client.output.own)
+      }
     } else {
       WebSocketEncoder.append(message.kind.opcode, message.bytes, into: &client.output.own)
     }
@@ -104,14 +110,19 @@ extension WebSocketSession: ClientProtocol {
   /// Sends a ping if the connection is idle and has no subscriptions. For subscribers, their shared stream does this.
   func timerFired(_ client: Client) {
     if client.isStranger, !isEcho, !isSigningIn {
-      sendError(client, OperationError(code: "unauthorized", detail: "Sign in with 'auth' right after connecting.", refusal: .credentials))
+      sendError(
+        client,
+        OperationError(
+          code: "unauthorized", detail: "Sign in with 'auth' right after connecting.", refusal: .credentials))
       return client.closeWebSocket(.policyViolation, "not signed in")
     }
     if client.output.isEmpty, edge.now - lastInput >= edge.settings.heartbeat { sendPing(client) }
     client.setTimer(after: edge.settings.heartbeat)
   }
 
-  private func sendPing(_ client: Client) { client.write { WebSocketEncoder.append(header: .ping, payloadCount: 0, into: &$0) } }
+  private func sendPing(_ client: Client) {
+    client.write { WebSocketEncoder.append(header: .ping, payloadCount: 0, into: &$0) }
+  }
 
   func drain(_ client: Client) {
     if !isEcho { send("drain", client) { $0.member("reconnectAfter", edge.reconnectMilliseconds()) } }
@@ -122,8 +133,10 @@ extension WebSocketSession: ClientProtocol {
   // MARK: Sending
 
   /// Sends an operation to this client alone. `id` and `reference` are the client's own names of its request, as JSON.
-  func send(_ operation: StaticString, id: Bytes? = nil, reference: Bytes? = nil, _ client: Client, _ members: (inout JSONBuilder) -> Void = { _ in })
-  {
+  func send(
+    _ operation: StaticString, id: Bytes? = nil, reference: Bytes? = nil, _ client: Client,
+    _ members: (inout JSONBuilder) -> Void = { _ in }
+  ) {
     client.output.own.append(operation: operation) { json in
       json.member("id", json: id ?? Bytes())
       json.member("ref", json: reference ?? Bytes())

@@ -18,9 +18,12 @@ extension WebSocketSession {
     } catch {
       // All members are read before anything happens, so only a message that fails needs this pass.
       if let error = JSONValidator.validate(text) {
-        return sendError(client, OperationError(code: "bad-json", detail: "The message is not JSON: \(error.description)."))
+        return sendError(
+          client, OperationError(code: "bad-json", detail: "The message is not JSON: \(error.description)."))
       }
-      sendError(client, OperationError(code: "bad-message", detail: "A message must be a JSON object with 'op': \(error.description)."))
+      sendError(
+        client,
+        OperationError(code: "bad-message", detail: "A message must be a JSON object with 'op': \(error.description)."))
     }
   }
 
@@ -41,7 +44,9 @@ extension WebSocketSession {
     guard isShort(id, "id", client), isShort(reference, "ref", client) else { return }
     // Subscriptions change one at a time.
     if client.readingState == .individual || isOpeningConsumer, operation == "subscribe" || operation == "unsubscribe" {
-      guard pending.deferredOperations.count < WebSocketLimits.deferredOperations, pending.deferredBytes < WebSocketLimits.deferredBytes else {
+      guard pending.deferredOperations.count < WebSocketLimits.deferredOperations,
+        pending.deferredBytes < WebSocketLimits.deferredBytes
+      else {
         return client.closeWebSocket(.policyViolation, "too many operations at once")
       }
       pending.deferredOperations.append(Bytes(copying: text))
@@ -62,18 +67,22 @@ extension WebSocketSession {
       sendError(
         client,
         OperationError(
-          code: "unknown-op", detail: "Unknown operation '\(name.prefix(64))'. Use subscribe, unsubscribe, publish, ack, presence, auth, grant, ping."
+          code: "unknown-op",
+          detail:
+            "Unknown operation '\(name.prefix(64))'. Use subscribe, unsubscribe, publish, ack, presence, auth, grant, ping."
         ),
         id: id, reference: reference)
     case nil:
-      sendError(client, OperationError(code: "bad-message", detail: "The message has no 'op'."), id: id, reference: reference)
+      sendError(
+        client, OperationError(code: "bad-message", detail: "The message has no 'op'."), id: id, reference: reference)
     }
   }
 
   /// Reports an error if a name that the client has chosen is too long to be kept.
   private func isShort(_ value: Bytes?, _ name: String, _ client: Client) -> Bool {
     guard let value, value.count > WebSocketLimits.nameLength else { return true }
-    sendError(client, OperationError(code: "bad-message", detail: "'\(name)' exceeds \(WebSocketLimits.nameLength) bytes."))
+    sendError(
+      client, OperationError(code: "bad-message", detail: "'\(name)' exceeds \(WebSocketLimits.nameLength) bytes."))
     return false
   }
 
@@ -89,13 +98,18 @@ extension WebSocketSession {
 
   func publish(_ event: EventDraft, _ reference: Bytes?, _ client: Client) {
     guard pending.publishes.count < WebSocketLimits.pendingPublishes else {
-      return sendError(client, OperationError(code: "overloaded", detail: "Too many publishes are pending.", refusal: .limit), reference: reference)
+      return sendError(
+        client, OperationError(code: "overloaded", detail: "Too many publishes are pending.", refusal: .limit),
+        reference: reference)
     }
     let number = edge.requestNumbers.next()
     if let problem = event.publish(by: client, as: number) {
-      return sendError(client, OperationError(problem, fallback: problem.kind == .badRequest ? "bad-request" : "overloaded"), reference: reference)
+      return sendError(
+        client, OperationError(problem, fallback: problem.kind == .badRequest ? "bad-request" : "overloaded"),
+        reference: reference)
     }
-    isWaitingForResults = pending.begin(PendingPublish(sequence: number, reference: reference ?? Bytes(), payloadBytes: event.size))
+    isWaitingForResults = pending.begin(
+      PendingPublish(sequence: number, reference: reference ?? Bytes(), payloadBytes: event.size))
   }
 
   /// Handles a binary frame: the members of the operation as JSON on the first line, and the payload after it.
@@ -103,17 +117,22 @@ extension WebSocketSession {
     guard let lineEnd = bytes.firstIndex(of: UInt8(ascii: "\n")) else {
       return sendError(
         client,
-        OperationError(code: "bad-message", detail: "A binary message must be one line of JSON ({\"topic\":…,\"ref\":…}), then the payload."))
+        OperationError(
+          code: "bad-message",
+          detail: "A binary message must be one line of JSON ({\"topic\":…,\"ref\":…}), then the payload."))
     }
     let head = UnsafeRawBufferPointer(rebasing: bytes[..<lineEnd]).bytes
     var reference: Bytes?
     do throws(JSONError) {
       var members = JSONObjectReader(head)
       while let member = try members.next() {
-        if JSONText.member(member, in: head, isNamed: "ref") { reference = Bytes(copying: head.extracting(member.value)) }
+        if JSONText.member(member, in: head, isNamed: "ref") {
+          reference = Bytes(copying: head.extracting(member.value))
+        }
       }
     } catch {
-      return sendError(client, OperationError(code: "bad-json", detail: "The first line is not JSON: \(error.description)."))
+      return sendError(
+        client, OperationError(code: "bad-json", detail: "The first line is not JSON: \(error.description)."))
     }
     guard isShort(reference, "ref", client) else { return }
     switch EventDraft.decode(head, 0..<head.byteCount, isLine: true) {
@@ -143,7 +162,8 @@ extension WebSocketSession {
     if name == nil, let worker = worker(id) { return acknowledge(position, of: worker, id, reference, client) }
     if let position { cursor = "v1~\(edge.settings.cluster)~\(position)" }
     let parsedCursor = cursor.flatMap { try? Cursor(parsing: $0) }
-    let bindings = client.subscriptions.cursors.filter { name != nil || $0.subscriptionID == id?.text }.compactMap(\.storedCursor?.name)
+    let bindings = client.subscriptions.cursors.filter { name != nil || $0.subscriptionID == id?.text }.compactMap(
+      \.storedCursor?.name)
     // The subscription keeps its consumer if the client continues with a token of another owner.
     let bound = bindings.first { name == nil || Owner.unqualify(Bytes($0)).text == name }
     func refuse(_ code: StaticString, _ detail: String, as reason: RefusalReason = .invalid) {
@@ -153,19 +173,25 @@ extension WebSocketSession {
       service.consumers.isFromThisCluster(parsedCursor)
     else {
       return refuse(
-        "bad-request", "An acknowledgement requires 'consumer' (or the subscription's 'id') and a 'cursor' of this cluster (or a 'position').")
+        "bad-request",
+        "An acknowledgement requires 'consumer' (or the subscription's 'id') and a 'cursor' of this cluster (or a 'position')."
+      )
     }
     // Other consumers can have topics that the client may not read.
     guard !edge.isAccessEnforced || bound != nil else {
-      return refuse("forbidden", "You can acknowledge only for consumers that you read as on this connection.", as: .forbidden)
+      return refuse(
+        "forbidden", "You can acknowledge only for consumers that you read as on this connection.", as: .forbidden)
     }
     guard pending.acknowledgements < WebSocketLimits.pendingAcknowledgements else {
       return refuse("overloaded", "Too many acknowledgements are pending.", as: .limit)
     }
     pending.acknowledgements += 1
-    service.consumers.request(.acknowledge(name: stored, cursor: parsedCursor, reset: false), named: stored, client) { [self] result in
+    service.consumers.request(.acknowledge(name: stored, cursor: parsedCursor, reset: false), named: stored, client) {
+      [self] result in
       pending.acknowledgements -= 1
-      if case .failure(let problem) = result { sendError(client, OperationError(problem), id: id, reference: reference) }
+      if case .failure(let problem) = result {
+        sendError(client, OperationError(problem), id: id, reference: reference)
+      }
     }
   }
 }

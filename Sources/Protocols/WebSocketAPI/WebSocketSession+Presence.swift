@@ -27,10 +27,13 @@ extension WebSocketSession {
     }
     if operation.events == true { options.topicsToWatch = [topic] }
     if let problem = service.presence.refusal(of: options, client) {
-      let code: StaticString = problem.kind == .badRequest ? "bad-request" : problem.kind == .tooManyRequests ? "too-many" : "unavailable"
+      let code: StaticString =
+        problem.kind == .badRequest ? "bad-request" : problem.kind == .tooManyRequests ? "too-many" : "unavailable"
       return sendError(client, OperationError(problem, fallback: code), id: id, reference: reference)
     }
-    if operation.leaves, !service.presence.leave(topic, client) { return refuse("not-present", "You have not entered '\(topic)'.") }
+    if operation.leaves, !service.presence.leave(topic, client) {
+      return refuse("not-present", "You have not entered '\(topic)'.")
+    }
     if operation.events == false, !service.presence.unwatch(topic, client) {
       return refuse("not-present", "You do not watch the presence of '\(topic)'.")
     }
@@ -43,7 +46,8 @@ extension WebSocketSession {
     let name = options.name(of: client) ?? Bytes()
     service.presence.apply(options, client) { [self] refusal in
       if let refusal {
-        return sendError(client, OperationError(code: "presence-full", detail: refusal, refusal: .limit), id: id, reference: reference)
+        return sendError(
+          client, OperationError(code: "presence-full", detail: refusal, refusal: .limit), id: id, reference: reference)
       }
       send("entered", id: id, reference: reference, client) { json in
         json.member("topic", text: topic.bytes)
@@ -84,7 +88,9 @@ private struct PresenceOperation {
         guard member.kind == .boolean else { return problem("'\(name)' must be true or false.") }
         let isTrue = text.byte(at: member.value.lowerBound) == UInt8(ascii: "t")
         if name == "leave" { operation.leaves = isTrue } else { operation.events = isTrue }
-      default: return problem("Unknown field '\(name.prefix(64))' in a presence operation. Use topic, member, leave and events.")
+      default:
+        return problem(
+          "Unknown field '\(name.prefix(64))' in a presence operation. Use topic, member, leave and events.")
       }
     }
     guard let topic else { return problem("A presence operation requires a 'topic' without wildcards.") }
@@ -96,8 +102,12 @@ private struct PresenceOperation {
     return .success(operation)
   }
 
-  private static func decode(member text: RawSpan, _ kind: JSONKind) throws(JSONError) -> Result<(id: Bytes?, data: Bytes), Problem> {
-    guard kind == .object else { return .failure(Problem(.badRequest, "'member' must be an object: {\"id\":NAME,\"data\":…}.")) }
+  private static func decode(member text: RawSpan, _ kind: JSONKind) throws(JSONError) -> Result<
+    (id: Bytes?, data: Bytes), Problem
+  > {
+    guard kind == .object else {
+      return .failure(Problem(.badRequest, "'member' must be an object: {\"id\":NAME,\"data\":…}."))
+    }
     var id: Bytes?
     var data = Bytes()
     var members = JSONObjectReader(text)
@@ -113,7 +123,8 @@ private struct PresenceOperation {
         case .failure(let problem): return .failure(problem)
         case .success(let read): data = read
         }
-      case let name: return .failure(Problem(.badRequest, "'member' can contain only 'id' and 'data', not '\(name.prefix(64))'."))
+      case let name:
+        return .failure(Problem(.badRequest, "'member' can contain only 'id' and 'data', not '\(name.prefix(64))'."))
       }
     }
     return .success((id, data))

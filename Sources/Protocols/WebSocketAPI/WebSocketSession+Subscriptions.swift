@@ -18,14 +18,18 @@ extension WebSocketSession: Subscriber {
   func subscribe(_ text: RawSpan, _ id: Bytes?, _ client: Client) throws(JSONError) {
     var parameters = ReadParameters()
     var members = JSONObjectReader(text)
-    func refuse(_ problem: Problem) { sendError(client, OperationError(code: "bad-request", detail: problem.detail), id: id) }
+    func refuse(_ problem: Problem) {
+      sendError(client, OperationError(code: "bad-request", detail: problem.detail), id: id)
+    }
     while let member = try members.next() {
       let name = try JSONText.name(of: member, in: text)
       if name == "op" || name == "id" || name == "ref" { continue }
       if name == "topics" || name == "topic" || name == "grants", member.kind == .array {
         var elements = JSONArrayReader(text, in: member.value)
         while let element = try elements.next() {
-          guard element.kind == .string else { return refuse(Problem(.badRequest, "'\(name)' must be an array of strings.")) }
+          guard element.kind == .string else {
+            return refuse(Problem(.badRequest, "'\(name)' must be an array of strings."))
+          }
           if let problem = parameters.apply(name, try JSONText.string(text, element.range)) { return refuse(problem) }
         }
         continue
@@ -40,27 +44,39 @@ extension WebSocketSession: Subscriber {
       if let problem = parameters.apply(name, value) { return refuse(problem) }
     }
     if !parameters.presence.isEmpty { return refuse(Problem(.badRequest, ReadParameters.presenceElsewhere)) }
-    guard let id, !id.isEmpty else { return refuse(Problem(.badRequest, "A subscription requires an 'id', which the client chooses.")) }
-    if let problem = client.present(grants: parameters.grants) { return sendError(client, OperationError(ofGrant: problem), id: id) }
+    guard let id, !id.isEmpty else {
+      return refuse(Problem(.badRequest, "A subscription requires an 'id', which the client chooses."))
+    }
+    if let problem = client.present(grants: parameters.grants) {
+      return sendError(client, OperationError(ofGrant: problem), id: id)
+    }
     guard worker(id) == nil else { return send(.nameInUse, id, client) }
     do throws(Problem) {
       if let options = try parameters.workerOptions() {
-        if let refusal = client.subscriptions.refusal(of: [], as: id.text, hasStoredCursor: false) { return send(refusal, id, client) }
+        if let refusal = client.subscriptions.refusal(of: [], as: id.text, hasStoredCursor: false) {
+          return send(refusal, id, client)
+        }
         return join(options, id, client)
       }
     } catch { return refuse(error) }
     if let problem = parameters.resolveStart(lastEventID: nil, now: edge.wallTime) { return refuse(problem) }
     if let consumer = parameters.consumer { return subscribe(as: consumer, parameters, id, client) }
-    if let refusal = client.subscriptions.subscribe(to: parameters.query, as: id.text, advancing: nil) { send(refusal, id, client) }
+    if let refusal = client.subscriptions.subscribe(to: parameters.query, as: id.text, advancing: nil) {
+      send(refusal, id, client)
+    }
   }
 
   /// Subscribes as a durable consumer, from its cursor. The other subscriptions continue while it is looked up.
   private func subscribe(as consumer: String, _ parameters: ReadParameters, _ id: Bytes, _ client: Client) {
     let subscriptions = client.subscriptions
     // No consumer is created for a subscription that is refused.
-    if let refusal = subscriptions.refusal(of: parameters.filters, as: id.text, hasStoredCursor: true) { return send(refusal, id, client) }
+    if let refusal = subscriptions.refusal(of: parameters.filters, as: id.text, hasStoredCursor: true) {
+      return send(refusal, id, client)
+    }
     guard !subscriptions.cursors.contains(where: { $0.storedCursor?.name == client.owner.qualify(consumer) }) else {
-      return sendError(client, OperationError(code: "id-in-use", detail: "This connection already reads as consumer '\(consumer)'."), id: id)
+      return sendError(
+        client, OperationError(code: "id-in-use", detail: "This connection already reads as consumer '\(consumer)'."),
+        id: id)
     }
     isOpeningConsumer = true
     service.consumers.open(consumer, parameters.query, client) { [self] result in
@@ -69,7 +85,9 @@ extension WebSocketSession: Subscriber {
       case .failure(let problem): sendError(client, OperationError(problem), id: id)
       case .success(let (consumer, isNew)):
         let cursor = consumer.storedCursor(acknowledgingAutomatically: parameters.acknowledgesAutomatically)
-        guard let refusal = subscriptions.subscribe(to: consumer.query, as: id.text, advancing: (cursor, isNew)) else { return }
+        guard let refusal = subscriptions.subscribe(to: consumer.query, as: id.text, advancing: (cursor, isNew)) else {
+          return
+        }
         send(refusal, id, client)
       }
       runDeferred(client)
@@ -88,14 +106,16 @@ extension WebSocketSession: Subscriber {
 
   func unsubscribe(_ id: Bytes?, _ client: Client) {
     guard let id, removeWorkers(where: { other, _ in other == id }) || client.subscriptions.unsubscribe(id.text) else {
-      return sendError(client, OperationError(code: "no-such-id", detail: "There is no subscription with this 'id'."), id: id)
+      return sendError(
+        client, OperationError(code: "no-such-id", detail: "There is no subscription with this 'id'."), id: id)
     }
     send("unsubscribed", id: id, client)
   }
 
   /// Runs the operations that waited for a subscription to be complete.
   func runDeferred(_ client: Client) {
-    while !pending.deferredOperations.isEmpty, client.readingState != .individual, !isOpeningConsumer, !client.isClosed {
+    while !pending.deferredOperations.isEmpty, client.readingState != .individual, !isOpeningConsumer, !client.isClosed
+    {
       guard client.session === self else { return }
       let text = pending.deferredOperations.removeFirst()
       pending.deferredBytes -= text.count

@@ -13,8 +13,14 @@ extension WebSocketSession {
   func worker(_ id: Bytes?) -> GroupWorker? { pending.workers.first { $0.id == id }?.worker }
 
   func join(_ options: GroupWorker.Options, _ id: Bytes, _ client: Client) {
-    func refuse(_ code: StaticString, _ detail: String) { sendError(client, OperationError(code: code, detail: detail), id: id) }
-    guard !pending.workers.contains(where: { $0.worker.options.group == options.group && $0.worker.options.filter == options.filter }) else {
+    func refuse(_ code: StaticString, _ detail: String) {
+      sendError(client, OperationError(code: code, detail: detail), id: id)
+    }
+    guard
+      !pending.workers.contains(where: {
+        $0.worker.options.group == options.group && $0.worker.options.filter == options.filter
+      })
+    else {
       return refuse("id-in-use", "This connection is already a worker of this group.")
     }
     guard pending.workers.count < WebSocketLimits.workers else {
@@ -53,17 +59,21 @@ extension WebSocketSession {
   func acknowledge(_ text: String?, of worker: GroupWorker, _ id: Bytes?, _ reference: Bytes?, _ client: Client) {
     func refuse(_ error: OperationError) { sendError(client, error, id: id, reference: reference) }
     guard let position = text.flatMap({ edge.position($0) }) else {
-      return refuse(OperationError(code: "bad-request", detail: "A worker acknowledges each event with its 'position'."))
+      return refuse(
+        OperationError(code: "bad-request", detail: "A worker acknowledges each event with its 'position'."))
     }
     if worker.acknowledge(position) { return }
     // The lease has ended, so another member may have the message.
     guard pending.acknowledgements < WebSocketLimits.pendingAcknowledgements else {
-      return refuse(OperationError(code: "overloaded", detail: "Too many acknowledgements are pending.", refusal: .limit))
+      return refuse(
+        OperationError(code: "overloaded", detail: "Too many acknowledgements are pending.", refusal: .limit))
     }
     pending.acknowledgements += 1
     service.groups.acknowledge([position], of: worker.name, client) { [self] result in
       pending.acknowledgements -= 1
-      if case .failure(let problem) = result { sendError(client, OperationError(problem), id: id, reference: reference) }
+      if case .failure(let problem) = result {
+        sendError(client, OperationError(problem), id: id, reference: reference)
+      }
     }
   }
 }

@@ -29,7 +29,10 @@ final class WebSocketSession {
     /// The subscriptions with `group`, which last until the client ends them.
     var workers: [(id: Bytes, worker: GroupWorker)] = []
 
-    var isUnused: Bool { publishes.isEmpty && acknowledgements == 0 && deferredOperations.isEmpty && signInReference == nil && workers.isEmpty }
+    var isUnused: Bool {
+      publishes.isEmpty && acknowledgements == 0 && deferredOperations.isEmpty && signInReference == nil
+        && workers.isEmpty
+    }
     var isFull: Bool { payloadBytes >= RequestLimits.unansweredBytes }
 
     /// Returns `isFull`.
@@ -73,8 +76,8 @@ final class WebSocketSession {
   init(_ service: WebSocketService, _ compression: DeflateAgreement?, isEcho: Bool) {
     self.service = service
     lastInput = service.edge.now
-    // Each message is compressed once for all connections, with a window of 15 bits. A client with a smaller window could not decompress it, and
-    // receives uncompressed frames.
+    // Each message is compressed once for all connections, with a window of 15 bits. A client with a smaller window
+    // could not decompress it, and receives uncompressed frames.
     allowsCompression = compression != nil
     isCompressed = compression?.serverWindowBits == 15
     self.isEcho = isEcho
@@ -91,7 +94,8 @@ final class WebSocketSession {
   func beginInput() -> Input {
     if let spare = service.spareInputs[inputKind].take() { return spare }
     let maximumMessage = isEcho ? WebSocketLimits.echoMessage : edge.clusterSettings.maximumMessage
-    return Input(WebSocketReceiver(role: .server, allowsCompression: allowsCompression, maximumMessageSize: maximumMessage))
+    return Input(
+      WebSocketReceiver(role: .server, allowsCompression: allowsCompression, maximumMessageSize: maximumMessage))
   }
 
   var format: EventFormat { isCompressed ? service.compressed : service.plain }
@@ -111,7 +115,9 @@ extension OperationError {
   /// `fallback` is the code of a problem that neither a shard nor a missing grant has caused.
   init(_ problem: Problem, fallback: StaticString = "bad-request") {
     let isForbidden = problem.kind == .forbidden || problem.kind == .unauthorized
-    self.init(code: problem.cause?.code ?? (isForbidden ? "forbidden" : fallback), detail: problem.detail, outcome: problem.outcome)
+    self.init(
+      code: problem.cause?.code ?? (isForbidden ? "forbidden" : fallback), detail: problem.detail,
+      outcome: problem.outcome)
     refusal = problem.isRecorded ? nil : RefusalReason(problem)
   }
 }

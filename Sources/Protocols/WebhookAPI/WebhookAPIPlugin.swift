@@ -35,25 +35,36 @@ public struct WebhookAPIPlugin: Plugin {
   private static func list(_ request: Request) throws(Problem) {
     let query = try ListQuery(request)
     request.ask(.list) { all in
-      let found = all.filter { query.after.precedes(Bytes($0.name)) && Bytes($0.name).withUnsafeBytes(query.search.occurs) }
+      let found = all.filter {
+        query.after.precedes(Bytes($0.name)) && Bytes($0.name).withUnsafeBytes(query.search.occurs)
+      }
       request.respond(json: { json in
         json.array("items") { json in
-          for webhook in found.prefix(query.limit) { json.object { $0.members(of: webhook, at: request.edge.wallTime) } }
+          for webhook in found.prefix(query.limit) {
+            json.object { $0.members(of: webhook, at: request.edge.wallTime) }
+          }
         }
         json.endList(next: found.count > query.limit ? Bytes(found[query.limit - 1].name) : nil)
       })
     }
   }
 
-  /// Only stored messages are posted. A filter for others is refused, because its webhook would look healthy and post nothing.
+  /// Only stored messages are posted. A filter for others is refused, because its webhook would look healthy and post
+  /// nothing.
   private func parseBody(_ request: Request) throws(Problem) -> WebhookBody {
     let body = try WebhookBody(request)
     for filter in body.filters ?? [] {
-      let problem = { (reason: String) in Problem(.conflict, "A webhook posts only stored messages, but '\(filter)' \(reason)") }
-      if !storesClientEvents, Bytes(AccessEvent.clientsTopic).withUnsafeBytes(filter.matches) {
-        throw problem("asks for connects and disconnects, which this node does not store. Start all nodes with --client-events stored.")
+      let problem = { (reason: String) in
+        Problem(.conflict, "A webhook posts only stored messages, but '\(filter)' \(reason)")
       }
-      if let unstored = request.edge.clusterSettings.unstored.first(where: { FilterCover.covers($0.description, filter.description) }) {
+      if !storesClientEvents, Bytes(AccessEvent.clientsTopic).withUnsafeBytes(filter.matches) {
+        throw problem(
+          "asks for connects and disconnects, which this node does not store. Start all nodes with --client-events stored."
+        )
+      }
+      if let unstored = request.edge.clusterSettings.unstored.first(where: {
+        FilterCover.covers($0.description, filter.description)
+      }) {
         throw problem("has none, because the setting unstored has '\(unstored)'.")
       }
     }
@@ -63,10 +74,13 @@ public struct WebhookAPIPlugin: Plugin {
   private func create(_ request: Request) throws(Problem) {
     let name = try request.webhookName()
     let body = try parseBody(request)
-    guard let url = body.url, let filters = body.filters else { throw Problem(.badRequest, "A new webhook needs 'url' and 'topics'.") }
+    guard let url = body.url, let filters = body.filters else {
+      throw Problem(.badRequest, "A new webhook needs 'url' and 'topics'.")
+    }
     try request.findStart(of: body, filters) { progress in
       let new = Webhook(
-        name: name, url: url, filters: filters, secret: request.newSecret(), revision: request.edge.randomNumber(), progress: progress)
+        name: name, url: url, filters: filters, secret: request.newSecret(), revision: request.edge.randomNumber(),
+        progress: progress)
       request.send(.create(new)) { webhook in
         request.client.recordCommand("create webhook \(name)")
         request.respond(.created, webhook, withSecret: true)
@@ -81,8 +95,9 @@ public struct WebhookAPIPlugin: Plugin {
       let filters = body.filters ?? old.filters
       try request.findStart(of: body, filters) { progress in
         let new = Webhook(
-          name: name, url: body.url ?? old.url, filters: filters, secret: body.wantsNewSecret ? request.newSecret() : old.secret,
-          revision: request.edge.randomNumber(), progress: progress)
+          name: name, url: body.url ?? old.url, filters: filters,
+          secret: body.wantsNewSecret ? request.newSecret() : old.secret, revision: request.edge.randomNumber(),
+          progress: progress)
         request.send(.change(new, of: old.revision, moves: body.hasStart)) { webhook in
           request.client.recordCommand("change webhook \(name)")
           request.respond(.ok, webhook, withSecret: body.wantsNewSecret)
@@ -98,14 +113,20 @@ extension Request {
     let name = try nameAsText()
     guard ReadParameters.isConsumerName(name) else {
       throw Problem(
-        .badRequest, "The name of a webhook must have 1 to \(Webhook.maximumNameLength) characters: letters, digits, '.', '_', '-' and ':'.")
+        .badRequest,
+        "The name of a webhook must have 1 to \(Webhook.maximumNameLength) characters: letters, digits, '.', '_', '-' and ':'."
+      )
     }
     return name
   }
 
-  fileprivate func newSecret() -> Bytes { Bytes((0..<Webhook.secretLength).map { _ in UInt8(truncatingIfNeeded: edge.randomNumber()) }) }
+  fileprivate func newSecret() -> Bytes {
+    Bytes((0..<Webhook.secretLength).map { _ in UInt8(truncatingIfNeeded: edge.randomNumber()) })
+  }
 
-  fileprivate func findStart(of body: WebhookBody, _ filters: [Filter], then: @escaping (WebhookProgress) -> Void) throws(Problem) {
+  fileprivate func findStart(of body: WebhookBody, _ filters: [Filter], then: @escaping (WebhookProgress) -> Void)
+    throws(Problem)
+  {
     let query = try body.query(filters, at: edge.wallTime)
     let settings = edge.settings
     guard case .cursor(let cursor) = query.start else {
@@ -113,7 +134,9 @@ extension Request {
       return client.findStart(of: query) { found($0.mapError { Problem($0) }) }
     }
     // It is stored as it is, so that the receiver is told if messages after it are gone.
-    guard cursor.cluster == settings.cluster else { throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was changed.") }
+    guard cursor.cluster == settings.cluster else {
+      throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was changed.")
+    }
     let positions = settings.shardMap.shards(of: filters).map { Position($0, cursor[$0]) }
     then(WebhookProgress(cursor: Cursor(cluster: settings.cluster, positions: positions)))
   }
@@ -171,9 +194,13 @@ extension Problem {
   fileprivate init(ofWebhook error: ShardError) {
     switch error {
     case .noSuchWebhook: self.init(.notFound, "There is no webhook with this name.")
-    case .webhookExists: self.init(.conflict, "A webhook with this name exists. Change it with PUT, or use another name.")
-    case .webhookChanged: self.init(.conflict, "Somebody else has just changed this webhook. Nothing was changed. Look at it, and try again.")
-    case .quotaExceeded: self.init(.forbidden, "A cluster can have at most \(Webhook.maximumCount) webhooks. Delete one first.")
+    case .webhookExists:
+      self.init(.conflict, "A webhook with this name exists. Change it with PUT, or use another name.")
+    case .webhookChanged:
+      self.init(
+        .conflict, "Somebody else has just changed this webhook. Nothing was changed. Look at it, and try again.")
+    case .quotaExceeded:
+      self.init(.forbidden, "A cluster can have at most \(Webhook.maximumCount) webhooks. Delete one first.")
     default: self.init(error)
     }
   }

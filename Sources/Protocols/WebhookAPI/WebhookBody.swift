@@ -28,11 +28,14 @@ struct WebhookBody {
   private mutating func apply(_ name: String, _ value: JSONValue, _ edge: EdgeContext) throws(Problem) {
     switch name {
     case "url":
-      guard let text = value.string, text.hasPrefix("http://") || text.hasPrefix("https://"), text.utf8.count <= Webhook.maximumURLLength,
+      guard let text = value.string, text.hasPrefix("http://") || text.hasPrefix("https://"),
+        text.utf8.count <= Webhook.maximumURLLength,
         text.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7f })
       else {
         throw Problem(
-          .badRequest, "'url' must begin with http:// or https://, and have at most \(Webhook.maximumURLLength) visible ASCII characters.")
+          .badRequest,
+          "'url' must begin with http:// or https://, and have at most \(Webhook.maximumURLLength) visible ASCII characters."
+        )
       }
       if let reason = edge.node.webPoster(to: text).urlProblem { throw Problem(.badRequest, "url: \(reason).") }
       url = text
@@ -50,7 +53,9 @@ struct WebhookBody {
     case "newSecret":
       guard let flag = value.boolean else { throw Problem(.badRequest, "'newSecret' must be true or false.") }
       wantsNewSecret = flag
-    default: throw Problem(.badRequest, "Unknown field '\(name.prefix(64))'. A webhook has url, topics, since, cursor and newSecret.")
+    default:
+      throw Problem(
+        .badRequest, "Unknown field '\(name.prefix(64))'. A webhook has url, topics, since, cursor and newSecret.")
     }
   }
 
@@ -59,7 +64,9 @@ struct WebhookBody {
     var parameters = parameters
     parameters.filters = filters
     if let problem = parameters.resolveStart(lastEventID: nil, now: time) { throw problem }
-    if case .remainingValues = parameters.query.start { throw Problem(.badRequest, "A webhook cannot start among the current values.") }
+    if case .remainingValues = parameters.query.start {
+      throw Problem(.badRequest, "A webhook cannot start among the current values.")
+    }
     return parameters.query
   }
 }

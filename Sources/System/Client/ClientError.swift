@@ -34,7 +34,8 @@ public enum ClientError: Error, Hashable, Sendable {
     case .notSecure:
       "check that the URL has the name in the node's certificate; if your own authority has signed it, use --ca FILE or TIDINGS_CA"
     case .malformedResponse: "check that this is the address of a Tidings node"
-    case .rejected(let problem) where problem.status == 401: "use --token or TIDINGS_TOKEN, or --user NAME and TIDINGS_PASSWORD"
+    case .rejected(let problem) where problem.status == 401:
+      "use --token or TIDINGS_TOKEN, or --user NAME and TIDINGS_PASSWORD"
     case .rejected(let problem) where problem.mayBePublished:
       "the message may have been published: check whether it exists, or repeat the command if it had a --key"
     default: nil
@@ -88,7 +89,8 @@ public struct ResponseProblem: Hashable, Sendable, CustomStringConvertible {
     let fallback = response.status >= 500 ? "the server is not available" : "the response is not from a Tidings node"
     self.init(
       status: response.status, title: document?["title"]?.string ?? fallback,
-      detail: document?["detail"]?.string ?? "", retryAfter: response.retryAfter, mayBePublished: document?["outcome"]?.string == "unknown")
+      detail: document?["detail"]?.string ?? "", retryAfter: response.retryAfter,
+      mayBePublished: document?["outcome"]?.string == "unknown")
   }
 
   public var description: String {

@@ -27,7 +27,8 @@ public struct ClientRequest: Sendable {
     // Older versions of libcurl would sign the names below, although they do not send them.
     if case .s3 = credentials { return lines }
     // A name without a value keeps libcurl from adding its own header.
-    return lines + ["Accept", "Content-Type", "Expect"].filter { name in !all.contains { $0.name == name } }.map { $0 + ":" }
+    return lines
+      + ["Accept", "Content-Type", "Expect"].filter { name in !all.contains { $0.name == name } }.map { $0 + ":" }
   }
 }
 

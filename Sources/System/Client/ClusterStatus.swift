@@ -14,10 +14,13 @@ public enum ClusterStatus {
     guard let cluster = document["cluster"] else { throw .malformedResponse("it does not describe a cluster") }
     let nodes = document["nodes"]?.array ?? []
     let names = Dictionary(
-      nodes.map { (text($0, "id"), text($0, "name")) }.filter { !$0.0.isEmpty && !$0.1.isEmpty }, uniquingKeysWith: { first, _ in first })
+      nodes.map { (text($0, "id"), text($0, "name")) }.filter { !$0.0.isEmpty && !$0.1.isEmpty },
+      uniquingKeysWith: { first, _ in first })
     var paragraphs = [summary(cluster, document["totals"], palette)]
     if !nodes.isEmpty { paragraphs.append(nodeTable(nodes).text(palette)) }
-    if let shards = document["shards"]?.array, !shards.isEmpty { paragraphs.append(shardTable(shards, names).text(palette)) }
+    if let shards = document["shards"]?.array, !shards.isEmpty {
+      paragraphs.append(shardTable(shards, names).text(palette))
+    }
     return paragraphs.joined(separator: "\n")
   }
 
@@ -33,17 +36,21 @@ public enum ClusterStatus {
     if let totals {
       lines.append(
         "\(counted(totals, "connections")), \(counted(totals, "topics")), \(text(totals, "published")) published "
-          + "(\(ValueText.rate(totals["publishRate"]))), \(text(totals, "delivered")) delivered (\(ValueText.rate(totals["deliverRate"])))")
+          + "(\(ValueText.rate(totals["publishRate"]))), \(text(totals, "delivered")) delivered (\(ValueText.rate(totals["deliverRate"])))"
+      )
     }
     return lines.map { $0 + "\n" }.joined()
   }
 
   private static func nodeTable(_ nodes: [JSONValue]) -> TextTable {
-    var table = TextTable(["node", "role", "state", "http", "up", "clients", "leads", "follows", "disk free", "in", "out"])
+    var table = TextTable([
+      "node", "role", "state", "http", "up", "clients", "leads", "follows", "disk free", "in", "out",
+    ])
     for node in nodes {
       table.add([
-        text(node, "name"), text(node, "role"), text(node, "state"), text(node, "http"), ValueText.duration(node["uptime"]?.integer),
-        ValueText.plain(node["connections"]?["total"]), ValueText.plain(node["shards"]?["leader"]),
+        text(node, "name"), text(node, "role"), text(node, "state"), text(node, "http"),
+        ValueText.duration(node["uptime"]?.integer), ValueText.plain(node["connections"]?["total"]),
+        ValueText.plain(node["shards"]?["leader"]),
         ValueText.plain(node["shards"]?["follower"]), disk(node["disk"]), ValueText.rate(node["rates"]?["published"]),
         ValueText.rate(node["rates"]?["delivered"]),
       ])
@@ -74,8 +81,9 @@ public enum ClusterStatus {
       }
       table.add(
         [
-          text(shard, "id"), text(shard, "state"), name(text(shard, "leader")), text(shard, "term"), text(shard, "first"),
-          text(shard, "committed"), ValueText.size(shard["bytes"]), replicas.joined(separator: ", "),
+          text(shard, "id"), text(shard, "state"), name(text(shard, "leader")), text(shard, "term"),
+          text(shard, "first"), text(shard, "committed"), ValueText.size(shard["bytes"]),
+          replicas.joined(separator: ", "),
         ] + rule.map { text(shard, $0) })
     }
     return table

@@ -27,7 +27,10 @@ final class CurlTransfer {
   /// The result, if a callback has ended the transfer.
   private var ending: Result<Void, ClientError>?
 
-  init(_ handle: UnsafeMutableRawPointer, to server: ServerURL, _ request: ClientRequest, timeout: TimeSpan, maximumResponse: Int, stream: Stream?) {
+  init(
+    _ handle: UnsafeMutableRawPointer, to server: ServerURL, _ request: ClientRequest, timeout: TimeSpan,
+    maximumResponse: Int, stream: Stream?
+  ) {
     self.handle = handle
     self.server = server
     self.request = request
@@ -75,7 +78,9 @@ final class CurlTransfer {
   }
 
   private func check(_ code: CURLcode) throws(ClientError) {
-    guard code == CURLE_OK else { throw .input(reason: "libcurl refuses a part of the request: \(String(cString: curl_easy_strerror(code)))") }
+    guard code == CURLE_OK else {
+      throw .input(reason: "libcurl refuses a part of the request: \(String(cString: curl_easy_strerror(code)))")
+    }
   }
 
   private func setServer() throws(ClientError) {
@@ -110,11 +115,13 @@ final class CurlTransfer {
       handle, Unmanaged.passUnretained(self).toOpaque(),
       { context, _, _, _, _ in CurlTransfer.of(context).maySend() ? CURL_PREREQFUNC_OK : CURL_PREREQFUNC_ABORT },
       { start, _, count, context in
-        CurlTransfer.of(context).receiveHeader(String(decoding: UnsafeRawBufferPointer(start: start, count: count), as: UTF8.self))
+        CurlTransfer.of(context).receiveHeader(
+          String(decoding: UnsafeRawBufferPointer(start: start, count: count), as: UTF8.self))
         return count
       },
-      { start, _, count, context in CurlTransfer.of(context).receiveBody(UnsafeRawBufferPointer(start: start, count: count)) ? count : 0 },
-      { context, _, _, _, _ in CurlTransfer.of(context).isInTime() ? 0 : 1 })
+      { start, _, count, context in
+        CurlTransfer.of(context).receiveBody(UnsafeRawBufferPointer(start: start, count: count)) ? count : 0
+      }, { context, _, _, _, _ in CurlTransfer.of(context).isInTime() ? 0 : 1 })
     try check(code)
   }
 
@@ -123,7 +130,8 @@ final class CurlTransfer {
     return false
   }
 
-  /// If a persistent connection ends without a response, libcurl sends any request again, also a publish that may have been stored.
+  /// If a persistent connection ends without a response, libcurl sends any request again, also a publish that may have
+  /// been stored.
   private func maySend() -> Bool {
     guard !isSent || request.isRepeatable else { return stop(.failure(.disconnected)) }
     isSent = true
@@ -136,21 +144,24 @@ final class CurlTransfer {
   private func isInTime() -> Bool { ClientClock.now < deadline || stop(.failure(timeoutError)) }
 
   private var timeoutError: ClientError {
-    let awaited = !isSent ? "a connection to \(server.authority)" : response.status == 0 ? "a response" : "the rest of a response"
+    let awaited =
+      !isSent ? "a connection to \(server.authority)" : response.status == 0 ? "a response" : "the rest of a response"
     return .timedOut(waitingFor: isStreaming ? "an event or a heartbeat" : awaited)
   }
 
   private func receiveHeader(_ line: String) {
     if line.hasPrefix("HTTP/") {
       // Interim responses can come first.
-      response = ClientResponse(status: tidings_curl_number(handle, CURLINFO_RESPONSE_CODE), contentType: "", body: Bytes())
+      response = ClientResponse(
+        status: tidings_curl_number(handle, CURLINFO_RESPONSE_CODE), contentType: "", body: Bytes())
     }
     guard let colon = line.firstIndex(of: ":") else { return }
     var value = line[colon...].dropFirst().drop { $0.isWhitespace }
     while value.last?.isWhitespace == true { value.removeLast() }
     switch line[..<colon].lowercased() {
     case "content-type": response.contentType = String(value)
-    case "retry-after": response.retryAfter = Int(value).map { TimeSpan.seconds(max(0, min($0, CurlTransfer.longestRetryAfterSeconds))) }
+    case "retry-after":
+      response.retryAfter = Int(value).map { TimeSpan.seconds(max(0, min($0, CurlTransfer.longestRetryAfterSeconds))) }
     case "cache-control": response.maximumAge = response.maximumAge ?? CurlTransfer.maximumAge(value)
     default: break
     }
@@ -166,7 +177,9 @@ final class CurlTransfer {
 
   private func receiveBody(_ bytes: UnsafeRawBufferPointer) -> Bool {
     guard let stream, isStreaming else {
-      guard bytes.count <= maximumResponse - body.count else { return stop(.failure(.malformedResponse("it is too large"))) }
+      guard bytes.count <= maximumResponse - body.count else {
+        return stop(.failure(.malformedResponse("it is too large")))
+      }
       body.append(bytes)
       return true
     }
@@ -184,13 +197,18 @@ final class CurlTransfer {
     let address = server.authority
     switch code {
     case CURLE_UNSUPPORTED_PROTOCOL, CURLE_WEIRD_SERVER_REPLY:
-      return .malformedResponse(server.isSecure ? "it is not HTTP" : "it is not HTTP; if \(address) accepts only encrypted connections, use https://")
+      return .malformedResponse(
+        server.isSecure
+          ? "it is not HTTP" : "it is not HTTP; if \(address) accepts only encrypted connections, use https://")
     case CURLE_OPERATION_TIMEDOUT: return timeoutError
     // The server may have the request, whatever happened afterwards.
     case _ where isSent: return .disconnected
-    case CURLE_COULDNT_RESOLVE_HOST: return .unresolvable(host: server.host, reason: "the name is not known, or no name server answers")
-    case CURLE_PEER_FAILED_VERIFICATION: return .notSecure(address: address, reason: "the certificate is not valid: \(message)")
-    case CURLE_SSL_CACERT_BADFILE: return .notSecure(address: address, reason: "the trusted certificates cannot be used: \(message)")
+    case CURLE_COULDNT_RESOLVE_HOST:
+      return .unresolvable(host: server.host, reason: "the name is not known, or no name server answers")
+    case CURLE_PEER_FAILED_VERIFICATION:
+      return .notSecure(address: address, reason: "the certificate is not valid: \(message)")
+    case CURLE_SSL_CACERT_BADFILE:
+      return .notSecure(address: address, reason: "the trusted certificates cannot be used: \(message)")
     case CURLE_SSL_CONNECT_ERROR: return .notSecure(address: address, reason: message)
     case CURLE_URL_MALFORMAT: return .input(reason: "\(server) is not a valid address: \(message)")
     case CURLE_COULDNT_CONNECT:
@@ -198,7 +216,8 @@ final class CurlTransfer {
       // libcurl's message names the host that it has tried. If that is another one, it is a proxy.
       let isDirect = message.firstRange(of: "\(server.host) port \(server.port) ") != nil
       let reason = number == 0 ? message : systemErrorMessage(number)
-      return .unreachable(address: address, reason: isDirect || server.isLoopback || number == 0 ? reason : "the proxy fails: \(message)")
+      return .unreachable(
+        address: address, reason: isDirect || server.isLoopback || number == 0 ? reason : "the proxy fails: \(message)")
     default: return .unreachable(address: address, reason: message)
     }
   }

@@ -3,8 +3,9 @@ internal import Glibc
 
 /// Stores a subscriber's cursor in a file, so that the next run resumes there.
 ///
-/// A new cursor is written to a second file, which then replaces the first. If the process is killed, the file therefore has either the
-/// old or the new cursor. The file is not synced: after a power failure it may have an older cursor, which repeats events but misses none.
+/// A new cursor is written to a second file, which then replaces the first. If the process is killed, the file
+/// therefore has either the old or the new cursor. The file is not synced: after a power failure it may have an older
+/// cursor, which repeats events but misses none.
 public struct CursorFile: Sendable {
   public let path: String
 

@@ -6,14 +6,17 @@ enum EventPayload {
   static func topic(of json: RawSpan) throws(JSONError) -> String {
     var reader = JSONObjectReader(json)
     while let member = try reader.next() {
-      if JSONText.member(member, in: json, isNamed: "topic"), member.kind == .string { return try JSONText.string(json, member.value) }
+      if JSONText.member(member, in: json, isNamed: "topic"), member.kind == .string {
+        return try JSONText.string(json, member.value)
+      }
     }
     return ""
   }
 
   /// Appends the payload of the event in `json` as it was published. An event without payload appends nothing.
   ///
-  /// If `data` is a string, the payload is its text. Only if the content type is JSON, the payload is the JSON string with its quotes.
+  /// If `data` is a string, the payload is its text. Only if the content type is JSON, the payload is the JSON string
+  /// with its quotes.
   static func append(of json: RawSpan, into buffer: inout ByteBuffer) throws(JSONError) {
     var data: JSONMember?
     var isJSON = false

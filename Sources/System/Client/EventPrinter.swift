@@ -24,7 +24,8 @@ public final class EventPrinter: EventSink {
 
   /// Creates a printer that writes to the descriptor `output` (default: standard output) and does not close it.
   ///
-  /// If that is a terminal, `terminal` has its colours, and the control characters of payloads are escaped, except for line breaks and tabs.
+  /// If that is a terminal, `terminal` has its colours, and the control characters of payloads are escaped, except for
+  /// line breaks and tabs.
   public init(style: Style, terminal: Palette? = nil, output: Int32 = 1, onNotice: @escaping (String) -> Void) {
     self.style = style
     self.terminal = terminal
@@ -51,8 +52,14 @@ public final class EventPrinter: EventSink {
     if buffer.count >= EventPrinter.flushSize { try flush() }
   }
 
-  private static func append(_ event: UnsafeRawBufferPointer, as style: Style, to buffer: inout ByteBuffer) throws(JSONError) {
-    if style == .json { buffer.append(compacting: event.bytes) } else { try EventPayload.append(of: event.bytes, into: &buffer) }
+  private static func append(_ event: UnsafeRawBufferPointer, as style: Style, to buffer: inout ByteBuffer)
+    throws(JSONError)
+  {
+    if style == .json {
+      buffer.append(compacting: event.bytes)
+    } else {
+      try EventPayload.append(of: event.bytes, into: &buffer)
+    }
   }
 
   public func writeGap(_ json: UnsafeRawBufferPointer) throws(ClientError) {
@@ -62,7 +69,9 @@ public final class EventPrinter: EventSink {
     buffer.append("\n")
   }
 
-  public func writeClosed(_ json: UnsafeRawBufferPointer) throws(ClientError) { if style == .json { try writeEvent(json) } }
+  public func writeClosed(_ json: UnsafeRawBufferPointer) throws(ClientError) {
+    if style == .json { try writeEvent(json) }
+  }
 
   public func flush() throws(ClientError) {
     guard !buffer.isEmpty else { return }

@@ -29,8 +29,12 @@ extension HTTPClient {
 
   /// Sends a request, with a JSON body if there is one. Throws if the status is not a success.
   @discardableResult
-  public func send(_ method: HTTPMethod, _ path: String, _ query: QueryParameters = [], json: Bytes? = nil) throws(ClientError) -> ClientResponse {
-    let pairs = query.compactMap { parameter in parameter.value.map { "\(parameter.name)=\(RequestTarget.percentEncoded($0))" } }
+  public func send(_ method: HTTPMethod, _ path: String, _ query: QueryParameters = [], json: Bytes? = nil)
+    throws(ClientError) -> ClientResponse
+  {
+    let pairs = query.compactMap { parameter in
+      parameter.value.map { "\(parameter.name)=\(RequestTarget.percentEncoded($0))" }
+    }
     var request = ClientRequest(method, pairs.isEmpty ? path : path + "?" + pairs.joined(separator: "&"))
     if json != nil { request.headers.append(("Content-Type", "application/json")) }
     request.body = json
@@ -38,7 +42,10 @@ extension HTTPClient {
   }
 
   /// Requests the pages of a list, and passes each item to `body`, parsed and as the node wrote it.
-  public func list(_ path: String, _ query: QueryParameters, shape: ListShape = .management, limit: Int, _ body: (JSONValue, Bytes) throws -> Void)
+  public func list(
+    _ path: String, _ query: QueryParameters, shape: ListShape = .management, limit: Int,
+    _ body: (JSONValue, Bytes) throws -> Void
+  )
     throws -> ListEnd
   {
     var end = ListEnd()

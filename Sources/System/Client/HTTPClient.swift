@@ -4,7 +4,8 @@ internal import HTTP
 
 /// Sends requests to one server with libcurl, one at a time, over a persistent connection.
 ///
-/// It uses the proxy in `http_proxy`, `https_proxy` or `all_proxy`, except for the hosts in `no_proxy` and for loopback. It follows no redirect.
+/// It uses the proxy in `http_proxy`, `https_proxy` or `all_proxy`, except for the hosts in `no_proxy` and for
+/// loopback. It follows no redirect.
 public final class HTTPClient {
   public let server: ServerURL
   private let credentials: ClientCredentials?
@@ -25,7 +26,9 @@ public final class HTTPClient {
     server: ServerURL, credentials: ClientCredentials? = nil, timeout: TimeSpan = HTTPClient.defaultTimeout,
     maximumResponse: Int = HTTPClient.maximumResponseSize
   ) {
-    guard HTTPClient.isStarted, let handle = curl_easy_init() else { preconditionFailure("libcurl has no memory to start") }
+    guard HTTPClient.isStarted, let handle = curl_easy_init() else {
+      preconditionFailure("libcurl has no memory to start")
+    }
     self.handle = handle
     self.server = server
     self.credentials = credentials
@@ -37,10 +40,12 @@ public final class HTTPClient {
 
   /// Sends a request and returns the response, with any status.
   ///
-  /// The server may close a persistent connection just when it is used again. A request that is repeatable, such as GET, is then sent again on a
-  /// new connection. Other requests are not repeated, because the server may have executed them.
+  /// The server may close a persistent connection just when it is used again. A request that is repeatable, such as
+  /// GET, is then sent again on a new connection. Other requests are not repeated, because the server may have executed
+  /// them.
   public func perform(_ request: ClientRequest) throws(ClientError) -> ClientResponse {
-    try CurlTransfer(handle, to: server, request, timeout: timeout, maximumResponse: maximumResponse, stream: nil).run(as: credentials)
+    try CurlTransfer(handle, to: server, request, timeout: timeout, maximumResponse: maximumResponse, stream: nil).run(
+      as: credentials)
   }
 
   /// Sends a request and returns the response. Throws if the status is not a success.
@@ -50,19 +55,25 @@ public final class HTTPClient {
     return response
   }
 
-  /// Requests an event stream and passes its bytes to `receive` as they arrive, until it ends or `receive` returns false. The client's timeout
-  /// applies until the stream starts. Returns false if the server has nothing to send (204).
+  /// Requests an event stream and passes its bytes to `receive` as they arrive, until it ends or `receive` returns
+  /// false. The client's timeout applies until the stream starts. Returns false if the server has nothing to send
+  /// (204).
   func streamEvents(
-    at target: String, maximumSilence: TimeSpan, _ receive: @escaping (UnsafeRawBufferPointer) throws(ClientError) -> Bool
+    at target: String, maximumSilence: TimeSpan,
+    _ receive: @escaping (UnsafeRawBufferPointer) throws(ClientError) -> Bool
   ) throws(ClientError) -> Bool {
     var request = ClientRequest(.get, target)
     request.headers = [("Accept", ClientResponse.eventStreamType), ("Cache-Control", "no-store")]
     let stream = CurlTransfer.Stream(maximumSilence: maximumSilence, receive: receive)
-    let response = try CurlTransfer(handle, to: server, request, timeout: timeout, maximumResponse: maximumResponse, stream: stream).run(
+    let response = try CurlTransfer(
+      handle, to: server, request, timeout: timeout, maximumResponse: maximumResponse, stream: stream
+    ).run(
       as: credentials)
     if response.isEventStream { return true }
     if response.status == 204 { return false }
-    guard response.status != 200 else { throw .malformedResponse("the content type is “\(response.contentType)”, not an event stream") }
+    guard response.status != 200 else {
+      throw .malformedResponse("the content type is “\(response.contentType)”, not an event stream")
+    }
     throw .rejected(ResponseProblem(response))
   }
 }

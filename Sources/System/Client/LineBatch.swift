@@ -9,7 +9,8 @@ struct LineBatch: ~Copyable {
   static let maximumLines = 1000
 
   private let options: PublishOptions
-  /// If set, each line gets its own idempotency key with this prefix, so that a batch can be sent again if its result is unknown.
+  /// If set, each line gets its own idempotency key with this prefix, so that a batch can be sent again if its result
+  /// is unknown.
   private let keyPrefix: String?
   private(set) var body = ByteBuffer()
   /// The input line number of each message in the batch.
@@ -52,7 +53,9 @@ struct LineBatch: ~Copyable {
 
   /// Appends an event unchanged, except that it gets a key if it has none. Returns false if the line is not an event.
   private mutating func append(event line: UnsafeRawBufferPointer, _ number: Int) -> Bool {
-    guard let start = line.firstIndex(where: { $0 > 0x20 }), let end = line.lastIndex(where: { $0 > 0x20 }), line[start] == UInt8(ascii: "{") else {
+    guard let start = line.firstIndex(where: { $0 > 0x20 }), let end = line.lastIndex(where: { $0 > 0x20 }),
+      line[start] == UInt8(ascii: "{")
+    else {
       return false
     }
     var hasKey = false
@@ -120,8 +123,8 @@ struct BatchResponse {
   /// The failed messages, by their index in the batch.
   var failures: [(index: Int, reason: String)] = []
 
-  /// Parses the results, which are in the order of the messages. They are an array, or an object with the array as its member `results`. A
-  /// result with an `error`, or with a `status` of 400 or more, is a failure.
+  /// Parses the results, which are in the order of the messages. They are an array, or an object with the array as its
+  /// member `results`. A result with an `error`, or with a `status` of 400 or more, is a failure.
   init(_ response: ClientResponse, expecting count: Int) throws(ClientError) {
     let document: JSONValue
     do throws(JSONError) {
@@ -142,7 +145,9 @@ struct BatchResponse {
       guard error != nil || result["status"]?.integer.map({ $0 >= 400 }) == true else { continue }
       let detail = error?.string ?? error?["detail"]?.string ?? result["detail"]?.string ?? error?["title"]?.string
       let isOutcomeUnknown = error?["outcome"]?.string == "unknown"
-      let reason = (detail ?? result["title"]?.string ?? "not published") + (isOutcomeUnknown ? " The message may have been published." : "")
+      let reason =
+        (detail ?? result["title"]?.string ?? "not published")
+        + (isOutcomeUnknown ? " The message may have been published." : "")
       failures.append((result["index"]?.integer ?? index, reason))
     }
   }

@@ -5,7 +5,8 @@ internal import JSON
 
 /// Publishes each line of its input as one message, in order, or its text as it arrives.
 ///
-/// All lines that have arrived are sent in one request. Single lines are therefore sent immediately, and many lines in large batches.
+/// All lines that have arrived are sent in one request. Single lines are therefore sent immediately, and many lines in
+/// large batches.
 public final class LinePublisher {
   /// The most bytes that one call reads.
   static let readSize = 64 << 10
@@ -41,13 +42,13 @@ public final class LinePublisher {
 
   /// Creates a publisher that reads from the descriptor `input` (default: standard input) and does not close it.
   ///
-  /// With `keyPrefix`, each line gets an idempotency key, and batches are retried if the connection fails. The prefix must be different for
-  /// each run. Without it, a failed connection ends the run.
+  /// With `keyPrefix`, each line gets an idempotency key, and batches are retried if the connection fails. The prefix
+  /// must be different for each run. Without it, a failed connection ends the run.
   ///
   /// Without `dividesLines`, everything that has arrived becomes one message, also if it is only a part of a line.
   public init(
-    client: HTTPClient, options: PublishOptions, input: Int32 = 0, keyPrefix: String? = nil, dividesLines: Bool = true, seed: UInt64,
-    onFailure: @escaping (FailedLine) -> Void
+    client: HTTPClient, options: PublishOptions, input: Int32 = 0, keyPrefix: String? = nil, dividesLines: Bool = true,
+    seed: UInt64, onFailure: @escaping (FailedLine) -> Void
   ) {
     self.client = client
     self.input = input
@@ -137,14 +138,18 @@ public final class LinePublisher {
   /// Returns the offset of the next line feed, or the end of the buffer.
   private func lineEnd(from start: Int) -> Int {
     pending.withUnsafeBytes { bytes in
-      guard let base = bytes.baseAddress, let found = memchr(base + start, 0x0A, bytes.count - start) else { return bytes.count }
+      guard let base = bytes.baseAddress, let found = memchr(base + start, 0x0A, bytes.count - start) else {
+        return bytes.count
+      }
       return UnsafeRawPointer(found) - base
     }
   }
 
   /// Adds a line to the batch. Returns false if the batch is full and must be sent first.
   private func addLine(_ range: Range<Int>) throws(ClientError) -> Bool {
-    let addition = pending.withUnsafeBytes { batch.add(UnsafeRawBufferPointer(rebasing: $0[range]), number: lineNumber) }
+    let addition = pending.withUnsafeBytes {
+      batch.add(UnsafeRawBufferPointer(rebasing: $0[range]), number: lineNumber)
+    }
     if case .invalid(let reason) = addition { reportFailure(lineNumber, reason) }
     return addition != .full
   }
@@ -165,9 +170,12 @@ public final class LinePublisher {
       }
       summary.published += numbers.count - response.failures.count
     } catch {
-      // If the node refuses the whole batch, none of its lines were published. After any other error, the result is unknown.
+      // If the node refuses the whole batch, none of its lines were published. After any other error, the result is
+      // unknown.
       let isKnown = if case .rejected = error { true } else { false }
-      for number in numbers { reportFailure(number, isKnown ? "\(error)" : "\(error); the message may have been published") }
+      for number in numbers {
+        reportFailure(number, isKnown ? "\(error)" : "\(error); the message may have been published")
+      }
       guard isKnown, !error.isTransient else { throw error }
     }
   }

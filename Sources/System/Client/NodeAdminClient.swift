@@ -16,7 +16,8 @@ public struct NodeAdminClient {
   ///
   /// If shards would lose a replica, `leave` is rejected with 412 unless it `isConfirmed`.
   public func request(_ action: Action, for node: String, isConfirmed: Bool = false) throws(ClientError) -> String {
-    let path = "/v1/cluster/nodes/\(RequestTarget.percentEncoded(node))/\(action.rawValue)\(isConfirmed ? "?confirm=true" : "")"
+    let path =
+      "/v1/cluster/nodes/\(RequestTarget.percentEncoded(node))/\(action.rawValue)\(isConfirmed ? "?confirm=true" : "")"
     let response = try client.send(.post, path).document()
     guard let identity = response["node"]?.string else { throw .malformedResponse("it does not name the node") }
     return identity
@@ -30,9 +31,11 @@ public struct NodeAdminClient {
     /// The node's `state` in the cluster status; nil if the status does not list the node.
     public var state: String?
 
-    /// Whether the node has no leaderships and no clients left. Its state must confirm the drain, because a node that has not started to drain
-    /// may still accept both.
-    public var hasDrained: Bool { ledShards == 0 && connections == 0 && (state == "draining" || state == "left" || state == "dead") }
+    /// Whether the node has no leaderships and no clients left. Its state must confirm the drain, because a node that
+    /// has not started to drain may still accept both.
+    public var hasDrained: Bool {
+      ledShards == 0 && connections == 0 && (state == "draining" || state == "left" || state == "dead")
+    }
     /// Whether the node accepts clients again.
     public var hasResumed: Bool { state != "draining" }
     public var hasLeft: Bool { storedShards == 0 && (state == nil || state == "left" || state == "dead") }
@@ -43,11 +46,14 @@ public struct NodeAdminClient {
     var progress = Progress()
     for shard in status["shards"]?.array ?? [] {
       if shard["leader"]?.string == identity { progress.ledShards += 1 }
-      if shard["replicas"]?.array?.contains(where: { $0["node"]?.string == identity }) == true { progress.storedShards += 1 }
+      if shard["replicas"]?.array?.contains(where: { $0["node"]?.string == identity }) == true {
+        progress.storedShards += 1
+      }
     }
     for node in status["nodes"]?.array ?? [] where node["id"]?.string == identity {
       progress.state = node["state"]?.string
-      for (name, value) in (node["connections"]?.object?.members ?? []).map({ ($0.name, $0.value) }) where name != "total" && name != "http" {
+      for (name, value) in (node["connections"]?.object?.members ?? []).map({ ($0.name, $0.value) })
+      where name != "total" && name != "http" {
         if case .number(let number) = value.content { progress.connections += Int(number.text) ?? 0 }
       }
     }

@@ -18,11 +18,14 @@ public struct Palette: Sendable {
     }
   }
 
-  private func styled(_ text: String, _ code: Int) -> String { isOn && !text.isEmpty ? "\u{1b}[\(code)m\(text)\u{1b}[0m" : text }
+  private func styled(_ text: String, _ code: Int) -> String {
+    isOn && !text.isEmpty ? "\u{1b}[\(code)m\(text)\u{1b}[0m" : text
+  }
 }
 
 extension String {
-  /// The text with all characters escaped that control a terminal or the direction of writing, because clients choose names and payloads.
+  /// The text with all characters escaped that control a terminal or the direction of writing, because clients choose
+  /// names and payloads.
   ///
   /// The escapes are those of JSON, so a line of JSON keeps its meaning.
   public func printable(keeping kept: Set<Unicode.Scalar> = []) -> String {
@@ -32,7 +35,8 @@ extension String {
       switch scalar.value {
       case _ where kept.contains(scalar): text.unicodeScalars.append(scalar)
       case 0x0a: text += "\\n"
-      case 0..<0x20, 0x7f...0x9f, 0x2028...0x202e, 0x2066...0x2069: text += "\\u" + String(0x10000 + scalar.value, radix: 16).dropFirst()
+      case 0..<0x20, 0x7f...0x9f, 0x2028...0x202e, 0x2066...0x2069:
+        text += "\\u" + String(0x10000 + scalar.value, radix: 16).dropFirst()
       default: text.unicodeScalars.append(scalar)
       }
     }

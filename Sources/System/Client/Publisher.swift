@@ -52,7 +52,8 @@ public struct PublishOptions: Sendable {
     }
     var headers: [(name: String, value: String)] = []
     if !properties.isEmpty {
-      headers.append(("Tidings-Properties", properties.map { "\(encoded($0.name))=\(encoded($0.value))" }.joined(separator: "&")))
+      headers.append(
+        ("Tidings-Properties", properties.map { "\(encoded($0.name))=\(encoded($0.value))" }.joined(separator: "&")))
     }
     if let responseTopic { headers.append(("Tidings-Response-Topic", encoded(responseTopic))) }
     if let correlationData { headers.append(("Tidings-Correlation-Data", encoded(correlationData))) }

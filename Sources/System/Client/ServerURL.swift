@@ -26,7 +26,8 @@ public struct ServerURL: Hashable, Sendable {
   /// The rest of the path after `basePath`, to request exactly the address that was written as `text`.
   public func target(of text: String) -> String { text.hasSuffix("/") || basePath.isEmpty ? "/" : "" }
 
-  /// Parses `http://host:port` or `https://host:port`, with or without a path. The default port is that of the scheme, or 8080 without one.
+  /// Parses `http://host:port` or `https://host:port`, with or without a path. The default port is that of the scheme,
+  /// or 8080 without one.
   public init(reading text: String) throws(TextParseError) {
     var rest = text[...]
     var port = ServerURL.defaultPort
@@ -91,7 +92,8 @@ public struct ServerURL: Hashable, Sendable {
   /// The complete URL of a request. Bytes of the base path that no URL may contain are percent-encoded.
   func address(of target: String) -> String {
     let path = (basePath + target).utf8.map { byte in
-      byte > 0x20 && byte < 0x7F ? String(UnicodeScalar(byte)) : (byte < 16 ? "%0" : "%") + String(byte, radix: 16, uppercase: true)
+      byte > 0x20 && byte < 0x7F
+        ? String(UnicodeScalar(byte)) : (byte < 16 ? "%0" : "%") + String(byte, radix: 16, uppercase: true)
     }
     return "\(isSecure ? "https" : "http")://\(authority)\(path.joined())"
   }

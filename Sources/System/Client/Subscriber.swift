@@ -3,10 +3,12 @@ internal import SSE
 
 /// Subscribes to topics over Server-Sent Events. It reconnects and resumes after every error that a retry can solve.
 ///
-/// No event is lost, because the order is fixed: pass the events to the `EventSink`, flush it, store the cursor, read more. If the process
-/// is killed, the next run repeats at most the events that were flushed after the last stored cursor.
+/// No event is lost, because the order is fixed: pass the events to the `EventSink`, flush it, store the cursor, read
+/// more. If the process is killed, the next run repeats at most the events that were flushed after the last stored
+/// cursor.
 public final class Subscriber {
-  /// The connection counts as failed after this time without input. By default, nodes send a heartbeat at least every 25 s.
+  /// The connection counts as failed after this time without input. By default, nodes send a heartbeat at least every
+  /// 25 s.
   public static let maximumSilence = TimeSpan.seconds(45)
   /// The time to connect and to receive the head of the response.
   public static let connectTimeout = TimeSpan.seconds(15)
@@ -22,15 +24,18 @@ public final class Subscriber {
   private var backoff = Backoff()
   private var cursor = Bytes()
   private var eventCount = 0
-  /// Whether the last event of the stream said that a topic is closed. The stream then ends because nothing follows, which the node confirms.
+  /// Whether the last event of the stream said that a topic is closed. The stream then ends because nothing follows,
+  /// which the node confirms.
   private var hasTopicClosed = false
 
   /// Creates a subscriber that stops after `limit` events. `seed` makes the delays between retries random.
   public init(
-    server: ServerURL, credentials: ClientCredentials? = nil, request: SubscriptionRequest, cursorFile: CursorFile? = nil, limit: Int? = nil,
-    sink: any EventSink, seed: UInt64
+    server: ServerURL, credentials: ClientCredentials? = nil, request: SubscriptionRequest,
+    cursorFile: CursorFile? = nil, limit: Int? = nil, sink: any EventSink, seed: UInt64
   ) {
-    client = HTTPClient(server: server, credentials: credentials, timeout: Subscriber.connectTimeout, maximumResponse: Subscriber.maximumProblemSize)
+    client = HTTPClient(
+      server: server, credentials: credentials, timeout: Subscriber.connectTimeout,
+      maximumResponse: Subscriber.maximumProblemSize)
     self.request = request
     self.cursorFile = cursorFile
     self.limit = limit
@@ -73,7 +78,8 @@ public final class Subscriber {
     hasTopicClosed = false
     var decoder = SSEDecoder(lastEventID: cursor, maximumEventSize: Subscriber.maximumEventSize)
     let target = request.target(resumingAt: cursor.isEmpty ? nil : cursor.text)
-    return try client.streamEvents(at: target, maximumSilence: Subscriber.maximumSilence) { [self] bytes throws(ClientError) in
+    return try client.streamEvents(at: target, maximumSilence: Subscriber.maximumSilence) {
+      [self] bytes throws(ClientError) in
       backoff.reset()
       try processBody(bytes, &decoder)
       try sink.flush()
@@ -106,7 +112,8 @@ public final class Subscriber {
       if type.elementsEqual("tidings.gap".utf8) {
         try sink.writeGap(data)
       } else if type.elementsEqual("tidings.revoked".utf8) {
-        sink.showNotice("you may no longer read these topics, the others continue: \(String(decoding: data, as: UTF8.self))")
+        sink.showNotice(
+          "you may no longer read these topics, the others continue: \(String(decoding: data, as: UTF8.self))")
       } else if type.elementsEqual("tidings.auth-expires".utf8) {
         sink.showNotice("your token or certificate expires within a minute, which ends this subscription")
       } else if hasTopicClosed {

@@ -25,7 +25,8 @@ public struct SubscriptionRequest: Sendable {
     self.retained = retained
   }
 
-  /// Returns the target of the HTTP request. `cursor` replaces `start`, except for a consumer, whose cursor the cluster stores.
+  /// Returns the target of the HTTP request. `cursor` replaces `start`, except for a consumer, whose cursor the cluster
+  /// stores.
   public func target(resumingAt cursor: String?) -> String {
     var parameters = filters.map { "topic=" + RequestTarget.percentEncoded($0) }
     parameters.append("format=json")

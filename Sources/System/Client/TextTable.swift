@@ -18,7 +18,9 @@ public struct TextTable: Sendable {
   /// The table as lines of text. Without rows, only the headings.
   public func text(_ palette: Palette = .plain) -> String {
     let all = [columns.map { $0.uppercased() }] + rows
-    let widths = columns.indices.map { column in all.map { TextTable.width($0[column]) }.filter { $0 <= TextTable.widestColumn }.max() ?? 0 }
+    let widths = columns.indices.map { column in
+      all.map { TextTable.width($0[column]) }.filter { $0 <= TextTable.widestColumn }.max() ?? 0
+    }
     let isNumeric = columns.indices.map { column in
       rows.contains { !$0[column].isEmpty } && rows.allSatisfy { TextTable.isNumber($0[column]) }
     }

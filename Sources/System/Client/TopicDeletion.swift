@@ -32,7 +32,9 @@ public struct TopicDeletion {
       guard case .rejected(let problem) = error, [400, 401, 403].contains(problem.status) else { throw error }
       return nil
     }
-    guard page.missing.isEmpty, let messages = page["total"]?["messages"]?.integer, let bytes = page["total"]?["bytes"]?.integer else { return nil }
+    guard page.missing.isEmpty, let messages = page["total"]?["messages"]?.integer,
+      let bytes = page["total"]?["bytes"]?.integer
+    else { return nil }
     return (messages, bytes)
   }
 

@@ -23,7 +23,8 @@ public enum ValueText {
     return fields.map { field in
       let values = field.value.array?.first?.kind == .object ? field.value.array ?? [] : [field.value]
       let lines = values.map { plain($0).printable() }.joined(separator: "\n" + String(repeating: " ", count: width))
-      return palette.heading(field.name.printable()) + String(repeating: " ", count: width - field.name.count) + lines + "\n"
+      return palette.heading(field.name.printable()) + String(repeating: " ", count: width - field.name.count) + lines
+        + "\n"
     }.joined()
   }
 

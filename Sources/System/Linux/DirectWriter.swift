@@ -2,10 +2,11 @@ internal import CLinux
 internal import Glibc
 internal import Journal
 
-/// Writes a group log without the page cache, which saves a third of the processor time of a sync. The sync is still necessary.
+/// Writes a group log without the page cache, which saves a third of the processor time of a sync. The sync is still
+/// necessary.
 ///
-/// It writes whole blocks, as the page cache would. So each write must begin a block or continue the previous write, and the rest of its last block
-/// becomes zero.
+/// It writes whole blocks, as the page cache would. So each write must begin a block or continue the previous write,
+/// and the rest of its last block becomes zero.
 final class DirectWriter {
   static let block = 4096
   private static let capacity = 256 << 10
@@ -21,8 +22,10 @@ final class DirectWriter {
 
   deinit { memory.deallocate() }
 
-  func write(_ bytes: UnsafeRawBufferPointer, at position: Int, with write: (UnsafeRawBufferPointer, Int) throws(DiskError) -> Void) throws(DiskError)
-  {
+  func write(
+    _ bytes: UnsafeRawBufferPointer, at position: Int,
+    with write: (UnsafeRawBufferPointer, Int) throws(DiskError) -> Void
+  ) throws(DiskError) {
     precondition(position == end || position.isMultiple(of: Self.block), "the start of the block is unknown")
     end = position
     while end < position + bytes.count {

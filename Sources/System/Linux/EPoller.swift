@@ -22,7 +22,9 @@ public final class EPoller: Poller, @unchecked Sendable {
       opened.append(try SystemCalls.createWakeEvent())
       opened.append(try SystemCalls.createAlarm())
       for own in opened[1...] {
-        try SystemCalls.poll(add: own, to: opened[0], bits: Interest.readable.pollBits, token: PollToken(kind: PollToken.reservedKind).rawValue)
+        try SystemCalls.poll(
+          add: own, to: opened[0], bits: Interest.readable.pollBits,
+          token: PollToken(kind: PollToken.reservedKind).rawValue)
       }
     } catch {
       for each in opened { each.close() }

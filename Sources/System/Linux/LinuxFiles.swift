@@ -24,11 +24,14 @@ public struct LinuxFiles: FileSystem {
     guard rmdir(path) == 0 || errno == ENOENT else { throw DiskError(errno: errno, "delete", path) }
   }
 
-  public func contents(of path: String, atMost limit: Int) throws(FileReadError) -> Bytes { try FileReader.read(path, atMost: limit) }
+  public func contents(of path: String, atMost limit: Int) throws(FileReadError) -> Bytes {
+    try FileReader.read(path, atMost: limit)
+  }
 
   public func version(of path: String) -> [Int]? {
     var found = stat()
-    return stat(path, &found) == 0 ? [Int(truncatingIfNeeded: found.st_ino), found.st_mtim.tv_sec, found.st_mtim.tv_nsec] : nil
+    return stat(path, &found) == 0
+      ? [Int(truncatingIfNeeded: found.st_ino), found.st_mtim.tv_sec, found.st_mtim.tv_nsec] : nil
   }
 
   /// Whether the file system allows files in this directory at all, regardless of permissions.
@@ -72,7 +75,9 @@ private final class LinuxDirectory: Directory {
     guard opened >= 0 else { throw DiskError(errno: -opened, "open", name) }
     // An error names the file that a temporary one replaces.
     return LinuxFile(
-      opened, name: name.hasSuffix(DirectoryHandle.temporarySuffix) ? String(name.dropLast(DirectoryHandle.temporarySuffix.count)) : name)
+      opened,
+      name: name.hasSuffix(DirectoryHandle.temporarySuffix)
+        ? String(name.dropLast(DirectoryHandle.temporarySuffix.count)) : name)
   }
 
   func rename(_ old: String, to new: String) throws(DiskError) {
@@ -97,7 +102,9 @@ private final class LinuxDirectory: Directory {
     var found = statvfs()
     guard fstatvfs(descriptor, &found) == 0, found.f_blocks > 0 else { return nil }
     let block = max(1, Int(clamping: found.f_frsize))
-    return (min(Int(clamping: found.f_blocks), .max / block) * block, min(Int(clamping: found.f_bavail), .max / block) * block)
+    return (
+      min(Int(clamping: found.f_blocks), .max / block) * block, min(Int(clamping: found.f_bavail), .max / block) * block
+    )
   }
 }
 
@@ -144,7 +151,9 @@ private final class LinuxFile: File {
     var done = 0
     while done < bytes.count {
       let start = bytes.baseAddress.unsafelyUnwrapped + done
-      let length = outlastingShortage { resultOrError(pwrite(descriptor, start, bytes.count - done, off_t(position + done))) }
+      let length = outlastingShortage {
+        resultOrError(pwrite(descriptor, start, bytes.count - done, off_t(position + done)))
+      }
       guard length >= 0 else { throw failure("write", Int32(-length)) }
       done += length
     }
@@ -161,21 +170,27 @@ private final class LinuxFile: File {
   }
 
   func sync(withMetadata: Bool) throws(DiskError) {
-    guard (withMetadata ? fsync(descriptor) : fdatasync(descriptor)) == 0 else { throw failure("sync", errno).afterSync }
+    guard (withMetadata ? fsync(descriptor) : fdatasync(descriptor)) == 0 else {
+      throw failure("sync", errno).afterSync
+    }
   }
 
   func startWriteback() { tidings_disk_start_writing(descriptor) }
 
-  /// This is only advice, so errors do not matter. The kernel keeps pages that the range covers only in part, so the range is widened.
+  /// This is only advice, so errors do not matter. The kernel keeps pages that the range covers only in part, so the
+  /// range is widened.
   func dropCache(at position: Int, count: Int) {
     let page = Int(getpagesize())
     posix_fadvise(descriptor, 0, 0, POSIX_FADV_RANDOM)
-    posix_fadvise(descriptor, off_t(position / page * page), off_t(position % page + count + page - 1), POSIX_FADV_DONTNEED)
+    posix_fadvise(
+      descriptor, off_t(position / page * page), off_t(position % page + count + page - 1), POSIX_FADV_DONTNEED)
   }
 
   func beginSequentialWrites() {
     var status = stat()
-    if fstat(descriptor, &status) == 0, Int(status.st_size).isMultiple(of: DirectWriter.block) { directWriter = DirectWriter(descriptor) }
+    if fstat(descriptor, &status) == 0, Int(status.st_size).isMultiple(of: DirectWriter.block) {
+      directWriter = DirectWriter(descriptor)
+    }
   }
 
   func lock() throws(DiskError) -> Bool {
@@ -187,9 +202,11 @@ private final class LinuxFile: File {
 
 private func isShortage(_ code: Int32) -> Bool { [EMFILE, ENFILE, ENOMEM, ENOBUFS, EAGAIN, ENOLCK].contains(code) }
 
-/// Makes a call on an open file or directory, and repeats it while the kernel lacks memory. Returns its result, or the negative error number.
+/// Makes a call on an open file or directory, and repeats it while the kernel lacks memory. Returns its result, or the
+/// negative error number.
 ///
-/// Such a call is one step of an operation that cannot be undone or begun again, so the thread waits here. To the node, the disk hangs meanwhile.
+/// Such a call is one step of an operation that cannot be undone or begun again, so the thread waits here. To the node,
+/// the disk hangs meanwhile.
 private func outlastingShortage(_ call: () -> Int) -> Int {
   var retry = RetrySchedule(first: .milliseconds(1), longest: .milliseconds(500))
   while true {
@@ -204,7 +221,9 @@ private func resultOrError(_ result: some BinaryInteger) -> Int { result < 0 ? -
 
 extension DiskError {
   /// The kernel may have dropped the pages of a sync that failed for any reason, so a second one could wrongly succeed.
-  fileprivate var afterSync: DiskError { kind == .shortage ? DiskError(.failed, operation: operation, file: file, code: code) : self }
+  fileprivate var afterSync: DiskError {
+    kind == .shortage ? DiskError(.failed, operation: operation, file: file, code: code) : self
+  }
 
   init(errno code: Int32, _ operation: String, _ name: String? = nil) {
     let kind: Kind =

@@ -5,7 +5,9 @@ public import Hosting
 public struct POSIXThread: Sendable {
   private let handle: pthread_t
 
-  public static func start(named name: String, _ body: @escaping @Sendable () -> Void) throws(SystemError) -> POSIXThread {
+  public static func start(named name: String, _ body: @escaping @Sendable () -> Void) throws(SystemError)
+    -> POSIXThread
+  {
     let start = Unmanaged.passRetained(Start(name: name, body: body))
     var handle = pthread_t()
     let failure = pthread_create(

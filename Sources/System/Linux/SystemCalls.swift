@@ -107,7 +107,9 @@ enum SystemCalls {
       })
   }
 
-  static func send(_ descriptor: FileDescriptor, _ bytes: UnsafeRawPointer, _ count: Int, to address: SocketAddress) -> IOResult {
+  static func send(_ descriptor: FileDescriptor, _ bytes: UnsafeRawPointer, _ count: Int, to address: SocketAddress)
+    -> IOResult
+  {
     outcome(
       retrying {
         address.withSockaddr { form, length in tidings_send_to(descriptor.rawValue, bytes, UInt(count), form, length) }
@@ -199,7 +201,8 @@ enum SystemCalls {
 
   /// Returns 0, EINPROGRESS or another error number. An interrupted call continues in the background.
   static func connect(_ descriptor: FileDescriptor, to address: SocketAddress) -> Int32 {
-    let failure = -address.withSockaddr { form, length in errnoResult(Glibc.connect(descriptor.rawValue, form, length)) }
+    let failure = -address.withSockaddr { form, length in errnoResult(Glibc.connect(descriptor.rawValue, form, length))
+    }
     return failure == EINTR ? EINPROGRESS : failure
   }
 
@@ -208,7 +211,8 @@ enum SystemCalls {
     var length = socklen_t(MemoryLayout<sockaddr_storage>.size)
     _ = try checked("getsockname") {
       withUnsafeMutableBytes(of: &storage) { bytes in
-        errnoResult(getsockname(descriptor.rawValue, bytes.baseAddress?.assumingMemoryBound(to: sockaddr.self), &length))
+        errnoResult(
+          getsockname(descriptor.rawValue, bytes.baseAddress?.assumingMemoryBound(to: sockaddr.self), &length))
       }
     }
     return SocketAddress(storage)

@@ -18,12 +18,14 @@ public enum SystemResources {
   /// The number of bytes that are allocated and not freed.
   public static func allocatedBytes() -> Int { Int(clamping: SystemCalls.allocatedBytes()) }
 
-  /// The memory that this process can use: that of the machine, or less if one of its control groups has a limit. Nil if it is unknown.
+  /// The memory that this process can use: that of the machine, or less if one of its control groups has a limit. Nil
+  /// if it is unknown.
   public static func usableMemory() -> Int? {
     let groups = SystemCalls.text(ofFile: "/proc/self/cgroup") ?? ""
     let limits =
       texts(of: "memory.max", in: root, from: controlGroupPath(in: groups))
-      + texts(of: "memory.limit_in_bytes", in: "\(root)/memory", from: controlGroupPath(in: groups, controller: "memory"))
+      + texts(
+        of: "memory.limit_in_bytes", in: "\(root)/memory", from: controlGroupPath(in: groups, controller: "memory"))
     let machine = SystemCalls.text(ofFile: "/proc/meminfo").flatMap(totalMemory(in:))
     // A group without a limit says `max`, or a number far beyond the machine's memory.
     return (limits.map { Int($0.prefix { !$0.isWhitespace }) } + [machine]).compactMap { $0 }.min()
@@ -38,10 +40,13 @@ public enum SystemResources {
 
   private static let root = "/sys/fs/cgroup"
 
-  /// The texts of a file in a control group and in all of its parents. A container may see its own group only as the root.
+  /// The texts of a file in a control group and in all of its parents. A container may see its own group only as the
+  /// root.
   private static func texts(of file: String, in root: String, from path: String?) -> [String] {
     let levels = (path ?? "").split(separator: "/")
-    return (0...levels.count).compactMap { SystemCalls.text(ofFile: ([root[...]] + levels.prefix($0) + [file[...]]).joined(separator: "/")) }
+    return (0...levels.count).compactMap {
+      SystemCalls.text(ofFile: ([root[...]] + levels.prefix($0) + [file[...]]).joined(separator: "/"))
+    }
   }
 
   /// The quotas of this process's control group and all of its parents. The smallest one applies.

@@ -6,7 +6,8 @@ internal import TLS
 
 /// One socket of the cluster port and its TLS connection.
 final class TLSLinkStream: LinkStream {
-  /// The most plain bytes that are encrypted before the socket is asked again. A record cannot be taken back, so these count as sent.
+  /// The most plain bytes that are encrypted before the socket is asked again. A record cannot be taken back, so these
+  /// count as sent.
   private static let bytesPerSend = 64 << 10
 
   private let socket: FileDescriptor
@@ -60,22 +61,27 @@ final class TLSLinkStream: LinkStream {
     case .wouldBlock: return false
     case .closed, .failed: throw .ended
     case .bytes(let size):
-      if !discardsInput { decrypt(UnsafeRawBufferPointer(rebasing: network.received[..<size]), with: tls, into: &buffer) }
-      // A short read means that the socket is empty. But the poller does not report an end again that arrived together with the data.
+      if !discardsInput {
+        decrypt(UnsafeRawBufferPointer(rebasing: network.received[..<size]), with: tls, into: &buffer)
+      }
+      // A short read means that the socket is empty. But the poller does not report an end again that arrived together
+      // with the data.
       return size == space || peerHasFinished || pendingError != nil
     }
   }
 
   private func decrypt(_ bytes: UnsafeRawBufferPointer, with tls: TLSLinkConnection, into buffer: inout ByteBuffer) {
     let space = bytes.count + TLSConnection.maximumRecord
-    let (count, input) = tls.receive(bytes, into: UnsafeMutableRawBufferPointer(start: buffer.reserve(space), count: space))
+    let (count, input) = tls.receive(
+      bytes, into: UnsafeMutableRawBufferPointer(start: buffer.reserve(space), count: space))
     buffer.advance(count)
     // The handshake, and the alert that explains an error to the peer.
     flush()
     switch input {
     case .open: return
     case .ended: pendingError = .ended
-    case .failed(let error): pendingError = tls.hasReceivedData ? .damaged(error.description) : .refused(error.description)
+    case .failed(let error):
+      pendingError = tls.hasReceivedData ? .damaged(error.description) : .refused(error.description)
     }
     discardsInput = true
   }
@@ -97,11 +103,15 @@ final class TLSLinkStream: LinkStream {
 
   func close() { socket.close() }
 
-  /// Sends the waiting records and the new ones, as far as the socket accepts them. Returns false if the connection is broken, which the poller
-  /// reports too.
+  /// Sends the waiting records and the new ones, as far as the socket accepts them. Returns false if the connection is
+  /// broken, which the poller reports too.
   @discardableResult
   private func flush() -> Bool {
-    if unsent.isEmpty { swap(&unsent, &network.records.output) } else { network.records.output.withUnsafeBytes { unsent.append($0) } }
+    if unsent.isEmpty {
+      swap(&unsent, &network.records.output)
+    } else {
+      network.records.output.withUnsafeBytes { unsent.append($0) }
+    }
     network.records.output.removeAll()
     while !unsent.isEmpty {
       switch socket.send(unsent.readPointer, count: unsent.count) {

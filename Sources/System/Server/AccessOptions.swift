@@ -14,7 +14,9 @@ public enum AccessOptions {
   /// The rules for an ACL file of Mosquitto.
   public static func rules(fromMosquitto file: String) throws(UsageError) -> String {
     let text = try AccessFiles.text(of: file, "the file", in: LinuxFiles())
-    do throws(AccessFileError) { return try MosquittoRules.convert(text) } catch { throw AccessFiles.error("", file, error) }
+    do throws(AccessFileError) { return try MosquittoRules.convert(text) } catch {
+      throw AccessFiles.error("", file, error)
+    }
   }
 
   /// The rules in `file`.
@@ -24,7 +26,8 @@ public enum AccessOptions {
     return try files.loadOnce(on: LinuxHost()).policy
   }
 
-  public static func identity(of token: String, secretFile: String?, keyFiles: [String]) throws(UsageError) -> Identity {
+  public static func identity(of token: String, secretFile: String?, keyFiles: [String]) throws(UsageError) -> Identity
+  {
     guard secretFile != nil || !keyFiles.isEmpty else {
       throw UsageError("--jwt needs a key", hint: "add --jwt-secret-file or --jwt-keys, as on the node")
     }

@@ -19,7 +19,8 @@ struct CertificateFiles: Sendable {
 
     var summary: CertificateSummary {
       CertificateSummary(
-        file: file, names: certificate.names, validFrom: certificate.validFrom, expiresAt: certificate.expiresAt, isForLinks: isForLinks)
+        file: file, names: certificate.names, validFrom: certificate.validFrom, expiresAt: certificate.expiresAt,
+        isForLinks: isForLinks)
     }
   }
 
@@ -29,13 +30,18 @@ struct CertificateFiles: Sendable {
   private let clientAuthorities: String?
   private let links: (pair: Pair, authorities: String)?
 
-  /// Has only the files that the node uses; nil if there are none. If there is no file for a key, the key is in the file of its certificate.
+  /// Has only the files that the node uses; nil if there are none. If there is no file for a key, the key is in the
+  /// file of its certificate.
   init?(_ configuration: NodeConfiguration) {
     let keys = configuration.keyFiles
     let certificates = configuration.usesTLS ? configuration.certificateFiles : []
-    pairs = certificates.enumerated().map { index, file in Pair(certificate: file, key: index < keys.count ? keys[index] : file) }
+    pairs = certificates.enumerated().map { index, file in
+      Pair(certificate: file, key: index < keys.count ? keys[index] : file)
+    }
     clientAuthorities = configuration.usesTLS ? configuration.clientAuthorityFile : nil
-    if configuration.isClustered, let file = configuration.clusterCertificateFile, let authorities = configuration.clusterAuthorityFile {
+    if configuration.isClustered, let file = configuration.clusterCertificateFile,
+      let authorities = configuration.clusterAuthorityFile
+    {
       links = (Pair(certificate: file, key: configuration.clusterKeyFile ?? file), authorities)
     } else {
       links = nil
@@ -74,10 +80,12 @@ struct CertificateFiles: Sendable {
     let chain = try read(pair.certificate, option: option)
     let key = pair.key == pair.certificate ? chain : try read(pair.key, option: keyOption)
     do throws(TLSError) {
-      return Loaded(file: pair.certificate, certificate: try TLSCertificate(chain: chain, key: key), isForLinks: isForLinks)
+      return Loaded(
+        file: pair.certificate, certificate: try TLSCertificate(chain: chain, key: key), isForLinks: isForLinks)
     } catch {
       let files = pair.key == pair.certificate ? pair.certificate : "\(pair.certificate) with \(keyOption) \(pair.key)"
-      throw UsageError("\(option) \(files): \(error)", hint: "both are PEM files, such as fullchain.pem and privkey.pem of certbot")
+      throw UsageError(
+        "\(option) \(files): \(error)", hint: "both are PEM files, such as fullchain.pem and privkey.pem of certbot")
     }
   }
 
@@ -90,12 +98,15 @@ struct CertificateFiles: Sendable {
     do throws(FileReadError) {
       return try FileReader.read(file, atMost: CertificateFiles.maximumBytes)
     } catch {
-      throw UsageError("\(option) \(file) cannot be read: \(error.reason)", hint: "the user that runs the node needs permission to read it")
+      throw UsageError(
+        "\(option) \(file) cannot be read: \(error.reason)",
+        hint: "the user that runs the node needs permission to read it")
     }
   }
 
   /// Changes when any of the files is replaced or written.
   var version: [[Int]?] {
-    (allPairs.flatMap { [$0.certificate, $0.key] } + [clientAuthorities, links?.authorities].compactMap(\.self)).map(LinuxFiles().version)
+    (allPairs.flatMap { [$0.certificate, $0.key] } + [clientAuthorities, links?.authorities].compactMap(\.self)).map(
+      LinuxFiles().version)
   }
 }

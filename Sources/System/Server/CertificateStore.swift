@@ -5,7 +5,8 @@ internal import Sealing
 internal import Synchronization
 internal import TLS
 
-/// The certificates of the node's encrypted listeners and links. They are loaded again when their files change; existing connections stay.
+/// The certificates of the node's encrypted listeners and links. They are loaded again when their files change;
+/// existing connections stay.
 final class CertificateStore: Certificates {
   private struct State {
     var contexts: [ListenerProtocol: TLSServerContext]
@@ -34,7 +35,8 @@ final class CertificateStore: Certificates {
     do throws(TLSError) {
       for listener in listenerProtocols where !loaded.isEmpty {
         contexts[listener] = try TLSServerContext(
-          loaded.map(\.certificate), applicationProtocols: listener.applicationProtocols, clientAuthorities: clientAuthorities, tickets: tickets)
+          loaded.map(\.certificate), applicationProtocols: listener.applicationProtocols,
+          clientAuthorities: clientAuthorities, tickets: tickets)
       }
     } catch {
       throw UsageError("--certificate: \(error)")

@@ -35,7 +35,9 @@ final class LinuxClientSockets: ClientSockets {
     return receiveUnencrypted(from: socket, into: target)
   }
 
-  @inline(__always) func receiveUnencrypted(from socket: FileDescriptor, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
+  @inline(__always) func receiveUnencrypted(from socket: FileDescriptor, into target: UnsafeMutableRawBufferPointer)
+    -> ClientInput
+  {
     switch socket.receive(into: target.baseAddress.unsafelyUnwrapped, count: target.count) {
     // A short read means that the socket is empty.
     case .bytes(let count): .bytes(count, mayHaveMore: count == target.count)
@@ -54,7 +56,9 @@ final class LinuxClientSockets: ClientSockets {
   }
 
   func send(parts: UnsafePointer<OutputPart>, count: Int, to socket: FileDescriptor) -> IOResult {
-    if let secureSockets, secureSockets.contains(socket) { return secureSockets.send(parts: parts, count: count, to: socket) }
+    if let secureSockets, secureSockets.contains(socket) {
+      return secureSockets.send(parts: parts, count: count, to: socket)
+    }
     return socket.send(parts, count: count)
   }
 
@@ -81,7 +85,9 @@ final class LinuxClientSockets: ClientSockets {
 
 extension LinuxClientSockets: ClientEncryption {
   func encrypt(_ socket: FileDescriptor, for listener: ListenerProtocol) {
-    guard let context = certificates?.context(for: listener) else { preconditionFailure("a node with an encrypted listener has a certificate") }
+    guard let context = certificates?.context(for: listener) else {
+      preconditionFailure("a node with an encrypted listener has a certificate")
+    }
     secureSockets?.add(socket, context)
   }
 
@@ -90,7 +96,9 @@ extension LinuxClientSockets: ClientEncryption {
   func handshakeFailure(of socket: FileDescriptor) -> String? { secureSockets?.handshakeFailure(of: socket) }
 
   func credentials(of socket: FileDescriptor) -> Credentials? {
-    guard let certificate = secureSockets?.clientCertificate(of: socket), let name = certificate.name else { return nil }
+    guard let certificate = secureSockets?.clientCertificate(of: socket), let name = certificate.name else {
+      return nil
+    }
     return .certificate(user: name, issuedAt: certificate.validFrom, expiresAt: certificate.expiresAt)
   }
 

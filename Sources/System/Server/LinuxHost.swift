@@ -35,12 +35,19 @@ public struct LinuxHost: Host {
     }
   }
 
-  public func connections(for configuration: NodeConfiguration, secret: ClusterSecret) throws(UsageError) -> any Connections {
-    guard let files = CertificateFiles(configuration) else { return LinuxConnections(store: nil, secret: secret, encryptsClients: false) }
-    // Without a secret file, the cluster's secret is known to everyone. The clients' sessions then end with the node's process.
+  public func connections(for configuration: NodeConfiguration, secret: ClusterSecret) throws(UsageError)
+    -> any Connections
+  {
+    guard let files = CertificateFiles(configuration) else {
+      return LinuxConnections(store: nil, secret: secret, encryptsClients: false)
+    }
+    // Without a secret file, the cluster's secret is known to everyone. The clients' sessions then end with the node's
+    // process.
     let ownKey = Bytes(machine.randomBytes(32))
-    let tickets = configuration.clusterSecret == nil ? SessionTicketSecret(random: ownKey.bytes) : secret.sendingKey.sessionTickets
-    return LinuxConnections(store: try CertificateStore(files, tickets: tickets), secret: secret, encryptsClients: configuration.usesTLS)
+    let tickets =
+      configuration.clusterSecret == nil ? SessionTicketSecret(random: ownKey.bytes) : secret.sendingKey.sessionTickets
+    return LinuxConnections(
+      store: try CertificateStore(files, tickets: tickets), secret: secret, encryptsClients: configuration.usesTLS)
   }
 
   public func webServer(at url: String) throws(UsageError) -> any WebServer {
@@ -64,7 +71,9 @@ private struct LinuxConnections: Connections {
     LinuxClientSockets(loop: loop, counts: counts, certificates: encryptsClients ? store : nil)
   }
 
-  func linkNetwork(on loop: any LoopControl) -> any LinkNetwork { TLSLinkNetwork(secret: secret, loop: loop) { store?.linkContext } }
+  func linkNetwork(on loop: any LoopControl) -> any LinkNetwork {
+    TLSLinkNetwork(secret: secret, loop: loop) { store?.linkContext }
+  }
 }
 
 private struct RemoteServer: WebServer {
@@ -90,7 +99,8 @@ private struct RemoteClient: WebClient {
     request.isRepeatable = true
     do throws(ClientError) {
       let response = try client.perform(request)
-      return WebResponse(status: response.status, body: response.body, maximumAge: response.maximumAge, retryAfter: response.retryAfter)
+      return WebResponse(
+        status: response.status, body: response.body, maximumAge: response.maximumAge, retryAfter: response.retryAfter)
     } catch {
       throw WebError(error == .disconnected ? "it closed the connection" : error.description)
     }

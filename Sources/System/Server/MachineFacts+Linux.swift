@@ -10,15 +10,19 @@ extension MachineFacts {
   public static func collect(for configuration: NodeConfiguration, processors: Int) -> MachineFacts {
     let host = LinuxHost()
     var facts = MachineFacts(
-      folder: folder(configuration.dataDirectory), freeBytes: freeBytes(near: configuration.dataDirectory), openFiles: openFiles(),
-      processors: processors)
+      folder: folder(configuration.dataDirectory), freeBytes: freeBytes(near: configuration.dataDirectory),
+      openFiles: openFiles(), processors: processors)
     if let file = configuration.clusterSecretFile, let mode = mode(of: file) {
       facts.secretIsReadableByOthers = mode & (S_IRGRP | S_IROTH) != 0
     }
-    if let file = configuration.access.tokenSecret, let mode = mode(of: file), mode & S_IROTH != 0 { facts.exposedKeys.append(file) }
+    if let file = configuration.access.tokenSecret, let mode = mode(of: file), mode & S_IROTH != 0 {
+      facts.exposedKeys.append(file)
+    }
     if let files = CertificateFiles(configuration) {
       facts.now = SystemClock.wall()
-      facts.exposedKeys += Set(files.allPairs.map(\.key)).sorted().filter { file in mode(of: file).map { $0 & S_IROTH != 0 } ?? false }
+      facts.exposedKeys += Set(files.allPairs.map(\.key)).sorted().filter { file in
+        mode(of: file).map { $0 & S_IROTH != 0 } ?? false
+      }
       do throws(UsageError) {
         _ = try files.loadClientAuthorities()
         let loaded = try files.load() + [files.loadLinks()?.loaded].compactMap(\.self)
@@ -29,7 +33,8 @@ extension MachineFacts {
     }
     facts.resolve = { host.machine.addresses(of: $0) }
     do throws(UsageError) { _ = try configuration.access.loadOnce(on: host) } catch { facts.accessProblem = error }
-    if configuration.isClustered, configuration.advertise == nil, let bound = facts.resolve(configuration.clusterEndpoint).first, bound.isUnspecified
+    if configuration.isClustered, configuration.advertise == nil,
+      let bound = facts.resolve(configuration.clusterEndpoint).first, bound.isUnspecified
     {
       facts.isHostNameReachable = host.machine.reachableAddress(of: configuration.hostName, like: bound) != nil
     }

@@ -6,10 +6,11 @@ internal import Linux
 internal import Node
 internal import TLS
 
-/// The encrypted connections of one event loop. The edge reads and writes plain bytes and does not know that they are encrypted.
+/// The encrypted connections of one event loop. The edge reads and writes plain bytes and does not know that they are
+/// encrypted.
 ///
-/// A record can only be sent as a whole, so bytes that were encrypted count as sent. What the socket does not accept waits here, at most
-/// `bytesPerSend` and one record for each connection, and is sent before anything else.
+/// A record can only be sent as a whole, so bytes that were encrypted count as sent. What the socket does not accept
+/// waits here, at most `bytesPerSend` and one record for each connection, and is sent before anything else.
 final class SecureSockets {
   /// The most plain bytes that are encrypted before the socket is asked again.
   static let bytesPerSend = 64 << 10
@@ -73,13 +74,18 @@ final class SecureSockets {
 
   func setToken(_ token: PollToken, of socket: FileDescriptor) { session(of: socket)?.token = token }
 
-  func clientCertificate(of socket: FileDescriptor) -> ClientCertificate? { session(of: socket)?.connection.clientCertificate }
+  func clientCertificate(of socket: FileDescriptor) -> ClientCertificate? {
+    session(of: socket)?.connection.clientCertificate
+  }
 
   func applicationProtocol(of socket: FileDescriptor) -> String? { session(of: socket)?.connection.applicationProtocol }
 
   func handshakeFailure(of socket: FileDescriptor) -> String? {
-    guard let session = session(of: socket), session.hasBegunHandshake, !session.connection.isEstablished else { return nil }
-    return handshakeFailures[socket] ?? "The client has not finished the TLS handshake. It may not trust the node's certificate."
+    guard let session = session(of: socket), session.hasBegunHandshake, !session.connection.isEstablished else {
+      return nil
+    }
+    return handshakeFailures[socket]
+      ?? "The client has not finished the TLS handshake. It may not trust the node's certificate."
   }
 
   // MARK: Receiving
@@ -120,7 +126,8 @@ final class SecureSockets {
   }
 
   private func receive(
-    _ bytes: UnsafeRawBufferPointer, into target: UnsafeMutableRawBufferPointer, _ session: Session, _ socket: FileDescriptor
+    _ bytes: UnsafeRawBufferPointer, into target: UnsafeMutableRawBufferPointer, _ session: Session,
+    _ socket: FileDescriptor
   ) -> (count: Int, end: TLSConnection.Input) {
     let wasEstablished = session.connection.isEstablished
     let (count, end) = session.connection.receive(bytes, into: target)
@@ -130,7 +137,9 @@ final class SecureSockets {
         counts.countHandshake(session.connection.isResumed ? .resumed : .complete)
       } else if case .failed(let error) = end {
         counts.countHandshake(.failed)
-        let names = session.connection.refusedCertificate.map { " It is for '\($0.subject)', and was issued by '\($0.issuer)'." } ?? ""
+        let names =
+          session.connection.refusedCertificate.map { " It is for '\($0.subject)', and was issued by '\($0.issuer)'." }
+          ?? ""
         handshakeFailures[socket] = "The TLS handshake has failed: \(error).\(names)"
       }
     }
@@ -143,7 +152,9 @@ final class SecureSockets {
 
   func send(parts: UnsafePointer<OutputPart>, count: Int, to socket: FileDescriptor) -> IOResult {
     // Nothing can be sent to a client before the handshake.
-    guard let session = session(of: socket), session.connection.isEstablished, !session.hasFailed else { return .closed }
+    guard let session = session(of: socket), session.connection.isEstablished, !session.hasFailed else {
+      return .closed
+    }
     switch sendUnsent(of: session, to: socket) {
     case .bytes: break
     case let other: return other
@@ -212,8 +223,8 @@ final class SecureSockets {
 
   func unsentBytes(of socket: FileDescriptor) -> Int { session(of: socket)?.unsent.count ?? 0 }
 
-  /// The poller has reported a socket. Sends what waits, also for a connection that the edge has closed. Returns the socket if it can be closed
-  /// now.
+  /// The poller has reported a socket. Sends what waits, also for a connection that the edge has closed. Returns the
+  /// socket if it can be closed now.
   func ready(_ token: PollToken) -> FileDescriptor? {
     guard let socket = waiting[token], let session = session(of: socket) else { return nil }
     let result = sendUnsent(of: session, to: socket)

@@ -45,7 +45,9 @@ public final class CertificateAuthority {
     return try issue(to: hosts[0], usage: "serverAuth") { issued throws(TLSError) in
       // The clocks of some clients are a little behind.
       X509_gmtime_adj(X509_getm_notBefore(issued), -3600)
-      guard add(NID_subject_alt_name, names, to: issued) else { throw TLSError("'\(hosts.joined(separator: " "))' has an invalid host name") }
+      guard add(NID_subject_alt_name, names, to: issued) else {
+        throw TLSError("'\(hosts.joined(separator: " "))' has an invalid host name")
+      }
     }
   }
 
@@ -58,7 +60,8 @@ public final class CertificateAuthority {
     to name: String, usage: String, _ complete: (OpaquePointer) throws(TLSError) -> Void
   ) throws(TLSError) -> (certificate: Bytes, key: Bytes) {
     let ownKey = CertificateAuthority.makeKey()
-    let issued = CertificateAuthority.makeCertificate(for: name, key: ownKey, days: CertificateAuthority.certificateLifetimeDays)
+    let issued = CertificateAuthority.makeCertificate(
+      for: name, key: ownKey, days: CertificateAuthority.certificateLifetimeDays)
     defer {
       EVP_PKEY_free(ownKey)
       X509_free(issued)
@@ -98,7 +101,8 @@ public final class CertificateAuthority {
     let subject = X509_get_subject_name(certificate)
     // A common name has at most 64 characters. The names that clients check are in an extension.
     _ = String(name.prefix(64)).withCString { text in
-      X509_NAME_add_entry_by_txt(subject, "CN", MBSTRING_UTF8, UnsafeRawPointer(text).assumingMemoryBound(to: UInt8.self), -1, -1, 0)
+      X509_NAME_add_entry_by_txt(
+        subject, "CN", MBSTRING_UTF8, UnsafeRawPointer(text).assumingMemoryBound(to: UInt8.self), -1, -1, 0)
     }
     X509_set_issuer_name(certificate, subject)
     X509_set_pubkey(certificate, key)

@@ -11,10 +11,14 @@ public final class ClientAuthorities: @unchecked Sendable {
   public init(_ text: Bytes) throws(TLSError) {
     certificates = try TLSCertificate.certificates(in: text)
     var digest = [UInt8](repeating: 0, count: 32)
-    precondition(EVP_Digest(text.readPointer, text.count, &digest, nil, EVP_sha256(), nil) == 1, "OpenSSL does not support SHA-256")
+    precondition(
+      EVP_Digest(text.readPointer, text.count, &digest, nil, EVP_sha256(), nil) == 1, "OpenSSL does not support SHA-256"
+    )
     self.digest = digest
     guard !certificates.isEmpty else { throw TLSError("there is no certificate in the file") }
-    guard certificates.allSatisfy({ X509_check_ca($0) > 0 }) else { throw TLSError("a certificate in the file is not that of an authority") }
+    guard certificates.allSatisfy({ X509_check_ca($0) > 0 }) else {
+      throw TLSError("a certificate in the file is not that of an authority")
+    }
   }
 
   deinit { for certificate in certificates { X509_free(certificate) } }

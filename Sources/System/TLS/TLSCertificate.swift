@@ -49,7 +49,9 @@ public final class TLSCertificate: @unchecked Sendable {
       && issuers.allSatisfy { tidings_ssl_ctx_add_issuer(settings, $0) == 1 }
   }
 
-  func isValid(for serverName: UnsafePointer<CChar>) -> Bool { X509_check_host(certificate, serverName, 0, 0, nil) == 1 }
+  func isValid(for serverName: UnsafePointer<CChar>) -> Bool {
+    X509_check_host(certificate, serverName, 0, 0, nil) == 1
+  }
 
   /// All certificates of a PEM file. The caller frees them.
   static func certificates(in text: Bytes) throws(TLSError) -> [OpaquePointer] {
@@ -106,14 +108,18 @@ public final class TLSCertificate: @unchecked Sendable {
   }
 
   private static func text(_ string: UnsafePointer<ASN1_STRING>?) -> String {
-    String(decoding: UnsafeBufferPointer(start: ASN1_STRING_get0_data(string), count: Int(ASN1_STRING_length(string))), as: UTF8.self)
+    String(
+      decoding: UnsafeBufferPointer(start: ASN1_STRING_get0_data(string), count: Int(ASN1_STRING_length(string))),
+      as: UTF8.self)
   }
 
   private static func address(_ string: UnsafePointer<ASN1_STRING>?) -> String {
     let bytes = UnsafeBufferPointer(start: ASN1_STRING_get0_data(string), count: Int(ASN1_STRING_length(string)))
     if bytes.count == 4 { return bytes.map { String($0) }.joined(separator: ".") }
-    return stride(from: 0, to: bytes.count - 1, by: 2).map { String(UInt16(bytes[$0]) << 8 | UInt16(bytes[$0 + 1]), radix: 16) }
-      .joined(separator: ":")
+    return stride(from: 0, to: bytes.count - 1, by: 2).map {
+      String(UInt16(bytes[$0]) << 8 | UInt16(bytes[$0 + 1]), radix: 16)
+    }
+    .joined(separator: ":")
   }
 
   static func time(_ time: UnsafePointer<ASN1_TIME>?) -> WallTime {

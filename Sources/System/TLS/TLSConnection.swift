@@ -19,12 +19,13 @@ public final class TLSConnection {
     case failed(TLSError)
   }
 
-  /// The longest record, with its header and the code that protects it (RFC 8446, section 5.2). An incomplete record is kept. So a call
-  /// can return this many bytes more than it was given.
+  /// The longest record, with its header and the code that protects it (RFC 8446, section 5.2). An incomplete record is
+  /// kept. So a call can return this many bytes more than it was given.
   public static let maximumRecord = 5 + 16384 + 256
   /// The most plain bytes in one record.
   static let maximumPlainRecord = 16384
-  /// With TLS 1.3, the keys change after this many records, which is below the limit of AES-GCM (RFC 8446, section 5.5). OpenSSL does not count.
+  /// With TLS 1.3, the keys change after this many records, which is below the limit of AES-GCM (RFC 8446, section
+  /// 5.5). OpenSSL does not count.
   static let recordsPerKey = 1 << 24
 
   private let records: TLSRecords
@@ -66,8 +67,11 @@ public final class TLSConnection {
     ERR_clear_error()
   }
 
-  /// Decrypts `bytes` into `target`, which needs `maximumRecord` bytes more than `bytes`, and returns the number of plain bytes.
-  public func receive(_ bytes: UnsafeRawBufferPointer, into target: UnsafeMutableRawBufferPointer) -> (count: Int, Input) {
+  /// Decrypts `bytes` into `target`, which needs `maximumRecord` bytes more than `bytes`, and returns the number of
+  /// plain bytes.
+  public func receive(_ bytes: UnsafeRawBufferPointer, into target: UnsafeMutableRawBufferPointer) -> (
+    count: Int, Input
+  ) {
     precondition(target.count >= bytes.count + TLSConnection.maximumRecord, "there is no space for the decrypted bytes")
     guard failureReason == nil else { return (0, .failed(TLSError("the connection has failed before"))) }
     // OpenSSL would take an error that other code has left on this thread for one of this connection.
@@ -96,8 +100,12 @@ public final class TLSConnection {
     var name: UnsafePointer<UInt8>?
     var length: UInt32 = 0
     SSL_get0_alpn_selected(handle, &name, &length)
-    if length > 0 { applicationProtocol = String(decoding: UnsafeBufferPointer(start: name, count: Int(length)), as: UTF8.self) }
-    if SSL_get_verify_result(handle) == X509_V_OK { clientCertificate = SSL_get0_peer_certificate(handle).map(ClientCertificate.init) }
+    if length > 0 {
+      applicationProtocol = String(decoding: UnsafeBufferPointer(start: name, count: Int(length)), as: UTF8.self)
+    }
+    if SSL_get_verify_result(handle) == X509_V_OK {
+      clientCertificate = SSL_get0_peer_certificate(handle).map(ClientCertificate.init)
+    }
   }
 
   private func input(after result: Int32) -> Input {
@@ -108,7 +116,8 @@ public final class TLSConnection {
     }
   }
 
-  /// Encrypts `bytes` and appends the result to `records.output`. Returns false if the connection is not established or has ended.
+  /// Encrypts `bytes` and appends the result to `records.output`. Returns false if the connection is not established or
+  /// has ended.
   public func send(_ bytes: UnsafeRawBufferPointer) -> Bool {
     guard isEstablished, failureReason == nil else { return false }
     for position in stride(from: 0, to: bytes.count, by: TLSConnection.maximumPlainRecord) {
@@ -117,7 +126,9 @@ public final class TLSConnection {
         recordsWithThisKey = 0
       }
       let count = Int32(min(bytes.count - position, TLSConnection.maximumPlainRecord))
-      guard SSL_write(handle, bytes.baseAddress.unsafelyUnwrapped + position, count) == count else { return failToSend() }
+      guard SSL_write(handle, bytes.baseAddress.unsafelyUnwrapped + position, count) == count else {
+        return failToSend()
+      }
       recordsWithThisKey += 1
     }
     return true
@@ -130,13 +141,15 @@ public final class TLSConnection {
     ERR_clear_error()
   }
 
-  /// The common names in the peer's certificate, if the handshake has failed because of it. Anybody can have written them.
+  /// The common names in the peer's certificate, if the handshake has failed because of it. Anybody can have written
+  /// them.
   public var refusedCertificate: (subject: String, issuer: String)? {
     guard failureReason == SSL_R_CERTIFICATE_VERIFY_FAILED, let chain = SSL_get0_verified_chain(handle),
       let certificate = OpaquePointer(OPENSSL_sk_value(chain, 0))
     else { return nil }
     return (
-      ClientCertificate.commonName(X509_get_subject_name(certificate)) ?? "", ClientCertificate.commonName(X509_get_issuer_name(certificate)) ?? ""
+      ClientCertificate.commonName(X509_get_subject_name(certificate)) ?? "",
+      ClientCertificate.commonName(X509_get_issuer_name(certificate)) ?? ""
     )
   }
 
@@ -148,7 +161,9 @@ public final class TLSConnection {
   private func fail() -> TLSError {
     failureReason = ERR_GET_REASON(ERR_peek_last_error())
     let reason = TLSError.takeReason()
-    guard failureReason == SSL_R_CERTIFICATE_VERIFY_FAILED, let text = X509_verify_cert_error_string(SSL_get_verify_result(handle)) else {
+    guard failureReason == SSL_R_CERTIFICATE_VERIFY_FAILED,
+      let text = X509_verify_cert_error_string(SSL_get_verify_result(handle))
+    else {
       return TLSError(reason)
     }
     let owner = SSL_is_server(handle) == 1 ? "client" : "server"

@@ -5,7 +5,8 @@ public struct TLSError: Error, Hashable, Sendable, CustomStringConvertible {
   public let description: String
   public init(_ description: String) { self.description = description }
 
-  /// OpenSSL's own explanation of its last error. It also empties the thread's queue of errors, which would otherwise confuse later calls.
+  /// OpenSSL's own explanation of its last error. It also empties the thread's queue of errors, which would otherwise
+  /// confuse later calls.
   static func takeReason() -> String {
     let code = ERR_peek_last_error()
     ERR_clear_error()

@@ -1,7 +1,8 @@
 internal import COpenSSL
 public import Core
 
-/// The encrypted bytes of the current call. All connections of one event loop use the same object, so an idle connection has no buffers.
+/// The encrypted bytes of the current call. All connections of one event loop use the same object, so an idle
+/// connection has no buffers.
 public final class TLSRecords {
   /// Received bytes that OpenSSL has not taken yet. Empty between calls.
   private(set) var input = UnsafeRawBufferPointer(start: nil, count: 0)
@@ -25,9 +26,12 @@ public final class TLSRecords {
     return taken
   }
 
-  /// A new BIO, as OpenSSL calls its input and output, that reads and writes this object. OpenSSL does not keep the object alive.
+  /// A new BIO, as OpenSSL calls its input and output, that reads and writes this object. OpenSSL does not keep the
+  /// object alive.
   func makeBIO() -> OpaquePointer {
-    guard let bio = BIO_new(RecordBIO.shared.method) else { preconditionFailure("OpenSSL has no memory for a connection") }
+    guard let bio = BIO_new(RecordBIO.shared.method) else {
+      preconditionFailure("OpenSSL has no memory for a connection")
+    }
     BIO_set_data(bio, Unmanaged.passUnretained(self).toOpaque())
     BIO_set_init(bio, 1)
     return bio

@@ -23,7 +23,9 @@ struct GossipScene {
       said.append(stream.bytes.array)
       var answer = GossipOutput()
       first.receive(request: stream.bytes.bytes, from: GossipScene.there, at: GossipScene.start, into: &answer)
-      if let reply = answer.streamReply { second.receive(reply: reply.bytes, of: stream.token, at: GossipScene.start, into: &output) }
+      if let reply = answer.streamReply {
+        second.receive(reply: reply.bytes, of: stream.token, at: GossipScene.start, into: &output)
+      }
     }
     for step in 1...40 {
       output.removeAll()
@@ -35,6 +37,8 @@ struct GossipScene {
   }
 
   private static func node(_ id: UInt64, at address: GossipAddress) -> GossipNode {
-    GossipNode(id: NodeID(id), address: address, profile: MemberProfile(role: .all, boot: 1, name: "n\(id)"), seed: id, at: start)
+    GossipNode(
+      id: NodeID(id), address: address, profile: MemberProfile(role: .all, boot: 1, name: "n\(id)"), seed: id, at: start
+    )
   }
 }

@@ -28,7 +28,8 @@ func written<E: Error>(_ write: (inout ByteBuffer) throws(E) -> Void) throws(E) 
   return buffer.freeze().array
 }
 
-/// Writes correct checksums into the consecutive entries from `start` on. Otherwise the checksum would reject nearly every input.
+/// Writes correct checksums into the consecutive entries from `start` on. Otherwise the checksum would reject nearly
+/// every input.
 func seal(_ bytes: inout [UInt8], from start: Int) {
   let end = bytes.count
   bytes.withUnsafeMutableBytes { memory in

@@ -247,5 +247,6 @@ class Document:
 
 def routes_in_source():
     """The paths that the plug-ins add to the HTTP server, each up to its first name."""
-    lines = [line for path in (ROOT / "Sources/Protocols").rglob("*.swift") for line in path.read_text().splitlines() if "http.add(" in line or '"/index.html",' in line]
+    lines = [line for path in (ROOT / "Sources/Protocols").rglob("*.swift") for line in path.read_text().replace("(\n", "(").splitlines()
+             if "http.add(" in line or '"/index.html",' in line]
     return set(re.findall(r'"(/[a-z0-9./-]+)[*"]', "\n".join(lines))) - {"/index.html"}

@@ -17,8 +17,9 @@ import Testing
     report.unsteady = [NodeID(seed)]
     report.shards = (0..<shards).map {
       NodeReport.Shard(
-        id: ShardID($0), isLeader: random.below(2) == 0, lacksReplica: random.below(2) == 0, term: random.next() >> 8, committed: random.next() >> 8,
-        topics: random.next() >> 8, leaderStatus: situation(of: ShardID($0), ledBy: report.node, &random), json: Bytes("{\"id\":\($0)}"),
+        id: ShardID($0), isLeader: random.below(2) == 0, lacksReplica: random.below(2) == 0, term: random.next() >> 8,
+        committed: random.next() >> 8, topics: random.next() >> 8,
+        leaderStatus: situation(of: ShardID($0), ledBy: report.node, &random), json: Bytes("{\"id\":\($0)}"),
         condition: [.ok, .full, .failed][random.below(3)], leader: random.below(2) == 0 ? nil : NodeID(random.next()),
         voters: (0..<random.below(4)).map { _ in NodeID(random.next()) })
     }
@@ -27,8 +28,11 @@ import Testing
 
   private func situation(of shard: ShardID, ledBy leader: NodeID, _ random: inout SeededGenerator) -> ShardStatus? {
     guard random.below(3) > 0 else { return nil }
-    var situation = ShardStatus(shard: shard, voters: (0..<random.below(4)).map { _ in NodeID(random.next()) }, leader: leader)
-    situation.learners = (0..<random.below(3)).map { _ in LearnerStatus(id: NodeID(random.next()), isCaughtUp: random.below(2) == 0) }
+    var situation = ShardStatus(
+      shard: shard, voters: (0..<random.below(4)).map { _ in NodeID(random.next()) }, leader: leader)
+    situation.learners = (0..<random.below(3)).map { _ in
+      LearnerStatus(id: NodeID(random.next()), isCaughtUp: random.below(2) == 0)
+    }
     situation.isChanging = random.below(2) == 0
     situation.load = random.next()
     situation.committed = Offset(random.next())
@@ -102,7 +106,9 @@ import Testing
   @Test("Nodes that no longer report make room for new ones")
   func room() {
     var reports = PeerReports()
-    for node in 0...PeerReports.maximumCount { reports.store(NodeReport(node: NodeID(UInt64(node)), json: Bytes()), at: .zero) }
+    for node in 0...PeerReports.maximumCount {
+      reports.store(NodeReport(node: NodeID(UInt64(node)), json: Bytes()), at: .zero)
+    }
     #expect(reports.fresh(at: .zero).count == PeerReports.maximumCount)
     let later = Instant.zero + PeerReports.maximumAge
     reports.store(NodeReport(node: NodeID(UInt64.max), json: Bytes()), at: later)
@@ -111,7 +117,9 @@ import Testing
 
   @Test("A node joins only a cluster with numbers that a broker can be started with")
   func possibleClusters() {
-    let found = [3, 0, 10].map { ClusterDescription(cluster: ClusterID(1), shards: ShardMap(16), replicas: $0).isPossible }
+    let found = [3, 0, 10].map {
+      ClusterDescription(cluster: ClusterID(1), shards: ShardMap(16), replicas: $0).isPossible
+    }
     #expect(found == [true, false, false])
   }
 
@@ -134,7 +142,8 @@ import Testing
   @Test("A saved formation record is read back; a corrupted one is rejected")
   func formationRecords() {
     let certificate = ClusterDefinition(
-      cluster: ClusterID(0xabcd_ef01_2345), settings: ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), first: ClusterSettings()),
+      cluster: ClusterID(0xabcd_ef01_2345),
+      settings: ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), first: ClusterSettings()),
       members: [NodeID(1), NodeID(5), NodeID(9)])
     for record in [ClusterFormationRecord.none, .promised(certificate), .formed(certificate)] {
       let text = FormationRecordText.text(of: record)
@@ -168,12 +177,15 @@ import Testing
   @Test(
     "A node is part of a cluster if any option requires one",
     arguments: [
-      (["--role", "broker", "--join", "a:1"], true), (["--role", "edge", "--join", "a:1"], true), (["--join", "a:1"], true),
-      (["--bootstrap-expect", "3"], true), (["--cluster", "127.0.0.1:1"], true), ([], false), (["--cluster", "off"], false),
+      (["--role", "broker", "--join", "a:1"], true), (["--role", "edge", "--join", "a:1"], true),
+      (["--join", "a:1"], true),
+      (["--bootstrap-expect", "3"], true), (["--cluster", "127.0.0.1:1"], true), ([], false),
+      (["--cluster", "off"], false),
     ])
   func clustered(words: [String], expected: Bool) throws {
     let configuration = try ConfigurationReader.read(
-      arguments: Arguments(reading: words, for: ServeOption.command), environment: [:], file: nil, hostName: "h", processors: 1)
+      arguments: Arguments(reading: words, for: ServeOption.command), environment: [:], file: nil, hostName: "h",
+      processors: 1)
     #expect(configuration.isClustered == expected)
     #expect(configuration.exposureProblem == nil)
   }
@@ -181,12 +193,14 @@ import Testing
   @Test(
     "A cluster port beyond loopback needs a secret, and an edge needs --join",
     arguments: [
-      (["--role", "edge"], "--role edge needs --join"), (["--cluster", "0.0.0.0:7400"], "--cluster 0.0.0.0:7400 can be reached"),
+      (["--role", "edge"], "--role edge needs --join"),
+      (["--cluster", "0.0.0.0:7400"], "--cluster 0.0.0.0:7400 can be reached"),
       (["--cluster", "off", "--role", "broker"], "--cluster off"),
     ])
   func clusterProblems(words: [String], problem: String) throws {
     let configuration = try ConfigurationReader.read(
-      arguments: Arguments(reading: words, for: ServeOption.command), environment: [:], file: nil, hostName: "h", processors: 1)
+      arguments: Arguments(reading: words, for: ServeOption.command), environment: [:], file: nil, hostName: "h",
+      processors: 1)
     #expect(configuration.exposureProblem?.problem.hasPrefix(problem) == true)
     #expect(configuration.exposureProblem?.hint != nil)
   }

@@ -10,7 +10,8 @@ struct ConfigurationCheckTests {
   static let machine = MachineFacts(folder: .usable, freeBytes: 1 << 40, openFiles: 1 << 20, processors: 2)
 
   func check(
-    _ words: [String] = [], environment: [String: String] = [:], file: String? = nil, secret: String? = nil, machine: MachineFacts = machine
+    _ words: [String] = [], environment: [String: String] = [:], file: String? = nil, secret: String? = nil,
+    machine: MachineFacts = machine
   ) throws -> ConfigurationCheck {
     var mistakes: [UsageError] = []
     let arguments = Arguments(reading: words, for: ServeOption.command, mistakes: &mistakes)
@@ -38,8 +39,8 @@ struct ConfigurationCheckTests {
       file: "{ htpp: 'a',\n 'data': 'd',\n max_message: '1MiB', 'max-message': '2MiB',\n retention: '5x' }")
     let said = found.mistakes.map(\.description).joined(separator: "\n")
     for word in [
-      "--prot", "--https", "--reactors", "--cluster 10.0.0.1:7400", "--shards needs a value", "TIDINGS_SHARDS", "TIDINGS_HEARTBEAT",
-      "did you mean 'http'",
+      "--prot", "--https", "--reactors", "--cluster 10.0.0.1:7400", "--shards needs a value", "TIDINGS_SHARDS",
+      "TIDINGS_HEARTBEAT", "did you mean 'http'",
       "line 3: 'max-message' was already set in line 3", "line 4: 'retention'",
     ] { #expect(said.contains(word), "\(word) in:\n\(said)") }
     #expect(found.mistakes.count == 11, "\(said)")
@@ -54,15 +55,19 @@ struct ConfigurationCheckTests {
     let arguments = try Arguments(reading: ["--reactors", "0"], for: ServeOption.command)
     #expect(throws: found.mistakes[0]) {
       try ConfigurationReader.read(
-        arguments: arguments, environment: environment, file: try ConfigurationFile(reading: Bytes(file), name: "node.json5"), hostName: "here",
-        processors: 2)
+        arguments: arguments, environment: environment,
+        file: try ConfigurationFile(reading: Bytes(file), name: "node.json5"), hostName: "here", processors: 2)
     }
   }
 
   @Test("Each value has its source, and the sources that it overrides")
   func sources() throws {
-    let found = try check(["--node", "flag"], environment: ["TIDINGS_NODE": "variable", "TIDINGS_DATA": "d"], file: "{\nnode: 'file', shards: 4 }")
-    func row(_ option: String) -> String { found.rows.first { $0.option == option }.map { "\($0.value) from \($0.source)" } ?? "" }
+    let found = try check(
+      ["--node", "flag"], environment: ["TIDINGS_NODE": "variable", "TIDINGS_DATA": "d"],
+      file: "{\nnode: 'file', shards: 4 }")
+    func row(_ option: String) -> String {
+      found.rows.first { $0.option == option }.map { "\($0.value) from \($0.source)" } ?? ""
+    }
     #expect(row("node") == "flag from --node, not TIDINGS_NODE, not node.json5, line 2")
     #expect(row("data") == "d from TIDINGS_DATA")
     #expect(row("shards") == "4 from node.json5, line 2")
@@ -88,7 +93,9 @@ struct ConfigurationCheckTests {
       (["--bootstrap-expect", "2", "--cluster-secret-file", "s"], "fewer brokers than --replicas 3"),
       (["--replicas", "2", "--cluster", "127.0.0.1:1"], "odd"),
       (["--replicas", "5"], "--replicas has no effect: the node is standalone"),
-      (["--role", "edge", "--join", "a:1", "--data", "d", "--shards", "3"], "--data, --shards have no effect: an edge"),
+      (
+        ["--role", "edge", "--join", "a:1", "--data", "d", "--shards", "3"], "--data, --shards have no effect: an edge"
+      ),
       (["--durability", "memory"], "loses acknowledged messages"),
       (["--retention", "24h"], "no size"),
       (["--retention", "100GiB"], "16 shards can use up to"),
@@ -116,7 +123,9 @@ struct ConfigurationCheckTests {
     func unwise(_ words: [String] = ["--data", "d"], _ change: (inout MachineFacts) -> Void) throws -> String {
       try found(words, change).warnings.map(\.problem).joined(separator: "\n")
     }
-    #expect(try wrong { $0.folder = .missing(canBeCreated: false) }.contains("--data d does not exist, and this user cannot create it"))
+    #expect(
+      try wrong { $0.folder = .missing(canBeCreated: false) }.contains(
+        "--data d does not exist, and this user cannot create it"))
     #expect(try wrong { $0.folder = .notCreatable }.contains("--data d cannot be created"))
     #expect(try wrong { $0.folder = .notADirectory }.contains("--data d is not a directory"))
     #expect(try wrong { $0.folder = .notWritable }.contains("this user cannot write to --data d"))
@@ -128,18 +137,32 @@ struct ConfigurationCheckTests {
       try unwise(["--join", "a:1", "--cluster-secret-file", "s"]) { $0.secretIsReadableByOthers = true }
         .contains("other users can read --cluster-secret-file s"))
     let everywhere = ["--cluster", "0.0.0.0:7400", "--cluster-secret-file", "s"]
-    #expect(try wrong(everywhere) { $0.isHostNameReachable = false }.contains("the host name 'here' resolves to no address"))
-    #expect(try found(["--role", "edge", "--join", "a:1", "--cluster-secret-file", "s"]) { $0.folder = .notWritable }.isValid)
+    #expect(
+      try wrong(everywhere) { $0.isHostNameReachable = false }.contains("the host name 'here' resolves to no address"))
+    #expect(
+      try found(["--role", "edge", "--join", "a:1", "--cluster-secret-file", "s"]) { $0.folder = .notWritable }.isValid)
   }
 
   @Test(
     "Using the same address twice is a mistake",
     arguments: [
-      (["--http", "127.0.0.1:8080", "--mqtt", "127.0.0.1:8080"], "--http 127.0.0.1:8080 and --mqtt 127.0.0.1:8080 are the same address"),
-      (["--http", "127.0.0.1:9", "--cluster", "127.0.0.1:9"], "--http 127.0.0.1:9 and --cluster 127.0.0.1:9 are the same"),
-      (["--http", "127.0.0.1:7400", "--role", "broker"], "--http 127.0.0.1:7400 and --cluster 127.0.0.1:7400 are the same"),
+      (
+        ["--http", "127.0.0.1:8080", "--mqtt", "127.0.0.1:8080"],
+        "--http 127.0.0.1:8080 and --mqtt 127.0.0.1:8080 are the same address"
+      ),
+      (
+        ["--http", "127.0.0.1:9", "--cluster", "127.0.0.1:9"],
+        "--http 127.0.0.1:9 and --cluster 127.0.0.1:9 are the same"
+      ),
+      (
+        ["--http", "127.0.0.1:7400", "--role", "broker"],
+        "--http 127.0.0.1:7400 and --cluster 127.0.0.1:7400 are the same"
+      ),
       (["--cluster", "127.0.0.1:1883"], "--mqtt 127.0.0.1:1883 and --cluster 127.0.0.1:1883 are the same"),
-      (["--http", "0.0.0.0:9", "--auth", "none", "--mqtt", "127.0.0.1:9"], "--http 0.0.0.0:9 and --mqtt 127.0.0.1:9 overlap"),
+      (
+        ["--http", "0.0.0.0:9", "--auth", "none", "--mqtt", "127.0.0.1:9"],
+        "--http 0.0.0.0:9 and --mqtt 127.0.0.1:9 overlap"
+      ),
       (["--http", "127.0.0.2:9,0.0.0.0:9", "--auth", "none"], "--http 127.0.0.2:9 and --http 0.0.0.0:9 overlap"),
       (["--http", "[::]:9", "--auth", "none", "--mqtt", "[::1]:9"], "--http [::]:9 and --mqtt [::1]:9 overlap"),
     ])

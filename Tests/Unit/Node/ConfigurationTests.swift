@@ -50,17 +50,18 @@ struct ConfigurationTests {
   @Test("Every option has the same effect as a flag, as a variable and in the file")
   func everyOption() throws {
     let samples = [
-      "role": "all", "node": "n", "http": "127.0.0.1:1", "mqtt": "127.0.0.1:2", "mqtt-max-keepalive": "1h", "mqtt-max-session-expiry": "2d",
-      "mqtt-max-inflight": "9",
+      "role": "all", "node": "n", "http": "127.0.0.1:1", "mqtt": "127.0.0.1:2", "mqtt-max-keepalive": "1h",
+      "mqtt-max-session-expiry": "2d", "mqtt-max-inflight": "9",
       "redis": "127.0.0.1:21", "redis-tls": "127.0.0.1:22", "redis-prefix": "@chat/", "cluster": "127.0.0.1:3",
-      "advertise": "10.0.0.1:4", "join": "a:1,b:2", "bootstrap-expect": "5", "replicas": "2", "cluster-secret-file": "s",
-      "data": "d", "shards": "3", "retention": "1h,2MiB", "topic-ttl": "a/#=1h", "topic-retention": "a/#=1h", "shard-by": "a/+", "reactors": "5",
-      "durability": "memory", "auth": "none",
+      "advertise": "10.0.0.1:4", "join": "a:1,b:2", "bootstrap-expect": "5", "replicas": "2",
+      "cluster-secret-file": "s", "data": "d", "shards": "3", "retention": "1h,2MiB", "topic-ttl": "a/#=1h",
+      "topic-retention": "a/#=1h", "shard-by": "a/+", "reactors": "5", "durability": "memory", "auth": "none",
       "origins": "*", "hosts": "a.example", "trusted-proxies": "10.0.0.0/8", "memory": "2GiB",
       "user-memory": "1GiB", "client-events": "stored", "proxy-header": "forwarded", "proxy-protocol": "mqtt,https",
       "write-timeout": "2m", "heartbeat": "5s", "drain-window": "0s", "replace-after": "90s", "rack": "b2",
       "max-connections": "7", "unstored": "a/#,b", "max-message": "2MiB", "redis-max-message": "3MiB",
-      "https": "127.0.0.1:5", "mqtts": "127.0.0.1:6", "certificate": "c", "key": "k", "client-ca": "a", "access": "r", "access-url": "http://app",
+      "https": "127.0.0.1:5", "mqtts": "127.0.0.1:6", "certificate": "c", "key": "k", "client-ca": "a", "access": "r",
+      "access-url": "http://app",
       "password-file": "p", "cluster-certificate": "cc", "cluster-key": "ck", "cluster-ca": "ca",
       "jwt-secret-file": "t", "jwt-keys": "j", "jwt-issuer": "i", "jwt-audience": "u",
       "diagnostics": "on", "log-format": "json", "log-level": "debug",
@@ -110,7 +111,10 @@ struct ConfigurationTests {
       ("{ http: true }", "node.json5, line 1: 'http' has a value of the wrong type"),
       ("{ config: 'x' }", "node.json5, line 1: 'config' is not allowed in the file"),
       ("{ user_memory: 65536,\n 'user-memory': 65536 }", "node.json5, line 2: 'user-memory' was already set in line 1"),
-      ("{ https: 'x' }", "node.json5, line 1: 'https': 'x' has no port; write HOST:PORT, such as 127.0.0.1:8080, or [::1]:8080 for IPv6"),
+      (
+        "{ https: 'x' }",
+        "node.json5, line 1: 'https': 'x' has no port; write HOST:PORT, such as 127.0.0.1:8080, or [::1]:8080 for IPv6"
+      ),
     ])
   func badFileValue(file: String, expected: String) {
     #expect(problem(file: file).problem == expected)
@@ -119,7 +123,8 @@ struct ConfigurationTests {
   @Test("A file that is not valid JSON5 is rejected with line and column")
   func brokenFile() {
     #expect(
-      problem(file: "{\n  http: \"127.0.0.1:1\"\n  data: 'x' }").problem.hasPrefix("node.json5, line 3, column 3: expected ','"))
+      problem(file: "{\n  http: \"127.0.0.1:1\"\n  data: 'x' }").problem.hasPrefix(
+        "node.json5, line 3, column 3: expected ','"))
     #expect(problem(file: "[1]").problem == "node.json5, line 1: expected an object, found an array")
   }
 
@@ -171,7 +176,8 @@ struct ConfigurationTests {
       "TIDINGS_SERVICE_HOST": "10.0.0.1", "TIDINGS_DATA": "", "TIDINGS_URL": "http://x", "HOME": "/",
     ])
     #expect(configuration.dataDirectory == "./tidings-data")
-    #expect(configuration.notices == ["the variable TIDINGS_SERVICE_HOST is not an option of 'tidings serve' and is ignored"])
+    #expect(
+      configuration.notices == ["the variable TIDINGS_SERVICE_HOST is not an option of 'tidings serve' and is ignored"])
   }
 
   @Test("A flag or a variable selects the configuration file, and the flag takes precedence")
@@ -186,27 +192,36 @@ struct ConfigurationTests {
   @Test("MQTT has its own port unless it is off, and its limits can be configured")
   func mqtt() throws {
     let standard = try #require(try read().clientAddresses.last)
-    #expect(standard.speaks == .mqtt && standard.endpoint == Endpoint(host: "127.0.0.1", port: 1883) && standard.isOptional)
+    #expect(
+      standard.speaks == .mqtt && standard.endpoint == Endpoint(host: "127.0.0.1", port: 1883) && standard.isOptional)
     let configuration = try read([
       "--mqtt", "127.0.0.1:9151", "--mqtt-max-keepalive", "90s",
       "--mqtt-max-inflight", "20",
     ])
-    #expect(configuration.clientAddresses.filter { !$0.isOptional }.map { "\($0.flag) \($0.endpoint.port)" } == ["--http 8080", "--mqtt 9151"])
+    #expect(
+      configuration.clientAddresses.filter { !$0.isOptional }.map { "\($0.flag) \($0.endpoint.port)" } == [
+        "--http 8080", "--mqtt 9151",
+      ])
     let limits = configuration.makePlugins().compactMap { $0 as? MQTTPlugin }[0].settings.channel
     #expect(limits.maximumKeepAlive == 90 && limits.maximumInFlight == 20)
     #expect(limits.sessionExpiryMaximum == 7 * 86400)
     for words in [["--mqtt-max-inflight", "0"], ["--mqtt-max-keepalive", "20h"]] {
       #expect(throws: UsageError.self) { try read(words) }
     }
-    #expect(try read(["--mqtt", "0.0.0.0:1883"]).exposureProblem?.problem.hasPrefix("--mqtt 0.0.0.0:1883 can be reached") == true)
+    #expect(
+      try read(["--mqtt", "0.0.0.0:1883"]).exposureProblem?.problem.hasPrefix("--mqtt 0.0.0.0:1883 can be reached")
+        == true)
   }
 
   @Test(
     "An option that requires a cluster makes the node part of one",
     arguments: [
-      ([], false, 1), (["--role", "broker"], true, 3), (["--role", "edge", "--join", "a:1"], true, 3), (["--join", "a:1"], true, 3),
-      (["--bootstrap-expect", "1"], false, 1), (["--bootstrap-expect", "5"], true, 5), (["--cluster", "127.0.0.1:7400"], true, 1),
-      (["--cluster", "off"], false, 1), (["--cluster", "off", "--bootstrap-expect", "3"], false, 3), (["--replicas", "2"], false, 1),
+      ([], false, 1), (["--role", "broker"], true, 3), (["--role", "edge", "--join", "a:1"], true, 3),
+      (["--join", "a:1"], true, 3),
+      (["--bootstrap-expect", "1"], false, 1), (["--bootstrap-expect", "5"], true, 5),
+      (["--cluster", "127.0.0.1:7400"], true, 1),
+      (["--cluster", "off"], false, 1), (["--cluster", "off", "--bootstrap-expect", "3"], false, 3),
+      (["--replicas", "2"], false, 1),
     ])
   func clustered(words: [String], isClustered: Bool, expected: Int) throws {
     let configuration = try read(words)
@@ -218,9 +233,15 @@ struct ConfigurationTests {
     "A node does not start if it cannot find other nodes, or if anyone could join its cluster",
     arguments: [
       (["--role", "edge"], "--role edge needs --join to find the brokers"),
-      (["--role", "edge", "--cluster", "off", "--join", "a:1"], "--cluster off cannot be combined with --role or --join"),
+      (
+        ["--role", "edge", "--cluster", "off", "--join", "a:1"],
+        "--cluster off cannot be combined with --role or --join"
+      ),
       (["--cluster", "off", "--join", "a:1"], "--cluster off cannot be combined with --role or --join"),
-      (["--cluster", "0.0.0.0:7400"], "--cluster 0.0.0.0:7400 can be reached from other machines, but there is no cluster secret"),
+      (
+        ["--cluster", "0.0.0.0:7400"],
+        "--cluster 0.0.0.0:7400 can be reached from other machines, but there is no cluster secret"
+      ),
     ])
   func invalidClusterOptions(words: [String], expected: String) throws {
     #expect(try read(words).exposureProblem?.problem == expected)
@@ -244,7 +265,9 @@ struct ConfigurationTests {
       ("127.evil.example:80", false), ("127.0.0.1:80,[::]:80", false),
     ])
   func exposure(address: String, isAllowed: Bool) throws {
-    guard address != "127.0.0.1,0.0.0.0:80" else { return #expect(problem(["--http", address]).problem.contains("has no port")) }
+    guard address != "127.0.0.1,0.0.0.0:80" else {
+      return #expect(problem(["--http", address]).problem.contains("has no port"))
+    }
     let problem = try read(["--http", address]).exposureProblem
     #expect((problem == nil) == isAllowed)
     if let problem { #expect(problem.hint.contains("--auth none")) }

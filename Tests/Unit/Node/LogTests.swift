@@ -15,8 +15,9 @@ struct LogLineTests {
   ) -> String {
     var buffer = ByteBuffer()
     let time = WallTime(milliseconds: 1_700_000_000_123)
-    LogLine(time: time, level: level, event: event, message: sentence, fields: fields.map { (name: $0.0, value: $0.1) }).write(
-      as: format, into: &buffer)
+    LogLine(time: time, level: level, event: event, message: sentence, fields: fields.map { (name: $0.0, value: $0.1) })
+      .write(
+        as: format, into: &buffer)
     return buffer.freeze().text
   }
 
@@ -27,7 +28,8 @@ struct LogLineTests {
     ]
     #expect(
       line(.text, level: .warning, "listening", fields)
-        == "2023-11-14T22:13:20.123Z WARN  started: listening address=127.0.0.1:80 count=3 took=1.5s why=\"no room\" ok=true\n")
+        == "2023-11-14T22:13:20.123Z WARN  started: listening address=127.0.0.1:80 count=3 took=1.5s why=\"no room\" ok=true\n"
+    )
   }
 
   @Test("A JSON line is one object, and its fields keep their types")

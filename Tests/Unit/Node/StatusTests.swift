@@ -40,7 +40,8 @@ import Testing
     #expect(median() == nil, "without deliveries there is no latency")
   }
 
-  @Test("The report of a node says its name and whether it is a broker, so that commands find a node that has just joined")
+  @Test(
+    "The report of a node says its name and whether it is a broker, so that commands find a node that has just joined")
   func descriptions() {
     func description(_ json: String) -> String? {
       NodeReport(node: NodeID(7), json: Bytes(json)).description.map { "\($0.name) \($0.isBroker)" }
@@ -65,7 +66,10 @@ import Testing
   }
 
   private var table: LatencyTable {
-    LatencyTable([("http", LatencyHistogram()), ("sse", histogram([1, 1, 40])), ("websocket", histogram([7])), ("sse", histogram([2]))])
+    LatencyTable([
+      ("http", LatencyHistogram()), ("sse", histogram([1, 1, 40])), ("websocket", histogram([7])),
+      ("sse", histogram([2])),
+    ])
   }
 
   @Test("The numbers of slow subscribers and the latencies reach other nodes unchanged")
@@ -139,11 +143,15 @@ import Testing
   func updateInterval() {
     let now = Instant.zero + .seconds(10)
     var notifier = StatusNotifier(at: now)
-    let due = [(0, 1000), (3, 1000), (4, 1050), (4, 1250), (4, 2000)].map { notifier.beginUpdateIfDue(changeCount: $0, at: now + .milliseconds($1)) }
+    let due = [(0, 1000), (3, 1000), (4, 1050), (4, 1250), (4, 2000)].map {
+      notifier.beginUpdateIfDue(changeCount: $0, at: now + .milliseconds($1))
+    }
     #expect(due == [false, true, false, true, false])
     let finished = [notifier.finishUpdate(), notifier.finishUpdate()]
     #expect(finished == [true, false])
-    let pushes = [notifier.hasNewPush(pushCount: 0), notifier.hasNewPush(pushCount: 1), notifier.hasNewPush(pushCount: 1)]
+    let pushes = [
+      notifier.hasNewPush(pushCount: 0), notifier.hasNewPush(pushCount: 1), notifier.hasNewPush(pushCount: 1),
+    ]
     #expect(pushes == [false, true, false])
   }
 }

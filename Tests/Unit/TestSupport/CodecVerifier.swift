@@ -1,10 +1,12 @@
 /// Checks that a decoder's result does not depend on how its input is split. This holds for every codec of the project.
 ///
-/// A test passes an input, and a closure that decodes a list of pieces with a **new** decoder. The closure returns all outcomes, with a
-/// failure as the last one. If the decoder returns data in pieces, such as a body or payload, the size of the pieces depends on the input's
-/// pieces. The closure should then return one outcome per byte, or join the pieces and compare them with `isPart`.
+/// A test passes an input, and a closure that decodes a list of pieces with a **new** decoder. The closure returns all
+/// outcomes, with a failure as the last one. If the decoder returns data in pieces, such as a body or payload, the size
+/// of the pieces depends on the input's pieces. The closure should then return one outcome per byte, or join the pieces
+/// and compare them with `isPart`.
 public enum CodecVerifier {
-  /// Decodes `input` as a whole, byte by byte, split in two at every position, truncated at every position, and with every bit flipped.
+  /// Decodes `input` as a whole, byte by byte, split in two at every position, truncated at every position, and with
+  /// every bit flipped.
   ///
   /// - `isPart` returns whether the last outcome of a truncated input is a valid beginning of the complete one.
   /// - Returns the outcomes of the complete input, so that the test can check them.
@@ -60,7 +62,8 @@ public enum CodecVerifier {
     case stop
   }
 
-  /// Passes `pieces` to a decoder as a connection does: unconsumed bytes are passed again, together with the next piece.
+  /// Passes `pieces` to a decoder as a connection does: unconsumed bytes are passed again, together with the next
+  /// piece.
   public static func feed(_ pieces: [[UInt8]], step: (RawSpan) -> Step) {
     var pending: [UInt8] = []
     for piece in pieces {

@@ -34,7 +34,8 @@ struct FileTests {
           // Accept such a name within a longer path or address, such as a directory "network" or a URL.
           guard let range = line.range(of: path) else { continue }
           let before = range.lowerBound == line.startIndex ? nil : line[line.index(before: range.lowerBound)]
-          let isPartOfLonger = before.map { $0.isLetter || $0.isNumber || $0 == "." || $0 == "-" || $0 == "_" || $0 == "}" } ?? false
+          let isPartOfLonger =
+            before.map { $0.isLetter || $0.isNumber || $0 == "." || $0 == "-" || $0 == "_" || $0 == "}" } ?? false
           #expect(isPartOfLonger, "\(file.path):\(index + 1) contains \(path)")
         }
       }
@@ -74,7 +75,8 @@ struct FileTests {
           default: path.append(String(part))
           }
         }
-        #expect(SourceTree.here.exists(path.joined(separator: "/")), "\(file.path) links to \(target), which does not exist")
+        #expect(
+          SourceTree.here.exists(path.joined(separator: "/")), "\(file.path) links to \(target), which does not exist")
       }
     }
   }
@@ -90,7 +92,9 @@ struct FileTests {
   func exampleProtocol() throws {
     let document = try #require(SourceTree.here.file("docs/internals/adding-a-protocol.md"))
     let example = try #require(SourceTree.here.file("Tests/Unit/Edge/Edge/LineProtocol.swift"))
-    #expect(document.text.contains("```swift\n\(example.text)```"), "copy Tests/Unit/Edge/Edge/LineProtocol.swift into \(document.path)")
+    #expect(
+      document.text.contains("```swift\n\(example.text)```"),
+      "copy Tests/Unit/Edge/Edge/LineProtocol.swift into \(document.path)")
     #expect(example.lineCount < 150)
   }
 }

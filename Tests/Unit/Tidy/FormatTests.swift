@@ -9,14 +9,18 @@ struct FormatTests {
     let process = Process()
     process.executableURL = URL(filePath: "/usr/bin/env")
     process.currentDirectoryURL = SourceTree.here.root
-    process.arguments = ["swift", "format", "lint", "--strict", "--parallel", "--recursive", "Package.swift", "Sources", "Tests"]
+    process.arguments = [
+      "swift", "format", "lint", "--strict", "--parallel", "--recursive", "Package.swift", "Sources", "Tests",
+    ]
     let output = Pipe()
     process.standardOutput = output
     process.standardError = output
     try process.run()
     let text = String(decoding: output.fileHandleForReading.readDataToEndOfFile(), as: UTF8.self)
     process.waitUntilExit()
-    #expect(process.terminationStatus == 0, "run 'swift format --in-place --recursive Package.swift Sources Tests':\n\(text.prefix(2000))")
+    #expect(
+      process.terminationStatus == 0,
+      "run 'swift format --in-place --recursive Package.swift Sources Tests':\n\(text.prefix(2000))")
   }
 
   @Test("Text files have the indentation, line ends and final newline that .editorconfig describes")

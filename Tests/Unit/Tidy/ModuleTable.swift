@@ -18,7 +18,10 @@ struct ModuleTable {
     for match in package.matches(of: module) {
       let (name, isPlugin) = (String(match.1.split(separator: "/").last!), match.2 == "plugin")
       let imports = ModuleTable.quotedNames(match.3)
-      rows.append(Row(path: String(match.1), isPure: isPlugin || match.2 == "pure", isPlugin: isPlugin, imports: imports, name: name))
+      rows.append(
+        Row(
+          path: String(match.1), isPure: isPlugin || match.2 == "pure", isPlugin: isPlugin, imports: imports, name: name
+        ))
     }
     self.rows = rows
   }

@@ -4,7 +4,8 @@ import Testing
 /// Rules for the dependencies between modules.
 @Suite("Modules")
 struct ModuleTests {
-  /// The toolchain modules that shell modules may import. Pure modules may import only `Synchronization`, whose locks change no result.
+  /// The toolchain modules that shell modules may import. Pure modules may import only `Synchronization`, whose locks
+  /// change no result.
   static let toolchainModules: Set<String> = ["Foundation", "FoundationEssentials", "Glibc", "Synchronization"]
 
   @Test("Every folder of Sources with Swift code has a row in the table of modules, except the client libraries")
@@ -36,11 +37,20 @@ struct ModuleTests {
   func plugins() {
     let rows = ModuleTable.here.rows
     let plugins = rows.filter { row in ["Features", "Protocols"].contains { row.path.hasPrefix("Sources/\($0)/") } }
-    let carriers = rows.filter { row in ["Base", "Broker", "Cluster", "Edge"].contains { row.path.hasPrefix("Sources/\($0)/") } }
-    for row in carriers { #expect(Set(row.imports).isDisjoint(with: plugins.map(\.name)), "\(row.name) imports a protocol or a feature") }
-    let inner = carriers.filter { row in ["Broker", "Cluster"].contains { row.path.hasPrefix("Sources/\($0)/") } }.map(\.name) + ["Edge"]
+    let carriers = rows.filter { row in
+      ["Base", "Broker", "Cluster", "Edge"].contains { row.path.hasPrefix("Sources/\($0)/") }
+    }
+    for row in carriers {
+      #expect(Set(row.imports).isDisjoint(with: plugins.map(\.name)), "\(row.name) imports a protocol or a feature")
+    }
+    let inner =
+      carriers.filter { row in ["Broker", "Cluster"].contains { row.path.hasPrefix("Sources/\($0)/") } }.map(\.name) + [
+        "Edge"
+      ]
     for row in plugins {
-      #expect(Set(row.imports).subtracting(["FeatureKit"]).isDisjoint(with: inner), "\(row.name) imports the inside of the edge, the broker or the cluster")
+      #expect(
+        Set(row.imports).subtracting(["FeatureKit"]).isDisjoint(with: inner),
+        "\(row.name) imports the inside of the edge, the broker or the cluster")
       #expect(row.isPlugin || !row.imports.contains("EdgeKit"), "\(row.name) must be of the kind plugin")
     }
   }
@@ -49,24 +59,29 @@ struct ModuleTests {
   func clusterIsBelowBroker() {
     let rows = ModuleTable.here.rows
     let broker = Set(rows.filter { $0.path.hasPrefix("Sources/Broker/") }.map(\.name))
-    for row in rows where row.path.hasPrefix("Sources/Cluster/") { #expect(broker.isDisjoint(with: row.imports), "\(row.name)") }
+    for row in rows where row.path.hasPrefix("Sources/Cluster/") {
+      #expect(broker.isDisjoint(with: row.imports), "\(row.name)")
+    }
   }
 
   @Test("The code of the edge, the broker and the cluster names no protocol and no feature")
   func pluginNames() {
     let names = [
-      "HTTP", "MQTT", "WebSocket", "SSE", "NDJSON", "LongPoll", "Redis", "Consumer", "Presence", "SharedSubscription", "SharedGroup", "Webhook",
-      "DurableStream", "SubscriberCount",
+      "HTTP", "MQTT", "WebSocket", "SSE", "NDJSON", "LongPoll", "Redis", "Consumer", "Presence", "SharedSubscription",
+      "SharedGroup", "Webhook", "DurableStream", "SubscriberCount",
     ]
     // Within an identifier, or at its beginning.
     let spellings = names.flatMap { name in
       let lower = name == name.uppercased() ? name.lowercased() : name.prefix(1).lowercased() + name.dropFirst()
       return [name] + [" ", ".", "(", "["].map { $0 + lower }
     }
-    for file in SourceTree.here.files where ["Edge", "Broker", "Cluster"].contains(where: { file.path.hasPrefix("Sources/\($0)/") }) {
+    for file in SourceTree.here.files
+    where ["Edge", "Broker", "Cluster"].contains(where: { file.path.hasPrefix("Sources/\($0)/") }) {
       // Comments and literals may name them.
       let code = file.codeLines.map(\.code).joined(separator: " ")
-      for name in spellings where strstr(code, name) != nil { Issue.record("\(file.path) names '\(name)'; move that code into its plug-in") }
+      for name in spellings where strstr(code, name) != nil {
+        Issue.record("\(file.path) names '\(name)'; move that code into its plug-in")
+      }
     }
   }
 
@@ -74,7 +89,8 @@ struct ModuleTests {
   func pureImportsOnlyPure() {
     let shells = Set(ModuleTable.here.rows.filter { !$0.isPure }.map(\.name))
     for row in ModuleTable.here.rows where row.isPure {
-      #expect(shells.isDisjoint(with: row.imports), "\(row.name) is pure, but imports \(shells.intersection(row.imports))")
+      #expect(
+        shells.isDisjoint(with: row.imports), "\(row.name) is pure, but imports \(shells.intersection(row.imports))")
     }
   }
 
@@ -87,7 +103,9 @@ struct ModuleTests {
       for file in SourceTree.here.swiftFiles(of: row) {
         for (number, code) in file.codeLines where code.hasWord("import") {
           guard let match = code.firstMatch(of: statement) else { continue }
-          #expect(allowed.contains(String(match.1)), "\(file.path):\(number) imports \(match.1), which the row of \(row.name) does not list")
+          #expect(
+            allowed.contains(String(match.1)),
+            "\(file.path):\(number) imports \(match.1), which the row of \(row.name) does not list")
         }
       }
     }
@@ -100,8 +118,9 @@ struct ModuleTests {
       ".shuffle(": "use a SeededGenerator from the caller", ".randomElement(": "use a SeededGenerator from the caller",
       "SystemRandomNumberGenerator": "use a SeededGenerator from the caller", "now()": "the caller passes in the time",
       "Date": "the caller passes in the time", "ContinuousClock": "the caller passes in the time",
-      "SuspendingClock": "the caller passes in the time", "Task": "pure code uses no threads", "Thread": "pure code uses no threads",
-      "async": "pure code does not wait", "await": "pure code does not wait", "print(": "return output as values",
+      "SuspendingClock": "the caller passes in the time", "Task": "pure code uses no threads",
+      "Thread": "pure code uses no threads", "async": "pure code does not wait", "await": "pure code does not wait",
+      "print(": "return output as values",
       "debugPrint(": "return output as values", "dump(": "return output as values",
     ]
     let words = forbidden.keys.sorted()
@@ -121,8 +140,11 @@ struct ModuleTests {
     for row in ModuleTable.here.rows {
       for file in SourceTree.here.swiftFiles(of: row) {
         for (number, code) in file.codeLines
-        where ["struct", "class", "enum", "actor", "protocol", "typealias"].contains(where: { code.hasWord("\($0) \(row.name)") }) {
-          Issue.record("\(file.path):\(number) declares a type with its module's name, which hides the module's other types")
+        where ["struct", "class", "enum", "actor", "protocol", "typealias"].contains(where: {
+          code.hasWord("\($0) \(row.name)")
+        }) {
+          Issue.record(
+            "\(file.path):\(number) declares a type with its module's name, which hides the module's other types")
         }
       }
     }

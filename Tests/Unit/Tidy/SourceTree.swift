@@ -9,11 +9,14 @@ struct SourceTree: CustomStringConvertible {
   let files: [SourceFile]
 
   /// Files created by builds, running nodes and version control. They are not checked.
-  static let ignoredNames: Set<String> = [".build", ".git", "tidings-data", "tidings-cluster", "__pycache__", ".swiftpm"]
+  static let ignoredNames: Set<String> = [
+    ".build", ".git", "tidings-data", "tidings-cluster", "__pycache__", ".swiftpm",
+  ]
 
   private init() {
     // Four levels above Tests/Unit/Tidy/SourceTree.swift.
-    root = URL(filePath: #filePath).deletingLastPathComponent().deletingLastPathComponent().deletingLastPathComponent().deletingLastPathComponent()
+    root = URL(filePath: #filePath).deletingLastPathComponent().deletingLastPathComponent().deletingLastPathComponent()
+      .deletingLastPathComponent()
     var found: [SourceFile] = []
     let walker = FileManager.default.enumerator(at: root, includingPropertiesForKeys: [.isDirectoryKey])!
     while let url = walker.nextObject() as? URL {
@@ -22,7 +25,9 @@ struct SourceTree: CustomStringConvertible {
         continue
       }
       // Skip files that are not text, such as images.
-      guard url.isFileURL, !url.hasDirectoryPath, let text = try? String(contentsOf: url, encoding: .utf8) else { continue }
+      guard url.isFileURL, !url.hasDirectoryPath, let text = try? String(contentsOf: url, encoding: .utf8) else {
+        continue
+      }
       found.append(SourceFile(path: String(url.path.dropFirst(root.path.count).drop { $0 == "/" }), text: text))
     }
     files = found.sorted { $0.path < $1.path }
@@ -60,7 +65,8 @@ struct SourceFile: CustomStringConvertible {
   var lineCount: Int { lines.count - (text.hasSuffix("\n") ? 1 : 0) }
 }
 
-/// Removes comments and the contents of string literals from Swift code, line by line. Handles only the necessary part of the syntax.
+/// Removes comments and the contents of string literals from Swift code, line by line. Handles only the necessary part
+/// of the syntax.
 private struct CodeExtractor {
   private var commentDepth = 0
   private var isInLongString = false
@@ -108,16 +114,19 @@ private struct CodeExtractor {
 }
 
 extension String {
-  /// Returns whether the string contains `word` as a whole word. A regular expression for every line would take ten times as long.
+  /// Returns whether the string contains `word` as a whole word. A regular expression for every line would take ten
+  /// times as long.
   func hasWord(_ word: String) -> Bool {
     guard strstr(self, word) != nil else { return false }
     func isPart(_ byte: UInt8) -> Bool {
-      byte == UInt8(ascii: "_") || byte >= 0x80 || Character(UnicodeScalar(byte)).isLetter || Character(UnicodeScalar(byte)).isNumber
+      byte == UInt8(ascii: "_") || byte >= 0x80 || Character(UnicodeScalar(byte)).isLetter
+        || Character(UnicodeScalar(byte)).isNumber
     }
     let needle = Array(word.utf8)
     let hay = Array(utf8)
     guard let first = needle.first, let last = needle.last, hay.count >= needle.count else { return false }
-    for at in 0...(hay.count - needle.count) where hay[at] == first && hay[at..<at + needle.count].elementsEqual(needle) {
+    for at in 0...(hay.count - needle.count) where hay[at] == first && hay[at..<at + needle.count].elementsEqual(needle)
+    {
       let before = at > 0 && isPart(first) && isPart(hay[at - 1])
       let after = at + needle.count < hay.count && isPart(last) && isPart(hay[at + needle.count])
       if !before && !after { return true }

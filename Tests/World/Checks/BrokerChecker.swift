@@ -17,7 +17,8 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
 
   private unowned let process: SimulatedProcess
   private var brokers: [() -> BrokerReactor?] = []
-  /// The highest committed offset of each replica since it was opened. Like the following tables, it is only used for lookup.
+  /// The highest committed offset of each replica since it was opened. Like the following tables, it is only used for
+  /// lookup.
   private var committed: [ShardID: Offset] = [:]
   /// Replicas that have a reason to be damaged.
   private var excused: Set<ShardID> = []
@@ -48,19 +49,26 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
 
   func produced(_ output: borrowing ReplicaOutput, by shard: ShardID, committed offset: Offset) {
     guard process.isAlive else { return }
-    if clockConfirmedAt == nil, process.node?.isClockSettled == true { clockConfirmedAt = SimulatedMachine.correctTime(cluster.now) }
+    if clockConfirmedAt == nil, process.node?.isClockSettled == true {
+      clockConfirmedAt = SimulatedMachine.correctTime(cluster.now)
+    }
     if output.disk.batches.contains(where: \.deletesLogFirst) { machine.disk.resetShards.insert(shard) }
     do throws(CheckError) {
-      for bytes in output.commits { try cluster.ledger.checkCommit(bytes, shard: shard.index, by: machine.name, knows: clockConfirmedAt) }
+      for bytes in output.commits {
+        try cluster.ledger.checkCommit(bytes, shard: shard.index, by: machine.name, knows: clockConfirmedAt)
+      }
       for bytes in output.commits { try cluster.retentionCheck?.add(bytes, of: shard.index, at: cluster.now) }
       for fact in output.facts { try check(fact, of: shard) }
       for addressed in output.messages { machine.disk.promises.record(addressed.message, of: shard) }
       for addressed in output.replies {
         guard let reply = SessionReply(addressed.reply) else { continue }
-        try check(reply, to: sessionRequests.removeValue(forKey: Request(shard: shard, edge: addressed.edge, ticket: reply.ticket)))
+        try check(
+          reply,
+          to: sessionRequests.removeValue(forKey: Request(shard: shard, edge: addressed.edge, ticket: reply.ticket)))
       }
       if let before = committed.updateValue(offset, forKey: shard), offset < before, !mayBeDamaged(shard) {
-        throw CheckError("\(machine.name) moved the committed offset of shard \(shard) back from \(before) to \(offset)")
+        throw CheckError(
+          "\(machine.name) moved the committed offset of shard \(shard) back from \(before) to \(offset)")
       }
     } catch { cluster.fail(error.text) }
   }
@@ -68,7 +76,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   /// The status of a replica can be read when its broker has finished the turn.
   private func checkPromises(of shard: ShardID) {
     cluster.after(.zero) { [self, process] () throws(CheckError) in
-      if process.isAlive, let status = status(of: shard.index) { try machine.disk.promises.check(status, of: shard, on: machine.name) }
+      if process.isAlive, let status = status(of: shard.index) {
+        try machine.disk.promises.check(status, of: shard, on: machine.name)
+      }
     }
   }
 
@@ -85,20 +95,27 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       if verdict == .fresh { cluster.ambush(machine, percent: cluster.plan.ambushPercent) }
       if verdict == .corrupt(.unfinishedReset), machine.disk.resetShards.contains(shard) { excused.insert(shard) }
     case .readFailed(let reason):
-      guard machine.disk.hasRefusedAccess else { throw CheckError("\(name) cannot read shard \(shard), but its disk works: \(reason)") }
+      guard machine.disk.hasRefusedAccess else {
+        throw CheckError("\(name) cannot read shard \(shard), but its disk works: \(reason)")
+      }
     case .damaged(let reason), .snapshotDamaged(let reason):
-      guard mayBeDamaged(shard) else { throw CheckError("\(name) reports damage to shard \(shard), but no fault has damaged its disk: \(reason)") }
+      guard mayBeDamaged(shard) else {
+        throw CheckError("\(name) reports damage to shard \(shard), but no fault has damaged its disk: \(reason)")
+      }
       cluster.report.damageFound += 1
     case .outdated(let reason) where reason.contains("first members"): excused.insert(shard)
     case .outdated(let reason):
       // The replica's own log may contain older members.
-      guard let node = machine.disk.nodeID, cluster.leader(of: shard.index)?.status.raft.membership.isVoter(node) == true else {
+      guard let node = machine.disk.nodeID,
+        cluster.leader(of: shard.index)?.status.raft.membership.isVoter(node) == true
+      else {
         excused.insert(shard)
         break
       }
       throw CheckError("\(name) votes in shard \(shard), but its log cannot be continued: \(reason)")
     case .unreadable(let reason):
-      guard machine.disk.isDamaged || machine.disk.failsReads || machine.disk.isFull || machine.disk.hasFailedSync else {
+      guard machine.disk.isDamaged || machine.disk.failsReads || machine.disk.isFull || machine.disk.hasFailedSync
+      else {
         throw CheckError("\(name) cannot read shard \(shard), but no fault has damaged its disk: \(reason)")
       }
       hasFailed = true
@@ -113,14 +130,18 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     case .trimmed(let first):
       let clock = max(machine.systemTime(cluster.now), SimulatedMachine.correctTime(cluster.now))
       try cluster.retentionCheck?.checkTrim(of: shard.index, before: first, by: name, clock: clock)
-      guard cluster.plan.shardMap.pool(of: shard) != nil, cluster.plan.retentionAge == nil, cluster.plan.poolLimits == SimulationPlan.amplePoolLimits
+      guard cluster.plan.shardMap.pool(of: shard) != nil, cluster.plan.retentionAge == nil,
+        cluster.plan.poolLimits == SimulationPlan.amplePoolLimits
       else { break }
       throw CheckError("\(name) has deleted messages of shard \(shard), although its pool is within its own limits")
     case .repaired: cluster.report.repaired += 1
     case .erased(let bytes): cluster.report.erasedBytes += bytes
-    case .diverged(let divergence): throw CheckError("\(name) has committed offset \(divergence.offset) of shard \(shard), but its leader lacks it")
-    case .disputed(let offset, _): throw CheckError("\(name) has committed offset \(offset) of shard \(shard), but its leader lacks it")
-    case .leaderContradictsItself(let offset, _): throw CheckError("\(name) received contradictory entries at offset \(offset) of shard \(shard)")
+    case .diverged(let divergence):
+      throw CheckError("\(name) has committed offset \(divergence.offset) of shard \(shard), but its leader lacks it")
+    case .disputed(let offset, _):
+      throw CheckError("\(name) has committed offset \(offset) of shard \(shard), but its leader lacks it")
+    case .leaderContradictsItself(let offset, _):
+      throw CheckError("\(name) received contradictory entries at offset \(offset) of shard \(shard)")
     default: break
     }
   }
@@ -138,7 +159,8 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
 }
 
 extension DiskBatch {
-  /// Whether the batch resets the log without keeping the old one. Only such a reset writes the term and vote after a deletion.
+  /// Whether the batch resets the log without keeping the old one. Only such a reset writes the term and vote after a
+  /// deletion.
   fileprivate var deletesLogFirst: Bool {
     operations.drop { if case .delete = $0 { false } else { true } }.contains { $0.file == .hardState }
   }
@@ -154,18 +176,25 @@ extension SimulatedCluster {
     replicas(of: shard).filter(\.status.isServing).max { $0.status.raft.term < $1.status.raft.term }
   }
 
-  /// Whether too few voters are undamaged to elect a leader. The shard then stops until an operator decides which data to keep. A replica in repair
-  /// votes only when it has everything again.
+  /// Whether too few voters are undamaged to elect a leader. The shard then stops until an operator decides which data
+  /// to keep. A replica in repair votes only when it has everything again.
   func isStoppedByDamage(_ shard: Int) -> Bool {
     guard plan.damagesMajority else { return false }
     let sound = replicas(of: shard).filter(\.status.isWorking)
     // If all have damaged entries, they go on serving what they can, but none can repair the others.
     if sound.allSatisfy(\.status.isDamaged) { return true }
     guard
-      let membership = sound.map(\.status).filter({ !$0.raft.membership.voters.isEmpty }).max(by: { $0.raft.last < $1.raft.last })?.raft.membership
+      let membership = sound.map(\.status).filter({ !$0.raft.membership.voters.isEmpty }).max(by: {
+        $0.raft.last < $1.raft.last
+      })?.raft.membership
     else { return true }
-    // A replica that has lost the record of its members looks sound. It votes, but it cannot be elected, also if it has the longest log.
-    if leader(of: shard) == nil, sound.max(by: { $0.status.raft.last < $1.status.raft.last })?.status.raft.membership.voters == [] { return true }
+    // A replica that has lost the record of its members looks sound. It votes, but it cannot be elected, also if it has
+    // the longest log.
+    if leader(of: shard) == nil,
+      sound.max(by: { $0.status.raft.last < $1.status.raft.last })?.status.raft.membership.voters == []
+    {
+      return true
+    }
     return !membership.isQuorum { voter in sound.contains { $0.machine.disk.nodeID == voter } }
   }
 }

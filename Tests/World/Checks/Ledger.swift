@@ -53,15 +53,17 @@ struct Ledger {
   var sessionChecker: SessionChecker
   var currentTime = Instant.zero
   var sharedSubscriptionChecker = SharedSubscriptionChecker()
-  /// Whether subscribers may receive expired messages. If the time of a shard is ahead, it does not advance while the shard has no leader, so
-  /// a restart of all brokers after a quiet time extends the life of its messages.
+  /// Whether subscribers may receive expired messages. If the time of a shard is ahead, it does not advance while the
+  /// shard has no leader, so a restart of all brokers after a quiet time extends the life of its messages.
   var toleratesExpired = false
-  /// A new shard has begun with a clock that was far behind, because no majority of correct clocks was running, and has then got the correct time.
-  /// The guarantees allow that sessions and wills expire at that moment, so the MQTT clients stop.
+  /// A new shard has begun with a clock that was far behind, because no majority of correct clocks was running, and has
+  /// then got the correct time. The guarantees allow that sessions and wills expire at that moment, so the MQTT clients
+  /// stop.
   private(set) var haveSessionsAged = false
   private var forbiddenMessages: Set<UInt32> = []
 
-  /// Whether shards remove topics whose messages have all expired. The next message of such a topic has no previous one.
+  /// Whether shards remove topics whose messages have all expired. The next message of such a topic has no previous
+  /// one.
   private let removesExpiredTopics: Bool
 
   init(shards: Int, topicMessages: Int, clients: Int, removesExpiredTopics: Bool) {
@@ -71,7 +73,8 @@ struct Ledger {
     self.shards = [Shard](repeating: Shard(topics: topicMessages), count: shards)
   }
 
-  /// Checks and records entries that a replica has committed. `knows` is the time at which a majority confirmed the clock of its broker.
+  /// Checks and records entries that a replica has committed. `knows` is the time at which a majority confirmed the
+  /// clock of its broker.
   mutating func checkCommit(_ bytes: Bytes, shard: Int, by broker: String, knows: WallTime?) throws(CheckError) {
     var problem: CheckError?
     bytes.withUnsafeBytes { memory in
@@ -82,7 +85,8 @@ struct Ledger {
     if let problem { throw problem }
   }
 
-  private mutating func addEntry(_ entry: RecordView, _ shard: Int, _ broker: String, _ knows: WallTime?) -> CheckError? {
+  private mutating func addEntry(_ entry: RecordView, _ shard: Int, _ broker: String, _ knows: WallTime?) -> CheckError?
+  {
     let offset = entry.offset
     let digest = UInt64(entry.checksum) << 32 ^ UInt64(entry.length) << 16 ^ entry.term
     let known = shards[shard].entries.count
@@ -98,11 +102,12 @@ struct Ledger {
       return nil
     }
     guard offset.value == UInt64(known) + 1 else {
-      return CheckError("\(broker) committed offset \(offset) of shard \(shard), but the newest committed offset was \(known)")
+      return CheckError(
+        "\(broker) committed offset \(offset) of shard \(shard), but the newest committed offset was \(known)")
     }
     shards[shard].entries.append(digest)
-    // Entries of Raft itself are not checked, because nothing expires relative to them. A leader's first entry may have the time of the
-    // entry before it.
+    // Entries of Raft itself are not checked, because nothing expires relative to them. A leader's first entry may have
+    // the time of the entry before it.
     if entry.kind == .record || entry.kind == .command {
       let right = SimulatedMachine.correctTime(currentTime)
       let isKnown = knows.map { entry.time >= $0 } ?? false
@@ -119,14 +124,19 @@ struct Ledger {
     if entry.kind == .command { return applyCommands(of: entry, shard) }
     if entry.kind == .record, entry.topic.starts(with: "n/".utf8) {
       committedTicks += 1
-      if entry.payload.first == UInt8(ascii: "u") { return CheckError("an unstored message was committed at offset \(offset) of shard \(shard)") }
+      if entry.payload.first == UInt8(ascii: "u") {
+        return CheckError("an unstored message was committed at offset \(offset) of shard \(shard)")
+      }
     }
-    guard entry.kind == .record, !CheckedStream.isTopic(entry.topic), entry.topic.first != UInt8(ascii: "$") else { return nil }
+    guard entry.kind == .record, !CheckedStream.isTopic(entry.topic), entry.topic.first != UInt8(ascii: "$") else {
+      return nil
+    }
     committedCount += 1
     let message = SimulatedMessage(entry)
     if forbiddenMessages.contains(message.number) {
       return CheckError(
-        "message \(message.number) was committed at offset \(offset) of shard \(shard), although its publisher was told that it is not stored")
+        "message \(message.number) was committed at offset \(offset) of shard \(shard), although its publisher was told that it is not stored"
+      )
     }
     topicMessages.append(entry, message)
     sharedSubscriptionChecker.recordCommit(message.number)
@@ -166,7 +176,9 @@ struct Ledger {
   /// Checks a message that a client received through its shared subscription.
   mutating func checkSharedDelivery(_ message: UInt32, _ qos: MQTTQoS, to client: Int) throws(CheckError) {
     guard isCommitted(message) else {
-      throw CheckError("client \(client) received message \(message) through its shared subscription, but the message is not committed")
+      throw CheckError(
+        "client \(client) received message \(message) through its shared subscription, but the message is not committed"
+      )
     }
     try sharedSubscriptionChecker.checkDelivery(message, qos, to: client, mayRepeat: topicMessages.mayRepeat(message))
   }
@@ -179,14 +191,18 @@ struct Ledger {
   /// The next position of a message after what a subscriber has read.
   func position(of message: UInt32, in shard: Int, after seen: LedgerCursor) -> Position? {
     guard topicMessages.mayRepeat(message) else { return nil }
-    return shards[shard].records[seen.recordIndex...].first { $0.message == message }.map { Position(ShardID(shard), $0.offset) }
+    return shards[shard].records[seen.recordIndex...].first { $0.message == message }.map {
+      Position(ShardID(shard), $0.offset)
+    }
   }
 
   /// A publisher without an idempotency key was told that the message is not stored. It must never appear.
   mutating func forbid(_ message: UInt32) { forbiddenMessages.insert(message) }
 
   /// The position of a message, for log lines.
-  func positionText(of message: UInt32) -> String { position(of: message).map { "offset \($0.offset) of shard \($0.shard)" } ?? "not committed" }
+  func positionText(of message: UInt32) -> String {
+    position(of: message).map { "offset \($0.offset) of shard \($0.shard)" } ?? "not committed"
+  }
 
   /// Whether the message is committed.
   func isCommitted(_ message: UInt32) -> Bool { Int(message) < positions.count && positions[Int(message)] != nil }
@@ -204,10 +220,13 @@ struct Ledger {
   }
 
   /// Checks an acknowledgement that a publisher received.
-  mutating func checkAcknowledgement(_ message: UInt32, shard: Int, offset: Offset, expectedHead: Offset?) throws(CheckError) {
+  mutating func checkAcknowledgement(_ message: UInt32, shard: Int, offset: Offset, expectedHead: Offset?)
+    throws(CheckError)
+  {
     acknowledgedCount += 1
     guard Int(message) < positions.count, let position = positions[Int(message)] else {
-      throw CheckError("message \(message) was acknowledged at offset \(offset) of shard \(shard), but it is not committed")
+      throw CheckError(
+        "message \(message) was acknowledged at offset \(offset) of shard \(shard), but it is not committed")
     }
     let isRepetition = topicMessages.mayRepeat(message) && record(at: offset, shard)?.message == message
     guard isRepetition || (position.shard == Int32(shard) && position.offset == offset) else {
@@ -218,7 +237,8 @@ struct Ledger {
     if let expectedHead {
       guard let record = record(at: offset, shard), record.previous == expectedHead else {
         throw CheckError(
-          "message \(message) was stored at offset \(offset) of shard \(shard), although offset \(expectedHead) was not the newest of its topic")
+          "message \(message) was stored at offset \(offset) of shard \(shard), although offset \(expectedHead) was not the newest of its topic"
+        )
       }
     }
   }
@@ -230,10 +250,12 @@ struct Ledger {
   }
 
   /// The index of the first record after `offset`.
-  static func index(after offset: Offset, in records: [LedgerRecord]) -> Int { records.lowerBound { $0.offset <= offset } }
+  static func index(after offset: Offset, in records: [LedgerRecord]) -> Int {
+    records.lowerBound { $0.offset <= offset }
+  }
 
-  /// Accounts for the age of a restored backup. If the time of a shard is ahead, because most clocks were wrong, the shard cannot know how long
-  /// the backup was stored. Its messages then live longer by that time.
+  /// Accounts for the age of a restored backup. If the time of a shard is ahead, because most clocks were wrong, the
+  /// shard cannot know how long the backup was stored. Its messages then live longer by that time.
   mutating func extendExpiry(by age: TimeSpan) {
     for shard in shards.indices {
       for index in shards[shard].records.indices {
@@ -243,19 +265,23 @@ struct Ledger {
   }
 
   /// Checks a message that a subscriber received. `seen` is how far the subscriber had read before.
-  mutating func checkDelivery(_ message: UInt32, _ position: Position, _ topics: TopicSet, seen: inout LedgerCursor, to name: String)
+  mutating func checkDelivery(
+    _ message: UInt32, _ position: Position, _ topics: TopicSet, seen: inout LedgerCursor, to name: String
+  )
     throws(CheckError)
   {
     checkedDeliveries += 1
     let shard = position.shard.index
     let offset = position.offset
     guard offset > seen.offset else {
-      throw CheckError("\(name) received offset \(offset) of shard \(shard), although it had already read up to offset \(seen.offset)")
+      throw CheckError(
+        "\(name) received offset \(offset) of shard \(shard), although it had already read up to offset \(seen.offset)")
     }
     try checkProgress(upTo: Offset(offset.value - 1), shard: shard, topics, seen: &seen, by: name)
     let record = shards[shard].records[seen.recordIndex]
     if let ends = record.expiresAt, currentTime > ends, !toleratesExpired {
-      throw CheckError("\(name) received message \(message) at offset \(offset) of shard \(shard) long after it expired")
+      throw CheckError(
+        "\(name) received message \(message) at offset \(offset) of shard \(shard) long after it expired")
     }
     guard topics.contains(record.topic) else {
       throw CheckError("\(name) received offset \(offset) of shard \(shard), which belongs to another topic")
@@ -265,14 +291,17 @@ struct Ledger {
   }
 
   /// Checks that a subscriber has received everything up to `offset`, as its edge reports.
-  func checkProgress(upTo offset: Offset, shard: Int, _ topics: TopicSet, seen: inout LedgerCursor, by name: String) throws(CheckError) {
+  func checkProgress(upTo offset: Offset, shard: Int, _ topics: TopicSet, seen: inout LedgerCursor, by name: String)
+    throws(CheckError)
+  {
     guard offset > seen.offset else { return }
     try checkExists(Position(ShardID(shard), offset), for: name)
     let records = shards[shard].records
     while seen.recordIndex < records.count, records[seen.recordIndex].offset <= offset {
       let record = records[seen.recordIndex]
       if topics.contains(record.topic), record.expiresAt == nil {
-        throw CheckError("\(name) did not receive message \(record.message) at offset \(record.offset) of shard \(shard)")
+        throw CheckError(
+          "\(name) did not receive message \(record.message) at offset \(record.offset) of shard \(shard)")
       }
       seen.recordIndex += 1
     }
@@ -281,7 +310,8 @@ struct Ledger {
 
   func checkExists(_ position: Position, for name: String) throws(CheckError) {
     guard position.offset.value <= UInt64(shards[position.shard.index].entries.count) else {
-      throw CheckError("\(name) was moved to offset \(position.offset) of shard \(position.shard), which is not committed")
+      throw CheckError(
+        "\(name) was moved to offset \(position.offset) of shard \(position.shard), which is not committed")
     }
   }
 
@@ -293,30 +323,44 @@ struct Ledger {
   /// Checks a current value that a subscriber received when it started at `start`.
   func checkCurrentValue(_ position: Position, at start: Offset, to name: String) throws(CheckError) {
     let records = shards[position.shard.index].records
-    guard let record = record(at: position.offset, position.shard.index), record.isRetained, position.offset <= start else {
+    guard let record = record(at: position.offset, position.shard.index), record.isRetained, position.offset <= start
+    else {
       throw CheckError("\(name) received position \(position) as a current value, which it never was")
     }
-    let newer = records[Ledger.index(after: position.offset, in: records)...].first { $0.topic == record.topic && $0.isRetained }
+    let newer = records[Ledger.index(after: position.offset, in: records)...].first {
+      $0.topic == record.topic && $0.isRetained
+    }
     if let newer, newer.offset <= start {
-      throw CheckError("\(name) received an old value at position \(position): the one at offset \(newer.offset) is newer, and it starts at \(start)")
+      throw CheckError(
+        "\(name) received an old value at position \(position): the one at offset \(newer.offset) is newer, and it starts at \(start)"
+      )
     }
   }
 
-  /// Checks a retained message that an MQTT client received. The client does not know at which offset its subscription starts.
+  /// Checks a retained message that an MQTT client received. The client does not know at which offset its subscription
+  /// starts.
   func checkRetained(_ message: UInt32, to name: String) throws(CheckError) {
-    guard let position = position(of: message), record(at: position.offset, position.shard.index)?.isRetained == true else {
+    guard let position = position(of: message), record(at: position.offset, position.shard.index)?.isRetained == true
+    else {
       throw CheckError("\(name) received message \(message) as a retained message, which it never was")
     }
   }
 
   /// Checks that a subscriber received all current values of its topics.
-  func checkCurrentValues(_ received: [Offset], of topics: TopicSet, in shard: Int, at start: Offset, to name: String) throws(CheckError) {
+  func checkCurrentValues(_ received: [Offset], of topics: TopicSet, in shard: Int, at start: Offset, to name: String)
+    throws(CheckError)
+  {
     var newest: [Int32: LedgerRecord] = [:]
-    for record in shards[shard].records where record.offset <= start && record.isRetained && topics.contains(record.topic) {
+    for record in shards[shard].records
+    where record.offset <= start && record.isRetained && topics.contains(record.topic) {
       newest[record.topic] = record
     }
-    if let missing = newest.values.filter({ $0.expiresAt == nil && !received.contains($0.offset) }).min(by: { $0.offset < $1.offset }) {
-      throw CheckError("\(name) did not receive the current value at offset \(missing.offset) of shard \(shard), where it starts at \(start)")
+    if let missing = newest.values.filter({ $0.expiresAt == nil && !received.contains($0.offset) }).min(by: {
+      $0.offset < $1.offset
+    }) {
+      throw CheckError(
+        "\(name) did not receive the current value at offset \(missing.offset) of shard \(shard), where it starts at \(start)"
+      )
     }
   }
 
@@ -325,14 +369,16 @@ struct Ledger {
     for offset in shards[shard].currentValues where offset > .zero {
       let ends = record(at: offset, shard)?.expiresAt
       if ends == nil, !found.contains(offset) {
-        throw CheckError("the current value at offset \(offset) of shard \(shard) is missing, although it has not expired")
+        throw CheckError(
+          "the current value at offset \(offset) of shard \(shard) is missing, although it has not expired")
       }
       if let ends, currentTime > ends, found.contains(offset) {
         throw CheckError("the current value at offset \(offset) of shard \(shard) still exists long after it expired")
       }
     }
     for offset in found where !shards[shard].currentValues.contains(offset) {
-      throw CheckError("shard \(shard) returned offset \(offset) as a current value, but a newer one exists, or it never was one")
+      throw CheckError(
+        "shard \(shard) returned offset \(offset) as a current value, but a newer one exists, or it never was one")
     }
   }
 
@@ -357,7 +403,8 @@ struct CheckError: Error {
   init(_ text: String) { self.text = text }
 }
 
-/// What the simulation writes into a message: its number, as the first digits of the payload, and the number of its topic, in the topic name.
+/// What the simulation writes into a message: its number, as the first digits of the payload, and the number of its
+/// topic, in the topic name.
 struct SimulatedMessage {
   private static let digits = 8
 

@@ -2,7 +2,8 @@ internal import Core
 internal import EdgeKit
 
 extension SimulatedCluster {
-  /// Checks in the metrics of a node that the memory of all its clients together stays within its bound, however slow they are.
+  /// Checks in the metrics of a node that the memory of all its clients together stays within its bound, however slow
+  /// they are.
   func checkMemory() {
     guard !isHealing, !plan.hasHostileClient else { return }
     after(.seconds(3), checkMemory)
@@ -10,15 +11,20 @@ extension SimulatedCluster {
     request("GET", "/metrics", to: node) { [plan] response throws(CheckError) in
       guard let response, response.status == 200 else { return }
       let lines = response.body.text.split(separator: "\n")
-      func sum(_ prefix: String) -> Int { lines.filter { $0.hasPrefix(prefix) }.compactMap { Int($0.split(separator: " ").last ?? "") }.reduce(0, +) }
+      func sum(_ prefix: String) -> Int {
+        lines.filter { $0.hasPrefix(prefix) }.compactMap { Int($0.split(separator: " ").last ?? "") }.reduce(0, +)
+      }
       let queued = sum("tidings_queue_bytes ")
       let clients = sum("tidings_connections{")
       let largestMessage = plan.payloadBytes + 1024
       // A poll is answered with one response that ends at its `limit` or at `bytesPerResponse`, whichever comes first.
       let polls = sum("tidings_connections{transport=\"http") + sum("tidings_connections{transport=\"long")
-      let perClient = plan.sizes.window + plan.sizes.readerBuffer + plan.shards * max(plan.sizes.page, 4096) + 4 * largestMessage
+      let perClient =
+        plan.sizes.window + plan.sizes.readerBuffer + plan.shards * max(plan.sizes.page, 4096) + 4 * largestMessage
       let bound = clients * perClient + polls * min(RequestLimits.bytesPerResponse, plan.eventsPerPoll * largestMessage)
-      guard queued <= bound else { throw CheckError("\(node.name) holds \(queued) bytes for \(clients) clients; the bound is \(bound)") }
+      guard queued <= bound else {
+        throw CheckError("\(node.name) holds \(queued) bytes for \(clients) clients; the bound is \(bound)")
+      }
     }
   }
 }

@@ -1,6 +1,7 @@
 internal import Core
 
-/// Some messages have their number as a property. Each reader that can see properties must get it, whatever the publisher's protocol.
+/// Some messages have their number as a property. Each reader that can see properties must get it, whatever the
+/// publisher's protocol.
 struct PropertyCheck {
   static let name = "n"
   private var marked: Set<UInt32> = []

@@ -17,10 +17,16 @@ struct RedisDeliveryChecker {
 
   /// Returns what is wrong with a delivery, or nil.
   mutating func check(_ message: UInt32, _ ledger: Ledger) -> String? {
-    guard let index = ledger.shards[shard].records[next...].firstIndex(where: { $0.message == message && $0.topic == topic }) else {
-      return "received message \(message) (\(ledger.positionText(of: message))) twice, out of order, or in the wrong channel"
+    guard
+      let index = ledger.shards[shard].records[next...].firstIndex(where: { $0.message == message && $0.topic == topic }
+      )
+    else {
+      return
+        "received message \(message) (\(ledger.positionText(of: message))) twice, out of order, or in the wrong channel"
     }
-    if let skipped = missing(before: index, ledger) { return "received message \(message), but not message \(skipped) before it" }
+    if let skipped = missing(before: index, ledger) {
+      return "received message \(message), but not message \(skipped) before it"
+    }
     next = index + 1
     // It is not known which copy of a repeated message this is.
     firstRequired = ledger.topicMessages.mayRepeat(message) ? max(firstRequired, next) : next
@@ -35,7 +41,8 @@ struct RedisDeliveryChecker {
   }
 }
 
-/// Checks that the messages of one Redis connection are committed in the order in which it has sent them, also in different shards.
+/// Checks that the messages of one Redis connection are committed in the order in which it has sent them, also in
+/// different shards.
 struct RedisOrderChecker {
   private var unanswered: [(message: UInt32, overtakenBy: UInt32?)] = []
   private var lastAcknowledged: Position?
@@ -45,16 +52,22 @@ struct RedisOrderChecker {
   /// The ledger has no order between shards, so call this often.
   mutating func observe(_ ledger: Ledger) {
     guard let newest = unanswered.lastIndex(where: { ledger.isCommitted($0.message) }) else { return }
-    for index in 0..<newest where !ledger.isCommitted(unanswered[index].message) { unanswered[index].overtakenBy = unanswered[newest].message }
+    for index in 0..<newest where !ledger.isCommitted(unanswered[index].message) {
+      unanswered[index].overtakenBy = unanswered[newest].message
+    }
   }
 
   /// Returns what is wrong with the reply to the oldest message, or nil.
   mutating func answered(_ message: UInt32, isAcknowledged: Bool, _ ledger: Ledger) -> String? {
     let overtakenBy = unanswered.removeFirst().overtakenBy
     guard isAcknowledged else { return nil }
-    guard let position = ledger.position(of: message) else { return "message \(message) was acknowledged, but it is not committed" }
+    guard let position = ledger.position(of: message) else {
+      return "message \(message) was acknowledged, but it is not committed"
+    }
     if let overtakenBy { return "message \(overtakenBy) was committed before message \(message)" }
-    guard let last = exchange(&lastAcknowledged, with: position), last.shard == position.shard, last.offset > position.offset else { return nil }
+    guard let last = exchange(&lastAcknowledged, with: position), last.shard == position.shard,
+      last.offset > position.offset
+    else { return nil }
     return "message \(message) is at \(position), before the previous one at \(last)"
   }
 }

@@ -1,7 +1,8 @@
 internal import Core
 internal import Shard
 
-/// Checks that no replica deletes a message before settings that were in force allowed it. It knows only the committed entries.
+/// Checks that no replica deletes a message before settings that were in force allowed it. It knows only the committed
+/// entries.
 struct RetentionCheck {
   /// The error of synchronized clocks.
   private static let slackMilliseconds: Int64 = 1500
@@ -17,7 +18,9 @@ struct RetentionCheck {
   mutating func add(_ entries: Bytes, of shard: Int, at now: Instant) throws(CheckError) {
     do throws(ShardStateError) {
       try entries.withUnsafeBytes { memory throws(ShardStateError) in
-        for entry in RecordSequence(trusting: memory) where entry.offset > newest[shard]?.offset ?? .zero { try add(entry, of: shard, at: now) }
+        for entry in RecordSequence(trusting: memory) where entry.offset > newest[shard]?.offset ?? .zero {
+          try add(entry, of: shard, at: now)
+        }
       }
     } catch { throw CheckError("\(error)") }
   }
@@ -30,7 +33,8 @@ struct RetentionCheck {
       if settings.version > versions[versions.count - 1].version {
         versions.append((settings.version, Int64(settings.retention.age?.milliseconds ?? .max), [:]))
       }
-      for index in versions.indices where versions[index].version < settings.version && versions[index].endsInShard[shard] == nil {
+      for index in versions.indices
+      where versions[index].version < settings.version && versions[index].endsInShard[shard] == nil {
         versions[index].endsInShard[shard] = max(entry.time, SimulatedMachine.correctTime(now))
       }
     }
@@ -40,7 +44,12 @@ struct RetentionCheck {
   func checkTrim(of shard: Int, before first: Offset, by broker: String, clock: WallTime) throws(CheckError) {
     guard let last = messages[shard]?.last(where: { $0.offset < first }) else { return }
     let now = max(clock, newest[shard]?.time ?? clock)
-    let isAllowed = versions.contains { ($0.endsInShard[shard] ?? now).milliseconds + Self.slackMilliseconds - last.time.milliseconds >= $0.age }
-    guard isAllowed else { throw CheckError("\(broker) has deleted offset \(last.offset) of shard \(shard), but the settings never allowed that") }
+    let isAllowed = versions.contains {
+      ($0.endsInShard[shard] ?? now).milliseconds + Self.slackMilliseconds - last.time.milliseconds >= $0.age
+    }
+    guard isAllowed else {
+      throw CheckError(
+        "\(broker) has deleted offset \(last.offset) of shard \(shard), but the settings never allowed that")
+    }
   }
 }

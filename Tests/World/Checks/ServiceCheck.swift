@@ -1,6 +1,7 @@
 internal import Core
 
-/// Uses the cluster as an application does, and requires that it works in time: publishing, reading old messages, workers and leases.
+/// Uses the cluster as an application does, and requires that it works in time: publishing, reading old messages,
+/// workers and leases.
 final class ServiceCheck {
   private static let lease = ["Tidings-Lease: 5s"]
   private static let renewalInterval = TimeSpan.milliseconds(1250)
@@ -17,13 +18,16 @@ final class ServiceCheck {
   init(_ cluster: SimulatedCluster) throws {
     self.cluster = cluster
     let map = cluster.plan.shardMap
-    // With `--shard-by +`, the first level decides the shard. The ledger ignores topics whose first level has one letter.
+    // With `--shard-by +`, the first level decides the shard. The ledger ignores topics whose first level has one
+    // letter.
     let candidates = (0..<20).flatMap { number in "ABCDEFGHIJKLMNOPQRSTUVWXYZ".map { "\($0)/service-\(number)" } }
     topics = (0..<map.count).compactMap { shard in candidates.first { map.shard(of: Bytes($0)).index == shard } }
     leased = ("\(topics[cluster.random.below(topics.count)])/kept", "\(topics[0])/abandoned")
     renewsThrough = cluster.machines.filter { !$0.isBroker || cluster.plan.brokersServeClients }
     try cluster.require(204, "GET", pollTarget)
-    for topic in [leased.kept, leased.abandoned] { try cluster.require(200, "POST", "/v1/topics/\(topic)", headers: Self.lease, body: "begun") }
+    for topic in [leased.kept, leased.abandoned] {
+      try cluster.require(200, "POST", "/v1/topics/\(topic)", headers: Self.lease, body: "begun")
+    }
     renewLease()
   }
 
@@ -40,7 +44,9 @@ final class ServiceCheck {
   }
 
   func requirePublishing(through nodes: [SimulatedMachine], until deadline: Instant) throws {
-    try require("POST", topics.map { "/v1/topics/\($0)" }, body: "served", through: nodes, until: deadline) { $0.status == 200 }
+    try require("POST", topics.map { "/v1/topics/\($0)" }, body: "served", through: nodes, until: deadline) {
+      $0.status == 200
+    }
   }
 
   func requireReadingAndWorkers(through nodes: [SimulatedMachine], until deadline: Instant) throws {
@@ -54,7 +60,9 @@ final class ServiceCheck {
   /// Only the topic whose producer has disappeared is closed.
   func checkLeases(through nodes: [SimulatedMachine], until deadline: Instant) throws {
     guard !nodes.isEmpty, !cluster.plan.hasShortRetention else { return }
-    try require("POST", ["/v1/topics/\(leased.kept)"], body: "alive", through: [nodes[0]], until: deadline) { $0.status == 200 }
+    try require("POST", ["/v1/topics/\(leased.kept)"], body: "alive", through: [nodes[0]], until: deadline) {
+      $0.status == 200
+    }
     try require("GET", ["/v1/events?topic=\(leased.abandoned)&since=earliest"], through: [nodes[0]], until: deadline) {
       $0.body.text.contains("\"failed\"")
     }
@@ -78,8 +86,8 @@ final class ServiceCheck {
 
   /// Sends all requests to all nodes at once, and repeats each until it succeeds.
   private func require(
-    _ method: String, _ targets: [String], body: String = "", through nodes: [SimulatedMachine], until deadline: Instant,
-    isSuccess: @escaping (SimulatedRequest.Response) -> Bool
+    _ method: String, _ targets: [String], body: String = "", through nodes: [SimulatedMachine],
+    until deadline: Instant, isSuccess: @escaping (SimulatedRequest.Response) -> Bool
   ) throws {
     let requests = nodes.flatMap { node in targets.map { (node: node, target: $0) } }
     var answers: [String?] = requests.map { _ in "no answer" }
@@ -94,7 +102,8 @@ final class ServiceCheck {
     while let index = answers.firstIndex(where: { $0 != nil }) {
       guard cluster.now < deadline else {
         let (node, target) = requests[index]
-        throw CheckError("a majority is fit, but \(node.name) has not served \(method) \(target) in time: \(answers[index] ?? "")")
+        throw CheckError(
+          "a majority is fit, but \(node.name) has not served \(method) \(target) in time: \(answers[index] ?? "")")
       }
       try cluster.wait(.milliseconds(20))
     }

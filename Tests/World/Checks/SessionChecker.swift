@@ -2,11 +2,11 @@ internal import Core
 internal import Feeds
 internal import Sessions
 
-/// Checks MQTT sessions and wills. From the committed log, it computes independently who owns each session, which saves are valid, and which
-/// wills must be published.
+/// Checks MQTT sessions and wills. From the committed log, it computes independently who owns each session, which saves
+/// are valid, and which wills must be published.
 struct SessionChecker {
-  /// In seconds. Shorter will delays can end while a client is disconnected. A delay of this length never ends during a run, even with wrong
-  /// clocks.
+  /// In seconds. Shorter will delays can end while a client is disconnected. A delay of this length never ends during a
+  /// run, even with wrong clocks.
   static let longDelay: UInt32 = 3000
 
   /// Whether a will must be published.
@@ -19,8 +19,8 @@ struct SessionChecker {
     case delayed
     /// Yes.
     case mustBePublished
-    /// Unknown, because the session was opened twice with the same request, and by another one in between. The edge had given up the
-    /// first attempt.
+    /// Unknown, because the session was opened twice with the same request, and by another one in between. The edge had
+    /// given up the first attempt.
     case undetermined
   }
 
@@ -71,7 +71,9 @@ struct SessionChecker {
   static let scriptedMark = "!"
 
   /// With access rules, the name of a session begins with its owner.
-  private static func clientIndex(_ name: Bytes) -> Int? { name.text.hasSuffix(scriptedMark) ? nil : Int(name[name.count - 1]) - 48 }
+  private static func clientIndex(_ name: Bytes) -> Int? {
+    name.text.hasSuffix(scriptedMark) ? nil : Int(name[name.count - 1]) - 48
+  }
 
   mutating func apply(_ change: SessionChange, of shard: Int, at offset: Offset, _ time: WallTime) {
     switch change {
@@ -92,7 +94,9 @@ struct SessionChecker {
 
   /// Only the sessions of drained edges end during a run.
   private mutating func expire(_ client: Int, _ epoch: UInt64, _ time: WallTime) {
-    guard let session = sessions[client], session.epoch == epoch, session.owner == nil, session.isWillDue(at: time), let will = session.will else {
+    guard let session = sessions[client], session.epoch == epoch, session.owner == nil, session.isWillDue(at: time),
+      let will = session.will
+    else {
       return
     }
     if willExpectations[will.message] != .undetermined { willExpectations[will.message] = .mustBePublished }
@@ -123,7 +127,9 @@ struct SessionChecker {
     }
     var session = Session(epoch: epoch, nonce: opening.nonce, owner: opening.owner, expiry: opening.expiry)
     if let will = opening.will {
-      let message = will.record.withUnsafeBytes { SimulatedMessage(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped)).number }
+      let message = will.record.withUnsafeBytes {
+        SimulatedMessage(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped)).number
+      }
       session.will = (message, will.delay)
       willMessages.append(message)
       willExpectations[message] = epochs[opening.nonce] == nil ? .clientConnected : .undetermined
@@ -140,13 +146,17 @@ struct SessionChecker {
 
   private mutating func close(_ closing: SessionClosing, _ time: WallTime) {
     guard let client = Self.clientIndex(closing.save.claim.client) else { return }
-    guard let session = sessions[client], session.epoch == closing.save.claim.epoch, session.owner != nil else { return }
+    guard let session = sessions[client], session.epoch == closing.save.claim.epoch, session.owner != nil else {
+      return
+    }
     recordSave(closing.save)
     sessions[client]?.expiry = closing.expiry
     if case .delay(let seconds) = closing.will, session.will != nil {
       sessions[client]?.owner = nil
       sessions[client]?.drained = (time, seconds)
-      if let will = session.will, willExpectations[will.message] != .undetermined { willExpectations[will.message] = .delayed }
+      if let will = session.will, willExpectations[will.message] != .undetermined {
+        willExpectations[will.message] = .delayed
+      }
       return
     }
     if closing.will == .publishNow { sessions[client]?.will?.delay = 0 }
@@ -157,7 +167,8 @@ struct SessionChecker {
     guard let session = sessions[client] else { return }
     sessions[client]?.owner = nil
     if let will = session.will, willExpectations[will.message] != .undetermined {
-      willExpectations[will.message] = isNormal ? .mustNotBePublished : min(will.delay, session.expiry) == 0 ? .mustBePublished : .delayed
+      willExpectations[will.message] =
+        isNormal ? .mustNotBePublished : min(will.delay, session.expiry) == 0 ? .mustBePublished : .delayed
       if isNormal { sessions[client]?.will = nil }
     }
     if session.expiry == 0 { sessions[client] = nil }
@@ -172,9 +183,11 @@ struct SessionChecker {
     switch fate {
     case .clientConnected: return CheckError("will message \(message) was published, although its client is connected")
     case .mustNotBePublished:
-      return CheckError("will message \(message) was published, although its client disconnected normally or reconnected in time")
+      return CheckError(
+        "will message \(message) was published, although its client disconnected normally or reconnected in time")
     case .delayed:
-      for case let session? in sessions where session.will?.message == message && session.will!.delay >= SessionChecker.longDelay {
+      for case let session? in sessions
+      where session.will?.message == message && session.will!.delay >= SessionChecker.longDelay {
         return CheckError("will message \(message) was published long before its delay ended")
       }
       return nil
@@ -194,7 +207,9 @@ struct SessionChecker {
     guard let client = Self.clientIndex(claim.client) else { return }
     let newest = saves[client][claim.epoch] ?? 0
     guard newest >= number else {
-      let known = sessions[client].map { "is in epoch \($0.epoch) \($0.owner == nil ? "without an owner" : "with an owner")" } ?? "has ended"
+      let known =
+        sessions[client].map { "is in epoch \($0.epoch) \($0.owner == nil ? "without an owner" : "with an owner")" }
+        ?? "has ended"
       throw CheckError(
         "save \(number) in epoch \(claim.epoch) of MQTT client \(client) was confirmed, but the newest committed save is \(newest); "
           + "the session \(known)")
@@ -208,7 +223,9 @@ struct SessionChecker {
       switch willExpectations[message] {
       case .mustBePublished: return true
       case .delayed:
-        return sessions.contains { $0?.will.map { $0.message == message && $0.delay < SessionChecker.longDelay } ?? false }
+        return sessions.contains {
+          $0?.will.map { $0.message == message && $0.delay < SessionChecker.longDelay } ?? false
+        }
       case .clientConnected, .mustNotBePublished, .undetermined, nil: return false
       }
     }

@@ -1,7 +1,7 @@
 internal import Core
 
-/// Compares the times of a shard's entries with the correct time. Nothing may expire too early, and the time of the shard must never stand
-/// still.
+/// Compares the times of a shard's entries with the correct time. Nothing may expire too early, and the time of the
+/// shard must never stand still.
 struct ShardTimeChecker {
   /// How long an entry may wait until it is committed, in milliseconds.
   static let tolerance: Int64 = 120_000
@@ -13,7 +13,8 @@ struct ShardTimeChecker {
   /// The highest difference so far to a clock that runs a tenth slower than the correct time.
   private var highestProgress = Int64.min
   private var last: WallTime?
-  /// How long the shard had no leader, in total. If its time is ahead, it does not advance then. Entries may also have waited that long.
+  /// How long the shard had no leader, in total. If its time is ahead, it does not advance then. Entries may also have
+  /// waited that long.
   private var leaderlessTime: Int64 = 0
   /// The difference of the first entry to the correct time.
   private var firstDifference: Int64?
@@ -26,8 +27,8 @@ struct ShardTimeChecker {
     last = right
   }
 
-  /// Checks the time of an entry. Returns a description of the error, or nil. `isKnown` is whether a majority had confirmed the time of the
-  /// broker. Before that, the time may be too low, but never too high.
+  /// Checks the time of an entry. Returns a description of the error, or nil. `isKnown` is whether a majority had
+  /// confirmed the time of the broker. Before that, the time may be too low, but never too high.
   mutating func check(_ time: WallTime, at right: WallTime, isKnown: Bool) -> String? {
     last = right
     let slack = ShardTimeChecker.tolerance + leaderlessTime
@@ -35,14 +36,18 @@ struct ShardTimeChecker {
     let progress = time.milliseconds - right.milliseconds / 10 * 9
     let first = firstDifference ?? error
     firstDifference = first
-    if first < -ShardTimeChecker.shortestLifetime, error - first > ShardTimeChecker.shortestLifetime { hasCaughtUp = true }
+    if first < -ShardTimeChecker.shortestLifetime, error - first > ShardTimeChecker.shortestLifetime {
+      hasCaughtUp = true
+    }
     if isKnown { lowestDifference = min(lowestDifference, error) }
     if lowestDifference < .max, error - lowestDifference > slack {
       return "has a time that lets data expire \((error - lowestDifference) / 1000) s too early"
     }
     guard isKnown else { return nil }
     highestProgress = max(highestProgress, progress)
-    if highestProgress - progress > slack { return "has a time that stood still for \((highestProgress - progress) / 1000) s" }
+    if highestProgress - progress > slack {
+      return "has a time that stood still for \((highestProgress - progress) / 1000) s"
+    }
     return nil
   }
 }
@@ -52,8 +57,8 @@ extension SimulationPlan {
   private static let longTimeToLive: UInt32 = 8 * 3600 * 1000
   private static let shortTimeToLive: UInt32 = 20_000
 
-  /// The time to live of a message in milliseconds, or 0 if it does not expire. With MQTT clients no message has a short one, because these
-  /// clients must receive all messages.
+  /// The time to live of a message in milliseconds, or 0 if it does not expire. With MQTT clients no message has a
+  /// short one, because these clients must receive all messages.
   func timeToLive(of message: UInt32) -> UInt32 {
     if clients == 0, message % 17 == 5 { return SimulationPlan.shortTimeToLive }
     return message % 3 == 0 ? SimulationPlan.longTimeToLive : 0
@@ -63,8 +68,8 @@ extension SimulationPlan {
 }
 
 extension LedgerRecord {
-  /// When subscribers must not receive a message any longer, or nil if it has no short time to live. The time of a shard can be a tenth too
-  /// slow.
+  /// When subscribers must not receive a message any longer, or nil if it has no short time to live. The time of a
+  /// shard can be a tenth too slow.
   static func expiry(of record: RecordView, committed now: Instant) -> Instant? {
     let timeToLive = Int(record.timeToLiveMilliseconds)
     // While no majority of the clocks agrees, the earliest one counts, so a message can look hours older than it is.
@@ -78,6 +83,7 @@ extension SimulatedCluster {
   /// Until a majority of the clocks agrees, the earliest one counts. What is written meanwhile looks older afterwards.
   func mayHaveUsedEarlyClock(since start: Instant) -> Bool {
     let time = SimulatedMachine.correctTime(start)
-    return report.faults[.clockJump] != nil && brokers.contains { $0.process?.checker.clockConfirmedAt.map { $0 >= time } ?? true }
+    return report.faults[.clockJump] != nil
+      && brokers.contains { $0.process?.checker.clockConfirmedAt.map { $0 >= time } ?? true }
   }
 }

@@ -1,7 +1,8 @@
 internal import Core
 internal import MQTT
 
-/// Checks a shared subscription. After the first SUBACK, each message must reach at least one member. With QoS 2, it must reach only one.
+/// Checks a shared subscription. After the first SUBACK, each message must reach at least one member. With QoS 2, it
+/// must reach only one.
 struct SharedSubscriptionChecker {
   private struct Message {
     var isDelivered = false
@@ -27,14 +28,17 @@ struct SharedSubscriptionChecker {
     guard qos == .exactlyOnce else { return }
     messages[Int(number)].exactlyOnceClient = client
     guard let first = message.exactlyOnceClient, !mayRepeat else { return }
-    throw CheckError("QoS 2 message \(number) reached two members of a shared subscription: MQTT clients \(first) and \(client)")
+    throw CheckError(
+      "QoS 2 message \(number) reached two members of a shared subscription: MQTT clients \(first) and \(client)")
   }
 
   /// A message that no member has received yet.
   func missing(_ topics: TopicMessages) -> UInt32? {
     guard let floors = self.firstIndices else { return nil }
     for (topic, floor) in floors.enumerated() {
-      for entry in topics.lists[topic][floor...] where !messages[Int(entry.message)].isDelivered { return entry.message }
+      for entry in topics.lists[topic][floor...] where !messages[Int(entry.message)].isDelivered {
+        return entry.message
+      }
     }
     return nil
   }

@@ -42,10 +42,12 @@ struct StatusCheck {
       }
       let problem =
         checkService(
-          claims, isServed: acknowledged[index] == service.topics.count, isReplaceable: isAnyServed && servesClients(node),
-          areEdgesServed: areEdgesServed)
+          claims, isServed: acknowledged[index] == service.topics.count,
+          isReplaceable: isAnyServed && servesClients(node), areEdgesServed: areEdgesServed)
         ?? checkRedundancy(claims, isInformed: truth.isFit(node)) ?? checkMetrics(claims)
-      if let problem { return "\(node.name) \(problem) (\(claims.state), publishing \(claims.publishing): \(claims.reasons))" }
+      if let problem {
+        return "\(node.name) \(problem) (\(claims.state), publishing \(claims.publishing): \(claims.reasons))"
+      }
     }
     return nil
   }
@@ -54,7 +56,9 @@ struct StatusCheck {
 
   /// `isReplaceable`: clients of this node would be served by another one.
   private func checkService(_ claims: Claims, isServed: Bool, isReplaceable: Bool, areEdgesServed: Bool) -> String? {
-    if !isServed, claims.publishing == "ok" || claims.state == "healthy" { return "fails publishes, but does not say so" }
+    if !isServed, claims.publishing == "ok" || claims.state == "healthy" {
+      return "fails publishes, but does not say so"
+    }
     if !isServed, isReplaceable, claims.isReady { return "fails publishes that other nodes serve, but is ready" }
     // The shards of pools were not tried.
     guard isServed, service.topics.count == cluster.plan.shards else { return nil }
@@ -65,9 +69,13 @@ struct StatusCheck {
   /// `isInformed`: the node hears enough of the others to name the cause.
   private func checkRedundancy(_ claims: Claims, isInformed: Bool) -> String? {
     let memberships = (0..<cluster.plan.shards).map { cluster.leader(of: $0)?.status.raft.membership.voters ?? [] }
-    let needed = truth.suspects.filter { suspect in memberships.contains { voters in voters.contains { $0 == suspect.disk.nodeID } } }
+    let needed = truth.suspects.filter { suspect in
+      memberships.contains { voters in voters.contains { $0 == suspect.disk.nodeID } }
+    }
     if !needed.isEmpty || memberships.contains(where: { $0.count < cluster.plan.replicas }) {
-      if claims.state == "healthy" || claims.isSafe { return "says that a broker can stop, but a shard lacks a fit replica" }
+      if claims.state == "healthy" || claims.isSafe {
+        return "says that a broker can stop, but a shard lacks a fit replica"
+      }
     } else if truth.unfit.isEmpty, claims.state != "healthy" {
       return "reports a problem that does not exist"
     }
@@ -77,7 +85,8 @@ struct StatusCheck {
   private func checkMetrics(_ claims: Claims) -> String? {
     let isHealthy = claims.metrics.contains("tidings_cluster_healthy 1")
     let isPublishing = claims.metrics.contains("tidings_cluster_refusing_shards 0")
-    return isHealthy == (claims.state == "healthy") && isPublishing == (claims.publishing == "ok") ? nil : "has metrics that differ from its status"
+    return isHealthy == (claims.state == "healthy") && isPublishing == (claims.publishing == "ok")
+      ? nil : "has metrics that differ from its status"
   }
 
   /// Nil for a node that does not answer.
@@ -98,8 +107,9 @@ struct StatusCheck {
       guard let status = answers[0], status.status == 200, let metrics = answers[3] else { return nil }
       let summary = try ReceivedJSON.members(of: Bytes(ReceivedJSON.members(of: status.body)["cluster"] ?? ""))
       return Claims(
-        state: summary["state"] ?? "", publishing: summary["publishing"] ?? "", reasons: summary["why"] ?? "", isReady: answers[1]?.status == 200,
-        isSafe: answers[2]?.status == 200, metrics: metrics.body.text.split(separator: "\n"))
+        state: summary["state"] ?? "", publishing: summary["publishing"] ?? "", reasons: summary["why"] ?? "",
+        isReady: answers[1]?.status == 200, isSafe: answers[2]?.status == 200,
+        metrics: metrics.body.text.split(separator: "\n"))
     }
   }
 }

@@ -1,6 +1,7 @@
 internal import Core
 
-/// A part of the text of a durable stream, such as `2.17;`: part 17 since the name was used for the third time. Both numbers begin with 0.
+/// A part of the text of a durable stream, such as `2.17;`: part 17 since the name was used for the third time. Both
+/// numbers begin with 0.
 struct StreamPart: Equatable {
   var life: Int
   var number: Int
@@ -11,7 +12,9 @@ struct StreamPart: Equatable {
     var parts: [StreamPart] = []
     for part in text.split(separator: ";") {
       let numbers = part.split(separator: ".").compactMap { Int($0) }
-      guard numbers.count == 2 else { throw CheckError("a reader received the unknown text '\(part)' from a durable stream") }
+      guard numbers.count == 2 else {
+        throw CheckError("a reader received the unknown text '\(part)' from a durable stream")
+      }
       parts.append(StreamPart(life: numbers[0], number: numbers[1]))
     }
     return parts
@@ -98,14 +101,18 @@ struct CheckedStream {
 
   mutating func begin(timeToLive: Int?) { lives.append(StreamLife(timeToLive: timeToLive)) }
 
-  func isGone(at now: Instant, tolerance: TimeSpan) -> Bool { life.deletion == .acknowledged || life.hasExpired(at: now, tolerance: tolerance) }
+  func isGone(at now: Instant, tolerance: TimeSpan) -> Bool {
+    life.deletion == .acknowledged || life.hasExpired(at: now, tolerance: tolerance)
+  }
 
   func read(from position: StreamReaderPosition?, at now: Instant, tolerance: TimeSpan) -> StreamRead {
     StreamRead(position: position, life: lives.count - 1, known: life, isGone: isGone(at: now, tolerance: tolerance))
   }
 
   /// Checks a response. Returns where the reader continues; nil if it must start again.
-  func check(_ response: StreamResponse, to read: StreamRead, at now: Instant) throws(CheckError) -> StreamReaderPosition? {
+  func check(_ response: StreamResponse, to read: StreamRead, at now: Instant) throws(CheckError)
+    -> StreamReaderPosition?
+  {
     switch response.status {
     case 200, 204: return try checkText(response, read, at: now)
     case 404:
@@ -120,13 +127,16 @@ struct CheckedStream {
       }
       return nil
     case 500...599: return read.position
-    default: throw CheckError("a reader of stream \(topic) received the unexpected status \(response.status): \(response.text)")
+    default:
+      throw CheckError(
+        "a reader of stream \(topic) received the unexpected status \(response.status): \(response.text)")
     }
   }
 
   /// Checks the answer that no text is being written.
   func checkNothingIsWritten(_ read: StreamRead, at now: Instant) throws(CheckError) {
-    let mayBeOver = read.isGone || read.known.creation != .acknowledged || read.known.closing != .no || life.closing != .no
+    let mayBeOver =
+      read.isGone || read.known.creation != .acknowledged || read.known.closing != .no || life.closing != .no
     guard mayBeOver || hasChanged(since: read, at: now) else {
       throw CheckError("stream \(topic) is being written, but a reader was told the opposite")
     }
@@ -137,30 +147,42 @@ struct CheckedStream {
     lives.count > read.life + 1 || life.deletion != .no || read.known.mayHaveExpired(at: now)
   }
 
-  private func checkText(_ response: StreamResponse, _ read: StreamRead, at now: Instant) throws(CheckError) -> StreamReaderPosition? {
+  private func checkText(_ response: StreamResponse, _ read: StreamRead, at now: Instant) throws(CheckError)
+    -> StreamReaderPosition?
+  {
     let parts = try StreamPart.parts(of: response.text)
     let current = parts.first?.life ?? read.life
     guard lives.indices.contains(current),
       current > read.life || (current == read.life && !read.isGone) || (parts.isEmpty && lives.count > read.life + 1)
     else {
-      throw CheckError("stream \(topic) returned '\(response.text)', although it was deleted or had expired before the request")
+      throw CheckError(
+        "stream \(topic) returned '\(response.text)', although it was deleted or had expired before the request")
     }
     let start = read.position.map { $0.life == current ? $0.count : 0 } ?? 0
     for (index, part) in parts.enumerated() where part != StreamPart(life: current, number: start + index) {
-      throw CheckError("stream \(topic) returned part \(part.text) instead of \(StreamPart(life: current, number: start + index).text)")
+      throw CheckError(
+        "stream \(topic) returned part \(part.text) instead of \(StreamPart(life: current, number: start + index).text)"
+      )
     }
     let count = start + parts.count
-    guard count <= lives[current].sent else { throw CheckError("stream \(topic) returned \(count) parts, but only \(lives[current].sent) were sent") }
+    guard count <= lives[current].sent else {
+      throw CheckError("stream \(topic) returned \(count) parts, but only \(lives[current].sent) were sent")
+    }
     let isUnchanged = current == read.life && !hasChanged(since: read, at: now)
     if response.isClosed, isUnchanged || !parts.isEmpty {
       guard lives[current].closing != .no, count == lives[current].sent else {
-        throw CheckError("stream \(topic) ended after \(count) of \(lives[current].sent) parts (closed: \(lives[current].closing))")
+        throw CheckError(
+          "stream \(topic) ended after \(count) of \(lives[current].sent) parts (closed: \(lives[current].closing))")
       }
     }
-    guard isUnchanged else { return parts.isEmpty ? nil : StreamReaderPosition(offset: response.next, life: current, count: count) }
+    guard isUnchanged else {
+      return parts.isEmpty ? nil : StreamReaderPosition(offset: response.next, life: current, count: count)
+    }
     if response.isUpToDate {
       guard count >= read.known.acknowledged else {
-        throw CheckError("stream \(topic) reported its end after \(count) parts, although \(read.known.acknowledged) were acknowledged before")
+        throw CheckError(
+          "stream \(topic) reported its end after \(count) parts, although \(read.known.acknowledged) were acknowledged before"
+        )
       }
       guard response.isClosed || read.known.closing != .acknowledged else {
         throw CheckError("stream \(topic) reported its end, but not that it is closed, which was acknowledged before")

@@ -95,8 +95,9 @@ struct SubscriptionProgress {
     return start == .currentValues ? "\"retained\":true" : "\"since\":\"latest\""
   }
 
-  mutating func receiveMessage(_ number: UInt32, at told: Position?, isCurrent: Bool, _ cluster: SimulatedCluster, by name: String) throws(CheckError)
-  {
+  mutating func receiveMessage(
+    _ number: UInt32, at told: Position?, isCurrent: Bool, _ cluster: SimulatedCluster, by name: String
+  ) throws(CheckError) {
     guard let first = cluster.ledger.position(of: number) else {
       throw CheckError("\(name) received message \(number), which is not committed")
     }
@@ -138,7 +139,8 @@ struct SubscriptionProgress {
         let values = currentValues.filter { $0.shard.index == shard }
         for value in values { try cluster.ledger.checkCurrentValue(value, at: position.offset, to: name) }
         if self.start == .currentValues, !isFollowedByValues {
-          try cluster.ledger.checkCurrentValues(values.map(\.offset), of: topics, in: shard, at: position.offset, to: name)
+          try cluster.ledger.checkCurrentValues(
+            values.map(\.offset), of: topics, in: shard, at: position.offset, to: name)
         }
       } else {
         try cluster.ledger.checkProgress(upTo: position.offset, shard: shard, topics, seen: &seen[shard]!, by: name)
@@ -147,7 +149,8 @@ struct SubscriptionProgress {
     resume = cursor
   }
 
-  /// The start of a subscription on a WebSocket. Its cursor covers all subscriptions of the connection, the least advanced one in each shard.
+  /// The start of a subscription on a WebSocket. Its cursor covers all subscriptions of the connection, the least
+  /// advanced one in each shard.
   mutating func receiveStart(_ cursor: Cursor, _ cluster: SimulatedCluster, by name: String) throws(CheckError) {
     isConfirmed = true
     if resume == nil { try receiveCursor(cursor, isFollowedByValues: true, cluster, by: name) }
@@ -162,7 +165,9 @@ struct SubscriptionProgress {
     for event in try ReceivedJSON.elements(of: members["events"] ?? "") {
       let event = try ReceivedJSON.members(of: event)
       let position = try ReceivedJSON.position(event["position"] ?? "")
-      if to[position.shard] > from[position.shard], position.offset > from[position.shard], seen[position.shard.index] != nil {
+      if to[position.shard] > from[position.shard], position.offset > from[position.shard],
+        seen[position.shard.index] != nil
+      {
         let skipped = min(Offset(position.offset.value - 1), to[position.shard])
         cluster.ledger.skip(to: skipped, shard: position.shard.index, seen: &seen[position.shard.index]!)
       }
@@ -174,7 +179,8 @@ struct SubscriptionProgress {
     try receiveCursor(try ReceivedJSON.cursor(members["cursor"] ?? ""), cluster, by: name)
   }
 
-  mutating func receiveGap(_ members: [String: String], _ cluster: SimulatedCluster, by name: String) throws(CheckError) {
+  mutating func receiveGap(_ members: [String: String], _ cluster: SimulatedCluster, by name: String) throws(CheckError)
+  {
     guard members["reason"] == "expired", cluster.plan.hasShortRetention else {
       throw CheckError("\(name) received an unexpected gap notice: \(members.sorted { $0.key < $1.key })")
     }
@@ -199,6 +205,7 @@ struct SubscriptionProgress {
 
 extension TopicSet {
   func shards(of plan: SimulationPlan) -> Set<Int> {
-    isWildcard ? Set(0..<plan.shards) : Set((0..<plan.topics).filter { contains(Int32($0)) }.map { plan.shard(ofTopic: $0) })
+    isWildcard
+      ? Set(0..<plan.shards) : Set((0..<plan.topics).filter { contains(Int32($0)) }.map { plan.shard(ofTopic: $0) })
   }
 }

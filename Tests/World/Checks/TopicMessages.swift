@@ -21,7 +21,9 @@ struct TopicMessages {
     let properties = record.properties
     let qos = properties.count >= 2 ? MQTTQoS(rawValue: properties[1]) ?? .exactlyOnce : .exactlyOnce
     while firstIndices.count <= Int(message.number) { firstIndices.append(-1) }
-    if firstIndices[Int(message.number)] < 0 { firstIndices[Int(message.number)] = Int32(lists[Int(message.topic)].count) }
+    if firstIndices[Int(message.number)] < 0 {
+      firstIndices[Int(message.number)] = Int32(lists[Int(message.topic)].count)
+    }
     lists[Int(message.topic)].append(Entry(message: message.number, qos: qos))
   }
 
@@ -67,9 +69,14 @@ struct TopicDeliveryChecker {
   mutating func end() { firstRequired = nil }
   var isActive: Bool { firstRequired != nil }
 
-  mutating func checkDelivery(_ message: UInt32, _ qos: MQTTQoS, _ lists: TopicMessages, by client: Int) throws(CheckError) {
-    guard let index = lists.index(of: message), lists.lists[topic].indices.contains(index), lists.lists[topic][index].message == message else {
-      throw CheckError("MQTT client \(client) received message \(message) of topic \(topic), but it is not committed there")
+  mutating func checkDelivery(_ message: UInt32, _ qos: MQTTQoS, _ lists: TopicMessages, by client: Int)
+    throws(CheckError)
+  {
+    guard let index = lists.index(of: message), lists.lists[topic].indices.contains(index),
+      lists.lists[topic][index].message == message
+    else {
+      throw CheckError(
+        "MQTT client \(client) received message \(message) of topic \(topic), but it is not committed there")
     }
     // Before the SUBACK, the client may receive messages or not. This is not checked.
     guard let floor = self.firstRequired, qos != .atMostOnce else { return }
@@ -85,14 +92,18 @@ struct TopicDeliveryChecker {
       throw CheckError("MQTT client \(client) received QoS 2 message \(message) of topic \(topic) twice")
     }
     let missing = due.map { "message \(lists.lists[topic][$0].message)" } ?? "no message"
-    throw CheckError("MQTT client \(client) received message \(message) of topic \(topic) with QoS \(qos.rawValue) instead of \(missing)")
+    throw CheckError(
+      "MQTT client \(client) received message \(message) of topic \(topic) with QoS \(qos.rawValue) instead of \(missing)"
+    )
   }
 
   /// A message that the client must still receive.
   func missing(_ lists: TopicMessages) -> UInt32? {
     guard firstRequired != nil else { return nil }
     for qos in [MQTTQoS.atLeastOnce, .exactlyOnce] {
-      if let index = lists.next(qos, for: granted, in: topic, from: next[Int(qos.rawValue) - 1]) { return lists.lists[topic][index].message }
+      if let index = lists.next(qos, for: granted, in: topic, from: next[Int(qos.rawValue) - 1]) {
+        return lists.lists[topic][index].message
+      }
     }
     return nil
   }

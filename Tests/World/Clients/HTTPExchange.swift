@@ -47,9 +47,13 @@ struct HTTPExchange: ~Copyable {
   }
 
   /// The value of a header of the last response. `name` must be in lower case.
-  func header(_ name: StaticString) -> String? { head.fields.first(named: name, in: headBytes.bytes).map { headBytes.bytes.text($0) } }
+  func header(_ name: StaticString) -> String? {
+    head.fields.first(named: name, in: headBytes.bytes).map { headBytes.bytes.text($0) }
+  }
 
-  static func request(_ method: String, _ target: String, _ headers: [String] = [], body: String = "", as user: String? = nil) -> Bytes {
+  static func request(
+    _ method: String, _ target: String, _ headers: [String] = [], body: String = "", as user: String? = nil
+  ) -> Bytes {
     var text = "\(method) \(target) HTTP/1.1\r\nHost: localhost\r\n"
     if !headers.contains(where: { $0.hasPrefix("Authorization:") }) {
       text += "Authorization: Bearer \(user.map(SimulatedUsers.token(of:)) ?? SimulatedUsers.applicationToken)\r\n"
@@ -95,7 +99,8 @@ enum ReceivedJSON {
       var members = JSONObjectReader(text.bytes)
       while let member = try members.next() {
         let name = try JSONText.name(of: member, in: text.bytes)
-        found[name] = member.kind == .string ? try JSONText.string(text.bytes, member.value) : text.bytes.text(member.value)
+        found[name] =
+          member.kind == .string ? try JSONText.string(text.bytes, member.value) : text.bytes.text(member.value)
       }
       return found
     } catch { throw CheckError("received invalid JSON: \(error.description) in \(text.text)") }
@@ -112,7 +117,9 @@ enum ReceivedJSON {
   }
 
   static func cursor(_ text: String) throws(CheckError) -> Cursor {
-    do throws(CursorError) { return try Cursor(parsing: text) } catch { throw CheckError("received the invalid cursor '\(text)'") }
+    do throws(CursorError) { return try Cursor(parsing: text) } catch {
+      throw CheckError("received the invalid cursor '\(text)'")
+    }
   }
 
   static func position(_ text: String) throws(CheckError) -> Position {

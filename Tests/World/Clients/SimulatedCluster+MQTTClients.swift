@@ -14,7 +14,8 @@ extension SimulatedCluster {
       let subscribesToAll = index == 1
       let granted: MQTTQoS = index == 2 ? .atLeastOnce : .exactlyOnce
       let client = SimulatedMQTTClient(
-        index: index, version: index % 2 == 0 ? .v5 : .v311, isDurable: isDurable, subscribesToAll: subscribesToAll, granted: granted)
+        index: index, version: index % 2 == 0 ? .v5 : .v311, isDurable: isDurable, subscribesToAll: subscribesToAll,
+        granted: granted)
       let topics = subscribesToAll ? Array(0..<plan.topics) : [index % plan.topics, (index + 2) % plan.topics]
       client.topicCheckers = topics.map { TopicDeliveryChecker(topic: $0, granted: granted) }
       return client
@@ -31,7 +32,9 @@ extension SimulatedCluster {
       if now - client.phaseStartedAt > .seconds(15) { breakConnection(of: client) }
     case .connected:
       client.acknowledge(self)
-      if !isHealing, clientRandom.below(100) == 0 { client.stalledUntil = now + .milliseconds([500, 5000, 30_000][clientRandom.below(3)]) }
+      if !isHealing, clientRandom.below(100) == 0 {
+        client.stalledUntil = now + .milliseconds([500, 5000, 30_000][clientRandom.below(3)])
+      }
       if !isHealing, clientRandom.below(1000) < plan.clientDisconnectsPerThousand { return disconnect(client) }
       if client.isWorker { return joinGroup(client) }
       subscribe(client)
@@ -47,9 +50,11 @@ extension SimulatedCluster {
   private func connect(_ client: SimulatedMQTTClient) {
     guard let edge = randomEdge else { return }
     let isClean =
-      !client.isDurable || client.needsCleanStart || (client.version == .v5 && !client.isWorker && clientRandom.below(20) == 0 && !isHealing)
+      !client.isDurable || client.needsCleanStart
+      || (client.version == .v5 && !client.isWorker && clientRandom.below(20) == 0 && !isHealing)
     log("MQTT client \(client.index) connects to \(edge.name)\(isClean ? " with a clean start" : "")")
-    client.connect(through: self.connect(client, to: edge, speaking: client.usesWebSocket ? .http : .mqtt), clean: isClean, self)
+    client.connect(
+      through: self.connect(client, to: edge, speaking: client.usesWebSocket ? .http : .mqtt), clean: isClean, self)
     var connect = MQTTConnect(client.version, clientIdentifier: client.name)
     connect.isCleanStart = isClean
     connect.userName = Bytes(SimulatedUsers.application)
@@ -62,7 +67,8 @@ extension SimulatedCluster {
       let message = nextMessage
       nextMessage += 1
       var will = MQTTWill(
-        topic: Bytes("t\(clientRandom.below(plan.topics - 1))"), payload: Bytes(SimulatedMessage.payload(message, padding: plan.payloadBytes)))
+        topic: Bytes("t\(clientRandom.below(plan.topics - 1))"),
+        payload: Bytes(SimulatedMessage.payload(message, padding: plan.payloadBytes)))
       will.qos = clientRandom.below(2) == 0 ? .atLeastOnce : .exactlyOnce
       if client.version == .v5 { will.properties.willDelay = [0, 2, SessionChecker.longDelay][clientRandom.below(3)] }
       connect.will = will
@@ -92,7 +98,8 @@ extension SimulatedCluster {
     guard client.pendingRequest == nil, !client.hasJoinedGroup else { return }
     let identifier = UInt16(100 + clientRandom.below(50))
     client.pendingRequest = (identifier, [], true)
-    client.send(MQTTSubscribe(identifier, [MQTTSubscription(Bytes("$share/workers/\(plan.wildcard)"), client.granted)]), self)
+    client.send(
+      MQTTSubscribe(identifier, [MQTTSubscription(Bytes("$share/workers/\(plan.wildcard)"), client.granted)]), self)
   }
 
   private func subscribe(_ client: SimulatedMQTTClient) {
@@ -132,7 +139,8 @@ extension SimulatedCluster {
     for client in clients where !client.isRemoved {
       guard client.phase == .connected else { return "MQTT client \(client.index) is not connected" }
       if let message = client.outgoing.first {
-        return "message \(message.message) of MQTT client \(client.index) is not acknowledged completely; its state is '\(message.stage)'"
+        return
+          "message \(message.message) of MQTT client \(client.index) is not acknowledged completely; its state is '\(message.stage)'"
       }
       for watch in client.topicCheckers {
         guard watch.isActive else { return "MQTT client \(client.index) has no subscription to topic \(watch.topic)" }
@@ -142,7 +150,8 @@ extension SimulatedCluster {
       }
     }
     if let message = ledger.sharedSubscriptionChecker.missing(ledger.topicMessages) {
-      return "no member of the shared subscription has received message \(message) (\(ledger.positionText(of: message)))"
+      return
+        "no member of the shared subscription has received message \(message) (\(ledger.positionText(of: message)))"
     }
     return ledger.sessionChecker.missingWill.map { "will message \($0) was not published" }
   }

@@ -1,7 +1,7 @@
 internal import Core
 
-/// Reads as a durable consumer: it receives messages, acknowledges them, and continues after the stored cursor, on any edge. It stores
-/// nothing itself.
+/// Reads as a durable consumer: it receives messages, acknowledges them, and continues after the stored cursor, on any
+/// edge. It stores nothing itself.
 final class SimulatedConsumer: SimulatedClient {
   private enum Request { case create, show, poll, acknowledge }
 
@@ -14,7 +14,8 @@ final class SimulatedConsumer: SimulatedClient {
     /// The stored cursor, if it is known, and how far the messages after it have been read.
     var stored: Cursor?
     var received: Cursor?
-    /// Acknowledgements that are ahead of the stored cursor. Even after an error they can still take effect, for example when a broker restarts.
+    /// Acknowledgements that are ahead of the stored cursor. Even after an error they can still take effect, for
+    /// example when a broker restarts.
     var unconfirmed: [Cursor] = []
   }
 
@@ -63,8 +64,9 @@ final class SimulatedConsumer: SimulatedClient {
       request = .create
       return cluster.send(
         HTTPExchange.request(
-          "GET", "/v1/events?consumer=\(name)&topic=\(SimulationPlan.encode(cluster.plan.wildcard))&since=earliest&ack=explicit&limit=1"),
-        through: socket)
+          "GET",
+          "/v1/events?consumer=\(name)&topic=\(SimulationPlan.encode(cluster.plan.wildcard))&since=earliest&ack=explicit&limit=1"
+        ), through: socket)
     }
     guard progress.stored != nil, cluster.clientRandom.below(10) > 0 else {
       request = .show
@@ -73,8 +75,10 @@ final class SimulatedConsumer: SimulatedClient {
     guard let received = progress.received else {
       request = .poll
       return cluster.send(
-        HTTPExchange.request("GET", "/v1/events?consumer=\(name)&ack=explicit&limit=\(1 + cluster.clientRandom.below(cluster.plan.eventsPerPoll))"),
-        through: socket)
+        HTTPExchange.request(
+          "GET",
+          "/v1/events?consumer=\(name)&ack=explicit&limit=\(1 + cluster.clientRandom.below(cluster.plan.eventsPerPoll))"
+        ), through: socket)
     }
     request = .acknowledge
     // Some acknowledgements have a lower cursor than earlier ones, as if they were late. The highest must count.
@@ -82,7 +86,8 @@ final class SimulatedConsumer: SimulatedClient {
     let cursor = isLate ? Cursor(cluster: received.cluster) : received
     for position in cursor.positions { progress.high.advance(to: position) }
     progress.unconfirmed.append(cursor)
-    cluster.send(HTTPExchange.request("POST", "/v1/consumers/\(name)/ack", body: "{\"cursor\":\"\(cursor)\"}"), through: socket)
+    cluster.send(
+      HTTPExchange.request("POST", "/v1/consumers/\(name)/ack", body: "{\"cursor\":\"\(cursor)\"}"), through: socket)
   }
 
   func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
@@ -90,7 +95,9 @@ final class SimulatedConsumer: SimulatedClient {
     guard let request = self.request else { throw CheckError("\(description) received a response without a request") }
     guard status == 200 else {
       if status == 404, progress.isOpen { throw CheckError("\(description) no longer exists") }
-      guard status == 503 || status == 507 else { throw CheckError("\(description) received the unexpected status \(status): \(body.text)") }
+      guard status == 503 || status == 507 else {
+        throw CheckError("\(description) received the unexpected status \(status): \(body.text)")
+      }
       return abandonRequest()
     }
     self.request = nil
@@ -106,14 +113,18 @@ final class SimulatedConsumer: SimulatedClient {
     }
   }
 
-  private func checkMessages(_ body: Bytes, after start: Cursor, orAfter others: ArraySlice<Cursor>, _ cluster: SimulatedCluster) throws(CheckError) {
+  private func checkMessages(
+    _ body: Bytes, after start: Cursor, orAfter others: ArraySlice<Cursor>, _ cluster: SimulatedCluster
+  ) throws(CheckError) {
     do {
-      var subscription = SubscriptionProgress(topics: topics, startingAt: start, shards: cluster.plan.shards, cluster.ledger)
+      var subscription = SubscriptionProgress(
+        topics: topics, startingAt: start, shards: cluster.plan.shards, cluster.ledger)
       try subscription.receiveResponse(body, cluster, by: description)
     } catch {
       guard var next = others.first else { throw error }
       for position in progress.low.positions { next.advance(to: position) }
-      cluster.log("\(description) does not continue after \(start), so its acknowledgement of \(next) may have been stored")
+      cluster.log(
+        "\(description) does not continue after \(start), so its acknowledgement of \(next) may have been stored")
       try checkMessages(body, after: next, orAfter: others.dropFirst(), cluster)
     }
   }
@@ -125,7 +136,9 @@ final class SimulatedConsumer: SimulatedClient {
       throw CheckError("the cursor of \(description) moved back from \(position) to offset \(cursor[position.shard])")
     }
     for position in cursor.positions where position.offset > progress.high[position.shard] {
-      throw CheckError("the cursor of \(description) is at \(position), but it acknowledged only up to offset \(progress.high[position.shard])")
+      throw CheckError(
+        "the cursor of \(description) is at \(position), but it acknowledged only up to offset \(progress.high[position.shard])"
+      )
     }
     if progress.stored != cursor || progress.received == cursor { progress.received = nil }
     progress.unconfirmed.removeAll { $0.positions.allSatisfy { $0.offset <= cursor[$0.shard] } }

@@ -7,7 +7,9 @@ enum SimulatedUsers {
   static let application = "application"
   static let applicationToken = token(of: application)
 
-  static func token(of user: String) -> String { token(claims: "{\"sub\":\"\(user)\",\"jti\":\"of-\(user)\",\"exp\":4000000000}") }
+  static func token(of user: String) -> String {
+    token(claims: "{\"sub\":\"\(user)\",\"jti\":\"of-\(user)\",\"exp\":4000000000}")
+  }
 
   static func token(claims: String) -> String {
     do throws(TokenError) {
@@ -21,8 +23,8 @@ enum SimulatedUsers {
   }
 }
 
-/// A user whose grant comes and goes. It reads one topic in every way there is, often slowly, and must receive nothing that was published after its
-/// node had time to load the rules without it.
+/// A user whose grant comes and goes. It reads one topic in every way there is, often slowly, and must receive nothing
+/// that was published after its node had time to load the rules without it.
 final class SimulatedGuest {
   /// A node looks at its files once a second.
   private static let revocationTime = TimeSpan.milliseconds(2500)
@@ -62,7 +64,9 @@ final class SimulatedGuest {
   private func forbidLaterMessages(on machine: SimulatedMachine, change: Int, _ cluster: SimulatedCluster) {
     cluster.after(Self.revocationTime) { [self, began = cluster.now] in
       guard change == changeCount else { return }
-      if let process = machine.process, process.pausedUntil > began { return forbidLaterMessages(on: machine, change: change, cluster) }
+      if let process = machine.process, process.pausedUntil > began {
+        return forbidLaterMessages(on: machine, change: change, cluster)
+      }
       firstForbidden[machine.index] = cluster.nextMessage
     }
   }
@@ -72,7 +76,8 @@ final class SimulatedGuest {
     let isAmbush = isAdmitted && cluster.clientRandom.below(3) == 0
     let since = isAmbush || cluster.clientRandom.below(2) == 0 ? "earliest" : "latest"
     let ways = [
-      ("/v1/events?topic=t0&since=\(since)", "text/event-stream"), ("/v1/events?topic=t0&since=\(since)", "application/x-ndjson"),
+      ("/v1/events?topic=t0&since=\(since)", "text/event-stream"),
+      ("/v1/events?topic=t0&since=\(since)", "application/x-ndjson"),
       ("/v1/events?topic=t0&since=latest&wait=20", "application/json"), ("/v1/streams/t0?live=stream", "*/*"),
       ("/v1/streams/t0?live=sse&offset=\(since == "latest" ? "now" : "-1")", "*/*"),
     ]
@@ -90,10 +95,14 @@ final class SimulatedGuest {
       reader.socket = socket
       if isAmbush { socket.capacity = 100 }
       if choice < ways.count {
-        cluster.send(HTTPExchange.request("GET", ways[choice].0, ["Accept: \(ways[choice].1)", "Connection: close"], as: "guest"), through: socket)
+        cluster.send(
+          HTTPExchange.request("GET", ways[choice].0, ["Accept: \(ways[choice].1)", "Connection: close"], as: "guest"),
+          through: socket)
       } else {
         cluster.send(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1", as: "guest"), through: socket)
-        cluster.send(WebSocketInput.frame("{\"op\":\"subscribe\",\"id\":1,\"topics\":[\"t0\"],\"since\":\"\(since)\"}"), through: socket)
+        cluster.send(
+          WebSocketInput.frame("{\"op\":\"subscribe\",\"id\":1,\"topics\":[\"t0\"],\"since\":\"\(since)\"}"),
+          through: socket)
       }
       return socket
     }
@@ -130,7 +139,9 @@ final class SimulatedGuest {
         cluster.report.guestDeliveries += 1
         let message = SimulatedMessage.number(in: String(decoding: before, as: UTF8.self))
         if let first = guest.firstForbidden[machine.index], message >= first, cluster.ledger.isCommitted(message) {
-          throw CheckError("\(description) received message \(message) from \(machine.name), although it had lost its grant before message \(first)")
+          throw CheckError(
+            "\(description) received message \(message) from \(machine.name), although it had lost its grant before message \(first)"
+          )
         }
       }
     }

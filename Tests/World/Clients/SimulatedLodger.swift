@@ -1,7 +1,8 @@
 internal import Access
 internal import Core
 
-/// A user with grants for two rooms, whom an administrator takes out of one. It loses that room on all nodes, and nothing else.
+/// A user with grants for two rooms, whom an administrator takes out of one. It loses that room on all nodes, and
+/// nothing else.
 final class SimulatedLodger {
   /// The publishers write to this one.
   private static let lostRoom = "t0"
@@ -50,7 +51,9 @@ final class SimulatedLodger {
         throw CheckError("\(description) has entered a room with a bad grant: \(message["id"] ?? "")")
       case ("subscribed", "lost"):
         isInRoom = !wasTold
-        guard let earlier = lodger.lastEarlierProcess, let process, process.processID > earlier, lodger.isPredictable(cluster) else { return }
+        guard let earlier = lodger.lastEarlierProcess, let process, process.processID > earlier,
+          lodger.isPredictable(cluster)
+        else { return }
         throw CheckError("\(description) has entered a room from which it was removed before the node started")
       case ("revoked", _):
         isInRoom = false
@@ -86,7 +89,8 @@ final class SimulatedLodger {
   }
 
   private func grant(_ topic: String, of user: String? = nil, age: Int64 = 0) -> String {
-    SimulatedUsers.token(claims: "{\"sub\":\"\(user ?? name)\",\"iat\":\(issuedAt - age),\"tidings\":{\"topic\":\"\(topic)\"}}")
+    SimulatedUsers.token(
+      claims: "{\"sub\":\"\(user ?? name)\",\"iat\":\(issuedAt - age),\"tidings\":{\"topic\":\"\(topic)\"}}")
   }
 
   func visit(_ node: SimulatedMachine, _ cluster: SimulatedCluster) {
@@ -95,13 +99,16 @@ final class SimulatedLodger {
     visit.socket = socket
     visits.append(visit)
     let rooms = [
-      (id: "kept", topic: "kept", grant: grant("kept")), (id: "lost", topic: Self.lostRoom, grant: grant(Self.lostRoom)),
-      (id: "foreign", topic: "closed", grant: grant("closed", of: "somebody")), (id: "other", topic: "closed", grant: grant("kept")),
+      (id: "kept", topic: "kept", grant: grant("kept")),
+      (id: "lost", topic: Self.lostRoom, grant: grant(Self.lostRoom)),
+      (id: "foreign", topic: "closed", grant: grant("closed", of: "somebody")),
+      (id: "other", topic: "closed", grant: grant("kept")),
       (id: "expired", topic: "closed", grant: grant("closed", age: 100 * 86_400)),
     ]
     cluster.send(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1", as: name), through: socket)
     for room in rooms {
-      let operation = "{\"op\":\"subscribe\",\"id\":\"\(room.id)\",\"topic\":\"\(room.topic)\",\"grant\":\"\(room.grant)\"}"
+      let operation =
+        "{\"op\":\"subscribe\",\"id\":\"\(room.id)\",\"topic\":\"\(room.topic)\",\"grant\":\"\(room.grant)\"}"
       cluster.send(WebSocketInput.frame(operation), through: socket)
     }
   }
@@ -124,7 +131,9 @@ final class SimulatedLodger {
   func checkIsOut(_ cluster: SimulatedCluster) throws {
     guard isRemoved, isPredictable(cluster) else { return }
     try cluster.wait(until: "\(name) has lost its room on all nodes", within: .seconds(20)) {
-      !visits.contains { visit in visit.isInRoom && visit.socket != nil && cluster.machines.contains { $0.isUp && $0.process === visit.process } }
+      !visits.contains { visit in
+        visit.isInRoom && visit.socket != nil && cluster.machines.contains { $0.isUp && $0.process === visit.process }
+      }
     }
   }
 }
@@ -148,7 +157,11 @@ final class SimulatedLodgers {
       lodgers.dropLast().last?.leave(cluster)
       return lodgers.append(SimulatedLodger("lodger-\(lodgers.count)", cluster))
     }
-    if newest.visitCount < Self.visitsBeforeRemoval || newest.isRemoved { newest.visit(node, cluster) } else { newest.remove(at: node, cluster) }
+    if newest.visitCount < Self.visitsBeforeRemoval || newest.isRemoved {
+      newest.visit(node, cluster)
+    } else {
+      newest.remove(at: node, cluster)
+    }
   }
 
   func checkAllAreOut(_ cluster: SimulatedCluster) throws {

@@ -2,8 +2,8 @@ internal import Core
 internal import MQTT
 internal import WebSocket
 
-/// An MQTT client that follows the specification. Its session outlives its connections. It assigns packet identifiers, sets DUP on repeated
-/// packets, and stores the identifiers of QoS 2 messages until they are released.
+/// An MQTT client that follows the specification. Its session outlives its connections. It assigns packet identifiers,
+/// sets DUP on repeated packets, and stores the identifiers of QoS 2 messages until they are released.
 final class SimulatedMQTTClient: SimulatedClient {
   struct Outgoing {
     enum Stage { case unsent, published, received }
@@ -71,7 +71,9 @@ final class SimulatedMQTTClient: SimulatedClient {
   /// It never reconnects.
   var isRemoved = false
 
-  init(index: Int, version: MQTTVersion, isDurable: Bool, subscribesToAll: Bool, granted: MQTTQoS, isWorker: Bool = false) {
+  init(
+    index: Int, version: MQTTVersion, isDurable: Bool, subscribesToAll: Bool, granted: MQTTQoS, isWorker: Bool = false
+  ) {
     self.index = index
     self.version = version
     self.isDurable = isDurable
@@ -114,7 +116,8 @@ final class SimulatedMQTTClient: SimulatedClient {
     phase = .disconnected
     phaseStartedAt = cluster.now
     connectsAt = cluster.now + .milliseconds(cluster.clientRandom.below(1500))
-    for watch in topicCheckers.indices where !isDurable || pendingRequest?.topics.contains(topicCheckers[watch].topic) == true {
+    for watch in topicCheckers.indices
+    where !isDurable || pendingRequest?.topics.contains(topicCheckers[watch].topic) == true {
       topicCheckers[watch].end()
     }
     pendingRequest = nil
@@ -200,12 +203,15 @@ final class SimulatedMQTTClient: SimulatedClient {
         cluster.ledger.sharedSubscriptionChecker.start(cluster.ledger.topicMessages)
       }
     case .unsubscribeAck(let ack):
-      if let asked = pendingRequest, asked.identifier == ack.packetIdentifier, !asked.subscribes { pendingRequest = nil }
+      if let asked = pendingRequest, asked.identifier == ack.packetIdentifier, !asked.subscribes {
+        pendingRequest = nil
+      }
     case .disconnect(let packet):
       cluster.log("MQTT client \(index) receives DISCONNECT: \(packet.reasonCode)")
       switch packet.reasonCode {
       case .sessionTakenOver, .serverBusy, .serverShuttingDown: break
-      default: throw CheckError("MQTT client \(index) received DISCONNECT for an unexpected reason: \(packet.reasonCode)")
+      default:
+        throw CheckError("MQTT client \(index) received DISCONNECT for an unexpected reason: \(packet.reasonCode)")
       }
     default: throw CheckError("MQTT client \(index) received an unexpected type of packet")
     }
@@ -220,7 +226,9 @@ final class SimulatedMQTTClient: SimulatedClient {
     guard !ack.isSessionPresent || (!isCleanStart && mayHaveSession) else {
       throw CheckError("MQTT client \(index) received 'session present', but cannot have a session")
     }
-    guard ack.isSessionPresent || isCleanStart || !hasSession else { throw CheckError("the session of MQTT client \(index) was lost") }
+    guard ack.isSessionPresent || isCleanStart || !hasSession else {
+      throw CheckError("the session of MQTT client \(index) was lost")
+    }
     if !ack.isSessionPresent { discardSession(cluster) }
     hasSession = isDurable
     needsCleanStart = false
@@ -240,7 +248,9 @@ final class SimulatedMQTTClient: SimulatedClient {
     var parts = MQTTPropertyReader(bytes.bytes, publish.properties, of: .publish)
     do throws(MQTTDecodeError) {
       while let part = try parts.next() {
-        if part.identifier == .userProperty, bytes.slice(part.name).text == PropertyCheck.name { return bytes.slice(part.value).text }
+        if part.identifier == .userProperty, bytes.slice(part.name).text == PropertyCheck.name {
+          return bytes.slice(part.value).text
+        }
       }
     } catch { throw CheckError("MQTT client \(index) received invalid properties: \(error)") }
     return nil
@@ -249,10 +259,14 @@ final class SimulatedMQTTClient: SimulatedClient {
   private func handle(_ publish: MQTTPublish, of bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
     let topic = bytes.slice(publish.topic)
     guard topic.count == 2, topic[0] == UInt8(ascii: "t") else {
-      throw CheckError("MQTT client \(index) received a message of the unknown topic '\(topic.text)': \(bytes.slice(publish.payload).text)")
+      throw CheckError(
+        "MQTT client \(index) received a message of the unknown topic '\(topic.text)': \(bytes.slice(publish.payload).text)"
+      )
     }
     let number = SimulatedMessage.number(in: bytes.slice(publish.payload).text)
-    if version == .v5 { try cluster.ledger.properties.check(try property(of: publish, bytes), of: number, by: "MQTT client \(index)") }
+    if version == .v5 {
+      try cluster.ledger.properties.check(try property(of: publish, bytes), of: number, by: "MQTT client \(index)")
+    }
     if publish.qos == .exactlyOnce, let known = unreleased.first(where: { $0.identifier == publish.packetIdentifier }) {
       guard publish.isDuplicate, known.message == number else {
         throw CheckError(
@@ -270,14 +284,16 @@ final class SimulatedMQTTClient: SimulatedClient {
         try cluster.ledger.checkSharedDelivery(number, publish.qos, to: index)
       } else {
         guard let watch = topicCheckers.firstIndex(where: { $0.topic == Int(topic[1]) - 48 }) else {
-          throw CheckError("MQTT client \(index) received a message of topic '\(topic.text)', to which it never subscribed")
+          throw CheckError(
+            "MQTT client \(index) received a message of topic '\(topic.text)', to which it never subscribed")
         }
         try topicCheckers[watch].checkDelivery(number, publish.qos, cluster.ledger.topicMessages, by: index)
       }
       if publish.qos == .exactlyOnce { unreleased.append((publish.packetIdentifier, number)) }
     }
     guard publish.qos != .atMostOnce else { return }
-    MQTTDeliveryAck(publish.qos == .exactlyOnce ? .received : .acknowledged, publish.packetIdentifier).append(version, into: &delayedAcknowledgements)
+    MQTTDeliveryAck(publish.qos == .exactlyOnce ? .received : .acknowledged, publish.packetIdentifier).append(
+      version, into: &delayedAcknowledgements)
     if cluster.isHealing || cluster.clientRandom.below(4) > 0 { acknowledge(cluster) }
   }
 
@@ -296,7 +312,8 @@ final class SimulatedMQTTClient: SimulatedClient {
       if cluster.isHealing || cluster.clientRandom.below(4) > 0 { acknowledge(cluster) }
       return
     }
-    guard let index = outgoing.firstIndex(where: { $0.identifier == ack.packetIdentifier && $0.stage != .unsent }) else { return }
+    guard let index = outgoing.firstIndex(where: { $0.identifier == ack.packetIdentifier && $0.stage != .unsent })
+    else { return }
     let message = outgoing[index]
     if ack.step != .complete, ack.reasonCode.isFailure {
       // The client gives up the message, which may have been stored.
@@ -306,7 +323,8 @@ final class SimulatedMQTTClient: SimulatedClient {
       return
     }
     guard cluster.ledger.isCommitted(message.message) else {
-      throw CheckError("message \(message.message) of MQTT client \(self.index) was acknowledged, but it is not committed")
+      throw CheckError(
+        "message \(message.message) of MQTT client \(self.index) was acknowledged, but it is not committed")
     }
     switch ack.step {
     case .acknowledged where message.qos == .atLeastOnce:
@@ -318,7 +336,10 @@ final class SimulatedMQTTClient: SimulatedClient {
     case .complete where message.stage == .received:
       cluster.report.mqttAcknowledged += 1
       outgoing.remove(at: index)
-    default: throw CheckError("MQTT client \(self.index) received a wrong acknowledgement (\(ack.step)) for a QoS \(message.qos.rawValue) message")
+    default:
+      throw CheckError(
+        "MQTT client \(self.index) received a wrong acknowledgement (\(ack.step)) for a QoS \(message.qos.rawValue) message"
+      )
     }
   }
 

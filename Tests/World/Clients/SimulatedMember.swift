@@ -42,7 +42,9 @@ final class SimulatedMember: SimulatedClient {
       case .end: socket.take()?.close()
       case .head: continue
       case .body(let piece):
-        for event in events.receive(piece) where event.type.text == "tidings.presence" { try update(try ReceivedJSON.members(of: event.data)) }
+        for event in events.receive(piece) where event.type.text == "tidings.presence" {
+          try update(try ReceivedJSON.members(of: event.data))
+        }
       }
     }
   }
@@ -51,12 +53,16 @@ final class SimulatedMember: SimulatedClient {
     if let list = members["members"] {
       present = Set(try names(in: list))
     } else {
-      guard present != nil else { throw CheckError("\(description) received a change of the members before their list") }
+      guard present != nil else {
+        throw CheckError("\(description) received a change of the members before their list")
+      }
       for name in try names(in: members["left"] ?? "[]") { present?.remove(name) }
       for name in try names(in: members["joined"] ?? "[]") { present?.insert(name) }
     }
     guard let count = members["count"].flatMap({ Int($0) }), count == present?.count else {
-      throw CheckError("\(description) knows \(present?.sorted() ?? []), but the count of the members is \(members["count"] ?? "missing")")
+      throw CheckError(
+        "\(description) knows \(present?.sorted() ?? []), but the count of the members is \(members["count"] ?? "missing")"
+      )
     }
   }
 
@@ -94,7 +100,8 @@ extension SimulatedCluster {
     guard !isStoppedByDamage(plan.shardMap.shard(of: Bytes(SimulatedMember.topic)).index) else { return nil }
     let expected = Set(members.filter { !$0.isRemoved }.map(\.name))
     for member in members where !member.isRemoved && member.present != expected {
-      return "member \(member.index) knows that \(member.present?.sorted() ?? []) are present instead of \(expected.sorted())"
+      return
+        "member \(member.index) knows that \(member.present?.sorted() ?? []) are present instead of \(expected.sorted())"
     }
     return nil
   }

@@ -1,7 +1,7 @@
 internal import Core
 
-/// A user or a device that an administrator revokes by a request. A node that starts later never admits it, and a node that refuses it ends its
-/// connections.
+/// A user or a device that an administrator revokes by a request. A node that starts later never admits it, and a node
+/// that refuses it ends its connections.
 final class SimulatedOutcast {
   enum Way: CaseIterable {
     case user, token, deletedDevice, rotatedDevice
@@ -30,7 +30,8 @@ final class SimulatedOutcast {
     func connectionEnded(_ cluster: SimulatedCluster) { socket.take()?.close() }
   }
 
-  /// Only an administrator may ask this, and no shard is needed to refuse it: `403` means that the client has signed in.
+  /// Only an administrator may ask this, and no shard is needed to refuse it: `403` means that the client has signed
+  /// in.
   static let probe = "/v1/owned?kind=keys"
   /// Far more than the node needs, because the network can lose the end of the connection several times.
   private static let endingTime = TimeSpan.seconds(10)
@@ -50,9 +51,12 @@ final class SimulatedOutcast {
       password = SimulatedUsers.token(of: name)
       return
     }
-    cluster.request("POST", "/v1/devices", body: "{\"names\":[\"\(name)\"]}", to: node) { [self] response throws(CheckError) in
+    cluster.request("POST", "/v1/devices", body: "{\"names\":[\"\(name)\"]}", to: node) {
+      [self] response throws(CheckError) in
       guard let response else { return }
-      guard [201, 503, 507].contains(response.status) else { throw CheckError("creating \(name) is answered with \(response.body.text)") }
+      guard [201, 503, 507].contains(response.status) else {
+        throw CheckError("creating \(name) is answered with \(response.body.text)")
+      }
       guard let items = try ReceivedJSON.members(of: response.body)["items"] else { return }
       password = try ReceivedJSON.members(of: ReceivedJSON.elements(of: items)[0])["secret"]
     }
@@ -102,7 +106,8 @@ final class SimulatedOutcast {
       }
       guard response?.status == 401 else { return }
       cluster.after(Self.endingTime) { [refusedAt = cluster.now] in
-        guard node.process === process, process.pausedUntil <= refusedAt, let visit = admitted.first(where: \.isOpen) else { return }
+        guard node.process === process, process.pausedUntil <= refusedAt, let visit = admitted.first(where: \.isOpen)
+        else { return }
         throw CheckError("the connection of \(visit.description) continues, although the node refuses its credentials")
       }
     }
@@ -124,12 +129,18 @@ final class SimulatedOutcasts {
 
   func performNextAction(_ cluster: SimulatedCluster) {
     // The restored directories are older than the revocations.
-    if exchange(&restores, with: cluster.report.restores) != restores { for outcast in exchange(&outcasts, with: []) { outcast.leave(cluster) } }
+    if exchange(&restores, with: cluster.report.restores) != restores {
+      for outcast in exchange(&outcasts, with: []) { outcast.leave(cluster) }
+    }
     guard !cluster.isHealing else { return }
     cluster.after(.milliseconds(random.below(1000))) { self.performNextAction(cluster) }
     guard let node = cluster.randomEdge else { return }
-    if let outcast = outcasts.isEmpty ? nil : outcasts[random.below(outcasts.count)] { outcast.knock(at: node, cluster) }
-    guard let newest = outcasts.last, newest.password != nil, newest.lastEarlierProcess == nil else { return addOutcast(at: node, cluster) }
+    if let outcast = outcasts.isEmpty ? nil : outcasts[random.below(outcasts.count)] {
+      outcast.knock(at: node, cluster)
+    }
+    guard let newest = outcasts.last, newest.password != nil, newest.lastEarlierProcess == nil else {
+      return addOutcast(at: node, cluster)
+    }
     if newest.visits.count < 3 {
       newest.visit(node, speaking: random.below(2) == 0 ? .http : .redis, cluster)
     } else {
@@ -141,7 +152,8 @@ final class SimulatedOutcasts {
     guard outcasts.isEmpty || random.below(4) == 0 else { return }
     if outcasts.count == Self.remembered { outcasts.removeFirst().leave(cluster) }
     count += 1
-    outcasts.append(SimulatedOutcast("outcast-\(count)", SimulatedOutcast.Way.allCases[random.below(4)], at: node, cluster))
+    outcasts.append(
+      SimulatedOutcast("outcast-\(count)", SimulatedOutcast.Way.allCases[random.below(4)], at: node, cluster))
   }
 
   /// Checks that all nodes of a cluster that has recovered refuse the outcasts, and have ended their connections.
@@ -157,7 +169,9 @@ final class SimulatedOutcasts {
           try cluster.wait(until: "a request ends") { status != nil }
           let isConnected = outcast.visits.contains { $0.process === node.process && $0.isAdmitted && $0.isOpen }
           if status == 401, !isConnected { break }
-          guard cluster.now < deadline else { throw CheckError("\(node.name) does not keep out \(outcast.name), which was revoked") }
+          guard cluster.now < deadline else {
+            throw CheckError("\(node.name) does not keep out \(outcast.name), which was revoked")
+          }
           try cluster.wait(.milliseconds(500))
         }
       }

@@ -1,12 +1,14 @@
 internal import Core
 
-/// Publishes one message at a time over HTTP or a WebSocket, through a random edge. With idempotency keys, it repeats each message until it is acknowledged.
+/// Publishes one message at a time over HTTP or a WebSocket, through a random edge. With idempotency keys, it repeats
+/// each message until it is acknowledged.
 final class SimulatedPublisher: SimulatedClient {
   let index: Int
-  /// The only topic of this publisher, if not nil. It publishes there on the condition that the newest message is still the one it
-  /// knows.
+  /// The only topic of this publisher, if not nil. It publishes there on the condition that the newest message is still
+  /// the one it knows.
   let conditionalTopic: Int?
-  /// Whether it sets idempotency keys. Without them it cannot repeat a message safely, so it gives up a message that failed.
+  /// Whether it sets idempotency keys. Without them it cannot repeat a message safely, so it gives up a message that
+  /// failed.
   let setsIdempotencyKeys: Bool
   var isPublishing = false
   var isWaiting = false
@@ -56,8 +58,9 @@ final class SimulatedPublisher: SimulatedClient {
     if let property { headers.append("Tidings-Properties: \(PropertyCheck.name)=\(property)") }
     let method = cluster.plan.isRetained(message) ? "PUT" : "POST"
     cluster.send(
-      HTTPExchange.request(method, "/v1/topics/t\(topic)", headers, body: SimulatedMessage.payload(message, padding: cluster.plan.payloadBytes)),
-      through: socket)
+      HTTPExchange.request(
+        method, "/v1/topics/t\(topic)", headers,
+        body: SimulatedMessage.payload(message, padding: cluster.plan.payloadBytes)), through: socket)
   }
 
   private func connect(_ cluster: SimulatedCluster) -> SimulatedSocket? {
@@ -129,7 +132,11 @@ final class SimulatedPublisher: SimulatedClient {
       isPublishing = false
     case 412:
       // Only the HTTP response has the newest offset as a number.
-      let text = members["head"] ?? members["detail"]?.split(separator: " ").compactMap { UInt64($0.prefix { $0.isNumber }) }.first.map { "\($0)" }
+      let text =
+        members["head"]
+        ?? members["detail"]?.split(separator: " ").compactMap { UInt64($0.prefix { $0.isNumber }) }.first.map {
+          "\($0)"
+        }
       head = Offset(text.flatMap { UInt64($0) } ?? 0)
       isPublishing = false
     case 503, 507:

@@ -1,8 +1,8 @@
 internal import Core
 internal import Node
 
-/// The receiver of a webhook for all topics. It fails at random, is away for a while, and loses responses. A message may only arrive when it has
-/// accepted all earlier ones of the topic, and in the end it must have them all.
+/// The receiver of a webhook for all topics. It fails at random, is away for a while, and loses responses. A message
+/// may only arrive when it has accepted all earlier ones of the topic, and in the end it must have them all.
 final class SimulatedReceiver {
   static let url = "http://receiver/events"
   private static let name = "the webhook's receiver"
@@ -20,7 +20,8 @@ final class SimulatedReceiver {
   private var random: SeededGenerator
 
   init(_ plan: SimulationPlan) {
-    progress = Progress(accepted: Array(repeating: Array(repeating: LedgerCursor(), count: plan.topics), count: plan.shards))
+    progress = Progress(
+      accepted: Array(repeating: Array(repeating: LedgerCursor(), count: plan.topics), count: plan.shards))
     random = SeededGenerator(seed: plan.seed ^ 0x686f_6f6b)
     failurePercent = [5, 15, 30][random.below(3)]
   }
@@ -30,7 +31,8 @@ final class SimulatedReceiver {
     cluster.after(.milliseconds(500 + random.below(2000))) { self.performNextAction(cluster) }
     guard let node = cluster.randomEdge, let id = cluster.id else { return }
     guard progress.isCreated else {
-      let body = "{\"url\":\"\(Self.url)\",\"topics\":[\"\(cluster.plan.wildcard)\"],\"cursor\":\"\(Cursor(cluster: id))\"}"
+      let body =
+        "{\"url\":\"\(Self.url)\",\"topics\":[\"\(cluster.plan.wildcard)\"],\"cursor\":\"\(Cursor(cluster: id))\"}"
       return cluster.request("POST", "/v1/webhooks/all", body: body, to: node) { [self] response throws(CheckError) in
         if let response, try Self.isDone(response) { progress.isCreated = true }
       }
@@ -39,7 +41,8 @@ final class SimulatedReceiver {
     switch random.below(20) {
     case 0: awayUntil = cluster.now + .milliseconds(random.below(8000))
     case 1:
-      cluster.request("PUT", "/v1/webhooks/all", body: "{\"newSecret\":true}", to: node) { response throws(CheckError) in
+      cluster.request("PUT", "/v1/webhooks/all", body: "{\"newSecret\":true}", to: node) {
+        response throws(CheckError) in
         if let response { _ = try Self.isDone(response) }
       }
     default: break
@@ -53,19 +56,28 @@ final class SimulatedReceiver {
     return response.status < 500
   }
 
-  /// Returns the status; nil if the node gets no response. `own` is what this connection was told has been accepted of each topic.
-  fileprivate func receive(_ body: Bytes, id: String?, own: inout [Int: Offset], _ cluster: SimulatedCluster) throws(CheckError) -> Int? {
+  /// Returns the status; nil if the node gets no response. `own` is what this connection was told has been accepted of
+  /// each topic.
+  fileprivate func receive(_ body: Bytes, id: String?, own: inout [Int: Offset], _ cluster: SimulatedCluster)
+    throws(CheckError) -> Int?
+  {
     let event = try ReceivedJSON.members(of: body)
-    let (shard, topic, follows, offset) = try event["topic"] == nil ? checkGap(event, cluster) : checkMessage(event, id: id, cluster)
+    let (shard, topic, follows, offset) =
+      try event["topic"] == nil ? checkGap(event, cluster) : checkMessage(event, id: id, cluster)
     if let topic, let earlier = own[topic], offset <= earlier {
-      throw CheckError("\(Self.name) received offset \(offset) of shard \(shard) after it had accepted \(earlier) of the same topic")
+      throw CheckError(
+        "\(Self.name) received offset \(offset) of shard \(shard) after it had accepted \(earlier) of the same topic")
     }
     var accepted = progress.accepted[shard.index]
     let isOvertaking = accepted.indices.contains { other in
-      other != topic && cluster.ledger.nextMessage(in: shard.index, TopicSet(other), after: accepted[other]).map { $0.offset < offset } == true
+      other != topic
+        && cluster.ledger.nextMessage(in: shard.index, TopicSet(other), after: accepted[other]).map {
+          $0.offset < offset
+        } == true
     }
     for concerned in topic.map({ [$0] }) ?? Array(accepted.indices) {
-      try cluster.ledger.checkProgress(upTo: follows, shard: shard.index, TopicSet(concerned), seen: &accepted[concerned], by: Self.name)
+      try cluster.ledger.checkProgress(
+        upTo: follows, shard: shard.index, TopicSet(concerned), seen: &accepted[concerned], by: Self.name)
       cluster.ledger.skip(to: offset, shard: shard.index, seen: &accepted[concerned])
     }
     let isFaulty = !cluster.isHealing && random.below(100) < failurePercent
@@ -83,7 +95,9 @@ final class SimulatedReceiver {
   /// The post covers the offsets after `follows`, up to `offset`. A gap has no topic, and covers them for all.
   private typealias Range = (shard: ShardID, topic: Int?, follows: Offset, offset: Offset)
 
-  private func checkMessage(_ event: [String: String], id: String?, _ cluster: SimulatedCluster) throws(CheckError) -> Range {
+  private func checkMessage(_ event: [String: String], id: String?, _ cluster: SimulatedCluster) throws(CheckError)
+    -> Range
+  {
     let position = try ReceivedJSON.position(event["position"] ?? "")
     let number = SimulatedMessage.number(in: event["data"] ?? "")
     guard let record = cluster.ledger.record(at: position.offset, position.shard.index), record.message == number else {
@@ -103,7 +117,9 @@ final class SimulatedReceiver {
     let gap = try ReceivedJSON.members(of: Bytes(event["data"] ?? ""))
     let from = try ReceivedJSON.cursor(gap["from"] ?? "")
     let to = try ReceivedJSON.cursor(gap["to"] ?? "")
-    guard gap["reason"] == "expired", cluster.plan.hasShortRetention, let end = to.positions.first(where: { $0.offset > from[$0.shard] }) else {
+    guard gap["reason"] == "expired", cluster.plan.hasShortRetention,
+      let end = to.positions.first(where: { $0.offset > from[$0.shard] })
+    else {
       throw CheckError("\(Self.name) received an unexpected gap notice: \(event["data"] ?? "")")
     }
     try cluster.ledger.checkExists(end, for: Self.name)
@@ -138,7 +154,9 @@ struct SimulatedWebServer: WebServer {
       var status: Int?
       if process.isAlive, let receiver = process.cluster.receiver {
         let id = headers.first { $0.name == "webhook-id" }?.value
-        do throws(CheckError) { status = try receiver.receive(body ?? Bytes(), id: id, own: &accepted, process.cluster) } catch {
+        do throws(CheckError) {
+          status = try receiver.receive(body ?? Bytes(), id: id, own: &accepted, process.cluster)
+        } catch {
           process.cluster.fail(error.text)
         }
       }

@@ -1,6 +1,7 @@
 internal import Core
 
-/// A Redis client that subscribes to channels and patterns, and with RESP3 also publishes to several channels without waiting for replies.
+/// A Redis client that subscribes to channels and patterns, and with RESP3 also publishes to several channels without
+/// waiting for replies.
 ///
 /// It has no cursor, so it must stay connected and miss nothing for as long as its node runs.
 final class SimulatedRedisClient: SimulatedClient {
@@ -11,7 +12,9 @@ final class SimulatedRedisClient: SimulatedClient {
     var checkers: [RedisDeliveryChecker] = []
 
     var isPattern: Bool { name.last?.isNumber == false }
-    func topics(_ plan: SimulationPlan) -> [Int] { name == "t?" ? Array(0..<plan.topics) : name.compactMap(\.wholeNumberValue) }
+    func topics(_ plan: SimulationPlan) -> [Int] {
+      name == "t?" ? Array(0..<plan.topics) : name.compactMap(\.wholeNumberValue)
+    }
   }
 
   private enum Command {
@@ -44,7 +47,9 @@ final class SimulatedRedisClient: SimulatedClient {
   // MARK: Sending
 
   func performNextAction(_ cluster: SimulatedCluster) {
-    cluster.after(.milliseconds(1 + random.below(6 * cluster.plan.clientMilliseconds))) { self.performNextAction(cluster) }
+    cluster.after(.milliseconds(1 + random.below(6 * cluster.plan.clientMilliseconds))) {
+      self.performNextAction(cluster)
+    }
     if !isNodeRunning || !cluster.isHealing && random.below(200) == 0 { disconnect() }
     guard connection != nil else { return connect(cluster) }
     if !cluster.isHealing, random.below(50) == 0, cluster.now >= stalledUntil + .seconds(1) {
@@ -53,7 +58,9 @@ final class SimulatedRedisClient: SimulatedClient {
     guard !isStopped, unanswered.count < 20 else { return }
     let index = random.below(subscriptions.count)
     let isAdding = subscriptions[index].checkers.isEmpty
-    if !unanswered.contains(where: { if case .change(index, _) = $0 { true } else { false } }), isAdding || random.below(20) == 0 {
+    if !unanswered.contains(where: { if case .change(index, _) = $0 { true } else { false } }),
+      isAdding || random.below(20) == 0
+    {
       let name = (subscriptions[index].isPattern ? "P" : "") + (isAdding ? "SUBSCRIBE" : "UNSUBSCRIBE")
       send(.change(subscription: index, isAdding: isAdding), [name, subscriptions[index].name], cluster)
     }
@@ -98,7 +105,8 @@ final class SimulatedRedisClient: SimulatedClient {
     defer { disconnect() }
     // A node that is starting does not accept the connection.
     if case .hello = unanswered.first { return }
-    guard let (_, process, since) = connection, isNodeRunning, !process.isAskedToStop, !process.computer.isLeaving else { return }
+    guard let (_, process, since) = connection, isNodeRunning, !process.isAskedToStop, !process.computer.isLeaving
+    else { return }
     guard process.pausedUntil <= since, cluster.report.faults[.drain] == nil else { return }
     throw CheckError("\(process.computer.name) has disconnected \(description)")
   }
@@ -110,11 +118,16 @@ final class SimulatedRedisClient: SimulatedClient {
     var rest = input[...]
     while connection != nil, let words = Self.removeValue(from: &rest) {
       input = Array(rest)
-      if words.first == "message" || words.first == "pmessage" { try deliver(words, cluster) } else { try answer(words, cluster) }
+      if words.first == "message" || words.first == "pmessage" {
+        try deliver(words, cluster)
+      } else {
+        try answer(words, cluster)
+      }
     }
   }
 
-  /// Returns the strings and numbers in the next value; nil if it is incomplete. Numbers and errors keep their type byte.
+  /// Returns the strings and numbers in the next value; nil if it is incomplete. Numbers and errors keep their type
+  /// byte.
   static func removeValue(from input: inout ArraySlice<UInt8>) -> [String]? {
     guard let end = input.firstIndex(of: UInt8(ascii: "\n")) else { return nil }
     let line = String(decoding: input[..<end].dropLast(), as: UTF8.self)
@@ -139,7 +152,9 @@ final class SimulatedRedisClient: SimulatedClient {
     let message = SimulatedMessage.number(in: words[words.count - 1])
     guard let index = subscriptions.firstIndex(where: { $0.name == name }),
       let checker = subscriptions[index].checkers.firstIndex(where: { "t\($0.topic)" == channel })
-    else { throw CheckError("\(description) received message \(message) of \(channel) for \(name), which is not confirmed") }
+    else {
+      throw CheckError("\(description) received message \(message) of \(channel) for \(name), which is not confirmed")
+    }
     if let problem = subscriptions[index].checkers[checker].check(message, cluster.ledger) {
       throw CheckError("\(description), subscribed to \(name), \(problem)")
     }
@@ -148,7 +163,9 @@ final class SimulatedRedisClient: SimulatedClient {
     let shard = subscriptions[index].checkers[checker].shard
     let end = subscriptions[index].checkers[checker].next
     if let last = newest.updateValue((message, end), forKey: shard), last.end > end {
-      throw CheckError("\(description) received message \(message) of \(channel) after message \(last.message), which follows it in its shard")
+      throw CheckError(
+        "\(description) received message \(message) of \(channel) after message \(last.message), which follows it in its shard"
+      )
     }
   }
 
@@ -160,18 +177,23 @@ final class SimulatedRedisClient: SimulatedClient {
     case .hello where first == "server": break
     case .change(let index, let isAdding) where words.count == 3 && words[1] == subscriptions[index].name:
       let topics = isAdding ? subscriptions[index].topics(cluster.plan) : []
-      subscriptions[index].checkers = topics.map { RedisDeliveryChecker(topic: $0, shard: cluster.plan.shard(ofTopic: $0), cluster.ledger) }
+      subscriptions[index].checkers = topics.map {
+        RedisDeliveryChecker(topic: $0, shard: cluster.plan.shard(ofTopic: $0), cluster.ledger)
+      }
     case .publish(let message) where first.hasPrefix(":") || first.hasPrefix("-ERR"):
       if let problem = order.answered(message, isAcknowledged: first.hasPrefix(":"), cluster.ledger) {
         throw CheckError("\(description): \(problem)")
       }
       if first.hasPrefix(":") { cluster.report.redisAcknowledged += 1 }
-    default: throw CheckError("\(description) received \(words) as the reply to \(String(describing: unanswered.first))")
+    default:
+      throw CheckError("\(description) received \(words) as the reply to \(String(describing: unanswered.first))")
     }
     unanswered.removeFirst()
   }
 
-  func confirmedSubscriptions(to topic: Int) -> Int { subscriptions.count { $0.checkers.contains { $0.topic == topic } } }
+  func confirmedSubscriptions(to topic: Int) -> Int {
+    subscriptions.count { $0.checkers.contains { $0.topic == topic } }
+  }
 
   /// What the client still waits for after the last fault, or nil.
   func recoveryProblem(_ cluster: SimulatedCluster) -> String? {
@@ -179,7 +201,9 @@ final class SimulatedRedisClient: SimulatedClient {
     if let command = unanswered.first { return "\(description) has no reply to \(command)" }
     for subscription in subscriptions {
       for checker in subscription.checkers {
-        if let message = checker.missing(cluster.ledger) { return "\(description) has not received message \(message) for \(subscription.name)" }
+        if let message = checker.missing(cluster.ledger) {
+          return "\(description) has not received message \(message) for \(subscription.name)"
+        }
       }
     }
     return nil

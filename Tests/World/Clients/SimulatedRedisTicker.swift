@@ -11,8 +11,11 @@ final class SimulatedRedisTicker: SimulatedClient {
 
   let description = "the Redis ticker"
   let stalledUntil = Instant.zero
-  let listeners = [SimulatedRedisListener(["SUBSCRIBE"] + channels), SimulatedRedisListener(["PSUBSCRIBE", "n/redis/*"])]
-  /// Set it if no node hears from a leader later than a message needs for three hops. Otherwise only the messages of one shard keep their order.
+  let listeners = [
+    SimulatedRedisListener(["SUBSCRIBE"] + channels), SimulatedRedisListener(["PSUBSCRIBE", "n/redis/*"]),
+  ]
+  /// Set it if no node hears from a leader later than a message needs for three hops. Otherwise only the messages of
+  /// one shard keep their order.
   var isNetworkEven = false
   var isStopped = false
   private(set) var sent: [(connection: Int, shard: Int, term: Term?)] = []
@@ -25,7 +28,8 @@ final class SimulatedRedisTicker: SimulatedClient {
     cluster.after(.milliseconds(cluster.clientRandom.below(1000))) { self.performNextAction(cluster) }
     for listener in listeners { listener.connect(to: self, cluster) }
     guard unanswered < 20 else { return }
-    publish(to: (0...cluster.clientRandom.below(8)).map { _ in cluster.clientRandom.below(Self.channels.count) }, cluster)
+    publish(
+      to: (0...cluster.clientRandom.below(8)).map { _ in cluster.clientRandom.below(Self.channels.count) }, cluster)
   }
 
   func connect(to node: SimulatedMachine, _ cluster: SimulatedCluster) {
@@ -70,7 +74,8 @@ final class SimulatedRedisTicker: SimulatedClient {
     guard message.connection == other.connection else { return true }
     guard !isNetworkEven else { return false }
     // A broker that leads for a second time can push a message that was on its way since the first time.
-    return message.shard != other.shard || message.term == nil || message.term != cluster.leader(of: message.shard)?.status.raft.term
+    return message.shard != other.shard || message.term == nil
+      || message.term != cluster.leader(of: message.shard)?.status.raft.term
   }
 }
 
@@ -97,7 +102,8 @@ final class SimulatedRedisListener: SimulatedClient {
     self.socket = socket
     input = []
     received = []
-    cluster.send(Bytes("AUTH \(SimulatedUsers.applicationToken)\r\n\(command.joined(separator: " "))\r\n"), through: socket)
+    cluster.send(
+      Bytes("AUTH \(SimulatedUsers.applicationToken)\r\n\(command.joined(separator: " "))\r\n"), through: socket)
   }
 
   func connectionEnded(_ cluster: SimulatedCluster) { socket = nil }
@@ -109,7 +115,9 @@ final class SimulatedRedisListener: SimulatedClient {
       input = Array(rest)
       if words[0].hasPrefix("-") { socket.take()?.close() }
       guard words[0].hasSuffix("message"), let number = Int(words[words.count - 1].dropFirst()) else { continue }
-      if let other = received.suffix(100).first(where: { $0 == number || $0 > number && !ticker.mayFollow(number, later: $0, cluster) }) {
+      if let other = received.suffix(100).first(where: {
+        $0 == number || $0 > number && !ticker.mayFollow(number, later: $0, cluster)
+      }) {
         throw CheckError("\(description) received the unstored message \(number) after message \(other)")
       }
       received.append(number)

@@ -24,7 +24,9 @@ final class SimulatedRequest: SimulatedClient {
   func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
     guard let (status, body) = try call.receive(bytes) else { return }
     try finish(
-      Response(status: status, body: body, nextOffset: call.header("stream-next-offset"), isUpToDate: call.header("stream-up-to-date") != nil))
+      Response(
+        status: status, body: body, nextOffset: call.header("stream-next-offset"),
+        isUpToDate: call.header("stream-up-to-date") != nil))
   }
 
   func connectionEnded(_ cluster: SimulatedCluster) throws(CheckError) { try finish(nil) }
@@ -51,15 +53,23 @@ extension SimulatedCluster {
 
   /// Sends a request to running nodes until one answers with this status, and returns the body.
   @discardableResult
-  func require(_ status: Int, _ method: String, _ target: String, headers: [String] = [], body: String = "") throws -> Bytes {
+  func require(_ status: Int, _ method: String, _ target: String, headers: [String] = [], body: String = "") throws
+    -> Bytes
+  {
     let end = now + .seconds(90)
     while true {
       var result: SimulatedRequest.Response??
-      if let node = randomEdge { request(method, target, headers: headers, body: body, to: node) { result = $0 } } else { result = .some(nil) }
+      if let node = randomEdge {
+        request(method, target, headers: headers, body: body, to: node) { result = $0 }
+      } else {
+        result = .some(nil)
+      }
       try wait(until: "a request ends") { result != nil }
       if case let response?? = result, response.status == status { return response.body }
       guard now < end else {
-        throw CheckError("\(method) \(target.prefix(100)) is answered with \(result!.map { "\($0.status) \($0.body.text)" } ?? "nothing")")
+        throw CheckError(
+          "\(method) \(target.prefix(100)) is answered with \(result!.map { "\($0.status) \($0.body.text)" } ?? "nothing")"
+        )
       }
       try wait(.milliseconds(500))
     }

@@ -31,7 +31,9 @@ final class SimulatedStreamReader: SimulatedClient {
   func connectionEnded(_ cluster: SimulatedCluster) {
     socket = nil
     call = HTTPCall()
-    if read != nil, writer.progress.streams.indices.contains(stream) { writer.progress.streams[stream].life.hasLostRead = true }
+    if read != nil, writer.progress.streams.indices.contains(stream) {
+      writer.progress.streams[stream].life.hasLostRead = true
+    }
     read = nil
   }
 
@@ -58,7 +60,9 @@ final class SimulatedStreamReader: SimulatedClient {
       choose(current)
     } else {
       // Reading renews the time to live, so streams that shall expire are left alone.
-      let others = streams.indices.filter { streams[$0].life.timeToLive.map { $0 > 60 } ?? true || streams[$0].life.deletion == .acknowledged }
+      let others = streams.indices.filter {
+        streams[$0].life.timeToLive.map { $0 > 60 } ?? true || streams[$0].life.deletion == .acknowledged
+      }
       guard !others.isEmpty else { return }
       choose(others[random.below(others.count)])
     }
@@ -69,10 +73,15 @@ final class SimulatedStreamReader: SimulatedClient {
     if random.below(10) == 0 { position = nil }
     read = streams[stream].read(from: position, at: cluster.now, tolerance: cluster.plan.streamExpiryTolerance)
     isWhole = !isChecking && position == nil && random.below(3) == 0
-    if isWhole { return cluster.send(HTTPExchange.request("GET", "/v1/streams/\(streams[stream].topic)?live=stream"), through: socket) }
+    if isWhole {
+      return cluster.send(
+        HTTPExchange.request("GET", "/v1/streams/\(streams[stream].topic)?live=stream"), through: socket)
+    }
     let waits = !isChecking && random.below(3) == 0
     let target = "/v1/streams/\(streams[stream].topic)?offset=\(position?.offset ?? "-1")"
-    cluster.send(HTTPExchange.request("GET", target + (waits ? "&live=long-poll&timeout=\(1 + random.below(10))" : "")), through: socket)
+    cluster.send(
+      HTTPExchange.request("GET", target + (waits ? "&live=long-poll&timeout=\(1 + random.below(10))" : "")),
+      through: socket)
   }
 
   func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
@@ -88,7 +97,8 @@ final class SimulatedStreamReader: SimulatedClient {
       isClosed: isWhole || call.header("stream-closed") == "true")
     cluster.log(
       "\(description) receives \(status) from stream \(writer.progress.streams[stream].topic) after part \(position?.count ?? 0): "
-        + "'\(body.text)', next \(response.next)\(response.isUpToDate ? ", up to date" : "")\(response.isClosed ? ", closed" : "")")
+        + "'\(body.text)', next \(response.next)\(response.isUpToDate ? ", up to date" : "")\(response.isClosed ? ", closed" : "")"
+    )
     position = try writer.progress.streams[stream].check(response, to: read, at: cluster.now)
     if isWhole { position = nil }
     writer.progress.streams[stream].life.usedAt = cluster.now

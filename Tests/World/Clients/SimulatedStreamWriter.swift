@@ -1,7 +1,8 @@
 internal import Core
 
-/// Writes durable streams, one after another: creates a stream, appends numbered parts, closes it, and sometimes deletes it, so that the name can
-/// be used again. It repeats each request on other edges until it has a definite answer.
+/// Writes durable streams, one after another: creates a stream, appends numbered parts, closes it, and sometimes
+/// deletes it, so that the name can be used again. It repeats each request on other edges until it has a definite
+/// answer.
 final class SimulatedStreamWriter: SimulatedClient {
   enum Action {
     case create(withText: Bool)
@@ -165,7 +166,9 @@ final class SimulatedStreamWriter: SimulatedClient {
       throw CheckError("\(description) received a response without a request")
     }
     sentAt = nil
-    cluster.log("\(description) receives \(status) for the request '\(request.action)' to stream \(progress.streams[current].topic)")
+    cluster.log(
+      "\(description) receives \(status) for the request '\(request.action)' to stream \(progress.streams[current].topic)"
+    )
     if status >= 500 {
       // If nothing was stored, the request has not been lost.
       if try ReceivedJSON.members(of: body)["outcome"] != "refused" { requestLost() }
@@ -181,7 +184,9 @@ final class SimulatedStreamWriter: SimulatedClient {
   }
 
   /// Records the result of a request. Returns false if the status is wrong.
-  private func isExpected(_ status: Int, of request: Request, _ life: inout StreamLife, _ cluster: SimulatedCluster) -> Bool {
+  private func isExpected(_ status: Int, of request: Request, _ life: inout StreamLife, _ cluster: SimulatedCluster)
+    -> Bool
+  {
     life.usedAt = cluster.now
     let isClosed = call.header("stream-closed") == "true"
     switch (request.action, status) {
@@ -212,7 +217,8 @@ final class SimulatedStreamWriter: SimulatedClient {
     default: return false
     }
     life.acknowledged = life.sent
-    life.writtenAt = cluster.mayHaveUsedEarlyClock(since: request.startedAt) ? Instant(nanoseconds: .min / 2) : request.startedAt
+    life.writtenAt =
+      cluster.mayHaveUsedEarlyClock(since: request.startedAt) ? Instant(nanoseconds: .min / 2) : request.startedAt
     return true
   }
 }

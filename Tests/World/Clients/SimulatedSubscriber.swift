@@ -3,7 +3,8 @@ internal import HTTP
 internal import SSE
 internal import WebSocket
 
-/// Subscribes to some topics, over any transport. When it reconnects, to any edge and over another transport, it has only its cursor.
+/// Subscribes to some topics, over any transport. When it reconnects, to any edge and over another transport, it has
+/// only its cursor.
 final class SimulatedSubscriber: SimulatedClient {
   enum Transport: CaseIterable {
     /// Server-sent events, with the payload and with the whole event as data.
@@ -63,7 +64,9 @@ final class SimulatedSubscriber: SimulatedClient {
       for (number, subscription) in subscriptions.enumerated() {
         let topics = subscription.topics.filters(in: cluster.plan).map { "\"\($0)\"" }.joined(separator: ",")
         cluster.send(
-          WebSocketInput.frame("{\"op\":\"subscribe\",\"id\":\(number),\"topics\":[\(topics)],\(subscription.startAsMember)}"), through: socket)
+          WebSocketInput.frame(
+            "{\"op\":\"subscribe\",\"id\":\(number),\"topics\":[\(topics)],\(subscription.startAsMember)}"),
+          through: socket)
       }
     } else {
       sendRequest(cluster, socket)
@@ -72,7 +75,8 @@ final class SimulatedSubscriber: SimulatedClient {
 
   func sendRequest(_ cluster: SimulatedCluster, _ socket: SimulatedSocket) {
     pollsAt = nil
-    let filters = subscriptions[0].topics.filters(in: cluster.plan).map { "topic=" + SimulationPlan.encode($0) }.joined(separator: "&")
+    let filters = subscriptions[0].topics.filters(in: cluster.plan).map { "topic=" + SimulationPlan.encode($0) }.joined(
+      separator: "&")
     var target = "/v1/events?" + filters
     var headers: [String] = []
     switch transport {
@@ -188,10 +192,12 @@ final class SimulatedSubscriber: SimulatedClient {
     let position = try ReceivedJSON.position(members["position"] ?? "")
     let topic = Int32(members["topic"]?.dropFirst() ?? "") ?? -1
     guard let owner = subscriptions.firstIndex(where: { $0.topics.contains(topic) }) else {
-      throw CheckError("subscriber \(index) received a message of topic '\(members["topic"] ?? "")', to which it has not subscribed")
+      throw CheckError(
+        "subscriber \(index) received a message of topic '\(members["topic"] ?? "")', to which it has not subscribed")
     }
     try cluster.ledger.properties.check(event: members, by: description)
-    try subscriptions[owner].receiveMessage(number, at: position, isCurrent: members["retained"] == "true", cluster, by: description)
+    try subscriptions[owner].receiveMessage(
+      number, at: position, isCurrent: members["retained"] == "true", cluster, by: description)
     subscriptions[owner].resume?.advance(to: position)
   }
 
@@ -206,7 +212,8 @@ final class SimulatedSubscriber: SimulatedClient {
     }
     body.removeAll()
     if transport != .poll, transport != .longPoll, let id = cluster.id {
-      // With HTTP/2, the connection outlives its stream. The next request is a new subscription, whose start can be another one.
+      // With HTTP/2, the connection outlives its stream. The next request is a new subscription, whose start can be
+      // another one.
       cluster.log("the stream of subscriber \(index) ends")
       try applyLastEventID(cluster)
       events = EventStreamInput()
@@ -223,7 +230,8 @@ final class SimulatedSubscriber: SimulatedClient {
       case "event": try receiveMessage(members, cluster)
       case "subscribed":
         let subscription = Int(members["id"] ?? "") ?? 0
-        try subscriptions[subscription].receiveStart(try ReceivedJSON.cursor(members["cursor"] ?? ""), cluster, by: description)
+        try subscriptions[subscription].receiveStart(
+          try ReceivedJSON.cursor(members["cursor"] ?? ""), cluster, by: description)
       case "gap":
         let subscription = Int(members["id"] ?? "") ?? 0
         try subscriptions[subscription].receiveGap(members, cluster, by: description)

@@ -3,7 +3,8 @@ internal import Raft
 internal import Replica
 internal import SSE
 
-/// Publishes stored and unstored messages to a few topics, and checks at the end that slow watchers get the last one of each.
+/// Publishes stored and unstored messages to a few topics, and checks at the end that slow watchers get the last one of
+/// each.
 ///
 /// A payload begins with `s` or `u`, for stored and unstored, and the number of the message.
 final class SimulatedTicker {
@@ -35,26 +36,30 @@ final class SimulatedTicker {
       lastNumber += 1
       last[topic] = lastNumber
       let isStored = topic < 2 || (topic == 4 && cluster.clientRandom.below(2) == 0)
-      let data = "\(isStored ? "s" : "u")\(lastNumber) \(String(repeating: "x", count: cluster.clientRandom.below(200)))"
+      let data =
+        "\(isStored ? "s" : "u")\(lastNumber) \(String(repeating: "x", count: cluster.clientRandom.below(200)))"
       return "{\"topic\":\"\(Self.topics[topic])\",\"data\":\"\(data)\",\"stored\":\(isStored || topic == 3)}"
     }
     return "[\(events.joined(separator: ","))]"
   }
 
-  /// Unstored messages may be lost with a leader. So this runs after the last fault, and again if a leader has changed nevertheless.
+  /// Unstored messages may be lost with a leader. So this runs after the last fault, and again if a leader has changed
+  /// nevertheless.
   func checkLastMessages(_ cluster: SimulatedCluster) throws {
     let shards = 0..<cluster.plan.shards
     guard !cluster.plan.hasShortRetention, !shards.contains(where: cluster.isStoppedByDamage) else { return }
     var terms: [Term?] { shards.map { cluster.leader(of: $0)?.status.raft.term } }
     func publish(rounds: Int) throws {
-      try cluster.require(200, "POST", "/v1/publish", body: batch((0..<rounds).flatMap { _ in Self.topics.indices }, cluster))
+      try cluster.require(
+        200, "POST", "/v1/publish", body: batch((0..<rounds).flatMap { _ in Self.topics.indices }, cluster))
       // The next messages can go through another node, and must not overtake these.
       try cluster.wait(.seconds(2))
     }
     func missing(at watchers: [SimulatedWatcher]) -> String? {
       for watcher in watchers {
         guard let topic = last.indices.first(where: { watcher.last[$0] != last[$0] }) else { continue }
-        return "\(watcher.description) ends with message \(watcher.last[topic]) of \(Self.topics[topic]), and not with \(last[topic])"
+        return
+          "\(watcher.description) ends with message \(watcher.last[topic]) of \(Self.topics[topic]), and not with \(last[topic])"
       }
       return nil
     }
@@ -79,7 +84,8 @@ final class SimulatedTicker {
   }
 }
 
-/// Subscribes to the topics of the ticker, by SSE or WebSocket, with or without `newest`. It is often slow, and resumes with its cursor.
+/// Subscribes to the topics of the ticker, by SSE or WebSocket, with or without `newest`. It is often slow, and resumes
+/// with its cursor.
 final class SimulatedWatcher: SimulatedClient {
   let description: String
   let wantsNewest: Bool
@@ -96,7 +102,8 @@ final class SimulatedWatcher: SimulatedClient {
   private var frames = WebSocketInput()
   /// Nil until it has a stored message.
   private var cursor: Cursor?
-  /// The messages of this connection. Another node can get an unstored one later, and deliver it to the next connection.
+  /// The messages of this connection. Another node can get an unstored one later, and deliver it to the next
+  /// connection.
   private var received: Set<Int> = []
 
   init(index: Int) {
@@ -128,7 +135,9 @@ final class SimulatedWatcher: SimulatedClient {
     }
     cluster.send(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1"), through: socket)
     cluster.send(
-      WebSocketInput.frame("{\"op\":\"subscribe\",\"id\":1,\"topic\":\"n/+\",\"newest\":\(wantsNewest),\"\(name)\":\"\(start)\"}"), through: socket)
+      WebSocketInput.frame(
+        "{\"op\":\"subscribe\",\"id\":1,\"topic\":\"n/+\",\"newest\":\(wantsNewest),\"\(name)\":\"\(start)\"}"),
+      through: socket)
   }
 
   func connectionEnded(_ cluster: SimulatedCluster) { socket = nil }
@@ -157,10 +166,14 @@ final class SimulatedWatcher: SimulatedClient {
 
   private func receive(event: Bytes, id: String?, _ cluster: SimulatedCluster) throws(CheckError) {
     let members = try ReceivedJSON.members(of: event)
-    guard let topic = SimulatedTicker.topics.firstIndex(of: members["topic"] ?? ""), let data = members["data"] else { return }
+    guard let topic = SimulatedTicker.topics.firstIndex(of: members["topic"] ?? ""), let data = members["data"] else {
+      return
+    }
     let isStored = data.first == "s"
     let number = Int(data.dropFirst().prefix { $0 != " " }) ?? 0
-    cluster.log("\(description) receives message \(number) of \(SimulatedTicker.topics[topic]) at \(members["position"] ?? "no position")")
+    cluster.log(
+      "\(description) receives message \(number) of \(SimulatedTicker.topics[topic]) at \(members["position"] ?? "no position")"
+    )
     guard received.insert(number).inserted else { throw CheckError("\(description) received message \(number) twice") }
     guard (members["position"] != nil) == isStored, (members["stored"] == "false") != isStored else {
       throw CheckError("\(description) received a message whose position does not fit it: \(event.text)")
@@ -170,7 +183,9 @@ final class SimulatedWatcher: SimulatedClient {
     storedCount += 1
     let position = try ReceivedJSON.position(members["position"] ?? "")
     var next = cursor ?? Cursor(cluster: cluster.id!, positions: [])
-    guard position.offset > next[position.shard] else { throw CheckError("\(description) received position \(position) after \(next)") }
+    guard position.offset > next[position.shard] else {
+      throw CheckError("\(description) received position \(position) after \(next)")
+    }
     next.advance(to: position)
     cursor = if let id { try ReceivedJSON.cursor(id) } else { next }
   }

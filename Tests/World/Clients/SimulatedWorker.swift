@@ -1,8 +1,8 @@
 internal import Core
 internal import MQTT
 
-/// Long-polls as a worker in the group of the MQTT workers. Each request goes to another node. It ignores some messages, which must then reach a
-/// member again, and acknowledges some after their lease has ended.
+/// Long-polls as a worker in the group of the MQTT workers. Each request goes to another node. It ignores some
+/// messages, which must then reach a member again, and acknowledges some after their lease has ended.
 struct SimulatedWorker {
   let index: Int
 
@@ -17,7 +17,8 @@ struct SimulatedWorker {
       cluster.ledger.sharedSubscriptionChecker.start(cluster.ledger.topicMessages)
       guard response.status == 200 else { return }
       var positions: [String] = []
-      for event in try ReceivedJSON.elements(of: ReceivedJSON.members(of: response.body)["events"] ?? "") where cluster.clientRandom.below(5) > 0 {
+      for event in try ReceivedJSON.elements(of: ReceivedJSON.members(of: response.body)["events"] ?? "")
+      where cluster.clientRandom.below(5) > 0 {
         let event = try ReceivedJSON.members(of: event)
         let position = try ReceivedJSON.position(event["position"] ?? "")
         let number = SimulatedMessage.number(in: event["data"] ?? "")
@@ -30,7 +31,8 @@ struct SimulatedWorker {
       let body = "{\"positions\":[\(positions.joined(separator: ","))]}"
       cluster.after(.milliseconds(cluster.clientRandom.below(6) == 0 ? 3500 : 10)) {
         guard let node = cluster.randomEdge else { return }
-        cluster.request("POST", "/v1/groups/workers/ack?\(filter)", body: body, to: node) { response throws(CheckError) in
+        cluster.request("POST", "/v1/groups/workers/ack?\(filter)", body: body, to: node) {
+          response throws(CheckError) in
           // When the clocks catch up, the group can expire.
           if let response, !cluster.ledger.haveSessionsAged { _ = try isSuccess(response) }
         }

@@ -30,8 +30,8 @@ final class WebSocketInput {
     HTTPExchange.request(
       "GET", path,
       [
-        "Upgrade: websocket", "Connection: Upgrade", "Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==",
-        "Sec-WebSocket-Protocol: \(name)",
+        "Upgrade: websocket", "Connection: Upgrade", "Sec-WebSocket-Version: 13",
+        "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==", "Sec-WebSocket-Protocol: \(name)",
       ] + headers, as: user)
   }
 
@@ -65,7 +65,9 @@ final class WebSocketInput {
 
   static func frame(_ message: Bytes, _ opcode: WebSocketOpcode) -> Bytes {
     var buffer = ByteBuffer()
-    message.withUnsafeBytes { WebSocketEncoder.append(masked: opcode, $0, mask: WebSocketMask(littleEndian: 0x1234_5678), into: &buffer) }
+    message.withUnsafeBytes {
+      WebSocketEncoder.append(masked: opcode, $0, mask: WebSocketMask(littleEndian: 0x1234_5678), into: &buffer)
+    }
     return buffer.freeze()
   }
 }

@@ -14,7 +14,9 @@ final class DiskFolder: DiskEntry {
   private var earlier: [[String: any DiskEntry]] = []
 
   var sorted: [(key: String, value: any DiskEntry)] { entries.sorted { $0.key < $1.key } }
-  var files: [(name: String, file: DiskContent)] { sorted.compactMap { name, entry in (entry as? DiskContent).map { (name, $0) } } }
+  var files: [(name: String, file: DiskContent)] {
+    sorted.compactMap { name, entry in (entry as? DiskContent).map { (name, $0) } }
+  }
   var size: Int { entries.values.reduce(0) { $0 + $1.size } }
 
   func change(_ body: (inout [String: any DiskEntry]) -> Void) {
@@ -59,7 +61,9 @@ final class DiskContent: DiskEntry {
     let target = UnsafeMutableRawBufferPointer(start: start, count: length)
     target.initializeMemory(as: UInt8.self, repeating: 0)
     if position < bytes.count {
-      bytes.withUnsafeBytes { target.copyMemory(from: UnsafeRawBufferPointer(rebasing: $0[position...].prefix(length))) }
+      bytes.withUnsafeBytes {
+        target.copyMemory(from: UnsafeRawBufferPointer(rebasing: $0[position...].prefix(length)))
+      }
     }
     return length
   }
@@ -73,7 +77,8 @@ final class DiskContent: DiskEntry {
     let known = dirty.count
     for number in sectors where !dirty[..<known].contains(where: { $0.number == number }) {
       let failed = unsyncable.firstIndex { $0.number == number }
-      dirty.append(failed.map { unsyncable.remove(at: $0) } ?? (number, Array(bytes[number * sector..<(number + 1) * sector])))
+      dirty.append(
+        failed.map { unsyncable.remove(at: $0) } ?? (number, Array(bytes[number * sector..<(number + 1) * sector])))
     }
     bytes.withUnsafeMutableBytes { UnsafeMutableRawBufferPointer(rebasing: $0[position..<end]).copyMemory(from: new) }
     size = max(size, end)

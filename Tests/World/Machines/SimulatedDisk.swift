@@ -4,7 +4,8 @@ internal import Journal
 
 /// The disk of a machine, with a page cache. It can be full, fail, be damaged, and stop in the middle of any operation.
 ///
-/// A power cut can lose each sector of a file that was not synced, and the last changes of each directory that was not synced.
+/// A power cut can lose each sector of a file that was not synced, and the last changes of each directory that was not
+/// synced.
 final class SimulatedDisk: @unchecked Sendable {
   static let sector = 512
   private static let offError = DiskError(.failed, operation: "power", code: 5)
@@ -23,7 +24,8 @@ final class SimulatedDisk: @unchecked Sendable {
   /// Whether one of these two has made an operation of the current process fail.
   fileprivate(set) var hasRefusedAccess = false
   private(set) var isOff = false
-  /// The shards whose log was deleted before the new one was written. If that is interrupted, the files contain neither the old log nor the new one.
+  /// The shards whose log was deleted before the new one was written. If that is interrupted, the files contain neither
+  /// the old log nor the new one.
   var resetShards: Set<ShardID> = []
   var isDamaged = false
   var promises = DiskPromises()
@@ -40,7 +42,9 @@ final class SimulatedDisk: @unchecked Sendable {
   var freeBytes: Int { max(0, capacity - foreignBytes - root.size) }
   var isFull: Bool { foreignBytes > 0 }
   /// Whether a node has set space aside for a full disk.
-  var hasReserve: Bool { folder(at: SimulationPlan.dataPath)?.files.contains { $0.name == "reserve" && $0.file.size > 1 << 20 } ?? false }
+  var hasReserve: Bool {
+    folder(at: SimulationPlan.dataPath)?.files.contains { $0.name == "reserve" && $0.file.size > 1 << 20 } ?? false
+  }
 
   /// Returns another disk with the same files.
   func copy() -> SimulatedDisk {
@@ -114,7 +118,9 @@ struct OperatorFile {
 final class OperatorFiles: @unchecked Sendable {
   private(set) var files: [String: OperatorFile] = [:]
 
-  func write(_ text: String, to path: String) { files[path] = OperatorFile(text: text, version: (files[path]?.version ?? 0) + 1) }
+  func write(_ text: String, to path: String) {
+    files[path] = OperatorFile(text: text, version: (files[path]?.version ?? 0) + 1)
+  }
 }
 
 struct SimulatedFileSystem: FileSystem {
@@ -141,7 +147,9 @@ struct SimulatedFileSystem: FileSystem {
 
   func removeDirectory(at path: String) throws(DiskError) {
     let (parent, name) = split(path)
-    guard disk.folder(at: path)?.entries.isEmpty ?? true else { throw DiskError(.failed, operation: "delete", code: 39) }
+    guard disk.folder(at: path)?.entries.isEmpty ?? true else {
+      throw DiskError(.failed, operation: "delete", code: 39)
+    }
     try disk.perform(atomically: { parent?.change { $0[name] = nil } })
   }
 
@@ -172,16 +180,21 @@ private final class OpenFolder: Directory, @unchecked Sendable {
     let existing = folder.entries[name] as? DiskContent
     let file = existing ?? DiskContent()
     switch mode {
-    case .read, .write: if existing == nil { throw DiskError(.missing, operation: "open", file: JournalFileName(name), code: 2) }
-    case .createNew where existing != nil: throw DiskError(.failed, operation: "open", file: JournalFileName(name), code: 17)
+    case .read, .write:
+      if existing == nil { throw DiskError(.missing, operation: "open", file: JournalFileName(name), code: 2) }
+    case .createNew where existing != nil:
+      throw DiskError(.failed, operation: "open", file: JournalFileName(name), code: 17)
     case .overwrite where existing != nil: try disk.perform(atomically: { file.resize(to: 0) })
-    case .createNew, .overwrite, .createIfMissing: if existing == nil { try disk.perform(atomically: { folder.change { $0[name] = file } }) }
+    case .createNew, .overwrite, .createIfMissing:
+      if existing == nil { try disk.perform(atomically: { folder.change { $0[name] = file } }) }
     }
     return OpenFile(file, named: name, on: disk)
   }
 
   func rename(_ old: String, to new: String) throws(DiskError) {
-    guard folder.entries[old] != nil else { throw DiskError(.missing, operation: "rename", file: JournalFileName(new), code: 2) }
+    guard folder.entries[old] != nil else {
+      throw DiskError(.missing, operation: "rename", file: JournalFileName(new), code: 2)
+    }
     try disk.perform(atomically: { folder.change { $0[new] = $0.removeValue(forKey: old) } })
   }
 
@@ -227,7 +240,8 @@ private final class OpenFile: File {
     try requireSpace(upTo: position + bytes.count)
     try disk.perform { (isComplete: Bool) in
       let sector = SimulatedDisk.sector
-      let count = isComplete ? bytes.count : (position / sector + disk.random.below(bytes.count / sector + 2)) * sector - position
+      let count =
+        isComplete ? bytes.count : (position / sector + disk.random.below(bytes.count / sector + 2)) * sector - position
       content.write(UnsafeRawBufferPointer(rebasing: bytes.prefix(max(0, count))), at: position)
     }
   }
@@ -237,7 +251,9 @@ private final class OpenFile: File {
     if end > content.size { try disk.perform(atomically: { content.resize(to: end) }) }
   }
 
-  func truncate(to length: Int) throws(DiskError) { if length != content.size { try disk.perform(atomically: { content.resize(to: length) }) } }
+  func truncate(to length: Int) throws(DiskError) {
+    if length != content.size { try disk.perform(atomically: { content.resize(to: length) }) }
+  }
   func sync(withMetadata: Bool) throws(DiskError) { try disk.sync(content) }
   func startWriteback() {}
   func dropCache(at position: Int, count: Int) {}

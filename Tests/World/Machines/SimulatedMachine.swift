@@ -58,7 +58,9 @@ final class SimulatedMachine {
     return result
   }
 
-  static func correctTime(_ now: Instant) -> WallTime { WallTime(milliseconds: startTime + now.nanoseconds / 1_000_000) }
+  static func correctTime(_ now: Instant) -> WallTime {
+    WallTime(milliseconds: startTime + now.nanoseconds / 1_000_000)
+  }
 
   /// No two machines have been running for the same time.
   func monotonicTime(_ now: Instant) -> Instant {
@@ -71,7 +73,9 @@ final class SimulatedMachine {
   }
 
   /// How long it really takes until the monotonic clock has advanced by `span`.
-  func realTime(of span: TimeSpan) -> TimeSpan { TimeSpan(nanoseconds: span.nanoseconds - span.nanoseconds / (1_000_000 + drift) * drift) }
+  func realTime(of span: TimeSpan) -> TimeSpan {
+    TimeSpan(nanoseconds: span.nanoseconds - span.nanoseconds / (1_000_000 + drift) * drift)
+  }
 }
 
 enum SimulatedPort: UInt16 {
@@ -93,7 +97,9 @@ extension SimulatedCluster {
     }
     let process = SimulatedProcess(on: machine, of: self)
     machine.process = process
-    if plan.changesSettings, plan.isClustered, ledger.acknowledgedCount > 0, machine.disk.clusterID != nil || !machine.isBroker {
+    if plan.changesSettings, plan.isClustered, ledger.acknowledgedCount > 0,
+      machine.disk.clusterID != nil || !machine.isBroker
+    {
       machine.extraOptions = random.below(2) == 0 ? SimulatedAdministrator.wrongOptions : []
     }
     do throws(UsageError) {
@@ -132,10 +138,14 @@ extension SimulatedCluster {
     let machine = process.computer
     log("\(machine.name) exits with \(code)")
     // A node that cannot read its directory at the start, or cannot save that it has joined, stops and says why.
-    let lacksFiles = ["too many open files", "input/output error"].contains(where: process.lastError.contains) && machine.disk.hasRefusedAccess
+    let lacksFiles =
+      ["too many open files", "input/output error"].contains(where: process.lastError.contains)
+      && machine.disk.hasRefusedAccess
     let isExcused = lacksFiles || machine.disk.hasFailedSync || (machine.disk.isFull && !machine.disk.hasReserve)
     // If it was killed just before, it reports an error: it has left, and cannot return.
-    if machine.isLeaving, !process.isAskedToStop, !isExcused, code == 0 || process.lastError.contains("has left its cluster") {
+    if machine.isLeaving, !process.isAskedToStop, !isExcused,
+      code == 0 || process.lastError.contains("has left its cluster")
+    {
       machine.hasLeft = true
       machine.isHeld = true
     } else if !isExcused, code != 0 || !process.isAskedToStop {

@@ -1,4 +1,3 @@
-internal import MQTT
 internal import Broker
 internal import Core
 internal import Disks
@@ -6,12 +5,14 @@ internal import EdgeKit
 internal import Feeds
 internal import Hosting
 internal import Links
+internal import MQTT
 internal import MQTTServer
 internal import Node
 internal import Replica
 internal import Sealing
 
-/// The process of a node, and the only `Host` that this node knows. All its threads run on the simulator's thread, so nothing is really shared.
+/// The process of a node, and the only `Host` that this node knows. All its threads run on the simulator's thread, so
+/// nothing is really shared.
 final class SimulatedProcess: @unchecked Sendable {
   /// How often the main thread looks at its node.
   private static let stepInterval = TimeSpan.milliseconds(50)
@@ -44,7 +45,8 @@ final class SimulatedProcess: @unchecked Sendable {
     checker = BrokerChecker(of: self)
   }
 
-  /// False as soon as the process is killed, even within a step of one of its threads. The world ignores what it does after that.
+  /// False as soon as the process is killed, even within a step of one of its threads. The world ignores what it does
+  /// after that.
   var isAlive: Bool { !hasEnded && !computer.disk.isOff }
   var isPaused: Bool { pausedUntil > cluster.now }
 
@@ -53,7 +55,8 @@ final class SimulatedProcess: @unchecked Sendable {
     let arguments = try Arguments(reading: words, for: ServeOption.command)
     // Brokers with different memory make their leaders change the limit in the log.
     var configuration = try NodeConfiguration.load(
-      arguments, environment: [:], hostName: computer.name, processors: computer.loops, memory: (1 + computer.loops) << 30, on: self)
+      arguments, environment: [:], hostName: computer.name, processors: computer.loops,
+      memory: (1 + computer.loops) << 30, on: self)
     configuration.adjustPlugin = { plugin in
       guard var mqtt = plugin as? MQTTPlugin else { return plugin }
       mqtt.settings.idleSaveInterval = .seconds(20)
@@ -119,7 +122,9 @@ extension SimulatedProcess: Host, LogOutput, Connections {
   var certificates: (any Certificates)? { nil }
 
   func connections(for configuration: NodeConfiguration, secret: ClusterSecret) -> any Connections { self }
-  func clientSockets(on loop: any LoopControl, counts: ClientCounts) -> any ClientSockets { SimulatedConnections(of: self, on: loop) }
+  func clientSockets(on loop: any LoopControl, counts: ClientCounts) -> any ClientSockets {
+    SimulatedConnections(of: self, on: loop)
+  }
   func linkNetwork(on loop: any LoopControl) -> any LinkNetwork { SimulatedConnections(of: self, on: loop) }
 
   func webServer(at url: String) throws(UsageError) -> any WebServer {
@@ -156,7 +161,9 @@ extension SimulatedProcess: Machine {
   /// One name stands for all brokers, as a headless service does in Kubernetes.
   func resolve(_ address: Address) throws(SystemError) -> [SocketAddress] {
     if address.host == SimulationPlan.brokersName { return cluster.brokers.map { $0.address(.cluster) } }
-    guard var found = SocketAddress(numericHost: address.host) else { throw .unresolved(address.host, reason: "the name is unknown") }
+    guard var found = SocketAddress(numericHost: address.host) else {
+      throw .unresolved(address.host, reason: "the name is unknown")
+    }
     found.port = address.port
     return [found]
   }

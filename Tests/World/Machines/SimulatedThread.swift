@@ -1,8 +1,9 @@
 internal import Core
 internal import Hosting
 
-/// A thread of a node. Each of its steps is an event of the simulation, after a random delay, so the threads of a node interleave differently in
-/// each run. A step takes no time; a thread that uses the disk waits for it before the step, and any thread waits for its syncs after it.
+/// A thread of a node. Each of its steps is an event of the simulation, after a random delay, so the threads of a node
+/// interleave differently in each run. A step takes no time; a thread that uses the disk waits for it before the step,
+/// and any thread waits for its syncs after it.
 final class SimulatedThread: Poller, @unchecked Sendable {
   let name: String
   private let process: SimulatedProcess

@@ -1,8 +1,8 @@
 internal import CNGHTTP2
 internal import Core
 
-/// Lets a client that knows only HTTP/1.1 speak HTTP/2. It turns each request into frames, and the frames of the response into a chunked response.
-/// Its windows are small, so the node often has to wait for them.
+/// Lets a client that knows only HTTP/1.1 speak HTTP/2. It turns each request into frames, and the frames of the
+/// response into a chunked response. Its windows are small, so the node often has to wait for them.
 final class HTTP2Translator {
   private enum FrameType: UInt8 {
     case data = 0, headers = 1, reset = 3, settings = 4, windowUpdate = 8
@@ -28,7 +28,9 @@ final class HTTP2Translator {
 
   deinit { nghttp2_hd_inflate_del(inflater) }
 
-  private static func bytes(_ number: UInt32) -> [UInt8] { [24, 16, 8, 0].map { (shift: UInt32) in UInt8(truncatingIfNeeded: number >> shift) } }
+  private static func bytes(_ number: UInt32) -> [UInt8] {
+    [24, 16, 8, 0].map { (shift: UInt32) in UInt8(truncatingIfNeeded: number >> shift) }
+  }
 
   private func appendFrame(_ type: FrameType, flags: UInt8 = 0, stream: UInt32, _ payload: [UInt8]) {
     output += Self.bytes(UInt32(payload.count)).suffix(3)
@@ -49,7 +51,8 @@ final class HTTP2Translator {
     }
     var block: [UInt8] = []
     for (name, value) in fields { block += [0] + Self.literal(name[...]) + Self.literal(value) }
-    appendFrame(.headers, flags: Self.endOfHeaders | (parts[1].isEmpty ? Self.endOfStream : 0), stream: nextStream, block)
+    appendFrame(
+      .headers, flags: Self.endOfHeaders | (parts[1].isEmpty ? Self.endOfStream : 0), stream: nextStream, block)
     if !parts[1].isEmpty { appendFrame(.data, flags: Self.endOfStream, stream: nextStream, Array(parts[1].utf8)) }
     nextStream += 2
   }
@@ -96,7 +99,9 @@ final class HTTP2Translator {
     var flags: Int32 = 0
     while flags & Int32(NGHTTP2_HD_INFLATE_FINAL.rawValue) == 0 {
       var field = nghttp2_nv()
-      let used = rest.withUnsafeBufferPointer { nghttp2_hd_inflate_hd2(inflater, &field, &flags, $0.baseAddress, $0.count, 1) }
+      let used = rest.withUnsafeBufferPointer {
+        nghttp2_hd_inflate_hd2(inflater, &field, &flags, $0.baseAddress, $0.count, 1)
+      }
       guard used >= 0 else { throw CheckError("received invalid HTTP/2 headers") }
       rest = rest.dropFirst(used)
       guard flags & Int32(NGHTTP2_HD_INFLATE_EMIT.rawValue) != 0 else { continue }

@@ -39,13 +39,17 @@ extension SimulatedConnections: ClientSockets {
   }
 
   func send(_ bytes: UnsafeRawPointer, count: Int, to socket: FileDescriptor) -> IOResult {
-    guard let sent = self[socket].send(UnsafeRawBufferPointer(start: bytes, count: count)) else { return .failed(Self.brokenPipe) }
+    guard let sent = self[socket].send(UnsafeRawBufferPointer(start: bytes, count: count)) else {
+      return .failed(Self.brokenPipe)
+    }
     return sent > 0 ? .bytes(sent) : .wouldBlock
   }
 
   func send(parts: UnsafePointer<OutputPart>, count: Int, to socket: FileDescriptor) -> IOResult {
     var all = ByteBuffer()
-    for part in UnsafeBufferPointer(start: parts, count: count) { all.append(UnsafeRawBufferPointer(start: part.start, count: part.count)) }
+    for part in UnsafeBufferPointer(start: parts, count: count) {
+      all.append(UnsafeRawBufferPointer(start: part.start, count: part.count))
+    }
     return all.isEmpty ? .bytes(0) : send(all.readPointer, count: all.count, to: socket)
   }
 

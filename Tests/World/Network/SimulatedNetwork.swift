@@ -80,7 +80,9 @@ final class SimulatedListener: Listener, Watchable, @unchecked Sendable {
   // Descriptors never run out, so no reserve is necessary.
   func openReserve() -> FileDescriptor? { nil }
   func close(_ descriptor: FileDescriptor) { close() }
-  func reject(_ connection: FileDescriptor, sending response: [UInt8]) { preconditionFailure("every connection can be accepted") }
+  func reject(_ connection: FileDescriptor, sending response: [UInt8]) {
+    preconditionFailure("every connection can be accepted")
+  }
 }
 
 /// Datagrams can be lost, duplicated, delayed and overtaken.
@@ -114,10 +116,13 @@ final class SimulatedDatagramSocket: DatagramSocket, Watchable, @unchecked Senda
     let bytes = Bytes(copying: UnsafeRawBufferPointer(start: start, count: count))
     process.computer.sent.gossipBytes += count
     let conditions = cluster.network.conditions
-    let copies = cluster.random.below(10_000) < conditions.loss ? 0 : cluster.random.below(10_000) < conditions.duplication ? 2 : 1
+    let copies =
+      cluster.random.below(10_000) < conditions.loss ? 0 : cluster.random.below(10_000) < conditions.duplication ? 2 : 1
     for _ in 0..<copies {
       cluster.after(conditions.delay(&cluster.random)) { [sender = address, from = process.computer] in
-        guard !cluster.network.isBlocked(from, machine), let socket = machine.process?.datagrams, socket.arrived.count < Self.capacity else { return }
+        guard !cluster.network.isBlocked(from, machine), let socket = machine.process?.datagrams,
+          socket.arrived.count < Self.capacity
+        else { return }
         socket.arrived.append((bytes, sender))
         socket.watcher?.report(.readable)
       }

@@ -12,7 +12,8 @@ protocol SimulatedClient: AnyObject {
   func connectionEnded(_ cluster: SimulatedCluster) throws(CheckError)
 }
 
-/// One end of a TCP connection, at a node or at a client. Bytes arrive in order and in pieces. A partition holds them back.
+/// One end of a TCP connection, at a node or at a client. Bytes arrive in order and in pieces. A partition holds them
+/// back.
 final class SimulatedSocket: Watchable {
   private enum Packet {
     case open(SocketAddress)
@@ -62,9 +63,10 @@ final class SimulatedSocket: Watchable {
   }
 
   /// Connects a node or a client. An address without a machine never answers.
-  static func connect(from process: SimulatedProcess?, _ client: (any SimulatedClient)?, to address: SocketAddress, _ cluster: SimulatedCluster)
-    -> SimulatedSocket
-  {
+  static func connect(
+    from process: SimulatedProcess?, _ client: (any SimulatedClient)?, to address: SocketAddress,
+    _ cluster: SimulatedCluster
+  ) -> SimulatedSocket {
     let near = SimulatedSocket(on: process?.computer, to: address, cluster)
     near.client = client
     if let process { near.adopt(by: process) }
@@ -118,7 +120,8 @@ final class SimulatedSocket: Watchable {
     }
   }
 
-  /// This end disappears without a word. The other one learns of it after `delay`, or when it sends something to a machine that runs again.
+  /// This end disappears without a word. The other one learns of it after `delay`, or when it sends something to a
+  /// machine that runs again.
   func vanish(noticedAfter delay: TimeSpan?) {
     guard isOpen else { return }
     isSilent = true
@@ -135,7 +138,9 @@ final class SimulatedSocket: Watchable {
   }
 
   /// Something on the way, such as a firewall, resets the connection.
-  func cut() { for end in [self, peer] { cluster.after(.milliseconds(cluster.random.below(500))) { end?.receive(.reset) } } }
+  func cut() {
+    for end in [self, peer] { cluster.after(.milliseconds(cluster.random.below(500))) { end?.receive(.reset) } }
+  }
 
   var isLink: Bool { machine != nil && peer?.machine != nil }
 
@@ -214,14 +219,17 @@ final class SimulatedSocket: Watchable {
 
   private func scheduleRead(after delay: TimeSpan) {
     guard let client, !exchange(&isReadScheduled, with: true) else { return }
-    cluster.at(max(cluster.now + delay, min(client.stalledUntil, cluster.now + .seconds(1)))) { try self.letClientRead() }
+    cluster.at(max(cluster.now + delay, min(client.stalledUntil, cluster.now + .seconds(1)))) {
+      try self.letClientRead()
+    }
   }
 
   private func letClientRead() throws(CheckError) {
     isReadScheduled = false
     guard let client else { return }
     guard client.stalledUntil <= cluster.now else { return scheduleRead(after: .zero) }
-    guard translator?.isBroken != true, var bytes = read(atMost: cluster.random.below(3) == 0 ? 1 + cluster.random.below(input.count + 1) : .max)
+    guard translator?.isBroken != true,
+      var bytes = read(atMost: cluster.random.below(3) == 0 ? 1 + cluster.random.below(input.count + 1) : .max)
     else {
       close()
       return try client.connectionEnded(cluster)
@@ -231,20 +239,25 @@ final class SimulatedSocket: Watchable {
       cluster.sendInPieces(Bytes(exchange(&translator.output, with: [])), through: self)
     }
     if !bytes.isEmpty { try client.receive(bytes, cluster) }
-    if !input.isEmpty || hasPeerFinished || translator?.isBroken == true { scheduleRead(after: .milliseconds(cluster.random.below(5))) }
+    if !input.isEmpty || hasPeerFinished || translator?.isBroken == true {
+      scheduleRead(after: .milliseconds(cluster.random.below(5)))
+    }
   }
 }
 
 /// The client's end.
 extension SimulatedCluster {
-  func connect(_ client: any SimulatedClient, to machine: SimulatedMachine, speaking port: SimulatedPort = .http) -> SimulatedSocket {
+  func connect(_ client: any SimulatedClient, to machine: SimulatedMachine, speaking port: SimulatedPort = .http)
+    -> SimulatedSocket
+  {
     SimulatedSocket.connect(from: nil, client, to: machine.address(port), self)
   }
 
-  /// Sends bytes to the node. Each HTTP request must be sent in one call, because some connections translate it to HTTP/2.
+  /// Sends bytes to the node. Each HTTP request must be sent in one call, because some connections translate it to
+  /// HTTP/2.
   func send(_ bytes: Bytes, through socket: SimulatedSocket) {
-    if !exchange(&socket.hasSent, with: true), socket.peerAddress.port == SimulatedPort.http.rawValue, clientRandom.below(100) < plan.http2Percent,
-      HTTP2Translator.supports(bytes)
+    if !exchange(&socket.hasSent, with: true), socket.peerAddress.port == SimulatedPort.http.rawValue,
+      clientRandom.below(100) < plan.http2Percent, HTTP2Translator.supports(bytes)
     {
       socket.translator = HTTP2Translator(window: [300, 4000, 65535][clientRandom.below(3)])
       report.http2Connections += 1
@@ -267,5 +280,7 @@ extension SimulatedCluster {
   func close(_ socket: SimulatedSocket) { socket.close() }
 
   /// The connection breaks. The node detects this up to 8 s later, when the client may have reconnected.
-  func breakConnection(_ socket: SimulatedSocket) { socket.vanish(noticedAfter: .milliseconds([20, 1000, 8000][clientRandom.below(3)])) }
+  func breakConnection(_ socket: SimulatedSocket) {
+    socket.vanish(noticedAfter: .milliseconds([20, 1000, 8000][clientRandom.below(3)]))
+  }
 }

@@ -13,8 +13,13 @@ final class SimulatedVisitor: SimulatedClient {
     self.machine = machine
     let socket = cluster.connect(self, to: machine, speaking: .redis)
     self.socket = socket
-    let commands = (cluster.plan.hasAccessRules ? [["AUTH", SimulatedUsers.applicationToken]] : []) + [["CLIENT", "SETNAME", name], ["PING"]]
-    cluster.send(Bytes(commands.map { "*\($0.count)\r\n" + $0.map { "$\($0.utf8.count)\r\n\($0)\r\n" }.joined() }.joined()), through: socket)
+    let commands =
+      (cluster.plan.hasAccessRules ? [["AUTH", SimulatedUsers.applicationToken]] : []) + [
+        ["CLIENT", "SETNAME", name], ["PING"],
+      ]
+    cluster.send(
+      Bytes(commands.map { "*\($0.count)\r\n" + $0.map { "$\($0.utf8.count)\r\n\($0)\r\n" }.joined() }.joined()),
+      through: socket)
   }
 
   var description: String { "\(name) at \(machine.name)" }
@@ -26,7 +31,8 @@ final class SimulatedVisitor: SimulatedClient {
 
 /// An operator who lists and disconnects clients.
 extension SimulatedCluster {
-  /// During the faults: lists the devices and the event streams, and disconnects a stream. Its subscriber must resume as after any other end.
+  /// During the faults: lists the devices and the event streams, and disconnects a stream. Its subscriber must resume
+  /// as after any other end.
   func disconnectRandomStream() {
     guard !isHealing else { return }
     after(.milliseconds(1000 + clientRandom.below(6000)), disconnectRandomStream)
@@ -34,17 +40,24 @@ extension SimulatedCluster {
     request("GET", "/v1/devices?sort=newest", to: node) { response throws(CheckError) in
       guard let response, response.status == 200 else { return }
       let names = try Self.page(response.body).items.map { [$0["name"], $0["owner"]] }
-      guard Set(names).count == names.count else { throw CheckError("\(node.name) lists a device twice: \(response.body.text)") }
+      guard Set(names).count == names.count else {
+        throw CheckError("\(node.name) lists a device twice: \(response.body.text)")
+      }
     }
     request("GET", "/v1/clients?transport=sse", to: node) { [self] response throws(CheckError) in
       guard let response, response.status == 200 else { return }
       let ids = try Self.page(response.body).items.compactMap { $0["id"] }
-      guard Set(ids).count == ids.count else { throw CheckError("\(node.name) lists a client twice: \(response.body.text)") }
-      if !ids.isEmpty, !isHealing, let other = randomEdge { request("DELETE", "/v1/clients/\(ids[clientRandom.below(ids.count)])", to: other) }
+      guard Set(ids).count == ids.count else {
+        throw CheckError("\(node.name) lists a client twice: \(response.body.text)")
+      }
+      if !ids.isEmpty, !isHealing, let other = randomEdge {
+        request("DELETE", "/v1/clients/\(ids[clientRandom.below(ids.count)])", to: other)
+      }
     }
   }
 
-  /// Without faults: connects clients to all nodes. Pages from any nodes must list each once, and a disconnect must end exactly the one it names.
+  /// Without faults: connects clients to all nodes. Pages from any nodes must list each once, and a disconnect must end
+  /// exactly the one it names.
   func checkClientList() throws {
     var visitors: [SimulatedVisitor] = []
     defer { for visitor in visitors { visitor.connectionEnded(self) } }
@@ -59,7 +72,9 @@ extension SimulatedCluster {
     let chosen = listed[clientRandom.below(listed.count)]
     try require(200, "DELETE", "/v1/clients/\(chosen["id"] ?? "")")
     let rest = visitors.filter { $0.name != chosen["clientId"] }
-    try wait(until: "exactly \(chosen) is disconnected") { visitors.filter { $0.socket != nil }.map(\.name) == rest.map(\.name) }
+    try wait(until: "exactly \(chosen) is disconnected") {
+      visitors.filter { $0.socket != nil }.map(\.name) == rest.map(\.name)
+    }
     try listVisitors(rest)
   }
 

@@ -50,7 +50,9 @@ extension SimulatedCluster {
     .milliseconds(([500, 3000, 15_000][random.below(3)] / 2 + random.below(3000)) * plan.faultDurationPercent / 100)
   }
 
-  private func pick<Element>(_ elements: [Element]) -> Element? { elements.isEmpty ? nil : elements[random.below(elements.count)] }
+  private func pick<Element>(_ elements: [Element]) -> Element? {
+    elements.isEmpty ? nil : elements[random.below(elements.count)]
+  }
 
   /// Returns false if the fault is not possible now.
   private func inject(_ kind: FaultKind) -> Bool {
@@ -75,7 +77,9 @@ extension SimulatedCluster {
       request("POST", "/v1/cluster/nodes/\(node.name)/drain", to: other)
       after(randomFaultDuration) { self.request("POST", "/v1/cluster/nodes/\(node.name)/resume", to: other) }
     case .partition, .oneWayPartition:
-      return separate(machines.filter { _ in random.below(2) == 0 }, from: machines, oneWay: kind == .oneWayPartition, for: randomFaultDuration)
+      return separate(
+        machines.filter { _ in random.below(2) == 0 }, from: machines, oneWay: kind == .oneWayPartition,
+        for: randomFaultDuration)
     case .isolation: return separate([node], from: machines, for: randomFaultDuration)
     case .linkCut:
       let sockets = node.process?.sockets.sorted { $0.key < $1.key }.compactMap { $0.value as? SimulatedSocket } ?? []
@@ -128,7 +132,8 @@ extension SimulatedCluster {
     if injectsFaults { _ = crash(broker, cuttingPower: true) }
   }
 
-  /// Sometimes stops a broker in the next moment. Random faults rarely hit the short steps of joining, copying, repairing and leaving.
+  /// Sometimes stops a broker in the next moment. Random faults rarely hit the short steps of joining, copying,
+  /// repairing and leaving.
   func ambush(_ broker: SimulatedMachine, percent: Int) {
     guard injectsFaults, percent > 0, random.below(100) < percent else { return }
     after(.milliseconds(random.below([3, 30, 300][random.below(3)]))) { [self] in
@@ -139,13 +144,17 @@ extension SimulatedCluster {
   /// Waits for a broker that has just become a leader and does not serve yet.
   private func crashNewLeader(until end: Instant) {
     guard injectsFaults, now < end else { return }
-    let elected = replicas(of: random.below(plan.shards)).first { $0.status.raft.role == .leader && !$0.status.isServing }
+    let elected = replicas(of: random.below(plan.shards)).first {
+      $0.status.raft.role == .leader && !$0.status.isServing
+    }
     guard let elected else { return after(.milliseconds(5)) { self.crashNewLeader(until: end) } }
     _ = crash(elected.machine, cuttingPower: random.below(2) == 0)
   }
 
   @discardableResult
-  func separate(_ group: [SimulatedMachine], from all: [SimulatedMachine], oneWay: Bool = false, for span: TimeSpan) -> Bool {
+  func separate(_ group: [SimulatedMachine], from all: [SimulatedMachine], oneWay: Bool = false, for span: TimeSpan)
+    -> Bool
+  {
     var ways: Set<SimulatedNetwork.Way> = []
     for inside in group {
       for outside in all where !group.contains(where: { $0 === outside }) {
@@ -154,20 +163,23 @@ extension SimulatedCluster {
       }
     }
     guard !ways.isEmpty else { return false }
-    log("\(group.map(\.name).joined(separator: ", ")) cannot \(oneWay ? "send to" : "communicate with") the others for \(span.milliseconds) ms")
+    log(
+      "\(group.map(\.name).joined(separator: ", ")) cannot \(oneWay ? "send to" : "communicate with") the others for \(span.milliseconds) ms"
+    )
     let number = Int(nextDescriptor())
     network.partitions.append((number, ways))
     after(span) { self.network.partitions.removeAll { $0.number == number } }
     return true
   }
 
-  /// Makes the system clock of a broker jump, and corrects it later. The clocks of a majority of the brokers stay correct. The clocks of edges
-  /// have no such limit, because they have no influence.
+  /// Makes the system clock of a broker jump, and corrects it later. The clocks of a majority of the brokers stay
+  /// correct. The clocks of edges have no such limit, because they have no influence.
   private func jumpClock(of broker: SimulatedMachine, and edge: SimulatedMachine) -> Bool {
     let seconds: [Int64] = [2, 20, 900, 3600, 21_600, 86_400, 2_592_000]
     let error = seconds[random.below(seconds.count)] * (random.below(2) == 0 ? 1000 : -1000)
     if !edge.isBroker { edge.clockError = -error }
-    guard (brokers.count { $0 !== broker && $0.clockError != 0 } + 1) * 2 < plan.brokers, plan.clocksStartAhead == 0 else { return false }
+    guard (brokers.count { $0 !== broker && $0.clockError != 0 } + 1) * 2 < plan.brokers, plan.clocksStartAhead == 0
+    else { return false }
     log("the system clock of \(broker.name) jumps by \(error / 1000) s")
     broker.clockError = error
     after(.seconds([1, 10, 100, 300][random.below(4)])) { broker.clockError = 0 }
@@ -176,15 +188,18 @@ extension SimulatedCluster {
 
   // MARK: Damage
 
-  /// A broker whose disk a fault may damage now. If a majority can be affected, each disk is damaged only once: two faults on one disk can hide a
-  /// loss, and the other brokers could not repair it.
+  /// A broker whose disk a fault may damage now. If a majority can be affected, each disk is damaged only once: two
+  /// faults on one disk can hide a loss, and the other brokers could not repair it.
   private var damageableBroker: SimulatedMachine? {
-    guard ledger.acknowledgedCount > 0, let broker = pick(plan.damageableBrokers.map { machines[$0] }) else { return nil }
+    guard ledger.acknowledgedCount > 0, let broker = pick(plan.damageableBrokers.map { machines[$0] }) else {
+      return nil
+    }
     broker.disk.promises = DiskPromises()
     return exchange(&broker.disk.isDamaged, with: true) && plan.damagesMajority ? nil : broker
   }
 
-  /// Damages a file of one shard while its broker is stopped. The broker detects the damage when it opens the shard, or when it reads the file.
+  /// Damages a file of one shard while its broker is stopped. The broker detects the damage when it opens the shard, or
+  /// when it reads the file.
   private func damageFile(_ kind: FaultKind) -> Bool {
     guard let broker = damageableBroker else { return false }
     let shard = random.below(plan.shards)
@@ -195,7 +210,9 @@ extension SimulatedCluster {
     let path = "\(SimulationPlan.dataPath)/shards/\(shard)"
     return damage(kind, in: path, of: broker) { name in
       switch (kind, JournalFileName(name)) {
-      case (.shortFile, .segment), (.damagedSnapshot, .snapshot), (.lostVote, .hardState), (.bitRot, .some), (.missingFile, .some): true
+      case (.shortFile, .segment), (.damagedSnapshot, .snapshot), (.lostVote, .hardState), (.bitRot, .some),
+        (.missingFile, .some):
+        true
       default: false
       }
     }
@@ -211,10 +228,13 @@ extension SimulatedCluster {
     return damage([.bitRot, .missingFile, .shortFile][random.below(3)], in: path, of: broker, where: old.contains)
   }
 
-  private func damage(_ kind: FaultKind, in path: String, of broker: SimulatedMachine, lastBytes: Int = .max, where isWanted: (String) -> Bool)
-    -> Bool
-  {
-    guard let folder = broker.disk.folder(at: path), let (name, file) = pick(folder.files.filter { isWanted($0.name) && $0.file.size > 1 }) else {
+  private func damage(
+    _ kind: FaultKind, in path: String, of broker: SimulatedMachine, lastBytes: Int = .max,
+    where isWanted: (String) -> Bool
+  ) -> Bool {
+    guard let folder = broker.disk.folder(at: path),
+      let (name, file) = pick(folder.files.filter { isWanted($0.name) && $0.file.size > 1 })
+    else {
       return false
     }
     log("\(broker.name): \(kind.rawValue): \(path)/\(name)")
@@ -228,8 +248,9 @@ extension SimulatedCluster {
     return true
   }
 
-  /// Damages the group log of a broker, which contains its newest writes for all shards. This happens at a random moment, or at the worst one:
-  /// another broker is isolated for a while, so that the rest acknowledges messages without it. Then the rest loses power.
+  /// Damages the group log of a broker, which contains its newest writes for all shards. This happens at a random
+  /// moment, or at the worst one: another broker is isolated for a while, so that the rest acknowledges messages
+  /// without it. Then the rest loses power.
   private func damageGroupLog() -> Bool {
     guard let broker = damageableBroker else { return false }
     guard random.below(2) == 0, network.partitions.isEmpty, let lagging = pick(brokers.filter { $0 !== broker }) else {
@@ -240,7 +261,8 @@ extension SimulatedCluster {
     separate([lagging], from: brokers, for: span)
     after(span) { [self] in
       guard injectsFaults else { return }
-      // The broker with the damaged log restarts first, while only the lagging one is running. Half of the time it loses power once more.
+      // The broker with the damaged log restarts first, while only the lagging one is running. Half of the time it
+      // loses power once more.
       for other in brokers where other !== lagging {
         kill(other, cuttingPower: true)
         after(.milliseconds(other === broker ? 100 : 4000 + random.below(4000))) { self.start(other) }
@@ -254,7 +276,8 @@ extension SimulatedCluster {
   private func corruptGroupLog(of broker: SimulatedMachine) -> Bool {
     // Damage to the mark alone does no harm. The last bytes of the log are the newest writes.
     let choices: [(FaultKind, String, Int)] = [
-      (.missingFile, ".log", .max), (.shortFile, ".log", .max), (.bitRot, ".mark", .max), (.bitRot, ".log", .max), (.bitRot, ".log", 1024),
+      (.missingFile, ".log", .max), (.shortFile, ".log", .max), (.bitRot, ".mark", .max), (.bitRot, ".log", .max),
+      (.bitRot, ".log", 1024),
       (.bitRot, ".log", 1024),
     ]
     let (kind, suffix, bytes) = choices[random.below(choices.count)]

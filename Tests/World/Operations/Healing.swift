@@ -59,7 +59,9 @@ extension SimulatedCluster {
       start(machine)
     }
     try wait(until: "the operator has finished", within: .seconds(180)) { !simulatedOperator.isBusy }
-    try wait(until: "all nodes run") { machines.allSatisfy { $0.process.map { !$0.isAskedToStop && !$0.isPaused } ?? false } }
+    try wait(until: "all nodes run") {
+      machines.allSatisfy { $0.process.map { !$0.isAskedToStop && !$0.isPaused } ?? false }
+    }
     if wasInjecting, report.faults[.drain] != nil { try resumeDrainedNodes() }
     try administrator.take()?.finish(self)
   }
@@ -71,7 +73,9 @@ extension SimulatedCluster {
     for machine in machines { try require(202, "POST", "/v1/cluster/nodes/\(machine.name)/resume") }
   }
 
-  private var deliveries: Int { report.mqttDeliveries + report.redisDeliveries + report.webhookDeliveries + ledger.checkedDeliveries }
+  private var deliveries: Int {
+    report.mqttDeliveries + report.redisDeliveries + report.webhookDeliveries + ledger.checkedDeliveries
+  }
 
   private func recover(_ occasion: String) throws {
     var deadline = now + recoveryTimeout
@@ -82,28 +86,36 @@ extension SimulatedCluster {
             "\(machine.name) (\(machine.disk.nodeID ?? NodeID(0))), shard \(status.shard): \(status.condition), \(status.raft.role) in term \(status.raft.term), "
               + "committed up to offset \(status.committed) of \(status.raft.last), members \(status.raft.membership)")
         }
-        throw CheckError("the cluster did not recover within \(recoveryTimeout.milliseconds / 1000) s \(occasion): \(problem)")
+        throw CheckError(
+          "the cluster did not recover within \(recoveryTimeout.milliseconds / 1000) s \(occasion): \(problem)")
       }
       let given = deliveries
       try wait(.milliseconds(200))
-      // A subscriber that was disconnected for long receives many small pages. While messages are delivered, there is more time.
+      // A subscriber that was disconnected for long receives many small pages. While messages are delivered, there is
+      // more time.
       if deliveries > given { deadline = max(deadline, now + .seconds(30)) }
     }
   }
 
   /// A reason why the cluster has not recovered yet, or nil if it has.
   private func recoveryProblem() -> String? {
-    for machine in brokers where machine.process?.checker.hasStarted != true { return "\(machine.name) has not opened its shards" }
+    for machine in brokers where machine.process?.checker.hasStarted != true {
+      return "\(machine.name) has not opened its shards"
+    }
     for shard in 0..<plan.shards where !isStoppedByDamage(shard) {
       guard let status = leader(of: shard)?.status else { return "shard \(shard) has no leader" }
-      guard !status.raft.membership.isJoint, status.raft.membership.learners.isEmpty else { return "shard \(shard) still changes its members" }
+      guard !status.raft.membership.isJoint, status.raft.membership.learners.isEmpty else {
+        return "shard \(shard) still changes its members"
+      }
       guard status.raft.last == status.committed else { return "shard \(shard) has uncommitted entries" }
       let replicas = replicas(of: shard)
       for member in status.raft.membership.voters {
         guard let (machine, other) = replicas.first(where: { $0.machine.disk.nodeID == member }) else {
           return "member \(member) of shard \(shard) is gone"
         }
-        guard other.condition == .ok else { return "\(machine.name), shard \(shard): the condition is \(other.condition)" }
+        guard other.condition == .ok else {
+          return "\(machine.name), shard \(shard): the condition is \(other.condition)"
+        }
         guard other.committed == status.committed else {
           return "\(machine.name), shard \(shard): committed up to offset \(other.committed) of \(status.committed)"
         }
@@ -114,16 +126,19 @@ extension SimulatedCluster {
         guard subscriber.socket != nil else { return "subscriber \(subscriber.index) is not connected" }
         for subscription in subscriber.subscriptions {
           guard let missing = subscription.missing(in: shard, self) else { continue }
-          return "subscriber \(subscriber.index), which resumes with \(subscription.resumeText), has not received message \(missing.message) at "
+          return
+            "subscriber \(subscriber.index), which resumes with \(subscription.resumeText), has not received message \(missing.message) at "
             + "offset \(missing.offset) of shard \(shard)"
         }
       }
     }
-    for publisher in publishers where publisher.isPublishing && !isStoppedByDamage(plan.shard(ofTopic: publisher.topic)) {
+    for publisher in publishers where publisher.isPublishing && !isStoppedByDamage(plan.shard(ofTopic: publisher.topic))
+    {
       return "the message of publisher \(publisher.index) is not acknowledged"
     }
     for client in redisClients { if let problem = client.recoveryProblem(self) { return problem } }
-    return clientRecoveryProblem() ?? presenceRecoveryProblem() ?? streamRecoveryProblem() ?? receiver?.recoveryProblem(self)
+    return clientRecoveryProblem() ?? presenceRecoveryProblem() ?? streamRecoveryProblem()
+      ?? receiver?.recoveryProblem(self)
   }
 
   /// Cuts the power of all brokers, and checks that all members still have everything that was ever committed.
@@ -141,10 +156,15 @@ extension SimulatedCluster {
     for shard in 0..<plan.shards {
       if stopped.contains(shard) {
         if let leader = leader(of: shard), !leader.status.isDamaged {
-          throw CheckError("\(leader.machine.name) serves shard \(shard), although a majority of its replicas is damaged")
+          throw CheckError(
+            "\(leader.machine.name) serves shard \(shard), although a majority of its replicas is damaged")
         }
-      } else if let committed = leader(of: shard)?.status.committed, committed.value < ledger.shards[shard].entries.count {
-        throw CheckError("shard \(shard) had \(ledger.shards[shard].entries.count) committed entries, and has only \(committed) after a power cut")
+      } else if let committed = leader(of: shard)?.status.committed,
+        committed.value < ledger.shards[shard].entries.count
+      {
+        throw CheckError(
+          "shard \(shard) had \(ledger.shards[shard].entries.count) committed entries, and has only \(committed) after a power cut"
+        )
       }
     }
     report.stoppedShards += stopped.count
@@ -170,21 +190,30 @@ extension SimulatedCluster {
     // An edge may still be waiting to connect to a broker again.
     let deadline = now + .seconds(10)
     for topic in 0..<plan.topics {
-      while case let (counted, expected) = (try subscriberCount(of: topic), redisSubscriptionCount(of: topic)), counted != expected {
-        guard now < deadline else { throw CheckError("t\(topic) has \(expected) Redis subscriptions, but the cluster counts \(counted)") }
+      while case let (counted, expected) = (try subscriberCount(of: topic), redisSubscriptionCount(of: topic)),
+        counted != expected
+      {
+        guard now < deadline else {
+          throw CheckError("t\(topic) has \(expected) Redis subscriptions, but the cluster counts \(counted)")
+        }
         try wait(.milliseconds(500))
       }
     }
   }
 
-  /// Checks that each consumer is listed, and that an exact lag counts the messages after its cursor, apart from those that can have expired.
+  /// Checks that each consumer is listed, and that an exact lag counts the messages after its cursor, apart from those
+  /// that can have expired.
   private func checkLags() throws {
     guard !(0..<plan.shards).contains(where: isStoppedByDamage) else { return }
     for consumer in consumers where consumer.progress.isOpen {
       // A will can be committed while the request is on its way.
       let before = ledger.shards.map(\.records)
-      guard let item = try list("/v1/consumers?name=consumer-\(consumer.index)").first else { throw CheckError("\(consumer) is not listed") }
-      guard let lag = try item["lag"].map({ try ReceivedJSON.members(of: Bytes($0)) }), lag["exact"] == "true" else { continue }
+      guard let item = try list("/v1/consumers?name=consumer-\(consumer.index)").first else {
+        throw CheckError("\(consumer) is not listed")
+      }
+      guard let lag = try item["lag"].map({ try ReceivedJSON.members(of: Bytes($0)) }), lag["exact"] == "true" else {
+        continue
+      }
       let cursor = try ReceivedJSON.cursor(item["cursor"] ?? "")
       func waiting(in logs: [[LedgerRecord]]) -> [LedgerRecord] {
         logs.enumerated().flatMap { $1[Ledger.index(after: cursor[ShardID($0)], in: $1)...] }
@@ -213,17 +242,27 @@ extension SimulatedCluster {
 
   func subscriberCount(of topic: Int) throws -> Int {
     let body = try require(200, "GET", "/v1/subscribers?topic=t\(topic)")
-    guard let count = try ReceivedJSON.members(of: body)["count"].flatMap({ Int($0) }) else { throw CheckError("\(body.text) has no count") }
+    guard let count = try ReceivedJSON.members(of: body)["count"].flatMap({ Int($0) }) else {
+      throw CheckError("\(body.text) has no count")
+    }
     return count
   }
 
-  func redisSubscriptionCount(of topic: Int) -> Int { redisClients.reduce(0) { $0 + $1.confirmedSubscriptions(to: topic) } }
+  func redisSubscriptionCount(of topic: Int) -> Int {
+    redisClients.reduce(0) { $0 + $1.confirmedSubscriptions(to: topic) }
+  }
 
   /// Checks that the current value of each topic is the one that was published last, unless that has expired.
   private func checkCurrentValues() throws {
     let body = try require(200, "GET", "/v1/events?topic=\(SimulationPlan.encode(plan.wildcard))&retained=true")
-    let events = try ReceivedJSON.elements(of: ReceivedJSON.members(of: body)["events"] ?? "").map { try ReceivedJSON.members(of: $0) }
-    let positions = try events.filter { $0["retained"] == "true" }.map { try ReceivedJSON.position($0["position"] ?? "") }
-    for shard in 0..<plan.shards { try ledger.checkCurrentValues(positions.filter { $0.shard.index == shard }.map(\.offset), shard: shard) }
+    let events = try ReceivedJSON.elements(of: ReceivedJSON.members(of: body)["events"] ?? "").map {
+      try ReceivedJSON.members(of: $0)
+    }
+    let positions = try events.filter { $0["retained"] == "true" }.map {
+      try ReceivedJSON.position($0["position"] ?? "")
+    }
+    for shard in 0..<plan.shards {
+      try ledger.checkCurrentValues(positions.filter { $0.shard.index == shard }.map(\.offset), shard: shard)
+    }
   }
 }

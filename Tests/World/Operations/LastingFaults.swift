@@ -50,7 +50,8 @@ extension SimulatedCluster {
   /// For how long the leaders are watched after the cluster has adapted.
   private static let calmTime = TimeSpan.seconds(10)
 
-  /// The faults fall on `victims` first. Without them, they fall on damaged brokers, which must stay a minority, and then on leaders.
+  /// The faults fall on `victims` first. Without them, they fall on damaged brokers, which must stay a minority, and
+  /// then on leaders.
   func requireService(during faults: LastingFaults, on victims: [SimulatedMachine] = []) throws {
     try endFaults()
     try require(200, "GET", "/readyz/cluster?wait=20")
@@ -72,8 +73,12 @@ extension SimulatedCluster {
       try service.requirePublishing(through: entrances, until: start + faults.bound)
     }
     for kind in faults.kinds { report.lastingFaults[kind] = (1, faults.syncTime == .zero ? now - start : .zero) }
-    if let broker = truth.removed, let identity = broker.disk.nodeID { try require(202, "POST", "/v1/cluster/nodes/\(identity)/leave?confirm=true") }
-    if truth.hasFitMajority { try service.requireReadingAndWorkers(through: entrances, until: start + faults.bound + faults.bound) }
+    if let broker = truth.removed, let identity = broker.disk.nodeID {
+      try require(202, "POST", "/v1/cluster/nodes/\(identity)/leave?confirm=true")
+    }
+    if truth.hasFitMajority {
+      try service.requireReadingAndWorkers(through: entrances, until: start + faults.bound + faults.bound)
+    }
     try wait(max(.zero, start + faults.bound - now))
 
     let termsBefore = termSum
@@ -83,7 +88,9 @@ extension SimulatedCluster {
       try wait(max(.zero, calmEnd - now))
       // Balancing can still move each shard once.
       let elections = termSum - termsBefore
-      guard elections <= plan.shards else { throw CheckError("leadership flaps: \(elections) elections, although nothing has changed") }
+      guard elections <= plan.shards else {
+        throw CheckError("leadership flaps: \(elections) elections, although nothing has changed")
+      }
       try service.requirePublishing(through: entrances, until: now + faults.bound)
       try service.checkLeases(through: entrances, until: now + faults.bound)
     }
@@ -92,20 +99,27 @@ extension SimulatedCluster {
     for broker in brokers { broker.isHeld = false }
   }
 
-  private var termSum: Int { (0..<plan.shards).reduce(0) { sum, shard in sum + Int(replicas(of: shard).map(\.status.raft.term).max() ?? 0) } }
+  private var termSum: Int {
+    (0..<plan.shards).reduce(0) { sum, shard in sum + Int(replicas(of: shard).map(\.status.raft.term).max() ?? 0) }
+  }
 
   private func chooseMinority() -> [SimulatedMachine] {
     let leader = leader(of: random.below(plan.shards))?.machine
     let ranked = brokers.map { (broker: $0, rank: $0.disk.isDamaged ? 0 : $0 === leader ? 1 : 2 + random.below(1000)) }
-    return ranked.sorted { ($0.rank, $0.broker.index) < ($1.rank, $1.broker.index) }.prefix(max(1, (plan.replicas - 1) / 2)).map(\.broker)
+    return ranked.sorted { ($0.rank, $0.broker.index) < ($1.rank, $1.broker.index) }.prefix(
+      max(1, (plan.replicas - 1) / 2)
+    ).map(\.broker)
   }
 
-  private func inject(_ kind: LastingFault, on broker: SimulatedMachine, besides victims: [SimulatedMachine], _ truth: inout FaultTruth) {
+  private func inject(
+    _ kind: LastingFault, on broker: SimulatedMachine, besides victims: [SimulatedMachine], _ truth: inout FaultTruth
+  ) {
     let fitBrokers = brokers.filter { other in !victims.contains { $0 === other } }
     let edges = machines.filter { !$0.isBroker }
     switch kind {
     case .hungDisk: broker.isDiskHung = true
-    case .slowDisk: broker.syncTime = max(.milliseconds(400), TimeSpan(nanoseconds: 12 * fitBrokers[0].syncTime.nanoseconds))
+    case .slowDisk:
+      broker.syncTime = max(.milliseconds(400), TimeSpan(nanoseconds: 12 * fitBrokers[0].syncTime.nanoseconds))
     case .failingReads: broker.disk.failsReads = true
     case .noDescriptors: broker.disk.lacksDescriptors = true
     case .death, .removal:

@@ -65,7 +65,9 @@ public struct ScaleReport: Sendable {
   }
 
   private static func mean(of machines: [SimulatedMachine]) -> Traffic {
-    func mean(_ bytes: (Traffic) -> Int) -> Int { machines.reduce(0) { $0 + bytes($1.sent) } / (machines.count * measuredSeconds) }
+    func mean(_ bytes: (Traffic) -> Int) -> Int {
+      machines.reduce(0) { $0 + bytes($1.sent) } / (machines.count * measuredSeconds)
+    }
     return Traffic(linkBytes: mean(\.linkBytes), gossipBytes: mean(\.gossipBytes))
   }
 }

@@ -5,7 +5,9 @@ internal import Replica
 /// Changes the settings of the cluster while faults happen, through any node, and often twice at once.
 final class SimulatedAdministrator {
   /// No node of a cluster that exists may obey them.
-  static let wrongOptions = ["--retention", "1s", "--topic-ttl", "+=1s", "--unstored", "t0", "--durability", "memory", "--replicas", "1"]
+  static let wrongOptions = [
+    "--retention", "1s", "--topic-ttl", "+=1s", "--unstored", "t0", "--durability", "memory", "--replicas", "1",
+  ]
 
   private var random: SeededGenerator
   /// The change that has made each version.
@@ -37,14 +39,17 @@ final class SimulatedAdministrator {
     case 0: #"{"max-message":"\#(1024 + random.below(1024))KiB"}"#
     // With fewer replicas than planned, the damaged disks could be a majority.
     case 1: #"{"replicas":\#(plan.replicas + random.below(plan.brokers - plan.replicas + 1))}"#
-    default: #"{"retention":"\#((random.below(2) == 0 ? plan.retentionAge : nil) ?? "\(365 + random.below(365))d"),1GiB"}"#
+    default:
+      #"{"retention":"\#((random.below(2) == 0 ? plan.retentionAge : nil) ?? "\(365 + random.below(365))d"),1GiB"}"#
     }
   }
 
-  /// Returns to the planned replicas. All nodes must then have the same settings, which are not older than any confirmed ones.
+  /// Returns to the planned replicas. All nodes must then have the same settings, which are not older than any
+  /// confirmed ones.
   func finish(_ cluster: SimulatedCluster) throws {
     try cluster.wait(until: "all changes of the settings have ended") { waitingRequests == 0 }
-    try cluster.require(200, "POST", "/v1/settings", body: #"{"replicas":\#(cluster.plan.replicas),"max-message":"2MiB"}"#)
+    try cluster.require(
+      200, "POST", "/v1/settings", body: #"{"replicas":\#(cluster.plan.replicas),"max-message":"2MiB"}"#)
     let deadline = cluster.now + .seconds(90)
     while let problem = try findProblem(cluster) {
       guard cluster.now < deadline else { throw CheckError(problem) }
@@ -54,12 +59,18 @@ final class SimulatedAdministrator {
 
   private func findProblem(_ cluster: SimulatedCluster) throws -> String? {
     var answers: [Bytes?] = []
-    for node in cluster.machines { cluster.request("GET", "/v1/settings", to: node) { answers.append($0?.status == 200 ? $0?.body : nil) } }
+    for node in cluster.machines {
+      cluster.request("GET", "/v1/settings", to: node) { answers.append($0?.status == 200 ? $0?.body : nil) }
+    }
     try cluster.wait(until: "the nodes have answered") { answers.count == cluster.machines.count }
-    guard let first = answers[0], answers.allSatisfy({ $0 == first }) else { return "the nodes have different settings: \(answers.map { $0?.text })" }
+    guard let first = answers[0], answers.allSatisfy({ $0 == first }) else {
+      return "the nodes have different settings: \(answers.map { $0?.text })"
+    }
     let version = try ReceivedJSON.members(of: first)["version"].flatMap { Int($0) } ?? 0
     guard confirmed.keys.allSatisfy({ $0 < version }) else { return "a confirmed change is missing in \(first.text)" }
-    let unfinished = (0..<cluster.plan.shards).first { cluster.leader(of: $0)?.status.raft.membership.voters.count != cluster.plan.replicas }
+    let unfinished = (0..<cluster.plan.shards).first {
+      cluster.leader(of: $0)?.status.raft.membership.voters.count != cluster.plan.replicas
+    }
     return unfinished.map { "shard \($0) does not get the \(cluster.plan.replicas) replicas of the settings" }
   }
 }

@@ -20,8 +20,8 @@ extension SimulatedCluster {
       streamWriters: streamWriters.map(\.progress), receiver: receiver?.progress)
   }
 
-  /// Restores all data directories. Everything that was published since the backup is lost, so the clients return to their state at that
-  /// time, too.
+  /// Restores all data directories. Everything that was published since the backup is lost, so the clients return to
+  /// their state at that time, too.
   func restore(_ backup: SimulatedBackup) {
     log("the operator restores all data directories")
     // The clients are stopped, too. Otherwise they would apply what they received after the backup.
@@ -36,7 +36,9 @@ extension SimulatedCluster {
     for (broker, disk) in zip(brokers, backup.disks) { broker.disk = disk.copy() }
     ledger = backup.ledger
     ledger.extendExpiry(by: now - ledger.currentTime)
-    for (subscriber, subscriptions) in zip(subscribers, backup.subscriptions) { subscriber.subscriptions = subscriptions }
+    for (subscriber, subscriptions) in zip(subscribers, backup.subscriptions) {
+      subscriber.subscriptions = subscriptions
+    }
     for (consumer, progress) in zip(consumers, backup.consumers) {
       consumer.connectionEnded(self)
       consumer.progress = progress

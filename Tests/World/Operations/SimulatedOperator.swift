@@ -3,8 +3,8 @@ internal import Hosting
 internal import Raft
 internal import Replica
 
-/// An operator who restarts, replaces, removes and adds brokers and restores backups, as the documentation describes: with signals and requests.
-/// Each procedure starts only after a node has reported that it is safe to continue.
+/// An operator who restarts, replaces, removes and adds brokers and restores backups, as the documentation describes:
+/// with signals and requests. Each procedure starts only after a node has reported that it is safe to continue.
 final class SimulatedOperator {
   enum Procedure: CaseIterable {
     case restart
@@ -28,10 +28,13 @@ final class SimulatedOperator {
     guard let node = cluster.randomEdge else { return cluster.after(Self.interval) { self.begin(cluster) } }
     let committed = cluster.ledger.shards.map(\.entries.count)
     cluster.request("GET", "/readyz/cluster?wait=20", to: node) { response throws(CheckError) in
-      guard response?.status == 200, cluster.injectsFaults else { return cluster.after(Self.interval) { self.begin(cluster) } }
+      guard response?.status == 200, cluster.injectsFaults else {
+        return cluster.after(Self.interval) { self.begin(cluster) }
+      }
       try cluster.checkSafety(reportedBy: node, committed: committed)
       self.perform(
-        Procedure.allCases[cluster.random.below(Procedure.allCases.count)], cluster.brokers[cluster.random.below(cluster.plan.brokers)], cluster)
+        Procedure.allCases[cluster.random.below(Procedure.allCases.count)],
+        cluster.brokers[cluster.random.below(cluster.plan.brokers)], cluster)
     }
   }
 
@@ -52,7 +55,9 @@ final class SimulatedOperator {
       remove(broker, cluster)
     // The simulated MQTT clients cannot return to an earlier state.
     case .backup where cluster.clients.isEmpty:
-      stop(cluster.machines, cluster) { if let backup = self.backup { cluster.restore(backup) } else { self.backup = cluster.makeBackup() } }
+      stop(cluster.machines, cluster) {
+        if let backup = self.backup { cluster.restore(backup) } else { self.backup = cluster.makeBackup() }
+      }
     default: begin(cluster)
     }
   }
@@ -60,7 +65,9 @@ final class SimulatedOperator {
   /// Stops the nodes, does something, and starts them again.
   private func stop(_ machines: [SimulatedMachine], _ cluster: SimulatedCluster, then action: @escaping () -> Void) {
     for machine in machines where !exchange(&machine.isHeld, with: true) { machine.process?.signal(.terminate) }
-    guard !machines.contains(where: \.isUp) else { return cluster.after(Self.interval) { self.stop(machines, cluster, then: action) } }
+    guard !machines.contains(where: \.isUp) else {
+      return cluster.after(Self.interval) { self.stop(machines, cluster, then: action) }
+    }
     action()
     cluster.after(.milliseconds(100 + cluster.random.below(3000))) {
       for machine in machines {
@@ -74,7 +81,9 @@ final class SimulatedOperator {
   /// Repeats the command until the broker has left. It can be killed and start again meanwhile.
   private func remove(_ broker: SimulatedMachine, _ cluster: SimulatedCluster) {
     broker.isLeaving = true
-    guard !broker.hasLeft else { return stop([broker], cluster) { cluster.replaceDisk(of: broker, atNewAddress: false) } }
+    guard !broker.hasLeft else {
+      return stop([broker], cluster) { cluster.replaceDisk(of: broker, atNewAddress: false) }
+    }
     if let node = cluster.randomEdge, let identity = broker.disk.nodeID {
       cluster.request("POST", "/v1/cluster/nodes/\(identity)/leave?confirm=true", to: node)
     }
@@ -106,7 +115,8 @@ extension SimulatedCluster {
     if atNewAddress { broker.address = nextAddress() }
   }
 
-  /// Checks what "safe to continue" guarantees: each shard has enough replicas with everything that was committed at the time of the request.
+  /// Checks what "safe to continue" guarantees: each shard has enough replicas with everything that was committed at
+  /// the time of the request.
   fileprivate func checkSafety(reportedBy node: SimulatedMachine, committed: [Int]) throws(CheckError) {
     for shard in 0..<plan.shards {
       guard let voters = leader(of: shard)?.status.raft.membership.voters else { continue }
@@ -116,7 +126,9 @@ extension SimulatedCluster {
           && broker.process?.checker.status(of: shard).map { $0.raft.durable.value >= committed[shard] } ?? true
       }
       guard complete >= plan.replicas else {
-        throw CheckError("\(node.name) reports that it is safe to continue, but only \(complete) replicas of shard \(shard) have everything")
+        throw CheckError(
+          "\(node.name) reports that it is safe to continue, but only \(complete) replicas of shard \(shard) have everything"
+        )
       }
     }
   }

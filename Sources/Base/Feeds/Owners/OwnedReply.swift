@@ -35,7 +35,8 @@ public struct OwnedItem: Sendable {
 
 /// The result of an `OwnedOperation`, from one shard or from several.
 ///
-/// Items can be added in any order. The page keeps the first ones, and has no holes: the next page starts after its last item.
+/// Items can be added in any order. The page keeps the first ones, and has no holes: the next page starts after its
+/// last item.
 public struct OwnedPage: Sendable {
   public static let maximumItems = 1000
   /// Only a page with a single item can be larger.
@@ -91,7 +92,9 @@ extension OwnedPage: Coded {
 
   public func coded(by c: Coder) -> Self {
     let items = c.list(items, atMost: Self.maximumItems, blank: OwnedItem(id: Bytes())) {
-      OwnedItem(id: c.bytes($0.id, atMost: OwnedItem.maximumIDLength), detail: c.bytes($0.detail, atMost: FeatureMessage.maximumLength))
+      OwnedItem(
+        id: c.bytes($0.id, atMost: OwnedItem.maximumIDLength),
+        detail: c.bytes($0.detail, atMost: FeatureMessage.maximumLength))
     }
     return Self(items: items, hasMore: c.flag(hasMore), removed: c.number(removed, atMost: Int(UInt32.max)))
   }
@@ -111,13 +114,16 @@ public struct OwnedListing {
     self.limit = limit
   }
 
-  public mutating func offer(_ name: UnsafeRawBufferPointer, topic: Bytes = Bytes(), detail: () -> Bytes = { Bytes() }) {
+  public mutating func offer(_ name: UnsafeRawBufferPointer, topic: Bytes = Bytes(), detail: () -> Bytes = { Bytes() })
+  {
     guard selection.contains(name) else { return }
     id.clear()
     id.append(contentsOf: name)
     id.append(0)
     topic.withUnsafeBytes { id.append(contentsOf: $0) }
-    guard after.withUnsafeBytes({ $0.lexicographicallyPrecedes(id) }), id.withUnsafeBytes({ page.accepts($0) }) else { return }
+    guard after.withUnsafeBytes({ $0.lexicographicallyPrecedes(id) }), id.withUnsafeBytes({ page.accepts($0) }) else {
+      return
+    }
     page.add(OwnedItem(id: Bytes(id), detail: detail()), limit: limit)
   }
 }

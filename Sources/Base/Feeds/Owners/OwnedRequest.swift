@@ -29,7 +29,9 @@ public struct OwnedSelection: Hashable, Sendable {
   /// Whether a stored name is selected.
   public func contains(_ stored: UnsafeRawBufferPointer) -> Bool {
     let parts = Owner.split(stored)
-    func matches(_ wanted: Bytes?, _ part: UnsafeRawBufferPointer) -> Bool { wanted?.withUnsafeBytes { $0.isEqual(to: part) } ?? true }
+    func matches(_ wanted: Bytes?, _ part: UnsafeRawBufferPointer) -> Bool {
+      wanted?.withUnsafeBytes { $0.isEqual(to: part) } ?? true
+    }
     return matches(owner?.bytes, parts.owner) && matches(name, parts.name)
   }
 }
@@ -43,7 +45,9 @@ extension OwnedSelection: Coded {
   public static let blanks = [OwnedSelection(.keys)]
 
   public func coded(by c: Coder) -> Self {
-    Self(c.value(kind), owner: c.optional(owner), name: c.optional(name, blank: Bytes()) { c.bytes($0, atMost: Self.maximumNameLength) })
+    Self(
+      c.value(kind), owner: c.optional(owner),
+      name: c.optional(name, blank: Bytes()) { c.bytes($0, atMost: Self.maximumNameLength) })
   }
 }
 
@@ -54,7 +58,10 @@ extension OwnedOperation: Coded {
     switch self {
     case .list(let selection, let after, let limit):
       c.kind(
-        0, .list(c.value(selection), after: c.bytes(after, atMost: OwnedItem.maximumIDLength), limit: c.number(limit, atMost: OwnedPage.maximumItems))
+        0,
+        .list(
+          c.value(selection), after: c.bytes(after, atMost: OwnedItem.maximumIDLength),
+          limit: c.number(limit, atMost: OwnedPage.maximumItems))
       )
     case .remove(let selection): c.kind(1, .remove(c.value(selection)))
     }

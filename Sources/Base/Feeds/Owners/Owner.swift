@@ -1,10 +1,11 @@
 public import Core
 
-/// Whom something belongs to that a client has created: a user, a token without a user, or all clients that have not signed in.
+/// Whom something belongs to that a client has created: a user, a token without a user, or all clients that have not
+/// signed in.
 ///
-/// Edges put the owner and a zero byte before each name that a client chooses: the name of a consumer or of a shared subscription, a client
-/// identifier, an idempotency key. None of these can contain a zero byte. So a client cannot name what belongs to another owner, and a shard
-/// knows from the name whose `Quota` it uses.
+/// Edges put the owner and a zero byte before each name that a client chooses: the name of a consumer or of a shared
+/// subscription, a client identifier, an idempotency key. None of these can contain a zero byte. So a client cannot
+/// name what belongs to another owner, and a shard knows from the name whose `Quota` it uses.
 public struct Owner: Hashable, Sendable, CustomStringConvertible {
   public static let maximumLength = 159
   /// The most bytes that an owner adds to a name.
@@ -33,7 +34,9 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
   public var description: String { bytes.text }
 
   /// The name under which a shard stores what this owner calls `name`.
-  public func qualify(_ name: Bytes) -> Bytes { isImplicit ? name : Bytes(joining: [bytes, Bytes([0] as [UInt8]), name]) }
+  public func qualify(_ name: Bytes) -> Bytes {
+    isImplicit ? name : Bytes(joining: [bytes, Bytes([0] as [UInt8]), name])
+  }
   public func qualify(_ name: String) -> String { isImplicit ? name : "\(self)\0\(name)" }
 
   /// Replaces the content of `stored`, so that publishing allocates nothing.
@@ -45,13 +48,19 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
   }
 
   /// The two parts of a stored name.
-  public static func split(_ name: UnsafeRawBufferPointer) -> (owner: UnsafeRawBufferPointer, name: UnsafeRawBufferPointer) {
-    guard let end = name.prefix(prefixLength).firstIndex(of: 0) else { return (UnsafeRawBufferPointer(start: nil, count: 0), name) }
+  public static func split(_ name: UnsafeRawBufferPointer) -> (
+    owner: UnsafeRawBufferPointer, name: UnsafeRawBufferPointer
+  ) {
+    guard let end = name.prefix(prefixLength).firstIndex(of: 0) else {
+      return (UnsafeRawBufferPointer(start: nil, count: 0), name)
+    }
     return (UnsafeRawBufferPointer(rebasing: name[..<end]), UnsafeRawBufferPointer(rebasing: name[(end + 1)...]))
   }
 
   /// A stored name as the client has chosen it.
-  public static func unqualify(_ name: Bytes) -> Bytes { name.slice(name.count - name.withUnsafeBytes { split($0).name.count }..<name.count) }
+  public static func unqualify(_ name: Bytes) -> Bytes {
+    name.slice(name.count - name.withUnsafeBytes { split($0).name.count }..<name.count)
+  }
 }
 
 extension Owner: Coded {

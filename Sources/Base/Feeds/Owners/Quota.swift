@@ -1,8 +1,8 @@
 /// Divides the capacity of a table among owners, so that some of them cannot use up what the others need.
 ///
-/// An owner can have a tenth. The last quarter is reserved for owners that have at most a thousandth, so it takes more than 250 owners to
-/// fill a table. The implicit owner can have everything. Each decision depends only on what the table contains, so all replicas agree, and a
-/// snapshot need not store the quota.
+/// An owner can have a tenth. The last quarter is reserved for owners that have at most a thousandth, so it takes more
+/// than 250 owners to fill a table. The implicit owner can have everything. Each decision depends only on what the
+/// table contains, so all replicas agree, and a snapshot need not store the quota.
 public struct Quota: Sendable {
   /// A number of entries and their size. In a change, each can be negative.
   public struct Amount: Equatable, Sendable {
@@ -41,7 +41,9 @@ public struct Quota: Sendable {
   private func memory(of amount: Amount) -> Int { amount.bytes + amount.count * entryBytes }
 
   /// Whether the owner may add this. A change that does not need more is always allowed.
-  public func allows(_ change: Amount, for owner: Owner) -> Bool { hasRoom(for: change) && isWithinShare(change, of: owner) }
+  public func allows(_ change: Amount, for owner: Owner) -> Bool {
+    hasRoom(for: change) && isWithinShare(change, of: owner)
+  }
 
   public func hasRoom(for change: Amount) -> Bool {
     let total = total + change
@@ -55,7 +57,8 @@ public struct Quota: Sendable {
     let total = total + change
     return (change.count <= 0 || own.count <= Quota.share(of: capacity.count, total: total.count))
       && (change.bytes <= 0 || own.bytes <= Quota.share(of: capacity.bytes, total: total.bytes))
-      && (memory(of: change) <= 0 || memory(of: own) <= max(entryBytes, Quota.share(of: memory, total: memory(of: total))))
+      && (memory(of: change) <= 0
+        || memory(of: own) <= max(entryBytes, Quota.share(of: memory, total: memory(of: total))))
   }
 
   /// Counts a change, whether or not it is allowed.
@@ -66,5 +69,7 @@ public struct Quota: Sendable {
     held[owner] = own == Amount() ? nil : own
   }
 
-  public mutating func remove(_ amount: Amount, for owner: Owner) { add(Amount(count: -amount.count, bytes: -amount.bytes), for: owner) }
+  public mutating func remove(_ amount: Amount, for owner: Owner) {
+    add(Amount(count: -amount.count, bytes: -amount.bytes), for: owner)
+  }
 }

@@ -1,6 +1,7 @@
 public import Core
 
-/// A shard's share of a broker's memory, and how it is divided. Each part has its own limit, so that one kind of state cannot displace another.
+/// A shard's share of a broker's memory, and how it is divided. Each part has its own limit, so that one kind of state
+/// cannot displace another.
 ///
 /// The parts add up to less than the whole, because clients, snapshots and the allocator need the rest.
 public struct ShardMemory: Equatable, Sendable {

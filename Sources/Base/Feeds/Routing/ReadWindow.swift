@@ -1,12 +1,15 @@
-/// How many requests with large answers a router has in progress for one shard. The others wait in the router, where they need little memory.
+/// How many requests with large answers a router has in progress for one shard. The others wait in the router, where
+/// they need little memory.
 ///
-/// Each kind has its own number, so that one cannot delay another. With answers of the usual maximum size, pages and histories each take 64 MiB.
+/// Each kind has its own number, so that one cannot delay another. With answers of the usual maximum size, pages and
+/// histories each take 64 MiB.
 public struct ReadWindow: Sendable {
   public var pages = 256
   public var histories = 8
   /// The bulk requests of features, such as lists.
   public var lists = 64
-  /// Further places of each kind, for payers that have none. Without them, a request would wait behind all those of a payer that fills the window.
+  /// Further places of each kind, for payers that have none. Without them, a request would wait behind all those of a
+  /// payer that fills the window.
   public var spare = 16
 
   public init() {}

@@ -37,15 +37,16 @@ struct ShardRoute {
 
   var isBusy: Bool { !publishes.isEmpty || !requests.isEmpty || !changes.isEmpty || unstored.isWaiting }
   var hasUnsent: Bool {
-    !changes.isEmpty || publishes.indices.contains { publishes[$0].sentTo == nil } || requests.contains { $0.sentTo == nil }
-      || unstored.isWaiting
+    !changes.isEmpty || publishes.indices.contains { publishes[$0].sentTo == nil }
+      || requests.contains { $0.sentTo == nil } || unstored.isWaiting
   }
 
   func requestCount(of payer: Payer) -> Int { requests.count { $0.request.payer == payer } }
 
   func broker(attachedTo feature: FeatureTag) -> NodeID? { attachments.first { $0.feature == feature }?.broker }
 
-  /// A leader remembers the edge as soon as it has the request, and can forget it again while the answer waits for the log.
+  /// A leader remembers the edge as soon as it has the request, and can forget it again while the answer waits for the
+  /// log.
   func mayBeAttached(_ feature: FeatureTag, at broker: NodeID) -> Bool {
     if let known = self.broker(attachedTo: feature) { return known == broker }
     return requests.contains { pending in
@@ -95,7 +96,8 @@ struct ShardRoute {
     return count
   }
 
-  /// The batch and the entry of an unanswered publish. Replies arrive in order, so the first entry nearly always matches.
+  /// The batch and the entry of an unanswered publish. Replies arrive in order, so the first entry nearly always
+  /// matches.
   mutating func find(_ ticket: Ticket) -> (batch: Int, entry: Int)? {
     for batch in publishes.indices {
       if let entry = publishes[batch].find(ticket) { return (batch, entry) }
@@ -121,14 +123,19 @@ struct ShardRoute {
     publishes.removeAll { $0.isAnswered }
   }
 
-  /// Refuses requests that were not answered in time. With `resends`, requests that one broker did not answer in time are marked to be sent again.
+  /// Refuses requests that were not answered in time. With `resends`, requests that one broker did not answer in time
+  /// are marked to be sent again.
   mutating func refuseExpired(at now: Instant, resends: Bool, _ settings: RouterSettings) -> [ShardReply] {
     var refused: [ShardReply] = []
     unstored.refuseExpired(shard, at: now, settings, into: &refused)
     let timeout = isLeaderless(at: now, settings) ? settings.probeTimeout : settings.requestTimeout
     for index in publishes.indices {
-      if resends, publishes[index].sentTo != nil, now - publishes[index].sentAt >= settings.brokerTimeout { publishes[index].requeue() }
-      if now - publishes[index].requestedAt >= timeout { refused.append(.published(shard, publishes[index].refuseAll())) }
+      if resends, publishes[index].sentTo != nil, now - publishes[index].sentAt >= settings.brokerTimeout {
+        publishes[index].requeue()
+      }
+      if now - publishes[index].requestedAt >= timeout {
+        refused.append(.published(shard, publishes[index].refuseAll()))
+      }
     }
     dropAnswered()
     let hasLeader = leaderlessSince == nil
@@ -138,7 +145,8 @@ struct ShardRoute {
       refused.append(pending.request.refused(isBehindOthers ? .tooManyReads : pending.failure, by: shard))
       return true
     }
-    for index in requests.indices where resends && requests[index].sentTo != nil && now - requests[index].sentAt >= settings.brokerTimeout {
+    for index in requests.indices
+    where resends && requests[index].sentTo != nil && now - requests[index].sentAt >= settings.brokerTimeout {
       requests[index].sentTo = nil
     }
     return refused
@@ -147,7 +155,9 @@ struct ShardRoute {
   /// Refuses all requests that are not in transit, because the shard has no quorum.
   mutating func refuseUnsent() -> [ShardReply] {
     var refused: [ShardReply] = []
-    for index in publishes.indices where publishes[index].sentTo == nil { refused.append(.published(shard, publishes[index].refuseAll())) }
+    for index in publishes.indices where publishes[index].sentTo == nil {
+      refused.append(.published(shard, publishes[index].refuseAll()))
+    }
     dropAnswered()
     requests.removeAll { pending in
       guard pending.sentTo == nil else { return false }
@@ -177,8 +187,8 @@ struct RoutedBatch {
   private(set) var sentTo: NodeID?
   var sentAt = Instant.zero
 
-  /// `lastTicket` numbers the entries whose publishers do not wait. The broker still answers them to the router, so that they can be sent again
-  /// if necessary.
+  /// `lastTicket` numbers the entries whose publishers do not wait. The broker still answers them to the router, so
+  /// that they can be sent again if necessary.
   init(_ batch: PublishBatch, from edge: EdgeReactorID, lastTicket: inout UInt32, at now: Instant) {
     self.edge = edge
     self.batch = batch
@@ -205,7 +215,9 @@ struct RoutedBatch {
       let entry = batch.entries[index]
       position += entry.length
       guard !answeredEarly.contains(index) else { continue }
-      batch.records.withUnsafeBytes { rest.records.append(UnsafeRawBufferPointer(rebasing: $0[position - entry.length..<position])) }
+      batch.records.withUnsafeBytes {
+        rest.records.append(UnsafeRawBufferPointer(rebasing: $0[position - entry.length..<position]))
+      }
       rest.entries.append(entry)
     }
     return .publish(rest, from: edge)
@@ -233,9 +245,13 @@ struct RoutedBatch {
   mutating func complete(_ entry: Int, _ result: PublishResult) -> PublishResult? {
     defer { markAnswered(entry) }
     if result.ticket.owner == .router { return nil }
-    if result.outcome == .refused(.retryTooLate) { return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome)) }
+    if result.outcome == .refused(.retryTooLate) {
+      return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome))
+    }
     // This attempt has written nothing, but another one may have succeeded, or may still succeed.
-    if case .refused = result.outcome, isUncertain { return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome)) }
+    if case .refused = result.outcome, isUncertain {
+      return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome))
+    }
     guard case .duplicate(let offset, let time) = result.outcome, isUncertain, hasOwnKey(entry) else { return result }
     // The first message is an earlier attempt of this router, because no one else knows the key.
     return PublishResult(ticket: result.ticket, outcome: .accepted(offset, time))
@@ -265,7 +281,8 @@ struct RoutedBatch {
 
   /// The record of an unanswered entry.
   func record(_ entry: Int) -> RecordView {
-    RecordView(trusting: batch.records.readPointer + batch.entries[firstOpen..<entry].reduce(firstPosition) { $0 + $1.length })
+    RecordView(
+      trusting: batch.records.readPointer + batch.entries[firstOpen..<entry].reduce(firstPosition) { $0 + $1.length })
   }
 
   /// Refuses all unanswered entries.
@@ -275,7 +292,8 @@ struct RoutedBatch {
       let ticket = batch.entries[firstOpen].ticket
       markAnswered(firstOpen)
       if ticket.owner == .router { continue }
-      refused.append(PublishResult(ticket: ticket, outcome: .refused(isUncertain || sentTo != nil ? .unknownOutcome : .noQuorum)))
+      refused.append(
+        PublishResult(ticket: ticket, outcome: .refused(isUncertain || sentTo != nil ? .unknownOutcome : .noQuorum)))
     }
     return refused
   }
@@ -293,8 +311,8 @@ struct RoutedRequest {
   /// Whether other reads have delayed it.
   var hasWaited = false
 
-  /// The answer if the router gives up. A client must not believe that a change has failed if it may have been stored. The edge repeats its own
-  /// requests in any case.
+  /// The answer if the router gives up. A client must not believe that a change has failed if it may have been stored.
+  /// The edge repeats its own requests in any case.
   var failure: ShardError {
     switch request.operation {
     case .feature(let request) where request.routing != .forClient: .noQuorum

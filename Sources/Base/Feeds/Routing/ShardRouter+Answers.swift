@@ -2,7 +2,9 @@ public import Core
 
 extension ShardRouter {
   /// Handles a reply or a push from a broker.
-  public mutating func receive(_ reply: ShardReply, from broker: NodeID, at now: Instant, into output: inout RouterOutput) {
+  public mutating func receive(
+    _ reply: ShardReply, from broker: NodeID, at now: Instant, into output: inout RouterOutput
+  ) {
     switch reply {
     case .push(let push), .unstored(let push):
       if routes[push.shard.index].feedBroker == broker { output.replies.append(reply) }
@@ -30,18 +32,24 @@ extension ShardRouter {
       guard routes[shard.index].feedBroker == broker else { return }
       endFeed(shard.index, refusal, into: &output)
       redirect(shard.index, refusal, from: broker, at: now, into: &output)
-    case .published(let shard, let results): handlePublishResults(results, shard.index, from: broker, at: now, into: &output)
+    case .published(let shard, let results):
+      handlePublishResults(results, shard.index, from: broker, at: now, into: &output)
     case .read(let answer):
-      handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
+      handleReply(
+        reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
     case .history(let answer):
-      handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
+      handleReply(
+        reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
     case .owned(let answer):
-      handleReply(reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
+      handleReply(
+        reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
     case .feature(let feature): handle(feature, reply, from: broker, at: now, into: &output)
     }
   }
 
-  private mutating func handle(_ feature: FeatureReply, _ reply: ShardReply, from broker: NodeID, at now: Instant, into output: inout RouterOutput) {
+  private mutating func handle(
+    _ feature: FeatureReply, _ reply: ShardReply, from broker: NodeID, at now: Instant, into output: inout RouterOutput
+  ) {
     let index = feature.shard.index
     switch feature.content {
     case .answer(let ticket, let result):
@@ -63,7 +71,8 @@ extension ShardRouter {
     if case .failure(let refusal) = result { refusal } else { nil }
   }
 
-  /// A broker whose journal has failed does not recover. If there is no other one to ask, the client learns the reason at once.
+  /// A broker whose journal has failed does not recover. If there is no other one to ask, the client learns the reason
+  /// at once.
   private func isWorthRetrying(_ refusal: ShardError) -> Bool {
     if case .journalFailed = refusal { brokers.count > 1 } else { refusal.isRetryable }
   }
@@ -135,11 +144,13 @@ extension ShardRouter {
     if !reply.isFromNonLeader {
       routes[index].clearLeaderless()
     } else if routes[index].leader == broker {
-      // The replica knows no leader, and may have been separated from the others for long. The next request tries another broker.
+      // The replica knows no leader, and may have been separated from the others for long. The next request tries
+      // another broker.
       routes[index].leader = nil
     }
     // A broker that has no room has not looked at the request, so it says nothing about an earlier attempt.
-    let isUncertain = (refusal == .diskFull || refusal == .overloaded) && pending.openAttempts > 1 && pending.failure == .unknownOutcome
+    let isUncertain =
+      (refusal == .diskFull || refusal == .overloaded) && pending.openAttempts > 1 && pending.failure == .unknownOutcome
     output.replies.append(isUncertain ? pending.request.refused(.unknownOutcome, by: ShardID(index)) : reply)
   }
 
@@ -172,7 +183,8 @@ extension ShardRouter {
     case .notLeader:
       routes[index].markLeaderless(at: now)
       changeLeader(index, to: other(than: broker), into: &output)
-    case .journalFailed, .damaged, .unknownOutcome, .diskFull, .headMoved, .topicClosed, .incomplete, .feature, .quotaExceeded, .retryTooLate:
+    case .journalFailed, .damaged, .unknownOutcome, .diskFull, .headMoved, .topicClosed, .incomplete, .feature,
+      .quotaExceeded, .retryTooLate:
       changeLeader(index, to: other(than: broker), into: &output)
     }
   }
@@ -196,7 +208,9 @@ extension ShardRouter {
     counters.leaderChanges += 1
     counters.resent += UInt64(routes[index].requeueAll(except: leader))
     if let feedOn = routes[index].feedBroker, feedOn != leader { endFeed(index, .notLeader(leader), into: &output) }
-    for (feature, broker) in routes[index].attachments where broker != leader { detach(feature, index, .notLeader(leader), into: &output) }
+    for (feature, broker) in routes[index].attachments where broker != leader {
+      detach(feature, index, .notLeader(leader), into: &output)
+    }
     schedule(index)
   }
 
@@ -207,8 +221,10 @@ extension ShardRouter {
     output.replies.append(.feedEnded(ShardID(index), refusal))
   }
 
-  /// Only the leader remembers the edge. If the broker that has accepted the request may not lead any more, the edge starts again.
-  private mutating func attach(_ feature: FeatureTag, _ index: Int, to broker: NodeID, into output: inout RouterOutput) {
+  /// Only the leader remembers the edge. If the broker that has accepted the request may not lead any more, the edge
+  /// starts again.
+  private mutating func attach(_ feature: FeatureTag, _ index: Int, to broker: NodeID, into output: inout RouterOutput)
+  {
     let known = routes[index].broker(attachedTo: feature)
     guard routes[index].leader == broker, known == nil || known == broker else {
       return detach(feature, index, .notLeader(routes[index].leader), into: &output)
@@ -216,7 +232,8 @@ extension ShardRouter {
     if known == nil { routes[index].attachments.append((feature, broker)) }
   }
 
-  /// Tells the feature's service at the edge to start again. Its earlier requests are sent to the new leader before that.
+  /// Tells the feature's service at the edge to start again. Its earlier requests are sent to the new leader before
+  /// that.
   mutating func detach(_ feature: FeatureTag, _ index: Int, _ refusal: ShardError, into output: inout RouterOutput) {
     routes[index].attachments.removeAll { $0.feature == feature }
     output.replies.append(.feature(FeatureReply(shard: ShardID(index), feature: feature, .ended(refusal))))

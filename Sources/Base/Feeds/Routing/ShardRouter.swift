@@ -8,8 +8,9 @@ public import Core
 ///  edge ◀─ replies ─ └───────────┘ ◀─ receive ─ broker
 /// ```
 ///
-/// Each request gets exactly one reply. A publish that is sent again does not change: its record has a key by which the shard recognises
-/// the duplicate. Waiting requests are limited in size, number and time, and refused beyond these limits.
+/// Each request gets exactly one reply. A publish that is sent again does not change: its record has a key by which the
+/// shard recognises the duplicate. Waiting requests are limited in size, number and time, and refused beyond these
+/// limits.
 ///
 /// The router belongs to its edge's reactor and uses no clock and no socket.
 public struct ShardRouter: ~Copyable {
@@ -66,14 +67,17 @@ public struct ShardRouter: ~Copyable {
       routes[index].requeueAll(from: broker)
       routes[index].unstored.distrust(broker)
       if routes[index].feedBroker == broker { endFeed(index, .notLeader(nil), into: &output) }
-      for (feature, known) in routes[index].attachments where known == broker { detach(feature, index, .notLeader(nil), into: &output) }
+      for (feature, known) in routes[index].attachments where known == broker {
+        detach(feature, index, .notLeader(nil), into: &output)
+      }
       if routes[index].leader == broker { routes[index].leader = nil }
       schedule(index)
     }
   }
 
   /// Sets the leader of a shard, as reported by a reliable source.
-  public mutating func setLeader(_ leader: NodeID, of shard: ShardID, at now: Instant, into output: inout RouterOutput) {
+  public mutating func setLeader(_ leader: NodeID, of shard: ShardID, at now: Instant, into output: inout RouterOutput)
+  {
     routes[shard.index].leaderReachableBy = now + settings.linkTimeout
     changeLeader(shard.index, to: leader, into: &output)
   }
@@ -81,7 +85,9 @@ public struct ShardRouter: ~Copyable {
   // MARK: Requests
 
   /// Accepts a request of the edge to a shard.
-  public mutating func submit(_ shard: ShardID, _ request: ShardRequest, at now: Instant, into output: inout RouterOutput) {
+  public mutating func submit(
+    _ shard: ShardID, _ request: ShardRequest, at now: Instant, into output: inout RouterOutput
+  ) {
     let index = shard.index
     schedule(index)
     switch request.operation {
@@ -109,7 +115,9 @@ public struct ShardRouter: ~Copyable {
   private mutating func enqueueUnstored(
     _ batch: PublishBatch, of request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput
   ) {
-    guard routes[index].unstored.waitingBytes >= settings.maximumHeldBytes else { return routes[index].unstored.append(batch, of: request, at: now) }
+    guard routes[index].unstored.waitingBytes >= settings.maximumHeldBytes else {
+      return routes[index].unstored.append(batch, of: request, at: now)
+    }
     counters.overloads += 1
     output.replies.append(request.refused(.overloaded, by: ShardID(index)))
   }
@@ -128,9 +136,11 @@ public struct ShardRouter: ~Copyable {
     return nil
   }
 
-  private mutating func enqueue(_ request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput) {
+  private mutating func enqueue(_ request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput)
+  {
     let hasRoom = Payer.hasRoom(
-      used: routes[index].requests.count, own: routes[index].requestCount(of: request.payer), limit: settings.maximumRequests)
+      used: routes[index].requests.count, own: routes[index].requestCount(of: request.payer),
+      limit: settings.maximumRequests)
     guard hasRoom else {
       counters.overloads += 1
       output.replies.append(request.refused(.overloaded, by: ShardID(index)))
@@ -157,16 +167,21 @@ public struct ShardRouter: ~Copyable {
   }
 
   private mutating func flush(_ index: Int, at now: Instant, into output: inout RouterOutput) {
-    guard routes[index].hasUnsent, now >= routes[index].nextAttemptAt, let leader = target(index, at: now) else { return }
+    guard routes[index].hasUnsent, now >= routes[index].nextAttemptAt, let leader = target(index, at: now) else {
+      return
+    }
     let shard = ShardID(index)
-    // After a correct guess, nobody names the leader. And the earlier one does not report the end of a feed that has no filters.
+    // After a correct guess, nobody names the leader. And the earlier one does not report the end of a feed that has no
+    // filters.
     if let feedOn = routes[index].feedBroker, feedOn != leader { endFeed(index, .notLeader(leader), into: &output) }
     if routes[index].feedBroker == nil, !routes[index].changes.isEmpty { routes[index].feedBroker = leader }
     if routes[index].feedBroker == leader {
       for change in routes[index].changes { output.sends.append(RoutedSend(to: leader, shard: shard, request: change)) }
       routes[index].changes.clear()
     }
-    if routes[index].unstored.isWaiting { routes[index].unstored.flush(to: leader, shard, at: now, settings, into: &output) }
+    if routes[index].unstored.isWaiting {
+      routes[index].unstored.flush(to: leader, shard, at: now, settings, into: &output)
+    }
     for batch in routes[index].publishes.indices {
       // The messages must stay in the order in which they were published.
       if let other = routes[index].publishes[batch].sentTo, other != leader { break }
@@ -178,9 +193,11 @@ public struct ShardRouter: ~Copyable {
     if !routes[index].requests.isEmpty { flushRequests(index, to: leader, at: now, into: &output) }
   }
 
-  private mutating func flushRequests(_ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput) {
+  private mutating func flushRequests(_ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput)
+  {
     let isPaced = routes[index].reads == .paced
-    var admission = ReadAdmission(isPaced ? settings.reads.narrowed : settings.reads, requests: routes[index].requests.count)
+    var admission = ReadAdmission(
+      isPaced ? settings.reads.narrowed : settings.reads, requests: routes[index].requests.count)
     admission.admitsPagesOfReaders = !arePagesPaused
     routes[index].reads = .sent
     for position in routes[index].requests.indices {
@@ -194,7 +211,8 @@ public struct ShardRouter: ~Copyable {
       routes[index].requests[position].sentTo = leader
       routes[index].requests[position].sentAt = now
       routes[index].requests[position].openAttempts += 1
-      output.sends.append(RoutedSend(to: leader, shard: ShardID(index), request: routes[index].requests[position].request))
+      output.sends.append(
+        RoutedSend(to: leader, shard: ShardID(index), request: routes[index].requests[position].request))
     }
   }
 
@@ -258,8 +276,8 @@ public struct RouterSettings: Sendable {
   public var reads = ReadWindow()
   /// How long a request may remain unanswered, including elections.
   public var requestTimeout = TimeSpan.seconds(8)
-  /// How long publishes wait for a shard without a leader, so that an election can finish. After that they are refused immediately,
-  /// except for one at a time.
+  /// How long publishes wait for a shard without a leader, so that an election can finish. After that they are refused
+  /// immediately, except for one at a time.
   public var electionTimeout = TimeSpan.milliseconds(2500)
   /// How long that one publish waits.
   public var probeTimeout = TimeSpan.milliseconds(500)

@@ -1,9 +1,11 @@
 internal import Core
 
-/// Sends the unstored messages of one edge to the leader of one shard. Each is sent once, and the leader does not answer it.
+/// Sends the unstored messages of one edge to the leader of one shard. Each is sent once, and the leader does not
+/// answer it.
 ///
-/// The route asks for an answer only in two cases: before it trusts a broker to be the leader, and when a part of its window is used. So a publisher
-/// that is faster than the leader waits for its results, and no queue between them grows.
+/// The route asks for an answer only in two cases: before it trusts a broker to be the leader, and when a part of its
+/// window is used. So a publisher that is faster than the leader waits for its results, and no queue between them
+/// grows.
 struct UnstoredRoute {
   /// Messages wait while this many bytes are not known to have arrived.
   static let window = 1 << 20
@@ -30,10 +32,13 @@ struct UnstoredRoute {
   }
 
   /// Sends what the window allows, and gives the publishers their results.
-  mutating func flush(to broker: NodeID, _ shard: ShardID, at now: Instant, _ settings: RouterSettings, into output: inout RouterOutput) {
+  mutating func flush(
+    to broker: NodeID, _ shard: ShardID, at now: Instant, _ settings: RouterSettings, into output: inout RouterOutput
+  ) {
     guard let edge = waiting.first?.request.edge else { return }
     func send(_ records: Bytes) {
-      output.sends.append(RoutedSend(to: broker, shard: shard, request: ShardRequest(edge: edge, ticket: .none, .unstored(records))))
+      output.sends.append(
+        RoutedSend(to: broker, shard: shard, request: ShardRequest(edge: edge, ticket: .none, .unstored(records))))
     }
     if leader != broker {
       leader = nil
@@ -45,10 +50,13 @@ struct UnstoredRoute {
       waitingBytes -= records.count
       unconfirmedBytes += records.count
       send(records)
-      let outcome = PublishResult.Outcome.accepted(.zero, records.withUnsafeBytes { RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).time })
+      let outcome = PublishResult.Outcome.accepted(
+        .zero, records.withUnsafeBytes { RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).time })
       var results: [PublishResult] = []
       results.reserveCapacity(batch.entries.count)
-      for entry in batch.entries where entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: outcome)) }
+      for entry in batch.entries where entry.wantsAnswer {
+        results.append(PublishResult(ticket: entry.ticket, outcome: outcome))
+      }
       if !results.isEmpty { output.replies.append(.published(shard, results)) }
     }
     guard leader == nil || unconfirmedBytes >= Self.window / 4 else { return }
@@ -73,7 +81,9 @@ struct UnstoredRoute {
   }
 
   /// Refuses the messages that have waited for longer than an election takes.
-  mutating func refuseExpired(_ shard: ShardID, at now: Instant, _ settings: RouterSettings, into refused: inout [ShardReply]) {
+  mutating func refuseExpired(
+    _ shard: ShardID, at now: Instant, _ settings: RouterSettings, into refused: inout [ShardReply]
+  ) {
     while let first = waiting.first, now - first.since >= settings.electionTimeout {
       waiting.removeFirst()
       waitingBytes -= first.batch.records.count

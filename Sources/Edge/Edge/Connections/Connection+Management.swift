@@ -41,7 +41,10 @@ extension Connection {
     // An own audience can have very many filters, which must not be copied.
     if let own = ownAudience?.own {
       let others = subscriber?.otherFilters ?? []
-      return (own.all.count + others.count, Array((own.all.prefix(limit).sorted { $0.bytes.precedes($1.bytes) } + others).prefix(limit)))
+      return (
+        own.all.count + others.count,
+        Array((own.all.prefix(limit).sorted { $0.bytes.precedes($1.bytes) } + others).prefix(limit))
+      )
     }
     let filters = subscriptionSet?.filters.distinct ?? filtersOfStream
     return (filters.count, Array(filters.prefix(limit)))
@@ -57,7 +60,9 @@ extension Connection {
   }
 
   var lag: (entries: Int, bytes: Int) {
-    if let audience { return (0, output.pendingBytes + Int(clamping: audience.stream.end - audience.members[memberIndex].position)) }
+    if let audience {
+      return (0, output.pendingBytes + Int(clamping: audience.stream.end - audience.members[memberIndex].position))
+    }
     guard let reader, !reader.isParked else { return (0, output.pendingBytes) }
     let entries = positions(onlyKnown: true).reduce(0) { sum, position in
       sum + Int(UInt32(clamping: max(feeds[position.shard].upTo, position.offset).value - position.offset.value))

@@ -28,8 +28,9 @@ final class ConnectionExtras {
   fileprivate var disconnectReason: DisconnectReason?
 
   fileprivate var isUnused: Bool {
-    input.isEmpty && progress == nil && questions.isEmpty && storedCursor == nil && waitingPoll == nil && ownAudience == nil
-      && unstoredBacklog == nil && disconnectReason == nil && !isWaitingForTurn && waitingWork.isEmpty && grants == nil
+    input.isEmpty && progress == nil && questions.isEmpty && storedCursor == nil && waitingPoll == nil
+      && ownAudience == nil && unstoredBacklog == nil && disconnectReason == nil && !isWaitingForTurn
+      && waitingWork.isEmpty && grants == nil
   }
 }
 

@@ -7,11 +7,17 @@ internal import Security
 extension EdgeReactor {
   // MARK: Accepting
 
-  /// Accepts the socket of a client that connected to a listener of this reactor. With `hasProxyHeader`, trusted proxies begin with the PROXY protocol.
-  public func accept(_ socket: ClientSocket, from address: RemoteAddress, speaking listener: ListenerProtocol, hasProxyHeader: Bool = false) {
+  /// Accepts the socket of a client that connected to a listener of this reactor. With `hasProxyHeader`, trusted
+  /// proxies begin with the PROXY protocol.
+  public func accept(
+    _ socket: ClientSocket, from address: RemoteAddress, speaking listener: ListenerProtocol,
+    hasProxyHeader: Bool = false
+  ) {
     counters.accepted += 1
     if isAccessEnforced, connectionBudget.isFull { closeStranger(for: socket) }
-    guard let served = registry.listeners[listener], let pool = connectionBudget.acquire(mayUseReserve: listener.servesHealthChecks) else {
+    guard let served = registry.listeners[listener],
+      let pool = connectionBudget.acquire(mayUseReserve: listener.servesHealthChecks)
+    else {
       refuse(socket, from: address, as: listener)
       return sockets.close(socket, discardsOutput: false)
     }
@@ -35,12 +41,15 @@ extension EdgeReactor {
 
   /// Makes room for a new client. Otherwise, clients without any grant could keep all users out.
   ///
-  /// The search goes round all slots. The new client gets the one that it has just passed, and so has a whole round to sign in.
+  /// The search goes round all slots. The new client gets the one that it has just passed, and so has a whole round to
+  /// sign in.
   private func closeStranger(for socket: ClientSocket) {
     let carrier = sockets.carrier(of: socket)
     for _ in 0..<min(connections.slotCount, Self.strangerSearchLength) {
       strangerSearchSlot = (strangerSearchSlot + 1) % connections.slotCount
-      guard let connection = connections[slot: strangerSearchSlot], connection.isStranger, connection !== carrier else { continue }
+      guard let connection = connections[slot: strangerSearchSlot], connection.isStranger, connection !== carrier else {
+        continue
+      }
       guard !connection.isClosed, !connection.isFromReserve, !connection.status.carriesClients else { continue }
       connection.recordRefusal(.limit, "The node has no room for more connections, and this client had not signed in.")
       return close(connection)
@@ -68,7 +77,9 @@ extension EdgeReactor {
   /// The node has reached its connection limit. The caller closes the socket.
   func refuse(_ socket: ClientSocket, from address: RemoteAddress, as listener: ListenerProtocol) {
     counters.refused += 1
-    let limit = connectionBudget.limit < settings.maximumConnections ? "the connections that its limit of open files allows" : "--max-connections"
+    let limit =
+      connectionBudget.limit < settings.maximumConnections
+      ? "the connections that its limit of open files allows" : "--max-connections"
     record(Refusal(.limit, "The node has reached \(limit).", client: ClientDescription(address: address)))
     guard let refusal = registry.listeners[listener]?.refusal(), !refusal.isEmpty else { return }
     // This fits into the kernel's buffer of a new socket. If the client has already gone, the result does not matter.
@@ -169,7 +180,8 @@ extension EdgeReactor {
 
   func setTimer(_ connection: Connection, after span: TimeSpan) {
     if connection.timer != .none { host.cancel(connection.timer) }
-    connection.timer = host.schedule(TimerKey(PollToken(kind: Self.connectionTimer, connection.key).rawValue), at: now + span)
+    connection.timer = host.schedule(
+      TimerKey(PollToken(kind: Self.connectionTimer, connection.key).rawValue), at: now + span)
   }
 
   func clearTimer(_ connection: Connection) {

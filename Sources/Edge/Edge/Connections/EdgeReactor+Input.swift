@@ -14,7 +14,9 @@ extension EdgeReactor {
   static let inputPortion = 32 << 10
 
   /// A carried socket is read while the input of its carrier is still being handled, so it needs other memory.
-  func buffer(for socket: ClientSocket) -> UnsafeMutableRawBufferPointer { socket.isCarried ? carriedReadBuffer : readBuffer }
+  func buffer(for socket: ClientSocket) -> UnsafeMutableRawBufferPointer {
+    socket.isCarried ? carriedReadBuffer : readBuffer
+  }
 
   func read(_ connection: Connection) {
     if connection.isInputPaused {
@@ -42,14 +44,19 @@ extension EdgeReactor {
   }
 
   /// Passes the input that has arrived before, even if there is none.
-  func receiveRest(on connection: Connection) { measured { receive(UnsafeMutableRawBufferPointer(start: nil, count: 0), on: connection) } }
+  func receiveRest(on connection: Connection) {
+    measured { receive(UnsafeMutableRawBufferPointer(start: nil, count: 0), on: connection) }
+  }
 
-  /// Ends the input of a turn. The connections that wait get the time of one turn, and those that have input in the next turn get that again.
+  /// Ends the input of a turn. The connections that wait get the time of one turn, and those that have input in the
+  /// next turn get that again.
   func serveWaitingInput() {
     turns.renew()
     if turns.hasCongestion, !isCongested { turns.endCongestion() }
     for _ in 0..<turns.waitingCount {
-      if let key = turns.next(), let connection = connections[key], !turns.holdsBack(connection) { takeTurn(connection) }
+      if let key = turns.next(), let connection = connections[key], !turns.holdsBack(connection) {
+        takeTurn(connection)
+      }
       if turns.isUsedUp { break }
     }
     turns.renew()
@@ -72,7 +79,9 @@ extension EdgeReactor {
     }
     var mayContinue: Bool { !connection.isClosed && !connection.isInputPaused && !connection.isWaitingForTurn }
     // A protocol can have yielded within input that it keeps itself.
-    if mayContinue, connection.undecodedBytes > 0 || connection.session.unfinishedBytes > 0 { receiveRest(on: connection) }
+    if mayContinue, connection.undecodedBytes > 0 || connection.session.unfinishedBytes > 0 {
+      receiveRest(on: connection)
+    }
     if connection.mayReadMore, mayContinue { measured { readSocket(of: connection) } }
     handleEnd(of: connection, events)
   }
@@ -154,11 +163,15 @@ extension EdgeReactor {
   }
 
   /// Passes the remaining and the new input to `consume`, which returns how many bytes it consumed. The rest is kept.
-  private func consumeInput(_ bytes: UnsafeMutableRawBufferPointer, of connection: Connection, _ consume: (UnsafeMutableRawBufferPointer) -> Int) {
+  private func consumeInput(
+    _ bytes: UnsafeMutableRawBufferPointer, of connection: Connection, _ consume: (UnsafeMutableRawBufferPointer) -> Int
+  ) {
     if connection.undecodedBytes == 0 {
       let consumed = consume(bytes)
       guard connection.acceptsInput else { return }
-      if consumed < bytes.count { connection.changeExtras { $0.input.append(UnsafeRawBufferPointer(rebasing: bytes[consumed...])) } }
+      if consumed < bytes.count {
+        connection.changeExtras { $0.input.append(UnsafeRawBufferPointer(rebasing: bytes[consumed...])) }
+      }
     } else {
       // The input is removed while it is processed, because a handler may close the connection or change its protocol.
       var input = ByteBuffer()

@@ -11,10 +11,15 @@ struct Question {
 }
 
 extension Connection {
-  func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, checksGrants: Bool, then: @escaping (Result<ShardReply, Problem>) -> Void) {
+  func ask(
+    _ shard: ShardID, _ operation: ShardRequest.Operation, checksGrants: Bool,
+    then: @escaping (Result<ShardReply, Problem>) -> Void
+  ) {
     if checksGrants, let problem = refusal(of: operation) { return then(.failure(problem)) }
     // An administrator must be able to revoke a user, whatever it has written itself.
-    if access.limits.writes != nil, operation.featureValue?.effect == .writes, !isAdministrator, let problem = writeProblem {
+    if access.limits.writes != nil, operation.featureValue?.effect == .writes, !isAdministrator,
+      let problem = writeProblem
+    {
       return then(.failure(recorded(problem)))
     }
     let question = Question(number: edge.requestNumbers.next()) { [unowned self] reply in
@@ -24,30 +29,39 @@ extension Connection {
     changeExtras { $0.questions.append(question) }
     if case .read = operation { edge.counters.reads += 1 }
     access.charge(for: operation, at: edge.now)
-    edge.ask(shard, ShardRequest(edge: edge.id, ticket: edge.ticket(question.number, of: self), payer: payer, operation))
+    edge.ask(
+      shard, ShardRequest(edge: edge.id, ticket: edge.ticket(question.number, of: self), payer: payer, operation))
   }
 
   private func refusal(of operation: ShardRequest.Operation) -> Problem? {
     switch operation {
     case .read(let request): refusal(of: request.filters)
     case .history(let request): refusal(of: [Filter(request.topic)])
-    case .publish, .unstored, .interest, .owned, .feature: isAdministrator ? nil : accessProblem("This requires the grant 'admin'.")
+    case .publish, .unstored, .interest, .owned, .feature:
+      isAdministrator ? nil : accessProblem("This requires the grant 'admin'.")
     }
   }
 
   /// Returns false if the connection has no question with this number.
   ///
-  /// What a protocol does with an answer can take much longer than asking for it, so it counts as the client's input does.
+  /// What a protocol does with an answer can take much longer than asking for it, so it counts as the client's input
+  /// does.
   @discardableResult func answer(_ number: UInt32, with reply: ShardReply) -> Bool {
     guard let index = extras?.questions.index(ofRequest: number, { $0.number }) else { return false }
     var question: Question?
     changeExtras { question = $0.questions.remove(at: index) }
     guard let then = question?.then else { return false }
-    if edge.turns.admits(self) { edge.measured { then(reply) } } else { postpone(holding: reply.recordBytes) { then(reply) } }
+    if edge.turns.admits(self) {
+      edge.measured { then(reply) }
+    } else {
+      postpone(holding: reply.recordBytes) { then(reply) }
+    }
     return true
   }
 
-  func runInTurn(_ work: @escaping () -> Void) { if edge.turns.admits(self) { edge.measured(work) } else { postpone(holding: 0, work) } }
+  func runInTurn(_ work: @escaping () -> Void) {
+    if edge.turns.admits(self) { edge.measured(work) } else { postpone(holding: 0, work) }
+  }
 
   private func postpone(holding bytes: Int, _ work: @escaping () -> Void) {
     changeExtras { $0.waitingWork.append((bytes, work)) }
@@ -76,12 +90,14 @@ extension EdgeReactor {
   }
 
   /// The ticket of a request that `connection` sends with this number.
-  func ticket(_ number: UInt32, of connection: Connection) -> Ticket { Ticket(.connection(connection.key.index), number) }
+  func ticket(_ number: UInt32, of connection: Connection) -> Ticket {
+    Ticket(.connection(connection.key.index), number)
+  }
 
   /// The connection that sent the request with this ticket, if it still exists.
   func connection(of ticket: Ticket) -> Connection? {
-    guard let slot = ticket.owner.connectionSlot, let key = connections.key(at: slot), let connection = connections[key],
-      requestNumbers.wasSent(ticket.number, after: connection.earlierRequests)
+    guard let slot = ticket.owner.connectionSlot, let key = connections.key(at: slot),
+      let connection = connections[key], requestNumbers.wasSent(ticket.number, after: connection.earlierRequests)
     else { return nil }
     return connection
   }

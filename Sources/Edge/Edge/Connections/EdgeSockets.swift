@@ -10,7 +10,9 @@ final class EdgeSockets {
 
   init(_ host: any SocketHost) { self.host = host }
 
-  func applicationProtocol(of socket: ClientSocket) -> String? { socket.isCarried ? nil : host.applicationProtocol(of: socket) }
+  func applicationProtocol(of socket: ClientSocket) -> String? {
+    socket.isCarried ? nil : host.applicationProtocol(of: socket)
+  }
 
   func add(_ socket: any CarriedSocket, within carrier: Connection) -> ClientSocket {
     ClientSocket(-1 - Int32(carried.insert((socket, carrier)).index))
@@ -33,7 +35,9 @@ final class EdgeSockets {
   func credentials(of socket: ClientSocket) -> Credentials? { outer(socket).flatMap(host.credentials) }
   func isEncrypted(_ socket: ClientSocket) -> Bool { outer(socket).map(host.isEncrypted) ?? false }
 
-  func handshakeFailure(of socket: ClientSocket) -> String? { socket.isCarried ? nil : host.handshakeFailure(of: socket) }
+  func handshakeFailure(of socket: ClientSocket) -> String? {
+    socket.isCarried ? nil : host.handshakeFailure(of: socket)
+  }
 
   func receiveUnencrypted(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
     host.receiveUnencrypted(from: socket, into: target)
@@ -69,7 +73,9 @@ final class EdgeSockets {
     return .bytes(sent)
   }
 
-  func finishSending(_ socket: ClientSocket) { if socket.isCarried { self[socket]?.finishSending() } else { host.finishSending(socket) } }
+  func finishSending(_ socket: ClientSocket) {
+    if socket.isCarried { self[socket]?.finishSending() } else { host.finishSending(socket) }
+  }
 
   func unacknowledgedBytes(of socket: ClientSocket) -> Int {
     socket.isCarried ? self[socket]?.unsentBytes ?? 0 : host.unacknowledgedBytes(of: socket)

@@ -2,13 +2,15 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 
-/// Limits the time that clients take in one turn, for their input, the answers to it, and their readers, and shares it between those who pay for it.
+/// Limits the time that clients take in one turn, for their input, the answers to it, and their readers, and shares it
+/// between those who pay for it.
 ///
-/// The time is measured, so it includes work that nobody has thought of. When it is used up, connections wait in the line of their payer: their
-/// user, or their machine if they have not signed in. Payers take turns, so more connections do not get a payer more time.
+/// The time is measured, so it includes work that nobody has thought of. When it is used up, connections wait in the
+/// line of their payer: their user, or their machine if they have not signed in. Payers take turns, so more connections
+/// do not get a payer more time.
 ///
-/// While the shards cannot keep up with the publishes, the payers that publish much wait too. Otherwise they would fill the queues, and the shards
-/// would refuse the messages of everybody.
+/// While the shards cannot keep up with the publishes, the payers that publish much wait too. Otherwise they would fill
+/// the queues, and the shards would refuse the messages of everybody.
 struct InputTurns {
   /// What a payer can publish during one congestion.
   private static let bytesPerCongestion = 256 << 10
@@ -31,7 +33,9 @@ struct InputTurns {
   }
 
   var waitingCount: Int { waiting.count }
-  var isUsedUp: Bool { used.nanoseconds + (began.map { (host.readClock() - $0).nanoseconds } ?? 0) >= limit.nanoseconds }
+  var isUsedUp: Bool {
+    used.nanoseconds + (began.map { (host.readClock() - $0).nanoseconds } ?? 0) >= limit.nanoseconds
+  }
 
   /// Whether the input of a connection may be handled now.
   func admits(_ connection: Connection) -> Bool {
@@ -55,7 +59,9 @@ struct InputTurns {
 
   private func isHeldBack(_ payer: Payer) -> Bool { congestedBytes[payer, default: 0] >= Self.bytesPerCongestion }
 
-  mutating func countDuringCongestion(_ bytes: Int, of connection: Connection) { congestedBytes[connection.payer, default: 0] += bytes }
+  mutating func countDuringCongestion(_ bytes: Int, of connection: Connection) {
+    congestedBytes[connection.payer, default: 0] += bytes
+  }
 
   /// Returns whether a connection whose turn has come must wait for the end of the congestion.
   mutating func holdsBack(_ connection: Connection) -> Bool {
@@ -82,5 +88,7 @@ struct InputTurns {
 }
 
 extension Connection {
-  var payer: Payer { access.digest == nil ? address.machine.payer : access.owner.bytes.withUnsafeBytes { Payer(name: $0) } }
+  var payer: Payer {
+    access.digest == nil ? address.machine.payer : access.owner.bytes.withUnsafeBytes { Payer(name: $0) }
+  }
 }

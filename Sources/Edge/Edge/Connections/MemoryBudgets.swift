@@ -3,11 +3,13 @@ internal import Core
 internal import EdgeKit
 internal import Reading
 
-/// Limits the memory that clients can make a node hold: for their filters, for input that they do not finish, and for output that they do not accept.
+/// Limits the memory that clients can make a node hold: for their filters, for input that they do not finish, and for
+/// output that they do not accept.
 ///
-/// Each connection has an allowance, which most never exceed. What exceeds it counts against the budget of its user on this node. All clients
-/// without a user share one budget. More connections or more users must not get more than the node has: when all together hold half of
-/// `clientMemory`, the allowances shrink, and when they hold all of it, the budgets do.
+/// Each connection has an allowance, which most never exceed. What exceeds it counts against the budget of its user on
+/// this node. All clients without a user share one budget. More connections or more users must not get more than the
+/// node has: when all together hold half of `clientMemory`, the allowances shrink, and when they hold all of it, the
+/// budgets do.
 ///
 /// ```
 ///   filters   counted for as long as their audience exists     budget used up: further subscriptions are refused
@@ -62,11 +64,16 @@ final class MemoryBudgets: EdgeService {
   }
 
   /// Returns the charge, and what its user holds with it.
-  private func charge(_ kind: Kind, _ bytes: Int, holding heldBytes: Int, to connection: Connection) -> (charge: Charge, total: Int) {
+  private func charge(_ kind: Kind, _ bytes: Int, holding heldBytes: Int, to connection: Connection) -> (
+    charge: Charge, total: Int
+  ) {
     lastNumber += 1
     _ = host.changeClientCount(.heldBytes, by: heldBytes)
     let user = connection.access.meter
-    return (Charge(user: user, bytes: bytes, heldBytes: heldBytes, number: lastNumber), bytes > 0 ? change(kind, of: user, by: bytes) : 0)
+    return (
+      Charge(user: user, bytes: bytes, heldBytes: heldBytes, number: lastNumber),
+      bytes > 0 ? change(kind, of: user, by: bytes) : 0
+    )
   }
 
   private func release(_ kind: Kind, _ charge: Charge?) {
@@ -77,7 +84,9 @@ final class MemoryBudgets: EdgeService {
 
   private var heldByNode: Int { host.changeClientCount(.heldBytes, by: 0) }
 
-  private var budget: Int { heldByNode > settings.clientMemory ? settings.userMemory / Self.scarceBudgetDivisor : settings.userMemory }
+  private var budget: Int {
+    heldByNode > settings.clientMemory ? settings.userMemory / Self.scarceBudgetDivisor : settings.userMemory
+  }
 
   private func excess(_ bytes: Int, over allowance: Int) -> Int {
     guard bytes > Self.smallestAllowance else { return 0 }
@@ -92,9 +101,12 @@ final class MemoryBudgets: EdgeService {
   }
 
   /// Returns why a connection may not go from the `current` filters to the `wanted` ones, or nil.
-  func refusal(ofFilters wanted: FilterLoad, insteadOf current: FilterLoad = FilterLoad(), _ connection: Connection) -> Problem? {
+  func refusal(ofFilters wanted: FilterLoad, insteadOf current: FilterLoad = FilterLoad(), _ connection: Connection)
+    -> Problem?
+  {
     guard wanted.count <= settings.maximumFilters else {
-      return Problem(.badRequest, "The subscriptions of a connection can have at most \(settings.maximumFilters) filters.")
+      return Problem(
+        .badRequest, "The subscriptions of a connection can have at most \(settings.maximumFilters) filters.")
     }
     guard wanted.weight - wanted.count * Filter.leastWeight <= RequestLimits.filterBytes else { return .tooManyFilters }
     let more = excess(ofFilters: wanted.weight, connection) - excess(ofFilters: current.weight, connection)
@@ -103,10 +115,14 @@ final class MemoryBudgets: EdgeService {
     var missing = change(.filters, of: user, by: 0) + more - budget
     // Abandoned audiences are removed as soon as their memory is needed.
     if missing > 0 {
-      for (index, charge) in filterCharges where charge.user === user && fanout.audiences[index]?.isEmpty == true { missing -= charge.bytes }
+      for (index, charge) in filterCharges where charge.user === user && fanout.audiences[index]?.isEmpty == true {
+        missing -= charge.bytes
+      }
     }
     guard missing > 0 else { return nil }
-    return Problem(.tooManyRequests, "The filters of your connections have used up --user-memory. End other subscriptions, or use fewer filters.")
+    return Problem(
+      .tooManyRequests,
+      "The filters of your connections have used up --user-memory. End other subscriptions, or use fewer filters.")
   }
 
   /// Whether the budget of the connection's user covers a new audience whose filters have this weight.
@@ -124,7 +140,8 @@ final class MemoryBudgets: EdgeService {
   func charge(_ audience: Audience, weight: Int, to connection: Connection) {
     release(audience)
     guard weight > Self.smallestAllowance else { return }
-    filterCharges[audience.index] = charge(.filters, excess(ofFilters: weight, connection), holding: weight, to: connection).charge
+    filterCharges[audience.index] =
+      charge(.filters, excess(ofFilters: weight, connection), holding: weight, to: connection).charge
   }
 
   func isCharged(_ audience: Audience) -> Bool { (filterCharges[audience.index]?.bytes ?? 0) > 0 }
@@ -143,7 +160,8 @@ final class MemoryBudgets: EdgeService {
   func charge(grants weight: Int, to connection: Connection) {
     release(.filters, grantCharges.removeValue(forKey: connection.key))
     guard weight > Self.smallestAllowance else { return }
-    grantCharges[connection.key] = charge(.filters, excess(ofFilters: weight, connection), holding: weight, to: connection).charge
+    grantCharges[connection.key] =
+      charge(.filters, excess(ofFilters: weight, connection), holding: weight, to: connection).charge
   }
 
   // MARK: Input and output
@@ -151,7 +169,8 @@ final class MemoryBudgets: EdgeService {
   private func heldInput(of connection: Connection) -> Int {
     var bytes = connection.session.unfinishedBytes
     if connection.undecodedBytes > 0 {
-      // Input that waits behind a complete message is at most one read, and a client that may do something cannot avoid it.
+      // Input that waits behind a complete message is at most one read, and a client that may do something cannot avoid
+      // it.
       bytes += connection.undecodedBytes - (connection.isStranger ? 0 : connection.unseenBytes)
     }
     return bytes
@@ -186,15 +205,20 @@ final class MemoryBudgets: EdgeService {
     if !outputCharges.isEmpty, outputCharges[connection.key] != nil { count(connection) }
   }
 
-  /// Closes connections of the users that exceed their budgets, beginning with those that have accepted nothing for the longest time.
+  /// Closes connections of the users that exceed their budgets, beginning with those that have accepted nothing for the
+  /// longest time.
   func disconnectOverdrawn() {
     guard !overdrawn.isEmpty else { return }
     let budget = budget
     for user in exchange(&overdrawn, with: []) {
-      let charges = outputCharges.filter { $0.value.user === user && $0.value.bytes > 0 }.sorted { $0.value.number < $1.value.number }
-      // One connection remains, so that one response can be larger than the budget. Freeing more than necessary makes the search rare.
+      let charges = outputCharges.filter { $0.value.user === user && $0.value.bytes > 0 }.sorted {
+        $0.value.number < $1.value.number
+      }
+      // One connection remains, so that one response can be larger than the budget. Freeing more than necessary makes
+      // the search rare.
       let isOneResponse = charges.last.map { $0.value.bytes <= max(budget, Self.largestResponse) } ?? false
-      for (key, _) in isOneResponse ? charges.dropLast() : charges.suffix(1) where change(.output, of: user, by: 0) > budget / 8 * 7 {
+      for (key, _) in isOneResponse ? charges.dropLast() : charges.suffix(1)
+      where change(.output, of: user, by: 0) > budget / 8 * 7 {
         if let connection = connections[key] { disconnect(connection) }
       }
     }

@@ -2,7 +2,8 @@ internal import Core
 internal import EdgeKit
 
 /// What the first bytes of a connection mean in the PROXY protocol, versions 1 and 2.
-/// Where the header is expected, it is never optional. Otherwise a client could send one through the proxy, and choose its own address.
+/// Where the header is expected, it is never optional. Otherwise a client could send one through the proxy, and choose
+/// its own address.
 enum ProxyHeader: Equatable {
   /// At least this many more bytes belong to the header.
   case needs(Int)
@@ -22,7 +23,8 @@ enum ProxyHeader: Equatable {
   /// `bytes` must not be more than earlier results have asked for.
   init(_ bytes: [UInt8]) {
     func begins(with start: [UInt8]) -> Bool { zip(bytes, start).allSatisfy(==) }
-    self = begins(with: Self.textStart) ? Self.text(bytes) : begins(with: Self.binaryStart) ? Self.binary(bytes) : .invalid
+    self =
+      begins(with: Self.textStart) ? Self.text(bytes) : begins(with: Self.binaryStart) ? Self.binary(bytes) : .invalid
   }
 
   /// `PROXY TCP4 192.0.2.7 10.0.0.11 51234 1883`
@@ -32,7 +34,9 @@ enum ProxyHeader: Equatable {
       let missing = bytes.last == 0x0d ? 1 : 2
       return bytes.count + missing <= longestText && !bytes.contains(0x0a) ? .needs(missing) : .invalid
     }
-    let words = bytes.dropLast(2).split(separator: 0x20, omittingEmptySubsequences: false).map { String(decoding: $0, as: UTF8.self) }
+    let words = bytes.dropLast(2).split(separator: 0x20, omittingEmptySubsequences: false).map {
+      String(decoding: $0, as: UTF8.self)
+    }
     if words[1] == "UNKNOWN" { return .complete(nil) }
     guard words.count == 6, words[1] == "TCP4" || words[1] == "TCP6", let port = UInt16(words[4]),
       let address = RemoteAddress(host: words[2], port: port)
@@ -54,12 +58,16 @@ enum ProxyHeader: Equatable {
     let portStart = binaryHead + (isV4 ? 8 : 32)
     guard length >= portStart + 4 else { return .invalid }
     let port = UInt16(number(at: portStart, count: 2))
-    if isV4 { return .complete(RemoteAddress(high: 0, low: 0xffff << 32 | number(at: binaryHead, count: 4), port: port)) }
-    return .complete(RemoteAddress(high: number(at: binaryHead, count: 8), low: number(at: binaryHead + 8, count: 8), port: port))
+    if isV4 {
+      return .complete(RemoteAddress(high: 0, low: 0xffff << 32 | number(at: binaryHead, count: 4), port: port))
+    }
+    return .complete(
+      RemoteAddress(high: number(at: binaryHead, count: 8), low: number(at: binaryHead + 8, count: 8), port: port))
   }
 }
 
-/// Serves a connection from a proxy until its header has arrived. It reads no byte too many, because what follows may be for TLS.
+/// Serves a connection from a proxy until its header has arrived. It reads no byte too many, because what follows may
+/// be for TLS.
 final class ProxyHeaderReader: ClientProtocol {
   static let timeout = TimeSpan.seconds(10)
 
@@ -87,7 +95,9 @@ final class ProxyHeaderReader: ClientProtocol {
     while true {
       switch ProxyHeader(bytes) {
       case .needs(let count):
-        switch edge.sockets.receiveUnencrypted(from: connection.socket, into: UnsafeMutableRawBufferPointer(rebasing: edge.readBuffer[..<count])) {
+        switch edge.sockets.receiveUnencrypted(
+          from: connection.socket, into: UnsafeMutableRawBufferPointer(rebasing: edge.readBuffer[..<count]))
+        {
         case .bytes(let count, _): bytes += edge.readBuffer[..<count]
         case .wouldBlock: return
         // Many proxies check the health of a node by connecting.
@@ -104,7 +114,9 @@ final class ProxyHeaderReader: ClientProtocol {
   }
 
   private func refuse(_ client: Client) {
-    client.recordRefusal(.invalid, "A trusted proxy has sent no valid header of the PROXY protocol. Turn it on there, or change --proxy-protocol.")
+    client.recordRefusal(
+      .invalid,
+      "A trusted proxy has sent no valid header of the PROXY protocol. Turn it on there, or change --proxy-protocol.")
     client.close()
   }
 }

@@ -2,7 +2,8 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 
-/// A part of an `EdgeReactor` that owns its state. It reaches the connections, the shards and the other parts through the reactor.
+/// A part of an `EdgeReactor` that owns its state. It reaches the connections, the shards and the other parts through
+/// the reactor.
 protocol EdgeService: AnyObject {
   var edge: EdgeReactor { get }
 }

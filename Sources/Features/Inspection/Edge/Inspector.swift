@@ -40,7 +40,9 @@ public final class Inspector {
   // MARK: Topics
 
   /// `then` also gets the sums of all topics that match. It is not called if the client has gone.
-  public func listTopics(_ query: TopicQuery, for client: SlotKey, then: @escaping (InspectedPage<TopicRow>, TopicSummary) -> Void) {
+  public func listTopics(
+    _ query: TopicQuery, for client: SlotKey, then: @escaping (InspectedPage<TopicRow>, TopicSummary) -> Void
+  ) {
     var listing = TopicListing(query: query, client: client, began: edge.now, then: then)
     askAll(shards(of: query.filters), { _ in .countSteps(query) }) { [self] answers in
       for (shard, answer) in answers {
@@ -83,7 +85,9 @@ public final class Inspector {
           if steps.count > 1 { listing.remaining.append((shard, steps.dropFirst())) }
         } else {
           listing.missing.append(shard)
-          if edge.now - listing.began > InspectionLimits.patience { listing.missing += exchange(&listing.remaining, with: []).map(\.shard) }
+          if edge.now - listing.began > InspectionLimits.patience {
+            listing.missing += exchange(&listing.remaining, with: []).map(\.shard)
+          }
         }
         continueListing(listing)
       }
@@ -97,7 +101,11 @@ public final class Inspector {
       var merged = OwnedPage()
       var page = InspectedPage<MeasuredConsumer>()
       for (shard, answer) in answers {
-        if case .consumers(let part)? = answer { merged.merge(part, limit: query.limit) } else { page.missing.append(shard) }
+        if case .consumers(let part)? = answer {
+          merged.merge(part, limit: query.limit)
+        } else {
+          page.missing.append(shard)
+        }
       }
       // The shards have encoded the details, and encoding checks the same limits.
       page.items = merged.items.compactMap { try? MeasuredConsumer(decoding: $0.detail) }
@@ -119,7 +127,8 @@ public final class Inspector {
       }
       let all = query.sorted(groups.values).filter { query.after.precedes($0.key(in: query)) }
       page.items = Array(all.prefix(query.limit))
-      for index in page.items.indices where shards(of: [page.items[index].name.filter]).contains(where: page.missing.contains) {
+      for index in page.items.indices
+      where shards(of: [page.items[index].name.filter]).contains(where: page.missing.contains) {
         page.items[index].lag = nil
       }
       if all.count > query.limit, !query.isByLag { page.next = page.items.last?.key(in: query) }
@@ -128,7 +137,9 @@ public final class Inspector {
   }
 
   /// Measures the items again for a limited time. So a short list is up to date, and a long one is still quick.
-  private func refresh<Item: Lagging>(_ listed: InspectedPage<Item>, _ query: LagQuery, then: @escaping (InspectedPage<Item>) -> Void) {
+  private func refresh<Item: Lagging>(
+    _ listed: InspectedPage<Item>, _ query: LagQuery, then: @escaping (InspectedPage<Item>) -> Void
+  ) {
     var page = listed
     let end = edge.now + InspectionLimits.refreshTime
     func measure(from index: Int) {
@@ -166,7 +177,8 @@ public final class Inspector {
     addLags(of: shards(of: [group.filter]), { _ in .lagOfGroup(group) }, then: then)
   }
 
-  private func addLags(of shards: [ShardID], _ request: (ShardID) -> InspectionRequest, then: @escaping (Lag?) -> Void) {
+  private func addLags(of shards: [ShardID], _ request: (ShardID) -> InspectionRequest, then: @escaping (Lag?) -> Void)
+  {
     askAll(shards, request) { [self] answers in
       var sum = Lag(measured: edge.wallTime)
       for (_, answer) in answers {
@@ -204,7 +216,10 @@ public final class Inspector {
     edge.ask(shard, ticket, .feature(FeatureRequest(request, .forClient)))
   }
 
-  private func askAll(_ shards: [ShardID], _ request: (ShardID) -> InspectionRequest, then: @escaping ([(ShardID, InspectionAnswer?)]) -> Void) {
+  private func askAll(
+    _ shards: [ShardID], _ request: (ShardID) -> InspectionRequest,
+    then: @escaping ([(ShardID, InspectionAnswer?)]) -> Void
+  ) {
     guard !shards.isEmpty else { return then([]) }
     var answers: [(ShardID, InspectionAnswer?)] = []
     for shard in shards {
@@ -220,7 +235,9 @@ public final class Inspector {
       pending.removeValue(forKey: answer.ticket)?(try? answer.result.get())
       return true
     }
-    guard case .roundIsDue? = reply.pushed(as: InspectionAnswer.self)?.value, case .feature(let push) = reply else { return false }
+    guard case .roundIsDue? = reply.pushed(as: InspectionAnswer.self)?.value, case .feature(let push) = reply else {
+      return false
+    }
     continueRound(of: push.shard)
     return true
   }
@@ -252,12 +269,16 @@ private protocol Lagging {
 
 extension MeasuredConsumer: Lagging {
   fileprivate func key(in query: LagQuery) -> Bytes { query.key(Bytes(consumer.name), Bytes(), lag) }
-  fileprivate func measure(with inspector: Inspector, then: @escaping (Lag?) -> Void) { inspector.measure(consumer, then: then) }
+  fileprivate func measure(with inspector: Inspector, then: @escaping (Lag?) -> Void) {
+    inspector.measure(consumer, then: then)
+  }
 }
 
 extension MeasuredGroup: Lagging {
   fileprivate func key(in query: LagQuery) -> Bytes { query.key(name.name, name.filter.bytes, lag) }
-  fileprivate func measure(with inspector: Inspector, then: @escaping (Lag?) -> Void) { inspector.measure(name, then: then) }
+  fileprivate func measure(with inspector: Inspector, then: @escaping (Lag?) -> Void) {
+    inspector.measure(name, then: then)
+  }
 }
 
 extension LagQuery {

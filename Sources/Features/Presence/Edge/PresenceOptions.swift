@@ -18,16 +18,21 @@ public struct PresenceOptions {
   /// The name under which the client enters: the one that it has chosen, or else that of its user.
   public func name(of client: Client) -> Bytes? { memberID ?? client.access.publicName }
 
-  public mutating func addTopicToEnter(_ text: String) -> Problem? { PresenceOptions.add(text, to: &topicsToEnter, "enter") }
+  public mutating func addTopicToEnter(_ text: String) -> Problem? {
+    PresenceOptions.add(text, to: &topicsToEnter, "enter")
+  }
 
-  public mutating func addTopicToWatch(_ text: String) -> Problem? { PresenceOptions.add(text, to: &topicsToWatch, "presence") }
+  public mutating func addTopicToWatch(_ text: String) -> Problem? {
+    PresenceOptions.add(text, to: &topicsToWatch, "presence")
+  }
 
   private static func add(_ text: String, to topics: inout [Topic], _ name: String) -> Problem? {
     do throws(TopicError) {
       let topic = try Topic(text)
       if topics.contains(topic) { return nil }
       guard topics.count < PresenceLimits.connectionTopics else {
-        return Problem(.badRequest, "A connection can use \(name) for at most \(PresenceLimits.connectionTopics) topics.")
+        return Problem(
+          .badRequest, "A connection can use \(name) for at most \(PresenceLimits.connectionTopics) topics.")
       }
       topics.append(topic)
       return nil
@@ -59,7 +64,8 @@ public struct PresenceOptions {
 
   /// Returns the member ID, or nil if `text` is not valid.
   public static func parseID(_ text: String) -> Bytes? {
-    let isWell = (1...PresenceLimits.idBytes).contains(text.utf8.count) && text.utf8.allSatisfy { $0 >= 0x20 && $0 != 0x7f }
+    let isWell =
+      (1...PresenceLimits.idBytes).contains(text.utf8.count) && text.utf8.allSatisfy { $0 >= 0x20 && $0 != 0x7f }
     return isWell ? Bytes(text) : nil
   }
 
@@ -69,11 +75,16 @@ public struct PresenceOptions {
 
   /// Returns the member's data as JSON on a single line.
   public static func parseData(_ json: RawSpan) -> Result<Bytes, Problem> {
-    if let error = JSONValidator.validate(json) { return .failure(Problem(.badRequest, "The member data is not JSON: \(error.description).")) }
+    if let error = JSONValidator.validate(json) {
+      return .failure(Problem(.badRequest, "The member data is not JSON: \(error.description)."))
+    }
     var buffer = ByteBuffer(capacity: json.byteCount)
     buffer.append(compacting: json)
     guard buffer.count <= PresenceLimits.dataBytes else {
-      return .failure(Problem(.badRequest, "The member data can have at most \(PresenceLimits.dataBytes) bytes, but it has \(buffer.count)."))
+      return .failure(
+        Problem(
+          .badRequest, "The member data can have at most \(PresenceLimits.dataBytes) bytes, but it has \(buffer.count)."
+        ))
     }
     return .success(buffer.freeze())
   }

@@ -87,14 +87,18 @@ final class PresenceRegistry {
   }
 
   var hasRequests: Bool { !shardsToUpdate.isEmpty }
-  var isActive: Bool { !deadlines.isEmpty || !connectionsToUpdate.isEmpty || shardStates.contains { $0?.announcer.isActive == true } }
+  var isActive: Bool {
+    !deadlines.isEmpty || !connectionsToUpdate.isEmpty || shardStates.contains { $0?.announcer.isActive == true }
+  }
 
   private func shard(of topic: Topic) -> Int { shardMap.shard(of: topic.bytes).index }
 
   /// Updates the presence of a topic's shard, which is created if necessary.
   @discardableResult func update<Result>(_ topic: Topic, _ body: (inout ShardPresence) -> Result) -> Result {
     let index = shard(of: topic)
-    if shardStates[index] == nil { shardStates[index] = ShardPresence(announcer: PresenceAnnouncer(shard: ShardID(index), source: source)) }
+    if shardStates[index] == nil {
+      shardStates[index] = ShardPresence(announcer: PresenceAnnouncer(shard: ShardID(index), source: source))
+    }
     scheduleUpdate(of: index)
     return body(&shardStates[index]!)
   }
@@ -112,7 +116,8 @@ final class PresenceRegistry {
 
   // MARK: Members
 
-  func enter(_ key: PresenceMemberKey, data: Bytes, _ connection: SlotKey, at time: WallTime, owner: Owner = .implicit) {
+  func enter(_ key: PresenceMemberKey, data: Bytes, _ connection: SlotKey, at time: WallTime, owner: Owner = .implicit)
+  {
     holders[key, default: []].append(connection)
     if lingering.removeValue(forKey: key) != nil {
       // The new connection replaces the one that has ended. With the same data, the leader need not know.
@@ -202,7 +207,9 @@ final class PresenceRegistry {
   func requests(at now: Instant, from edge: EdgeReactorID) -> [(ShardID, ShardRequest)] {
     var requests: [(ShardID, ShardRequest)] = []
     for index in shardsToUpdate {
-      if let request = shardStates[index]?.announcer.nextRequest(at: now, from: edge) { requests.append((ShardID(index), request)) }
+      if let request = shardStates[index]?.announcer.nextRequest(at: now, from: edge) {
+        requests.append((ShardID(index), request))
+      }
     }
     shardsToUpdate.removeAll(keepingCapacity: true)
     return requests

@@ -39,7 +39,9 @@ public final class PresenceService: ClientAttachment {
   }
 
   /// Sends the changes of this turn to the shards.
-  fileprivate func flush() { for (shard, request) in registry.requests(at: edge.now, from: edge.id) { edge.ask(shard, request) } }
+  fileprivate func flush() {
+    for (shard, request) in registry.requests(at: edge.now, from: edge.id) { edge.ask(shard, request) }
+  }
 
   // MARK: Access
 
@@ -49,11 +51,15 @@ public final class PresenceService: ClientAttachment {
 
   public func forbiddenTopics(of client: Client) -> [Topic] {
     guard let presence = clients[client.key] else { return [] }
-    let entered = presence.memberships.filter { !client.allows(.subscribe, $0.topic.bytes) || !mayEnter($0.topic, as: $0.id, client) }
+    let entered = presence.memberships.filter {
+      !client.allows(.subscribe, $0.topic.bytes) || !mayEnter($0.topic, as: $0.id, client)
+    }
     return entered.map(\.topic) + presence.watches.map(\.topic).filter { !client.allows(.subscribe, $0.bytes) }
   }
 
-  public func remove(_ topics: [Topic], of client: Client) { for topic in topics { _ = (leave(topic, client), unwatch(topic, client)) } }
+  public func remove(_ topics: [Topic], of client: Client) {
+    for topic in topics { _ = (leave(topic, client), unwatch(topic, client)) }
+  }
 
   // MARK: Entering and leaving
 
@@ -61,15 +67,22 @@ public final class PresenceService: ClientAttachment {
   public func refusal(of options: PresenceOptions, _ client: Client) -> Problem? {
     for topic in options.topicsToEnter {
       let isSystem = topic.bytes.withUnsafeBytes { Topic.isSystem($0) }
-      if isSystem { return Problem(.forbidden, "You cannot enter '\(topic)': topics that begin with '$' are reserved for the system.") }
+      if isSystem {
+        return Problem(
+          .forbidden, "You cannot enter '\(topic)': topics that begin with '$' are reserved for the system.")
+      }
     }
-    if !options.topicsToEnter.isEmpty, let problem = client.problem(unlessUser: "Only users can enter topics.") { return problem }
+    if !options.topicsToEnter.isEmpty, let problem = client.problem(unlessUser: "Only users can enter topics.") {
+      return problem
+    }
     for topic in options.topicsToEnter + options.topicsToWatch where !client.allows(.subscribe, topic.bytes) {
       return client.accessProblem("You may not subscribe to '\(topic)' or see its members.", topic: topic.bytes)
     }
     for topic in options.topicsToEnter {
       guard let name = options.name(of: client) else {
-        return Problem(.badRequest, "You have no user name that can be a member's. So enter=TOPIC requires member=NAME, and 'member' an 'id'.")
+        return Problem(
+          .badRequest,
+          "You have no user name that can be a member's. So enter=TOPIC requires member=NAME, and 'member' an 'id'.")
       }
       guard mayEnter(topic, as: name, client) else {
         return client.accessProblem(
@@ -78,7 +91,9 @@ public final class PresenceService: ClientAttachment {
       }
     }
     for topic in options.topicsToWatch where !registry.canWatch(topic, for: client.owner) {
-      return Problem(.unavailable, "This node cannot watch the presence of more topics. Try again later, or connect to another node.")
+      return Problem(
+        .unavailable, "This node cannot watch the presence of more topics. Try again later, or connect to another node."
+      )
     }
     guard let presence = clients[client.key] else { return nil }
     let most = PresenceLimits.connectionTopics
@@ -93,7 +108,8 @@ public final class PresenceService: ClientAttachment {
   /// Without `answer`, the client gets a notice if it cannot enter.
   public func apply(_ options: PresenceOptions, _ client: Client, answer: Answer? = nil) {
     if let name = options.name(of: client) {
-      for topic in options.topicsToEnter where client.allows(.subscribe, topic.bytes) && mayEnter(topic, as: name, client) {
+      for topic in options.topicsToEnter
+      where client.allows(.subscribe, topic.bytes) && mayEnter(topic, as: name, client) {
         enter(topic, name, data: options.memberData ?? Bytes(), client, answer)
       }
     }
@@ -126,7 +142,8 @@ public final class PresenceService: ClientAttachment {
 
   /// Returns false if the connection was not present on the topic.
   public func leave(_ topic: Topic, _ client: Client) -> Bool {
-    guard let presence = clients[client.key], let index = presence.memberships.firstIndex(where: { $0.topic == topic }) else {
+    guard let presence = clients[client.key], let index = presence.memberships.firstIndex(where: { $0.topic == topic })
+    else {
       return false
     }
     let membership = presence.memberships.remove(at: index)
@@ -134,14 +151,15 @@ public final class PresenceService: ClientAttachment {
     return true
   }
 
-  /// The connection has closed, or a poll has received its response. Its members stay for a while, because the client usually returns: after a
-  /// reload, with its next request, or through another node.
+  /// The connection has closed, or a poll has received its response. Its members stay for a while, because the client
+  /// usually returns: after a reload, with its next request, or through another node.
   public func clientEnded(_ client: Client) {
     guard let presence = clients[client.key] else { return }
     let forbidden = Set(forbiddenTopics(of: client))
     clients[client.key] = nil
     var until = edge.now + PresenceLimits.grace
-    // If this is the only edge, its clients cannot return before it has finished draining and has restarted. They get as long as a silent client.
+    // If this is the only edge, its clients cannot return before it has finished draining and has restarted. They get
+    // as long as a silent client.
     if edge.isDraining { until = until + edge.settings.heartbeat + edge.settings.heartbeat }
     for membership in presence.memberships {
       let key = PresenceMemberKey(topic: membership.topic, id: membership.id)
@@ -159,8 +177,9 @@ public final class PresenceService: ClientAttachment {
     checks.append((time, client.key))
   }
 
-  /// TCP needs minutes to notice that a client has gone, and behind a proxy it never does. So each check asks for a sign of life, and the next one
-  /// ends the connection if there was none. A client that cannot send shows that it is there by connecting again.
+  /// TCP needs minutes to notice that a client has gone, and behind a proxy it never does. So each check asks for a
+  /// sign of life, and the next one ends the connection if there was none. A client that cannot send shows that it is
+  /// there by connecting again.
   private func runDueChecks() {
     while let (time, key) = checks.first, time <= edge.now {
       checks.removeFirst()
@@ -192,7 +211,8 @@ public final class PresenceService: ClientAttachment {
 
   /// Returns false if the connection did not watch the topic.
   public func unwatch(_ topic: Topic, _ client: Client) -> Bool {
-    guard let presence = clients[client.key], let index = presence.watches.firstIndex(where: { $0.topic == topic }) else {
+    guard let presence = clients[client.key], let index = presence.watches.firstIndex(where: { $0.topic == topic })
+    else {
       return false
     }
     presence.watches.remove(at: index)
@@ -220,7 +240,8 @@ public final class PresenceService: ClientAttachment {
   }
 
   private func receive(_ push: PresencePush) {
-    let updates = registry.receive(push.shard) { shard in shard.announcer.accepts(push) ? shard.mirror.apply(push) : [] } ?? []
+    let updates =
+      registry.receive(push.shard) { shard in shard.announcer.accepts(push) ? shard.mirror.apply(push) : [] } ?? []
     for each in updates { sendPresenceUpdate(each) }
   }
 
@@ -229,7 +250,9 @@ public final class PresenceService: ClientAttachment {
     guard registry.shardPresence(of: key.topic)?.announcer.isConfirmed(key.topic, key.id) == true else { return }
     for slot in registry.holders[key] ?? [] {
       guard let presence = clients[slot],
-        let index = presence.memberships.firstIndex(where: { $0.topic == key.topic && $0.id == key.id && !$0.isConfirmed })
+        let index = presence.memberships.firstIndex(where: {
+          $0.topic == key.topic && $0.id == key.id && !$0.isConfirmed
+        })
       else { continue }
       presence.memberships[index].isConfirmed = true
       presence.memberships[index].answer?(nil)
@@ -239,8 +262,10 @@ public final class PresenceService: ClientAttachment {
   private func rejectMember(_ rejection: PresenceRejection) {
     let detail =
       switch rejection.reason {
-      case .topicFull: "'\(rejection.topic)' has \(PresenceLimits.topicMembers) members, or you have used your share of them. You did not enter it."
-      case .shardFull: "The shard of '\(rejection.topic)' has no room for more members of yours, or for their data. You did not enter the topic."
+      case .topicFull:
+        "'\(rejection.topic)' has \(PresenceLimits.topicMembers) members, or you have used your share of them. You did not enter it."
+      case .shardFull:
+        "The shard of '\(rejection.topic)' has no room for more members of yours, or for their data. You did not enter the topic."
       }
     for slot in registry.reject(PresenceMemberKey(topic: rejection.topic, id: rejection.id)) {
       guard let client = edge.client(slot), let presence = clients[client.key],
@@ -282,7 +307,8 @@ public final class PresenceService: ClientAttachment {
     }
     for slot in watchers {
       guard let client = edge.client(slot), let presence = clients[client.key],
-        let index = presence.watches.firstIndex(where: { $0.topic == update.topic }), !presence.watches[index].needsFullList
+        let index = presence.watches.firstIndex(where: { $0.topic == update.topic }),
+        !presence.watches[index].needsFullList
       else { continue }
       if client.output.pendingBytes > edge.settings.reading.window {
         // A client that does not keep up receives the full list later.

@@ -18,7 +18,8 @@ public struct GroupPlugin: Plugin {
 public protocol GroupMember: AnyObject {
   /// How many messages of the group it can have at the same time.
   func credit(in group: SharedGroup) -> Int
-  func deliver(_ message: SharedGroup.Message, _ record: RecordView, of group: SharedGroup, to client: Client) -> GroupDelivery
+  func deliver(_ message: SharedGroup.Message, _ record: RecordView, of group: SharedGroup, to client: Client)
+    -> GroupDelivery
   func handle(_ event: GroupEvent, of group: SharedGroup, _ client: Client)
 }
 
@@ -40,7 +41,8 @@ public enum GroupEvent {
   case gap(ReadGap, ShardID)
 }
 
-/// The groups that have members at one event loop, whatever protocol they speak. It distributes their messages, and keeps the shards informed.
+/// The groups that have members at one event loop, whatever protocol they speak. It distributes their messages, and
+/// keeps the shards informed.
 public final class GroupService {
   private struct PendingRequest {
     let group: SharedGroup
@@ -64,10 +66,15 @@ public final class GroupService {
 
   // MARK: Members
 
-  /// Adds the client to a group of its owner, unless it is a member already. The group outlives its members by at least `expiry` seconds.
-  public func join(_ name: GroupName, as member: any GroupMember, expiry: UInt32, _ client: Client) throws(Problem) -> SharedGroup {
+  /// Adds the client to a group of its owner, unless it is a member already. The group outlives its members by at least
+  /// `expiry` seconds.
+  public func join(_ name: GroupName, as member: any GroupMember, expiry: UInt32, _ client: Client) throws(Problem)
+    -> SharedGroup
+  {
     if let problem = client.refusal(of: [name.filter]) { throw problem }
-    guard byName[name] != nil || hasRoom(for: Owner(of: name.name)) else { throw client.recorded(Problem(.quotaExceeded), topic: name.filter.bytes) }
+    guard byName[name] != nil || hasRoom(for: Owner(of: name.name)) else {
+      throw client.recorded(Problem(.quotaExceeded), topic: name.filter.bytes)
+    }
     let group = group(name)
     group.join(client.key, as: member)
     group.payer = client.access
@@ -89,7 +96,8 @@ public final class GroupService {
     schedule(group)
   }
 
-  /// Call this after changing a group. Its messages are then distributed, and its shards informed, at the end of this turn.
+  /// Call this after changing a group. Its messages are then distributed, and its shards informed, at the end of this
+  /// turn.
   public func schedule(_ group: SharedGroup) {
     guard !group.isScheduled else { return }
     group.isScheduled = true
@@ -98,7 +106,8 @@ public final class GroupService {
 
   func shards(of name: GroupName) -> [ShardID] { edge.settings.shardMap.shards(of: [name.filter]) }
 
-  /// The shards would refuse further groups, but thousands of such joins make a long turn. The factor leaves room for groups that are ending.
+  /// The shards would refuse further groups, but thousands of such joins make a long turn. The factor leaves room for
+  /// groups that are ending.
   private func hasRoom(for owner: Owner) -> Bool {
     let share = owner.isImplicit ? GroupLimits.perShard : Quota.share(of: GroupLimits.perShard, total: 0)
     return memberships[owner, default: 0] < 2 * share * edge.settings.shardMap.count
@@ -124,11 +133,15 @@ public final class GroupService {
   // MARK: Distribution
 
   private func distribute(_ group: SharedGroup) {
-    if !group.gaps.isEmpty, let first = group.members.first(where: { !group.waitingMembers.contains($0.key) }), let client = edge.client(first.key) {
+    if !group.gaps.isEmpty, let first = group.members.first(where: { !group.waitingMembers.contains($0.key) }),
+      let client = edge.client(first.key)
+    {
       for (shard, gap) in exchange(&group.gaps, with: []) { first.member.handle(.gap(gap, shard), of: group, client) }
     }
     group.distribute { message in
-      message.record.withUnsafeBytes { deliver(message, RecordView(trusting: $0.baseAddress.unsafelyUnwrapped), of: group) }
+      message.record.withUnsafeBytes {
+        deliver(message, RecordView(trusting: $0.baseAddress.unsafelyUnwrapped), of: group)
+      }
     }
   }
 
@@ -158,7 +171,9 @@ public final class GroupService {
   // MARK: Shards
 
   /// Sends an operation to one of the group's shards. `then` gets the refusal, or nil.
-  public func send(_ operation: GroupOperation, _ group: SharedGroup, _ shardIndex: Int, then: ((ShardError?) -> Void)? = nil) {
+  public func send(
+    _ operation: GroupOperation, _ group: SharedGroup, _ shardIndex: Int, then: ((ShardError?) -> Void)? = nil
+  ) {
     lastRequest &+= 1
     let ticket = Ticket(.groups, lastRequest)
     pendingRequests[ticket] = PendingRequest(group: group, shardIndex: shardIndex, operation: operation, then: then)
@@ -176,13 +191,17 @@ public final class GroupService {
       distribute(group)
       let credit = group.isStalled ? nil : credit(of: group)
       for shardIndex in group.memberships.indices {
-        if group.memberships[shardIndex].opening == 0 { group.memberships[shardIndex].opening = edge.randomNumber() | 1 }
+        if group.memberships[shardIndex].opening == 0 {
+          group.memberships[shardIndex].opening = edge.randomNumber() | 1
+        }
         for operation in group.nextOperations(for: shardIndex, credit: credit) { send(operation, group, shardIndex) }
       }
       guard group.isFinished, byName[group.name] === group else { continue }
       byName[group.name] = nil
       let owner = Owner(of: group.name.name)
-      memberships[owner] = memberships[owner].flatMap { $0 > group.memberships.count ? $0 - group.memberships.count : nil }
+      memberships[owner] = memberships[owner].flatMap {
+        $0 > group.memberships.count ? $0 - group.memberships.count : nil
+      }
       finished.insert(ObjectIdentifier(group))
     }
     if !finished.isEmpty { all.removeAll { finished.contains(ObjectIdentifier($0)) } }
@@ -191,7 +210,8 @@ public final class GroupService {
   fileprivate func receive(_ message: ShardReply) -> Bool {
     guard let reply = GroupReply(message) else { return false }
     switch reply.content {
-    case .answer(let ticket, let refusal): if let request = pendingRequests.removeValue(forKey: ticket) { complete(request, refusal) }
+    case .answer(let ticket, let refusal):
+      if let request = pendingRequests.removeValue(forKey: ticket) { complete(request, refusal) }
     case .push(let push) where !push.finished.isEmpty:
       guard let group = byName[push.group] else { break }
       for offset in push.finished { endLease(of: Position(reply.shard, offset), in: group, .finishedElsewhere) }

@@ -3,8 +3,9 @@ public import EdgeKit
 public import Feeds
 public import Reading
 
-/// A member of a group for protocols that have no acknowledgements of their own. It has each message for a limited time, as a lease. The
-/// acknowledgement names the message's position, so it can arrive on another connection and at another node.
+/// A member of a group for protocols that have no acknowledgements of their own. It has each message for a limited
+/// time, as a lease. The acknowledgement names the message's position, so it can arrive on another connection and at
+/// another node.
 public final class GroupWorker: GroupMember {
   public struct Options {
     /// The name that the client has chosen.
@@ -46,8 +47,11 @@ public final class GroupWorker: GroupMember {
   /// The messages that it has leases for.
   fileprivate var positions: Set<Position> = []
 
-  /// Joins a group of the client's owner. No event precedes the return. Call `leave` when the client ends or loses the grant for the filter.
-  public init(_ options: Options, _ service: GroupService, _ client: Client, handler: @escaping (Event, Client) -> Void) throws(Problem) {
+  /// Joins a group of the client's owner. No event precedes the return. Call `leave` when the client ends or loses the
+  /// grant for the filter.
+  public init(_ options: Options, _ service: GroupService, _ client: Client, handler: @escaping (Event, Client) -> Void)
+    throws(Problem)
+  {
     self.options = options
     self.service = service
     key = client.key
@@ -65,7 +69,9 @@ public final class GroupWorker: GroupMember {
   public func leave(keepingMessages: Bool = false) {
     guard let group else { return }
     if !keepingMessages { for position in positions.inOrder { service.endLease(of: position, in: group, .released) } }
-    for position in positions { if let index = group.shardIndex(of: position.shard) { group.memberships[index].leasedToAbsent += 1 } }
+    for position in positions {
+      if let index = group.shardIndex(of: position.shard) { group.memberships[index].leasedToAbsent += 1 }
+    }
     self.group = nil
     handler = nil
     service.leave(group, key, isPermanent: false)
@@ -83,10 +89,13 @@ public final class GroupWorker: GroupMember {
 
   public func credit(in group: SharedGroup) -> Int { options.limit }
 
-  public func deliver(_ message: SharedGroup.Message, _ record: RecordView, of group: SharedGroup, to client: Client) -> GroupDelivery {
+  public func deliver(_ message: SharedGroup.Message, _ record: RecordView, of group: SharedGroup, to client: Client)
+    -> GroupDelivery
+  {
     guard hasRoom, client.hasRoomForGroupMessage else { return .refused }
     let position = Position(group.shard(of: message), message.offset)
-    group.leases[position] = WorkerLease(worker: self, shardIndex: message.shardIndex, end: service.edge.now + options.ackWait)
+    group.leases[position] = WorkerLease(
+      worker: self, shardIndex: message.shardIndex, end: service.edge.now + options.ackWait)
     positions.insert(position)
     client.countDelivery(of: record)
     handler?(.message(record, position.shard), client)
@@ -103,9 +112,14 @@ public final class GroupWorker: GroupMember {
       leave()
       handler?(.refused(Problem(ofGroup: .quotaExceeded)), client)
     case .gap(let gap, let shard):
-      func cursor(_ offset: Offset) -> String { Cursor(cluster: service.edge.settings.cluster, positions: [Position(shard, offset)]).description }
+      func cursor(_ offset: Offset) -> String {
+        Cursor(cluster: service.edge.settings.cluster, positions: [Position(shard, offset)]).description
+      }
       service.edge.counters.gaps += 1
-      handler?(.gap(SubscriptionGap(reason: .init(gap.reason), from: cursor(gap.from), to: cursor(gap.to), skipped: gap.skipped)), client)
+      handler?(
+        .gap(
+          SubscriptionGap(reason: .init(gap.reason), from: cursor(gap.from), to: cursor(gap.to), skipped: gap.skipped)),
+        client)
     }
   }
 }
@@ -120,24 +134,42 @@ struct WorkerLease {
 }
 
 extension GroupService {
-  /// The stored name of one of the client's own groups, if it may be a worker of that group. An administrator can name any `owner`.
-  public func name(_ chosen: String, _ filter: Filter, of owner: Owner? = nil, _ client: Client) throws(Problem) -> GroupName {
+  /// The stored name of one of the client's own groups, if it may be a worker of that group. An administrator can name
+  /// any `owner`.
+  public func name(_ chosen: String, _ filter: Filter, of owner: Owner? = nil, _ client: Client) throws(Problem)
+    -> GroupName
+  {
     // These are the names that MQTT can write between `$share/` and the filter.
-    guard (1...GroupLimits.chosenNameBytes).contains(chosen.utf8.count), !chosen.utf8.contains(where: "/+#\0".utf8.contains) else {
-      throw Problem(.badRequest, "A group name must have 1 to \(GroupLimits.chosenNameBytes) bytes, and none of '/', '+' and '#'.")
+    guard (1...GroupLimits.chosenNameBytes).contains(chosen.utf8.count),
+      !chosen.utf8.contains(where: "/+#\0".utf8.contains)
+    else {
+      throw Problem(
+        .badRequest, "A group name must have 1 to \(GroupLimits.chosenNameBytes) bytes, and none of '/', '+' and '#'.")
     }
     if let owner, client.isAdministrator { return GroupName(name: owner.qualify(Bytes(chosen)), filter: filter) }
-    guard owner == nil || owner == client.owner else { throw client.accessProblem("The groups of other users require the grant 'admin'.") }
-    if let problem = client.problem(unlessUser: "Only users can be workers of a group.") ?? client.refusal(of: [filter]) { throw problem }
+    guard owner == nil || owner == client.owner else {
+      throw client.accessProblem("The groups of other users require the grant 'admin'.")
+    }
+    if let problem = client.problem(unlessUser: "Only users can be workers of a group.") ?? client.refusal(of: [filter])
+    {
+      throw problem
+    }
     return GroupName(name: client.owner.qualify(Bytes(chosen)), filter: filter)
   }
 
-  /// Acknowledges messages, whichever member has them. `then` is called when that is stored, unless the client has gone.
-  public func acknowledge(_ positions: [Position], of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void) {
+  /// Acknowledges messages, whichever member has them. `then` is called when that is stored, unless the client has
+  /// gone.
+  public func acknowledge(
+    _ positions: [Position], of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
+  ) {
     let offsets = Dictionary(grouping: positions, by: \.shard).mapValues { $0.map(\.offset) }
     let requests = shards(of: name).compactMap { shard in offsets[shard].map { (shard, GroupOperation.finish($0)) } }
     guard (1...GroupLimits.offsets).contains(positions.count), requests.count == offsets.count else {
-      return then(.failure(Problem(.badRequest, "Acknowledge 1 to \(GroupLimits.offsets) positions of messages that this group has received.")))
+      return then(
+        .failure(
+          Problem(
+            .badRequest, "Acknowledge 1 to \(GroupLimits.offsets) positions of messages that this group has received."))
+      )
     }
     ask(requests, about: name, client, then: then)
   }
@@ -148,12 +180,16 @@ extension GroupService {
   }
 
   /// Lets a group that has no members continue after a cursor.
-  public func reset(_ name: GroupName, to cursor: Cursor, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void) {
+  public func reset(
+    _ name: GroupName, to cursor: Cursor, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
+  ) {
     ask(shards(of: name).map { ($0, .reset(cursor[$0])) }, about: name, client, then: then)
   }
 
-  private func ask(_ requests: [(ShardID, GroupOperation)], about name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void)
-  {
+  private func ask(
+    _ requests: [(ShardID, GroupOperation)], about name: GroupName, _ client: Client,
+    then: @escaping (Result<Void, Problem>) -> Void
+  ) {
     var remaining = requests.count
     var refusal: ShardError?
     for (shard, operation) in requests {
@@ -165,7 +201,8 @@ extension GroupService {
     }
   }
 
-  /// A released message goes back to its shard and not to another member here, because only the shard knows of all acknowledgements.
+  /// A released message goes back to its shard and not to another member here, because only the shard knows of all
+  /// acknowledgements.
   func endLease(of position: Position, in group: SharedGroup, _ end: WorkerLease.End) {
     guard let lease = group.leases.removeValue(forKey: position) else { return }
     lease.worker.positions.remove(position)
@@ -179,9 +216,13 @@ extension GroupService {
   /// Ends the leases that are due, and serves workers whose connections were full.
   func maintainWorkers(of group: SharedGroup) {
     let now = edge.now
-    for position in group.leases.filter({ $0.value.end <= now }).keys.inOrder { endLease(of: position, in: group, .released) }
+    for position in group.leases.filter({ $0.value.end <= now }).keys.inOrder {
+      endLease(of: position, in: group, .released)
+    }
     guard group.isStalled || !group.queue.isEmpty else { return }
-    if group.members.contains(where: { ($0.member as? GroupWorker)?.hasRoom == true && edge.client($0.key)?.hasRoomForGroupMessage == true }) {
+    if group.members.contains(where: {
+      ($0.member as? GroupWorker)?.hasRoom == true && edge.client($0.key)?.hasRoomForGroupMessage == true
+    }) {
       resume(group)
     }
   }
@@ -198,7 +239,9 @@ extension Problem {
     case .groupHasMembers: self.init(.conflict, "This group has members. Stop them first.", cause: error)
     case .quotaExceeded:
       self.init(
-        .forbidden, "You have as many groups as you may, or a shard has no room for more. Delete groups that you no longer need.", cause: error)
+        .forbidden,
+        "You have as many groups as you may, or a shard has no room for more. Delete groups that you no longer need.",
+        cause: error)
     default: self.init(error)
     }
   }

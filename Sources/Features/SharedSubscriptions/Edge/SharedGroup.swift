@@ -44,8 +44,9 @@ public final class SharedGroup {
     var released: [Offset] = []
     /// Memberships that have ended and that the leader still assumes, with the messages that it has assigned to them.
     var obsolete: [(opening: UInt64, offsets: [Offset])] = []
-    /// The held messages that each unanswered request to join has named. Repeated requests can overtake each other. If the release of such a message
-    /// came first, the message would stay assigned to this edge forever. If a later opening came first, the earlier one would replace it.
+    /// The held messages that each unanswered request to join has named. Repeated requests can overtake each other. If
+    /// the release of such a message came first, the message would stay assigned to this edge forever. If a later
+    /// opening came first, the earlier one would replace it.
     var announced: [[Offset]] = []
     /// The number of unanswered requests.
     var pendingRequests = 0
@@ -54,7 +55,8 @@ public final class SharedGroup {
     var isIdle: Bool { reported.members == 0 && held.isEmpty && !hasUnsent && pendingRequests == 0 }
     var isOpeningNew: Bool { opening != reportedOpening }
 
-    /// Prepares the first request to join with a new opening, which returns all messages that are not held. Returns false if it must wait.
+    /// Prepares the first request to join with a new opening, which returns all messages that are not held. Returns
+    /// false if it must wait.
     mutating func beginOpening() -> Bool {
       guard announced.isEmpty, !isRefused else { return false }
       reportedOpening = opening
@@ -73,7 +75,9 @@ public final class SharedGroup {
 
     mutating func joinAnswered(_ join: GroupMembership, isAccepted: Bool) {
       if let index = announced.firstIndex(of: join.holding) { announced.remove(at: index) }
-      if isAccepted, join.opening != opening { obsolete.append((join.opening, join.holding.filter { !held.contains($0) })) }
+      if isAccepted, join.opening != opening {
+        obsolete.append((join.opening, join.holding.filter { !held.contains($0) }))
+      }
     }
   }
 
@@ -120,7 +124,8 @@ public final class SharedGroup {
     memberships = shards.map { ShardMembership(shard: $0) }
   }
 
-  /// Whether a member will receive each message that is published from now on, even while the stored sessions here are disconnected.
+  /// Whether a member will receive each message that is published from now on, even while the stored sessions here are
+  /// disconnected.
   public var isLive: Bool { memberships.allSatisfy { $0.isJoined && $0.confirmedExpiry >= expiry } }
   var isFinished: Bool { members.isEmpty && queue.isEmpty && memberships.allSatisfy(\.isIdle) }
 
@@ -157,14 +162,15 @@ public final class SharedGroup {
 
   /// Adds assigned messages to the queue.
   ///
-  /// A request to join can reach a new leader after the membership has ended. This leader then assigns messages that no one here would
-  /// deliver, so they are returned.
+  /// A request to join can reach a new leader after the membership has ended. This leader then assigns messages that no
+  /// one here would deliver, so they are returned.
   func receive(_ push: GroupPush, from shard: ShardID) {
     guard let shardIndex = shardIndex(of: shard) else { return }
     // Unlike the messages, the notice is not sent again.
     if let gap = push.gap { gaps.append((shard, gap)) }
     guard memberships[shardIndex].opening == push.opening else {
-      let offsets = push.pieces.flatMap { piece in piece.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) } }
+      let offsets = push.pieces.flatMap { piece in piece.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) }
+      }
       return memberships[shardIndex].obsolete.append((push.opening, offsets))
     }
     let queued = Set(queue.lazy.filter { $0.shardIndex == shardIndex }.map(\.offset))
@@ -172,7 +178,8 @@ public final class SharedGroup {
       var start = 0
       piece.withUnsafeBytes { memory in
         for record in RecordSequence(trusting: memory) {
-          // After a lost contact, a leader assigns messages again that are still here. No client must receive them twice.
+          // After a lost contact, a leader assigns messages again that are still here. No client must receive them
+          // twice.
           if !memberships[shardIndex].held.contains(record.offset), !queued.contains(record.offset) {
             let whole = piece.slice(start..<start + record.length)
             queue.append(Message(shardIndex: shardIndex, offset: record.offset, record: whole, opening: push.opening))
@@ -184,7 +191,8 @@ public final class SharedGroup {
     if members.isEmpty { releaseQueue() }
   }
 
-  /// Distributes the queue, one message after another, until `deliver` returns false because no member accepts the message.
+  /// Distributes the queue, one message after another, until `deliver` returns false because no member accepts the
+  /// message.
   func distribute(_ deliver: (Message) -> Bool) {
     var given = 0
     while given < queue.count, deliver(queue[given]) { given += 1 }
@@ -205,8 +213,8 @@ public final class SharedGroup {
     memberships[message.shardIndex].released.append(message.offset)
   }
 
-  /// The client that had the message is gone, so another one can receive the message. If the contact to the leader was lost since, another edge
-  /// may have had the message too, and only the leader knows.
+  /// The client that had the message is gone, so another one can receive the message. If the contact to the leader was
+  /// lost since, another edge may have had the message too, and only the leader knows.
   public func requeue(_ message: Message) {
     let membership = memberships[message.shardIndex]
     guard membership.isJoined, membership.opening == message.opening, !members.isEmpty else { return release(message) }
@@ -233,9 +241,12 @@ public final class SharedGroup {
 
   // MARK: Shards
 
-  /// The operations to send to the shard's leader now, in this order. `credit` is how many messages the members accept at once, or nil if none.
+  /// The operations to send to the shard's leader now, in this order. `credit` is how many messages the members accept
+  /// at once, or nil if none.
   func nextOperations(for shardIndex: Int, credit: Int?) -> [GroupOperation] {
-    let credit = min(credit.map { $0 + memberships[shardIndex].leasedToAbsent } ?? memberships[shardIndex].held.count, GroupLimits.credit)
+    let credit = min(
+      credit.map { $0 + memberships[shardIndex].leasedToAbsent } ?? memberships[shardIndex].held.count,
+      GroupLimits.credit)
     var operations = parts(of: memberships[shardIndex].acknowledged).map { GroupOperation.acknowledge($0) }
     memberships[shardIndex].acknowledged.removeAll()
     let members = min(self.members.count, GroupLimits.members)
@@ -271,7 +282,9 @@ public final class SharedGroup {
   }
 
   private func parts(of offsets: [Offset]) -> [[Offset]] {
-    stride(from: 0, to: offsets.count, by: GroupLimits.offsets).map { Array(offsets[$0..<min(offsets.count, $0 + GroupLimits.offsets)]) }
+    stride(from: 0, to: offsets.count, by: GroupLimits.offsets).map {
+      Array(offsets[$0..<min(offsets.count, $0 + GroupLimits.offsets)])
+    }
   }
 
   /// Handles a leader's reply to an operation. The reply to a claim is handled by the sender of the claim.
@@ -290,7 +303,9 @@ public final class SharedGroup {
       // There was no leader for a long time. The acknowledgement is repeated until a leader receives it.
       if refusal != nil { memberships[shardIndex].acknowledged += offsets }
     case .release(let opening, let offsets):
-      if refusal != nil, opening == memberships[shardIndex].reportedOpening { memberships[shardIndex].released += offsets }
+      if refusal != nil, opening == memberships[shardIndex].reportedOpening {
+        memberships[shardIndex].released += offsets
+      }
     case .extendExpiry(let seconds):
       guard refusal == nil else {
         memberships[shardIndex].reportedExpiry = 0
@@ -301,13 +316,15 @@ public final class SharedGroup {
     case .claim, .finish, .delete, .reset: break
     case .leave(let opening, _):
       // The leave is repeated, unless there are members again.
-      if refusal != nil, opening == memberships[shardIndex].reportedOpening, members.isEmpty { memberships[shardIndex].reported = (1, 0) }
+      if refusal != nil, opening == memberships[shardIndex].reportedOpening, members.isEmpty {
+        memberships[shardIndex].reported = (1, 0)
+      }
     }
     return .nothing
   }
 
-  /// Releases messages that no member has accepted for a while, and repeats refused requests. Call this periodically. Returns true if there is
-  /// something to send.
+  /// Releases messages that no member has accepted for a while, and repeats refused requests. Call this periodically.
+  /// Returns true if there is something to send.
   func runMaintenance() -> Bool {
     var hasOutput = members.isEmpty || memberships.contains { $0.hasUnsent || $0.isOpeningNew }
     for shardIndex in memberships.indices where memberships[shardIndex].isRefused {

@@ -33,7 +33,8 @@ final class CountCollector: CountReceiver {
   }
 }
 
-/// Collects a listing for one client: shard after shard, and page after page, so that no turn of an event loop has much to do.
+/// Collects a listing for one client: shard after shard, and page after page, so that no turn of an event loop has much
+/// to do.
 final class NameCollector {
   let client: Client
   let owner: Owner
@@ -68,7 +69,9 @@ final class NameCollector {
     }
     guard names.count <= CountLimits.listedNames, bytes <= CountLimits.listedBytes else {
       let limit = "\(CountLimits.listedNames) names and \(ByteSize.text(CountLimits.listedBytes))"
-      then(.failure(Problem(.contentTooLarge, "A listing can have at most \(limit). Use a pattern that matches fewer channels.")))
+      then(
+        .failure(
+          Problem(.contentTooLarge, "A listing can have at most \(limit). Use a pattern that matches fewer channels.")))
       return false
     }
     next = page.map { (next.shard, $0) } ?? (next.shard + 1, listing)
@@ -78,13 +81,17 @@ final class NameCollector {
 
   private func name(of subscription: CountedSubscription) -> Bytes? {
     guard case .channel(let topic) = subscription else { return subscription.name }
-    return topic.bytes.withUnsafeBytes { ChannelName.withName(of: $0, sharded: listing.subject == .shardChannels) { Bytes(copying: $0) } }
+    return topic.bytes.withUnsafeBytes {
+      ChannelName.withName(of: $0, sharded: listing.subject == .shardChannels) { Bytes(copying: $0) }
+    }
   }
 }
 
 extension Problem {
   /// The usual explanations of these errors speak of storing messages.
   fileprivate init(counting error: ShardError) {
-    self.init(.unavailable, "The subscribers cannot be counted now, because a shard has no leader or is too busy. Try again.", cause: error)
+    self.init(
+      .unavailable, "The subscribers cannot be counted now, because a shard has no leader or is too busy. Try again.",
+      cause: error)
   }
 }

@@ -1,7 +1,8 @@
 internal import Core
 internal import Feeds
 
-/// Reports the subscriptions of one event loop to the leader of one shard. Only one report is on its way at a time, so none overtakes another.
+/// Reports the subscriptions of one event loop to the leader of one shard. Only one report is on its way at a time, so
+/// none overtakes another.
 struct CountReporter {
   typealias Confirmation = (ShardError?) -> Void
 
@@ -23,7 +24,8 @@ struct CountReporter {
   private var waiting = Queue<(changeCount: Int, then: Confirmation)>()
   /// Whether the next report must begin the complete state.
   private var mustBegin = true
-  /// While the complete state is being reported: the entries below this index are still missing. A removal only moves the last entry down.
+  /// While the complete state is being reported: the entries below this index are still missing. A removal only moves
+  /// the last entry down.
   private var unreported: Int?
   private var isHeartbeatDue = false
   /// The report on its way, and what the leader knows once it has accepted it.
@@ -35,14 +37,18 @@ struct CountReporter {
 
   /// Whether the leader should know anything from this event loop, or may still know something.
   var isActive: Bool { !entries.isEmpty || confirmedCount < changeCount }
-  var hasReport: Bool { pending == nil && !isPaused && isActive && (mustBegin || unreported != nil || !changed.isEmpty || isHeartbeatDue) }
+  var hasReport: Bool {
+    pending == nil && !isPaused && isActive && (mustBegin || unreported != nil || !changed.isEmpty || isHeartbeatDue)
+  }
 
   func isWaiting(for ticket: Ticket) -> Bool { pending?.ticket == ticket }
 
   mutating func change(_ subscription: CountedSubscription, by difference: Int) {
     // Without heartbeats, the leader has forgotten this event loop, or soon will.
     if !isActive { restart() }
-    let index = subscription.name.withUnsafeBytes { entries.insert($0, scope: subscription.scope, default: Entry(subscription: subscription)).index }
+    let index = subscription.name.withUnsafeBytes {
+      entries.insert($0, scope: subscription.scope, default: Entry(subscription: subscription)).index
+    }
     entries[at: index].count = UInt32(clamping: Int(entries[at: index].count) + difference)
     guard !entries[at: index].isChanged else { return }
     entries[at: index].isChanged = true
@@ -82,7 +88,9 @@ struct CountReporter {
     while !changed.isEmpty, report.entries.count < CountLimits.messageNames / 2, bytes < CountLimits.messageBytes / 2 {
       let subscription = changed.removeFirst()
       subscription.name.withUnsafeBytes { name in
-        guard let index = entries.index(of: name, scope: subscription.scope) else { preconditionFailure("a changed entry stays") }
+        guard let index = entries.index(of: name, scope: subscription.scope) else {
+          preconditionFailure("a changed entry stays")
+        }
         entries[at: index].isChanged = false
         append(entries[at: index])
         if entries[at: index].count == 0 { entries.remove(name, scope: subscription.scope) }
@@ -116,7 +124,9 @@ struct CountReporter {
       isPaused = true
     }
     var due: [Confirmation] = []
-    while let first = waiting.first, failure != nil || first.changeCount <= confirmedCount { due.append(waiting.removeFirst().then) }
+    while let first = waiting.first, failure != nil || first.changeCount <= confirmedCount {
+      due.append(waiting.removeFirst().then)
+    }
     return (due, failure)
   }
 }

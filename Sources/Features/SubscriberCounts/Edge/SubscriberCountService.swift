@@ -28,7 +28,8 @@ public struct SubscriptionTotals {
   public var patterns = 0
 }
 
-/// Reports the subscriptions of one event loop to the leaders of the shards, and asks them for the counts of the whole cluster.
+/// Reports the subscriptions of one event loop to the leaders of the shards, and asks them for the counts of the whole
+/// cluster.
 ///
 /// No result comes before the call that asks for it has returned, and none comes for a client that has gone.
 public final class SubscriberCountService {
@@ -72,7 +73,8 @@ public final class SubscriberCountService {
   /// A pattern counts towards the quota of its first subscriber.
   private var patterns: [Bytes: (owner: Owner, count: Int)] = [:]
   private var patternQuota = Quota(count: CountLimits.patterns, bytes: CountLimits.patternCost)
-  /// A listing is cheap to ask for, and can take much memory here and much time at the leaders. So each user has one in progress, and the others wait.
+  /// A listing is cheap to ask for, and can take much memory here and much time at the leaders. So each user has one in
+  /// progress, and the others wait.
   private var waitingListings: [Owner: [NameCollector]] = [:]
   /// The listings in progress, by the number of their request.
   private var listings: [UInt32: NameCollector] = [:]
@@ -96,13 +98,16 @@ public final class SubscriberCountService {
 
   // MARK: Subscriptions
 
-  /// Counts one more subscription, or returns why not. The service keeps nothing for the client, so its protocol must `remove` each one.
+  /// Counts one more subscription, or returns why not. The service keeps nothing for the client, so its protocol must
+  /// `remove` each one.
   public func add(_ subscription: CountedSubscription, _ client: Client) -> Problem? {
     if let problem = client.refusal(of: [subscription.filter]) { return problem }
     if case .pattern(let glob, _) = subscription {
       if patterns[glob.text] == nil {
         guard patternQuota.allows(glob.amount, for: client.owner) else {
-          return Problem(.tooManyRequests, "This node has no room for the pattern. Use fewer patterns, or less text between two stars.")
+          return Problem(
+            .tooManyRequests,
+            "This node has no room for the pattern. Use fewer patterns, or less text between two stars.")
         }
         patternQuota.add(glob.amount, for: client.owner)
       }
@@ -138,24 +143,29 @@ public final class SubscriberCountService {
       if remaining == 0, !client.isClosed { then(failure) }
     }
     for subscription in subscriptions where seen.count < edge.settings.shardCount {
-      for shard in states(of: subscription) where seen.insert(shard.id).inserted && shard.reporter.awaitConfirmation(confirmed) { remaining += 1 }
+      for shard in states(of: subscription)
+      where seen.insert(shard.id).inserted && shard.reporter.awaitConfirmation(confirmed) { remaining += 1 }
     }
     if remaining > 1 { remaining -= 1 } else { results.append { confirmed(nil) } }
   }
 
   // MARK: Counts
 
-  /// Counts the subscriptions to a topic's channel and to the patterns that match it. It checks no grant, so call it only for an accepted message.
+  /// Counts the subscriptions to a topic's channel and to the patterns that match it. It checks no grant, so call it
+  /// only for an accepted message.
   ///
   /// The questions of a turn are one request for each shard, which leaves together with the messages.
   public func countReceivers(
-    ofPublished topic: UnsafeRawBufferPointer, isStored: Bool, number: UInt32, for receiver: any CountReceiver, _ client: Client
+    ofPublished topic: UnsafeRawBufferPointer, isStored: Bool, number: UInt32, for receiver: any CountReceiver,
+    _ client: Client
   ) {
     ask(topic, withPatterns: true, awaitsCommit: isStored, number: number, receiver, client.key)
   }
 
   /// Returns a count for each topic. It is 0 for a topic that the client may neither publish nor subscribe to.
-  public func count(_ topics: [Topic], withPatterns: Bool, _ client: Client, then: @escaping (Result<[Int], Problem>) -> Void) {
+  public func count(
+    _ topics: [Topic], withPatterns: Bool, _ client: Client, then: @escaping (Result<[Int], Problem>) -> Void
+  ) {
     let collector = CountCollector(topics, then: then)
     for (index, topic) in topics.enumerated() where client.mayCount(topic) {
       collector.remaining += 1
@@ -165,7 +175,8 @@ public final class SubscriberCountService {
   }
 
   private func ask(
-    _ topic: UnsafeRawBufferPointer, withPatterns: Bool, awaitsCommit: Bool = false, number: UInt32, _ receiver: any CountReceiver, _ client: SlotKey
+    _ topic: UnsafeRawBufferPointer, withPatterns: Bool, awaitsCommit: Bool = false, number: UInt32,
+    _ receiver: any CountReceiver, _ client: SlotKey
   ) {
     let shard = state(of: edge.settings.shardMap.shard(of: topic))
     let last = shard.lastQuestion
@@ -173,7 +184,9 @@ public final class SubscriberCountService {
       shard.questionCount > 0 && last.withPatterns == withPatterns
       && shard.questions.withUnsafeBytes { topic.isEqual(to: UnsafeRawBufferPointer(rebasing: $0[last.topic])) }
     if !isRepeated {
-      if shard.questionCount == CountLimits.messageNames || shard.questions.count >= CountLimits.messageBytes { sendQuestions(to: shard) }
+      if shard.questionCount == CountLimits.messageNames || shard.questions.count >= CountLimits.messageBytes {
+        sendQuestions(to: shard)
+      }
       CountQuestions.append(topic, withPatterns: withPatterns, to: &shard.questions)
       shard.lastQuestion = (shard.questions.count - topic.count..<shard.questions.count, withPatterns)
       shard.questionCount += 1
@@ -186,7 +199,9 @@ public final class SubscriberCountService {
   // MARK: Listings
 
   /// Returns the names of the channels that have subscribers, as far as the client may subscribe to them.
-  public func listChannels(sharded: Bool, matching glob: Glob?, _ client: Client, then: @escaping (Result<[Bytes], Problem>) -> Void) {
+  public func listChannels(
+    sharded: Bool, matching glob: Glob?, _ client: Client, then: @escaping (Result<[Bytes], Problem>) -> Void
+  ) {
     let listing = CountListing(subject: sharded ? .shardChannels : .channels, glob: glob)
     enqueue(NameCollector(listing, shardCount: edge.settings.shardCount, client, then: then))
   }
@@ -197,13 +212,15 @@ public final class SubscriberCountService {
     enqueue(NameCollector(CountListing(subject: .patterns), shardCount: 1, client) { then($0.map(\.count)) })
   }
 
-  /// It takes each leader one step. There is no result if a shard does not answer, or if the client may not subscribe to every channel.
+  /// It takes each leader one step. There is no result if a shard does not answer, or if the client may not subscribe
+  /// to every channel.
   public func countTotals(_ client: Client, then: @escaping (SubscriptionTotals?) -> Void) {
     guard client.allows(.subscribe, Bytes("#")) else { return results.append { if !client.isClosed { then(nil) } } }
     var totals = SubscriptionTotals?.some(SubscriptionTotals())
     var remaining = edge.settings.shardCount
     for shard in 0..<remaining {
-      client.ask(ShardID(shard), .feature(FeatureRequest(CountOperation.totals, .repeated))) { (result: Result<CountAnswer, ShardError>) in
+      client.ask(ShardID(shard), .feature(FeatureRequest(CountOperation.totals, .repeated))) {
+        (result: Result<CountAnswer, ShardError>) in
         if case .success(.counts(let counts)) = result, counts.count == 3 {
           totals?.channels += Int(counts[0])
           totals?.shardChannels += Int(counts[1])
@@ -266,14 +283,17 @@ public final class SubscriberCountService {
       shard.isScheduled = false
       if shard.reporter.hasReport {
         let ticket = Ticket(Self.ticketOwner, edge.requestNumbers.next())
-        edge.ask(shard.id, ticket, .feature(FeatureRequest(CountOperation.report(shard.reporter.makeReport(ticket)), .attaching)))
+        edge.ask(
+          shard.id, ticket,
+          .feature(FeatureRequest(CountOperation.report(shard.reporter.makeReport(ticket)), .attaching)))
       }
       if shard.questionCount > 0 { sendQuestions(to: shard) }
     }
   }
 
   private func sendQuestions(to shard: ShardState) {
-    let questions = CountQuestions(packed: Bytes(copying: shard.questions.bytes), awaitsCommit: exchange(&shard.awaitsCommit, with: false))
+    let questions = CountQuestions(
+      packed: Bytes(copying: shard.questions.bytes), awaitsCommit: exchange(&shard.awaitsCommit, with: false))
     let number = edge.requestNumbers.next()
     // The next turn probably has as many.
     let askers = exchange(&shard.askers, with: [])
@@ -281,7 +301,9 @@ public final class SubscriberCountService {
     shard.unanswered.append((number, askers))
     shard.questions.removeAll()
     shard.questionCount = 0
-    edge.ask(shard.id, Ticket(Self.ticketOwner, number), .feature(FeatureRequest(CountOperation.count(questions), .afterUnstored)))
+    edge.ask(
+      shard.id, Ticket(Self.ticketOwner, number),
+      .feature(FeatureRequest(CountOperation.count(questions), .afterUnstored)))
   }
 
   fileprivate func receive(_ message: ShardReply) -> Bool {
@@ -308,7 +330,11 @@ public final class SubscriberCountService {
   private func deliver(_ result: Result<CountAnswer, ShardError>, to askers: [Asker]) {
     var counts = [UInt32]()
     var failure = ShardError.unknownOutcome
-    if case .success(.counts(let found)) = result { counts = found } else if case .failure(let error) = result { failure = error }
+    if case .success(.counts(let found)) = result {
+      counts = found
+    } else if case .failure(let error) = result {
+      failure = error
+    }
     var index = 0
     while index < askers.count {
       let key = askers[index].client
@@ -318,7 +344,9 @@ public final class SubscriberCountService {
         let asker = askers[index]
         index += 1
         guard let client, !client.isClosed else { continue }
-        asker.receiver.counted(asker.number, asker.question < counts.count ? .success(Int(counts[asker.question])) : .failure(failure), client)
+        asker.receiver.counted(
+          asker.number, asker.question < counts.count ? .success(Int(counts[asker.question])) : .failure(failure),
+          client)
       }
     }
   }

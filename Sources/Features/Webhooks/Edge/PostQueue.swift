@@ -2,8 +2,8 @@ internal import Core
 
 /// The posts of a webhook in the order in which they were read, from the oldest one that the receiver has not accepted.
 ///
-/// A post is ready when the receiver has accepted the previous one of its topic. A gap can concern any topic, so it is ready when it is the oldest
-/// post, and all later ones wait for it.
+/// A post is ready when the receiver has accepted the previous one of its topic. A gap can concern any topic, so it is
+/// ready when it is the oldest post, and all later ones wait for it.
 struct PostQueue {
   /// Counts the posts that were ever appended.
   typealias Number = Int

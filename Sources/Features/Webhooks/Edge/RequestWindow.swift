@@ -1,15 +1,18 @@
 internal import Core
 
-/// How many requests a webhook makes at once. It finds out what the receiver can take, much like TCP's congestion window.
+/// How many requests a webhook makes at once. It finds out what the receiver can take, much like TCP's congestion
+/// window.
 struct RequestWindow {
-  /// A request that takes this much longer than the fastest one has waited at the receiver. More requests would only wait longer, and time out.
+  /// A request that takes this much longer than the fastest one has waited at the receiver. More requests would only
+  /// wait longer, and time out.
   private static let longestQueueing = TimeSpan.seconds(5)
   /// How often the ceiling rises while it holds the webhook back.
   private static let probeInterval = TimeSpan.seconds(5)
 
   /// It grows only with success, so a receiver that hangs or fails gets one request at a time.
   private(set) var size = 1
-  /// Without it, a receiver that refuses more than a few requests at once would get too many again right after each wait.
+  /// Without it, a receiver that refuses more than a few requests at once would get too many again right after each
+  /// wait.
   private var ceiling: (size: Int, since: Instant)?
   private var fastest: TimeSpan?
   private var acceptedSinceFailure = 0
@@ -34,7 +37,8 @@ struct RequestWindow {
 
   /// The webhook tries again at `retry`. `isOverloaded` is whether the receiver has said so.
   mutating func failed(retry: Instant, isOverloaded: Bool) {
-    // Too many requests fail each time that the window has grown again. Fewer requests do not help against an occasional error.
+    // Too many requests fail each time that the window has grown again. Fewer requests do not help against an
+    // occasional error.
     let isEarly = acceptedSinceFailure < 3 * size
     if size > 1, isOverloaded || (isEarly && wasLastFailureEarly) { ceiling = (size / 2, retry) }
     wasLastFailureEarly = isEarly

@@ -7,7 +7,8 @@ internal import Reading
 
 /// One request to a receiver, as Standard Webhooks specifies it.
 struct WebhookPost {
-  /// The same for each attempt, on any node. It contains no full stop, because that separates the parts that are signed.
+  /// The same for each attempt, on any node. It contains no full stop, because that separates the parts that are
+  /// signed.
   let id: String
   let body: Bytes
   /// Nil for a gap.
@@ -19,7 +20,10 @@ struct WebhookPost {
 
   var isGap: Bool { message == nil }
   /// An estimate of its memory in a queue.
-  var size: Int { 512 + body.count + cursor.positions.count * MemoryLayout<Position>.stride + traceHeaders.reduce(0) { $0 + $1.value.utf8.count } }
+  var size: Int {
+    512 + body.count + cursor.positions.count * MemoryLayout<Position>.stride
+      + traceHeaders.reduce(0) { $0 + $1.value.utf8.count }
+  }
 
   func headers(signedWith secret: Bytes, at time: WallTime) -> [(name: String, value: String)] {
     let timestamp = String(time.milliseconds / 1000)
@@ -27,24 +31,30 @@ struct WebhookPost {
     var code = [UInt8](repeating: 0, count: 32)
     let isSigned = secret.withUnsafeBytes { key in
       signed.withUnsafeBytes { text in
-        HMAC(EVP_sha256(), key.baseAddress, Int32(key.count), text.baseAddress?.assumingMemoryBound(to: UInt8.self), text.count, &code, nil) != nil
+        HMAC(
+          EVP_sha256(), key.baseAddress, Int32(key.count), text.baseAddress?.assumingMemoryBound(to: UInt8.self),
+          text.count, &code, nil) != nil
       }
     }
     precondition(isSigned, "OpenSSL does not support HMAC-SHA256")
-    return [("webhook-id", id), ("webhook-timestamp", timestamp), ("webhook-signature", "v1," + Bytes(code).base64)] + traceHeaders
+    return [("webhook-id", id), ("webhook-timestamp", timestamp), ("webhook-signature", "v1," + Bytes(code).base64)]
+      + traceHeaders
   }
 }
 
 extension WebhookPost {
   /// A message that closes its topic is two events. Only the last one moves the cursor past it.
-  static func all(of record: RecordView, _ shard: ShardID, after cursor: Cursor, _ renderer: EventRenderer) -> [WebhookPost] {
+  static func all(of record: RecordView, _ shard: ShardID, after cursor: Cursor, _ renderer: EventRenderer)
+    -> [WebhookPost]
+  {
     var posts: [WebhookPost] = []
     let message = (topic: Bytes(copying: record.topic), position: Position(shard, record.offset), time: record.time)
     record.forEachEvent(isCurrent: false) { kind in
       var body = ByteBuffer(capacity: record.length + 128)
       renderer.appendEvent(kind, record, shard, into: &body)
       let id = "\(kind == .closed ? "end" : "msg")_\(cursor.cluster)_\(shard.value)_\(record.offset.value)"
-      posts.append(WebhookPost(id: id, body: body.freeze(), message: message, cursor: cursor, traceHeaders: record.traceHeaders))
+      posts.append(
+        WebhookPost(id: id, body: body.freeze(), message: message, cursor: cursor, traceHeaders: record.traceHeaders))
     }
     if !posts.isEmpty { posts[posts.count - 1].cursor[shard] = record.offset }
     return posts
@@ -61,10 +71,12 @@ extension WebhookPost {
 }
 
 extension RecordView {
-  /// The longest header that a publisher can cause. A receiver that refuses a long one would never get past the message.
+  /// The longest header that a publisher can cause. A receiver that refuses a long one would never get past the
+  /// message.
   private static let longestTraceHeader = 1024
 
-  /// A value with anything but printable ASCII is only in the body, because it could end its line and add another header.
+  /// A value with anything but printable ASCII is only in the body, because it could end its line and add another
+  /// header.
   fileprivate var traceHeaders: [(name: String, value: String)] {
     guard MessageProperties.areIn(self) else { return [] }
     let properties = MessageProperties(self)

@@ -11,9 +11,11 @@ internal import Reading
 ///    └──────────────────────────── subscribe again at the cursor ◀──────────────────────────────────────────┘
 /// ```
 ///
-/// Each attempt after a failure reads the log again, so it never posts a message that has expired or was deleted meanwhile.
+/// Each attempt after a failure reads the log again, so it never posts a message that has expired or was deleted
+/// meanwhile.
 final class WebhookRunner: ClientProtocol {
-  /// Reading stops when the queue has this much for each request that the webhook may make at once. It continues at half of that.
+  /// Reading stops when the queue has this much for each request that the webhook may make at once. It continues at
+  /// half of that.
   private static let queuedBytesPerRequest = 64 << 10
   /// Posts that have waited for this time are read again, because their messages may have expired or been deleted.
   private static let longestQueued = TimeSpan.seconds(20)
@@ -57,7 +59,9 @@ final class WebhookRunner: ClientProtocol {
   func stop() { client?.close() }
 
   func closeUnusedPosters(at now: Instant) {
-    while let oldest = idlePosters.first, now - oldest.since >= Self.idleTime || idlePosters.count + runningRequests > service.requestsPerWebhook {
+    while let oldest = idlePosters.first,
+      now - oldest.since >= Self.idleTime || idlePosters.count + runningRequests > service.requestsPerWebhook
+    {
       idlePosters.removeFirst().poster.close()
     }
   }
@@ -96,7 +100,9 @@ final class WebhookRunner: ClientProtocol {
       client.stopReading()
       return false
     }
-    for post in WebhookPost.all(of: record, shard, after: cursor(of: client), client.context.renderer) { queue.append(post, at: client.context.now) }
+    for post in WebhookPost.all(of: record, shard, after: cursor(of: client), client.context.renderer) {
+      queue.append(post, at: client.context.now)
+    }
     advance(client)
     return true
   }
@@ -134,14 +140,18 @@ final class WebhookRunner: ClientProtocol {
   /// Moves the cursor past what is accepted, and posts what is ready.
   private func advance(_ client: Client) {
     if let cursor = queue.removeAccepted() { progress.cursor = cursor }
-    if let oldest = queue.first { progress.waitingSince = oldest.message?.time ?? progress.waitingSince ?? client.context.wallTime }
+    if let oldest = queue.first {
+      progress.waitingSince = oldest.message?.time ?? progress.waitingSince ?? client.context.wallTime
+    }
     guard failure == nil, !isQueueStale(client) else { return }
     while runningRequests < min(window.size, service.requestsPerWebhook), let (number, post) = queue.nextReady() {
       send(post, number, client)
     }
   }
 
-  private func isQueueStale(_ client: Client) -> Bool { queue.oldestReadAt.map { client.context.now - $0 >= Self.longestQueued } ?? false }
+  private func isQueueStale(_ client: Client) -> Bool {
+    queue.oldestReadAt.map { client.context.now - $0 >= Self.longestQueued } ?? false
+  }
 
   private func send(_ post: WebhookPost, _ number: PostQueue.Number, _ client: Client) {
     let edge = client.context
@@ -166,7 +176,10 @@ final class WebhookRunner: ClientProtocol {
       progress.gaps &+= 1
       progress.lastGap = client.context.wallTime
       service.counters.gaps += 1
-      warn("webhook-gap", "A webhook has missed messages that no longer exist. Its receiver was told. Consider a longer retention.", client)
+      warn(
+        "webhook-gap",
+        "A webhook has missed messages that no longer exist. Its receiver was told. Consider a longer retention.",
+        client)
     } else {
       progress.delivered &+= 1
     }
@@ -204,7 +217,8 @@ final class WebhookRunner: ClientProtocol {
     client.setTimer(after: pause)
     window.failed(retry: edge.now + pause, isOverloaded: problem.kind == .tooManyRequests || asked > 0)
     progress.failures &+= 1
-    progress.lastFailure = WebhookProgress.Failure(time: edge.wallTime, reason: WebhookProgress.shortened(problem.detail))
+    progress.lastFailure = WebhookProgress.Failure(
+      time: edge.wallTime, reason: WebhookProgress.shortened(problem.detail))
     // Single failures need no attention.
     if doubled >= Self.longestWaitMilliseconds {
       warn("webhook-failing", "A webhook keeps failing, and its messages wait. \(problem.detail)", client)

@@ -30,11 +30,16 @@ final class WebhookService {
   }
 
   /// The webhooks have equal shares, so that receivers that hang take nothing from the others.
-  var requestsPerWebhook: Int { max(1, min(Self.maximumRequests, edge.settings.outgoingRequests / max(1, runners.count))) }
+  var requestsPerWebhook: Int {
+    max(1, min(Self.maximumRequests, edge.settings.outgoingRequests / max(1, runners.count)))
+  }
 
   fileprivate func receive(_ reply: ShardReply) -> Bool {
-    // The answer to a save changes nothing: the next assignment shows what is stored, and the save is repeated if it has failed.
-    guard let assignment = reply.pushed(as: WebhookAssignment.self)?.value else { return FeatureAnswer<WebhookAnswer>(reply) != nil }
+    // The answer to a save changes nothing: the next assignment shows what is stored, and the save is repeated if it
+    // has failed.
+    guard let assignment = reply.pushed(as: WebhookAssignment.self)?.value else {
+      return FeatureAnswer<WebhookAnswer>(reply) != nil
+    }
     assignedAt = edge.now
     // A node that drains hands the shard to another broker, and waits until it has no clients.
     let webhooks = edge.isDraining ? [] : assignment.webhooks
@@ -64,8 +69,11 @@ final class WebhookService {
 
   fileprivate func report(into report: inout PluginReport) {
     for (result, count) in [("accepted", counters.accepted), ("failed", counters.failed)] {
-      report.count("tidings_webhook_attempts_total", "Attempts to post a message to a webhook.", count, label: ("result", result))
+      report.count(
+        "tidings_webhook_attempts_total", "Attempts to post a message to a webhook.", count, label: ("result", result))
     }
-    report.count("tidings_webhook_gaps_total", "Times that retention deleted messages before a webhook had posted them.", counters.gaps)
+    report.count(
+      "tidings_webhook_gaps_total", "Times that retention deleted messages before a webhook had posted them.",
+      counters.gaps)
   }
 }

@@ -9,14 +9,19 @@ import Terminal
 
 /// `tidings backup`: copies the state and the messages of all shards from a running cluster.
 ///
-/// The command talks to the store, so brokers hold no credentials and never wait for it. Shards are not stopped at a common moment: the restore moves
-/// cursors back that are ahead of their shard.
+/// The command talks to the store, so brokers hold no credentials and never wait for it. Shards are not stopped at a
+/// common moment: the restore moves cursors back that are ahead of their shard.
 enum BackupCommand {
   static let description = CommandDescription(
-    name: "tidings backup", synopsis: "[OPTION…] PLACE", summary: "Copy everything that a running cluster stores to a folder or to S3.",
+    name: "tidings backup", synopsis: "[OPTION…] PLACE",
+    summary: "Copy everything that a running cluster stores to a folder or to S3.",
     options: BackupOptions.options + NodeConnection.options, operands: 0...1,
-    notes: [BackupOptions.note, "Each backup needs a PLACE of its own. With access control, you must be an administrator."],
-    examples: ["tidings backup /mnt/backups/monday", "tidings backup s3://backups/tidings/monday --url https://tidings.example"])
+    notes: [
+      BackupOptions.note, "Each backup needs a PLACE of its own. With access control, you must be an administrator.",
+    ],
+    examples: [
+      "tidings backup /mnt/backups/monday", "tidings backup s3://backups/tidings/monday --url https://tidings.example",
+    ])
 
   static func run(_ arguments: Arguments) throws -> Int32 {
     let store = try BackupOptions.store(arguments)
@@ -26,12 +31,19 @@ enum BackupCommand {
     let client = HTTPClient(
       server: node.server, credentials: node.credentials,
       timeout: min(timeout, HTTPClient.defaultTimeout), maximumResponse: BackupOptions.maximumFileBytes)
-    guard try store.read(BackupManifest.name) == nil else { throw BackupError("\(place) has a backup already; choose another place") }
-    guard try store.read(RestoreCommand.formatName) == nil else { throw BackupError("\(place) is a data directory; choose another place") }
+    guard try store.read(BackupManifest.name) == nil else {
+      throw BackupError("\(place) has a backup already; choose another place")
+    }
+    guard try store.read(RestoreCommand.formatName) == nil else {
+      throw BackupError("\(place) is a data directory; choose another place")
+    }
     let backup = BackupWriter(from: client, to: store, timeout: timeout)
     do {
       let manifest = try backup.run()
-      return Output.result("\(place): \(manifest.shards.count) shards as of \(manifest.time), \(ByteSize.rounded(backup.bytes))\n", arguments) {
+      return Output.result(
+        "\(place): \(manifest.shards.count) shards as of \(manifest.time), \(ByteSize.rounded(backup.bytes))\n",
+        arguments
+      ) {
         $0.member("shards", manifest.shards.count)
         $0.member("time", manifest.time)
         $0.member("bytes", backup.bytes)
@@ -144,17 +156,21 @@ private final class BackupWriter {
   private func read(_ query: String) throws -> BackupPage {
     let response = try client.perform(ClientRequest(.get, "/v1/backup?" + query))
     // This error lets the shard's state start again.
-    guard response.status != 409 else { throw ClientError.timedOut(waitingFor: "another backup to finish, or for a shard to keep its leader") }
+    guard response.status != 409 else {
+      throw ClientError.timedOut(waitingFor: "another backup to finish, or for a shard to keep its leader")
+    }
     guard response.isSuccess else { throw ClientError.rejected(ResponseProblem(response)) }
-    guard response.contentType == "application/octet-stream", let page = BackupPage(decoding: response.body), !page.release.isEmpty,
-      !page.release.contains(where: \.isWhitespace)
+    guard response.contentType == "application/octet-stream", let page = BackupPage(decoding: response.body),
+      !page.release.isEmpty, !page.release.contains(where: \.isWhitespace)
     else { throw ClientError.malformedResponse("it is not a page of a backup") }
     if cluster == nil { cluster = (page.cluster, page.shardMap, page.release) }
     guard cluster?.id == page.cluster else { throw BackupError("nodes of two clusters answer at \(client.server)") }
     return page
   }
 
-  private func add(_ content: Bytes, isLast: Bool, to parts: inout [BackupManifest.Part], _ kind: String) throws(BackupError) {
+  private func add(_ content: Bytes, isLast: Bool, to parts: inout [BackupManifest.Part], _ kind: String)
+    throws(BackupError)
+  {
     pending.append(content)
     pendingBytes += content.count
     let limit = min(BackupWriter.partBytes.each, BackupWriter.partBytes.ofAllShards / (cluster?.shardMap.count ?? 1))

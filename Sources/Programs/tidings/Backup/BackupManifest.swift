@@ -63,24 +63,41 @@ extension BackupManifest {
   /// Refuses the backup of a release after `ownRelease`, whose messages and state can mean more than this one knows.
   init(decoding bytes: Bytes, ownRelease: String) throws(BackupError) {
     let damaged = BackupError("the file '\(BackupManifest.name)' is damaged; use another backup")
-    let lines = bytes.text.split(separator: "\n").map { $0.split(separator: " ", omittingEmptySubsequences: false).map(String.init) }
-    guard lines.count > 4, lines[0].count == 3, lines[1].count == 2, lines[2].count == 2, let format = Int(lines[0][2]) else { throw damaged }
-    self.init(release: lines[1][1], time: lines[2][1])
-    func numbers(_ release: String) -> [Int] { release.split(separator: ".").map { Int($0.prefix(while: \.isNumber)) ?? 0 } }
-    guard format <= BackupManifest.format, !numbers(ownRelease).lexicographicallyPrecedes(numbers(release)) else {
-      throw BackupError("the backup is from a newer release, \(release.prefix(40)), and this is \(ownRelease); restore it with that release")
+    let lines = bytes.text.split(separator: "\n").map {
+      $0.split(separator: " ", omittingEmptySubsequences: false).map(String.init)
     }
-    guard format == BackupManifest.format else { throw BackupError("the backup has the format of an older version that was never released") }
-    do throws(TopicError) { shardMap = try ShardMap(text: lines[3].dropFirst().joined(separator: " ")) } catch { throw damaged }
+    guard lines.count > 4, lines[0].count == 3, lines[1].count == 2, lines[2].count == 2, let format = Int(lines[0][2])
+    else { throw damaged }
+    self.init(release: lines[1][1], time: lines[2][1])
+    func numbers(_ release: String) -> [Int] {
+      release.split(separator: ".").map { Int($0.prefix(while: \.isNumber)) ?? 0 }
+    }
+    guard format <= BackupManifest.format, !numbers(ownRelease).lexicographicallyPrecedes(numbers(release)) else {
+      throw BackupError(
+        "the backup is from a newer release, \(release.prefix(40)), and this is \(ownRelease); restore it with that release"
+      )
+    }
+    guard format == BackupManifest.format else {
+      throw BackupError("the backup has the format of an older version that was never released")
+    }
+    do throws(TopicError) { shardMap = try ShardMap(text: lines[3].dropFirst().joined(separator: " ")) } catch {
+      throw damaged
+    }
     for words in lines[4..<lines.count - 1] {
       if words.count == 2, words[0] == "shard", let start = UInt64(words[1]) {
         shards.append(Shard(start: Offset(start)))
         continue
       }
       // A name must not lead out of the backup.
-      guard words.count == 3, !shards.isEmpty, words[1].allSatisfy({ $0.isASCII && ($0.isLetter || $0.isNumber || $0 == "-") }) else { throw damaged }
+      guard words.count == 3, !shards.isEmpty,
+        words[1].allSatisfy({ $0.isASCII && ($0.isLetter || $0.isNumber || $0 == "-") })
+      else { throw damaged }
       let part = Part(name: words[1], checksum: words[2])
-      if words[0] == "state" { shards[shards.count - 1].state.append(part) } else { shards[shards.count - 1].messages.append(part) }
+      if words[0] == "state" {
+        shards[shards.count - 1].state.append(part)
+      } else {
+        shards[shards.count - 1].messages.append(part)
+      }
     }
     // This compares the checksum, and everything that was not read.
     guard shards.count == shardMap.count, encoded == bytes else { throw damaged }

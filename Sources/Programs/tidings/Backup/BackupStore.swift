@@ -21,8 +21,10 @@ enum BackupOptions {
   static let maximumFileBytes = RecordView.maximumLength + (32 << 20)
 
   static let options = [
-    OptionDescription("s3-endpoint", "URL", default: "AWS_ENDPOINT_URL, else Amazon S3", "the address of an S3-compatible store"),
-    OptionDescription("timeout", "DURATION", default: "60s", "give up when one request has not succeeded for this long"),
+    OptionDescription(
+      "s3-endpoint", "URL", default: "AWS_ENDPOINT_URL, else Amazon S3", "the address of an S3-compatible store"),
+    OptionDescription(
+      "timeout", "DURATION", default: "60s", "give up when one request has not succeeded for this long"),
   ]
 
   static let note =
@@ -37,9 +39,13 @@ enum BackupOptions {
     guard let place = arguments.operands.first, !place.isEmpty else {
       throw UsageError("PLACE is missing", hint: "name a folder, or s3://BUCKET/PATH")
     }
-    if place.hasPrefix("s3://") { return try ObjectStore(place, endpoint: arguments.text("s3-endpoint"), timeout: try timeout(arguments)) }
+    if place.hasPrefix("s3://") {
+      return try ObjectStore(place, endpoint: arguments.text("s3-endpoint"), timeout: try timeout(arguments))
+    }
     guard place.firstRange(of: "://") == nil, arguments.text("s3-endpoint") == nil else {
-      throw UsageError("'\(place)' is not the address of a bucket", hint: "write s3://BUCKET/PATH, and give the store's URL with --s3-endpoint")
+      throw UsageError(
+        "'\(place)' is not the address of a bucket",
+        hint: "write s3://BUCKET/PATH, and give the store's URL with --s3-endpoint")
     }
     return FolderStore(path: place)
   }
@@ -80,7 +86,9 @@ struct FolderStore: BackupStore {
     let descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
     guard descriptor >= 0 else { throw Folder.failure(file, "written") }
     defer { close(descriptor) }
-    guard content.withUnsafeBytes({ Console.write($0, to: descriptor) }), fsync(descriptor) == 0, rename(temporary, file) == 0 else {
+    guard content.withUnsafeBytes({ Console.write($0, to: descriptor) }), fsync(descriptor) == 0,
+      rename(temporary, file) == 0
+    else {
       let failure = Folder.failure(file, "written")
       unlink(temporary)
       throw failure

@@ -42,7 +42,8 @@ struct ObjectStore: BackupStore {
     prefix = levels.dropFirst(isInHost ? 1 : 0).map { "/" + RequestTarget.percentEncoded($0) }.joined()
     sessionToken = variables["AWS_SESSION_TOKEN"]
     client = HTTPClient(
-      server: server, credentials: .s3(key: key, secret: secret, region: region), timeout: timeout, maximumResponse: BackupOptions.maximumFileBytes)
+      server: server, credentials: .s3(key: key, secret: secret, region: region), timeout: timeout,
+      maximumResponse: BackupOptions.maximumFileBytes)
   }
 
   func read(_ name: String) throws(BackupError) -> Bytes? {
@@ -50,12 +51,16 @@ struct ObjectStore: BackupStore {
     return response.isSuccess ? response.body : nil
   }
 
-  func write(_ name: String, _ content: Bytes, checksum: String) throws(BackupError) { _ = try perform(.put, name, content, checksum: checksum) }
+  func write(_ name: String, _ content: Bytes, checksum: String) throws(BackupError) {
+    _ = try perform(.put, name, content, checksum: checksum)
+  }
 
   func remove(_ name: String) throws(BackupError) { _ = try perform(.delete, name) }
 
   /// Returns a success, or the answer that the object does not exist.
-  private func perform(_ method: HTTPMethod, _ name: String, _ body: Bytes? = nil, checksum: String? = nil) throws(BackupError) -> ClientResponse {
+  private func perform(_ method: HTTPMethod, _ name: String, _ body: Bytes? = nil, checksum: String? = nil)
+    throws(BackupError) -> ClientResponse
+  {
     var request = ClientRequest(method, "\(prefix)/\(name)")
     request.body = body
     request.isRepeatable = true
@@ -71,7 +76,8 @@ struct ObjectStore: BackupStore {
         let code = ObjectStore.element("Code", in: text)
         if response.status == 404, method != .put, code == "NoSuchKey" { return response }
         let detail = ObjectStore.element("Message", in: text) ?? "check the store's address"
-        throw ClientError.rejected(ResponseProblem(status: response.status, title: code ?? "without an error code of S3", detail: detail))
+        throw ClientError.rejected(
+          ResponseProblem(status: response.status, title: code ?? "without an error code of S3", detail: detail))
       }
     } catch {
       let reason = error as? ClientError == .disconnected ? "it closed the connection" : "\(error)"

@@ -16,26 +16,32 @@ struct RestoreSource {
   var savedSettings: [ClusterSettings] = []
 
   /// nil if all copies are lost.
-  var settings: ClusterSettings? { (savedSettings + shards.compactMap(\.settings)).filter { $0 != .unknown }.max { $0.version < $1.version } }
+  var settings: ClusterSettings? {
+    (savedSettings + shards.compactMap(\.settings)).filter { $0 != .unknown }.max { $0.version < $1.version }
+  }
 }
 
-/// `tidings restore`: builds the data directory of a new cluster's first node, from a backup or from the directories of surviving brokers.
+/// `tidings restore`: builds the data directory of a new cluster's first node, from a backup or from the directories of
+/// surviving brokers.
 enum RestoreCommand {
-  /// The data directory is built in this folder within it. It can be a mount point, which cannot be replaced by renaming.
+  /// The data directory is built in this folder within it. It can be a mount point, which cannot be replaced by
+  /// renaming.
   private static let unfinishedName = "restoring"
   /// Without this file, no node starts with a directory that has other files.
   static let formatName = "format"
 
   static let description = CommandDescription(
     name: "tidings restore", synopsis: "--data DIR [OPTION…] PLACE…",
-    summary: "Create the data directory of a new cluster from a backup, or from the data directories of the brokers that are left of a cluster.",
+    summary:
+      "Create the data directory of a new cluster from a backup, or from the data directories of the brokers that are left of a cluster.",
     options: [
       OptionDescription("data", "DIR", "the data directory to create; it must be empty or new"),
       OptionDescription("shards", "COUNT", default: "as in the backup", "the number of shards of the new cluster"),
       OptionDescription("shard-by", "PREFIX,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
       OptionDescription(
         "topic-retention", "FILTER=LIMITS,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
-      OptionDescription(switch: "accept-loss", "with data directories: restore the rest if shards are missing or damaged"),
+      OptionDescription(
+        switch: "accept-loss", "with data directories: restore the rest if shards are missing or damaged"),
       Output.option,
     ] + BackupOptions.options, operands: 0...1024,
     notes: [
@@ -45,12 +51,15 @@ enum RestoreCommand {
       "Start one node with the directory. For a cluster, start the other brokers with empty directories: they copy the data from the first one.",
     ],
     examples: [
-      "tidings restore --data /var/lib/tidings /mnt/backups/monday", "tidings restore --data new --shards 64 s3://backups/tidings/monday",
+      "tidings restore --data /var/lib/tidings /mnt/backups/monday",
+      "tidings restore --data new --shards 64 s3://backups/tidings/monday",
       "tidings restore --data new /mnt/broker-1 /mnt/broker-4",
     ])
 
   static func run(_ arguments: Arguments) throws -> Int32 {
-    guard let path = arguments.text("data"), !path.isEmpty else { throw UsageError("--data is missing", hint: "add --data DIR") }
+    guard let path = arguments.text("data"), !path.isEmpty else {
+      throw UsageError("--data is missing", hint: "add --data DIR")
+    }
     let options = try ShardOptions(arguments)
     let store = try BackupOptions.store(arguments)
     do {
@@ -74,9 +83,11 @@ enum RestoreCommand {
     }
   }
 
-  private static func restore(to path: String, _ options: ShardOptions, from read: () throws -> RestoreSource) throws -> (
-    messages: UInt64, shards: Int, time: String
-  ) {
+  private static func restore(to path: String, _ options: ShardOptions, from read: () throws -> RestoreSource) throws
+    -> (
+      messages: UInt64, shards: Int, time: String
+    )
+  {
     let content = try Folder.list(path)
     if SurvivingDirectories.isDataDirectory(path) {
       throw BackupError(
@@ -84,7 +95,9 @@ enum RestoreCommand {
           + "'tidings restore --data NEW \(path)'")
     }
     if let name = content?.first(where: { $0 != "lost+found" }) {
-      let advice = name == unfinishedName ? "if no other restore is running, delete this folder" : "choose an empty or a new directory"
+      let advice =
+        name == unfinishedName
+        ? "if no other restore is running, delete this folder" : "choose an empty or a new directory"
       throw BackupError("\(path) is not empty, it holds '\(name)'; \(advice)")
     }
     let source = try read()
@@ -94,9 +107,12 @@ enum RestoreCommand {
       options.setRules(in: &settings)
       return settings
     }
-    if settings == nil { Console.show(warning: "the settings of the cluster are lost", hint: "give them as options at the first start") }
+    if settings == nil {
+      Console.show(warning: "the settings of the cluster are lost", hint: "give them as options at the first start")
+    }
     let identity = NodeIdentity(
-      node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: ClusterID(UInt64.random(in: 1..<1 << 48)), shards: shardMap
+      node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: ClusterID(UInt64.random(in: 1..<1 << 48)),
+      shards: shardMap
     )
 
     let unfinished = "\(path)/\(unfinishedName)"
@@ -104,7 +120,8 @@ enum RestoreCommand {
     guard mkdir(unfinished, 0o700) == 0 else { throw Folder.failure(unfinished, "created") }
     let messages: UInt64
     do {
-      let restoration = Restoration(source.shards, from: source.shardMap, to: shardMap, cluster: identity.cluster ?? ClusterID(0))
+      let restoration = Restoration(
+        source.shards, from: source.shardMap, to: shardMap, cluster: identity.cluster ?? ClusterID(0))
       messages = try build(identity, settings, in: unfinished, with: restoration)
     } catch {
       try Folder.remove(unfinished)
@@ -112,7 +129,9 @@ enum RestoreCommand {
       throw error
     }
     for name in try (Folder.list(unfinished) ?? []).filter({ $0 != formatName }) + [formatName] {
-      guard rename("\(unfinished)/\(name)", "\(path)/\(name)") == 0 else { throw Folder.failure("\(path)/\(name)", "created") }
+      guard rename("\(unfinished)/\(name)", "\(path)/\(name)") == 0 else {
+        throw Folder.failure("\(path)/\(name)", "created")
+      }
       try Folder.sync(path)
     }
     try Folder.remove(unfinished)
@@ -121,12 +140,17 @@ enum RestoreCommand {
 
   private static func backup(in store: any BackupStore, named place: String) throws -> RestoreSource {
     guard let encoded = try store.read(BackupManifest.name) else {
-      throw BackupError("\(place) has no file '\(BackupManifest.name)', so it is no backup, or one that was not completed")
+      throw BackupError(
+        "\(place) has no file '\(BackupManifest.name)', so it is no backup, or one that was not completed")
     }
     let manifest = try BackupManifest(decoding: encoded, ownRelease: Command.version)
     func read(_ part: BackupManifest.Part) throws -> Bytes {
-      guard let bytes = try store.read(part.name) else { throw BackupError("the backup is incomplete: the file '\(part.name)' is missing") }
-      guard BackupManifest.checksum(of: bytes) == part.checksum else { throw BackupError("the file '\(part.name)' is damaged; use another backup") }
+      guard let bytes = try store.read(part.name) else {
+        throw BackupError("the backup is incomplete: the file '\(part.name)' is missing")
+      }
+      guard BackupManifest.checksum(of: bytes) == part.checksum else {
+        throw BackupError("the file '\(part.name)' is damaged; use another backup")
+      }
       return bytes
     }
     let shards = try manifest.shards.enumerated().map { index, shard in
@@ -138,8 +162,11 @@ enum RestoreCommand {
     return RestoreSource(shards: shards, shardMap: manifest.shardMap, time: manifest.time)
   }
 
-  /// Creates the directory of a standalone node, which can also be the first broker of a cluster. Returns the number of messages.
-  private static func build(_ identity: NodeIdentity, _ settings: ClusterSettings?, in path: String, with restoration: Restoration) throws -> UInt64 {
+  /// Creates the directory of a standalone node, which can also be the first broker of a cluster. Returns the number of
+  /// messages.
+  private static func build(
+    _ identity: NodeIdentity, _ settings: ClusterSettings?, in path: String, with restoration: Restoration
+  ) throws -> UInt64 {
     let directory = try DataDirectory(path: path, in: LinuxFiles(), fresh: identity, holder: "tidings restore")
     let disks = try (0..<identity.shards.count).map { JournalDisk(directory: try directory.shard(ShardID($0))) }
     let messages = try restoration.write(to: disks, of: identity.node)

@@ -1,15 +1,17 @@
-import Node
 import Core
 import Disks
 import Glibc
 import Linux
+import Node
 import Restore
 import Terminal
 
-/// The data directories of the brokers that are left of a cluster, as the source of a restore. They are locked, and only read.
+/// The data directories of the brokers that are left of a cluster, as the source of a restore. They are locked, and
+/// only read.
 struct SurvivingDirectories {
   /// What the commands that need a majority say when there is none.
-  static let hint = "if most brokers are lost for good, stop the others and run 'tidings restore --data NEW DIR…' with their data directories"
+  static let hint =
+    "if most brokers are lost for good, stop the others and run 'tidings restore --data NEW DIR…' with their data directories"
 
   private let directories: [(files: OfflineDirectory, identity: NodeIdentity)]
   let shardMap: ShardMap
@@ -29,9 +31,12 @@ struct SurvivingDirectories {
       guard seen.insert(resolved).inserted else { continue }
       let files = try Self.open(path)
       guard let identity = try files.identity() else { throw DataDirectoryError.damagedIdentity(path) }
-      guard identity.cluster != nil else { throw BackupError("\(path) has never belonged to a cluster, so it has no data; leave it out") }
+      guard identity.cluster != nil else {
+        throw BackupError("\(path) has never belonged to a cluster, so it has no data; leave it out")
+      }
       if let first = directories.first, first.identity.cluster != identity.cluster {
-        throw BackupError("\(first.files.path) and \(path) belong to different clusters; name the directories of one cluster")
+        throw BackupError(
+          "\(first.files.path) and \(path) belong to different clusters; name the directories of one cluster")
       }
       directories.append((files, identity))
     }
@@ -40,7 +45,9 @@ struct SurvivingDirectories {
   }
 
   private static func open(_ path: String) throws -> OfflineDirectory {
-    guard isDataDirectory(path) else { throw BackupError("\(path) is not a data directory; name either one backup, or only data directories") }
+    guard isDataDirectory(path) else {
+      throw BackupError("\(path) is not a data directory; name either one backup, or only data directories")
+    }
     do throws(DataDirectoryError) {
       return try OfflineDirectory(path: path, in: LinuxFiles())
     } catch {
@@ -73,13 +80,15 @@ struct SurvivingDirectories {
       if broker != nil { hadOtherBrokers = true }
       let losses = files.damagedLogs.map { "\($0) is damaged, so the newest messages may be missing" }
       for shard in try files.shards() where shard.index < shardMap.count {
-        replicas[shard.index].append(ReplicaFiles(directory: files.path, broker: broker, disk: try files.disk(of: shard), losses: losses))
+        replicas[shard.index].append(
+          ReplicaFiles(directory: files.path, broker: broker, disk: try files.disk(of: shard), losses: losses))
       }
     }
     let shards = try replicas.enumerated().map { try SurvivingShard(ShardID($0), from: $1) }
     let hasLosses = showLosses(of: shards)
     guard acceptingLoss || !hasLosses else {
-      throw BackupError("the data is incomplete; name the directories of more brokers, or add --accept-loss to restore the rest")
+      throw BackupError(
+        "the data is incomplete; name the directories of more brokers, or add --accept-loss to restore the rest")
     }
     for (files, _) in directories {
       let times = shards.filter { $0.directory == files.path }.map(\.time)
@@ -88,11 +97,16 @@ struct SurvivingDirectories {
     }
     if hadOtherBrokers {
       Console.show(
-        warning: "what only the lost brokers had stored is missing: the last moments, or everything since these brokers stopped or fell behind",
-        hint: "repeat the publishes, deletions and revocations of that time; messages whose publishers got no answer can be there")
+        warning:
+          "what only the lost brokers had stored is missing: the last moments, or everything since these brokers stopped or fell behind",
+        hint:
+          "repeat the publishes, deletions and revocations of that time; messages whose publishers got no answer can be there"
+      )
     }
     let time = shards.map(\.time).max() ?? WallTime(milliseconds: 0)
-    let copies = try directories.compactMap { try $0.files.read(.settings).flatMap { SettingsFile(text: $0)?.settings } }
+    let copies = try directories.compactMap {
+      try $0.files.read(.settings).flatMap { SettingsFile(text: $0)?.settings }
+    }
     return RestoreSource(shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp, savedSettings: copies)
   }
 
@@ -103,10 +117,13 @@ struct SurvivingDirectories {
       for loss in shard.losses { concerned[loss, default: []].append(index) }
     }
     for (loss, indices) in concerned.sorted(by: { ($0.value[0], $0.key) < ($1.value[0], $1.key) }) {
-      Console.show(warning: "shard\(indices.count == 1 ? "" : "s") \(indices.map(String.init).joined(separator: " ")): \(loss)", hint: "")
+      Console.show(
+        warning: "shard\(indices.count == 1 ? "" : "s") \(indices.map(String.init).joined(separator: " ")): \(loss)",
+        hint: "")
     }
     if shards.first?.losses.isEmpty == false {
-      Console.show(warning: "shard 0 stores the revocations, devices and webhooks", hint: "check them before clients connect")
+      Console.show(
+        warning: "shard 0 stores the revocations, devices and webhooks", hint: "check them before clients connect")
     }
     return !concerned.isEmpty
   }

@@ -6,15 +6,16 @@ internal import JSON
 internal import SSE
 public import Security
 
-/// An endless response: server-sent events or NDJSON. It keeps no state, so all clients with the same format share one object.
+/// An endless response: server-sent events or NDJSON. It keeps no state, so all clients with the same format share one
+/// object.
 ///
-/// In HTTP/1.1 each message is one chunk. A shared stream consists of complete chunks, and a chunk contains nothing that is specific to one
-/// subscriber. So a client always joins or leaves it between two chunks.
+/// In HTTP/1.1 each message is one chunk. A shared stream consists of complete chunks, and a chunk contains nothing
+/// that is specific to one subscriber. So a client always joins or leaves it between two chunks.
 ///
 /// A body without chunks would be shorter, but libraries such as Python's `requests` buffer it until a block is full.
 public final class EventStreamProtocol: ClientProtocol {
-  /// The delay with which the `EventSource` of a member connects again. It is short, because unstored messages are lost meanwhile. A browser
-  /// also uses it between attempts that fail, so it is not zero.
+  /// The delay with which the `EventSource` of a member connects again. It is short, because unstored messages are lost
+  /// meanwhile. A browser also uses it between attempts that fail, so it is not zero.
   private static let renewalMilliseconds = 250
 
   public let profile: ClientProfile
@@ -23,7 +24,8 @@ public final class EventStreamProtocol: ClientProtocol {
   private let privilege: Permissions.Privilege?
 
   /// The stream ends when the client loses the `privilege`.
-  public init(_ registry: Registry, isLines: Bool = false, isChunked: Bool, for privilege: Permissions.Privilege? = nil) {
+  public init(_ registry: Registry, isLines: Bool = false, isChunked: Bool, for privilege: Permissions.Privilege? = nil)
+  {
     profile = ClientProfile(registry.transport(isLines ? "ndjson" : "sse"), traits: .discardsInput)
     self.isLines = isLines
     self.isChunked = isChunked
@@ -32,7 +34,9 @@ public final class EventStreamProtocol: ClientProtocol {
 
   public func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { input.count }
   public func isInputPaused(_ client: Client) -> Bool { false }
-  public func status(of client: Client) -> ClientStatus { ClientStatus(mayContinue: privilege.map(client.access.permissions.allows) ?? true) }
+  public func status(of client: Client) -> ClientStatus {
+    ClientStatus(mayContinue: privilege.map(client.access.permissions.allows) ?? true)
+  }
 
   /// Sends the head of the response, and turns the connection into a stream.
   public func begin(_ request: Request) {
@@ -57,7 +61,9 @@ public final class EventStreamProtocol: ClientProtocol {
     case .signedIn(.refused): client.discardToken()
     case .accessExpires(let time): send(.expires(at: time, stream: client.expectToken()), client)
     case .silent where !client.context.isDraining:
-      if !isLines { client.write(asChunk: isChunked) { SSEEncoder.append(retryMilliseconds: Self.renewalMilliseconds, into: &$0) } }
+      if !isLines {
+        client.write(asChunk: isChunked) { SSEEncoder.append(retryMilliseconds: Self.renewalMilliseconds, into: &$0) }
+      }
       send(Notice("reconnect") { $0.member("detail", "Connect again now, with your cursor, to stay present.") }, client)
       client.closeWhenSent()
     case .drain, .silent:
@@ -68,7 +74,8 @@ public final class EventStreamProtocol: ClientProtocol {
     }
   }
 
-  /// By default, the response ends with its topics. A client that reconnects is then told that nothing follows, see `StartingStream`.
+  /// By default, the response ends with its topics. A client that reconnects is then told that nothing follows, see
+  /// `StartingStream`.
   public func handle(_ event: SubscriptionEvent, _ client: Client) {
     switch event {
     case .started where !isLines:

@@ -15,7 +15,9 @@ final class JSONLineEncoder: EventEncoder {
     self.isChunked = isChunked
   }
 
-  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+  func appendMessage(
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+  ) {
     buffer.append(asChunk: isChunked) { buffer in
       record.forEachEvent(isCurrent: isCurrent) { kind in
         renderer.appendEvent(kind, record, shard, into: &buffer)

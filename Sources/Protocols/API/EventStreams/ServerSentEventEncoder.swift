@@ -34,7 +34,9 @@ final class ServerSentEventEncoder: EventEncoder {
     Self.appendID(cursor, into: &buffer)
   }
 
-  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+  func appendMessage(
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+  ) {
     let hasHead = !isCurrent && !record.isUnstored
     buffer.append(asChunk: isChunked && !hasHead) { buffer in
       record.forEachEvent(isCurrent: isCurrent) { appendEvent($0, record, shard, into: &buffer) }
@@ -45,7 +47,9 @@ final class ServerSentEventEncoder: EventEncoder {
   /// One line of text without an event type.
   func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int? {
     let payload = record.payload
-    guard !isJSON, record.flags.subtracting([.json, .retain]) == .text, record.type.isEmpty, SSEEncoder.isOneLine(payload) else { return nil }
+    guard !isJSON, record.flags.subtracting([.json, .retain]) == .text, record.type.isEmpty,
+      SSEEncoder.isOneLine(payload)
+    else { return nil }
     let length = "data: \n\n".utf8.count + payload.count + HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
     appendHead(cursor: cursor, before: length, into: &buffer)
     let start = buffer.reserve(length)
@@ -62,7 +66,8 @@ final class ServerSentEventEncoder: EventEncoder {
   }
 
   private func appendEvent(_ kind: EventKind, _ record: RecordView, _ shard: ShardID, into buffer: inout ByteBuffer) {
-    let type = kind.reservedType.map { UnsafeRawBufferPointer(start: $0.utf8Start, count: $0.utf8CodeUnitCount) } ?? record.type
+    let type =
+      kind.reservedType.map { UnsafeRawBufferPointer(start: $0.utf8Start, count: $0.utf8CodeUnitCount) } ?? record.type
     if !type.isEmpty, EventType.isOneLine(type) {
       buffer.append("event: ")
       buffer.append(type)

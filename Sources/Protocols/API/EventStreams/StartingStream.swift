@@ -5,8 +5,8 @@ internal import HTTPServer
 
 /// An event stream whose response has not begun, because its topics may be closed.
 ///
-/// An `EventSource` reconnects when its stream ends, whatever the reason. Only the status 204 tells it that nothing follows. So the node finds out
-/// first whether there is anything to send.
+/// An `EventSource` reconnects when its stream ends, whatever the reason. Only the status 204 tells it that nothing
+/// follows. So the node finds out first whether there is anything to send.
 final class StartingStream: RequestProtocol {
   /// After this time, the response begins without an answer of the shards.
   private static let longestWait = TimeSpan.milliseconds(500)

@@ -36,8 +36,9 @@ struct TraceRequest: Coded {
 
   func coded(by c: Coder) -> TraceRequest {
     TraceRequest(
-      id: c.number(id), client: c.text(client, atMost: TraceLimits.nameBytes), user: c.text(user, atMost: TraceLimits.nameBytes),
-      address: c.text(address, atMost: TraceLimits.nameBytes), topic: c.optional(topic), started: c.value(started),
+      id: c.number(id), client: c.text(client, atMost: TraceLimits.nameBytes),
+      user: c.text(user, atMost: TraceLimits.nameBytes), address: c.text(address, atMost: TraceLimits.nameBytes),
+      topic: c.optional(topic), started: c.value(started),
       milliseconds: c.number(milliseconds, atMost: TraceLimits.duration.milliseconds))
   }
 
@@ -61,8 +62,9 @@ struct TraceEvent: Coded {
 
   func coded(by c: Coder) -> TraceEvent {
     TraceEvent(
-      key: c.value(key), kind: c.choice(kind), client: c.value(client), topic: c.text(topic, atMost: Refusal.topicBytes),
-      bytes: c.optional(bytes, blank: 0) { c.number($0) }, payload: c.text(payload, atMost: TraceLimits.payloadBytes),
+      key: c.value(key), kind: c.choice(kind), client: c.value(client),
+      topic: c.text(topic, atMost: Refusal.topicBytes), bytes: c.optional(bytes, blank: 0) { c.number($0) },
+      payload: c.text(payload, atMost: TraceLimits.payloadBytes),
       reason: c.text(reason, atMost: Refusal.detailBytes), detail: c.text(detail, atMost: Refusal.detailBytes))
   }
 }
@@ -93,7 +95,8 @@ final class Trace {
   /// The names in a description are cut off.
   func selects(_ client: ClientDescription) -> Bool {
     let wanted = ClientDescription(name: request.client, user: request.user, address: .unknown)
-    return range?.contains(client.address) ?? true && ["", client.user].contains(wanted.user) && ["", client.name].contains(wanted.name)
+    return range?.contains(client.address) ?? true && ["", client.user].contains(wanted.user)
+      && ["", client.name].contains(wanted.name)
   }
 
   func selects(topic: UnsafeRawBufferPointer) -> Bool { request.topic?.matches(topic) ?? true }
@@ -101,12 +104,16 @@ final class Trace {
   /// Whether a topic can match both this filter and that of the trace.
   func selects(filter: Bytes) -> Bool {
     guard let own = request.topic?.bytes else { return true }
-    func levels(_ filter: Bytes) -> [ArraySlice<UInt8>] { filter.array.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false) }
+    func levels(_ filter: Bytes) -> [ArraySlice<UInt8>] {
+      filter.array.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false)
+    }
     let one = levels(own)
     let other = levels(filter)
     let any = [UInt8(ascii: "+")][...]
     let rest = [UInt8(ascii: "#")][...]
-    guard !filter.isEmpty, own.withUnsafeBytes(Topic.isSystem) == filter.withUnsafeBytes(Topic.isSystem) else { return false }
+    guard !filter.isEmpty, own.withUnsafeBytes(Topic.isSystem) == filter.withUnsafeBytes(Topic.isSystem) else {
+      return false
+    }
     for (a, b) in zip(one, other) {
       if a == rest || b == rest { return true }
       if a != b, a != any, b != any { return false }

@@ -12,7 +12,9 @@ enum TraceQuestion: ClusterQuestion {
   case read(id: UInt64, search: Bytes, after: TraceCursor, limit: Int)
   case remove(id: UInt64)
 
-  static let blanks: [TraceQuestion] = [.start(.blank), .list, .read(id: 0, search: Bytes(), after: .blank, limit: 0), .remove(id: 0)]
+  static let blanks: [TraceQuestion] = [
+    .start(.blank), .list, .read(id: 0, search: Bytes(), after: .blank, limit: 0), .remove(id: 0),
+  ]
 
   func coded(by c: Coder) -> TraceQuestion {
     switch self {
@@ -29,14 +31,17 @@ enum TraceQuestion: ClusterQuestion {
   }
 }
 
-/// The number of the last event that was read from each event loop. A time would skip the events of a node that answers late.
+/// The number of the last event that was read from each event loop. A time would skip the events of a node that answers
+/// late.
 struct TraceCursor: Coded {
   var numbers: [UInt64: UInt64] = [:]
 
   static let blanks = [TraceCursor()]
 
   func coded(by c: Coder) -> TraceCursor {
-    let pairs = c.list(numbers.map { ($0, $1) }.sorted(by: <), atMost: TraceLimits.loops, blank: (0, 0)) { (c.number($0.0), c.number($0.1)) }
+    let pairs = c.list(numbers.map { ($0, $1) }.sorted(by: <), atMost: TraceLimits.loops, blank: (0, 0)) {
+      (c.number($0.0), c.number($0.1))
+    }
     return TraceCursor(numbers: Dictionary(pairs, uniquingKeysWith: max))
   }
 }

@@ -18,14 +18,18 @@ enum TraceRoutes {
   private static func start(_ request: Request) throws(Problem) {
     var wanted = TraceRequest(id: request.edge.randomNumber(), started: request.edge.wallTime)
     try request.parameters { wanted.apply($0, $1) }
-    guard wanted.namesClients || wanted.topic != nil else { throw Problem(.badRequest, "Say what to trace: a client, user, address or topic.") }
+    guard wanted.namesClients || wanted.topic != nil else {
+      throw Problem(.badRequest, "Say what to trace: a client, user, address or topic.")
+    }
     let trace = wanted
     request.client.recordCommand("trace \(Bytes.object(trace.write).text)")
     ask(.start(trace), request) { answers throws(Problem) in
       guard answers.all.allSatisfy({ !$0.value.traces.isEmpty }) else {
         // Some event loops may have had room. If they miss this, the trace ends by itself.
         request.edge.node.ask(TraceQuestion.remove(id: trace.id)) { _ in }
-        throw Problem(.tooManyRequests, "At most \(TraceLimits.traces) traces can run at a time. Delete one, or wait until it ends.")
+        throw Problem(
+          .tooManyRequests, "At most \(TraceLimits.traces) traces can run at a time. Delete one, or wait until it ends."
+        )
       }
       let body = Bytes.object { json in
         trace.write(into: &json)
@@ -55,15 +59,22 @@ enum TraceRoutes {
 
   private static func read(_ request: Request) throws(Problem) {
     let query = try ListQuery(request)
-    guard let after = query.after.isEmpty ? TraceCursor() : try? TraceCursor(decoding: query.after) else { throw .invalidPage }
-    ask(.read(id: try id(in: request), search: query.search, after: after, limit: query.limit), request) { answers throws(Problem) in
+    guard let after = query.after.isEmpty ? TraceCursor() : try? TraceCursor(decoding: query.after) else {
+      throw .invalidPage
+    }
+    ask(.read(id: try id(in: request), search: query.search, after: after, limit: query.limit), request) {
+      answers throws(Problem) in
       let trace = try onlyTrace(in: answers)
-      let all = answers.all.flatMap { node, answer in answer.events.map { (node: node, event: $0) } }.sorted { $0.event.key < $1.event.key }
+      let all = answers.all.flatMap { node, answer in answer.events.map { (node: node, event: $0) } }.sorted {
+        $0.event.key < $1.event.key
+      }
       var cursor = after
       for (_, event) in all.prefix(query.limit) { cursor.numbers[event.key.loop] = event.key.number }
       guard let position = try? cursor.encoded() else { throw .invalidPage }
       request.respond(json: { json in
-        json.array("items") { json in for (node, event) in all.prefix(query.limit) { json.object { event.write(node: node, into: &$0) } } }
+        json.array("items") { json in
+          for (node, event) in all.prefix(query.limit) { json.object { event.write(node: node, into: &$0) } }
+        }
         json.member("running", trace.isRunning)
         json.member("dropped", trace.dropped)
         json.member("cursor", pageKey: position)
@@ -80,20 +91,27 @@ enum TraceRoutes {
     }
   }
 
-  private static func ask(_ question: TraceQuestion, _ request: Request, then: @escaping (ClusterAnswers<TraceAnswer>) throws(Problem) -> Void) {
+  private static func ask(
+    _ question: TraceQuestion, _ request: Request, then: @escaping (ClusterAnswers<TraceAnswer>) throws(Problem) -> Void
+  ) {
     request.edge.node.ask(question, then: request.onSuccess(then))
   }
 
-  private static var unknownTrace: Problem { Problem(.notFound, "There is no such trace. A node forgets a trace an hour after its end.") }
+  private static var unknownTrace: Problem {
+    Problem(.notFound, "There is no such trace. A node forgets a trace an hour after its end.")
+  }
 
   private static func id(in request: Request) throws(Problem) -> UInt64 {
     guard let id = UInt64(try request.nameAsText(), radix: 16) else { throw unknownTrace }
     return id
   }
 
-  @discardableResult private static func onlyTrace(in answers: ClusterAnswers<TraceAnswer>) throws(Problem) -> TraceSummary {
+  @discardableResult private static func onlyTrace(in answers: ClusterAnswers<TraceAnswer>) throws(Problem)
+    -> TraceSummary
+  {
     if let trace = answers.traces.first { return trace }
-    throw answers.missing.isEmpty ? unknownTrace : Problem(.unavailable, "No node that has answered knows this trace. Try again.")
+    throw answers.missing.isEmpty
+      ? unknownTrace : Problem(.unavailable, "No node that has answered knows this trace. Try again.")
   }
 }
 
@@ -103,10 +121,14 @@ extension TraceRequest {
     case "client": client = Bytes(value)
     case "user": user = value
     case "address":
-      guard AddressRange(value) != nil else { return Problem(.badRequest, "'address' must be an IP address, or a network such as 10.0.0.0/8.") }
+      guard AddressRange(value) != nil else {
+        return Problem(.badRequest, "'address' must be an IP address, or a network such as 10.0.0.0/8.")
+      }
       address = value
     case "topic":
-      do throws(TopicError) { topic = try Filter(value) } catch { return Problem(.badRequest, "Invalid filter: \(error.description).") }
+      do throws(TopicError) { topic = try Filter(value) } catch {
+        return Problem(.badRequest, "Invalid filter: \(error.description).")
+      }
     case "for":
       guard let span = try? TimeSpan(reading: value), (.seconds(1)...TraceLimits.duration).contains(span) else {
         return Problem(.badRequest, "'for' must be a duration from 1s to \(TraceLimits.duration.text).")

@@ -39,7 +39,8 @@ final class TraceService {
   }
 
   private func summary(of trace: Trace) -> TraceSummary {
-    TraceSummary(request: trace.request, isRunning: edge.now < trace.endsAt, events: trace.events.count, dropped: trace.dropped)
+    TraceSummary(
+      request: trace.request, isRunning: edge.now < trace.endsAt, events: trace.events.count, dropped: trace.dropped)
   }
 
   private func start(_ request: TraceRequest, _ reply: @escaping (TraceAnswer) -> Void) {
@@ -76,7 +77,8 @@ final class TraceService {
     for trace in running where trace.request.namesClients && trace.selects(client) {
       switch change {
       case .connected: trace.add(TraceEvent(kind: .connected, client: ClientDescription(client)), edge)
-      case .disconnected(let reason): trace.add(TraceEvent(kind: .disconnected, client: ClientDescription(client), reason: reason.rawValue), edge)
+      case .disconnected(let reason):
+        trace.add(TraceEvent(kind: .disconnected, client: ClientDescription(client), reason: reason.rawValue), edge)
       }
     }
   }
@@ -96,13 +98,16 @@ extension TraceService: ClientObserver {
 
   private func add(_ kind: TraceEvent.Kind, _ filters: [Filter], of client: Client, to trace: Trace) {
     for filter in filters where trace.selects(filter: filter.bytes) {
-      trace.add(TraceEvent(kind: kind, client: ClientDescription(client), topic: String(filter.bytes, cutAt: Refusal.topicBytes)), edge)
+      trace.add(
+        TraceEvent(
+          kind: kind, client: ClientDescription(client), topic: String(filter.bytes, cutAt: Refusal.topicBytes)), edge)
     }
   }
 
   func published(_ client: Client, _ message: borrowing NewMessage) {
     for trace in running where trace.selects(topic: message.topic) && trace.selects(client) {
-      trace.add(TraceEvent(.published, ClientDescription(client), message.topic, message.payload, message.draft.flags), edge)
+      trace.add(
+        TraceEvent(.published, ClientDescription(client), message.topic, message.payload, message.draft.flags), edge)
     }
   }
 
@@ -128,16 +133,21 @@ extension TraceService: ClientObserver {
 
   func refused(_ refusal: Refusal) {
     for trace in running where trace.selects(refusal.client) && trace.selects(filter: Bytes(refusal.topic)) {
-      trace.add(TraceEvent(kind: .refused, client: refusal.client, topic: refusal.topic, reason: refusal.reason.name, detail: refusal.detail), edge)
+      trace.add(
+        TraceEvent(
+          kind: .refused, client: refusal.client, topic: refusal.topic, reason: refusal.reason.name,
+          detail: refusal.detail), edge)
     }
   }
 }
 
 extension TraceEvent {
   fileprivate init(
-    _ kind: Kind, _ client: ClientDescription, _ topic: UnsafeRawBufferPointer, _ payload: UnsafeRawBufferPointer, _ flags: RecordFlags
+    _ kind: Kind, _ client: ClientDescription, _ topic: UnsafeRawBufferPointer, _ payload: UnsafeRawBufferPointer,
+    _ flags: RecordFlags
   ) {
-    self.init(kind: kind, client: client, topic: String(Bytes(copying: topic), cutAt: Refusal.topicBytes), bytes: payload.count)
+    self.init(
+      kind: kind, client: client, topic: String(Bytes(copying: topic), cutAt: Refusal.topicBytes), bytes: payload.count)
     // The last character can have three more bytes.
     let start = String(decoding: payload.prefix(TraceLimits.payloadBytes + 3), as: UTF8.self)
     if flags.contains(.text) { self.payload = String(start, cutAt: TraceLimits.payloadBytes) }

@@ -50,7 +50,8 @@ struct ChunkSizeLine {
 
 /// The parser state within `*( BWS ";" BWS name [ BWS "=" BWS value ] )`.
 private enum ChunkExtensionState {
-  case afterSize, blankBeforeSemicolon, beforeName, name, blankAfterName, beforeValue, token, quoted, escaped, afterQuoted
+  case afterSize, blankBeforeSemicolon, beforeName, name, blankAfterName, beforeValue, token, quoted, escaped,
+    afterQuoted
 
   var isValidEnd: Bool {
     switch self {

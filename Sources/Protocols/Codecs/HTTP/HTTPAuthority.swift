@@ -8,7 +8,9 @@ enum HTTPAuthority {
     var hostEnd: Int
     if input.byte(at: first) == UInt8(ascii: "[") {
       hostEnd = input.first(notIn: .addressLiteral, from: first + 1, to: range.upperBound)
-      guard hostEnd < range.upperBound, hostEnd - first >= 3, input.byte(at: hostEnd) == UInt8(ascii: "]") else { return false }
+      guard hostEnd < range.upperBound, hostEnd - first >= 3, input.byte(at: hostEnd) == UInt8(ascii: "]") else {
+        return false
+      }
       hostEnd += 1
     } else {
       hostEnd = input.first(notIn: .hostName, from: first, to: range.upperBound)

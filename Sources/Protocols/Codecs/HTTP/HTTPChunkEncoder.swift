@@ -57,5 +57,7 @@ public enum HTTPChunkEncoder {
 
   @inlinable static func lineLength(_ count: Int) -> Int { (Int.bitWidth &+ 3 &- count.leadingZeroBitCount) &>> 2 &+ 2 }
 
-  @inlinable static func hexadecimalDigit(_ digit: UInt8) -> UInt8 { digit &+ (digit < 10 ? UInt8(ascii: "0") : UInt8(ascii: "a") - 10) }
+  @inlinable static func hexadecimalDigit(_ digit: UInt8) -> UInt8 {
+    digit &+ (digit < 10 ? UInt8(ascii: "0") : UInt8(ascii: "a") - 10)
+  }
 }

@@ -64,7 +64,8 @@ public enum HTTPDecodeError: UInt8, Error, CaseIterable, Sendable {
     case .bareCarriageReturn: "A line contains CR without LF. Lines must end with CR LF."
     case .bareLineFeed: "A line ends with LF only. Lines must end with CR LF."
     case .controlCharacter: "The first line or a header contains a control character."
-    case .malformedStartLine: "The first line is malformed. A request begins with a method, a target and a version, separated by single spaces."
+    case .malformedStartLine:
+      "The first line is malformed. A request begins with a method, a target and a version, separated by single spaces."
     case .methodTooLong: "The method is longer than 32 characters."
     case .connectMethod: "CONNECT is not supported, because this server is not a proxy."
     case .malformedTarget: "The request target must be a path or a complete http or https URL."

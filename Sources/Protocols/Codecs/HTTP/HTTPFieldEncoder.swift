@@ -3,7 +3,9 @@ public import Core
 /// Encodes header lines. Values from outside can never end a line or add another one.
 public enum HTTPFieldEncoder {
   /// Appends a header with a constant value.
-  @inlinable @inline(__always) public static func field(_ name: StaticString, _ value: StaticString, into buffer: inout ByteBuffer) {
+  @inlinable @inline(__always) public static func field(
+    _ name: StaticString, _ value: StaticString, into buffer: inout ByteBuffer
+  ) {
     buffer.append(name)
     buffer.append(": ")
     buffer.append(value)
@@ -11,7 +13,9 @@ public enum HTTPFieldEncoder {
   }
 
   /// Appends a header with a numeric value.
-  @inlinable @inline(__always) public static func field(_ name: StaticString, decimal value: Int, into buffer: inout ByteBuffer) {
+  @inlinable @inline(__always) public static func field(
+    _ name: StaticString, decimal value: Int, into buffer: inout ByteBuffer
+  ) {
     buffer.append(name)
     buffer.append(": ")
     buffer.append(decimal: value)
@@ -36,7 +40,9 @@ public enum HTTPFieldEncoder {
   /// token.
   @discardableResult
   public static func field(name: RawSpan, bytes value: RawSpan, into buffer: inout ByteBuffer) -> Bool {
-    guard name.byteCount > 0, name.first(notIn: .token, from: 0, to: name.byteCount) == name.byteCount else { return false }
+    guard name.byteCount > 0, name.first(notIn: .token, from: 0, to: name.byteCount) == name.byteCount else {
+      return false
+    }
     buffer.append(name)
     buffer.append(": ")
     appendSanitized(value, into: &buffer)

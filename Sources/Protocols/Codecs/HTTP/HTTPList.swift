@@ -24,7 +24,9 @@ public struct HTTPList: Sendable {
   }
 
   /// Whether the list in all lines of a header contains `token`, which must be in lower case.
-  public static func contains(_ token: StaticString, in field: HTTPFieldName, of fields: HTTPFields, _ input: RawSpan) -> Bool {
+  public static func contains(_ token: StaticString, in field: HTTPFieldName, of fields: HTTPFields, _ input: RawSpan)
+    -> Bool
+  {
     for value in fields.all(field) {
       var list = HTTPList(value)
       while let element = list.next(in: input) {

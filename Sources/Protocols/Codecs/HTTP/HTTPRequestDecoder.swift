@@ -45,14 +45,19 @@ public struct HTTPRequestDecoder: Sendable {
     }
   }
 
-  /// If `input` begins with a complete request that matches the pattern, returns the end of its path, and its body. The caller then consumes
-  /// everything up to the end of the body, without calling `next`. `earlier` is the head from which the pattern was made.
-  public mutating func match(_ pattern: HTTPRequestPattern, of earlier: RawSpan, in input: RawSpan) -> (path: Range<Int>, body: Range<Int>)? {
+  /// If `input` begins with a complete request that matches the pattern, returns the end of its path, and its body. The
+  /// caller then consumes everything up to the end of the body, without calling `next`. `earlier` is the head from
+  /// which the pattern was made.
+  public mutating func match(_ pattern: HTTPRequestPattern, of earlier: RawSpan, in input: RawSpan) -> (
+    path: Range<Int>, body: Range<Int>
+  )? {
     guard failure == nil, !isInBody, scanner.isAtStart else { return nil }
     return pattern.match(input, earlier: earlier, limits: limits)
   }
 
-  private mutating func nextHead(_ input: RawSpan, _ head: inout HTTPRequestHead) throws(HTTPDecodeError) -> HTTPDecodeStep {
+  private mutating func nextHead(_ input: RawSpan, _ head: inout HTTPRequestHead) throws(HTTPDecodeError)
+    -> HTTPDecodeStep
+  {
     guard let base = try HTTPRequestDecoder.skipEmptyLine(input) else { return .needMore }
     let outcome = scanner.scan(input, base: base, startLineLimit: limits.requestLine, limit: limits.head)
     guard case .complete(let end) = outcome else {

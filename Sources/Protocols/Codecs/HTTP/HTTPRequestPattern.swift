@@ -1,7 +1,7 @@
 internal import Core
 
-/// Recognizes a request that is the same as an earlier one, except for the end of its path and its body. Most publishers send only such requests.
-/// Comparing them costs a tenth of decoding them.
+/// Recognizes a request that is the same as an earlier one, except for the end of its path and its body. Most
+/// publishers send only such requests. Comparing them costs a tenth of decoding them.
 ///
 /// ```
 /// POST /v1/topics/·····  HTTP/1.1 … Content-Length: ··· … ⏎⏎ ·······
@@ -11,16 +11,23 @@ public struct HTTPRequestPattern {
   private let path: Range<Int>
   private let length: Range<Int>
 
-  /// The first `fixedPathBytes` of the path must be equal too. Returns nil unless a body of a known length directly follows the head.
+  /// The first `fixedPathBytes` of the path must be equal too. Returns nil unless a body of a known length directly
+  /// follows the head.
   public init?(_ head: HTTPRequestHead, fixedPathBytes: Int) {
-    precondition(fixedPathBytes > 0 && fixedPathBytes <= head.path.count, "the start of the path determines the form of the target")
+    precondition(
+      fixedPathBytes > 0 && fixedPathBytes <= head.path.count, "the start of the path determines the form of the target"
+    )
     var lengths = head.fields.all(.contentLength)
-    guard let length = lengths.next(), lengths.next() == nil, !head.isChunked, !head.isBodyDivided, !head.fields.contains(.expect) else { return nil }
+    guard let length = lengths.next(), lengths.next() == nil, !head.isChunked, !head.isBodyDivided,
+      !head.fields.contains(.expect)
+    else { return nil }
     path = head.path.lowerBound + fixedPathBytes..<head.path.upperBound
     self.length = length
   }
 
-  @inline(__always) func match(_ input: RawSpan, earlier: RawSpan, limits: HTTPLimits) -> (path: Range<Int>, body: Range<Int>)? {
+  @inline(__always) func match(_ input: RawSpan, earlier: RawSpan, limits: HTTPLimits) -> (
+    path: Range<Int>, body: Range<Int>
+  )? {
     // No part of a head of this size can exceed its limit.
     let end = min(input.byteCount, min(limits.head, limits.requestLine, limits.target))
     @inline(__always) func skip(_ part: Range<Int>, at start: Int) -> Int? {
@@ -45,7 +52,9 @@ public struct HTTPRequestPattern {
       count = count &* 10 &+ Int(input.byte(at: at) & 0xf)
       at &+= 1
     }
-    guard at > digits, let body = skip(length.upperBound..<earlier.byteCount, at: at), count <= min(limits.body, input.byteCount - body) else {
+    guard at > digits, let body = skip(length.upperBound..<earlier.byteCount, at: at),
+      count <= min(limits.body, input.byteCount - body)
+    else {
       return nil
     }
     return (pathStart..<pathEnd, body..<body + count)

@@ -54,7 +54,9 @@ public struct HTTPResponseDecoder: Sendable {
     return .failure(failure)
   }
 
-  private mutating func nextHead(_ input: RawSpan, _ head: inout HTTPResponseHead) throws(HTTPDecodeError) -> HTTPDecodeStep {
+  private mutating func nextHead(_ input: RawSpan, _ head: inout HTTPResponseHead) throws(HTTPDecodeError)
+    -> HTTPDecodeStep
+  {
     switch scanner.scan(input, base: 0, startLineLimit: limits.head, limit: limits.head) {
     case .needMore: return .needMore
     case .tooLong: throw .headTooLarge

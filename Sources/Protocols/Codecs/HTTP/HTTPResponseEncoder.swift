@@ -37,7 +37,9 @@ public enum HTTPResponseEncoder {
 
   /// Returns the `Connection` header for the response to `head`. The connection stays open if the client allows it and
   /// `closing` is false.
-  @inlinable @inline(__always) public static func connection(for head: HTTPRequestHead, closing: Bool = false) -> Connection {
+  @inlinable @inline(__always) public static func connection(for head: HTTPRequestHead, closing: Bool = false)
+    -> Connection
+  {
     if closing || !head.keepAlive { return .close }
     return head.minorVersion == 0 ? .keepAlive : .persistent
   }

@@ -33,14 +33,16 @@ public enum MediaPreference {
   }
 
   /// The quality of `offer`, from the most specific element that matches it.
-  private static func quality(of offer: StaticString, for fields: HTTPFields, in input: RawSpan, _ hasElement: inout Bool)
-    -> Int
-  {
+  private static func quality(
+    of offer: StaticString, for fields: HTTPFields, in input: RawSpan, _ hasElement: inout Bool
+  ) -> Int {
     var chosen = (specificity: 0, quality: 0)
     for value in fields.all(.accept) {
       var list = HTTPList(value)
       while let element = list.next(in: input) {
-        guard let quality = QualityValue.read(element, from: parametersStart(element, in: input), in: input) else { continue }
+        guard let quality = QualityValue.read(element, from: parametersStart(element, in: input), in: input) else {
+          continue
+        }
         hasElement = true
         let specificity = specificity(of: MediaType.essence(element, in: input), for: offer, in: input)
         if specificity > chosen.specificity { chosen = (specificity, quality) }
@@ -56,7 +58,9 @@ public enum MediaPreference {
     guard essence.count >= 3, input.starts(with: "/*", at: essence.upperBound - 2) else { return 0 }
     let length = essence.count - 1
     guard offer.utf8CodeUnitCount > length else { return 0 }
-    for index in 0..<length where input.byte(at: essence.lowerBound + index).lowercased != offer.utf8Start[index] { return 0 }
+    for index in 0..<length where input.byte(at: essence.lowerBound + index).lowercased != offer.utf8Start[index] {
+      return 0
+    }
     return 2
   }
 

@@ -27,7 +27,9 @@ public enum MediaType {
     guard slash > essence.lowerBound, slash + 1 < essence.upperBound, input.byte(at: slash) == UInt8(ascii: "/") else {
       return false
     }
-    guard input.first(notIn: .token, from: slash + 1, to: essence.upperBound) == essence.upperBound else { return false }
+    guard input.first(notIn: .token, from: slash + 1, to: essence.upperBound) == essence.upperBound else {
+      return false
+    }
     var at = HTTPList.separator(UInt8(ascii: ";"), in: input, from: value.lowerBound, to: value.upperBound)
     while at < value.upperBound {
       let stop = HTTPList.separator(UInt8(ascii: ";"), in: input, from: at + 1, to: value.upperBound)

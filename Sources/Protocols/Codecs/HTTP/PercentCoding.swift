@@ -21,7 +21,9 @@ public enum PercentCoding {
   }
 
   /// Whether the decoded bytes of `range` are `text`. False if an escape is invalid.
-  public static func equals(_ range: Range<Int>, in input: RawSpan, _ text: StaticString, plusIsSpace: Bool = false) -> Bool {
+  public static func equals(_ range: Range<Int>, in input: RawSpan, _ text: StaticString, plusIsSpace: Bool = false)
+    -> Bool
+  {
     var cursor = Cursor(range, plusIsSpace: plusIsSpace)
     var index = 0
     while let byte = cursor.next(in: input) {

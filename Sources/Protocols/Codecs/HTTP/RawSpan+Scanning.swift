@@ -36,10 +36,12 @@ extension RawSpan {
     return at
   }
 
-  /// Returns the end of the token that begins at `start`. Letters and hyphens, of which nearly all names consist, are checked eight at a time.
+  /// Returns the end of the token that begins at `start`. Letters and hyphens, of which nearly all names consist, are
+  /// checked eight at a time.
   @inline(__always) func endOfToken(from start: Int, to end: Int) -> Int {
     let high: UInt64 = 0x8080_8080_8080_8080
-    /// The answer for each byte is in its high bit, which must be clear before, so that no sum carries into the next byte.
+    /// The answer for each byte is in its high bit, which must be clear before, so that no sum carries into the next
+    /// byte.
     func isAtLeast(_ byte: UInt8, _ word: UInt64) -> UInt64 { word &+ UInt64(0x80 - byte) &* 0x0101_0101_0101_0101 }
     var at = start
     while at <= end &- 8 {

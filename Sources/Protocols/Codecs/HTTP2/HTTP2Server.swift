@@ -16,8 +16,8 @@ public protocol HTTP2StreamHandler: AnyObject {
 
 /// The server's side of an HTTP/2 connection (RFC 9113), with nghttp2. It is pure: bytes go in and come out.
 ///
-/// nghttp2 checks the protocol, compresses fields, and follows the flow control of the client. It also ends connections with too many unanswered
-/// PING and SETTINGS frames.
+/// nghttp2 checks the protocol, compresses fields, and follows the flow control of the client. It also ends connections
+/// with too many unanswered PING and SETTINGS frames.
 public final class HTTP2Server {
   public struct Limits: Sendable {
     public var streams: UInt32 = 100
@@ -26,8 +26,8 @@ public final class HTTP2Server {
     /// Bytes that one stream can send before the application has taken them.
     public var streamWindow: UInt32 = 64 << 10
     public var connectionWindow: Int32 = 1 << 20
-    /// Streams that can end early within `resetPeriod`. Requests that are cancelled or wrong cost the client almost nothing, and the server much
-    /// more.
+    /// Streams that can end early within `resetPeriod`. Requests that are cancelled or wrong cost the client almost
+    /// nothing, and the server much more.
     public var resets = 200
     public var resetPeriod = TimeSpan.seconds(10)
     public init() {}
@@ -64,13 +64,17 @@ public final class HTTP2Server {
     // The client may send more only when the application has taken what has arrived.
     nghttp2_option_set_no_auto_window_update(options, 1)
     nghttp2_option_set_peer_max_concurrent_streams(options, 100)
-    let result = nghttp2_session_server_new2(&session, HTTP2Callbacks.shared.table, Unmanaged.passUnretained(self).toOpaque(), options)
+    let result = nghttp2_session_server_new2(
+      &session, HTTP2Callbacks.shared.table, Unmanaged.passUnretained(self).toOpaque(), options)
     nghttp2_option_del(options)
     precondition(result == 0, "nghttp2 has no memory for a connection")
     let settings = [
-      nghttp2_settings_entry(settings_id: Int32(NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS.rawValue), value: limits.streams),
-      nghttp2_settings_entry(settings_id: Int32(NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE.rawValue), value: limits.streamWindow),
-      nghttp2_settings_entry(settings_id: Int32(NGHTTP2_SETTINGS_MAX_HEADER_LIST_SIZE.rawValue), value: UInt32(limits.head)),
+      nghttp2_settings_entry(
+        settings_id: Int32(NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS.rawValue), value: limits.streams),
+      nghttp2_settings_entry(
+        settings_id: Int32(NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE.rawValue), value: limits.streamWindow),
+      nghttp2_settings_entry(
+        settings_id: Int32(NGHTTP2_SETTINGS_MAX_HEADER_LIST_SIZE.rawValue), value: UInt32(limits.head)),
       nghttp2_settings_entry(settings_id: Int32(NGHTTP2_SETTINGS_ENABLE_CONNECT_PROTOCOL.rawValue), value: 1),
     ]
     nghttp2_submit_settings(session, UInt8(NGHTTP2_FLAG_NONE.rawValue), settings, settings.count)
@@ -110,8 +114,8 @@ public final class HTTP2Server {
     let entries = all.map { field in
       nghttp2_nv(
         name: UnsafeMutableRawPointer(mutating: field.name.readPointer).assumingMemoryBound(to: UInt8.self),
-        value: UnsafeMutableRawPointer(mutating: field.value.readPointer).assumingMemoryBound(to: UInt8.self), namelen: field.name.count,
-        valuelen: field.value.count, flags: UInt8(NGHTTP2_NV_FLAG_NONE.rawValue))
+        value: UnsafeMutableRawPointer(mutating: field.value.readPointer).assumingMemoryBound(to: UInt8.self),
+        namelen: field.name.count, valuelen: field.value.count, flags: UInt8(NGHTTP2_NV_FLAG_NONE.rawValue))
     }
     withExtendedLifetime(all) {
       guard hasBody else {
@@ -130,9 +134,12 @@ public final class HTTP2Server {
   public func consume(_ count: Int, of stream: Int32) { nghttp2_session_consume(session, stream, count) }
 
   /// How many bytes of the response the client accepts on this stream now.
-  public func sendWindow(of stream: Int32) -> Int { max(0, Int(nghttp2_session_get_stream_remote_window_size(session, stream))) }
+  public func sendWindow(of stream: Int32) -> Int {
+    max(0, Int(nghttp2_session_get_stream_remote_window_size(session, stream)))
+  }
 
-  /// Cancels the requests that were answered before `time` and have not ended yet (RFC 9113, section 8.1). Call this regularly.
+  /// Cancels the requests that were answered before `time` and have not ended yet (RFC 9113, section 8.1). Call this
+  /// regularly.
   ///
   /// They are not cancelled at once, because some clients, such as curl, then discard the response.
   public func cancelRequests(answeredBefore time: Instant) {
@@ -145,7 +152,8 @@ public final class HTTP2Server {
 
   /// Ends a stream whose response is not complete.
   public func reset(_ stream: Int32) {
-    nghttp2_submit_rst_stream(session, UInt8(NGHTTP2_FLAG_NONE.rawValue), stream, UInt32(NGHTTP2_INTERNAL_ERROR.rawValue))
+    nghttp2_submit_rst_stream(
+      session, UInt8(NGHTTP2_FLAG_NONE.rawValue), stream, UInt32(NGHTTP2_INTERNAL_ERROR.rawValue))
   }
 
   /// Asks the client to send further requests over another connection. The current ones are completed.
@@ -181,7 +189,9 @@ public final class HTTP2Server {
   }
 
   /// Returns false if the head is too large.
-  fileprivate func fieldArrived(_ stream: Int32, _ name: UnsafeRawBufferPointer, _ value: UnsafeRawBufferPointer) -> Bool {
+  fileprivate func fieldArrived(_ stream: Int32, _ name: UnsafeRawBufferPointer, _ value: UnsafeRawBufferPointer)
+    -> Bool
+  {
     requests[stream]?.add(name, value)
     return requests[stream].map { $0.size <= limits.head } ?? true
   }
@@ -192,12 +202,18 @@ public final class HTTP2Server {
     if frame.hd.type == UInt8(NGHTTP2_HEADERS.rawValue), let request = requests.removeValue(forKey: stream) {
       return handler.requestArrived(request, on: stream, hasBody: !isLast)
     }
-    if isLast, frame.hd.type == UInt8(NGHTTP2_DATA.rawValue) || frame.hd.type == UInt8(NGHTTP2_HEADERS.rawValue) { handler.inputEnded(on: stream) }
+    if isLast, frame.hd.type == UInt8(NGHTTP2_DATA.rawValue) || frame.hd.type == UInt8(NGHTTP2_HEADERS.rawValue) {
+      handler.inputEnded(on: stream)
+    }
     if frame.hd.type == UInt8(NGHTTP2_RST_STREAM.rawValue) { countReset() }
   }
 
   fileprivate func frameSent(_ frame: nghttp2_frame) {
-    if frame.hd.type == UInt8(NGHTTP2_RST_STREAM.rawValue), frame.rst_stream.error_code != UInt32(NGHTTP2_NO_ERROR.rawValue) { countReset() }
+    if frame.hd.type == UInt8(NGHTTP2_RST_STREAM.rawValue),
+      frame.rst_stream.error_code != UInt32(NGHTTP2_NO_ERROR.rawValue)
+    {
+      countReset()
+    }
     let stream = frame.hd.stream_id
     let isResponseComplete =
       frame.hd.flags & UInt8(NGHTTP2_FLAG_END_STREAM.rawValue) != 0
@@ -215,7 +231,9 @@ public final class HTTP2Server {
     if resets > limits.resets { nghttp2_session_terminate_session(session, UInt32(NGHTTP2_ENHANCE_YOUR_CALM.rawValue)) }
   }
 
-  fileprivate func dataArrived(_ stream: Int32, _ data: UnsafeRawBufferPointer) { handler.dataReceived(data, on: stream) }
+  fileprivate func dataArrived(_ stream: Int32, _ data: UnsafeRawBufferPointer) {
+    handler.dataReceived(data, on: stream)
+  }
 
   fileprivate func streamEnded(_ stream: Int32, _ code: UInt32) {
     requests[stream] = nil
@@ -246,9 +264,11 @@ private final class HTTP2Callbacks: @unchecked Sendable {
       HTTP2Server.of(server).headBegins(frame!.pointee)
       return 0
     }
-    nghttp2_session_callbacks_set_on_header_callback(table) { _, frame, name, nameLength, value, valueLength, _, server in
+    nghttp2_session_callbacks_set_on_header_callback(table) {
+      _, frame, name, nameLength, value, valueLength, _, server in
       let isAccepted = HTTP2Server.of(server).fieldArrived(
-        frame!.pointee.hd.stream_id, UnsafeRawBufferPointer(start: name, count: nameLength), UnsafeRawBufferPointer(start: value, count: valueLength))
+        frame!.pointee.hd.stream_id, UnsafeRawBufferPointer(start: name, count: nameLength),
+        UnsafeRawBufferPointer(start: value, count: valueLength))
       return isAccepted ? 0 : Int32(NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE.rawValue)
     }
     nghttp2_session_callbacks_set_on_frame_recv_callback(table) { _, frame, server in
@@ -270,7 +290,8 @@ private final class HTTP2Callbacks: @unchecked Sendable {
   }
 
   static let readOutput: nghttp2_data_source_read_callback = { _, stream, target, length, flags, _, server in
-    let (count, isEnd) = HTTP2Server.of(server).takeOutput(stream, UnsafeMutableRawBufferPointer(start: target, count: length))
+    let (count, isEnd) = HTTP2Server.of(server).takeOutput(
+      stream, UnsafeMutableRawBufferPointer(start: target, count: length))
     if isEnd { flags!.pointee |= UInt32(NGHTTP2_DATA_FLAG_EOF.rawValue) }
     return count == 0 && !isEnd ? Int(NGHTTP2_ERR_DEFERRED.rawValue) : count
   }

@@ -14,7 +14,9 @@ public struct MQTTAuthentication: MQTTOwnedPacket {
 
   /// An empty packet means success without properties (section 3.15.2.1). All others must contain the authentication
   /// method.
-  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError) -> MQTTAuthentication {
+  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError)
+    -> MQTTAuthentication
+  {
     let isEmpty = reader.isAtEnd
     let (reasonCode, properties) = try MQTTReasonAndProperties.decode(&reader, of: .authentication, rules)
     guard isEmpty || properties.first(.authenticationMethod) != nil else { throw .authenticationMethodMissing }

@@ -38,7 +38,8 @@ extension MQTTConnect {
   /// Decodes the body. Sets `version` as soon as it is known, so that later errors can be reported in this version. For
   /// an unsupported version, it is the closest supported one.
   static func decode(
-    _ reader: inout MQTTFieldReader, isLengthMinimal: Bool, role: MQTTRole, limits: MQTTLimits, version: inout MQTTVersion?
+    _ reader: inout MQTTFieldReader, isLengthMinimal: Bool, role: MQTTRole, limits: MQTTLimits,
+    version: inout MQTTVersion?
   ) throws(MQTTDecodeError) -> MQTTConnect {
     let decodedVersion = try readVersion(&reader, &version)
     let isLenient = decodedVersion == .v31
@@ -76,7 +77,8 @@ extension MQTTConnect {
   ) throws(MQTTDecodeError) -> MQTTVersion {
     let name = try reader.binary()
     func isNamed(_ version: MQTTVersion, _ bytes: RawSpan) -> Bool {
-      let expected = UnsafeRawBufferPointer(start: version.protocolName.utf8Start, count: version.protocolName.utf8CodeUnitCount)
+      let expected = UnsafeRawBufferPointer(
+        start: version.protocolName.utf8Start, count: version.protocolName.utf8CodeUnitCount)
       return bytes.withUnsafeBytes { $0.elementsEqual(expected) }
     }
     let isOld = isNamed(.v31, reader.bytes.extracting(name))
@@ -92,7 +94,9 @@ extension MQTTConnect {
 
   private var flags: UInt8 {
     var flags: UInt8 = isCleanStart ? Flag.cleanStart : 0
-    if let will { flags |= Flag.will | will.qos.rawValue << Flag.willQoSShift | (will.isRetained ? Flag.willRetain : 0) }
+    if let will {
+      flags |= Flag.will | will.qos.rawValue << Flag.willQoSShift | (will.isRetained ? Flag.willRetain : 0)
+    }
     if userName != nil { flags |= Flag.userName }
     if password != nil { flags |= Flag.password }
     return flags

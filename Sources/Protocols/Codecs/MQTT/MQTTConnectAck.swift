@@ -7,7 +7,9 @@ public struct MQTTConnectAck: MQTTOwnedPacket {
   public var reasonCode: MQTTReasonCode
   public var properties: MQTTProperties
 
-  public init(_ reasonCode: MQTTReasonCode, isSessionPresent: Bool = false, properties: MQTTProperties = MQTTProperties()) {
+  public init(
+    _ reasonCode: MQTTReasonCode, isSessionPresent: Bool = false, properties: MQTTProperties = MQTTProperties()
+  ) {
     self.reasonCode = reasonCode
     self.isSessionPresent = isSessionPresent
     self.properties = properties
@@ -15,7 +17,9 @@ public struct MQTTConnectAck: MQTTOwnedPacket {
 
   public var type: MQTTPacketType { .connectAck }
 
-  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError) -> MQTTConnectAck {
+  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError)
+    -> MQTTConnectAck
+  {
     let flags = try reader.byte()
     guard flags <= 1 || rules.version == .v31 else { throw .connectAckReservedFlags }
     let isSessionPresent = rules.version != .v31 && flags == 1
@@ -39,7 +43,8 @@ public struct MQTTConnectAck: MQTTOwnedPacket {
 
   public func appendBody(_ version: MQTTVersion, into buffer: inout ByteBuffer) {
     buffer.append(isSessionPresent && version != .v31 ? 1 : 0)
-    buffer.append(version == .v5 ? reasonCode.rawValue : reasonCode.connectReturnCode ?? MQTTReasonCode.unspecifiedError.rawValue)
+    buffer.append(
+      version == .v5 ? reasonCode.rawValue : reasonCode.connectReturnCode ?? MQTTReasonCode.unspecifiedError.rawValue)
     if version == .v5 { properties.appendField(into: &buffer) }
   }
 }

@@ -17,8 +17,8 @@ public enum MQTTStep: Equatable, Sendable {
 
 /// Decodes the packets of one connection.
 ///
-/// The decoder stores no bytes. It decodes packets in place when they are complete. Packets that are too large are rejected, or
-/// skipped, as soon as their fixed header arrives.
+/// The decoder stores no bytes. It decodes packets in place when they are complete. Packets that are too large are
+/// rejected, or skipped, as soon as their fixed header arrives.
 ///
 /// ```
 ///   server: connect ──CONNECT──▶ packets ──DISCONNECT or error──▶ finished
@@ -106,7 +106,8 @@ public struct MQTTDecoder: Sendable {
       identifier = UInt16(input.byte(at: identifierStart)) << 8 | UInt16(input.byte(at: identifierStart + 1))
       guard identifier != 0 else { throw .packetIdentifierZero }
     }
-    skippedMessage = SkippedMessage(remaining: UInt32(header.size + header.remaining), packetIdentifier: identifier, qos: qos)
+    skippedMessage = SkippedMessage(
+      remaining: UInt32(header.size + header.remaining), packetIdentifier: identifier, qos: qos)
     return skip(input, &offset)
   }
 
@@ -118,11 +119,14 @@ public struct MQTTDecoder: Sendable {
     return .tooLarge(skippedMessage.qos, packetIdentifier: skippedMessage.packetIdentifier)
   }
 
-  private mutating func decode(_ header: MQTTFixedHeader, _ reader: inout MQTTFieldReader) throws(MQTTDecodeError) -> MQTTPacket {
+  private mutating func decode(_ header: MQTTFixedHeader, _ reader: inout MQTTFieldReader) throws(MQTTDecodeError)
+    -> MQTTPacket
+  {
     if let version {
       return try MQTTPacket.decode(header, &reader, MQTTDecodeRules(role: role, version: version, limits: limits))
     }
     return .connect(
-      try MQTTConnect.decode(&reader, isLengthMinimal: header.hasMinimalLength, role: role, limits: limits, version: &version))
+      try MQTTConnect.decode(
+        &reader, isLengthMinimal: header.hasMinimalLength, role: role, limits: limits, version: &version))
   }
 }

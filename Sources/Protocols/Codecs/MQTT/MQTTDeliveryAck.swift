@@ -33,7 +33,8 @@ public struct MQTTDeliveryAck: MQTTOwnedPacket {
   public var properties: MQTTProperties
 
   public init(
-    _ step: Step, _ packetIdentifier: UInt16, _ reasonCode: MQTTReasonCode = .success, properties: MQTTProperties = MQTTProperties()
+    _ step: Step, _ packetIdentifier: UInt16, _ reasonCode: MQTTReasonCode = .success,
+    properties: MQTTProperties = MQTTProperties()
   ) {
     self.step = step
     self.packetIdentifier = packetIdentifier
@@ -43,7 +44,9 @@ public struct MQTTDeliveryAck: MQTTOwnedPacket {
 
   public var type: MQTTPacketType { step.type }
 
-  static func decode(_ step: Step, _ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError) -> MQTTDeliveryAck {
+  static func decode(_ step: Step, _ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError)
+    -> MQTTDeliveryAck
+  {
     var ack = MQTTDeliveryAck(step, try reader.packetIdentifier())
     guard rules.version == .v5 else { return ack }
     (ack.reasonCode, ack.properties) = try MQTTReasonAndProperties.decode(&reader, of: step.type, rules)
@@ -67,7 +70,9 @@ enum MQTTReasonAndProperties {
     _ reader: inout MQTTFieldReader, of type: MQTTPacketType, _ rules: MQTTDecodeRules
   ) throws(MQTTDecodeError) -> (MQTTReasonCode, MQTTProperties) {
     guard !reader.isAtEnd else { return (.success, MQTTProperties()) }
-    guard let reasonCode = MQTTReasonCode(rawValue: try reader.byte()), reasonCode.isAllowed(in: type) else { throw .reasonCodeNotAllowed }
+    guard let reasonCode = MQTTReasonCode(rawValue: try reader.byte()), reasonCode.isAllowed(in: type) else {
+      throw .reasonCodeNotAllowed
+    }
     guard !reader.isAtEnd else { return (reasonCode, MQTTProperties()) }
     return (reasonCode, try MQTTProperties.decode(&reader, of: MQTTPropertyLocations(type), rules))
   }

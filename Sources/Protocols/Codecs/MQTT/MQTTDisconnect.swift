@@ -12,7 +12,9 @@ public struct MQTTDisconnect: MQTTOwnedPacket {
 
   public var type: MQTTPacketType { .disconnect }
 
-  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError) -> MQTTDisconnect {
+  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError)
+    -> MQTTDisconnect
+  {
     guard rules.version == .v5 else { return MQTTDisconnect() }
     let (reasonCode, properties) = try MQTTReasonAndProperties.decode(&reader, of: .disconnect, rules)
     guard rules.role == .server || properties.first(.sessionExpiry) == nil else { throw .sessionExpiryFromServer }

@@ -70,7 +70,8 @@ struct MQTTFieldReader: ~Escapable {
   @_lifetime(self: copy self)
   mutating func text() throws(MQTTDecodeError) -> Range<Int> {
     let range = try binary()
-    try bytes.extracting(range).withUnsafeBytes { bytes throws(MQTTDecodeError) in try MQTTFieldReader.checkText(bytes) }
+    try bytes.extracting(range).withUnsafeBytes { bytes throws(MQTTDecodeError) in try MQTTFieldReader.checkText(bytes)
+    }
     return range
   }
 

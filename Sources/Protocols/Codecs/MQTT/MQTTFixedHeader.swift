@@ -29,7 +29,9 @@ struct MQTTFixedHeader {
     guard available > 0 else { return nil }
     let first = input.byte(at: at)
     let flags = first & 0x0f
-    guard let type = MQTTPacketType(rawValue: first >> 4) else { throw version == nil ? .connectExpected : .reservedPacketType }
+    guard let type = MQTTPacketType(rawValue: first >> 4) else {
+      throw version == nil ? .connectExpected : .reservedPacketType
+    }
     try validate(type, flags, role, version)
 
     var remaining = 0
@@ -49,7 +51,8 @@ struct MQTTFixedHeader {
     let canBeReported = type != .publish || role == .client || version == nil || version == .v5
     guard !isTooLarge || !canBeReported else { throw .packetTooLarge }
     if let version, let longest = type.maximumBodySize(version), remaining > longest { throw .trailingBytes }
-    return MQTTFixedHeader(type: type, flags: flags, remaining: remaining, size: size, hasMinimalLength: isMinimal, isTooLarge: isTooLarge)
+    return MQTTFixedHeader(
+      type: type, flags: flags, remaining: remaining, size: size, hasMinimalLength: isMinimal, isTooLarge: isTooLarge)
   }
 
   private static func validate(

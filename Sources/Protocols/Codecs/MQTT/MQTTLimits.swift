@@ -7,8 +7,12 @@ public struct MQTTLimits: Equatable, Sendable {
   private var userPropertyCount: UInt16
 
   /// Creates limits. The default packet size is a message of 1 MiB plus 64 KiB for everything else in the packet.
-  public init(maximumPacketSize: Int = (1 << 20) + (64 << 10), connectSize: Int = 256 << 10, filters: Int = 1024, userProperties: Int = 256) {
-    precondition(maximumPacketSize > 0 && connectSize > 0 && filters > 0 && userProperties >= 0, "all limits must be positive")
+  public init(
+    maximumPacketSize: Int = (1 << 20) + (64 << 10), connectSize: Int = 256 << 10, filters: Int = 1024,
+    userProperties: Int = 256
+  ) {
+    precondition(
+      maximumPacketSize > 0 && connectSize > 0 && filters > 0 && userProperties >= 0, "all limits must be positive")
     packetBytes = UInt32(clamping: maximumPacketSize)
     connectBytes = UInt32(clamping: connectSize)
     filterCount = UInt16(clamping: filters)

@@ -43,7 +43,8 @@ public enum MQTTPacketType: UInt8, CaseIterable, Sendable {
     switch self {
     case .pingRequest, .pingResponse: 0
     case .disconnect: version == .v5 ? nil : 0
-    case .connectAck, .publishAck, .publishReceived, .publishRelease, .publishComplete, .unsubscribeAck: version == .v5 ? nil : 2
+    case .connectAck, .publishAck, .publishReceived, .publishRelease, .publishComplete, .unsubscribeAck:
+      version == .v5 ? nil : 2
     default: nil
     }
   }

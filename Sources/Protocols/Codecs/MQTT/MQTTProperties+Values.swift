@@ -170,7 +170,9 @@ extension MQTTProperties {
   public func userProperty(_ name: StaticString) -> Bytes? {
     for property in list {
       guard case .pair(let key, let value) = property.value, key.count == name.utf8CodeUnitCount else { continue }
-      let isSame = key.withUnsafeBytes { $0.elementsEqual(UnsafeRawBufferPointer(start: name.utf8Start, count: name.utf8CodeUnitCount)) }
+      let isSame = key.withUnsafeBytes {
+        $0.elementsEqual(UnsafeRawBufferPointer(start: name.utf8Start, count: name.utf8CodeUnitCount))
+      }
       if isSame { return value }
     }
     return nil

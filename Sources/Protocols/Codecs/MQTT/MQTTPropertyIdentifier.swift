@@ -48,8 +48,8 @@ public enum MQTTPropertyIdentifier: UInt8, CaseIterable, Sendable {
     case .serverKeepAlive, .receiveMaximum, .topicAliasMaximum, .topicAlias: .two
     case .messageExpiry, .sessionExpiry, .willDelay, .maximumPacketSize: .four
     case .subscriptionIdentifier: .variable
-    case .contentType, .responseTopic, .assignedClientIdentifier, .authenticationMethod, .responseInformation, .serverReference,
-      .reasonString:
+    case .contentType, .responseTopic, .assignedClientIdentifier, .authenticationMethod, .responseInformation,
+      .serverReference, .reasonString:
       .text
     case .correlationData, .authenticationData: .binary
     case .userProperty: .pair
@@ -73,7 +73,8 @@ public enum MQTTPropertyIdentifier: UInt8, CaseIterable, Sendable {
     case .serverReference: [.connectAck, .disconnect]
     case .reasonString:
       [
-        .connectAck, .publishAck, .publishReceived, .publishRelease, .publishComplete, .subscribeAck, .unsubscribeAck, .disconnect,
+        .connectAck, .publishAck, .publishReceived, .publishRelease, .publishComplete, .subscribeAck, .unsubscribeAck,
+        .disconnect,
         .authentication,
       ]
     case .userProperty: .all
@@ -105,7 +106,8 @@ public struct MQTTPropertyLocations: OptionSet, Sendable {
 
   /// All packets that can contain properties.
   public static let all: MQTTPropertyLocations = [
-    .will, .connect, .connectAck, .publish, .publishAck, .publishReceived, .publishRelease, .publishComplete, .subscribe, .subscribeAck,
+    .will, .connect, .connectAck, .publish, .publishAck, .publishReceived, .publishRelease, .publishComplete,
+    .subscribe, .subscribeAck,
     .unsubscribe, .unsubscribeAck, .disconnect, .authentication,
   ]
 }

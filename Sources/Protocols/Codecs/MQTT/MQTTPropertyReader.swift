@@ -23,10 +23,13 @@ public struct MQTTPropertyReader: ~Escapable {
   private var seen: UInt64 = 0
   private var userProperties = 0
 
-  /// Creates a reader. `properties` is the range of the properties in `input`, without their length. `allowedLocation` is the
-  /// type of the packet.
+  /// Creates a reader. `properties` is the range of the properties in `input`, without their length. `allowedLocation`
+  /// is the type of the packet.
   @_lifetime(copy input)
-  public init(_ input: RawSpan, _ properties: Range<Int>, of allowedLocation: MQTTPropertyLocations, limits: MQTTLimits = .standard) {
+  public init(
+    _ input: RawSpan, _ properties: Range<Int>, of allowedLocation: MQTTPropertyLocations,
+    limits: MQTTLimits = .standard
+  ) {
     fields = MQTTFieldReader(input, properties)
     self.location = allowedLocation
     userPropertyLimit = limits.userProperties
@@ -69,7 +72,9 @@ public struct MQTTPropertyReader: ~Escapable {
       return
     }
     let bit: UInt64 = 1 << UInt64(identifier.rawValue)
-    guard seen & bit == 0 || (identifier == .subscriptionIdentifier && location == .publish) else { throw .repeatedProperty }
+    guard seen & bit == 0 || (identifier == .subscriptionIdentifier && location == .publish) else {
+      throw .repeatedProperty
+    }
     seen |= bit
   }
 

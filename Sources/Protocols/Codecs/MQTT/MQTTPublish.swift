@@ -104,7 +104,9 @@ public struct MQTTPublish: Equatable, Sendable {
     return publish
   }
 
-  private mutating func readProperties(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError) {
+  private mutating func readProperties(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules)
+    throws(MQTTDecodeError)
+  {
     let length = try reader.variableInteger()
     properties = try reader.skip(length)
     guard length > 0 else { return }
@@ -131,8 +133,10 @@ public struct MQTTPublish: Equatable, Sendable {
   /// Appends the packet as it was received. The ranges refer to `source`. Before 5.0, properties are omitted.
   public func append(_ version: MQTTVersion, from source: RawSpan, into buffer: inout ByteBuffer) {
     // The properties are copied completely, including topic alias and subscription identifiers.
-    let head = MQTTPublishHead(qos: qos, isDuplicate: isDuplicate, isRetained: isRetained, packetIdentifier: packetIdentifier)
+    let head = MQTTPublishHead(
+      qos: qos, isDuplicate: isDuplicate, isRetained: isRetained, packetIdentifier: packetIdentifier)
     head.append(
-      version, topic: source.extracting(topic), properties: source.extracting(properties), payload: source.extracting(payload), into: &buffer)
+      version, topic: source.extracting(topic), properties: source.extracting(properties),
+      payload: source.extracting(payload), into: &buffer)
   }
 }

@@ -8,9 +8,9 @@ public import Core
 ///         ─────────────────────────── head ─────────────────────────────────── ──────────── rest ──────────
 /// ```
 ///
-/// In 5.0, the order of properties is free. A subscriber's own properties (topic alias, subscription identifiers) are therefore
-/// first, and everything from the first shared property on is the same for all subscribers. The topic belongs to the head,
-/// because the packet identifier follows it, and because an alias can replace it.
+/// In 5.0, the order of properties is free. A subscriber's own properties (topic alias, subscription identifiers) are
+/// therefore first, and everything from the first shared property on is the same for all subscribers. The topic belongs
+/// to the head, because the packet identifier follows it, and because an alias can replace it.
 public struct MQTTPublishHead: Equatable, Sendable {
   public var qos: MQTTQoS
   public var isDuplicate: Bool
@@ -24,7 +24,9 @@ public struct MQTTPublishHead: Equatable, Sendable {
   /// The identifiers of all matching subscriptions. Only in 5.0.
   public var subscriptionIdentifiers: [UInt32] = []
 
-  public init(qos: MQTTQoS = .atMostOnce, isDuplicate: Bool = false, isRetained: Bool = false, packetIdentifier: UInt16 = 0) {
+  public init(
+    qos: MQTTQoS = .atMostOnce, isDuplicate: Bool = false, isRetained: Bool = false, packetIdentifier: UInt16 = 0
+  ) {
     self.qos = qos
     self.isDuplicate = isDuplicate
     self.isRetained = isRetained
@@ -66,13 +68,17 @@ public struct MQTTPublishHead: Equatable, Sendable {
   public func append(
     _ version: MQTTVersion, topic: RawSpan, sharedPropertySize: Int, payloadSize: Int, into buffer: inout ByteBuffer
   ) {
-    precondition((qos == .atMostOnce) == (packetIdentifier == 0), "QoS 1 and 2 need a packet identifier, and QoS 0 must not have one")
+    precondition(
+      (qos == .atMostOnce) == (packetIdentifier == 0),
+      "QoS 1 and 2 need a packet identifier, and QoS 0 must not have one")
     precondition(qos != .atMostOnce || !isDuplicate, "QoS 0 must not have the DUP flag")
-    precondition(version == .v5 || (topicAlias == 0 && subscriptionIdentifiers.isEmpty), "properties exist only in MQTT 5.0")
+    precondition(
+      version == .v5 || (topicAlias == 0 && subscriptionIdentifiers.isEmpty), "properties exist only in MQTT 5.0")
     precondition(!omitsTopic || topicAlias != 0, "the topic can be omitted only with a topic alias")
     let shared = version == .v5 ? sharedPropertySize : 0
     buffer.append(firstByte)
-    buffer.append(variable: middleSize(version, topicSize: topic.byteCount, sharedPropertySize: shared) + shared + payloadSize)
+    buffer.append(
+      variable: middleSize(version, topicSize: topic.byteCount, sharedPropertySize: shared) + shared + payloadSize)
     if omitsTopic { buffer.append(bigEndian: UInt16(0)) } else { buffer.append(field: topic) }
     if qos != .atMostOnce { buffer.append(bigEndian: packetIdentifier) }
     guard version == .v5 else { return }
@@ -91,14 +97,16 @@ public struct MQTTPublishHead: Equatable, Sendable {
   public func append(
     _ version: MQTTVersion, topic: RawSpan, properties: RawSpan, payload: RawSpan, into buffer: inout ByteBuffer
   ) {
-    append(version, topic: topic, sharedPropertySize: properties.byteCount, payloadSize: payload.byteCount, into: &buffer)
+    append(
+      version, topic: topic, sharedPropertySize: properties.byteCount, payloadSize: payload.byteCount, into: &buffer)
     if version == .v5 { buffer.append(properties) }
     buffer.append(payload)
   }
 
   /// Appends a whole packet. Slower than the other functions, because it encodes the properties first.
   public func append(
-    _ version: MQTTVersion, topic: Bytes, payload: Bytes, properties: MQTTProperties = MQTTProperties(), into buffer: inout ByteBuffer
+    _ version: MQTTVersion, topic: Bytes, payload: Bytes, properties: MQTTProperties = MQTTProperties(),
+    into buffer: inout ByteBuffer
   ) {
     var encoded = ByteBuffer()
     properties.append(into: &encoded)

@@ -31,7 +31,8 @@ public struct MQTTPublishRendering: Equatable, Sendable {
     let restStart = size - payload.byteCount - shared
     let topicEnd = restStart - (version == .v5 ? MQTTVariableInteger.size(of: shared) : 0)
     return MQTTPublishRendering(
-      version: version, topic: topicEnd - topic.byteCount..<topicEnd, rest: restStart..<size, sharedPropertySize: shared)
+      version: version, topic: topicEnd - topic.byteCount..<topicEnd, rest: restStart..<size, sharedPropertySize: shared
+    )
   }
 
   /// The size of the packet that consists of `head` and the rest.
@@ -43,6 +44,7 @@ public struct MQTTPublishRendering: Equatable, Sendable {
   /// written.
   public func append(_ head: MQTTPublishHead, of rendering: RawSpan, into buffer: inout ByteBuffer) {
     head.append(
-      version, topic: rendering.extracting(topic), sharedPropertySize: sharedPropertySize, payloadSize: payloadSize, into: &buffer)
+      version, topic: rendering.extracting(topic), sharedPropertySize: sharedPropertySize, payloadSize: payloadSize,
+      into: &buffer)
   }
 }

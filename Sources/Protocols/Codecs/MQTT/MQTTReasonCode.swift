@@ -63,43 +63,48 @@ public enum MQTTReasonCode: UInt8, CaseIterable, Sendable {
     switch type {
     case .connectAck:
       switch self {
-      case .success, .unspecifiedError, .malformedPacket, .protocolError, .implementationSpecificError, .unsupportedProtocolVersion,
-        .clientIdentifierNotValid, .badUserNameOrPassword, .notAuthorized, .serverUnavailable, .serverBusy, .banned,
-        .badAuthenticationMethod, .topicNameInvalid, .packetTooLarge, .quotaExceeded, .payloadFormatInvalid, .retainNotSupported,
+      case .success, .unspecifiedError, .malformedPacket, .protocolError, .implementationSpecificError,
+        .unsupportedProtocolVersion, .clientIdentifierNotValid, .badUserNameOrPassword, .notAuthorized,
+        .serverUnavailable, .serverBusy, .banned,
+        .badAuthenticationMethod, .topicNameInvalid, .packetTooLarge, .quotaExceeded, .payloadFormatInvalid,
+        .retainNotSupported,
         .qosNotSupported, .useAnotherServer, .serverMoved, .connectionRateExceeded:
         true
       default: false
       }
     case .publishAck, .publishReceived:
       switch self {
-      case .success, .noMatchingSubscribers, .unspecifiedError, .implementationSpecificError, .notAuthorized, .topicNameInvalid,
-        .packetIdentifierInUse, .quotaExceeded, .payloadFormatInvalid:
+      case .success, .noMatchingSubscribers, .unspecifiedError, .implementationSpecificError, .notAuthorized,
+        .topicNameInvalid, .packetIdentifierInUse, .quotaExceeded, .payloadFormatInvalid:
         true
       default: false
       }
     case .publishRelease, .publishComplete: self == .success || self == .packetIdentifierNotFound
     case .subscribeAck:
       switch self {
-      case .success, .grantedQoS1, .grantedQoS2, .unspecifiedError, .implementationSpecificError, .notAuthorized, .topicFilterInvalid,
-        .packetIdentifierInUse, .quotaExceeded, .sharedSubscriptionsNotSupported, .subscriptionIdentifiersNotSupported,
+      case .success, .grantedQoS1, .grantedQoS2, .unspecifiedError, .implementationSpecificError, .notAuthorized,
+        .topicFilterInvalid, .packetIdentifierInUse, .quotaExceeded, .sharedSubscriptionsNotSupported,
+        .subscriptionIdentifiersNotSupported,
         .wildcardSubscriptionsNotSupported:
         true
       default: false
       }
     case .unsubscribeAck:
       switch self {
-      case .success, .noSubscriptionExisted, .unspecifiedError, .implementationSpecificError, .notAuthorized, .topicFilterInvalid,
-        .packetIdentifierInUse:
+      case .success, .noSubscriptionExisted, .unspecifiedError, .implementationSpecificError, .notAuthorized,
+        .topicFilterInvalid, .packetIdentifierInUse:
         true
       default: false
       }
     case .disconnect:
       switch self {
-      case .success, .disconnectWithWill, .unspecifiedError, .malformedPacket, .protocolError, .implementationSpecificError,
-        .notAuthorized, .serverBusy, .serverShuttingDown, .keepAliveTimeout, .sessionTakenOver, .topicFilterInvalid, .topicNameInvalid,
-        .receiveMaximumExceeded, .topicAliasInvalid, .packetTooLarge, .messageRateTooHigh, .quotaExceeded, .administrativeAction,
-        .payloadFormatInvalid, .retainNotSupported, .qosNotSupported, .useAnotherServer, .serverMoved,
-        .sharedSubscriptionsNotSupported, .connectionRateExceeded, .maximumConnectTime, .subscriptionIdentifiersNotSupported,
+      case .success, .disconnectWithWill, .unspecifiedError, .malformedPacket, .protocolError,
+        .implementationSpecificError, .notAuthorized, .serverBusy, .serverShuttingDown, .keepAliveTimeout,
+        .sessionTakenOver, .topicFilterInvalid, .topicNameInvalid, .receiveMaximumExceeded, .topicAliasInvalid,
+        .packetTooLarge, .messageRateTooHigh, .quotaExceeded, .administrativeAction, .payloadFormatInvalid,
+        .retainNotSupported, .qosNotSupported, .useAnotherServer, .serverMoved,
+        .sharedSubscriptionsNotSupported, .connectionRateExceeded, .maximumConnectTime,
+        .subscriptionIdentifiersNotSupported,
         .wildcardSubscriptionsNotSupported:
         true
       default: false
@@ -113,7 +118,8 @@ public enum MQTTReasonCode: UInt8, CaseIterable, Sendable {
 extension MQTTReasonCode {
   /// The return codes of CONNACK in 3.1.1, in the order of their numbers (table 3.1).
   private static let connectReturnCodes: [MQTTReasonCode] = [
-    .success, .unsupportedProtocolVersion, .clientIdentifierNotValid, .serverUnavailable, .badUserNameOrPassword, .notAuthorized,
+    .success, .unsupportedProtocolVersion, .clientIdentifierNotValid, .serverUnavailable, .badUserNameOrPassword,
+    .notAuthorized,
   ]
 
   /// The return code of CONNACK in 3.1 and 3.1.1. Nil if there is none: then the connection is closed without CONNACK

@@ -6,7 +6,9 @@ public struct MQTTSubscribe: MQTTOwnedPacket {
   public var subscriptions: [MQTTSubscription]
   public var properties: MQTTProperties
 
-  public init(_ packetIdentifier: UInt16, _ subscriptions: [MQTTSubscription], properties: MQTTProperties = MQTTProperties()) {
+  public init(
+    _ packetIdentifier: UInt16, _ subscriptions: [MQTTSubscription], properties: MQTTProperties = MQTTProperties()
+  ) {
     self.packetIdentifier = packetIdentifier
     self.subscriptions = subscriptions
     self.properties = properties
@@ -14,7 +16,8 @@ public struct MQTTSubscribe: MQTTOwnedPacket {
 
   public var type: MQTTPacketType { .subscribe }
 
-  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError) -> MQTTSubscribe {
+  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError) -> MQTTSubscribe
+  {
     var packet = MQTTSubscribe(try reader.packetIdentifier(), [])
     packet.properties = try MQTTProperties.decode(&reader, of: .subscribe, rules)
     guard !reader.isAtEnd else { throw .nothingToSubscribe }

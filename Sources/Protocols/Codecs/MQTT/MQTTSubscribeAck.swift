@@ -9,7 +9,9 @@ public struct MQTTSubscribeAck: MQTTOwnedPacket {
   public var reasonCodes: [MQTTReasonCode]
   public var properties: MQTTProperties
 
-  public init(_ packetIdentifier: UInt16, _ reasonCodes: [MQTTReasonCode], properties: MQTTProperties = MQTTProperties()) {
+  public init(
+    _ packetIdentifier: UInt16, _ reasonCodes: [MQTTReasonCode], properties: MQTTProperties = MQTTProperties()
+  ) {
     self.packetIdentifier = packetIdentifier
     self.reasonCodes = reasonCodes
     self.properties = properties
@@ -17,7 +19,9 @@ public struct MQTTSubscribeAck: MQTTOwnedPacket {
 
   public var type: MQTTPacketType { .subscribeAck }
 
-  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError) -> MQTTSubscribeAck {
+  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError)
+    -> MQTTSubscribeAck
+  {
     var ack = MQTTSubscribeAck(try reader.packetIdentifier(), [])
     ack.properties = try MQTTProperties.decode(&reader, of: .subscribeAck, rules)
     ack.reasonCodes = try reader.reasonCodes(of: .subscribeAck, rules)
@@ -40,7 +44,9 @@ public struct MQTTSubscribeAck: MQTTOwnedPacket {
 extension MQTTFieldReader {
   /// Reads at least one reason code, up to the end of the packet.
   @_lifetime(self: copy self)
-  mutating func reasonCodes(of type: MQTTPacketType, _ rules: MQTTDecodeRules) throws(MQTTDecodeError) -> [MQTTReasonCode] {
+  mutating func reasonCodes(of type: MQTTPacketType, _ rules: MQTTDecodeRules) throws(MQTTDecodeError)
+    -> [MQTTReasonCode]
+  {
     guard !isAtEnd else { throw .nothingAcknowledged }
     guard remaining <= rules.limits.filters else { throw .tooManyFilters }
     var codes: [MQTTReasonCode] = []

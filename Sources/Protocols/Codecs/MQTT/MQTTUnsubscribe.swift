@@ -14,7 +14,9 @@ public struct MQTTUnsubscribe: MQTTOwnedPacket {
 
   public var type: MQTTPacketType { .unsubscribe }
 
-  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError) -> MQTTUnsubscribe {
+  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError)
+    -> MQTTUnsubscribe
+  {
     var packet = MQTTUnsubscribe(try reader.packetIdentifier(), [])
     packet.properties = try MQTTProperties.decode(&reader, of: .unsubscribe, rules)
     guard !reader.isAtEnd else { throw .nothingToUnsubscribe }

@@ -6,7 +6,9 @@ public struct MQTTUnsubscribeAck: MQTTOwnedPacket {
   public var reasonCodes: [MQTTReasonCode]
   public var properties: MQTTProperties
 
-  public init(_ packetIdentifier: UInt16, _ reasonCodes: [MQTTReasonCode], properties: MQTTProperties = MQTTProperties()) {
+  public init(
+    _ packetIdentifier: UInt16, _ reasonCodes: [MQTTReasonCode], properties: MQTTProperties = MQTTProperties()
+  ) {
     self.packetIdentifier = packetIdentifier
     self.reasonCodes = reasonCodes
     self.properties = properties
@@ -14,7 +16,9 @@ public struct MQTTUnsubscribeAck: MQTTOwnedPacket {
 
   public var type: MQTTPacketType { .unsubscribeAck }
 
-  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError) -> MQTTUnsubscribeAck {
+  static func decode(_ reader: inout MQTTFieldReader, _ rules: MQTTDecodeRules) throws(MQTTDecodeError)
+    -> MQTTUnsubscribeAck
+  {
     var ack = MQTTUnsubscribeAck(try reader.packetIdentifier(), [])
     guard rules.version == .v5 else { return ack }
     ack.properties = try MQTTProperties.decode(&reader, of: .unsubscribeAck, rules)

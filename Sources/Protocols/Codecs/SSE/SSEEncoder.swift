@@ -2,14 +2,14 @@ public import Core
 
 /// Encodes an event stream as defined in the WHATWG HTML standard, section 9.2.
 public enum SSEEncoder {
-  /// Appends one event. Check `id` and `type` with `isAcceptableID` and `isAcceptableType` first. If the type is missing
-  /// or empty, clients use the type `message`.
+  /// Appends one event. Check `id` and `type` with `isAcceptableID` and `isAcceptableType` first. If the type is
+  /// missing or empty, clients use the type `message`.
   ///
-  /// Every CR LF, CR or LF in `data` is a line break, which clients receive as one LF. Empty data is a valid event. With `isCompact`, no space
-  /// follows `data:`, unless the line itself begins with one.
+  /// Every CR LF, CR or LF in `data` is a line break, which clients receive as one LF. Empty data is a valid event.
+  /// With `isCompact`, no space follows `data:`, unless the line itself begins with one.
   public static func append(
-    id: UnsafeRawBufferPointer? = nil, type: UnsafeRawBufferPointer? = nil, data: UnsafeRawBufferPointer, isCompact: Bool = false,
-    into buffer: inout ByteBuffer
+    id: UnsafeRawBufferPointer? = nil, type: UnsafeRawBufferPointer? = nil, data: UnsafeRawBufferPointer,
+    isCompact: Bool = false, into buffer: inout ByteBuffer
   ) {
     if let id { append(field: "id: ", id, into: &buffer) }
     if let type, !type.isEmpty { append(field: "event: ", type, into: &buffer) }

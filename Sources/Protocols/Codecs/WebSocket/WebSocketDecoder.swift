@@ -185,7 +185,9 @@ public struct WebSocketDecoder: Sendable {
     let isPlainText = kind == .text && !isCompressed
     if isPlainText, !text.consume(UnsafeRawBufferPointer(bytes)) { throw .textNotUTF8 }
     remaining -= range.count
-    guard remaining == 0 else { return WebSocketPiece(kind: kind, range: range, isCompressed: isCompressed, isLast: false) }
+    guard remaining == 0 else {
+      return WebSocketPiece(kind: kind, range: range, isCompressed: isCompressed, isLast: false)
+    }
     phase = .header
     guard isFinalFrame || !range.isEmpty else { return nil }
     if isFinalFrame {

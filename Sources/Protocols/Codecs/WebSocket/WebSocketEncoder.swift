@@ -46,7 +46,8 @@ public enum WebSocketEncoder {
   }
 
   @usableFromInline static func writeReservedHeader(
-    _ opcode: WebSocketOpcode, _ isCompressed: Bool, headerAt start: Int, _ estimatedSize: Int, _ buffer: inout ByteBuffer
+    _ opcode: WebSocketOpcode, _ isCompressed: Bool, headerAt start: Int, _ estimatedSize: Int,
+    _ buffer: inout ByteBuffer
   ) {
     let count = buffer.count - start - estimatedSize
     precondition(count >= 0, "the body must not remove existing bytes from the buffer")
@@ -57,7 +58,11 @@ public enum WebSocketEncoder {
       if size != estimatedSize { (header + size).copyMemory(from: header + estimatedSize, byteCount: count) }
       write(opcode, count, true, isCompressed, mask: 0, to: header)
     }
-    if size > estimatedSize { buffer.advance(size - estimatedSize) } else { buffer.truncate(to: buffer.count - (estimatedSize - size)) }
+    if size > estimatedSize {
+      buffer.advance(size - estimatedSize)
+    } else {
+      buffer.truncate(to: buffer.count - (estimatedSize - size))
+    }
   }
 
   /// Appends a client frame, masked with `mask`.
@@ -111,7 +116,8 @@ public enum WebSocketEncoder {
     _ opcode: WebSocketOpcode, _ payloadCount: Int, _ isFinal: Bool, _ isCompressed: Bool, mask: UInt8,
     to start: UnsafeMutableRawPointer
   ) {
-    precondition(!opcode.isControl || payloadCount <= FrameLayout.largestControlPayload, "a control frame has at most 125 bytes")
+    precondition(
+      !opcode.isControl || payloadCount <= FrameLayout.largestControlPayload, "a control frame has at most 125 bytes")
     let first = opcode.rawValue | (isFinal ? FrameLayout.finalBit : 0) | (isCompressed ? FrameLayout.compressedBit : 0)
     start.storeBytes(of: first, as: UInt8.self)
     switch headerSize(payloadCount: payloadCount) {

@@ -10,7 +10,8 @@ internal import HTTP2
 ///   socket ◀─ HTTP2Server ◀─ frames ─── HTTP2Stream ◀─ HTTP/1.1 ──┘
 /// ```
 final class HTTP2Session: ClientProtocol {
-  /// Output that waits for the socket, and output that waits in all streams together. Beyond either, the streams must wait.
+  /// Output that waits for the socket, and output that waits in all streams together. Beyond either, the streams must
+  /// wait.
   static let maximumOutput = 256 << 10
   /// How often a connection with streams is checked.
   static let watchInterval = TimeSpan.seconds(5)
@@ -94,7 +95,8 @@ final class HTTP2Session: ClientProtocol {
     client.setTimer(after: HTTP2Session.watchInterval)
   }
 
-  /// When the node drains, its streams are disconnected one by one, like other clients. The connection itself only refuses new requests.
+  /// When the node drains, its streams are disconnected one by one, like other clients. The connection itself only
+  /// refuses new requests.
   func status(of client: Client) -> ClientStatus {
     var status = ClientStatus(isIdle: true)
     status.carriesClients = streams.values.contains { !$0.isAbandoned }
@@ -163,7 +165,9 @@ final class HTTP2Session: ClientProtocol {
       if let client = key.flatMap(edge.client) {
         for stream in opened where !stream.isAbandoned { edge.accept(stream, within: client, speaking: .http) }
       }
-      for (stream, event) in happened { if let key = stream.client, !stream.isAbandoned { edge.socketReady(of: key, event) } }
+      for (stream, event) in happened {
+        if let key = stream.client, !stream.isAbandoned { edge.socketReady(of: key, event) }
+      }
     }
   }
 
@@ -186,7 +190,8 @@ extension HTTP2Session: HTTP2StreamHandler {
   func requestArrived(_ request: HTTP2Request, on number: Int32, hasBody: Bool) {
     let isWebSocket = request.upgradeProtocol == Bytes("websocket")
     let isChunked = hasBody && !isWebSocket && request.first("content-length") == nil
-    let stream = HTTP2Stream(number, self, isChunked: isChunked, isWebSocket: isWebSocket, isHead: request.method == Bytes("HEAD"))
+    let stream = HTTP2Stream(
+      number, self, isChunked: isChunked, isWebSocket: isWebSocket, isHead: request.method == Bytes("HEAD"))
     streams[number] = stream
     request.append(asText: &stream.input, isChunked: isChunked, isWebSocket: isWebSocket)
     newStreams.append(stream)
@@ -222,8 +227,8 @@ extension HTTP2Session: HTTP2StreamHandler {
 }
 
 extension HTTP2Request {
-  /// Appends the request as HTTP/1.1. nghttp2 has checked names and values. A path with a space would change the meaning of the line, so it is
-  /// replaced by one that no route accepts.
+  /// Appends the request as HTTP/1.1. nghttp2 has checked names and values. A path with a space would change the
+  /// meaning of the line, so it is replaced by one that no route accepts.
   fileprivate func append(asText buffer: inout ByteBuffer, isChunked: Bool, isWebSocket: Bool) {
     let isPlain = path.withUnsafeBytes { $0.allSatisfy { $0 > 0x20 && $0 != 0x7f } } && !path.isEmpty
     buffer.append(isWebSocket ? Bytes("GET") : method)
@@ -249,6 +254,8 @@ extension HTTP2Request {
     if isChunked { buffer.append("transfer-encoding: chunked\r\n") }
     // The key only proves that an HTTP/1.1 server has understood the handshake.
     buffer.append(
-      isWebSocket ? "upgrade: websocket\r\nconnection: upgrade\r\nsec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n" : "connection: close\r\n\r\n")
+      isWebSocket
+        ? "upgrade: websocket\r\nconnection: upgrade\r\nsec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
+        : "connection: close\r\n\r\n")
   }
 }

@@ -4,8 +4,8 @@ internal import EdgeKit
 internal import HTTP
 internal import HTTP2
 
-/// One request of an HTTP/2 connection and its response. To the rest of the edge, it is a client of its own that speaks HTTP/1.1: so every route
-/// works, and a slow stream is handled like a slow connection.
+/// One request of an HTTP/2 connection and its response. To the rest of the edge, it is a client of its own that speaks
+/// HTTP/1.1: so every route works, and a slow stream is handled like a slow connection.
 final class HTTP2Stream: CarriedSocket {
   /// Output that waits until the client accepts more. Beyond this, the edge must wait.
   static let maximumOutput = 64 << 10
@@ -103,7 +103,8 @@ final class HTTP2Stream: CarriedSocket {
 
   private var pendingOutput: Int { output.count - outputStart }
 
-  /// The stream copies only what the client can soon receive. The rest stays with the edge, which shares it or counts it against a budget.
+  /// The stream copies only what the client can soon receive. The rest stays with the edge, which shares it or counts
+  /// it against a budget.
   private var outputLimit: Int {
     guard session.bytesInStreams < HTTP2Session.maximumOutput else { return Self.minimumOutput }
     return min(max(session.server.sendWindow(of: number), Self.minimumOutput), Self.maximumOutput)
@@ -166,7 +167,9 @@ final class HTTP2Stream: CarriedSocket {
       let name = text.text(line.name).lowercased()
       if name == "transfer-encoding" { isChunkedResponse = true }
       // These belong to a single HTTP/1.1 connection (RFC 9113, section 8.2.2).
-      if ["connection", "keep-alive", "transfer-encoding", "upgrade", "sec-websocket-accept"].contains(name) { continue }
+      if ["connection", "keep-alive", "transfer-encoding", "upgrade", "sec-websocket-accept"].contains(name) {
+        continue
+      }
       fields.append((Bytes(name), Bytes(copying: text.extracting(line.value))))
     }
     session.server.respond(on: number, status: isUpgraded ? 200 : head.status, fields, hasBody: true)

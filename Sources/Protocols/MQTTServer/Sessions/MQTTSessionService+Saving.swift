@@ -27,7 +27,11 @@ extension MQTTSessionService {
     switch result {
     case .success:
       let shared = session.sharedSubscriptions.finishSave()
-      if shared.isEmpty { releaseHeldOutput(session, client, persistence) } else { mqtt.groups.claimSaved(session, shared, client, persistence) }
+      if shared.isEmpty {
+        releaseHeldOutput(session, client, persistence)
+      } else {
+        mqtt.groups.claimSaved(session, shared, client, persistence)
+      }
     case .failure(.sessionLost):
       mqtt.groups.releaseUnsavedHoldings(session)
       markLost(persistence)
@@ -35,7 +39,9 @@ extension MQTTSessionService {
     case .failure(.quotaExceeded):
       persistence.saveFailed()
       session.withChannel(client) {
-        $0.end(.quotaExceeded, "There is no room to store this session. Use fewer subscriptions, or fewer sessions.", at: edge.now, into: &$1)
+        $0.end(
+          .quotaExceeded, "There is no room to store this session. Use fewer subscriptions, or fewer sessions.",
+          at: edge.now, into: &$1)
       }
     case .failure:
       // Output that depends on the save keeps waiting. If the client disconnects, its session resumes from the last
@@ -93,17 +99,21 @@ extension MQTTSessionService {
 
   func handleHeartbeatReply(_ shard: ShardID, _ result: Result<SessionReply.Answer, ShardError>) {
     registry.shardEntries[shard.index].hasPendingHeartbeat = false
-    guard case .success(.heartbeat(let term)) = result, registry.recordHeartbeatReply(shard, term, at: edge.now) else { return }
+    guard case .success(.heartbeat(let term)) = result, registry.recordHeartbeatReply(shard, term, at: edge.now) else {
+      return
+    }
     var claims: [SessionClaim] = []
     var sweep = edge.makeSweep()
     for slot in sweep.removeAll() {
-      guard let session = edge.client(inSlot: slot)?.mqttSession, let persistence = session.persistence, persistence.shard == shard,
-        persistence.epoch > 0
+      guard let session = edge.client(inSlot: slot)?.mqttSession, let persistence = session.persistence,
+        persistence.shard == shard, persistence.epoch > 0
       else { continue }
       claims.append(persistence.claim)
     }
     for start in stride(from: 0, to: claims.count, by: SessionLimits.claimsPerRequest) {
-      request(shard, .claim(registry.owner, Array(claims[start...].prefix(SessionLimits.claimsPerRequest))), for: .claim(shard))
+      request(
+        shard, .claim(registry.owner, Array(claims[start...].prefix(SessionLimits.claimsPerRequest))),
+        for: .claim(shard))
     }
   }
 
@@ -119,7 +129,8 @@ extension MQTTSessionService {
     record.slice(0..<length).withUnsafeBytes { bytes in
       let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
       // The client may have lost the permission during the will's delay, or its node may have failed.
-      if let control = edge.accessControl, suffix != SessionWill.approval, sender?.mayPublish(to: view.topic, by: control, at: edge.wallTime) != true
+      if let control = edge.accessControl, suffix != SessionWill.approval,
+        sender?.mayPublish(to: view.topic, by: control, at: edge.wallTime) != true
       {
         edge.counters.requestsRefused += 1
         let detail = "The sender of a will may no longer publish to its topic."
@@ -196,7 +207,8 @@ extension ShardError {
 extension MQTTSessionService {
   /// Holds all further output until the session has been saved in its state at the end of this turn.
   func requestSave(_ session: MQTTSession, _ client: Client) {
-    guard let persistence = session.persistence, persistence.isDurable, !persistence.isLost, !persistence.needsSave else { return }
+    guard let persistence = session.persistence, persistence.isDurable, !persistence.isLost, !persistence.needsSave
+    else { return }
     persistence.requestSave()
     registry.queueUrgentSave(client.key)
   }
@@ -219,9 +231,12 @@ extension MQTTSessionService {
     let totals = session.subscriptions.totals
     let count = totals.count + session.sharedSubscriptions.count
     guard count < edge.settings.maximumFilters else { return false }
-    if MQTTSharedFilter.isShared(filter), session.sharedSubscriptions.count >= MQTTSession.maximumSharedSubscriptions { return false }
+    if MQTTSharedFilter.isShared(filter), session.sharedSubscriptions.count >= MQTTSession.maximumSharedSubscriptions {
+      return false
+    }
     guard let persistence = session.persistence, persistence.isDurable else { return true }
-    return filter.count + session.sharedSubscriptions.filterBytes + totals.filterBytes + (count + 1) * 8 + 64 <= SessionChange.maximumPartLength
+    return filter.count + session.sharedSubscriptions.filterBytes + totals.filterBytes + (count + 1) * 8 + 64
+      <= SessionChange.maximumPartLength
   }
 
   func saveSession(_ session: MQTTSession, _ client: Client, _ persistence: MQTTSessionPersistence) {
@@ -234,7 +249,8 @@ extension MQTTSessionService {
   }
 
   /// Fills in the current state of the session.
-  func fill(_ session: MQTTSession, _ save: inout SessionSave, _ client: Client, _ persistence: MQTTSessionPersistence) {
+  func fill(_ session: MQTTSession, _ save: inout SessionSave, _ client: Client, _ persistence: MQTTSessionPersistence)
+  {
     persistence.fill(
       &save, of: session.channel, subscriptions: { session.savedSubscriptions },
       backlog: session.pending.backlog.tokens(among: edge.settings.shardMap)

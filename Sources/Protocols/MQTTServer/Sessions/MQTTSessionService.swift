@@ -31,7 +31,9 @@ final class MQTTSessionService {
   // MARK: Opening
 
   /// Handles the shard's reply to opening a session.
-  func handleOpenResult(_ key: SlotKey, _ shard: ShardID, _ opening: SessionOpening, _ result: Result<SessionReply.Answer, ShardError>) {
+  func handleOpenResult(
+    _ key: SlotKey, _ shard: ShardID, _ opening: SessionOpening, _ result: Result<SessionReply.Answer, ShardError>
+  ) {
     guard let client = edge.client(key), let session = client.mqttSession, let persistence = session.persistence,
       persistence.nonce == opening.nonce
     else {
@@ -55,7 +57,9 @@ final class MQTTSessionService {
     case .failure(.quotaExceeded), .failure(.overloaded):
       // MQTT 3.1.1 has no code for a quota. This one indicates that the client can try again.
       client.recordRefusal(.limit, "The shard, or the user, has too many sessions.")
-      rejectConnect(session, client, session.channel.version == .v5 ? .quotaExceeded : .serverUnavailable, "The session limit has been reached.")
+      rejectConnect(
+        session, client, session.channel.version == .v5 ? .quotaExceeded : .serverUnavailable,
+        "The session limit has been reached.")
     // Another node can send any kind of answer.
     case .success, .failure:
       client.recordRefusal(.unavailable, "The shard of the session is not available.")
@@ -66,14 +70,19 @@ final class MQTTSessionService {
   func closeUnusedSession(_ shard: ShardID, _ opening: SessionOpening, _ opened: SessionOpened) {
     let claim = SessionClaim(client: opening.client, epoch: opened.epoch)
     // The session was not resumed, so its stored state remains exact.
-    close(shard, SessionClosing(SessionSave(claim, number: 1, subscriptions: nil, progress: nil), expiry: opening.expiry, will: .discard))
+    close(
+      shard,
+      SessionClosing(
+        SessionSave(claim, number: 1, subscriptions: nil, progress: nil), expiry: opening.expiry, will: .discard))
   }
 
   // MARK: Resuming
 
   /// Returns nil if the stored session cannot be decoded. The client then starts with an empty session, and CONNACK
   /// reports it.
-  func decodeSession(of kept: SavedSession, _ persistence: MQTTSessionPersistence) -> (MQTTSessionState, MQTTSessionProgress)? {
+  func decodeSession(of kept: SavedSession, _ persistence: MQTTSessionPersistence) -> (
+    MQTTSessionState, MQTTSessionProgress
+  )? {
     do throws(MQTTSessionDecodeError) { return try persistence.resume(kept) } catch {
       edge.counters.protocolErrors += 1
       return nil
@@ -91,7 +100,9 @@ final class MQTTSessionService {
       guard let persistence = session.persistence, persistence.epoch > 0, persistence.epoch <= epoch else { return }
     }
     clients[name] = nil
-    session.withChannel(client) { $0.end(.sessionTakenOver, "Another connection uses this client identifier.", at: edge.now, into: &$1) }
+    session.withChannel(client) {
+      $0.end(.sessionTakenOver, "Another connection uses this client identifier.", at: edge.now, into: &$1)
+    }
     // The session must be closed first, so that the new connection receives its state.
     endSession(session, client)
   }
@@ -108,7 +119,8 @@ final class MQTTSessionService {
   }
 
   func request(
-    _ shard: ShardID, _ operation: SessionOperation, for call: MQTTSessionRegistry<SlotKey>.PendingRequest, paidBy payer: ClientAccess? = nil
+    _ shard: ShardID, _ operation: SessionOperation, for call: MQTTSessionRegistry<SlotKey>.PendingRequest,
+    paidBy payer: ClientAccess? = nil
   ) {
     edge.ask(shard, registry.ticket(for: call), .session(operation), paidBy: payer)
   }
@@ -116,16 +128,24 @@ final class MQTTSessionService {
 
 extension MQTTSessionService {
   func openSession(_ session: MQTTSession, _ connect: MQTTConnect, _ client: Client) {
-    // A grant ends with the connection, so it must not allow a will. The request that opened a WebSocket may have brought some.
+    // A grant ends with the connection, so it must not allow a will. The request that opened a WebSocket may have
+    // brought some.
     client.dropGrants()
     if let will = connect.will, let (reason, text) = mqtt.refusal(of: will, client) {
       mqtt.countRefusedMessage(reason, "Will message: \(text)", topic: will.topic, client)
-      if session.channel.version != .v5 { mqtt.reportRefusedConnect(of: connect.clientIdentifier, reason, Bytes("Will message: \(text)")) }
-      return rejectConnect(session, client, session.channel.version == .v5 ? reason : .notAuthorized, "Will message: \(text)")
+      if session.channel.version != .v5 {
+        mqtt.reportRefusedConnect(of: connect.clientIdentifier, reason, Bytes("Will message: \(text)"))
+      }
+      return rejectConnect(
+        session, client, session.channel.version == .v5 ? reason : .notAuthorized, "Will message: \(text)")
     }
-    // `resumeSession` names the topics whose grants are refused. For any other problem, another attempt can keep their messages.
-    if let problem = session.presentGrants(in: connect.properties, client), problem.kind != .forbidden, problem.kind != .unauthorized {
-      return rejectConnect(session, client, problem.kind == .unavailable ? .serverBusy : .quotaExceeded, client.recorded(problem).detail)
+    // `resumeSession` names the topics whose grants are refused. For any other problem, another attempt can keep their
+    // messages.
+    if let problem = session.presentGrants(in: connect.properties, client), problem.kind != .forbidden,
+      problem.kind != .unauthorized
+    {
+      return rejectConnect(
+        session, client, problem.kind == .unavailable ? .serverBusy : .quotaExceeded, client.recorded(problem).detail)
     }
     let isAssigned = connect.clientIdentifier.isEmpty
     let identifier = isAssigned ? Bytes("tidings-\(edge.randomNumber().hexadecimal)") : connect.clientIdentifier
@@ -136,7 +156,9 @@ extension MQTTSessionService {
     }
     let expiry = mqtt.settings.channel.sessionExpiry(for: connect)
     // A client that stores nothing can still connect and receive.
-    if let problem = (connect.will == nil ? nil : client.rateProblem) ?? (connect.will == nil && expiry == 0 ? nil : client.writeProblem) {
+    if let problem = (connect.will == nil ? nil : client.rateProblem)
+      ?? (connect.will == nil && expiry == 0 ? nil : client.writeProblem)
+    {
       return rejectConnect(session, client, .quotaExceeded, client.recorded(problem).detail)
     }
     // An existing connection must close its session before this one opens it.
@@ -157,13 +179,18 @@ extension MQTTSessionService {
     persistence.hasAssignedIdentifier = isAssigned
     session.persistence = persistence
     let opening = SessionOpening(
-      client: stored, owner: registry.owner, nonce: persistence.nonce, isClean: connect.isCleanStart, expiry: expiry, will: will,
+      client: stored, owner: registry.owner, nonce: persistence.nonce, isClean: connect.isCleanStart, expiry: expiry,
+      will: will,
       terms: SessionTerms(version: connect.version.rawValue, keepAlive: mqtt.settings.channel.keepAlive(for: connect)))
-    request(persistence.shard, .change(.open(opening)), for: .open(client.key, persistence.shard, opening), paidBy: client.access)
+    request(
+      persistence.shard, .change(.open(opening)), for: .open(client.key, persistence.shard, opening),
+      paidBy: client.access)
   }
 
   /// `restore` runs after the CONNACK, and before the packets that the client has sent without waiting for it.
-  func acceptConnect(_ session: MQTTSession, _ acceptance: MQTTConnectAcceptance, _ client: Client, restore: () -> Void = {}) {
+  func acceptConnect(
+    _ session: MQTTSession, _ acceptance: MQTTConnectAcceptance, _ client: Client, restore: () -> Void = {}
+  ) {
     session.withChannel(client) { $0.accept(acceptance, at: edge.now, into: &$1) }
     guard client.isMQTT else { return }
     client.markConnected()
@@ -179,7 +206,9 @@ extension MQTTSessionService {
     session.withChannel(client) { $0.refuse(reason, text, at: edge.now, into: &$1) }
   }
 
-  func resumeSession(_ session: MQTTSession, _ kept: SavedSession?, _ client: Client, _ persistence: MQTTSessionPersistence) {
+  func resumeSession(
+    _ session: MQTTSession, _ kept: SavedSession?, _ client: Client, _ persistence: MQTTSessionPersistence
+  ) {
     var acceptance = MQTTConnectAcceptance()
     if persistence.hasAssignedIdentifier { acceptance.assignedClientIdentifier = session.clientIdentifier }
     guard let kept, let (state, progress) = decodeSession(of: kept, persistence) else {
@@ -201,7 +230,8 @@ extension MQTTSessionService {
         continue
       }
       mqtt.subscriptionCount += 1
-      session.subscriptions[filter] = MQTTSession.Subscription(filter: filter, options: held.subscription, identifier: identifier)
+      session.subscriptions[filter] = MQTTSession.Subscription(
+        filter: filter, options: held.subscription, identifier: identifier)
     }
     session.confirm(saved.map(\.subscription.filter))
     acceptConnect(session, acceptance, client) {
@@ -214,7 +244,9 @@ extension MQTTSessionService {
     }
   }
 
-  func restoreCursors(_ session: MQTTSession, _ progress: MQTTSessionProgress, _ saved: [MQTTSessionState.Subscription]) -> [SubscriptionCursor] {
+  func restoreCursors(_ session: MQTTSession, _ progress: MQTTSessionProgress, _ saved: [MQTTSessionState.Subscription])
+    -> [SubscriptionCursor]
+  {
     // Shared subscriptions have no cursor in the session. Their position is stored in the shards.
     let filters = saved.map { subscription -> Filter? in
       guard !MQTTSharedFilter.isShared(subscription.subscription.filter) else { return nil }
@@ -226,7 +258,8 @@ extension MQTTSessionService {
       let numbers = kept.subscriptions.filter { $0 < filters.count }
       placed.formUnion(numbers)
       let wanted = numbers.compactMap { filters[$0] }
-      var cursor = edge.makeCursor(for: ReadQuery(filters: wanted, start: .latest), subscription: session.nextSubscribeName())
+      var cursor = edge.makeCursor(
+        for: ReadQuery(filters: wanted, start: .latest), subscription: session.nextSubscribeName())
       cursor.isAnnounced = true
       for saved in kept.shardCursors {
         guard let index = cursor.shardCursors.firstIndex(where: { $0.shard.value == saved.shard }) else { continue }
@@ -239,7 +272,10 @@ extension MQTTSessionService {
     }
     // QoS 0 subscriptions are not stored. They continue with new messages.
     let rest = filters.indices.filter { !placed.contains($0) }.compactMap { filters[$0] }.filter { !$0.isSysFilter }
-    if !rest.isEmpty { cursors.append(edge.makeCursor(for: ReadQuery(filters: rest, start: .latest), subscription: session.nextSubscribeName())) }
+    if !rest.isEmpty {
+      cursors.append(
+        edge.makeCursor(for: ReadQuery(filters: rest, start: .latest), subscription: session.nextSubscribeName()))
+    }
     return cursors
   }
 
@@ -266,7 +302,8 @@ extension MQTTSessionService {
       mqtt.groups.releaseUnsavedHoldings(session)
     }
     let willAction: SessionClosing.WillAction =
-      session.pending.will == .publish && edge.isDraining ? .delay(seconds: mqtt.settings.drainWillDelay) : session.pending.will
+      session.pending.will == .publish && edge.isDraining
+      ? .delay(seconds: mqtt.settings.drainWillDelay) : session.pending.will
     markLost(persistence)
     let closing = SessionClosing(save, expiry: expiry, will: willAction)
     if isKept { mqtt.groups.transferHoldings(session, closing) }

@@ -20,13 +20,16 @@ struct Redelivery {
   }()
 
   private func redeliver(
-    _ session: MQTTSession, _ result: Result<ReadReply.Page, Problem>, of shard: ShardID, _ client: Client, _ persistence: MQTTSessionPersistence
+    _ session: MQTTSession, _ result: Result<ReadReply.Page, Problem>, of shard: ShardID, _ client: Client,
+    _ persistence: MQTTSessionPersistence
   ) {
     persistence.redeliveryRequest = nil
     switch result {
     case .failure(let problem): session.retryRead(client, problem.cause ?? .unknownOutcome)
     case .success(let page):
-      guard let wanted = persistence.redeliveries.first.flatMap({ MQTTDeliveryToken.position(of: $0.token) }) else { break }
+      guard let wanted = persistence.redeliveries.first.flatMap({ MQTTDeliveryToken.position(of: $0.token) }) else {
+        break
+      }
       if var gap = page.gap, gap.to >= wanted.offset {
         // The read used a filter for all topics, so it is unknown how many skipped messages were for this client.
         gap.skipped = nil
@@ -43,17 +46,24 @@ struct Redelivery {
   }
 
   func continueRedelivery(_ session: MQTTSession, _ client: Client) {
-    guard let persistence = session.persistence, persistence.redeliveryRequest == nil, session.pending.readRetryAt == nil else { return }
+    guard let persistence = session.persistence, persistence.redeliveryRequest == nil,
+      session.pending.readRetryAt == nil
+    else { return }
     while let first = persistence.redeliveries.first, client.isMQTT {
-      guard let position = MQTTDeliveryToken.position(of: first.token), position.offset > .zero, position.shard.index < edge.settings.shardCount
+      guard let position = MQTTDeliveryToken.position(of: first.token), position.offset > .zero,
+        position.shard.index < edge.settings.shardCount
       else {
         skipRedelivery(session, client, persistence)
         continue
       }
       persistence.redeliveryRequest = edge.requestNumbers.next()
-      let read = ReadRequest(filters: [Self.matchAllFilter], start: .after(Offset(position.offset.value - 1)), maximumBytes: Self.redeliveryReadBytes)
+      let read = ReadRequest(
+        filters: [Self.matchAllFilter], start: .after(Offset(position.offset.value - 1)),
+        maximumBytes: Self.redeliveryReadBytes)
       // The grant is checked for each message that is sent.
-      client.read(read, from: position.shard, checksGrants: false) { [self] in redeliver(session, $0, of: position.shard, client, persistence) }
+      client.read(read, from: position.shard, checksGrants: false) { [self] in
+        redeliver(session, $0, of: position.shard, client, persistence)
+      }
       return
     }
     if client.isMQTT { client.continueReading() }
@@ -65,7 +75,8 @@ struct Redelivery {
     _ persistence: MQTTSessionPersistence
   ) {
     while let next = persistence.redeliveries.first, client.isMQTT {
-      guard let position = MQTTDeliveryToken.position(of: next.token), position.shard == shard, position.offset >= start, position.offset <= page.upTo
+      guard let position = MQTTDeliveryToken.position(of: next.token), position.shard == shard,
+        position.offset >= start, position.offset <= page.upTo
       else { return }
       var isClaiming = false
       let isFound = page.pieces.contains { piece in
@@ -86,8 +97,8 @@ struct Redelivery {
   }
 
   func resend(
-    _ session: MQTTSession, _ record: RecordView, _ position: (shard: ShardID, offset: Offset, isCurrent: Bool), again recall: MQTTRedelivery,
-    _ client: Client,
+    _ session: MQTTSession, _ record: RecordView, _ position: (shard: ShardID, offset: Offset, isCurrent: Bool),
+    again recall: MQTTRedelivery, _ client: Client,
     _ persistence: MQTTSessionPersistence
   ) {
     persistence.redeliveries.removeFirst()
@@ -119,15 +130,20 @@ struct Redelivery {
   ) -> Bool {
     guard recall.wasSent, !recall.isConfirmed, MQTTDeliveryToken.isShared(recall.token) else { return false }
     let topic = record.topic
-    guard let group = session.sharedSubscriptions.groups.first(where: { $0.name.filter.matches(topic) }), let shardIndex = group.shardIndex(of: shard)
+    guard let group = session.sharedSubscriptions.groups.first(where: { $0.name.filter.matches(topic) }),
+      let shardIndex = group.shardIndex(of: shard)
     else { return false }
     persistence.redeliveryRequest = edge.requestNumbers.next()
     mqtt.groups.send(
-      .init(group: group, shardIndex: shardIndex, offsets: [record.offset], session: persistence.identity, claimant: client.key, isRedelivery: true))
+      .init(
+        group: group, shardIndex: shardIndex, offsets: [record.offset], session: persistence.identity,
+        claimant: client.key, isRedelivery: true))
     return true
   }
 
-  func finishRedeliveryClaim(_ session: MQTTSession, isGranted: Bool, _ client: Client, _ persistence: MQTTSessionPersistence) {
+  func finishRedeliveryClaim(
+    _ session: MQTTSession, isGranted: Bool, _ client: Client, _ persistence: MQTTSessionPersistence
+  ) {
     persistence.redeliveryRequest = nil
     if !persistence.redeliveries.isEmpty, isGranted { persistence.redeliveries[0].isConfirmed = true }
     if !persistence.redeliveries.isEmpty, !isGranted {

@@ -12,23 +12,31 @@ final class MQTTGroupMember: GroupMember {
   init(_ session: MQTTSession) { self.session = session }
 
   func credit(in group: SharedGroup) -> Int {
-    session.sharedSubscriptions[group]?.subscription.qos == .atMostOnce ? GroupLimits.credit : session.channel.window + session.channel.inFlightCount
+    session.sharedSubscriptions[group]?.subscription.qos == .atMostOnce
+      ? GroupLimits.credit : session.channel.window + session.channel.inFlightCount
   }
 
   /// Each shared subscription delivers on its own, independent of the client's other subscriptions.
-  func deliver(_ message: SharedGroup.Message, _ record: RecordView, of group: SharedGroup, to client: Client) -> GroupDelivery {
+  func deliver(_ message: SharedGroup.Message, _ record: RecordView, of group: SharedGroup, to client: Client)
+    -> GroupDelivery
+  {
     guard client.isMQTT, let membership = session.sharedSubscriptions[group] else { return .refused }
     // No messages may precede the SUBACK.
-    guard !session.pending.subscribes.contains(where: { $0.sharedFilters.contains(membership.filter) }), client.hasRoomForGroupMessage else {
+    guard !session.pending.subscribes.contains(where: { $0.sharedFilters.contains(membership.filter) }),
+      client.hasRoomForGroupMessage
+    else {
       return skip()
     }
     let shard = group.shard(of: message)
     var delivery = MQTTDelivery(min(membership.subscription.qos, MQTTRecordProperties.qos(of: record)))
-    if membership.subscription.retainAsPublished, record.flags.contains(.retain) || record.flags.contains(.clear) { delivery.isRetained = true }
+    if membership.subscription.retainAsPublished, record.flags.contains(.retain) || record.flags.contains(.clear) {
+      delivery.isRetained = true
+    }
     if let identifier = membership.identifier { delivery.subscriptionIdentifiers = [identifier] }
     // With QoS 2 the message stays with this client, and is resumed with its session ([MQTT-4.8.2-4]).
     let staysHere = delivery.qos == .exactlyOnce
-    delivery.token = staysHere ? MQTTDeliveryToken.make(shard, message.offset, isCurrent: false, isShared: true) : session.nextToken()
+    delivery.token =
+      staysHere ? MQTTDeliveryToken.make(shard, message.offset, isCurrent: false, isShared: true) : session.nextToken()
     switch session.send(delivery, record, shard, client) {
     case .windowFull, .notConnected: return skip()
     // A message that exceeds the client's maximum packet size counts as delivered ([MQTT-3.1.2-25]).
@@ -37,7 +45,8 @@ final class MQTTGroupMember: GroupMember {
     case .sent:
       let isKept = staysHere && session.persistence?.isDurable == true
       session.sharedSubscriptions.track(
-        MQTTSharedSubscriptions.Delivery(group: group, message: message, qos: delivery.qos), token: delivery.token, isKept: isKept)
+        MQTTSharedSubscriptions.Delivery(group: group, message: message, qos: delivery.qos), token: delivery.token,
+        isKept: isKept)
       return .held
     }
   }
@@ -54,7 +63,8 @@ final class MQTTGroupMember: GroupMember {
     case .live: Self.stopWaiting(session, for: group, client)
     case .full:
       guard let filter = session.sharedSubscriptions[group]?.filter else { return }
-      for index in session.pending.subscribes.indices where session.pending.subscribes[index].groups.contains(ObjectIdentifier(group)) {
+      for index in session.pending.subscribes.indices
+      where session.pending.subscribes[index].groups.contains(ObjectIdentifier(group)) {
         session.pending.subscribes[index].rejected.insert(filter)
       }
       session.sharedSubscriptions.remove(group)
@@ -65,7 +75,9 @@ final class MQTTGroupMember: GroupMember {
 
   /// Answers the SUBSCRIBE packets that waited for this group only.
   static func stopWaiting(_ session: MQTTSession, for group: SharedGroup, _ client: Client) {
-    for index in session.pending.subscribes.indices { session.pending.subscribes[index].groups.remove(ObjectIdentifier(group)) }
+    for index in session.pending.subscribes.indices {
+      session.pending.subscribes[index].groups.remove(ObjectIdentifier(group))
+    }
     session.sendReadySubacks(client)
   }
 }

@@ -28,11 +28,16 @@ extension SharedSubscriptionService {
   }
 
   func send(_ claim: Claim) {
-    service.send(.claim(session: claim.session, claim.offsets), claim.group, claim.shardIndex) { [unowned self] in handleResult(of: claim, $0) }
+    service.send(.claim(session: claim.session, claim.offsets), claim.group, claim.shardIndex) { [unowned self] in
+      handleResult(of: claim, $0)
+    }
   }
 
-  /// Returns the number of claims. A session that has been closed has no claimant: its client may already be connected to another edge.
-  @discardableResult func claim(_ deliveries: [MQTTSharedSubscriptions.Delivery], for session: UInt64, at claimant: SlotKey?) -> Int {
+  /// Returns the number of claims. A session that has been closed has no claimant: its client may already be connected
+  /// to another edge.
+  @discardableResult func claim(
+    _ deliveries: [MQTTSharedSubscriptions.Delivery], for session: UInt64, at claimant: SlotKey?
+  ) -> Int {
     let claims = MQTTSharedSubscriptions.claims(of: deliveries)
     for (group, shardIndex, offsets) in claims {
       send(Claim(group: group, shardIndex: shardIndex, offsets: offsets, session: session, claimant: claimant))
@@ -43,7 +48,8 @@ extension SharedSubscriptionService {
   /// Claims messages that the session has just been saved with. All output that waited for the save also waits for the
   /// claims.
   func claimSaved(
-    _ session: MQTTSession, _ deliveries: [MQTTSharedSubscriptions.Delivery], _ client: Client, _ persistence: MQTTSessionPersistence
+    _ session: MQTTSession, _ deliveries: [MQTTSharedSubscriptions.Delivery], _ client: Client,
+    _ persistence: MQTTSessionPersistence
   ) {
     session.sharedSubscriptions.pendingClaims = claim(deliveries, for: persistence.identity, at: client.key)
   }
@@ -68,11 +74,15 @@ extension SharedSubscriptionService {
     // The shard had no leader. The claim is repeated until one replies.
     case .some: return send(claim)
     }
-    if claim.isRedelivery { return mqtt.redelivery.finishRedeliveryClaim(session, isGranted: refusal == nil, client, persistence) }
+    if claim.isRedelivery {
+      return mqtt.redelivery.finishRedeliveryClaim(session, isGranted: refusal == nil, client, persistence)
+    }
     guard refusal == nil else {
       // The client has not seen these messages, but later output depends on them. The session corrects this over the
       // next connection.
-      return session.withChannel(client) { $0.end(.serverBusy, "Another client received a shared message. Reconnect.", at: edge.now, into: &$1) }
+      return session.withChannel(client) {
+        $0.end(.serverBusy, "Another client received a shared message. Reconnect.", at: edge.now, into: &$1)
+      }
     }
     session.sharedSubscriptions.pendingClaims -= 1
     if session.sharedSubscriptions.pendingClaims == 0 { mqtt.sessions.releaseHeldOutput(session, client, persistence) }

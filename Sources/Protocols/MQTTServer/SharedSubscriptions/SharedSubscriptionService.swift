@@ -11,7 +11,8 @@ final class SharedSubscriptionService {
   var edge: EdgeContext { mqtt.edge }
   let service: GroupService
   /// The deliveries of sessions that are being closed, and the identity of each session.
-  private var transferredDeliveries: [SessionClaim: (session: UInt64, holdings: [MQTTSharedSubscriptions.Delivery])] = [:]
+  private var transferredDeliveries: [SessionClaim: (session: UInt64, holdings: [MQTTSharedSubscriptions.Delivery])] =
+    [:]
   /// Claims of resumed sessions that could not be decided. They are repeated later.
   var postponedClaims: [Claim] = []
 
@@ -58,21 +59,26 @@ extension SharedSubscriptionService {
     code: MQTTReasonCode, group: SharedGroup?
   )? {
     guard MQTTSharedFilter.isShared(subscription.filter) else { return nil }
-    guard let shared = MQTTSharedFilter(subscription.filter), let filter = shared.topicFilter else { return (.topicFilterInvalid, nil) }
+    guard let shared = MQTTSharedFilter(subscription.filter), let filter = shared.topicFilter else {
+      return (.topicFilterInvalid, nil)
+    }
     guard shared.group.count <= GroupLimits.chosenNameBytes,
-      session.sharedSubscriptions.contains(subscription.filter) || mqtt.sessions.hasRoom(session, for: subscription.filter)
+      session.sharedSubscriptions.contains(subscription.filter)
+        || mqtt.sessions.hasRoom(session, for: subscription.filter)
     else {
       return (.quotaExceeded, nil)
     }
     // The name is copied, because it outlives the packet that contained it.
-    let name = GroupName(name: session.owner.qualify(shared.group.withUnsafeBytes { Bytes(copying: $0) }), filter: filter)
+    let name = GroupName(
+      name: session.owner.qualify(shared.group.withUnsafeBytes { Bytes(copying: $0) }), filter: filter)
     let expiry = session.persistence.flatMap { $0.isDurable ? $0.expiry : nil } ?? 0
     let group: SharedGroup
     do throws(Problem) { group = try service.join(name, as: MQTTGroupMember(session), expiry: expiry, client) } catch {
       return (error.cause == .quotaExceeded ? .quotaExceeded : .notAuthorized, nil)
     }
     session.sharedSubscriptions.add(
-      MQTTSharedMembership(filter: subscription.filter, group: group, subscription: subscription, identifier: identifier))
+      MQTTSharedMembership(
+        filter: subscription.filter, group: group, subscription: subscription, identifier: identifier))
     return (MQTTReasonCode(granted: subscription.qos), group)
   }
 

@@ -3,7 +3,8 @@ internal import Core
 /// Rates per minute, averaged over 1, 5 and 15 minutes in the same way as Mosquitto: an exponential moving average.
 struct MQTTLoad: Sendable {
   enum Meter: Int, CaseIterable, Sendable {
-    case packetsReceived, packetsSent, publishesDropped, publishesReceived, publishesSent, bytesReceived, bytesSent, sockets, connects
+    case packetsReceived, packetsSent, publishesDropped, publishesReceived, publishesSent, bytesReceived, bytesSent,
+      sockets, connects
 
     var name: String {
       switch self {

@@ -37,7 +37,9 @@ extension SysTopicValues {
     list.add("bytes/received", traffic.bytesReceived)
     list.add("bytes/sent", traffic.bytesSent)
     for meter in MQTTLoad.Meter.allCases {
-      for span in MQTTLoad.Span.allCases { list.add("load/\(meter.name)/\(span.name)", SysTopicList.twoDecimals(load[meter, span])) }
+      for span in MQTTLoad.Span.allCases {
+        list.add("load/\(meter.name)/\(span.name)", SysTopicList.twoDecimals(load[meter, span]))
+      }
     }
     addCluster(&list)
     return list.topics
@@ -63,7 +65,9 @@ private struct SysTopicList {
   var root = ""
   var topics: [SysTopic] = []
 
-  mutating func add(_ name: String, _ value: String) { topics.append(SysTopic(name: Bytes(root + name), value: Bytes(value))) }
+  mutating func add(_ name: String, _ value: String) {
+    topics.append(SysTopic(name: Bytes(root + name), value: Bytes(value)))
+  }
   mutating func add(_ name: String, _ value: Int) { add(name, "\(value)") }
 
   /// Formats a load. Loads are never negative, and far below the range of an integer.

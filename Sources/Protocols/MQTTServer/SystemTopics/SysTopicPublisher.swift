@@ -36,7 +36,8 @@ struct SysTopicPublisher {
 
   /// Returns whether it is time to request new values.
   mutating func isDue(at now: Instant) -> Bool {
-    guard !subscribers.isEmpty, !isRequestPending, publishedAt.map({ now - $0 >= SysTopicPublisher.interval }) ?? true else { return false }
+    guard !subscribers.isEmpty, !isRequestPending, publishedAt.map({ now - $0 >= SysTopicPublisher.interval }) ?? true
+    else { return false }
     isRequestPending = true
     return true
   }

@@ -30,7 +30,8 @@ final class SystemTopicService {
       let clients = mqtt.clients
       publish(
         SysTopicValues(
-          version: settings.version, node: settings.nodeName, clients: clients.current, maximumClients: clients.highest, summary: summary))
+          version: settings.version, node: settings.nodeName, clients: clients.current, maximumClients: clients.highest,
+          summary: summary))
     }
   }
 

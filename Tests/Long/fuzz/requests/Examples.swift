@@ -1,4 +1,5 @@
-/// The scripts that the fuzzer starts from and combines. They show the ordinary use of each feature, with small numbers.
+/// The scripts that the fuzzer starts from and combines. They show the ordinary use of each feature, with small
+/// numbers.
 let examples = [
   "cluster",
   "access\nhttp 0 GET /v1/consumers|Authorization: Bearer $T\nhttp 0 GET /v1/owned?kind=consumer&limit=2|Authorization: Bearer $T",

@@ -78,26 +78,29 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
       var settings = ReplicaSettings(shard: ShardID(number), node: NodeID(1))
       settings.settlingTime = .zero
       settings.features = [
-        ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self, StreamFeature.self,
-        inspectionFeature,
+        ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
+        StreamFeature.self, inspectionFeature,
       ]
       settings.cluster.retention = .init(age: .seconds(120), bytes: 1 << 20)
       settings.recentTailBytes = 2 << 10
       settings.eraseAfter = .seconds(10)
       do {
-        shard.replica = try ReplicaOpener.open(settings, journal: journal, disk: &shard.disk, seed: 1, at: instant, into: &shard.output)
+        shard.replica = try ReplicaOpener.open(
+          settings, journal: journal, disk: &shard.disk, seed: 1, at: instant, into: &shard.output)
       } catch { insist(false, "shard \(number) cannot be opened: \(error)") }
     }
-    var settings = EdgeSettings(cluster: Self.cluster, node: NodeID(1), nodeName: "node", version: "0", shardMap: ShardMap(shards.count))
+    var settings = EdgeSettings(
+      cluster: Self.cluster, node: NodeID(1), nodeName: "node", version: "0", shardMap: ShardMap(shards.count))
     settings.access = SharedAccess(access)
     settings.reading.pageBytes = 8 << 10
     let plugins: [any Plugin] = [
-      ConsumerPlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(HTTPSettings()), APIPlugin(),
-      WebSocketPlugin(hasEcho: false),
+      ConsumerPlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(), SubscriberCountPlugin(),
+      HTTPPlugin(HTTPSettings()), APIPlugin(), WebSocketPlugin(hasEcho: false),
       DurableStreamsPlugin(),
       MQTTPlugin(MQTTSettings()), AdminPlugin(),
     ]
-    edge = EdgeReactor(edge: EdgeReactorID(0), settings: settings, plugins: plugins, host: self, nodeServices: self, shards: self)
+    edge = EdgeReactor(
+      edge: EdgeReactorID(0), settings: settings, plugins: plugins, host: self, nodeServices: self, shards: self)
     settle()
     checkShards()
   }
@@ -218,7 +221,8 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
 
   private func passLink(_ message: NodeMessage) -> NodeMessage {
     do {
-      return try NodeMessage(decoding: Bytes(try written { buffer throws(WireError) in try message.encode(into: &buffer) }))
+      return try NodeMessage(
+        decoding: Bytes(try written { buffer throws(WireError) in try message.encode(into: &buffer) }))
     } catch {
       insist(false, "a message cannot be sent between nodes: \(error) in \("\(message)".prefix(300))")
       return message
@@ -249,7 +253,9 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     (socket.hasFinished, socket.isOpen) = (true, false)
   }
 
-  private func report(_ event: SocketEvents, _ socket: Socket) { if socket.isOpen, let token = socket.token { events.append((token, event)) } }
+  private func report(_ event: SocketEvents, _ socket: Socket) {
+    if socket.isOpen, let token = socket.token { events.append((token, event)) }
+  }
 
   // MARK: EdgeHost and SocketHost
 
@@ -283,7 +289,8 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   func send(_ bytes: UnsafeRawPointer, count: Int, to socket: ClientSocket) -> IOResult {
     guard self[socket].isReading else { return .wouldBlock }
     let name = "Stream-Next-Offset: ".utf8
-    for line in UnsafeRawBufferPointer(start: bytes, count: min(count, 512)).split(separator: 10) where line.starts(with: name) {
+    for line in UnsafeRawBufferPointer(start: bytes, count: min(count, 512)).split(separator: 10)
+    where line.starts(with: name) {
       lastStreamOffset = String(decoding: line.dropFirst(name.count).dropLast(), as: UTF8.self)
     }
     return .bytes(count)
@@ -307,11 +314,18 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   func status(then: @escaping (Bytes) -> Void) { then(Bytes("{}")) }
   func metrics(then: @escaping (Bytes) -> Void) { then(Bytes()) }
   func summary(then: @escaping (NodeSummary) -> Void) {}
-  func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void) { then(.failure(Problem(.notFound, node))) }
-  func ask(tag: UInt8, _ question: Bytes, of nodes: Set<String>?, then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void) {
+  func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void) {
+    then(.failure(Problem(.notFound, node)))
+  }
+  func ask(
+    tag: UInt8, _ question: Bytes, of nodes: Set<String>?,
+    then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void
+  ) {
     then(.success(ClusterAnswers()))
   }
-  func awaitMaintenance(within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void) {
+  func awaitMaintenance(
+    within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void
+  ) {
     then(.success(Bytes()))
   }
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {}
@@ -338,7 +352,8 @@ private struct MemoryDisk: Disk {
     switch operation {
     case .create(let name, let size): files[name] = [UInt8](repeating: 0, count: size)
     case .reserve(let name, let size): files[name]! += [UInt8](repeating: 0, count: max(0, size - files[name]!.count))
-    case .write(let name, let position, let bytes): files[name]!.replaceSubrange(position..<position + bytes.count, with: bytes.array)
+    case .write(let name, let position, let bytes):
+      files[name]!.replaceSubrange(position..<position + bytes.count, with: bytes.array)
     case .truncate(let name, let size): files[name] = Array(files[name]!.prefix(size))
     case .delete(let name): files[name] = nil
     case .replace(let name, let header, let body): files[name] = header.array + body.array

@@ -18,7 +18,8 @@ import MQTTServer
 /// pad N                                    $P has N letters
 /// ```
 ///
-/// `<N,FIRST:TEXT>` repeats a text, in which `@` counts from FIRST. `$C` is the cluster, `$O` the last offset of a stream, `$T` a token, and `$L` a line feed.
+/// `<N,FIRST:TEXT>` repeats a text, in which `@` counts from FIRST. `$C` is the cluster, `$O` the last offset of a
+/// stream, `$T` a token, and `$L` a line feed.
 final class Script {
   private let node = FuzzedNode()
   private var connections: [String: FuzzedNode.Socket] = [:]
@@ -126,7 +127,8 @@ final class Script {
     connections["\(kind)\(number)"] = socket
     if kind == "h2" { node.send(Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8) + frame(4, 0, 0, []), on: socket) }
     if kind == "ws" {
-      let upgrade = "GET /v1/ws|Upgrade: websocket|Connection: Upgrade|Sec-WebSocket-Version: 13|Sec-WebSocket-Protocol: tidings.v1"
+      let upgrade =
+        "GET /v1/ws|Upgrade: websocket|Connection: Upgrade|Sec-WebSocket-Version: 13|Sec-WebSocket-Protocol: tidings.v1"
       node.send(http(Array((upgrade + "|Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==").utf8)[...]), on: socket)
       node.settle()
     }
@@ -137,11 +139,15 @@ final class Script {
 
   private func webSocketFrame(_ text: ArraySlice<UInt8>) -> [UInt8] {
     let length =
-      text.count < 126 ? [0x80 | UInt8(text.count)] : text.count < 65_536 ? [0xfe] + bigEndian(text.count, 2) : [0xff] + bigEndian(text.count, 8)
+      text.count < 126
+      ? [0x80 | UInt8(text.count)]
+      : text.count < 65_536 ? [0xfe] + bigEndian(text.count, 2) : [0xff] + bigEndian(text.count, 8)
     return [0x81] + length + [0, 0, 0, 0] + text
   }
 
-  private func parts(_ request: ArraySlice<UInt8>) -> (line: ArraySlice<UInt8>, fields: [ArraySlice<UInt8>], body: ArraySlice<UInt8>) {
+  private func parts(_ request: ArraySlice<UInt8>) -> (
+    line: ArraySlice<UInt8>, fields: [ArraySlice<UInt8>], body: ArraySlice<UInt8>
+  ) {
     let line = request.cut(at: "|").0
     var rest = request.cut(at: "|").1
     var fields: [ArraySlice<UInt8>] = []
@@ -205,9 +211,13 @@ final class Script {
     return bigEndian(first.number, 1) + variableLength(body.count) + body
   }
 
-  private func bigEndian(_ number: Int, _ size: Int) -> [UInt8] { (0..<size).reversed().map { UInt8(truncatingIfNeeded: number >> (8 * $0)) } }
+  private func bigEndian(_ number: Int, _ size: Int) -> [UInt8] {
+    (0..<size).reversed().map { UInt8(truncatingIfNeeded: number >> (8 * $0)) }
+  }
 
-  private func variableLength(_ number: Int) -> [UInt8] { number < 128 ? [UInt8(number)] : [UInt8(number & 127) | 128] + variableLength(number >> 7) }
+  private func variableLength(_ number: Int) -> [UInt8] {
+    number < 128 ? [UInt8(number)] : [UInt8(number & 127) | 128] + variableLength(number >> 7)
+  }
 }
 
 extension ArraySlice<UInt8> {

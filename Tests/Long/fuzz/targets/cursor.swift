@@ -4,7 +4,8 @@ import Core
 @_cdecl("LLVMFuzzerInitialize")
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   plant {
-    ["v1~0123456789ab", "v1~0123456789ab~3.1042", "v1~ffffffffffff~0.0~1.18446744073709551615~65535.1", "v1~0~1.2"].map { Array($0.utf8) }
+    ["v1~0123456789ab", "v1~0123456789ab~3.1042", "v1~ffffffffffff~0.0~1.18446744073709551615~65535.1", "v1~0~1.2"].map
+    { Array($0.utf8) }
   }
   return 0
 }

@@ -15,10 +15,14 @@ public func test(_ input: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
   var first = GossipScene.known.first
   var output = GossipOutput()
   for round in 1...2 {
-    first.receive(packet: bytes.span.bytes, from: GossipScene.there, at: GossipScene.start + .milliseconds(round * 10), into: &output)
+    first.receive(
+      packet: bytes.span.bytes, from: GossipScene.there, at: GossipScene.start + .milliseconds(round * 10),
+      into: &output)
     first.tick(at: GossipScene.start + .milliseconds(round * 1500), into: &output)
   }
-  for packet in output.packets { insist(packet.bytes.count <= GossipLimits.plainPacket, "a packet of \(packet.bytes.count) bytes") }
+  for packet in output.packets {
+    insist(packet.bytes.count <= GossipLimits.plainPacket, "a packet of \(packet.bytes.count) bytes")
+  }
   insist(first.members.count <= 200, "\(first.members.count) members from one packet")
   return 0
 }

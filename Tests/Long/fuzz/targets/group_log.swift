@@ -5,7 +5,8 @@ import Journal
 
 @testable import GroupLogs
 
-// An input is the number of rounds in the mark, as u8, and then the sectors after the header of the log. The header itself is always valid.
+// An input is the number of rounds in the mark, as u8, and then the sectors after the header of the log. The header
+// itself is always valid.
 private let roundsLength = 4096
 private let logLength = GroupLogFormat.roundsBegin + roundsLength
 private let fileLength = 4096
@@ -15,7 +16,9 @@ private let shards = (0..<3).map { ShardID($0) }
 /// Returns a disk with an empty segment for each shard.
 private func newDisk() -> PowerLossDisk {
   let disk = PowerLossDisk(seed: 1)
-  for shard in shards { insist((try? disk.perform(.create(segment, reserve: fileLength), of: shard)) != nil, "the disk operation fails") }
+  for shard in shards {
+    insist((try? disk.perform(.create(segment, reserve: fileLength), of: shard)) != nil, "the disk operation fails")
+  }
   return disk
 }
 
@@ -80,10 +83,14 @@ private func replay(_ rounds: [UInt8], _ markedRounds: UInt8) {
   let disk = newDisk()
   let header = GroupLogFormat.initialContents(epoch: 1, length: logLength)
   let mark = GroupLogFormat.duplicated(GroupLogMark(epoch: 1, round: UInt64(markedRounds)).encoded)
-  insist((try? disk.create(.log(0), length: logLength, start: Bytes(header.array + rounds))) != nil, "the log cannot be created")
+  insist(
+    (try? disk.create(.log(0), length: logLength, start: Bytes(header.array + rounds))) != nil,
+    "the log cannot be created")
   insist((try? disk.create(.mark(0), length: GroupLogMark.fileSize, start: mark)) != nil, "the mark cannot be created")
   guard let result = try? GroupLogReplay.run(disk) else { return insist(false, "the replay fails") }
   insist(!result.damaged.isEmpty || result.rounds >= Int(markedRounds), "a missing round is not detected")
   insist((try? disk.list())?.isEmpty == true, "a log remains after the replay")
-  for shard in shards { insist(disk.contents(.journal(shard, segment))?.count == fileLength, "the replay changes the length of a file") }
+  for shard in shards {
+    insist(disk.contents(.journal(shard, segment))?.count == fileLength, "the replay changes the length of a file")
+  }
 }

@@ -3,8 +3,8 @@
 import Core
 import Journal
 
-// An input represents a directory: consecutive files, each with u8 kind, u8 offset, u16 length and its bytes. If the kind contains
-// `isPadded`, the file is filled with zeros up to the next multiple of a segment's reserve unit.
+// An input represents a directory: consecutive files, each with u8 kind, u8 offset, u16 length and its bytes. If the
+// kind contains `isPadded`, the file is filled with zeros up to the next multiple of a segment's reserve unit.
 private let isPadded: UInt8 = 0x80
 private let unit = 4096
 
@@ -47,7 +47,9 @@ private func file(_ name: JournalFileName, _ bytes: [UInt8]) -> [UInt8] {
     }
   let pads = !bytes.isEmpty && bytes.count.isMultiple(of: unit)
   let kept = pads ? bytes.lastIndex { $0 != 0 }.map { bytes[...$0] } ?? [] : bytes[...]
-  return [kind | (pads ? isPadded : 0), UInt8(truncatingIfNeeded: offset), UInt8(kept.count & 0xff), UInt8(kept.count >> 8)] + kept
+  return [
+    kind | (pads ? isPadded : 0), UInt8(truncatingIfNeeded: offset), UInt8(kept.count & 0xff), UInt8(kept.count >> 8),
+  ] + kept
 }
 
 private func directory(of disk: SimulatedDisk) -> [UInt8] {

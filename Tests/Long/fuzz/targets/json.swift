@@ -6,7 +6,8 @@ import JSON
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   plant {
     [
-      #"{"a":[1,-2.5e3,true,null,"\u00e4\n\ud83d\ude00"],"b":{}}"#, #"[[[]]]"#, "\"ä\"", " 12 ", "{\"topic\":\"a\"}\n{\"topic\":\"b\"}\r\n\n",
+      #"{"a":[1,-2.5e3,true,null,"\u00e4\n\ud83d\ude00"],"b":{}}"#, #"[[[]]]"#, "\"ä\"", " 12 ",
+      "{\"topic\":\"a\"}\n{\"topic\":\"b\"}\r\n\n",
       "{ /* c */ a: 'b\\\n', +1e3: 0x1F, \"c\": [Infinity, -NaN, .5, 5.,], } // end",
     ].map { Array($0.utf8) }
   }

@@ -16,22 +16,30 @@ public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?)
       return [form] + written { connect.append(into: &$0) } + packets
     }
     let old: [UInt8] = [
-      0x32, 6, 0, 1, 0x61, 0, 1, 0x6d, 0x34, 6, 0, 1, 0x61, 0, 2, 0x6d, 0x62, 2, 0, 2, 0x82, 6, 0, 3, 0, 1, 0x61, 1, 0xa2, 5, 0, 4, 0, 1, 0x61,
+      0x32, 6, 0, 1, 0x61, 0, 1, 0x6d, 0x34, 6, 0, 1, 0x61, 0, 2, 0x6d, 0x62, 2, 0, 2, 0x82, 6, 0, 3, 0, 1, 0x61, 1,
+      0xa2, 5, 0, 4, 0, 1, 0x61,
     ]
-    let new: [UInt8] = [0x32, 10, 0, 1, 0x61, 0, 1, 3, 0x23, 0, 1, 0x6d, 0x34, 9, 0, 0, 0, 2, 3, 0x23, 0, 1, 0x6d, 0x62, 2, 0, 2, 0xe0, 1, 4]
+    let new: [UInt8] = [
+      0x32, 10, 0, 1, 0x61, 0, 1, 3, 0x23, 0, 1, 0x6d, 0x34, 9, 0, 0, 0, 2, 3, 0x23, 0, 1, 0x6d, 0x62, 2, 0, 2, 0xe0, 1,
+      4,
+    ]
     let acks: [UInt8] = [0x40, 2, 0, 1, 0x50, 2, 0, 2, 0x70, 2, 0, 2, 0xc0, 0, 0xe0, 0]
-    return [talk(0, .v311, old + acks), talk(1, .v311, acks), talk(2, .v5, new), talk(3, .v5, acks), talk(1, .v31, old)]
+    return [
+      talk(0, .v311, old + acks), talk(1, .v311, acks), talk(2, .v5, new), talk(3, .v5, acks), talk(1, .v31, old),
+    ]
   }
   return 0
 }
 
-/// The first byte selects the behavior of the shell: bit 0, whether it delivers messages; bits 2 to 4, its result for publishes.
+/// The first byte selects the behavior of the shell: bit 0, whether it delivers messages; bits 2 to 4, its result for
+/// publishes.
 @_cdecl("LLVMFuzzerTestOneInput")
 public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
   let input = copied(start, count)
   guard let form = input.first else { return 0 }
   let bytes = Array(input.dropFirst())
-  // The results may differ: how the bytes are split determines which responses are sent before the next packet, and so what is allowed.
+  // The results may differ: how the bytes are split determines which responses are sent before the next packet, and so
+  // what is allowed.
   conversation(bytes, form, step: bytes.count)
   conversation(bytes, form, step: 1)
   return 0
@@ -92,7 +100,8 @@ private func read(_ answers: [UInt8], _ version: MQTTVersion?) {
 
 /// Responds to the channel's actions. Returns whether there were any.
 private func answer(
-  _ channel: inout MQTTChannel, _ output: inout MQTTChannelOutput, _ form: UInt8, _ answers: inout [UInt8], _ wills: inout Int
+  _ channel: inout MQTTChannel, _ output: inout MQTTChannelOutput, _ form: UInt8, _ answers: inout [UInt8],
+  _ wills: inout Int
 ) -> Bool {
   answers += output.bytes.withUnsafeBytes { [UInt8]($0) }
   let actions = output.actions
@@ -108,11 +117,13 @@ private func answer(
     case .publish(let request):
       _ = request.userProperties
       let outcomes: [MQTTPublishOutcome] = [
-        .accepted, .acceptedWithoutSubscribers, .refused(.notAuthorized, "no"), .retryLater, .refusedTemporarily(.quotaExceeded, "no"),
+        .accepted, .acceptedWithoutSubscribers, .refused(.notAuthorized, "no"), .retryLater,
+        .refusedTemporarily(.quotaExceeded, "no"),
       ]
       channel.published(request.ticket, outcomes[Int(form >> 2 & 7) % outcomes.count], at: .zero, into: &output)
     case .subscribe(let request):
-      channel.subscribed(request.ticket, request.subscriptions.map { MQTTReasonCode(granted: $0.qos) }, at: .zero, into: &output)
+      channel.subscribed(
+        request.ticket, request.subscriptions.map { MQTTReasonCode(granted: $0.qos) }, at: .zero, into: &output)
     case .unsubscribe(let request):
       channel.unsubscribed(request.ticket, request.filters.map { _ in .success }, at: .zero, into: &output)
     case .resend(let token, _, _):
@@ -140,7 +151,8 @@ private func resumed() -> MQTTSessionState {
 
 private func message(_ version: MQTTVersion) -> (MQTTPublishRendering, [UInt8]) {
   var buffer = ByteBuffer()
-  let rendering = MQTTPublishRendering.append(version, topic: Bytes("a").bytes, properties: RawSpan(), payload: Bytes("m").bytes, into: &buffer)
+  let rendering = MQTTPublishRendering.append(
+    version, topic: Bytes("a").bytes, properties: RawSpan(), payload: Bytes("m").bytes, into: &buffer)
   return (rendering, buffer.freeze().array)
 }
 

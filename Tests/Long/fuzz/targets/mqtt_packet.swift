@@ -16,7 +16,8 @@ public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?)
     five.correlationData = Bytes([0])
     five.appendUserProperty(Bytes("k"), Bytes("ü"))
     let message = written {
-      MQTTPublishHead(qos: .atLeastOnce, packetIdentifier: 7).append(.v5, topic: Bytes("a/b"), payload: Bytes("p"), properties: five, into: &$0)
+      MQTTPublishHead(qos: .atLeastOnce, packetIdentifier: 7).append(
+        .v5, topic: Bytes("a/b"), payload: Bytes("p"), properties: five, into: &$0)
     }
     var connect = MQTTConnect(.v5, clientIdentifier: Bytes("c"))
     connect.will = MQTTWill(topic: Bytes("w"), payload: Bytes("gone"))
@@ -31,9 +32,11 @@ public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?)
     tooLarge += [0xc0, 0]
     return [
       tooLarge,
-      hello("MQIsdp", 3, []) + [0x6a, 2, 0, 1, 0xc0, 0, 0xe0, 0], hello("MQTT", 4, []) + [0x30, 4, 0, 1, 0x61, 0x62, 0x82, 6, 0, 1, 0, 1, 0x23, 1],
-      hello("MQTT", 5, [3, 0x21, 0, 9]) + message + [0x40, 3, 0, 7, 0x10, 0xa2, 6, 0, 2, 0, 0, 1, 0x61], [0] + written { connect.append(into: &$0) },
-      [4, 0x20, 5, 1, 0, 2, 0x24, 1, 0x90, 4, 0, 1, 2, 0x80], [4, 0x20, 6, 0, 0, 3, 0x21, 0, 9] + message + [0xd0, 0, 0xe0, 1, 0x8e],
+      hello("MQIsdp", 3, []) + [0x6a, 2, 0, 1, 0xc0, 0, 0xe0, 0],
+      hello("MQTT", 4, []) + [0x30, 4, 0, 1, 0x61, 0x62, 0x82, 6, 0, 1, 0, 1, 0x23, 1],
+      hello("MQTT", 5, [3, 0x21, 0, 9]) + message + [0x40, 3, 0, 7, 0x10, 0xa2, 6, 0, 2, 0, 0, 1, 0x61],
+      [0] + written { connect.append(into: &$0) }, [4, 0x20, 5, 1, 0, 2, 0x24, 1, 0x90, 4, 0, 1, 2, 0x80],
+      [4, 0x20, 6, 0, 0, 3, 0x21, 0, 9] + message + [0xd0, 0, 0xe0, 1, 0x8e],
       [3, 0x20, 2, 1, 0, 0x90, 4, 0, 1, 2, 0x80, 0xb0, 2, 0, 1], [2, 0x20, 2, 0, 5],
     ]
   }
@@ -48,7 +51,9 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
   let bytes = Array(input.dropFirst())
   let whole = outcomes(bytes, form, step: bytes.count, checks: true)
   insist(outcomes(bytes, form, step: 1, checks: false) == whole, "the result depends on how the bytes are split")
-  insist(outcomes(bytes, form, step: 5 + bytes.count / 8, checks: false) == whole, "the result depends on how the bytes are split")
+  insist(
+    outcomes(bytes, form, step: 5 + bytes.count / 8, checks: false) == whole,
+    "the result depends on how the bytes are split")
   return 0
 }
 
@@ -57,7 +62,8 @@ private let limits = MQTTLimits(maximumPacketSize: 400, filters: 8, userProperti
 private func decoder(_ form: UInt8) -> MQTTDecoder {
   let versions: [MQTTVersion] = [.v31, .v311, .v5]
   let number = Int(form & 7)
-  return (2...4).contains(number) ? MQTTDecoder(client: versions[number - 2], limits: limits) : MQTTDecoder(serverWith: limits)
+  return (2...4).contains(number)
+    ? MQTTDecoder(client: versions[number - 2], limits: limits) : MQTTDecoder(serverWith: limits)
 }
 
 /// Returns the decoded packets, each encoded again.
@@ -83,7 +89,10 @@ private func outcomes(_ bytes: [UInt8], _ form: UInt8, step: Int, checks: Bool) 
         insist(offset > before && offset - before <= limits.maximumPacketSize, "a packet of \(offset - before) bytes")
         guard let version = decoder.version else { return outcomes }
         let again = written { packet.append(version, from: kept.span.bytes, into: &$0) }
-        if checks { insist(isSame(packet, again, form, known), "the packet changes when it is encoded and decoded again: \(packet)") }
+        if checks {
+          insist(
+            isSame(packet, again, form, known), "the packet changes when it is encoded and decoded again: \(packet)")
+        }
         outcomes.append(again)
       case .failed(let failure):
         insist(offset == kept.count, "unread bytes after a failure")
@@ -108,7 +117,9 @@ private func isSame(_ packet: MQTTPacket, _ bytes: [UInt8], _ form: UInt8, _ ver
     guard case .packet(.connect) = decoder.next(hello.span.bytes, &offset) else { return false }
     offset = 0
   }
-  guard case .packet(let again) = decoder.next(bytes.span.bytes, &offset), offset == bytes.count, let spoken = decoder.version else { return false }
+  guard case .packet(let again) = decoder.next(bytes.span.bytes, &offset), offset == bytes.count,
+    let spoken = decoder.version
+  else { return false }
   // A PUBLISH contains offsets into its input, which differ here. Compare its encoded form instead.
   if case .publish = packet { return written { again.append(spoken, from: bytes.span.bytes, into: &$0) } == bytes }
   return again == packet

@@ -1,5 +1,5 @@
-// with: Tests/Unit/Cluster/Wire/MessageSource.swift Tests/Unit/Cluster/Wire/MessageSource+Groups.swift Tests/Unit/Cluster/Wire/MessageSource+Sessions.swift
-// max_len: 2048
+// with: Tests/Unit/Cluster/Wire/MessageSource.swift Tests/Unit/Cluster/Wire/MessageSource+Groups.swift
+// Tests/Unit/Cluster/Wire/MessageSource+Sessions.swift max_len: 2048
 import Consumers
 import Core
 import Feeds
@@ -67,8 +67,11 @@ private func read(_ bytes: [UInt8]) {
 private func read(_ message: FeatureMessage) {
   guard case .encoded(let bytes) = message else { return }
   let types: [any Coded.Type] = [
-    ConsumerOperation.self, Consumer.self, PresenceOperation.self, PresenceAnswer.self, PresencePush.self, SessionOperation.self, SessionAnswer.self,
-    SessionNotice.self, GroupRequest.self, GroupPush.self, CountOperation.self, CountAnswer.self, StreamLookup.self, StreamAnswer.self,
+    ConsumerOperation.self, Consumer.self, PresenceOperation.self, PresenceAnswer.self, PresencePush.self,
+    SessionOperation.self, SessionAnswer.self, SessionNotice.self, GroupRequest.self, GroupPush.self,
+    CountOperation.self, CountAnswer.self, StreamLookup.self, StreamAnswer.self,
   ]
-  for value in types.compactMap({ try? $0.init(decoding: bytes) }) { insist((try? value.encoded()) == bytes, "\(value) is encoded differently") }
+  for value in types.compactMap({ try? $0.init(decoding: bytes) }) {
+    insist((try? value.encoded()) == bytes, "\(value) is encoded differently")
+  }
 }

@@ -3,7 +3,8 @@ import Core
 import Placement
 
 private let definition = ClusterDefinition(
-  cluster: ClusterID(7), settings: ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), first: ClusterSettings()),
+  cluster: ClusterID(7),
+  settings: ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), first: ClusterSettings()),
   members: [NodeID(1), NodeID(2), NodeID(3)])
 
 /// The first byte selects the format of the rest.
@@ -11,14 +12,19 @@ private let definition = ClusterDefinition(
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   plant {
     let messages: [ClusterFormationMessage] = [
-      .propose(definition), .confirm(ClusterID(7)), .refuse(ClusterID(7), .lowerBrokerExists), .withdraw(ClusterID(7)), .start(definition),
+      .propose(definition), .confirm(ClusterID(7)), .refuse(ClusterID(7), .lowerBrokerExists), .withdraw(ClusterID(7)),
+      .start(definition),
       .started(ClusterID(7)),
     ]
     var state = MembershipState()
-    for command in [MembershipCommand.drain(NodeID(1)), .leave(NodeID(2)), .leave(NodeID(3)), .remove(NodeID(3))] { try? state.apply(command) }
+    for command in [MembershipCommand.drain(NodeID(1)), .leave(NodeID(2)), .leave(NodeID(3)), .remove(NodeID(3))] {
+      try? state.apply(command)
+    }
     let orders: [PlacementOrder] = [
-      .step(.addLearner(ShardID(3), NodeID(1))), .step(.promote(ShardID(3), NodeID(1))), .step(.remove(ShardID(3), NodeID(1))),
-      .step(.transferLeadership(ShardID(3), to: NodeID(1))), .dismiss(NodeID(1)), .deleteReplica(term: 3, last: Offset(9)),
+      .step(.addLearner(ShardID(3), NodeID(1))), .step(.promote(ShardID(3), NodeID(1))),
+      .step(.remove(ShardID(3), NodeID(1))),
+      .step(.transferLeadership(ShardID(3), to: NodeID(1))), .dismiss(NodeID(1)),
+      .deleteReplica(term: 3, last: Offset(9)),
     ]
     var inputs = messages.map { message in [0] + written { message.encode(into: &$0) } }
     inputs += orders.map { order in [1] + written { order.encode(into: &$0) } }

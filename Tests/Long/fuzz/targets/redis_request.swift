@@ -8,8 +8,9 @@ import SubscriberCounts
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   plant {
     [
-      "*3\r\n$7\r\nPUBLISH\r\n$12\r\nsocket.io#/#\r\n$2\r\nhi\r\n*0\r\n*-1\r\n", "psubscribe \"a/\\x41\\n*\" 'b\\'[c-d]' é/%41?\r\n\nPING\n",
-      "*2\r\n$9223372036854775807\r\n", "subscribe x%shard %25 $a \"\"\n",
+      "*3\r\n$7\r\nPUBLISH\r\n$12\r\nsocket.io#/#\r\n$2\r\nhi\r\n*0\r\n*-1\r\n",
+      "psubscribe \"a/\\x41\\n*\" 'b\\'[c-d]' é/%41?\r\n\nPING\n", "*2\r\n$9223372036854775807\r\n",
+      "subscribe x%shard %25 $a \"\"\n",
     ].map { Array($0.utf8) }
   }
   return 0
@@ -21,7 +22,9 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
   let input = copied(start, count)
   for mustSignIn in [false, true] {
     let whole = requests(input, step: input.count, mustSignIn)
-    for step in [1, 7] { insist(requests(input, step: step, mustSignIn) == whole, "the result depends on how the bytes are split") }
+    for step in [1, 7] {
+      insist(requests(input, step: step, mustSignIn) == whole, "the result depends on how the bytes are split")
+    }
     if !mustSignIn { for name in whole.joined() { name.withUnsafeBytes(checkTopic) } }
   }
   return 0
@@ -36,7 +39,11 @@ private func requests(_ bytes: [UInt8], step: Int, _ mustSignIn: Bool) -> [[[UIn
       do {
         arguments = try kept.withUnsafeMutableBytes { memory in
           try decoder.decode(memory, longestRequest: 300, mustSignIn: mustSignIn).map { request in
-            if request.count > 0 { insist(RedisCommand(request) == RedisCommand(rawValue: request.keyword(0)), "the shortcut finds another command") }
+            if request.count > 0 {
+              insist(
+                RedisCommand(request) == RedisCommand(rawValue: request.keyword(0)),
+                "the shortcut finds another command")
+            }
             return (0..<request.count).map { [UInt8](request[$0]) }
           }
         }
@@ -57,10 +64,15 @@ private func checkTopic(of name: UnsafeRawBufferPointer) {
     guard let topic = prefix.topic(of: name, sharded: sharded) else { continue }
     topic.bytes.withUnsafeBytes { topic in
       insist(Topic.validationError(topic) == nil && !Topic.isSystem(topic), "the topic of a channel is not valid")
-      insist(ChannelName.withName(of: topic, sharded: sharded) { $0.isEqual(to: name) } == true, "the topic belongs to another channel")
-      insist(ChannelName.withName(of: topic, sharded: !sharded) { _ in true } == nil, "the topic belongs to two kinds of channels")
+      insist(
+        ChannelName.withName(of: topic, sharded: sharded) { $0.isEqual(to: name) } == true,
+        "the topic belongs to another channel")
+      insist(
+        ChannelName.withName(of: topic, sharded: !sharded) { _ in true } == nil,
+        "the topic belongs to two kinds of channels")
     }
-    if Topic.validationError(name) == nil, let channel = ChannelName.withName(of: name, sharded: sharded, { prefix.topic(of: $0, sharded: sharded) })
+    if Topic.validationError(name) == nil,
+      let channel = ChannelName.withName(of: name, sharded: sharded, { prefix.topic(of: $0, sharded: sharded) })
     {
       insist(channel?.bytes == Bytes(copying: name), "a channel has two topics")
     }
@@ -68,7 +80,9 @@ private func checkTopic(of name: UnsafeRawBufferPointer) {
   // The first half is a pattern for the second one.
   let (pattern, channel) = (Bytes(Array(name.prefix(name.count / 2))), Bytes(Array(name.dropFirst(name.count / 2))))
   var steps = 0
-  guard let glob = Glob(pattern), let filter = Filter(covering: glob), channel.withUnsafeBytes({ glob.matches($0, steps: &steps) }) else { return }
+  guard let glob = Glob(pattern), let filter = Filter(covering: glob),
+    channel.withUnsafeBytes({ glob.matches($0, steps: &steps) })
+  else { return }
   insist(
     channel.withUnsafeBytes { prefix.topic(of: $0, sharded: false) }?.bytes.withUnsafeBytes(filter.matches) != false,
     "the filter of a pattern lacks a match")

@@ -1,9 +1,9 @@
-// with: Tests/Long/fuzz/requests/FuzzedNode.swift Tests/Long/fuzz/requests/Script.swift Tests/Long/fuzz/requests/Examples.swift
-// max_len: 4096
+// with: Tests/Long/fuzz/requests/FuzzedNode.swift Tests/Long/fuzz/requests/Script.swift
+// Tests/Long/fuzz/requests/Examples.swift max_len: 4096
 import Core
 
-// An input is a script: a sequence of requests in all protocols, with pauses and restarts. It runs on a real edge with real shards. Nothing may
-// trap, everything must fit between nodes, and all shards must open again.
+// An input is a script: a sequence of requests in all protocols, with pauses and restarts. It runs on a real edge with
+// real shards. Nothing may trap, everything must fit between nodes, and all shards must open again.
 
 @_cdecl("LLVMFuzzerInitialize")
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
@@ -29,7 +29,8 @@ public func mutate(_ start: UnsafeMutablePointer<UInt8>, _ count: Int, _ capacit
   var lines = copied(start, count).split(separator: 10).map(Array.init)
   guard !lines.isEmpty, random.below(10) > 0 else { return mutateBytes(start, count, capacity) }
   func example() -> [[UInt8]] { examples[random.below(examples.count)].utf8.split(separator: 10).map { Array($0) } }
-  // Limits show no new coverage until they are crossed, so half of the inputs start again from an example, with several changes at once.
+  // Limits show no new coverage until they are crossed, so half of the inputs start again from an example, with several
+  // changes at once.
   let startsAgain = random.below(2) == 0
   if startsAgain { lines = (random.below(3) == 0 ? [Array("cluster".utf8)] : []) + example() }
   for _ in 0..<(startsAgain ? 1 + random.below(5) : 1) where !lines.isEmpty {

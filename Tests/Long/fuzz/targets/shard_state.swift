@@ -8,7 +8,9 @@ import Shard
 import SharedSubscriptions
 import Streams
 
-private var tables: FeatureTables { FeatureTables([ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self]) }
+private var tables: FeatureTables {
+  FeatureTables([ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self])
+}
 
 /// The body of an entry with those of the commands that a leader accepts.
 private func encoded(_ commands: [ShardCommand]) -> [UInt8] {
@@ -18,10 +20,13 @@ private func encoded(_ commands: [ShardCommand]) -> [UInt8] {
 }
 
 private let commands: [ShardCommand] = {
-  let cursor = Cursor(cluster: ClusterID(7), positions: [Position(ShardID(0), Offset(3)), Position(ShardID(9), Offset(.max))])
+  let cursor = Cursor(
+    cluster: ClusterID(7), positions: [Position(ShardID(0), Offset(3)), Position(ShardID(9), Offset(.max))])
   let filters = [try? Filter("a/+"), try? Filter("#")].compactMap { $0 }
   let opening = SessionOpening(client: Bytes("c"), owner: .blank, nonce: 1, isClean: false, expiry: 9, will: .blank)
-  let consumers: [ConsumerOperation] = [.open(name: "c", filters: filters, cursor: cursor), .acknowledge(name: "c", cursor: cursor, reset: true)]
+  let consumers: [ConsumerOperation] = [
+    .open(name: "c", filters: filters, cursor: cursor), .acknowledge(name: "c", cursor: cursor, reset: true),
+  ]
   return consumers.map { .feature(.consumers, .value($0)) } + [.forgetTopics(before: Offset(2))]
     + ([.open(opening)] + SessionChange.blanks).map { .feature(.sessions, .value($0)) }
     + GroupCommand.blanks.reversed().map { .feature(.sharedSubscriptions, .value($0)) }
@@ -44,7 +49,9 @@ private let snapshot: [UInt8] = {
   let entries = log.freeze()
   var outcomes: [CommandOutcome] = []
   entries.withUnsafeBytes { memory in
-    for entry in RecordSequence(trusting: memory) { insist((try? state.apply(entry, outcomes: &outcomes)) != nil, "a valid entry is refused") }
+    for entry in RecordSequence(trusting: memory) {
+      insist((try? state.apply(entry, outcomes: &outcomes)) != nil, "a valid entry is refused")
+    }
   }
   var encoder = SnapshotEncoder(state)
   return written { buffer in while !encoder.encode(into: &buffer, limit: 1 << 20) {} }
@@ -87,7 +94,10 @@ private func apply(_ body: Bytes) {
   var state = ShardState(tables: tables)
   var outcomes: [CommandOutcome] = []
   entry.withUnsafeBytes {
-    insist((try? state.apply(RecordView(trusting: $0.baseAddress!), outcomes: &outcomes)) != nil, "an accepted command cannot be applied")
+    insist(
+      (try? state.apply(RecordView(trusting: $0.baseAddress!), outcomes: &outcomes)) != nil,
+      "an accepted command cannot be applied")
   }
-  insist((try? ShardState(snapshot: state.snapshot(), tables: tables)) != nil, "the snapshot after the commands is refused")
+  insist(
+    (try? ShardState(snapshot: state.snapshot(), tables: tables)) != nil, "the snapshot after the commands is refused")
 }

@@ -3,14 +3,19 @@ import Core
 
 @_cdecl("LLVMFuzzerInitialize")
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
-  plant { ["a/+/c\na/b/c\na/#", "#\n$SYS/x\n+/+", "größe/{tag}\ngröße/{tag}\n/", "a//b\na//b\n+//+", "a/#\na\na/+"].map { Array($0.utf8) } }
+  plant {
+    ["a/+/c\na/b/c\na/#", "#\n$SYS/x\n+/+", "größe/{tag}\ngröße/{tag}\n/", "a//b\na//b\n+//+", "a/#\na\na/+"].map {
+      Array($0.utf8)
+    }
+  }
   return 0
 }
 
 /// The input consists of three lines: a filter, a topic and another filter.
 @_cdecl("LLVMFuzzerTestOneInput")
 public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
-  let lines = copied(start, count).split(separator: UInt8(ascii: "\n"), maxSplits: 2, omittingEmptySubsequences: false).map { Array($0) }
+  let lines = copied(start, count).split(separator: UInt8(ascii: "\n"), maxSplits: 2, omittingEmptySubsequences: false)
+    .map { Array($0) }
   guard lines.count == 3, lines[1].withUnsafeBytes(Topic.validationError) == nil else { return 0 }
   var trie = FilterTrie()
   var filters: [Filter] = []
@@ -30,6 +35,8 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
       if matches { insist(ShardMap(16).shards(of: filter).contains(ShardMap(16).shard(of: topic)), "different shards") }
     }
   }
-  for (number, filter) in filters.enumerated() { insist(trie.remove(filter, UInt32(number)), "an inserted filter is missing") }
+  for (number, filter) in filters.enumerated() {
+    insist(trie.remove(filter, UInt32(number)), "an inserted filter is missing")
+  }
   return 0
 }

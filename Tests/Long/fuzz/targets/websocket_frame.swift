@@ -13,7 +13,8 @@ public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?)
     return [
       [0] + frame(0x81, Array("hällo".utf8)) + frame(0x89, [1]) + frame(0x88, [3, 0xe8]),
       [0] + frame(0x01, [0x68]) + frame(0x8a, []) + frame(0x80, [0x69]), [1] + frame(0xc1, deflated),
-      [1] + frame(0x42, Array(deflated[..<3])) + frame(0x80, Array(deflated[3...])), [2, 0x81, 2, 0x68, 0x69], [0, 0x82, 0xfe, 0, 126] + mask,
+      [1] + frame(0x42, Array(deflated[..<3])) + frame(0x80, Array(deflated[3...])), [2, 0x81, 2, 0x68, 0x69],
+      [0, 0x82, 0xfe, 0, 126] + mask,
     ]
   }
   return 0
@@ -29,13 +30,16 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
   guard let form = input.first else { return 0 }
   let bytes = Array(input.dropFirst())
   let whole = outcomes(bytes, form, step: bytes.count)
-  if bytes.count <= 256 { insist(outcomes(bytes, form, step: 1) == whole, "the result depends on how the bytes are split") }
+  if bytes.count <= 256 {
+    insist(outcomes(bytes, form, step: 1) == whole, "the result depends on how the bytes are split")
+  }
   insist(outcomes(bytes, form, step: 5 + bytes.count / 8) == whole, "the result depends on how the bytes are split")
   return 0
 }
 
 private func outcomes(_ bytes: [UInt8], _ form: UInt8, step: Int) -> [[UInt8]] {
-  var receiver = WebSocketReceiver(role: form & 2 == 0 ? .server : .client, allowsCompression: form & 1 == 1, maximumMessageSize: 2000)
+  var receiver = WebSocketReceiver(
+    role: form & 2 == 0 ? .server : .client, allowsCompression: form & 1 == 1, maximumMessageSize: 2000)
   var outcomes: [[UInt8]] = []
   var kept: [UInt8] = []
   var shown = 0

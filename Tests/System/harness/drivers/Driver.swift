@@ -11,7 +11,8 @@ enum Driver {
   struct Command: Decodable {
     let id: Int
     let op: String
-    let name, client, tokenUrl, grantUrl, topic, text, hex, type, key, since, cursor, consumer, before, responseTopic, correlation: String?
+    let name, client, tokenUrl, grantUrl, topic, text, hex, type, key, since, cursor, consumer, before, responseTopic,
+      correlation: String?
     let properties: [String: [String]]?
     let urls, filters: [String]?
     let json: [String: [Int?]]?
@@ -33,7 +34,9 @@ enum Driver {
   }
 
   nonisolated static func readInput() async -> String? {
-    await withCheckedContinuation { continuation in DispatchQueue.global().async { continuation.resume(returning: readLine()) } }
+    await withCheckedContinuation { continuation in
+      DispatchQueue.global().async { continuation.resume(returning: readLine()) }
+    }
   }
 
   static func answer(_ command: Command) async throws {
@@ -44,7 +47,9 @@ enum Driver {
       return
     } catch let error as TidingsError {
       let kind = error.kind.rawValue.prefix(1).uppercased() + error.kind.rawValue.dropFirst() + "Error"
-      reply["error"] = ["kind": kind, "message": error.description, "outcome": error.outcome.rawValue, "key": error.key]
+      reply["error"] = [
+        "kind": kind, "message": error.description, "outcome": error.outcome.rawValue, "key": error.key,
+      ]
     }
     FileHandle.standardOutput.write(try JSONSerialization.data(withJSONObject: reply) + Data("\n".utf8))
   }
@@ -57,7 +62,9 @@ enum Driver {
       (tasks, clients, subscriptions) = ([], [:], [:])
     case "connect":
       var token: (@Sendable () async throws -> String?)?
-      if let url = command.tokenUrl { token = { String(decoding: try await URLSession.shared.data(from: URL(string: url)!).0, as: UTF8.self) } }
+      if let url = command.tokenUrl {
+        token = { String(decoding: try await URLSession.shared.data(from: URL(string: url)!).0, as: UTF8.self) }
+      }
       var grant: (@Sendable (String) async throws -> String?)?
       if let url = command.grantUrl {
         grant = { topic in
@@ -65,7 +72,8 @@ enum Driver {
           return data.isEmpty ? nil : String(decoding: data, as: UTF8.self)
         }
       }
-      clients[name] = try TidingsClient(command.urls!, retryFor: .seconds(command.retryFor!), token: token, grant: grant)
+      clients[name] = try TidingsClient(
+        command.urls!, retryFor: .seconds(command.retryFor!), token: token, grant: grant)
     case "publish":
       return ["duplicate": try await publish(command, clients[command.client!]!, to: command.topic!).isDuplicate]
     case "subscribe":
@@ -81,7 +89,8 @@ enum Driver {
       }
       return items
     case "history":
-      let messages = try await clients[command.client!]!.history(command.topic!, before: command.before, limit: command.count!)
+      let messages = try await clients[command.client!]!.history(
+        command.topic!, before: command.before, limit: command.count!)
       return try messages.map { try describe(.message($0)).merging(["position": $0.position]) { first, _ in first } }
     case "acknowledge": try await subscriptions[name]!.acknowledge(newestItems[name]!)
     case "release": subscriptions[name] = nil
@@ -98,8 +107,9 @@ enum Driver {
 
   static func publish(_ command: Command, _ client: TidingsClient, to topic: String) async throws -> Published {
     let options = PublishOptions(
-      type: command.type, key: command.key, retain: command.retain ?? false, close: command.close ?? false, properties: command.properties ?? [:],
-      responseTopic: command.responseTopic, correlationData: command.correlation.map(bytes))
+      type: command.type, key: command.key, retain: command.retain ?? false, close: command.close ?? false,
+      properties: command.properties ?? [:], responseTopic: command.responseTopic,
+      correlationData: command.correlation.map(bytes))
     if let text = command.text { return try await client.publish(topic, text: text, options: options) }
     guard let hex = command.hex else { return try await client.publish(topic, json: command.json, options: options) }
     return try await client.publish(topic, data: bytes(hex), options: options)
@@ -114,7 +124,9 @@ enum Driver {
     switch item {
     case .gap(let gap): return ["gap": gap.reason]
     case .message(let message):
-      var fields: [String: Any?] = ["topic": message.topic, "type": message.type, "sender": message.sender, "cursor": message.cursor]
+      var fields: [String: Any?] = [
+        "topic": message.topic, "type": message.type, "sender": message.sender, "cursor": message.cursor,
+      ]
       if !message.properties.isEmpty {
         fields["properties"] = message.properties
         fields["responseTopic"] = message.responseTopic

@@ -37,7 +37,8 @@ private struct ClockScenario {
     let peers = zip(others, settled).enumerated().map { index, clocks in
       NodeClock.Peer(name: "broker-\(index + 2)", clock: base + clocks.0, time: clocks.1.map { base + $0 })
     }
-    clock.compare(system: WallTime(milliseconds: correctTime + own), at: now, peers: peers, brokers: brokers, isBroker: isBroker)
+    clock.compare(
+      system: WallTime(milliseconds: correctTime + own), at: now, peers: peers, brokers: brokers, isBroker: isBroker)
   }
 
   mutating func run(_ seconds: Int) {
@@ -127,7 +128,8 @@ private struct ClockScenario {
     var clock = NodeClock(system: WallTime(milliseconds: noon), at: begin, suspendedTime: .seconds(50))
     let now = begin + .seconds(10)
     clock.compare(
-      system: WallTime(milliseconds: noon + hour + 10_000), at: now, slept: .seconds(3650), peers: [], brokers: 1, isBroker: true)
+      system: WallTime(milliseconds: noon + hour + 10_000), at: now, slept: .seconds(3650), peers: [], brokers: 1,
+      isBroker: true)
     #expect(clock.time(at: now) == WallTime(milliseconds: noon + hour + 10_000))
     #expect(clock.finding == .agrees)
   }
@@ -244,7 +246,9 @@ private struct ClockScenario {
     #expect(world.error == 0)
   }
 
-  @Test("After the clocks were set back, a restarted broker does not take over the old time, and the others give it up at once")
+  @Test(
+    "After the clocks were set back, a restarted broker does not take over the old time, and the others give it up at once"
+  )
   func restartDuringJumpBack() {
     var restarted = ClockScenario(0, 0, brokers: 3)
     restarted.settled = [hour]
@@ -267,16 +271,21 @@ private struct ClockScenario {
     for time in [Int64.max, .min, -1] {
       clock.compare(
         system: WallTime(milliseconds: time), at: begin,
-        peers: [NodeClock.Peer(name: "b", clock: NodeClock.offset(of: WallTime(milliseconds: time), at: begin))], brokers: 2, isBroker: true)
+        peers: [NodeClock.Peer(name: "b", clock: NodeClock.offset(of: WallTime(milliseconds: time), at: begin))],
+        brokers: 2, isBroker: true)
     }
   }
 
   @Test("Messages say which clock is wrong, what this means and what to do")
   func messages() {
     let node = "broker-1"
-    func sentence(_ finding: NodeClock.Finding, isAlone: Bool = false) -> String { finding.message(on: node, isAlone: isAlone) ?? "" }
+    func sentence(_ finding: NodeClock.Finding, isAlone: Bool = false) -> String {
+      finding.message(on: node, isAlone: isAlone) ?? ""
+    }
     #expect(NodeClock.Finding.agrees.message(on: node, isAlone: false) == nil)
-    #expect(sentence(.isOff(by: hour)).hasPrefix("The clock of broker-1 is 60 min ahead of the brokers' clocks. The cluster ignores it"))
+    #expect(
+      sentence(.isOff(by: hour)).hasPrefix(
+        "The clock of broker-1 is 60 min ahead of the brokers' clocks. The cluster ignores it"))
     #expect(sentence(.isOff(by: -2 * hour)).contains("is 2 h behind the brokers'"))
     #expect(sentence(.differs(from: "broker-2", ahead: hour)).contains("is 60 min behind the clock of broker-2"))
     #expect(sentence(.jumped(by: -72 * hour), isAlone: true).contains("The clock of broker-1 has jumped 3 days back"))

@@ -33,7 +33,8 @@ struct TimerWheelTests {
     var earliest: Int64? { timers.values.map(\.tick).min() }
   }
 
-  @Test("The wheel returns the same timers in the same order as a simple model", arguments: [1, 20_260_101, 77] as [UInt64])
+  @Test(
+    "The wheel returns the same timers in the same order as a simple model", arguments: [1, 20_260_101, 77] as [UInt64])
   func agreesWithModel(seed: UInt64) {
     var random = SeededGenerator(seed: seed)
     var now = Instant(nanoseconds: Int64(random.below(1 << 50)))

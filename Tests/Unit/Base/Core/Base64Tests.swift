@@ -21,7 +21,8 @@ import Testing
   @Test(
     "The examples of RFC 4648 are encoded and decoded",
     arguments: [
-      ("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foo", "Zm9v"), ("foob", "Zm9vYg=="), ("fooba", "Zm9vYmE="), ("foobar", "Zm9vYmFy"),
+      ("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foo", "Zm9v"), ("foob", "Zm9vYg=="), ("fooba", "Zm9vYmE="),
+      ("foobar", "Zm9vYmFy"),
     ])
   func examples(plain: String, text: String) {
     #expect(encoded(Array(plain.utf8)) == text)
@@ -44,12 +45,17 @@ import Testing
 
   @Test(
     "Text that is not strict base64 is rejected",
-    arguments: ["Z", "Zg", "Zg=", "Zg===", "Zm9v=", "Zm9v====", "=", "==", "====", "Zm 9", "Zm9v\n", "Z=g=", "Zh==", "Zm9=", "Zm-_", "Zm9vé=="])
+    arguments: [
+      "Z", "Zg", "Zg=", "Zg===", "Zm9v=", "Zm9v====", "=", "==", "====", "Zm 9", "Zm9v\n", "Z=g=", "Zh==", "Zm9=",
+      "Zm-_", "Zm9vé==",
+    ])
   func refused(text: String) {
     #expect(decoded(text) == nil)
   }
 
-  @Test("The URL-safe variant rejects wrong padding and the standard alphabet", arguments: ["Zg=", "Zg===", "Zm9v=", "+/+/", "Z", "Zh"])
+  @Test(
+    "The URL-safe variant rejects wrong padding and the standard alphabet",
+    arguments: ["Zg=", "Zg===", "Zm9v=", "+/+/", "Z", "Zh"])
   func refusedURLSafe(text: String) {
     #expect(decoded(text, .urlSafe) == nil)
   }

@@ -37,7 +37,8 @@ struct ByteBufferTests {
 
   @Test("Every group of four digits is written correctly, at every place")
   func digitGroups() {
-    let values = [1, 9999, 100_000_001, 100_000_000_000_000].flatMap { (factor: Int) in (0..<10_000).map { $0 * factor } }
+    let values = [1, 9999, 100_000_001, 100_000_000_000_000].flatMap { (factor: Int) in (0..<10_000).map { $0 * factor }
+    }
     var buffer = ByteBuffer()
     for value in values { buffer.append(decimal: value) }
     let isCorrect = buffer.freeze().text == values.map(String.init).joined()

@@ -42,7 +42,9 @@ struct ByteKeyTableTests {
   @Test("Removed long keys do not affect the remaining ones")
   func compaction() {
     var table = ByteKeyTable<Int>()
-    func key(_ number: Int) -> [UInt8] { Array("a/long/enough/topic/name/\(number)/\(String(repeating: "x", count: number % 40))".utf8) }
+    func key(_ number: Int) -> [UInt8] {
+      Array("a/long/enough/topic/name/\(number)/\(String(repeating: "x", count: number % 40))".utf8)
+    }
     for number in 0..<1000 { key(number).withUnsafeBytes { _ = table.insert($0, default: number) } }
     for number in 0..<1000 where number % 10 != 0 { key(number).withUnsafeBytes { _ = table.remove($0) } }
     #expect(table.count == 100)
@@ -90,7 +92,9 @@ struct ByteKeyTableTests {
   @Test("A table finds its entries after most were removed, and can grow again")
   func shrinks() {
     var table = ByteKeyTable<Int>()
-    func key<R>(_ number: Int, _ body: (UnsafeRawBufferPointer) -> R) -> R { Bytes("key \(number)").withUnsafeBytes(body) }
+    func key<R>(_ number: Int, _ body: (UnsafeRawBufferPointer) -> R) -> R {
+      Bytes("key \(number)").withUnsafeBytes(body)
+    }
     for round in 0..<3 {
       for number in 0..<5000 { key(number) { _ = table.insert($0, default: number + round) } }
       for number in 0..<5000 where number % 700 != round { key(number) { _ = table.remove($0) } }

@@ -3,7 +3,8 @@ import Testing
 
 @Suite("CompactList")
 struct CompactListTests {
-  @Test("Random changes have the same result as on an array, and leave copies unchanged", arguments: [1, 2] as [UInt64])
+  @Test(
+    "Random changes have the same result as on an array, and leave copies unchanged", arguments: [1, 2] as [UInt64])
   func againstModel(seed: UInt64) {
     var random = SeededGenerator(seed: seed)
     var (list, model) = (CompactList<Int>(), [Int]())

@@ -21,7 +21,9 @@ struct CursorTests {
     var random = SeededGenerator(seed: seed)
     for _ in 0..<500 {
       var original = Cursor(cluster: ClusterID(random.next()))
-      for _ in 0..<random.below(20) { original[ShardID(random.below(65536))] = Offset(random.next() >> UInt64(random.below(64))) }
+      for _ in 0..<random.below(20) {
+        original[ShardID(random.below(65536))] = Offset(random.next() >> UInt64(random.below(64)))
+      }
       let read = try Cursor(parsing: original.description)
       #expect(read == original, "seed \(seed)")
       #expect(original.description.utf8.allSatisfy { Array("0123456789abcdefv~.".utf8).contains($0) })
@@ -41,7 +43,8 @@ struct CursorTests {
     [100_000, 4_000_000_000_000] as [UInt64])
   func length(shards: Int, offset: UInt64) throws {
     let cursor = Cursor(cluster: Self.cluster, positions: (0..<shards).map { Position(ShardID($0), Offset(offset)) })
-    #expect(cursor.description.count <= min(7200, ("v1~5f0c9a1be27d" + cursor.positions.map { "~\($0)" }.joined()).count / 2))
+    #expect(
+      cursor.description.count <= min(7200, ("v1~5f0c9a1be27d" + cursor.positions.map { "~\($0)" }.joined()).count / 2))
     #expect(try Cursor(parsing: cursor.description) == cursor)
   }
 
@@ -57,12 +60,13 @@ struct CursorTests {
     "Text that is not a cursor is rejected with a hint",
     arguments: [
       "", "v1", "v1~", "v1~5f0c9a1be27", "v1~5f0c9a1be27dd", "v1~5f0c9a1be27g", "v1~5f0c9a1be27d~", "v1~5f0c9a1be27d~3",
-      "v1~5f0c9a1be27d~3.", "v1~5f0c9a1be27d~.3", "v1~5f0c9a1be27d~3.4.5", "v1~5f0c9a1be27d~-1.4", "v1~5f0c9a1be27d~+1.4",
-      "v1~5f0c9a1be27d~1.+4", "v1~5f0c9a1be27d~1.-4", "v1~5f0c9a1be27d~65536.1", "v1~5f0c9a1be27d~1.18446744073709551616",
-      "v1~5f0c9a1be27d~3.1~3.2", "v1~5f0c9a1be27d~0-2B", "v1~5f0c9a1be27d~0-0B", "v1~5f0c9a1be27d~0-1", "v1~5f0c9a1be27d~0-1=",
-      "v1~5f0c9a1be27d~65535-1BB", "v1~5f0c9a1be27d~0.1~1-1B", "v1~5f0c9a1be27d~~3.1", "v1~5f0c9a1be27d~3.1~", "v2~5f0c9a1be27d~3.1",
-      "V1~5f0c9a1be27d", " v1~5f0c9a1be27d", "v1~5f0c9a1be27d ", "v1~5f0c9a1be27d~3.1 ", "v1~5f0c9a1be27d~٣.1", "v1~5f0c9a1be27d~0x3.1",
-      "42", "5f0c9a1be27d~3.1", "v1-5f0c9a1be27d-3.1", "v1~+f0c9a1be27d~3.1",
+      "v1~5f0c9a1be27d~3.", "v1~5f0c9a1be27d~.3", "v1~5f0c9a1be27d~3.4.5", "v1~5f0c9a1be27d~-1.4",
+      "v1~5f0c9a1be27d~+1.4", "v1~5f0c9a1be27d~1.+4", "v1~5f0c9a1be27d~1.-4", "v1~5f0c9a1be27d~65536.1",
+      "v1~5f0c9a1be27d~1.18446744073709551616", "v1~5f0c9a1be27d~3.1~3.2", "v1~5f0c9a1be27d~0-2B",
+      "v1~5f0c9a1be27d~0-0B", "v1~5f0c9a1be27d~0-1", "v1~5f0c9a1be27d~0-1=", "v1~5f0c9a1be27d~65535-1BB",
+      "v1~5f0c9a1be27d~0.1~1-1B", "v1~5f0c9a1be27d~~3.1", "v1~5f0c9a1be27d~3.1~", "v2~5f0c9a1be27d~3.1",
+      "V1~5f0c9a1be27d", " v1~5f0c9a1be27d", "v1~5f0c9a1be27d ", "v1~5f0c9a1be27d~3.1 ", "v1~5f0c9a1be27d~٣.1",
+      "v1~5f0c9a1be27d~0x3.1", "42", "5f0c9a1be27d~3.1", "v1-5f0c9a1be27d-3.1", "v1~+f0c9a1be27d~3.1",
     ])
   func malformed(text: String) {
     let error = #expect(throws: CursorError.self) { try Cursor(parsing: text) }
@@ -93,7 +97,9 @@ struct CursorTests {
     #expect(cursor[ShardID(3)] == Offset(2))
   }
 
-  @Test("Positions stay in order of shard, each shard once, in whatever order they are set", arguments: [41, 42] as [UInt64])
+  @Test(
+    "Positions stay in order of shard, each shard once, in whatever order they are set",
+    arguments: [41, 42] as [UInt64])
   func ordered(seed: UInt64) {
     var random = SeededGenerator(seed: seed)
     var cursor = Cursor(cluster: CursorTests.cluster)
@@ -104,6 +110,8 @@ struct CursorTests {
       cursor[ShardID(shard)] = Offset(offset)
       model[shard] = offset
     }
-    #expect(cursor.positions == model.sorted { $0.key < $1.key }.map { Position(ShardID($0.key), Offset($0.value)) }, "seed \(seed)")
+    #expect(
+      cursor.positions == model.sorted { $0.key < $1.key }.map { Position(ShardID($0.key), Offset($0.value)) },
+      "seed \(seed)")
   }
 }

@@ -26,7 +26,9 @@ struct DurationsAndSizesTests {
 
   @Test(
     "Text that is not a duration is rejected",
-    arguments: ["", "s", "-5s", "1.5h", "5 m", "5y", "5M", "30m1h", "1h1h", "5m3", "٣s", "106752d", "99999999999999999999s"])
+    arguments: [
+      "", "s", "-5s", "1.5h", "5 m", "5y", "5M", "30m1h", "1h1h", "5m3", "٣s", "106752d", "99999999999999999999s",
+    ])
   func refusedDurations(text: String) {
     #expect(throws: TextParseError.self) { try TimeSpan(reading: text) }
   }
@@ -44,7 +46,9 @@ struct DurationsAndSizesTests {
     }
   }
 
-  @Test("Text that is not a size is rejected", arguments: ["", "GiB", "-1", "1.5GiB", "1G", "1GiBs", "1GiB2", "9999999TiB", "99999999999999999999"])
+  @Test(
+    "Text that is not a size is rejected",
+    arguments: ["", "GiB", "-1", "1.5GiB", "1G", "1GiBs", "1GiB2", "9999999TiB", "99999999999999999999"])
   func refusedSizes(text: String) {
     #expect(throws: TextParseError.self) { try ByteSize.parse(text) }
   }

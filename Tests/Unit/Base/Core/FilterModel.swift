@@ -1,8 +1,11 @@
 import Core
 
-/// A simple, slow implementation of filters, to compare with: it splits both texts into levels and compares them in order.
+/// A simple, slow implementation of filters, to compare with: it splits both texts into levels and compares them in
+/// order.
 enum FilterModel {
-  static func levels(_ name: String) -> [String] { name.split(separator: "/", omittingEmptySubsequences: false).map(String.init) }
+  static func levels(_ name: String) -> [String] {
+    name.split(separator: "/", omittingEmptySubsequences: false).map(String.init)
+  }
 
   static func matches(_ filter: String, _ topic: String) -> Bool { matches(levels(filter), levels(topic)) }
 

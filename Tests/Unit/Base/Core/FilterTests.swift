@@ -7,12 +7,15 @@ struct FilterTests {
     "A filter matches the topics that MQTT specifies",
     arguments: [
       ("a/b", "a/b", true), ("a/b", "a/c", false), ("a/b", "a", false), ("a", "a/b", false), ("a/b", "a/bc", false),
-      ("+", "a", true), ("+", "a/b", false), ("a/+", "a/b", true), ("a/+", "a", false), ("a/+", "a/", true), ("+/+", "/", true),
+      ("+", "a", true), ("+", "a/b", false), ("a/+", "a/b", true), ("a/+", "a", false), ("a/+", "a/", true),
+      ("+/+", "/", true),
       ("+/b", "a/b", true), ("a/+/c", "a/b/c", true), ("a/+/c", "a//c", true), ("a/+/c", "a/b/d", false),
-      ("#", "a", true), ("#", "a/b/c", true), ("#", "/", true), ("a/#", "a", true), ("a/#", "a/", true), ("a/#", "a/b/c", true),
+      ("#", "a", true), ("#", "a/b/c", true), ("#", "/", true), ("a/#", "a", true), ("a/#", "a/", true),
+      ("a/#", "a/b/c", true),
       ("a/#", "ab", false), ("+/#", "a", true), ("a/+/#", "a", false), ("a/+/#", "a/b", true),
       ("/a", "/a", true), ("/a", "a", false), ("a/", "a", false), ("a/", "a/", true), ("a//b", "a//b", true),
-      ("#", "$SYS/x", false), ("+/x", "$SYS/x", false), ("$SYS/#", "$SYS/x", true), ("$SYS/+", "$SYS/x", true), ("a/#", "a/$b", true),
+      ("#", "$SYS/x", false), ("+/x", "$SYS/x", false), ("$SYS/#", "$SYS/x", true), ("$SYS/+", "$SYS/x", true),
+      ("a/#", "a/$b", true),
       ("é/+", "é/x", true), ("e/+", "é/x", false),
     ])
   func table(filter: String, topic: String, expected: Bool) throws {
@@ -30,7 +33,9 @@ struct FilterTests {
       let topic = FilterModel.topic(&random)
       let matches = try topic.utf8Bytes { try Filter(filter).matches($0) }
       let expected = FilterModel.matches(filter, topic)
-      if matches != expected { Issue.record("seed \(seed): '\(filter)' and '\(topic)': \(matches) instead of \(expected)") }
+      if matches != expected {
+        Issue.record("seed \(seed): '\(filter)' and '\(topic)': \(matches) instead of \(expected)")
+      }
       if expected { wanted += 1 }
     }
     #expect(wanted > 1000, "too few topics matched to prove anything")
@@ -39,8 +44,10 @@ struct FilterTests {
   @Test(
     "An invalid filter is rejected with the reason",
     arguments: [
-      ("", "at least one"), ("a+", "whole level"), ("+a/b", "whole level"), ("a/b#", "whole level"), ("##", "whole level"), ("+#", "whole level"),
-      ("#/a", "last level"), ("a/#/b", "last level"), ("a/#/", "last level"), ("a\nb", "control"), (TopicTests.longest + "a", "at most"),
+      ("", "at least one"), ("a+", "whole level"), ("+a/b", "whole level"), ("a/b#", "whole level"),
+      ("##", "whole level"), ("+#", "whole level"),
+      ("#/a", "last level"), ("a/#/b", "last level"), ("a/#/", "last level"), ("a\nb", "control"),
+      (TopicTests.longest + "a", "at most"),
     ])
   func illegal(text: String, reason: String) {
     let error = #expect(throws: TopicError.self) { try Filter(text) }

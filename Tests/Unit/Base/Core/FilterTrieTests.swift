@@ -12,7 +12,9 @@ struct FilterTrieTests {
   @Test("Filters with and without wildcards are found together")
   func together() throws {
     var trie = FilterTrie()
-    for (value, filter) in ["a/b", "a/+", "a/#", "#", "+/b", "a/b/c", "$SYS/#"].enumerated() { trie.insert(try Filter(filter), UInt32(value)) }
+    for (value, filter) in ["a/b", "a/+", "a/#", "#", "+/b", "a/b/c", "$SYS/#"].enumerated() {
+      trie.insert(try Filter(filter), UInt32(value))
+    }
     #expect(found(&trie, "a/b") == [0, 1, 2, 3, 4])
     #expect(found(&trie, "a") == [2, 3])
     #expect(found(&trie, "a/b/c") == [2, 3, 5])
@@ -56,7 +58,9 @@ struct FilterTrieTests {
     #expect(found(&trie, "/x") == [3])
   }
 
-  @Test("After random insertions and removals, the result is the same as from checking every filter", arguments: [21, 22, 23, 24] as [UInt64])
+  @Test(
+    "After random insertions and removals, the result is the same as from checking every filter",
+    arguments: [21, 22, 23, 24] as [UInt64])
   func againstModel(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
     var trie = FilterTrie()

@@ -17,7 +17,9 @@ struct IdentifierTests {
     #expect(NodeID(text) == nil)
   }
 
-  @Test("A cluster ID has 48 bits, is written with twelve digits and can be parsed again", arguments: [0, 1, 0x5f0c_9a1b_e27d, UInt64.max])
+  @Test(
+    "A cluster ID has 48 bits, is written with twelve digits and can be parsed again",
+    arguments: [0, 1, 0x5f0c_9a1b_e27d, UInt64.max])
   func clusters(value: UInt64) {
     let cluster = ClusterID(value)
     #expect(cluster.description.utf8.count == 12)
@@ -25,7 +27,9 @@ struct IdentifierTests {
     #expect(ClusterID(cluster.description) == cluster)
   }
 
-  @Test("Only twelve hexadecimal digits are a cluster ID", arguments: ["", "+f0c9a1be27d", "5f0c9a1be27", "5f0c9a1be27dd", "5f0c9a1be27z"])
+  @Test(
+    "Only twelve hexadecimal digits are a cluster ID",
+    arguments: ["", "+f0c9a1be27d", "5f0c9a1be27", "5f0c9a1be27dd", "5f0c9a1be27z"])
   func notClusters(text: String) {
     #expect(ClusterID(text) == nil)
   }

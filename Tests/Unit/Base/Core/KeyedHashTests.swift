@@ -12,7 +12,8 @@ struct KeyedHashTests {
 
   @Test("A name cannot cancel its scope")
   func scopes() {
-    let hashes = (0..<UInt32(1000)).map { scope in withUnsafeBytes(of: UInt64(scope)) { KeyedHash.of($0, scope: scope) } }
+    let hashes = (0..<UInt32(1000)).map { scope in withUnsafeBytes(of: UInt64(scope)) { KeyedHash.of($0, scope: scope) }
+    }
     #expect(Set(hashes).count == hashes.count)
   }
 }

@@ -2,7 +2,8 @@ import Core
 import Testing
 
 @Suite struct QueueTests {
-  @Test("A queue contains the same elements as an array after the same changes", arguments: 1...5 as ClosedRange<UInt64>)
+  @Test(
+    "A queue contains the same elements as an array after the same changes", arguments: 1...5 as ClosedRange<UInt64>)
   func model(seed: UInt64) {
     var random = SeededGenerator(seed: seed)
     var queue = Queue<Int>()

@@ -17,12 +17,15 @@ struct RecordTests {
     draft.publisher = 77
     var buffer = ByteBuffer()
     buffer.append([UInt8](repeating: 0, count: padding))
-    draft.encode(topic: topic, type: type, contentType: contentType, key: key, properties: properties, payload: payload, into: &buffer)
+    draft.encode(
+      topic: topic, type: type, contentType: contentType, key: key, properties: properties, payload: payload,
+      into: &buffer)
     buffer.withUnsafeMutableBytes { RecordTests.stamp.stamp($0.baseAddress! + padding) }
     return Array(buffer.freeze().array.dropFirst(padding))
   }
 
-  @Test("A sender and a lease do not change the other parts, and a wrong length of the sender stays within the properties")
+  @Test(
+    "A sender and a lease do not change the other parts, and a wrong length of the sender stays within the properties")
   func senderAndLease() {
     var draft = RecordDraft()
     draft.sender = Bytes("ann")
@@ -84,7 +87,8 @@ struct RecordTests {
     let bytes = record()
     #expect(check(bytes) == .valid(length: bytes.count))
     #expect(check(bytes + bytes) == .valid(length: bytes.count))
-    #expect(check(record(topic: "a", type: "", contentType: "", key: "", properties: [], payload: [])) == .valid(length: 65))
+    #expect(
+      check(record(topic: "a", type: "", contentType: "", key: "", properties: [], payload: [])) == .valid(length: 65))
   }
 
   @Test("A truncated record is incomplete")
@@ -104,7 +108,9 @@ struct RecordTests {
         #expect(alone == .damaged || (index < 4 && alone == .incomplete), "bit \(bit) of byte \(index): \(alone)")
         // With more bytes after it, a wrong length must not become valid.
         let followed = check(harmed + bytes + bytes)
-        #expect(followed == .damaged || (index < 4 && followed == .incomplete), "bit \(bit) of byte \(index), followed: \(followed)")
+        #expect(
+          followed == .damaged || (index < 4 && followed == .incomplete),
+          "bit \(bit) of byte \(index), followed: \(followed)")
       }
     }
   }
@@ -115,7 +121,9 @@ struct RecordTests {
     #expect(check([UInt8](repeating: 0xff, count: 4096)) == .damaged)
   }
 
-  @Test("A record is damaged if its parts do not add up to its length, even with a correct checksum", arguments: [10, 12, 14, 52, 54, 56])
+  @Test(
+    "A record is damaged if its parts do not add up to its length, even with a correct checksum",
+    arguments: [10, 12, 14, 52, 54, 56])
   func innerLengths(field: Int) {
     var bytes = record()
     bytes[field] += 1
@@ -172,7 +180,9 @@ struct RecordTests {
     }
     var buffer = ByteBuffer()
     RecordDraft().encode(topic: "a", payload: [], into: &buffer)
-    let never = buffer.withUnsafeBytes { RecordView(trusting: $0.baseAddress!).isExpired(at: WallTime(milliseconds: .max)) }
+    let never = buffer.withUnsafeBytes {
+      RecordView(trusting: $0.baseAddress!).isExpired(at: WallTime(milliseconds: .max))
+    }
     #expect(!never)
   }
 
@@ -188,7 +198,9 @@ struct RecordTests {
     }
   }
 
-  @Test("The checksum is CRC-32C", arguments: [("", 0), ("123456789", 0xe306_9283), ("a", 0xc1d0_4330)] as [(String, UInt32)])
+  @Test(
+    "The checksum is CRC-32C",
+    arguments: [("", 0), ("123456789", 0xe306_9283), ("a", 0xc1d0_4330)] as [(String, UInt32)])
   func checksum(text: String, expected: UInt32) {
     #expect(Array(text.utf8).withUnsafeBytes { CRC32C.of($0) } == expected)
   }

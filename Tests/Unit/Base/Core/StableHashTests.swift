@@ -1,8 +1,8 @@
 import Core
 import Testing
 
-/// Clusters assign topics to shards with this hash. If one of these values changes, a new version looks for every topic in
-/// the wrong shard.
+/// Clusters assign topics to shards with this hash. If one of these values changes, a new version looks for every topic
+/// in the wrong shard.
 @Suite("StableHash")
 struct StableHashTests {
   @Test(
@@ -23,7 +23,10 @@ struct StableHashTests {
 
   @Test(
     "Known topics are in the same shard of sixteen in all versions",
-    arguments: [("a", 3), ("orders/42", 2), ("room/{42}/chat", 6), ("room/{42}/typing", 6), ("sensors/kitchen/temperature", 2), ("ü/東京", 3)])
+    arguments: [
+      ("a", 3), ("orders/42", 2), ("room/{42}/chat", 6), ("room/{42}/typing", 6), ("sensors/kitchen/temperature", 2),
+      ("ü/東京", 3),
+    ])
   func shards(topic: String, shard: Int) {
     #expect(topic.utf8Bytes { ShardMap(16).shard(of: $0) } == ShardID(shard))
   }

@@ -7,7 +7,10 @@ struct TopicTests {
 
   @Test(
     "Valid topics are accepted",
-    arguments: ["a", "orders/42", "/", "//", "/a", "a/", "a//b", "ünïcode/東京/🚀", "with space", "$SYS/x", "{tag}/x", "a.b-c~d", longest])
+    arguments: [
+      "a", "orders/42", "/", "//", "/a", "a/", "a//b", "ünïcode/東京/🚀", "with space", "$SYS/x", "{tag}/x", "a.b-c~d",
+      longest,
+    ])
   func legal(text: String) throws {
     let topic = try Topic(text)
     #expect(topic.description == text)
@@ -16,7 +19,8 @@ struct TopicTests {
   @Test(
     "An invalid topic is rejected with the reason",
     arguments: [
-      ("", "at least one character"), (longest + "a", "at most 1024 bytes, this one has 1025"), ("a/+/b", "wildcards"), ("a/#", "wildcards"),
+      ("", "at least one character"), (longest + "a", "at most 1024 bytes, this one has 1025"), ("a/+/b", "wildcards"),
+      ("a/#", "wildcards"),
       ("#", "wildcards"), ("a+", "wildcards"), ("a\u{0}b", "control"), ("a\nb", "control"), ("a\u{7f}", "control"),
       ("a\u{80}", "control"), ("a\u{9f}b", "control"), ("\u{1f}", "control"),
     ])
@@ -34,7 +38,9 @@ struct TopicTests {
 
   @Test(
     "Bytes that are not UTF-8 are not a topic",
-    arguments: [[0xff], [0x61, 0xc3], [0xc0, 0xaf], [0xed, 0xa0, 0x80], [0xf4, 0x90, 0x80, 0x80], [0x80], [0xe2, 0x82, 0x61]] as [[UInt8]])
+    arguments: [
+      [0xff], [0x61, 0xc3], [0xc0, 0xaf], [0xed, 0xa0, 0x80], [0xf4, 0x90, 0x80, 0x80], [0x80], [0xe2, 0x82, 0x61],
+    ] as [[UInt8]])
   func notText(bytes: [UInt8]) {
     let problem = bytes.withUnsafeBytes(Topic.validationError)
     #expect(problem != nil)

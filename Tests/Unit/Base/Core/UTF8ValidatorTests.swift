@@ -56,7 +56,8 @@ import Testing
 
   @Test("Text can be cut anywhere, and is complete only between characters")
   func cuts() {
-    let text = Array("plain ascii that is longer than one word, κόσμε, €, 😀 and \u{10ffff} then more plain ascii to end it".utf8)
+    let text = Array(
+      "plain ascii that is longer than one word, κόσμε, €, 😀 and \u{10ffff} then more plain ascii to end it".utf8)
     for cut in 0...text.count {
       var validator = UTF8Validator()
       #expect(text[..<cut].withUnsafeBytes { validator.consume($0) })

@@ -18,10 +18,14 @@ struct Ping: FeatureValue {
     ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(ticket), .feature(FeatureRequest(Ping(), .attaching)))
   }
 
-  private func reply(_ content: FeatureReply.Content) -> ShardReply { .feature(FeatureReply(shard: Self.shard, feature: Ping.feature, content)) }
+  private func reply(_ content: FeatureReply.Content) -> ShardReply {
+    .feature(FeatureReply(shard: Self.shard, feature: Ping.feature, content))
+  }
 
   private func tickets(_ sends: [RoutedSend], to broker: NodeID) -> [UInt64] {
-    sends.filter { $0.to == broker }.compactMap { if case .feature = $0.request.operation { $0.request.ticket.value } else { nil } }
+    sends.filter { $0.to == broker }.compactMap {
+      if case .feature = $0.request.operation { $0.request.ticket.value } else { nil }
+    }
   }
 
   /// The tickets of the answered requests, and 0 each time the edge must join again.
@@ -36,7 +40,8 @@ struct Ping: FeatureValue {
     }
   }
 
-  @Test("Unanswered requests go to the next leader in order, and the edge joins again if the old leader knew its members")
+  @Test(
+    "Unanswered requests go to the next leader in order, and the edge joins again if the old leader knew its members")
   func moves() {
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
     fixture.submit(request(1))

@@ -82,7 +82,8 @@ struct FeedClientTests {
     #expect(client.coverage(of: [a]) == nil)
     let again = try nextChange(&client)
     #expect(again.add == [a, b] && again.remove.isEmpty)
-    let isOfTheOldOpening = !client.acceptOrHold(FeedPush(shard: shard, pieces: [Pushes.record(7, "a")], upTo: Offset(7)))
+    let isOfTheOldOpening = !client.acceptOrHold(
+      FeedPush(shard: shard, pieces: [Pushes.record(7, "a")], upTo: Offset(7)))
     #expect(isOfTheOldOpening)
     // The reply to the old request, which was in transit when the feed was interrupted.
     let wasWaitedFor = client.handle(InterestReply(shard: shard, ticket: change.ticket, liveFrom: Offset(1)))
@@ -95,10 +96,15 @@ struct FeedClientTests {
     let second = client.nextRead()
     #expect(second == nil, "only one read at a time")
     // Pushed before the reply to the read arrives. The reply contains one of the two messages too.
-    let isFirst = client.acceptOrHold(FeedPush(shard: shard, pieces: [Pushes.record(9, "a"), Pushes.record(11, "a")], upTo: Offset(11)))
+    let isFirst = client.acceptOrHold(
+      FeedPush(shard: shard, pieces: [Pushes.record(9, "a"), Pushes.record(11, "a")], upTo: Offset(11)))
     #expect(!isFirst)
-    let page = ReadReply.Page(pieces: [Pushes.record(5, "a"), Pushes.record(9, "a")], upTo: Offset(9), committed: Offset(9))
-    guard case .page(let missed) = client.handleCatchUpReply(ReadReply(shard: shard, ticket: read.ticket, result: .success(page))) else {
+    let page = ReadReply.Page(
+      pieces: [Pushes.record(5, "a"), Pushes.record(9, "a")], upTo: Offset(9), committed: Offset(9))
+    guard
+      case .page(let missed) = client.handleCatchUpReply(
+        ReadReply(shard: shard, ticket: read.ticket, result: .success(page)))
+    else {
       Issue.record("the reply was not accepted")
       return
     }
@@ -107,7 +113,8 @@ struct FeedClientTests {
     let held = try #require(released)
     for push in held { client.append(push) }
     #expect(held.map { $0.upTo } == [Offset(11)] && held.flatMap(\.pieces).count == 1)
-    #expect(client.upTo == Offset(11) && client.coverage(of: [a, b]) == Offset(1), "subscribers notice no interruption")
+    #expect(
+      client.upTo == Offset(11) && client.coverage(of: [a, b]) == Offset(1), "subscribers notice no interruption")
     var seen: [UInt64] = []
     client.cache.forEach(after: Offset(1)) {
       seen.append($0.offset.value)
@@ -132,7 +139,11 @@ struct FeedClientTests {
     #expect(read.filters == [a])
     _ = client.acceptOrHold(FeedPush(shard: shard, pieces: [Pushes.record(5, "b")], upTo: Offset(5)))
     let page = ReadReply.Page(pieces: [], upTo: Offset(6), committed: Offset(6))
-    if case .page(let push) = client.handleCatchUpReply(ReadReply(shard: shard, ticket: read.ticket, result: .success(page))) { client.append(push) }
+    if case .page(let push) = client.handleCatchUpReply(
+      ReadReply(shard: shard, ticket: read.ticket, result: .success(page)))
+    {
+      client.append(push)
+    }
     let held = client.finishCatchUp()
     #expect(held?.isEmpty == true)
     #expect(client.liveFrom(a) == Offset(1) && client.liveFrom(b) == Offset(6))
@@ -145,12 +156,17 @@ struct FeedClientTests {
     client.hold(a)
     _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(1)))
     client.reopen()
-    _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(4), closed: [a]))
+    _ = client.handle(
+      InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(4), closed: [a]))
     #expect(!client.isClosed(a), "messages before the end are missing")
     let asked = client.nextRead()
     let read = try #require(asked)
     let page = ReadReply.Page(pieces: [Pushes.record(3, "a")], upTo: Offset(4), committed: Offset(4))
-    if case .page(let push) = client.handleCatchUpReply(ReadReply(shard: shard, ticket: read.ticket, result: .success(page))) { client.append(push) }
+    if case .page(let push) = client.handleCatchUpReply(
+      ReadReply(shard: shard, ticket: read.ticket, result: .success(page)))
+    {
+      client.append(push)
+    }
     _ = client.finishCatchUp()
     #expect(client.isClosed(a))
     // Nobody listens for a moment.
@@ -178,7 +194,11 @@ struct FeedClientTests {
     let asked = client.nextRead()
     let read = try #require(asked)
     let page = ReadReply.Page(pieces: [], upTo: Offset(3), committed: Offset(9))
-    if case .page(let push) = client.handleCatchUpReply(ReadReply(shard: shard, ticket: read.ticket, result: .success(page))) { client.append(push) }
+    if case .page(let push) = client.handleCatchUpReply(
+      ReadReply(shard: shard, ticket: read.ticket, result: .success(page)))
+    {
+      client.append(push)
+    }
     let isDone = client.finishCatchUp() != nil
     #expect(!isDone && client.needsCatchUpRead, "there is more to read")
     let next = client.nextRead()
@@ -194,7 +214,8 @@ struct FeedClientTests {
     mutating func change(_ change: SentRequest<InterestChange>) {
       for filter in change.remove { if let index = held.firstIndex(of: filter) { held.remove(at: index) } }
       held += change.add
-      outbox.append(.interest(InterestReply(shard: ShardID(0), ticket: change.ticket, liveFrom: Offset(UInt64(log.count)))))
+      outbox.append(
+        .interest(InterestReply(shard: ShardID(0), ticket: change.ticket, liveFrom: Offset(UInt64(log.count)))))
     }
 
     mutating func publish(_ topics: [String]) {
@@ -202,13 +223,19 @@ struct FeedClientTests {
       for topic in topics {
         log.append(topic)
         let record = Pushes.record(UInt64(log.count), topic)
-        if held.contains(where: { filter in Bytes(topic).withUnsafeBytes { filter.matches($0) } }) { pieces.append(record) }
+        if held.contains(where: { filter in Bytes(topic).withUnsafeBytes { filter.matches($0) } }) {
+          pieces.append(record)
+        }
       }
-      if !pieces.isEmpty { outbox.append(.push(FeedPush(shard: ShardID(0), pieces: pieces, upTo: Offset(UInt64(log.count))))) }
+      if !pieces.isEmpty {
+        outbox.append(.push(FeedPush(shard: ShardID(0), pieces: pieces, upTo: Offset(UInt64(log.count)))))
+      }
     }
   }
 
-  @Test("The cache contains every matching message after the coverage, and the shard has exactly the held filters", arguments: 1...20)
+  @Test(
+    "The cache contains every matching message after the coverage, and the shard has exactly the held filters",
+    arguments: 1...20)
   func model(seed: UInt64) throws {
     var chance = SeededGenerator(seed: seed)
     var client = FeedClient(shard: shard, cacheBytes: 2000)
@@ -245,14 +272,17 @@ struct FeedClientTests {
     #expect(model.held.map(\.description).sorted() == expected.sorted(), "seed \(seed)")
   }
 
-  private func check(_ client: FeedClient, _ model: Shard, _ filters: [Filter], _ holders: [Int], _ seed: UInt64) throws {
+  private func check(_ client: FeedClient, _ model: Shard, _ filters: [Filter], _ holders: [Int], _ seed: UInt64) throws
+  {
     for (filter, count) in zip(filters, holders) {
       guard count > 0 else { continue }
       guard let coverage = client.coverage(of: [filter]) else {
         #expect(!client.covers([filter], after: client.upTo) && !client.areAllFiltersLive)
         continue
       }
-      #expect(client.covers([filter], after: coverage) && (coverage == .zero || !client.covers([filter], after: Offset(coverage.value - 1))))
+      #expect(
+        client.covers([filter], after: coverage)
+          && (coverage == .zero || !client.covers([filter], after: Offset(coverage.value - 1))))
       #expect(coverage <= client.upTo)
       var found: [UInt64] = []
       client.cache.forEach(after: coverage) { record in
@@ -260,7 +290,9 @@ struct FeedClientTests {
         return true
       }
       let covered = model.log.indices.prefix(Int(client.upTo.value)).dropFirst(Int(coverage.value))
-      let wanted = covered.filter { index in Bytes(model.log[index]).withUnsafeBytes { filter.matches($0) } }.map { UInt64($0 + 1) }
+      let wanted = covered.filter { index in Bytes(model.log[index]).withUnsafeBytes { filter.matches($0) } }.map {
+        UInt64($0 + 1)
+      }
       try #require(found == wanted, "seed \(seed), \(filter)")
     }
   }

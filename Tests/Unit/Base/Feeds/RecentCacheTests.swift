@@ -8,7 +8,8 @@ enum Pushes {
     var buffer = ByteBuffer()
     RecordDraft().encode(topic: topic, payload: [UInt8](repeating: 1, count: bytes), into: &buffer)
     buffer.withUnsafeMutableBytes {
-      RecordStamp(offset: Offset(offset), previous: .zero, time: WallTime(milliseconds: 0), term: 1).stamp($0.baseAddress.unsafelyUnwrapped)
+      RecordStamp(offset: Offset(offset), previous: .zero, time: WallTime(milliseconds: 0), term: 1).stamp(
+        $0.baseAddress.unsafelyUnwrapped)
     }
     return buffer.freeze()
   }
@@ -56,7 +57,8 @@ struct RecentCacheTests {
       #expect(cache.byteCount <= bound)
       let from = cache.floor.value + UInt64(chance.below(Int(next - cache.floor.value) + 2))
       #expect(offsets(cache, after: from) == pushed.filter { $0 > from }, "seed \(seed)")
-      #expect(offsets(cache, after: cache.floor.value, most: 3) == Array(pushed.filter { $0 > cache.floor.value }.prefix(3)))
+      #expect(
+        offsets(cache, after: cache.floor.value, most: 3) == Array(pushed.filter { $0 > cache.floor.value }.prefix(3)))
     }
   }
 

@@ -29,7 +29,8 @@ import Testing
 
   @Test("The refusal of a read has the ticket of the read")
   func read() {
-    let request = ShardRequest(edge: Self.edge, ticket: Self.ticket, .read(ReadRequest(filters: [], start: .latest, maximumBytes: 1)))
+    let request = ShardRequest(
+      edge: Self.edge, ticket: Self.ticket, .read(ReadRequest(filters: [], start: .latest, maximumBytes: 1)))
     let reply = request.refused(Self.refusal, by: Self.shard)
     guard case .read(let answer) = reply else { return unexpected(reply) }
     #expect(answer.shard == Self.shard && answer.ticket == Self.ticket)
@@ -38,7 +39,8 @@ import Testing
 
   @Test("The refusal of a history request has the ticket of the request")
   func history() throws {
-    let request = ShardRequest(edge: Self.edge, ticket: Self.ticket, .history(HistoryRequest(topic: try Topic("t"), before: nil, limit: 1)))
+    let request = ShardRequest(
+      edge: Self.edge, ticket: Self.ticket, .history(HistoryRequest(topic: try Topic("t"), before: nil, limit: 1)))
     let reply = request.refused(Self.refusal, by: Self.shard)
     guard case .history(let answer) = reply else { return unexpected(reply) }
     #expect(answer.shard == Self.shard && answer.ticket == Self.ticket)

@@ -25,7 +25,9 @@ struct RouterFixture: ~Copyable {
     let encode = { (key: UnsafeRawBufferPointer) in
       topic.withUnsafeBytes { topic in
         payload.withUnsafeBytes {
-          RecordDraft().encode(topic: topic, type: nothing, contentType: nothing, key: key, properties: nothing, payload: $0, into: &batch.records)
+          RecordDraft().encode(
+            topic: topic, type: nothing, contentType: nothing, key: key, properties: nothing, payload: $0,
+            into: &batch.records)
         }
       }
     }
@@ -38,7 +40,9 @@ struct RouterFixture: ~Copyable {
   mutating func publishUnstored(_ number: Int, bytes: Int = 1) {
     let batch = PublishBatch()
     RecordDraft().encode(topic: "t", payload: [UInt8](repeating: 0, count: bytes), into: &batch.records)
-    (batch.entries, batch.isUnstored) = ([PublishEntry(ticket: Ticket(UInt64(number)), length: batch.records.count)], true)
+    (batch.entries, batch.isUnstored) = (
+      [PublishEntry(ticket: Ticket(UInt64(number)), length: batch.records.count)], true
+    )
     submit(.publish(batch, from: EdgeReactorID(0)))
   }
 
@@ -46,7 +50,11 @@ struct RouterFixture: ~Copyable {
   mutating func flushUnstored() -> [String] {
     flush()
     return removeSends().compactMap {
-      if case .unstored(let records) = $0.request.operation { "\($0.to.value)\(records.isEmpty ? "?" : "")" } else { nil }
+      if case .unstored(let records) = $0.request.operation {
+        "\($0.to.value)\(records.isEmpty ? "?" : "")"
+      } else {
+        nil
+      }
     }
   }
 
@@ -72,7 +80,8 @@ struct RouterFixture: ~Copyable {
   }
 
   mutating func answer(_ broker: NodeID, _ number: Int, _ outcome: PublishResult.Outcome) {
-    receive(broker, .published(shard, [PublishResult(ticket: Ticket(UInt64(UInt(bitPattern: number))), outcome: outcome)]))
+    receive(
+      broker, .published(shard, [PublishResult(ticket: Ticket(UInt64(UInt(bitPattern: number))), outcome: outcome)]))
   }
 
   private mutating func collect() {
@@ -116,7 +125,9 @@ struct RouterFixture: ~Copyable {
 
   var endings: Int { replies.count { if case .feedEnded = $0 { true } else { false } } }
   var pushes: [Int] { replies.compactMap { if case .push(let push) = $0 { Int(push.upTo.value) } else { nil } } }
-  var readAnswers: [Int] { replies.compactMap { if case .read(let answer) = $0 { Int(answer.ticket.value) } else { nil } } }
+  var readAnswers: [Int] {
+    replies.compactMap { if case .read(let answer) = $0 { Int(answer.ticket.value) } else { nil } }
+  }
 }
 
 /// Three brokers with one common log, of which one leads. Links fail, leaders change, and replies are lost.
@@ -148,7 +159,9 @@ struct RandomRouterTest: ~Copyable {
     for _ in 0..<400 where problem == nil { step(isCalm: false) }
     for index in links.indices where links[index] == 0 { connect(index) }
     for _ in 0..<4000 where problem == nil { step(isCalm: true) }
-    for number in 1...max(1, published) where problem == nil && answers[number] == nil { problem = "\(number) was never answered" }
+    for number in 1...max(1, published) where problem == nil && answers[number] == nil {
+      problem = "\(number) was never answered"
+    }
     checkOutcomes()
   }
 
@@ -166,7 +179,9 @@ struct RandomRouterTest: ~Copyable {
       let index = random.below(3)
       guard links[index] != 0 else { return connect(index) }
       // Requests in transit may arrive or not. Their replies are lost.
-      while let place = inFlight.firstIndex(where: { $0.broker == index && random.below(2) == 0 }) { _ = execute(inFlight.remove(at: place)) }
+      while let place = inFlight.firstIndex(where: { $0.broker == index && random.below(2) == 0 }) {
+        _ = execute(inFlight.remove(at: place))
+      }
       inFlight.removeAll { $0.broker == index }
       links[index] = 0
       fixture.router.brokerDisconnected(NodeID(UInt64(index + 1)), at: fixture.now, into: &fixture.output)
@@ -203,13 +218,15 @@ struct RandomRouterTest: ~Copyable {
       let isKept = random.below(20) > 0
       let name = withUnsafeBytes(of: entry.ticket.value) { [UInt8]($0) }
       if let offset = keys[name] {
-        return PublishResult(ticket: entry.ticket, outcome: .duplicate(Offset(UInt64(offset)), WallTime(milliseconds: 0)))
+        return PublishResult(
+          ticket: entry.ticket, outcome: .duplicate(Offset(UInt64(offset)), WallTime(milliseconds: 0)))
       }
       if isKept || random.below(2) == 0 {
         log.append("\(entry.ticket.value)")
         keys[name] = log.count
       }
-      let outcome: PublishResult.Outcome = isKept ? .accepted(Offset(UInt64(log.count)), WallTime(milliseconds: 0)) : .refused(.unknownOutcome)
+      let outcome: PublishResult.Outcome =
+        isKept ? .accepted(Offset(UInt64(log.count)), WallTime(milliseconds: 0)) : .refused(.unknownOutcome)
       return PublishResult(ticket: entry.ticket, outcome: outcome)
     }
   }
@@ -238,7 +255,9 @@ struct RandomRouterTest: ~Copyable {
       let times = log.count { $0 == "\(number)" }
       switch outcome {
       case .accepted(let offset, _):
-        if times != 1 || log[Int(offset.value) - 1] != "\(number)" { problem = "\(number) is \(times) times in the log" }
+        if times != 1 || log[Int(offset.value) - 1] != "\(number)" {
+          problem = "\(number) is \(times) times in the log"
+        }
       case .refused(.noQuorum): if times != 0 { problem = "\(number) was refused and is in the log" }
       case .refused(.unknownOutcome): if times > 1 { problem = "\(number) is \(times) times in the log" }
       case .duplicate, .refused: problem = "\(number) ended with \(outcome)"

@@ -13,13 +13,17 @@ import Core
 extension FeedClient {
   /// The change that the feed sends to its shard next.
   mutating func nextChange() -> SentRequest<InterestChange>? {
-    guard let request = change(for: EdgeReactorID(1)), case .interest(let change) = request.operation else { return nil }
+    guard let request = change(for: EdgeReactorID(1)), case .interest(let change) = request.operation else {
+      return nil
+    }
     return SentRequest(ticket: request.ticket, operation: change)
   }
 
   /// The next read of messages that the feed has missed.
   mutating func nextRead() -> SentRequest<ReadRequest>? {
-    guard let request = nextCatchUpRead(for: EdgeReactorID(1), maximumBytes: 1000), case .read(let read) = request.operation else { return nil }
+    guard let request = nextCatchUpRead(for: EdgeReactorID(1), maximumBytes: 1000),
+      case .read(let read) = request.operation
+    else { return nil }
     return SentRequest(ticket: request.ticket, operation: read)
   }
 }

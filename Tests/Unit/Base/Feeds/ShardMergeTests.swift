@@ -8,10 +8,13 @@ private func record(_ offset: UInt64, time: Int64, key: [UInt8] = []) -> Bytes {
   var buffer = ByteBuffer()
   let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
   key.withUnsafeBytes {
-    RecordDraft().encode(topic: nothing, type: nothing, contentType: nothing, key: $0, properties: nothing, payload: nothing, into: &buffer)
+    RecordDraft().encode(
+      topic: nothing, type: nothing, contentType: nothing, key: $0, properties: nothing, payload: nothing, into: &buffer
+    )
   }
   buffer.withUnsafeMutableBytes {
-    RecordStamp(offset: Offset(offset), previous: .zero, time: WallTime(milliseconds: time), term: 1).stamp($0.baseAddress.unsafelyUnwrapped)
+    RecordStamp(offset: Offset(offset), previous: .zero, time: WallTime(milliseconds: time), term: 1).stamp(
+      $0.baseAddress.unsafelyUnwrapped)
   }
   return buffer.freeze()
 }
@@ -70,7 +73,10 @@ struct ShardMergeTests {
     merge.add([joined.freeze(), record(3, time: 6)], of: ShardID(1))
     #expect(order(&merge) == (["0.1", "1.1", "0.2"], .needsMore))
     #expect(merge.unvisited(of: ShardID(0)).isEmpty)
-    #expect(merge.unvisited(of: ShardID(1)).map { $0.withUnsafeBytes { RecordView(trusting: $0.baseAddress!).offset } } == [Offset(2), Offset(3)])
+    #expect(
+      merge.unvisited(of: ShardID(1)).map { $0.withUnsafeBytes { RecordView(trusting: $0.baseAddress!).offset } } == [
+        Offset(2), Offset(3),
+      ])
   }
 
   @Test("A message at which the visitor stops is not lost")
@@ -92,10 +98,13 @@ struct PushSequencerTests {
   private let start = Instant(nanoseconds: 1_000_000_000)
 
   private mutating func push(_ shard: UInt16, _ records: [Bytes], at now: Instant) {
-    sequencer.add(FeedPush(shard: ShardID(shard), pieces: records, upTo: Offset(100)), at: now, wallTime: WallTime(milliseconds: 6))
+    sequencer.add(
+      FeedPush(shard: ShardID(shard), pieces: records, upTo: Offset(100)), at: now, wallTime: WallTime(milliseconds: 6))
   }
 
-  private mutating func deliver(at now: Instant, in order: PushSequencer.Order = .complete) -> (visited: [String], parts: [String]) {
+  private mutating func deliver(at now: Instant, in order: PushSequencer.Order = .complete) -> (
+    visited: [String], parts: [String]
+  ) {
     var visited: [String] = []
     let parts = sequencer.deliver(at: now, in: order) { visited.append("\($0).\($1.offset)") }
     return (visited, parts.map { part in "\(part.shard) up to \(part.upTo), \(part.pieces.count)" })

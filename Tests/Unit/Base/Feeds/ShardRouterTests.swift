@@ -34,11 +34,14 @@ import Testing
     var fixture = RouterFixture(leader: Self.a, [Self.a])
     var tickets: [[UInt64]] = []
     fixture.publishUnstored(1)
-    fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(7), .feature(FeatureRequest(Ping(), .afterUnstored))))
+    fixture.submit(
+      ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(7), .feature(FeatureRequest(Ping(), .afterUnstored))))
     for answer in [ShardError.electing, nil] {
       fixture.flush()
       fixture.receive(Self.a, .unstoredAnswer(ShardID(0), answer))
-      fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(answer == nil ? 9 : 8), .feature(FeatureRequest(Ping(), .repeated))))
+      fixture.submit(
+        ShardRequest(
+          edge: EdgeReactorID(0), ticket: Ticket(answer == nil ? 9 : 8), .feature(FeatureRequest(Ping(), .repeated))))
       fixture.flush()
       tickets.append(fixture.removeSends().map(\.request.ticket).filter { $0 != .none }.map(\.value))
     }
@@ -147,7 +150,9 @@ import Testing
     #expect(fixture.outcomes(of: 1) == [.refused(.noQuorum)])
   }
 
-  @Test("Publishes wait for an election; without a leader for longer, they are refused immediately, except for one at a time")
+  @Test(
+    "Publishes wait for an election; without a leader for longer, they are refused immediately, except for one at a time"
+  )
   func elections() {
     var fixture = RouterFixture(leader: Self.a, [Self.a])
     fixture.publish(1)
@@ -179,7 +184,9 @@ import Testing
       fixture.advance(.milliseconds(50))
       fixture.answer(Self.a, 1, .refused(.notLeader(nil)))
       let ticket = Ticket(UInt64(1000 + number))
-      fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
+      fixture.submit(
+        ShardRequest(
+          edge: EdgeReactorID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
       fixture.flush()
       let page = ReadReply.Page(pieces: [], upTo: .zero, committed: .zero, isBehind: true)
       fixture.receive(Self.a, .read(ReadReply(shard: ShardID(0), ticket: ticket, result: .success(page))))
@@ -193,7 +200,9 @@ import Testing
     var asked: Set<NodeID> = []
     for number in 0..<50 {
       let ticket = Ticket(UInt64(1000 + number))
-      fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
+      fixture.submit(
+        ShardRequest(
+          edge: EdgeReactorID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
       fixture.flush()
       for send in fixture.removeSends() {
         asked.insert(send.to)
@@ -205,7 +214,9 @@ import Testing
     #expect(asked == [Self.a, Self.b])
   }
 
-  @Test("Reads for which a broker has no room are asked again, the oldest first and a few at a time", arguments: [true, false])
+  @Test(
+    "Reads for which a broker has no room are asked again, the oldest first and a few at a time",
+    arguments: [true, false])
   func pacedReads(recovers: Bool) {
     var settings = RouterSettings()
     settings.reads.pages = 16
@@ -214,13 +225,17 @@ import Testing
     func read(_ numbers: ClosedRange<UInt64>) {
       for number in numbers {
         fixture.submit(
-          ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(number), .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
+          ShardRequest(
+            edge: EdgeReactorID(0), ticket: Ticket(number),
+            .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
       }
     }
     func answerAll(_ result: Result<ReadReply.Page, ShardError>) -> [UInt64] {
       fixture.flush()
       let tickets = fixture.removeSends().map(\.request.ticket)
-      for ticket in tickets { fixture.receive(Self.a, .read(ReadReply(shard: ShardID(0), ticket: ticket, result: result))) }
+      for ticket in tickets {
+        fixture.receive(Self.a, .read(ReadReply(shard: ShardID(0), ticket: ticket, result: result)))
+      }
       return tickets.map(\.value)
     }
     read(1...4)
@@ -245,8 +260,12 @@ import Testing
   func readWindow() {
     var fixture = RouterFixture(leader: Self.a, [Self.a])
     let history = HistoryRequest(topic: Topic(trusting: Bytes("t")), before: nil, limit: 1)
-    for number in 1...10 { fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(UInt64(number)), .history(history))) }
-    fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(11), .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
+    for number in 1...10 {
+      fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(UInt64(number)), .history(history)))
+    }
+    fixture.submit(
+      ShardRequest(
+        edge: EdgeReactorID(0), ticket: Ticket(11), .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
     fixture.flush()
     let first = fixture.removeSends().map(\.request.ticket.value)
     fixture.receive(Self.a, .history(HistoryReply(shard: ShardID(0), ticket: Ticket(3), result: .failure(.overloaded))))
@@ -263,7 +282,9 @@ import Testing
     var fixture = RouterFixture(leader: Self.a, [Self.a], settings: settings)
     let history = HistoryRequest(topic: Topic(trusting: Bytes("t")), before: nil, limit: 1)
     for number in UInt64(1)...35 {
-      fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(number), payer: Payer(number <= 33 ? 1 : 2), .history(history)))
+      fixture.submit(
+        ShardRequest(
+          edge: EdgeReactorID(0), ticket: Ticket(number), payer: Payer(number <= 33 ? 1 : 2), .history(history)))
     }
     fixture.flush()
     let first = fixture.removeSends().map(\.request.ticket.value)
@@ -280,7 +301,9 @@ import Testing
     var fixture = RouterFixture(leader: Self.a, [Self.a])
     fixture.router.pausePages(true)
     let history = HistoryRequest(topic: Topic(trusting: Bytes("t")), before: nil, limit: 1)
-    fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(1), .read(ReadRequest(filters: [], start: .earliest, maximumBytes: 1))))
+    fixture.submit(
+      ShardRequest(
+        edge: EdgeReactorID(0), ticket: Ticket(1), .read(ReadRequest(filters: [], start: .earliest, maximumBytes: 1))))
     fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(2), .history(history)))
     fixture.flush()
     let first = fixture.removeSends().map(\.request.ticket.value)
@@ -321,7 +344,9 @@ import Testing
     #expect(fixture.outcomes(of: 2) == [.refused(.diskFull)])
   }
 
-  @Test("A refusal is not certain while another attempt can succeed", arguments: [ShardError.headMoved(Offset(4)), .topicClosed(Offset(4))])
+  @Test(
+    "A refusal is not certain while another attempt can succeed",
+    arguments: [ShardError.headMoved(Offset(4)), .topicClosed(Offset(4))])
   func slowLeader(refusal: ShardError) {
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
     fixture.publish(1)
@@ -388,7 +413,9 @@ import Testing
   func feeds() {
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
     fixture.submit(
-      ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(1), .interest(InterestChange(add: [try! Filter("t")], remove: [], restarts: false))))
+      ShardRequest(
+        edge: EdgeReactorID(0), ticket: Ticket(1),
+        .interest(InterestChange(add: [try! Filter("t")], remove: [], restarts: false))))
     fixture.flush()
     #expect(fixture.changes(to: Self.a) == [1])
     fixture.receive(Self.a, .interest(InterestReply(shard: ShardID(0), ticket: Ticket(1), liveFrom: Offset(3))))
@@ -396,7 +423,9 @@ import Testing
     #expect(fixture.endings == 1)
     fixture.receive(Self.a, .push(FeedPush(shard: ShardID(0), pieces: [], upTo: Offset(9))))
     fixture.submit(
-      ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(2), .interest(InterestChange(add: [try! Filter("t")], remove: [], restarts: true))))
+      ShardRequest(
+        edge: EdgeReactorID(0), ticket: Ticket(2),
+        .interest(InterestChange(add: [try! Filter("t")], remove: [], restarts: true))))
     fixture.flush()
     #expect(fixture.changes(to: Self.b) == [2])
     fixture.receive(Self.a, .push(FeedPush(shard: ShardID(0), pieces: [], upTo: Offset(10))))
@@ -408,10 +437,14 @@ import Testing
   @Test("A feed also ends if the new leader is found by a guess")
   func feedAfterGuess() {
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
-    fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(1), .interest(InterestChange(add: [], remove: [], restarts: false))))
+    fixture.submit(
+      ShardRequest(
+        edge: EdgeReactorID(0), ticket: Ticket(1), .interest(InterestChange(add: [], remove: [], restarts: false))))
     for number in 0..<50 {
       let ticket = Ticket(UInt64(1000 + number))
-      fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
+      fixture.submit(
+        ShardRequest(
+          edge: EdgeReactorID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
       fixture.flush()
       guard let broker = fixture.removeSends().last?.to else { continue }
       let page = ReadReply.Page(pieces: [], upTo: .zero, committed: .zero, isBehind: broker == Self.a)
@@ -423,17 +456,21 @@ import Testing
   @Test("A read is repeated elsewhere after a temporary refusal, and a permanent refusal is reported")
   func reads() {
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
-    let read = ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(5), .read(ReadRequest(filters: [], start: .earliest, maximumBytes: 10)))
+    let read = ShardRequest(
+      edge: EdgeReactorID(0), ticket: Ticket(5), .read(ReadRequest(filters: [], start: .earliest, maximumBytes: 10)))
     fixture.submit(read)
     fixture.flush()
-    fixture.receive(Self.a, .read(ReadReply(shard: ShardID(0), ticket: Ticket(5), result: .failure(.notLeader(Self.b)))))
+    fixture.receive(
+      Self.a, .read(ReadReply(shard: ShardID(0), ticket: Ticket(5), result: .failure(.notLeader(Self.b)))))
     fixture.flush()
     fixture.receive(Self.b, .read(ReadReply(shard: ShardID(0), ticket: Ticket(5), result: .failure(.damaged("x")))))
     fixture.receive(Self.b, .read(ReadReply(shard: ShardID(0), ticket: Ticket(5), result: .failure(.damaged("x")))))
     #expect(fixture.readAnswers == [5])
   }
 
-  @Test("Despite failures, every publish is answered once, and stored once if it was accepted", arguments: 1...200 as ClosedRange<UInt64>)
+  @Test(
+    "Despite failures, every publish is answered once, and stored once if it was accepted",
+    arguments: 1...200 as ClosedRange<UInt64>)
   func storms(seed: UInt64) {
     var storm = RandomRouterTest(seed: seed)
     storm.run()

@@ -45,8 +45,10 @@ struct JSON5Tests {
   @Test("All number formats of JSON5 are converted")
   func numbers() throws {
     let known: [(String, Int?, Double)] = [
-      ("+5", 5, 5), (".5", nil, 0.5), ("5.", 5, 5), ("5.e2", 500, 500), ("-.25", nil, -0.25), ("0x1F", 31, 31), ("-0xff", -255, -255),
-      ("+0XA", 10, 10), ("Infinity", nil, .infinity), ("-Infinity", nil, -.infinity), ("+Infinity", nil, .infinity), ("0", 0, 0),
+      ("+5", 5, 5), (".5", nil, 0.5), ("5.", 5, 5), ("5.e2", 500, 500), ("-.25", nil, -0.25), ("0x1F", 31, 31),
+      ("-0xff", -255, -255),
+      ("+0XA", 10, 10), ("Infinity", nil, .infinity), ("-Infinity", nil, -.infinity), ("+Infinity", nil, .infinity),
+      ("0", 0, 0),
       ("1e2", 100, 100), ("0.", 0, 0),
     ]
     for (text, integer, double) in known {
@@ -61,8 +63,10 @@ struct JSON5Tests {
   @Test("Strings in single quotes and all JSON5 escapes are decoded")
   func strings() throws {
     let known: [(String, String)] = [
-      ("'it\\'s'", "it's"), ("'a \"b\"'", "a \"b\""), ("\"it's\"", "it's"), ("'\\x41\\u0042\\0\\v\\q'", "AB\u{0}\u{B}q"),
-      ("'a\\\nb'", "ab"), ("'a\\\r\nb'", "ab"), ("'a\\\u{2028}b'", "ab"), ("'\\uD83D\\uDE00'", "😀"), ("'a\tb'", "a\tb"), ("'\\é'", "é"),
+      ("'it\\'s'", "it's"), ("'a \"b\"'", "a \"b\""), ("\"it's\"", "it's"),
+      ("'\\x41\\u0042\\0\\v\\q'", "AB\u{0}\u{B}q"),
+      ("'a\\\nb'", "ab"), ("'a\\\r\nb'", "ab"), ("'a\\\u{2028}b'", "ab"), ("'\\uD83D\\uDE00'", "😀"), ("'a\tb'", "a\tb"),
+      ("'\\é'", "é"),
     ]
     for (text, decoded) in known { #expect(try parse(text).string == decoded, "\(text)") }
   }
@@ -76,9 +80,10 @@ struct JSON5Tests {
   @Test(
     "Invalid JSON5 is rejected",
     arguments: [
-      "", "//", "/*", "/* *", "/", "[,]", "[1,,]", "{,}", "{a}", "{a:}", "{a b:1}", "{1a:1}", "01", "0x", "0xG", "+", "-", ".", "+ 1", "1e", ".e1",
-      "infinity", "nan", "'a", "'a\nb'", "'\\1'", "'\\01'", "'\\xG0'", "'\\u12'", "undefined", "[1 2]", "{a:1}}", "\"a'", "{a:1,,b:2}", "#",
-      "tru", "{é\u{A0}:}",
+      "", "//", "/*", "/* *", "/", "[,]", "[1,,]", "{,}", "{a}", "{a:}", "{a b:1}", "{1a:1}", "01", "0x", "0xG", "+",
+      "-", ".", "+ 1", "1e", ".e1",
+      "infinity", "nan", "'a", "'a\nb'", "'\\1'", "'\\01'", "'\\xG0'", "'\\u12'", "undefined", "[1 2]", "{a:1}}",
+      "\"a'", "{a:1,,b:2}", "#", "tru", "{é\u{A0}:}",
     ])
   func invalidTexts(text: String) {
     #expect(throws: JSONError.self) { try parse(text) }

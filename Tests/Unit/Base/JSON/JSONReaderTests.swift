@@ -32,11 +32,12 @@ struct JSONReaderTests {
   func operation() throws {
     #expect(
       try members(#" {"op":"publish" , "topic":"a/b","data":{"x":[1, 2]}, "retain":true,"n":-1.5e3,"z":null } "#) == [
-        "op|a string|\"publish\"", "topic|a string|\"a/b\"", "data|an object|{\"x\":[1, 2]}", "retain|true or false|true", "n|a number|-1.5e3",
-        "z|null|null",
+        "op|a string|\"publish\"", "topic|a string|\"a/b\"", "data|an object|{\"x\":[1, 2]}",
+        "retain|true or false|true", "n|a number|-1.5e3", "z|null|null",
       ])
     #expect(try members("{}").isEmpty)
-    #expect(try elements(" [ 1 , \"a\", [2,3],{} ] ") == ["a number|1", "a string|\"a\"", "an array|[2,3]", "an object|{}"])
+    #expect(
+      try elements(" [ 1 , \"a\", [2,3],{} ] ") == ["a number|1", "a string|\"a\"", "an array|[2,3]", "an object|{}"])
     #expect(try elements("[]").isEmpty)
   }
 

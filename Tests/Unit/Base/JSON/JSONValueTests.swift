@@ -37,7 +37,8 @@ struct JSONValueTests {
   }
 
   @Test(
-    "Lone surrogates are invalid", arguments: [#""\ud800""#, #""\udc00""#, #""\ud800x""#, #""\ud800\u0041""#, #""\ud800\ud800""#, #""\ud83d\n""#])
+    "Lone surrogates are invalid",
+    arguments: [#""\ud800""#, #""\udc00""#, #""\ud800x""#, #""\ud800\u0041""#, #""\ud800\ud800""#, #""\ud83d\n""#])
   func loneSurrogates(text: String) {
     let found = JSONValidator.validate(text.utf8.span.bytes)
     #expect(found == nil)

@@ -39,14 +39,16 @@ struct JSONWriterTests {
     }
     #expect(
       text
-        == #"{"name":"node \"1\"","count":-3,"list":[1,true,null,{},[],0.25],"raw":{"a": 1},"t\n":"1970-01-01T00:00:00.000Z"}"#)
+        == #"{"name":"node \"1\"","count":-3,"list":[1,true,null,{},[],0.25],"raw":{"a": 1},"t\n":"1970-01-01T00:00:00.000Z"}"#
+    )
     #expect(isValid(text))
   }
 
   @Test("Strings with special characters at any offset are escaped and parse back unchanged")
   func escapes() throws {
     let specials = [
-      "\"", "\\", "\n", "\r", "\t", "\u{8}", "\u{C}", "\u{0}", "\u{1F}", "\u{1A}", "é", "日", "😀", "\u{2028}", "/", "\u{7F}", " ", "!", "#",
+      "\"", "\\", "\n", "\r", "\t", "\u{8}", "\u{C}", "\u{0}", "\u{1F}", "\u{1A}", "é", "日", "😀", "\u{2028}", "/",
+      "\u{7F}", " ", "!", "#",
     ]
     for special in specials {
       for distance in 0..<20 {
@@ -55,14 +57,17 @@ struct JSONWriterTests {
         #expect(try JSONValue(parsing: json).string == text)
       }
     }
-    #expect(written { $0.append(jsonText: "\u{1}\u{b}\u{1f}\u{10}\u{8}\u{2028}") } == "\"\\u0001\\u000b\\u001f\\u0010\\b\u{2028}\"")
+    #expect(
+      written { $0.append(jsonText: "\u{1}\u{b}\u{1f}\u{10}\u{8}\u{2028}") }
+        == "\"\\u0001\\u000b\\u001f\\u0010\\b\u{2028}\"")
     #expect(written { $0.append(jsonText: "") } == "\"\"")
   }
 
   @Test("Doubles are written as the shortest number that parses back unchanged")
   func doubles() throws {
     let known: [(Double, String)] = [
-      (0, "0"), (-0.0, "-0"), (1, "1"), (0.1, "0.1"), (1.5, "1.5"), (1e21, "1e+21"), (.leastNonzeroMagnitude, "5e-324"), (1e-7, "1e-07"),
+      (0, "0"), (-0.0, "-0"), (1, "1"), (0.1, "0.1"), (1.5, "1.5"), (1e21, "1e+21"), (.leastNonzeroMagnitude, "5e-324"),
+      (1e-7, "1e-07"),
       (100, "100"),
       (.pi, "3.141592653589793"), (.infinity, "null"), (.nan, "null"), (12345678.0, "12345678"),
     ]

@@ -8,7 +8,8 @@ import Testing
 
 @Suite("The list of shards in a data directory") struct HeldShardsTests {
   private func open(_ temporary: TemporaryDirectory) throws -> DataDirectory {
-    try DataDirectory(path: temporary.path + "/data", in: LinuxFiles(), fresh: NodeIdentity(node: NodeID(7)), holder: "a test")
+    try DataDirectory(
+      path: temporary.path + "/data", in: LinuxFiles(), fresh: NodeIdentity(node: NodeID(7)), holder: "a test")
   }
 
   @Test("The list is stored and survives a restart, with all later changes")

@@ -49,7 +49,9 @@ import Testing
   }
 
   /// Appends `count` entries and waits until they are durable.
-  func fill(_ directory: DirectoryHandle, count: Int, isAwaited: Bool = true) throws -> (syncedRounds: Int, next: Offset) {
+  func fill(_ directory: DirectoryHandle, count: Int, isAwaited: Bool = true) throws -> (
+    syncedRounds: Int, next: Offset
+  ) {
     var disk = JournalDisk(directory: directory)
     let opening = try JournalLog.open(disk: &disk, settings: JournalSettings())
     var log = opening.log
@@ -83,7 +85,8 @@ import Testing
     return (roundCount, log.next)
   }
 
-  @Test("A thousand appends become durable in far fewer rounds, and are there after reopening", arguments: [true, false])
+  @Test(
+    "A thousand appends become durable in far fewer rounds, and are there after reopening", arguments: [true, false])
   func groupCommit(isAwaited: Bool) throws {
     let temporary = TemporaryDirectory()
     let directory = try temporary.handle()
@@ -145,7 +148,8 @@ import Testing
     let segment = JournalFileName.segment(Offset(1))
     let create = DiskBatch(ticket: JournalTicket(1), operations: [.create(segment, reserve: 4096)])
     let write = DiskBatch(
-      ticket: JournalTicket(2), operations: [.write(.segment(Offset(9)), at: 0, Bytes([1])), .sync(.segment(Offset(9)))])
+      ticket: JournalTicket(2),
+      operations: [.write(.segment(Offset(9)), at: 0, Bytes([1])), .sync(.segment(Offset(9)))])
     let after = DiskBatch(ticket: JournalTicket(3), operations: [.write(segment, at: 0, Bytes([1])), .sync(segment)])
     brokenPort.submit([create, write, after])
     soundPort.submit([create, DiskBatch(ticket: JournalTicket(2), operations: after.operations)])

@@ -21,20 +21,24 @@ private struct CrashedLog {
     var commits = GroupCommit(files: virtualDisk, settings: settings)
     for shard in Self.shards {
       let key = JournalKey(group: 0, journal: shard.index)
-      commits.attach(ShardWriter(disk: PowerLossDisk.ShardDisk(virtualDisk: virtualDisk, shard: shard), shard: shard, key: key))
+      commits.attach(
+        ShardWriter(disk: PowerLossDisk.ShardDisk(virtualDisk: virtualDisk, shard: shard), shard: shard, key: key))
     }
     for round in 0..<rounds {
       for shard in Self.shards {
         let bytes = CrashedLog.bytes(round, shard, length)
         let batch = DiskBatch(
-          ticket: JournalTicket(UInt64(round + 1)), operations: [.write(Self.segment, at: round * length, bytes), .sync(Self.segment)])
+          ticket: JournalTicket(UInt64(round + 1)),
+          operations: [.write(Self.segment, at: round * length, bytes), .sync(Self.segment)])
         commits.execute(batch, for: JournalKey(group: 0, journal: shard.index))
       }
       commits.finishRound(at: .zero)
     }
     if marks { commits.handleIdle() }
     // The files lose everything that was not synced. The log still has it.
-    for shard in Self.shards { virtualDisk.modify(.journal(shard, Self.segment)) { $0 = [UInt8](repeating: 0, count: $0.count) } }
+    for shard in Self.shards {
+      virtualDisk.modify(.journal(shard, Self.segment)) { $0 = [UInt8](repeating: 0, count: $0.count) }
+    }
     virtualDisk.discardUnsynced()
   }
 
@@ -52,7 +56,9 @@ private struct CrashedLog {
   }
 
   func isInDoubt(_ shard: ShardID) -> Bool { virtualDisk.contents(.journal(shard, .doubt)) != nil }
-  var sectors: Int { (virtualDisk.contents(Self.log)!.lastIndex { $0 != 0 }! + 1 - GroupLogFormat.roundsBegin + 511) / 512 }
+  var sectors: Int {
+    (virtualDisk.contents(Self.log)!.lastIndex { $0 != 0 }! + 1 - GroupLogFormat.roundsBegin + 511) / 512
+  }
 }
 
 @Suite("Damaged group logs") struct DamageTests {
@@ -65,7 +71,8 @@ private struct CrashedLog {
     #expect(try scene.virtualDisk.list().isEmpty)
   }
 
-  @Test("If a killed node has not synced its last round, a power cut during the replay leaves all of that round or nothing")
+  @Test(
+    "If a killed node has not synced its last round, a power cut during the replay leaves all of that round or nothing")
   func unsyncedLastRound() throws {
     let longer = try #require(try CrashedLog().virtualDisk.contents(CrashedLog.log))
     for operation in 1...14 {
@@ -80,7 +87,8 @@ private struct CrashedLog {
     }
   }
 
-  @Test("An incomplete last round, with any mix of written and missing sectors, is discarded and does not count as damage")
+  @Test(
+    "An incomplete last round, with any mix of written and missing sectors, is discarded and does not count as damage")
   func incompleteLastRound() throws {
     let sectors = try CrashedLog(rounds: 1).sectors
     #expect(sectors == 2 || sectors == 3)
@@ -109,7 +117,9 @@ private struct CrashedLog {
         for round in 0..<3 { #expect(scene.contains(round, shard), "byte \(place), round \(round), shard \(shard)") }
       }
       for round in 0..<3 where round != place / (sectors * 512) {
-        for shard in CrashedLog.shards { #expect(scene.contains(round, shard), "byte \(place), round \(round), shard \(shard)") }
+        for shard in CrashedLog.shards {
+          #expect(scene.contains(round, shard), "byte \(place), round \(round), shard \(shard)")
+        }
       }
       #expect(scene.virtualDisk.quarantined.count == 1 && scene.virtualDisk.contents(CrashedLog.log) == nil)
     }
@@ -189,7 +199,9 @@ private struct CrashedLog {
       } catch {
         guard case .newer(_, version: 9) = error else { throw error }
       }
-      #expect(scene.virtualDisk.fileIDs.map { scene.virtualDisk.contents($0) } == before && scene.virtualDisk.operations == operations)
+      #expect(
+        scene.virtualDisk.fileIDs.map { scene.virtualDisk.contents($0) } == before
+          && scene.virtualDisk.operations == operations)
     }
   }
 }

@@ -23,14 +23,19 @@ struct DelayedWriteTests {
     }
   }
 
-  private func directory(_ shard: ShardID) -> PowerLossDisk.ShardDisk { PowerLossDisk.ShardDisk(virtualDisk: disk, shard: shard) }
+  private func directory(_ shard: ShardID) -> PowerLossDisk.ShardDisk {
+    PowerLossDisk.ShardDisk(virtualDisk: disk, shard: shard)
+  }
 
-  /// Appends to both shards. Like a journal, each write overwrites the footer of the previous one. Returns whether all were confirmed.
+  /// Appends to both shards. Like a journal, each write overwrites the footer of the previous one. Returns whether all
+  /// were confirmed.
   @discardableResult private mutating func append(rounds count: Int) -> Bool {
     let bytes = Bytes([UInt8](repeating: 7, count: Self.length) + [9, 9])
     var isConfirmed = true
     for round in rounds..<rounds + count {
-      let batch = DiskBatch(ticket: JournalTicket(UInt64(round + 1)), operations: [.write(file, at: round * Self.length, bytes), .sync(file)])
+      let batch = DiskBatch(
+        ticket: JournalTicket(UInt64(round + 1)),
+        operations: [.write(file, at: round * Self.length, bytes), .sync(file)])
       for shard in shards { commits.execute(batch, for: JournalKey(group: 0, journal: shard.index)) }
       commits.finishRound(at: .zero)
       commits.drainResults { if $0.results.contains(where: { $0.error != nil }) { isConfirmed = false } }
@@ -43,7 +48,8 @@ struct DelayedWriteTests {
   private func read(_ range: Range<Int>) -> [UInt8] {
     var buffer = ByteBuffer()
     buffer.append(Array(disk.contents(.journal(shards[0], file))![range]))
-    directory(shards[0]).withDelayedWrites { $0.part(in: range, of: file) }?.apply(to: &buffer, readFrom: range.lowerBound)
+    directory(shards[0]).withDelayedWrites { $0.part(in: range, of: file) }?.apply(
+      to: &buffer, readFrom: range.lowerBound)
     return buffer.freeze().array
   }
 
@@ -69,7 +75,8 @@ struct DelayedWriteTests {
     }
   }
 
-  @Test("If they cannot be written, the shard fails, readers still find them, and the next start takes them from the log")
+  @Test(
+    "If they cannot be written, the shard fails, readers still find them, and the next start takes them from the log")
   mutating func failure() throws {
     append(rounds: 10)
     disk.failAt = disk.operations + 1

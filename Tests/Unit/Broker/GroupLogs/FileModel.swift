@@ -39,7 +39,9 @@ struct FileModel {
   }
 
   mutating func confirm(upTo ticket: JournalTicket) {
-    while let promise = unconfirmed.first?.promise, promise <= ticket { confirmed = Self.apply(unconfirmed.removeFirst().edit, to: confirmed) }
+    while let promise = unconfirmed.first?.promise, promise <= ticket {
+      confirmed = Self.apply(unconfirmed.removeFirst().edit, to: confirmed)
+    }
   }
 
   func allows(_ found: [UInt8]?) -> Bool {
@@ -64,7 +66,8 @@ struct FileModel {
   func describe(_ found: [UInt8]?) -> String {
     let settledCount = confirmed?.count ?? -1
     let first = zip(found ?? [], confirmed ?? []).enumerated().first { $0.element.0 != $0.element.1 }?.offset
-    return "found \(found?.count ?? -1) bytes, settled \(settledCount), differing from byte \(first ?? -1); unanswered: "
+    return
+      "found \(found?.count ?? -1) bytes, settled \(settledCount), differing from byte \(first ?? -1); unanswered: "
       + unconfirmed.map { entry in
         if case .write(let position, let bytes) = entry.edit { "\(position)+\(bytes.count)" } else { "remake" }
       }.joined(separator: " ")
@@ -77,7 +80,9 @@ struct FileModel {
     for place in 0..<max(found.count, base.count) {
       let byte = place < found.count ? found[place] : 0
       if byte == (place < base.count ? base[place] : 0) { continue }
-      guard optional.contains(where: { $0 <= place && place < $0 + $1.count && $1[place - $0] == byte }) else { return false }
+      guard optional.contains(where: { $0 <= place && place < $0 + $1.count && $1[place - $0] == byte }) else {
+        return false
+      }
     }
     return true
   }

@@ -170,7 +170,8 @@ final class GroupLogSimulation {
       virtualDisk.cutPower()
     }
     if let problem = replay() { return problem }
-    for (place, model) in models.sorted(by: { "\($0.key)" < "\($1.key)" }) where !model.allows(virtualDisk.contents(place)) {
+    for (place, model) in models.sorted(by: { "\($0.key)" < "\($1.key)" })
+    where !model.allows(virtualDisk.contents(place)) {
       return "\(place) does not hold what it must: \(model.describe(virtualDisk.contents(place)))"
     }
     readDisk()

@@ -7,7 +7,9 @@ import Testing
 @Suite("Group logs") struct GroupLogTests {
   /// Runs a seed with a power cut at operation `cutAt`, then a second time. Returns the first problem and the number of
   /// operations.
-  private func firstProblem(seed: UInt64, cutAt: Int?, mistake: PowerLossDisk.Mistake? = nil, work: GroupLogSimulation.OperationMix = .init()) -> (
+  private func firstProblem(
+    seed: UInt64, cutAt: Int?, mistake: PowerLossDisk.Mistake? = nil, work: GroupLogSimulation.OperationMix = .init()
+  ) -> (
     String?, Int
   ) {
     let simulation = GroupLogSimulation(seed: seed)
@@ -23,7 +25,9 @@ import Testing
     return (simulation.recover(), operations)
   }
 
-  @Test("Confirmed writes survive a power cut at any operation, and further power cuts during the replay", arguments: 1...10 as ClosedRange<UInt64>)
+  @Test(
+    "Confirmed writes survive a power cut at any operation, and further power cuts during the replay",
+    arguments: 1...10 as ClosedRange<UInt64>)
   func cutAnywhere(seed: UInt64) {
     let (whole, operations) = firstProblem(seed: seed, cutAt: nil)
     #expect(whole == nil, "seed \(seed)")
@@ -35,7 +39,9 @@ import Testing
     }
   }
 
-  @Test("Confirmed writes survive a failed operation that is followed by more work and a power cut", arguments: 1...8 as ClosedRange<UInt64>)
+  @Test(
+    "Confirmed writes survive a failed operation that is followed by more work and a power cut",
+    arguments: 1...8 as ClosedRange<UInt64>)
   func failAnywhere(seed: UInt64) {
     let (_, operations) = firstProblem(seed: seed, cutAt: nil)
     for operation in 1...operations {

@@ -164,7 +164,8 @@ final class PowerLossDisk: GroupLogFiles {
     switch operation {
     case .write(_, let position, let bytes): try write(place, bytes.array, at: position)
     case .sync: try sync(place)
-    case .create(_, let reserve): try performAtomically(place, "create") { files[place] = File([UInt8](repeating: 0, count: reserve)) }
+    case .create(_, let reserve):
+      try performAtomically(place, "create") { files[place] = File([UInt8](repeating: 0, count: reserve)) }
     case .reserve(_, let length):
       guard let count = files[place]?.cached.count else { throw missing(place) }
       if length > count { try write(place, [UInt8](repeating: 0, count: length - count), at: count) }
@@ -174,7 +175,8 @@ final class PowerLossDisk: GroupLogFiles {
         files[place] = files[place].map { File(Array($0.cached.prefix(length))) }
       }
     case .delete: try performAtomically(place, "delete") { files[place] = nil }
-    case .replace(_, let header, let body): try performAtomically(place, "replace") { files[place] = File(header.array + body.array) }
+    case .replace(_, let header, let body):
+      try performAtomically(place, "replace") { files[place] = File(header.array + body.array) }
     }
   }
 
@@ -234,7 +236,9 @@ final class PowerLossDisk: GroupLogFiles {
   }
 
   func create(_ name: GroupLogName, length: Int, start: Bytes) throws(DiskError) -> LogFile {
-    try performAtomically(.log(name), "create") { files[.log(name)] = File(start.array + [UInt8](repeating: 0, count: length - start.count)) }
+    try performAtomically(.log(name), "create") {
+      files[.log(name)] = File(start.array + [UInt8](repeating: 0, count: length - start.count))
+    }
     return LogFile(virtualDisk: self, id: .log(name))
   }
 

@@ -70,7 +70,9 @@ import Testing
   func read(_ bench: inout JournalHarness, _ offset: UInt64, by size: Int) throws -> Bytes? {
     var body = ByteBuffer()
     while true {
-      guard let (plan, isLast) = bench.log.snapshotPlan(Offset(offset), at: body.count, maximumBytes: size) else { return nil }
+      guard let (plan, isLast) = bench.log.snapshotPlan(Offset(offset), at: body.count, maximumBytes: size) else {
+        return nil
+      }
       #expect(plan.length <= max(1, size))
       let bytes = try bench.read(plan)
       #expect(bytes.count == plan.length)

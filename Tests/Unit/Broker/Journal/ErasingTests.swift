@@ -59,7 +59,10 @@ import Testing
     answers.append(bench.log.isFinal(upTo: first, committed: last))
     bench.collect()
     bench.runUntilIdle()
-    answers += [bench.log.isFinal(upTo: first, committed: Offset(last.value - 1)), bench.log.isFinal(upTo: first, committed: last)]
+    answers += [
+      bench.log.isFinal(upTo: first, committed: Offset(last.value - 1)),
+      bench.log.isFinal(upTo: first, committed: last),
+    ]
     #expect(answers == [false, false, false, true])
   }
 
@@ -98,7 +101,9 @@ import Testing
     bench.log.writeSnapshot(Snapshot(offset: Offset(200), body: Bytes("state")), into: &bench.output)
     bench.collect()
     bench.runUntilIdle()
-    bench.log.trim(at: WallTime(milliseconds: 5000), Retention(ageMilliseconds: 1 << 40, bytes: 1), keepFrom: Offset(.max), into: &bench.output)
+    bench.log.trim(
+      at: WallTime(milliseconds: 5000), Retention(ageMilliseconds: 1 << 40, bytes: 1), keepFrom: Offset(.max),
+      into: &bench.output)
     bench.collect()
     bench.runUntilIdle()
     #expect(bench.log.first > Offset(60))

@@ -66,7 +66,11 @@ import Testing
       settings.allowsNewLog = false
       let found = try JournalLog.open(disk: &copy, settings: settings)
       let isLast = number == operations.count - 1
-      if case .corrupt = found.verdict { #expect(!isLast) } else { #expect(found.verdict == .clean && found.log.durable == .zero) }
+      if case .corrupt = found.verdict {
+        #expect(!isLast)
+      } else {
+        #expect(found.verdict == .clean && found.log.durable == .zero)
+      }
     }
     try carryOut(&output, &opening.log, &disk)
     #expect(disk.files[.doubt] == nil)

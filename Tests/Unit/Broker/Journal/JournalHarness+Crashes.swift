@@ -23,7 +23,9 @@ extension JournalHarness {
     let dropped = (cut...extent.offsets.upperBound.value).reduce(0) { $0 + appended[$1]!.count }
     log.truncate(from: Offset(cut), droppedBytes: dropped, into: &output)
     let batch = output.batches.first { batch in batch.operations.contains { $0.isTruncationOfSegment } }
-    if let batch { alternatives.append(CrashOutcome(entries: appended, base: base, durable: log.durable.value, until: batch.ticket)) }
+    if let batch {
+      alternatives.append(CrashOutcome(entries: appended, base: base, durable: log.durable.value, until: batch.ticket))
+    }
     appended = appended.filter { $0.key < cut }
     term += 1
     collect()
@@ -31,7 +33,8 @@ extension JournalHarness {
   }
 
   /// Resets the log.
-  mutating func restart(after base: UInt64, snapshot: Snapshot?, hardState: HardState = HardState(), freeBytes: Int = 0) {
+  mutating func restart(after base: UInt64, snapshot: Snapshot?, hardState: HardState = HardState(), freeBytes: Int = 0)
+  {
     let durable = log.durable.value
     var damage: JournalDamage?
     if case .damaged(let found) = log.admission { damage = found }
@@ -39,7 +42,8 @@ extension JournalHarness {
     let ticket = output.batches.last!.ticket
     // The states that an earlier truncation allows remain possible until the reset is completed.
     alternatives.append(
-      CrashOutcome(entries: appended, base: self.base, durable: durable, snapshot: self.snapshot, damage: damage, until: ticket))
+      CrashOutcome(
+        entries: appended, base: self.base, durable: durable, snapshot: self.snapshot, damage: damage, until: ticket))
     alternatives.append(CrashOutcome(entries: [:], base: 0, durable: 0, damage: .unfinishedReset, until: ticket))
     appended = [:]
     self.base = base
@@ -63,7 +67,9 @@ extension JournalHarness {
         found.restart(after: 70, snapshot: Snapshot(offset: Offset(75), body: Bytes("repair")))
         found.run()
         let expected: Set<JournalFileName> = [.mark, .segment(Offset(71)), .snapshot(Offset(75))]
-        guard Set(found.disk.files.keys).subtracting([.hardState]) == expected else { return "the reset has left files" }
+        guard Set(found.disk.files.keys).subtracting([.hardState]) == expected else {
+          return "the reset has left files"
+        }
       }
       // The journal must work again.
       let entries = try found.readAll()
@@ -84,23 +90,32 @@ extension JournalHarness {
   private func checkRecovered(_ found: inout JournalHarness) throws -> String? {
     if found.replaced.contains(.mark), !replaced.contains(.mark) { return "both marks are damaged" }
     if case .corrupt(let damage) = found.verdict {
-      if damage == .unfinishedReset, found.log.snapshotOffset != nil || found.foundSnapshot != nil { return "an incomplete reset has a snapshot" }
+      if damage == .unfinishedReset, found.log.snapshotOffset != nil || found.foundSnapshot != nil {
+        return "an incomplete reset has a snapshot"
+      }
       return alternatives.contains { $0.damage == damage } ? nil : "\(damage)"
     }
     let entries = try found.readAll()
     let first = found.log.first.value
     let last = found.log.durable.value
     guard Set(entries.keys) == Set(first..<last + 1) else { return "entries between \(first) and \(last) are missing" }
-    let now = CrashOutcome(entries: appended, base: base, durable: log.durable.value, snapshot: snapshot, until: JournalTicket(0))
-    let mismatches = ([now] + alternatives.filter { $0.damage == nil }).map { $0.mismatch(entries, first, last, found.log.snapshotOffset) }
+    let now = CrashOutcome(
+      entries: appended, base: base, durable: log.durable.value, snapshot: snapshot, until: JournalTicket(0))
+    let mismatches = ([now] + alternatives.filter { $0.damage == nil }).map {
+      $0.mismatch(entries, first, last, found.log.snapshotOffset)
+    }
     return mismatches.contains(nil) ? nil : mismatches[0]
   }
 }
 
 extension CrashOutcome {
-  fileprivate func mismatch(_ found: [UInt64: [UInt8]], _ first: UInt64, _ last: UInt64, _ foundSnapshot: Offset?) -> String? {
+  fileprivate func mismatch(_ found: [UInt64: [UInt8]], _ first: UInt64, _ last: UInt64, _ foundSnapshot: Offset?)
+    -> String?
+  {
     if let snapshot, foundSnapshot ?? .zero < snapshot { return "the snapshot is missing" }
-    guard first > base, last >= durable else { return "\(first) to \(last) instead of a log after \(base) that reaches \(durable)" }
+    guard first > base, last >= durable else {
+      return "\(first) to \(last) instead of a log after \(base) that reaches \(durable)"
+    }
     let wrong = found.filter { entries[$0.key]?.isSame(as: $0.value) != true }.keys.sorted()
     return wrong.isEmpty ? nil : "wrong entries from \(wrong[0]) on"
   }

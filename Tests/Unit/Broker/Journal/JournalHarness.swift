@@ -177,7 +177,9 @@ struct JournalHarness: ~Copyable {
 
   /// Erases entries of the first closed segment with entries in `range`. Returns false if there is no such segment.
   mutating func erase(in range: ClosedRange<UInt64>, where isErased: (UInt64) -> Bool) throws -> Bool {
-    guard var new = log.replacement(forEntriesIn: Offset(range.lowerBound)...Offset(range.upperBound)) else { return false }
+    guard var new = log.replacement(forEntriesIn: Offset(range.lowerBound)...Offset(range.upperBound)) else {
+      return false
+    }
     while !new.isComplete {
       let plan = log.plan(from: new.next, maximumBytes: 700)!
       let entries = try plan.parse(read(plan))
@@ -197,8 +199,8 @@ struct JournalHarness: ~Copyable {
     return true
   }
 
-  /// Returns every durable entry, read with read plans. Erased entries are returned as they were appended. Throws `JournalDamage` if an
-  /// entry is wrong.
+  /// Returns every durable entry, read with read plans. Erased entries are returned as they were appended. Throws
+  /// `JournalDamage` if an entry is wrong.
   mutating func readAll(maximumBytes: Int = 700) throws -> [UInt64: [UInt8]] {
     var found: [UInt64: [UInt8]] = [:]
     var place: ReadPosition?

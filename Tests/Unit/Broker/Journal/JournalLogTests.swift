@@ -45,7 +45,8 @@ import Testing
     #expect(bench.log.durable == Offset(3) && bench.log.undurableBytes == 0)
   }
 
-  @Test("After a failed write or sync the journal stops, and opening it again finds all durable entries", arguments: [0, 1])
+  @Test(
+    "After a failed write or sync the journal stops, and opening it again finds all durable entries", arguments: [0, 1])
   func failedSync(operation: Int) throws {
     var bench = try JournalHarness()
     bench.append(count: 3)
@@ -110,7 +111,8 @@ import Testing
     bench.collect()
     bench.run()
     #expect(bench.facts.contains(.snapshotFailed(Offset(2))))
-    #expect(!bench.facts.contains(.hardStateFailed(HardState(term: 3, vote: nil))), "a file of the same size still fits")
+    #expect(
+      !bench.facts.contains(.hardStateFailed(HardState(term: 3, vote: nil))), "a file of the same size still fits")
     bench.append(count: 1)
     bench.run()
     #expect(bench.log.durable == Offset(4))

@@ -60,8 +60,8 @@ struct RandomOperations: ~Copyable {
       snapshot()
     case 26:
       bench.log.trim(
-        at: WallTime(milliseconds: Int64(clock)), Retention(ageMilliseconds: 1 << 40, bytes: 20_000), keepFrom: Offset(.max),
-        into: &bench.output)
+        at: WallTime(milliseconds: Int64(clock)), Retention(ageMilliseconds: 1 << 40, bytes: 20_000),
+        keepFrom: Offset(.max), into: &bench.output)
       bench.collect()
     case 27:
       restart()
@@ -132,7 +132,9 @@ struct RandomOperations: ~Copyable {
     for fact in bench.facts {
       switch fact {
       case .durable(let offset):
-        if offset.value <= lastDurable || offset >= bench.log.next { problem = "durable \(offset) after \(lastDurable)" }
+        if offset.value <= lastDurable || offset >= bench.log.next {
+          problem = "durable \(offset) after \(lastDurable)"
+        }
         lastDurable = offset.value
       case .hardStateSaved(let state):
         savedState = state
@@ -141,7 +143,9 @@ struct RandomOperations: ~Copyable {
       case .resetDone: wasRefused = false
       case .snapshotFailed: writing = 0
       case .failed(let error): problem = "\(error)"
-      case .full, .spaceAvailable, .snapshotWritten, .hardStateFailed, .divergenceFailed, .trimmed, .erased, .erasingFailed: break
+      case .full, .spaceAvailable, .snapshotWritten, .hardStateFailed, .divergenceFailed, .trimmed, .erased,
+        .erasingFailed:
+        break
       }
     }
     bench.facts = []
@@ -172,7 +176,9 @@ struct RandomOperations: ~Copyable {
     bench.snapshot = bench.log.snapshotOffset
     bench.appended = found
     if bench.foundCommitted > bench.log.durable { problem = "committed \(bench.foundCommitted)" }
-    if bench.foundCommitted.value > committed, alternatives.isEmpty { problem = "committed \(bench.foundCommitted) of \(committed)" }
+    if bench.foundCommitted.value > committed, alternatives.isEmpty {
+      problem = "committed \(bench.foundCommitted) of \(committed)"
+    }
     committed = max(bench.foundCommitted.value, bench.foundSnapshot?.offset.value ?? 0)
     bench.log.note(committed: Offset(committed))
   }

@@ -6,7 +6,8 @@ import Testing
 @Suite struct RecoveryTests {
   static let log = JournalFileName.segment(Offset(1))
 
-  /// Returns a log of three acknowledged batches with three entries each. If `marked` is true, the mark covers the first two.
+  /// Returns a log of three acknowledged batches with three entries each. If `marked` is true, the mark covers the
+  /// first two.
   func shortLog(marked: Bool) throws -> (disk: SimulatedDisk, entries: [UInt64: [UInt8]]) {
     var bench = try JournalHarness()
     bench.append(count: 3, size: 90)
@@ -22,7 +23,9 @@ import Testing
     entries.filter { $0.key <= last }.values.reduce(0) { $0 + $1.count }
   }
 
-  @Test("A truncated log has an incomplete write, or is corrupt if the mark proves that more was durable", arguments: [false, true])
+  @Test(
+    "A truncated log has an incomplete write, or is corrupt if the mark proves that more was durable",
+    arguments: [false, true])
   func cutAtEveryByte(padded: Bool) throws {
     let (disk, entries) = try shortLog(marked: true)
     let whole = end(of: entries, through: 9)
@@ -79,7 +82,9 @@ import Testing
     }
   }
 
-  @Test("Any flipped bit in a closed segment is detected when it is read, with and without its index", arguments: [false, true])
+  @Test(
+    "Any flipped bit in a closed segment is detected when it is read, with and without its index",
+    arguments: [false, true])
   func flipClosed(indexed: Bool) throws {
     var bench = try JournalHarness()
     for _ in 0..<5 { bench.append(count: 40, size: 50) }
@@ -123,7 +128,10 @@ import Testing
   @Test("Files with names that no journal uses are ignored, for example an entry 0 or an offset that is too large")
   func names() {
     let zero = String(repeating: "0", count: 20)
-    for name in [zero + ".log", zero + ".index", "18446744073709551615.log", "18446744073709551615.snapshot", "04611686018427387905.log"] {
+    for name in [
+      zero + ".log", zero + ".index", "18446744073709551615.log", "18446744073709551615.snapshot",
+      "04611686018427387905.log",
+    ] {
       #expect(JournalFileName(name) == nil, "\(name)")
     }
     #expect(JournalFileName("04611686018427387904.log") == .segment(Offset(1 << 62)))

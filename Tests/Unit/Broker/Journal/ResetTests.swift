@@ -85,7 +85,8 @@ import Testing
     if bench.foundSnapshot != Self.snapshot { problems.append("\(String(describing: bench.foundSnapshot))") }
     for name in bench.disk.files.keys {
       switch name {
-      case .segment(let first, _), .index(let first, _): if first <= Offset(60) { problems.append("\(name) still exists") }
+      case .segment(let first, _), .index(let first, _):
+        if first <= Offset(60) { problems.append("\(name) still exists") }
       case .snapshot(let offset): if offset != Self.snapshot.offset { problems.append("\(name) still exists") }
       case .mark, .hardState: break
       case .doubt: problems.append("the log still counts as incomplete")
@@ -95,7 +96,9 @@ import Testing
     return problems
   }
 
-  @Test("In every situation, a reset creates a complete new log, or reports that it did not", arguments: TruncationCase.allCases, [0, 1 << 20])
+  @Test(
+    "In every situation, a reset creates a complete new log, or reports that it did not",
+    arguments: TruncationCase.allCases, [0, 1 << 20])
   func healthy(scene: TruncationCase, freeBytes: Int) throws {
     for inRounds in [false, true] {
       var bench = try JournalHarness()
@@ -124,7 +127,8 @@ import Testing
     #expect(Set(ends) == [30, 60] && ends == ends.sorted())
   }
 
-  @Test("A second fault after an interrupted reset neither mixes the two logs nor prevents the start", arguments: [30, 100])
+  @Test(
+    "A second fault after an interrupted reset neither mixes the two logs nor prevents the start", arguments: [30, 100])
   func secondFault(oldEntries: Int) throws {
     var bench = try JournalHarness()
     bench.append(count: oldEntries, size: 40)
@@ -150,7 +154,9 @@ import Testing
     var bench = try JournalHarness()
     bench.restart(after: 60, snapshot: Self.snapshot, freeBytes: 1 << 20)
     var before = bench.disk
-    while !bench.waiting.isEmpty { bench.runRound(of: 1) { if $0.disk.files[.segment(Offset(61))] == nil { before = $0.disk } } }
+    while !bench.waiting.isEmpty {
+      bench.runRound(of: 1) { if $0.disk.files[.segment(Offset(61))] == nil { before = $0.disk } }
+    }
     bench.append(count: 3)
     bench.run()
     bench.disk.files[.mark] = before.files[.mark]
@@ -312,11 +318,13 @@ struct Unexpected: Error {
 
 /// Errors in the batch of a reset.
 enum FaultyReset: String, CaseIterable {
-  case noFirstMark, noLastMark, firstMarkLate, lastMarkEarly, noBarrier, keepsSegments, keepsSnapshots, keepsLeftovers, noSnapshot
+  case noFirstMark, noLastMark, firstMarkLate, lastMarkEarly, noBarrier, keepsSegments, keepsSnapshots, keepsLeftovers,
+    noSnapshot
   case noHardState
 
   func sabotage(_ batch: inout DiskBatch) {
-    guard batch.operations.contains(where: { if case .create(.segment(Offset(61), _), _) = $0 { true } else { false } }),
+    guard
+      batch.operations.contains(where: { if case .create(.segment(Offset(61), _), _) = $0 { true } else { false } }),
       batch.operations.count(where: { $0.isMarkWrite }) == 2
     else { return }
     let first = batch.operations.firstIndex { $0.isMarkWrite }!

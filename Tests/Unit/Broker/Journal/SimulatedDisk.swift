@@ -100,7 +100,8 @@ struct SimulatedDisk: Disk {
       for start in stride(from: 0, to: old.count, by: Self.sector) {
         let range = start..<min(start + Self.sector, old.count)
         guard generator.below(2) == 0 else { continue }
-        let torn = name == .mark && generator.below(2) == 0 ? start..<start + min(range.count, generator.below(100)) : range
+        let torn =
+          name == .mark && generator.below(2) == 0 ? start..<start + min(range.count, generator.below(100)) : range
         old.replaceSubrange(torn, with: file.bytes[torn])
       }
       files[name] = File(bytes: old, durable: old)

@@ -44,7 +44,9 @@ enum TruncationCase: String, CaseIterable {
         bench.run()
         bench.append(count: 6, size: 150)
       }
-      while !bench.waiting.isEmpty, !bench.waiting[0].operations.contains(where: \.isTruncationOfSegment) { bench.runOne() }
+      while !bench.waiting.isEmpty, !bench.waiting[0].operations.contains(where: \.isTruncationOfSegment) {
+        bench.runOne()
+      }
       return [12]
     case .markInFlight:
       bench.append(count: 3)

@@ -5,7 +5,8 @@ import Testing
 @Suite struct TruncationTests {
   /// Truncates the log, appends entries, and simulates a crash after every operation. Returns what is wrong.
   func check(
-    _ scene: TruncationCase, inRounds: Bool, seeds: ClosedRange<UInt64> = 1...3, sabotage: ((inout DiskBatch) -> Void)? = nil
+    _ scene: TruncationCase, inRounds: Bool, seeds: ClosedRange<UInt64> = 1...3,
+    sabotage: ((inout DiskBatch) -> Void)? = nil
   ) throws -> [String] {
     var bench = try JournalHarness()
     let cuts = try scene.prepare(&bench)
@@ -40,14 +41,20 @@ import Testing
     guard problems.isEmpty else { return problems }
     bench.runUntilIdle()
     let found = try bench.readAll()
-    if found != bench.appended || bench.log.durable.next != bench.log.next { problems.append("\(scene): wrong entries") }
-    if bench.log.undurableBytes != 0 { problems.append("\(scene): \(bench.log.undurableBytes) bytes never became durable") }
+    if found != bench.appended || bench.log.durable.next != bench.log.next {
+      problems.append("\(scene): wrong entries")
+    }
+    if bench.log.undurableBytes != 0 {
+      problems.append("\(scene): \(bench.log.undurableBytes) bytes never became durable")
+    }
     try bench.reopen()
     if bench.verdict != .clean { problems.append("\(scene): \(bench.verdict)") }
     return problems
   }
 
-  @Test("In every situation, truncated entries stay removed, and a crash at any step does no harm", arguments: TruncationCase.allCases)
+  @Test(
+    "In every situation, truncated entries stay removed, and a crash at any step does no harm",
+    arguments: TruncationCase.allCases)
   func crashes(scene: TruncationCase) throws {
     for inRounds in [false, true] {
       let problems = try check(scene, inRounds: inRounds)
@@ -64,7 +71,8 @@ import Testing
     bench.append(count: 4)
     bench.append(count: 4)
     bench.truncate(from: 6)
-    #expect(bench.log.durable == Offset(3) && bench.log.undurableBytes == bench.appended[4]!.count + bench.appended[5]!.count)
+    #expect(
+      bench.log.durable == Offset(3) && bench.log.undurableBytes == bench.appended[4]!.count + bench.appended[5]!.count)
     bench.run()
     #expect(bench.facts == [.durable(Offset(5))] && bench.log.undurableBytes == 0 && bench.log.counters.cuts == 1)
   }
@@ -76,7 +84,11 @@ import Testing
     bench.runUntilIdle()
     let extent = bench.log.extent(holding: Offset(100))
     #expect(extent.offsets.contains(Offset(100)) && bench.log.extent(holding: extent.offsets.upperBound) == extent)
-    #expect(extent.bytes == (extent.offsets.lowerBound.value...extent.offsets.upperBound.value).reduce(0) { $0 + bench.appended[$1]!.count })
+    #expect(
+      extent.bytes
+        == (extent.offsets.lowerBound.value...extent.offsets.upperBound.value).reduce(0) {
+          $0 + bench.appended[$1]!.count
+        })
     bench.truncate(from: 100)
     #expect(bench.log.durable == Offset(99))
     let gone = bench.log.plan(single: Offset(100))
@@ -96,7 +108,8 @@ import Testing
     for time in stride(from: 3000, to: 4000, by: 10) as StrideTo<Int64> { bench.append(count: 2, size: 60, at: time) }
     bench.runUntilIdle()
     for time in stride(from: 990, to: 3990, by: 7) as StrideTo<Int64> {
-      let wanted: Int64 = time <= 1000 ? 1 : time <= 1990 ? (time - 1000 + 9) / 10 * 2 + 1 : max(0, (time - 3000 + 9) / 10) * 2 + 201
+      let wanted: Int64 =
+        time <= 1000 ? 1 : time <= 1990 ? (time - 1000 + 9) / 10 * 2 + 1 : max(0, (time - 3000 + 9) / 10) * 2 + 201
       guard case .read(let plan) = bench.log.search(time: WallTime(milliseconds: time)) else {
         Issue.record("time \(time)")
         continue
@@ -119,14 +132,17 @@ import Testing
 
 /// Errors in the batches of a truncation.
 enum FaultyTruncation: String, CaseIterable {
-  case keepsIndex, keepsMark, keepsLaterSegments, keepsEnd, marksLast, deletesOldestFirst, cutsFirst, forgetsFooter, forgetsFooterSync
+  case keepsIndex, keepsMark, keepsLaterSegments, keepsEnd, marksLast, deletesOldestFirst, cutsFirst, forgetsFooter,
+    forgetsFooterSync
 
   func sabotage(_ batch: inout DiskBatch) {
     if let reserve = batch.operations.first, reserve.isReserve, batch.operations.count == 3 {
       if self == .forgetsFooter { batch.operations.removeLast(2) }
       if self == .forgetsFooterSync { batch.operations.removeLast() }
     }
-    guard batch.operations.contains(where: \.isTruncationOfSegment), case .delete(.index) = batch.operations[0] else { return }
+    guard batch.operations.contains(where: \.isTruncationOfSegment), case .delete(.index) = batch.operations[0] else {
+      return
+    }
     switch self {
     case .keepsIndex: batch.operations.removeAll { if case .delete(.index) = $0 { true } else { false } }
     case .keepsMark: batch.operations.removeAll { $0.file == .mark }

@@ -122,9 +122,13 @@ extension ConsumerTests {
     let harness = try Harness()
     send(harness, .open(name: "n", filters: [try Filter("a")], cursor: cursor(0)))
     send(harness, .acknowledge(name: "n", cursor: cursor(1), reset: false))
-    harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), .owned(.remove(OwnedSelection(.consumers)))))
+    harness.receive(
+      ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), .owned(.remove(OwnedSelection(.consumers)))))
     send(harness, .acknowledge(name: "n", cursor: cursor(2), reset: false))
     harness.settle()
-    #expect(harness.removeConsumerReplies().map { $0.result.map(\.cursor) } == [.success(cursor(0)), .success(cursor(1)), .failure(.noSuchConsumer)])
+    #expect(
+      harness.removeConsumerReplies().map { $0.result.map(\.cursor) } == [
+        .success(cursor(0)), .success(cursor(1)), .failure(.noSuchConsumer),
+      ])
   }
 }

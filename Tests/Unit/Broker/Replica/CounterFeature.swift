@@ -21,7 +21,9 @@ struct Counter: FeatureValue {
   var name: Bytes
   var value: UInt64
 
-  func coded(by c: Coder) -> Self { Self(name: c.bytes(name, atMost: Increment.maximumNameLength), value: c.number(value)) }
+  func coded(by c: Coder) -> Self {
+    Self(name: c.bytes(name, atMost: Increment.maximumNameLength), value: c.number(value))
+  }
 }
 
 struct CounterTable: FeatureTable {
@@ -67,5 +69,7 @@ final class CounterFeature: ShardFeature {
 
   func handle(_ event: ShardEvent, _ shard: ShardContext<CounterTable>) {}
 
-  func measure(_ shard: ShardContext<CounterTable>) -> [FeatureGauge: Int] { [Self.gauges[0]: shard.table.values.count] }
+  func measure(_ shard: ShardContext<CounterTable>) -> [FeatureGauge: Int] {
+    [Self.gauges[0]: shard.table.values.count]
+  }
 }

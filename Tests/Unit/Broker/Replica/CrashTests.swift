@@ -52,7 +52,9 @@ import Testing
         }
       }
       try harness.restart(losing: &random)
-      if let fact = harness.facts.first, case .opened(.corrupt(let damage), _, _) = fact { Issue.record("\(damage), seed \(seed)") }
+      if let fact = harness.facts.first, case .opened(.corrupt(let damage), _, _) = fact {
+        Issue.record("\(damage), seed \(seed)")
+      }
       let seen = try whole(harness)
       for (key, offset) in acknowledged { #expect(seen[Int(offset) - 1].payload == key, "seed \(seed)") }
       #expect(Set(seen.map(\.payload)).count == seen.count, "seed \(seed)")
@@ -80,7 +82,11 @@ import Testing
       $0.snapshotBytesPerTick = 300
     }
     for number in 0..<200 {
-      harness.publish([Draft("t/\(number % 9)", "\(number)", key: number % 4 == 0 ? "k\(number)" : "", flags: number % 7 == 0 ? .retain : [])])
+      harness.publish([
+        Draft(
+          "t/\(number % 9)", "\(number)", key: number % 4 == 0 ? "k\(number)" : "",
+          flags: number % 7 == 0 ? .retain : [])
+      ])
       harness.settle()
       if number % 3 == 0 { harness.tick() }
       harness.settle()

@@ -9,9 +9,9 @@ import Testing
 /// At least half of a shard's replicas have lost what they acknowledged, and continue without the one that has it.
 @Suite struct DivergenceTests {
   /// Only member 2 has `lost 0…`. It starts again after the others have continued without it.
-  private func diverged(seed: UInt64 = 1, after: Int = 3, _ change: @escaping (inout ReplicaSettings) -> Void = { _ in }) throws
-    -> ReplicaGroupHarness
-  {
+  private func diverged(
+    seed: UInt64 = 1, after: Int = 3, _ change: @escaping (inout ReplicaSettings) -> Void = { _ in }
+  ) throws -> ReplicaGroupHarness {
     let group = try ReplicaGroupHarness(3, seed: seed, change)
     let (first, second, third) = (group.members[0], group.members[1], group.members[2])
     _ = try group.publishUntilAccepted("before")
@@ -39,10 +39,14 @@ import Testing
     return nil
   }
 
-  @Test("A replica whose leader lacks committed entries stops, names the difference, and keeps its log", arguments: 1...12 as ClosedRange<UInt64>)
+  @Test(
+    "A replica whose leader lacks committed entries stops, names the difference, and keeps its log",
+    arguments: 1...12 as ClosedRange<UInt64>)
   func stops(seed: UInt64) throws {
     // More entries than were lost, fewer entries, and appends of single entries.
-    let group = try diverged(seed: seed, after: seed.isMultiple(of: 3) ? 30 : 3) { if seed.isMultiple(of: 2) { $0.raft.maximumAppendBytes = 1 } }
+    let group = try diverged(seed: seed, after: seed.isMultiple(of: 3) ? 30 : 3) {
+      if seed.isMultiple(of: 2) { $0.raft.maximumAppendBytes = 1 }
+    }
     let second = group.members[1]
     #expect(group.run { divergence(of: second) != nil }, "seed \(seed)")
     let found = try #require(divergence(of: second))
@@ -56,10 +60,13 @@ import Testing
     #expect(second.disk.files.filter { if case .segment = $0.key { true } else { false } }.mapValues(\.content) == logs)
     #expect(!second.facts.contains(.rebuilding))
     let ticket = group.publish("x", at: second)
-    guard case .refused(.notLeader)? = group.outcome(of: ticket, at: second) else { return #expect(Bool(false), "it accepted a publish") }
+    guard case .refused(.notLeader)? = group.outcome(of: ticket, at: second) else {
+      return #expect(Bool(false), "it accepted a publish")
+    }
   }
 
-  @Test("A second leader of the same term is recognised by its entries, even if its log is shorter", arguments: [1, 3, 30])
+  @Test(
+    "A second leader of the same term is recognised by its entries, even if its log is shorter", arguments: [1, 3, 30])
   func sameTerm(after: Int) throws {
     let group = try ReplicaGroupHarness(3)
     let (first, second, third) = (group.members[0], group.members[1], group.members[2])
@@ -107,7 +114,9 @@ import Testing
     #expect(group.leader == nil)
   }
 
-  @Test("Of two versions, the one of the majority continues, even if the other one has seen a later term", arguments: 1...8 as ClosedRange<UInt64>)
+  @Test(
+    "Of two versions, the one of the majority continues, even if the other one has seen a later term",
+    arguments: 1...8 as ClosedRange<UInt64>)
   func majorityDecides(seed: UInt64) throws {
     let group = try ReplicaGroupHarness(3, seed: seed)
     let (first, second, third) = (group.members[0], group.members[1], group.members[2])
@@ -135,7 +144,10 @@ import Testing
     #expect(group.run { divergence(of: second) != nil }, "seed \(seed)")
     #expect(divergence(of: first) == nil && divergence(of: third) == nil, "seed \(seed)")
     _ = try group.publishUntilAccepted("goes on")
-    #expect(try group.contents(of: try group.elect()).map(\.payload) == ["before", "after 0", "after 1", "after 2", "goes on"])
+    #expect(
+      try group.contents(of: try group.elect()).map(\.payload) == [
+        "before", "after 0", "after 1", "after 2", "goes on",
+      ])
   }
 
   @Test("Entries that only elections have written are discarded without an operator")
@@ -178,7 +190,10 @@ import Testing
     #expect(try !Divergence.acceptClusterVersion(in: &second.disk), "there is nothing left to discard")
     group.stop(group.members[0])
     _ = try group.publishUntilAccepted("with its vote")
-    #expect(try group.contents(of: try group.elect()).map(\.payload) == ["before", "after 0", "after 1", "after 2", "with its vote"])
+    #expect(
+      try group.contents(of: try group.elect()).map(\.payload) == [
+        "before", "after 0", "after 1", "after 2", "with its vote",
+      ])
   }
 
   @Test("A damaged replica keeps its log if no other replica has some of the acknowledged messages")

@@ -65,7 +65,8 @@ import Testing
       harness.disk.files[name]!.content[file.content.count / 2] ^= 1
     }
     try harness.reopen()
-    #expect(harness.facts.contains { if case .damaged(let reason) = $0 { reason.contains("was erased") } else { false } })
+    #expect(
+      harness.facts.contains { if case .damaged(let reason) = $0 { reason.contains("was erased") } else { false } })
   }
 
   @Test("A few large messages among many small ones leave the disk within a minute, also after an earlier deletion")
@@ -85,13 +86,16 @@ import Testing
     }
   }
 
-  @Test("A topic leaves the disk when its own retention has passed since its last message, unless it has a current value")
+  @Test(
+    "A topic leaves the disk when its own retention has passed since its last message, unless it has a current value")
   func topicTimeToLive() throws {
     let rule = TopicTimeToLive(try Filter("runs/#"), milliseconds: 10_000)
     let harness = try Harness { ($0.cluster.timesToLive, $0.smallestErasure) = ([rule], 15_000) }
     var value = Draft("runs/value", "kept")
     value.flags = .retain
-    harness.publish([Draft("runs/old", String(repeating: ".", count: 20_000)), Draft("runs/late", "1"), value, Draft("other", "kept")])
+    harness.publish([
+      Draft("runs/old", String(repeating: ".", count: 20_000)), Draft("runs/late", "1"), value, Draft("other", "kept"),
+    ])
     harness.settle()
     let before = harness.replica.status.bytes
     // This message is not committed yet when its topic would expire.
@@ -100,7 +104,9 @@ import Testing
     harness.tick(after: 2000)
     harness.settle()
     func topics() -> [String] {
-      ["runs/old", "runs/late", "runs/value", "other"].filter { Bytes($0).withUnsafeBytes { harness.replica.state.topics.head($0) != nil } }
+      ["runs/old", "runs/late", "runs/value", "other"].filter {
+        Bytes($0).withUnsafeBytes { harness.replica.state.topics.head($0) != nil }
+      }
     }
     #expect(topics() == ["runs/late", "runs/value", "other"])
     for _ in 0..<60 {

@@ -29,7 +29,8 @@ import Testing
     #expect(harness.replica.gauges[CounterFeature.gauges[0]] == 2)
   }
 
-  @Test("A request that does not decode, exceeds a limit or names an unknown feature is refused, and nothing is appended")
+  @Test(
+    "A request that does not decode, exceeds a limit or names an unknown feature is refused, and nothing is appended")
   func refusals() throws {
     let harness = try makeHarness()
     let bytes = try Increment(name: Bytes("a")).encoded()
@@ -37,7 +38,8 @@ import Testing
     let before = harness.replica.committed
     let cut = FeatureRequest(feature: Increment.feature, message: .encoded(bytes.slice(0..<4)))
     #expect(ask(harness, cut) == .failure(.invalid("unexpected end of data")))
-    #expect(increment(harness, String(repeating: "a", count: 65)) == .failure(.invalid("a field is longer than 64 bytes")))
+    #expect(
+      increment(harness, String(repeating: "a", count: 65)) == .failure(.invalid("a field is longer than 64 bytes")))
     #expect(harness.replica.committed == before)
     #expect(increment(try Harness(), "a") == .failure(.invalid("this broker does not have feature 200")))
   }
@@ -45,12 +47,17 @@ import Testing
   @Test("An answer from another node is decoded, or the error says why not")
   func answers() throws {
     let bytes = try Counter(name: Bytes("a"), value: 1).encoded()
-    guard case .answer(_, .success(.value(let value))) = try CounterFeature.decode(.answer(Ticket(1), .success(.encoded(bytes)))) else {
+    guard
+      case .answer(_, .success(.value(let value))) = try CounterFeature.decode(
+        .answer(Ticket(1), .success(.encoded(bytes))))
+    else {
       Issue.record("the answer is not decoded")
       return
     }
     #expect((value as? Counter)?.value == 1)
-    #expect(throws: CodingError.truncated) { try CounterFeature.decode(.answer(Ticket(1), .success(.encoded(bytes.slice(0..<4))))) }
+    #expect(throws: CodingError.truncated) {
+      try CounterFeature.decode(.answer(Ticket(1), .success(.encoded(bytes.slice(0..<4)))))
+    }
   }
 
   @Test("A replica does not open data of a feature that it does not have", arguments: [false, true])
@@ -66,7 +73,9 @@ import Testing
   @Test("A replica with waiting requests is released when its owner drops it")
   func released() throws {
     let harness = try makeHarness()
-    harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), .feature(FeatureRequest(Increment(name: Bytes()), .forClient))))
+    harness.receive(
+      ShardRequest(
+        edge: EdgeReactorID(1), ticket: Ticket(1), .feature(FeatureRequest(Increment(name: Bytes()), .forClient))))
     let old = { [weak replica = harness.replica] in replica }
     try harness.reopen()
     #expect(old() == nil)

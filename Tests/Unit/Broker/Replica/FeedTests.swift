@@ -115,7 +115,9 @@ import Testing
         case .feedEnded(_, let refusal): Issue.record("the feed ended: \(refusal)")
         case .published(_, let results):
           for result in results {
-            guard case .accepted(let offset, _) = result.outcome, let (topic, payload) = published[result.ticket] else { continue }
+            guard case .accepted(let offset, _) = result.outcome, let (topic, payload) = published[result.ticket] else {
+              continue
+            }
             #expect(accepted[offset.value] == nil)
             accepted[offset.value] = Seen(offset: offset.value, topic: topic, payload: payload)
           }
@@ -123,7 +125,8 @@ import Testing
           #expect(push.upTo <= harness.replica.committed)
           for reader in readers where reader.edge == addressed.edge.value { reader.receive(push) }
         case .read(let read):
-          guard let reader = readers.first(where: { $0.asked == read.ticket }), case .success(let page) = read.result else {
+          guard let reader = readers.first(where: { $0.asked == read.ticket }), case .success(let page) = read.result
+          else {
             Issue.record("a read went wrong, seed \(seed)")
             continue
           }
@@ -142,9 +145,13 @@ import Testing
       switch random.below(10) {
       case 0, 1, 2:
         let drafts = (0...random.below(4)).map {
-          Draft(topics[random.below(topics.count)], "\(step).\($0)", key: random.below(5) == 0 ? "k\(random.below(40))" : "")
+          Draft(
+            topics[random.below(topics.count)], "\(step).\($0)", key: random.below(5) == 0 ? "k\(random.below(40))" : ""
+          )
         }
-        for (ticket, draft) in zip(harness.publish(drafts, edge: 1), drafts) { published[ticket] = (draft.topic, draft.payload) }
+        for (ticket, draft) in zip(harness.publish(drafts, edge: 1), drafts) {
+          published[ticket] = (draft.topic, draft.payload)
+        }
       case 3:
         harness.endTurn()
       case 4, 5:
@@ -170,7 +177,8 @@ import Testing
             reader.held = []
             for push in held { reader.receive(push) }
           } else {
-            reader.asked = try harness.ask(.after(Offset(reader.cursor)), [reader.filter], maximumBytes: 1 + random.below(400), edge: reader.edge)
+            reader.asked = try harness.ask(
+              .after(Offset(reader.cursor)), [reader.filter], maximumBytes: 1 + random.below(400), edge: reader.edge)
           }
         }
       }

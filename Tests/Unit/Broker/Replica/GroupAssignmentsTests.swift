@@ -7,11 +7,14 @@ import Testing
 @testable import Shard
 
 @Suite("Assignment of a group's messages") struct GroupAssignmentsTests {
-  private func join(_ opening: UInt64, _ members: Int = 1, credit: Int = 256, holding: [UInt64] = []) -> GroupMembership {
+  private func join(_ opening: UInt64, _ members: Int = 1, credit: Int = 256, holding: [UInt64] = []) -> GroupMembership
+  {
     GroupMembership(opening: opening, members: members, credit: credit, holding: holding.map { Offset($0) })
   }
 
-  @Test("A session keeps the message that it has claimed, also if a session that lost it claims it afterwards", arguments: [false, true])
+  @Test(
+    "A session keeps the message that it has claimed, also if a session that lost it claims it afterwards",
+    arguments: [false, true])
   func lateClaim(byNewLeader: Bool) {
     var assignments = GroupAssignments()
     let (message, first, second) = (Offset(5), EdgeReactorID(1), EdgeReactorID(2))
@@ -119,7 +122,9 @@ import Testing
     #expect(leader.assignments.pending.map(\.offset) == [Offset(11), Offset(15)])
     var given: [UInt64] = []
     for offset in 11...16 as ClosedRange<UInt64> {
-      if leader.offer(Offset(offset), bytes: 1, isDone: offset == 13) == .assign(EdgeReactorID(1)) { given.append(offset) }
+      if leader.offer(Offset(offset), bytes: 1, isDone: offset == 13) == .assign(EdgeReactorID(1)) {
+        given.append(offset)
+      }
     }
     #expect(given == [14, 16])
     leader.acknowledge([15, 14].map { Offset($0) })
@@ -202,7 +207,9 @@ import Testing
     #expect(leader.claim(1, by: 7, at: 3) == .granted)
   }
 
-  @Test("Despite changes of edges and leaders, no message is lost or assigned twice while its edge exists", arguments: 1...150 as ClosedRange<UInt64>)
+  @Test(
+    "Despite changes of edges and leaders, no message is lost or assigned twice while its edge exists",
+    arguments: 1...150 as ClosedRange<UInt64>)
   func storm(seed: UInt64) { GroupStorm(seed: seed).run() }
 }
 
@@ -213,10 +220,14 @@ private final class Leader {
   func join(_ edge: EdgeReactorID, _ membership: GroupMembership) { assignments.join(edge, membership) }
   func leave(_ edge: EdgeReactorID, opening: UInt64) -> Bool { assignments.leave(edge, opening: opening) }
   func remove(_ edge: EdgeReactorID) { assignments.remove(edge) }
-  func release(_ edge: EdgeReactorID, opening: UInt64, _ offsets: [Offset]) { assignments.release(edge, opening: opening, offsets) }
+  func release(_ edge: EdgeReactorID, opening: UInt64, _ offsets: [Offset]) {
+    assignments.release(edge, opening: opening, offsets)
+  }
   func acknowledge(_ offsets: [Offset]) { assignments.acknowledge(offsets) }
   func begin(after cursor: Offset) { assignments.begin(after: cursor) }
-  func offer(_ offset: Offset, bytes: Int, isDone: Bool) -> GroupAssignments.Decision { assignments.offer(offset, bytes: bytes, isDone: isDone) }
+  func offer(_ offset: Offset, bytes: Int, isDone: Bool) -> GroupAssignments.Decision {
+    assignments.offer(offset, bytes: bytes, isDone: isDone)
+  }
   func skipExpired(upTo offset: Offset) -> Bool { assignments.skipExpired(upTo: offset) }
   func claim(_ offset: UInt64, by session: UInt64, at edge: UInt32 = 3) -> GroupAssignments.ClaimResult {
     assignments.claim(Offset(offset), by: session, at: EdgeReactorID(edge))
@@ -308,7 +319,9 @@ private final class GroupStorm {
       left.remove(offset)
       guard assignments.claim(Offset(offset), by: 1, at: EdgeReactorID(0)) == .granted else { return }
       #expect(!done.contains(offset), "seed \(seed): \(offset) belonged to another member")
-      for (number, other) in edges { #expect(!other.holding.contains(offset), "seed \(seed): \(offset) is at \(number)") }
+      for (number, other) in edges {
+        #expect(!other.holding.contains(offset), "seed \(seed): \(offset) is at \(number)")
+      }
       done.insert(offset)
     case 9 where random.below(4) == 0: changeLeader()
     case 10 where !numbers.isEmpty:
@@ -328,7 +341,8 @@ private final class GroupStorm {
   private func join(_ number: UInt32) {
     let edge = edges[number]!
     let membership = GroupMembership(
-      opening: edge.opening, members: 1 + random.below(3), credit: 1 + random.below(12), holding: edge.holding.sorted().map { Offset($0) })
+      opening: edge.opening, members: 1 + random.below(3), credit: 1 + random.below(12),
+      holding: edge.holding.sorted().map { Offset($0) })
     assignments.join(EdgeReactorID(number), membership)
   }
 
@@ -342,7 +356,9 @@ private final class GroupStorm {
       case .assign(let edge):
         given += 1
         #expect(!done.contains(offset), "seed \(seed): \(offset) was done")
-        for (number, other) in edges { #expect(!other.holding.contains(offset), "seed \(seed): \(offset) is at \(number)") }
+        for (number, other) in edges {
+          #expect(!other.holding.contains(offset), "seed \(seed): \(offset) is at \(number)")
+        }
         edges[edge.value]!.holding.insert(offset)
       }
     }

@@ -17,7 +17,8 @@ import Testing
 final class Harness {
   static let shard = ShardID(3 as UInt16)
   static let features: [any ShardFeature.Type] = [
-    ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self, StreamFeature.self,
+    ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
+    StreamFeature.self,
   ]
 
   var replica: ShardReplica
@@ -50,7 +51,8 @@ final class Harness {
     change(&settings)
     self.settings = settings
     self.disk = disk
-    replica = try ReplicaOpener.open(settings, journal: Harness.smallJournal, disk: &self.disk, seed: 1, at: .zero, into: &output)
+    replica = try ReplicaOpener.open(
+      settings, journal: Harness.smallJournal, disk: &self.disk, seed: 1, at: .zero, into: &output)
     collect()
   }
 
@@ -66,7 +68,8 @@ final class Harness {
     replies = []
     facts = []
     output.removeAll()
-    replica = try ReplicaOpener.open(settings, journal: Harness.smallJournal, disk: &disk, seed: 2, at: now, into: &output)
+    replica = try ReplicaOpener.open(
+      settings, journal: Harness.smallJournal, disk: &disk, seed: 2, at: now, into: &output)
     collect()
   }
 
@@ -104,7 +107,11 @@ final class Harness {
     for operation in batch.operations where failure == nil {
       do throws(DiskError) { try disk.perform(operation) } catch { failure = error }
     }
-    if let failure { replica.failed(batch.ticket, failure, at: now, into: &output) } else { replica.completed(batch.ticket, at: now, into: &output) }
+    if let failure {
+      replica.failed(batch.ticket, failure, at: now, into: &output)
+    } else {
+      replica.completed(batch.ticket, at: now, into: &output)
+    }
     if let failure, failure.kind != .noSpace { batches = [] }
     collect()
   }
@@ -119,7 +126,8 @@ final class Harness {
     } catch {
       result = .failure(error)
     }
-    replica.readCompleted(read.ticket, result.map { CheckedRead($0, of: read.plan) }, at: now, wall: wall, into: &output)
+    replica.readCompleted(
+      read.ticket, result.map { CheckedRead($0, of: read.plan) }, at: now, wall: wall, into: &output)
     collect()
   }
 
@@ -160,7 +168,10 @@ struct Draft {
   var head: UInt64?
   var wantsAnswer = true
 
-  init(_ topic: String, _ payload: String = "x", key: String = "", flags: RecordFlags = [], timeToLive: UInt32 = 0, head: UInt64? = nil) {
+  init(
+    _ topic: String, _ payload: String = "x", key: String = "", flags: RecordFlags = [], timeToLive: UInt32 = 0,
+    head: UInt64? = nil
+  ) {
     self.topic = topic
     self.payload = payload
     self.key = key
@@ -198,7 +209,9 @@ extension Harness {
 
   func takePushes(edge: UInt32 = 1) -> [FeedPush] {
     var found: [FeedPush] = []
-    for reply in replies where reply.edge == EdgeReactorID(edge) { if case .push(let push) = reply.reply { found.append(push) } }
+    for reply in replies where reply.edge == EdgeReactorID(edge) {
+      if case .push(let push) = reply.reply { found.append(push) }
+    }
     replies.removeAll { if case .push = $0.reply { $0.edge == EdgeReactorID(edge) } else { false } }
     return found
   }
@@ -230,7 +243,8 @@ extension Harness {
 
   func history(_ topic: String, before: UInt64? = nil, limit: Int = 100) throws -> [Bytes] {
     let request = ShardRequest(
-      edge: EdgeReactorID(1), ticket: ticket(), .history(HistoryRequest(topic: try Topic(topic), before: before.map { Offset($0) }, limit: limit)))
+      edge: EdgeReactorID(1), ticket: ticket(),
+      .history(HistoryRequest(topic: try Topic(topic), before: before.map { Offset($0) }, limit: limit)))
     receive(request)
     settle()
     for (index, reply) in replies.enumerated() {
@@ -248,7 +262,9 @@ extension Harness {
       edge: EdgeReactorID(edge), ticket: ticket(),
       .interest(InterestChange(add: try add.map { try Filter($0) }, remove: try remove.map { try Filter($0) })))
     receive(change)
-    guard case .interest(let reply) = try #require(replies.last).reply else { throw DiskError(.failed, operation: "interest") }
+    guard case .interest(let reply) = try #require(replies.last).reply else {
+      throw DiskError(.failed, operation: "interest")
+    }
     replies.removeLast()
     return reply
   }

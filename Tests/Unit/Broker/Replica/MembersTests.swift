@@ -12,14 +12,16 @@ import Testing
     let group = try ReplicaGroupHarness(1, joining: 2) { $0.raft.maximumAppendBytes = 200 }
     for number in 0..<10 { _ = try group.publishUntilAccepted("m\(number)") }
     let (first, all) = (group.members[0], group.members.map(\.node))
-    _ = first.replica!.changeMembership(to: Membership(voters: [all[0]], learners: [all[1], all[2]]), at: group.now, into: &first.output)
+    _ = first.replica!.changeMembership(
+      to: Membership(voters: [all[0]], learners: [all[1], all[2]]), at: group.now, into: &first.output)
     try #require(group.run { group.members.allSatisfy { $0.voters == all } && group.isLevel })
     for number in 10..<20 { _ = try group.publishUntilAccepted("m\(number)") }
     return group
   }
 
   @Test(
-    "A replica whose old log names it as the only voter never leads while it copies that log, whenever it is restarted", arguments: [true, false])
+    "A replica whose old log names it as the only voter never leads while it copies that log, whenever it is restarted",
+    arguments: [true, false])
   func restartDuringRepair(powerOff: Bool) throws {
     for steps in 0..<40 {
       let group = try grownGroup()

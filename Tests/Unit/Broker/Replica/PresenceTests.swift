@@ -12,10 +12,13 @@ import Testing
 
   private func whole(_ source: UInt64, _ ids: [String], watch: Bool = false) -> PresenceOperation {
     let entries = ids.map { id in
-      PresenceEntry(topic: room, member: PresenceMember(id: Bytes(id), data: Bytes(), since: WallTime(milliseconds: 1), connections: 1))
+      PresenceEntry(
+        topic: room,
+        member: PresenceMember(id: Bytes(id), data: Bytes(), since: WallTime(milliseconds: 1), connections: 1))
     }
     return .announce(
-      PresenceAnnouncement(source: source, sequence: 1, begins: true, completes: true, entries: entries, watch: watch ? [room] : []))
+      PresenceAnnouncement(
+        source: source, sequence: 1, begins: true, completes: true, entries: entries, watch: watch ? [room] : []))
   }
 
   private func list(_ answer: Result<PresenceReply.Answer, ShardError>?) throws -> PresenceList {
@@ -66,7 +69,9 @@ import Testing
     #expect(receipt.wantsWhole)
   }
 
-  @Test("The members of a lost edge are removed after the grace period, and edges that watch receive the change with a tick")
+  @Test(
+    "The members of a lost edge are removed after the grace period, and edges that watch receive the change with a tick"
+  )
   func forgotten() throws {
     let harness = try ReplicaGroupHarness(1) { $0.settlingTime = .zero }
     let leader = try harness.elect()

@@ -28,13 +28,14 @@ import Testing
     let harness = try Harness()
     let time = harness.wall
     harness.publish([
-      Draft("a", "1", key: "k"), Draft("a", "again", key: "k"), Draft("b", "2"), Draft("b", "no", head: 7), Draft("b", "3", head: 2),
-      Draft("a", "4"),
+      Draft("a", "1", key: "k"), Draft("a", "again", key: "k"), Draft("b", "2"), Draft("b", "no", head: 7),
+      Draft("b", "3", head: 2), Draft("a", "4"),
     ])
     harness.settle()
     #expect(
       harness.takeResults().map(\.outcome) == [
-        .accepted(Offset(1), time), .duplicate(Offset(1), time), .accepted(Offset(2), time), .refused(.headMoved(Offset(2))),
+        .accepted(Offset(1), time), .duplicate(Offset(1), time), .accepted(Offset(2), time),
+        .refused(.headMoved(Offset(2))),
         .accepted(Offset(3), time), .accepted(Offset(4), time),
       ])
     let page = try harness.page(.earliest, ["#"])
@@ -53,7 +54,8 @@ import Testing
     harness.endTurn()
     #expect(harness.takeResults().isEmpty)
     harness.settle()
-    #expect(harness.takeResults().map(\.outcome) == [.accepted(Offset(1), harness.wall), .duplicate(Offset(1), harness.wall)])
+    #expect(
+      harness.takeResults().map(\.outcome) == [.accepted(Offset(1), harness.wall), .duplicate(Offset(1), harness.wall)])
     // After the commit there is nothing to wait for.
     harness.publish([Draft("a", key: "k")])
     #expect(harness.takeResults().map(\.outcome) == [.duplicate(Offset(1), harness.wall)])
@@ -144,7 +146,8 @@ import Testing
     #expect(Seen.all(try harness.page(.earliest, ["a"]).pieces).count == accepted + 1)
   }
 
-  @Test("After a failed sync nothing more is written, waiting publishes are refused, and committed messages can be read")
+  @Test(
+    "After a failed sync nothing more is written, waiting publishes are refused, and committed messages can be read")
   func syncFails() throws {
     let harness = try Harness()
     harness.publish([Draft("a", "kept")])
@@ -177,7 +180,8 @@ import Testing
     }
   }
 
-  @Test("With `--durability memory` a publish is confirmed at the end of the turn and can be read before it is on the disk")
+  @Test(
+    "With `--durability memory` a publish is confirmed at the end of the turn and can be read before it is on the disk")
   func memory() throws {
     let harness = try Harness {
       $0.cluster.waitsForDisk = false

@@ -172,7 +172,9 @@ import Testing
     let (harness, log) = try filled()
     for count in [0, 1, 3, 1000] {
       let page = try harness.page(.last(count), ["t/+"])
-      let expected = (0..<6).flatMap { topic in log.filter { $0.topic == "t/\(topic)" }.suffix(count) }.sorted { $0.offset < $1.offset }
+      let expected = (0..<6).flatMap { topic in log.filter { $0.topic == "t/\(topic)" }.suffix(count) }.sorted {
+        $0.offset < $1.offset
+      }
       #expect(Seen.all(page.pieces) == expected)
       #expect(page.upTo == harness.replica.committed)
     }
@@ -225,7 +227,9 @@ import Testing
       harness.publish([Draft("a", "\(number)")])
       harness.settle()
     }
-    for (time, first) in [(0, 0), (1_000_000, 0), (1_000_001, 1), (1_000_455, 46), (1_000_990, 99), (1_000_991, 100), (9_000_000, 100)] {
+    for (time, first) in [
+      (0, 0), (1_000_000, 0), (1_000_001, 1), (1_000_455, 46), (1_000_990, 99), (1_000_991, 100), (9_000_000, 100),
+    ] {
       let page = try harness.page(.time(WallTime(milliseconds: Int64(time))), ["#"])
       #expect(Seen.all(page.pieces).map(\.payload) == (first..<100).map { "\($0)" }, "time \(time)")
       #expect(page.upTo == page.committed)
@@ -236,7 +240,8 @@ import Testing
   func timeToLive() throws {
     let harness = try Harness()
     harness.publish([
-      Draft("a", "short", flags: .retain, timeToLive: 1000), Draft("a", "long"), Draft("b", "short too", flags: .retain, timeToLive: 1000),
+      Draft("a", "short", flags: .retain, timeToLive: 1000), Draft("a", "long"),
+      Draft("b", "short too", flags: .retain, timeToLive: 1000),
     ])
     harness.settle()
     #expect(Seen.all(try harness.page(.earliest, ["#"]).pieces).count == 3)

@@ -55,7 +55,9 @@ final class ReplicaGroupHarness {
   private let founders: Membership
   private var lastTicket: UInt64 = 0
 
-  init(_ count: Int, joining: Int = 0, seed: UInt64 = 1, _ change: @escaping (inout ReplicaSettings) -> Void = { _ in }) throws {
+  init(_ count: Int, joining: Int = 0, seed: UInt64 = 1, _ change: @escaping (inout ReplicaSettings) -> Void = { _ in })
+    throws
+  {
     random = SeededGenerator(seed: seed)
     members = (1...count + joining).map { Member(NodeID(UInt64($0))) }
     founders = Membership(voters: (1...count).map { NodeID(UInt64($0)) })
@@ -145,7 +147,8 @@ final class ReplicaGroupHarness {
       } catch {
         result = .failure(error)
       }
-      member.replica!.readCompleted(read.ticket, result.map { CheckedRead($0, of: read.plan) }, at: now, wall: wall, into: &member.output)
+      member.replica!.readCompleted(
+        read.ticket, result.map { CheckedRead($0, of: read.plan) }, at: now, wall: wall, into: &member.output)
       collect(member)
     }
   }
@@ -166,12 +169,15 @@ final class ReplicaGroupHarness {
     return try #require(leader)
   }
 
-  @discardableResult func publish(_ payload: String, key: String = "", followsUnanswered: Bool = false, at member: Member) -> Ticket {
+  @discardableResult func publish(
+    _ payload: String, key: String = "", followsUnanswered: Bool = false, at member: Member
+  ) -> Ticket {
     let batch = PublishBatch()
     let record = RecordDraft()
     record.encode(topic: "t", key: key, payload: Array(payload.utf8), into: &batch.records)
     lastTicket += 1
-    batch.entries.append(PublishEntry(ticket: Ticket(lastTicket), length: batch.records.count, expectedHead: nil, wantsAnswer: true))
+    batch.entries.append(
+      PublishEntry(ticket: Ticket(lastTicket), length: batch.records.count, expectedHead: nil, wantsAnswer: true))
     var request = ShardRequest.publish(batch, from: EdgeReactorID(1))
     request.followsUnanswered = followsUnanswered
     receive(request, at: member)
@@ -191,13 +197,17 @@ final class ReplicaGroupHarness {
     let request = ShardRequest(edge: edge, ticket: Ticket(lastTicket), .presence(operation))
     member.replica!.receive(request, at: now, wall: wall, into: &member.output)
     collect(member)
-    for reply in member.replies.compactMap({ PresenceReply($0.reply) }) where reply.ticket == request.ticket { return reply.result }
+    for reply in member.replies.compactMap({ PresenceReply($0.reply) }) where reply.ticket == request.ticket {
+      return reply.result
+    }
     return nil
   }
 
   func outcome(of ticket: Ticket, at member: Member) -> PublishResult.Outcome? {
     for reply in member.replies {
-      if case .published(_, let results) = reply.reply, let result = results.first(where: { $0.ticket == ticket }) { return result.outcome }
+      if case .published(_, let results) = reply.reply, let result = results.first(where: { $0.ticket == ticket }) {
+        return result.outcome
+      }
     }
     return nil
   }
@@ -223,12 +233,15 @@ final class ReplicaGroupHarness {
   /// All committed messages of a replica, as its leader would return them.
   func contents(of member: Member) throws -> [Seen] {
     let request = ShardRequest(
-      edge: EdgeReactorID(9), ticket: Ticket(1 << 40), .read(ReadRequest(filters: [try Filter("#")], start: .earliest, maximumBytes: 1 << 30)))
+      edge: EdgeReactorID(9), ticket: Ticket(1 << 40),
+      .read(ReadRequest(filters: [try Filter("#")], start: .earliest, maximumBytes: 1 << 30)))
     member.replies = []
     member.replica!.receive(request, at: now, wall: wall, into: &member.output)
     collect(member)
     run { member.replies.contains { if case .read = $0.reply { true } else { false } } }
-    for reply in member.replies { if case .read(let read) = reply.reply { return Seen.all(try read.result.get().pieces) } }
+    for reply in member.replies {
+      if case .read(let read) = reply.reply { return Seen.all(try read.result.get().pieces) }
+    }
     return []
   }
 

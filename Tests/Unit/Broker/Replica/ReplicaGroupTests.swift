@@ -49,7 +49,9 @@ import Testing
     let group = try ReplicaGroupHarness(3)
     for member in group.members { group.publish("first", at: member) }
     let leader = try group.elect()
-    #expect(group.outcome(of: group.publish("second", followsUnanswered: true, at: leader), at: leader) == .refused(.electing))
+    #expect(
+      group.outcome(of: group.publish("second", followsUnanswered: true, at: leader), at: leader) == .refused(.electing)
+    )
     group.publish("first", at: leader)
     group.publish("second", followsUnanswered: true, at: leader)
     group.run(milliseconds: 300)
@@ -73,7 +75,9 @@ import Testing
     #expect([first, second].map { group.outcome(of: $0, at: leader) } == [.refused(.electing), .refused(.electing)])
   }
 
-  @Test("A leader that fails is replaced within three seconds, and every acknowledged message remains", arguments: 1...10 as ClosedRange<UInt64>)
+  @Test(
+    "A leader that fails is replaced within three seconds, and every acknowledged message remains",
+    arguments: 1...10 as ClosedRange<UInt64>)
   func failover(seed: UInt64) throws {
     let group = try ReplicaGroupHarness(3, seed: seed)
     var kept: [String: Offset] = [:]
@@ -149,7 +153,8 @@ import Testing
   func isolation() throws {
     let group = try ReplicaGroupHarness(3)
     let old = try group.elect()
-    let change = ShardRequest(edge: EdgeReactorID(4), ticket: Ticket(1), .interest(InterestChange(add: [try Filter("t")], remove: [])))
+    let change = ShardRequest(
+      edge: EdgeReactorID(4), ticket: Ticket(1), .interest(InterestChange(add: [try Filter("t")], remove: [])))
     old.replica!.receive(change, at: group.now, wall: group.wall, into: &old.output)
     group.cut = [old.node]
     group.run { !old.isServing }
@@ -196,7 +201,9 @@ import Testing
     #expect(try group.contents(of: try group.elect()).suffix(5) == expected.suffix(5))
   }
 
-  @Test("A damaged replica reports the damage, copies the log of the others, and votes again", arguments: ["entry", "missing", "vote", "snapshot"])
+  @Test(
+    "A damaged replica reports the damage, copies the log of the others, and votes again",
+    arguments: ["entry", "missing", "vote", "snapshot"])
   func repair(kind: String) throws {
     let group = try ReplicaGroupHarness(3) { $0.snapshotEveryEntries = 30 }
     for number in 0..<60 { _ = try group.publishUntilAccepted("m\(number)") }

@@ -63,7 +63,9 @@ import Testing
     #expect(try harness.page(.after(.zero), ["rare"]).gap?.reason == .expired)
     // The oldest remaining message directly follows the one that was read.
     let first = harness.replica.first
-    let seen = try #require(harness.history("busy", limit: 1000).last).withUnsafeBytes { RecordView(trusting: $0.baseAddress!).previous }
+    let seen = try #require(harness.history("busy", limit: 1000).last).withUnsafeBytes {
+      RecordView(trusting: $0.baseAddress!).previous
+    }
     #expect(seen < first)
     #expect(try harness.page(.after(seen), ["busy"]).gap == nil)
     #expect(try harness.page(.after(Offset(seen.value - 1)), ["busy"]).gap != nil)
@@ -73,11 +75,13 @@ import Testing
   func topicTimeToLive() throws {
     let harness = try Harness {
       $0.cluster.timesToLive = [
-        TopicTimeToLive(try! Filter("a/kept"), milliseconds: 3_600_000), TopicTimeToLive(try! Filter("a/#"), milliseconds: 10_000),
+        TopicTimeToLive(try! Filter("a/kept"), milliseconds: 3_600_000),
+        TopicTimeToLive(try! Filter("a/#"), milliseconds: 10_000),
       ]
     }
     harness.publish([
-      Draft("a/1"), Draft("a/kept"), Draft("b"), Draft("a/2", flags: .retain), Draft("a/3", timeToLive: 2000), Draft("a/4", timeToLive: 60_000),
+      Draft("a/1"), Draft("a/kept"), Draft("b"), Draft("a/2", flags: .retain), Draft("a/3", timeToLive: 2000),
+      Draft("a/4", timeToLive: 60_000),
     ])
     harness.settle()
     func topics() throws -> [String] { Seen.all(try harness.page(.earliest, ["#"]).pieces).map(\.topic) }
@@ -91,7 +95,9 @@ import Testing
   @Test("An expired current value leaves the state, and the others stay")
   func expiredValue() throws {
     let harness = try Harness()
-    harness.publish([Draft("short", "1", flags: .retain, timeToLive: 2000), Draft("long", "2", flags: .retain, timeToLive: 60_000)])
+    harness.publish([
+      Draft("short", "1", flags: .retain, timeToLive: 2000), Draft("long", "2", flags: .retain, timeToLive: 60_000),
+    ])
     for _ in 0..<10 {
       harness.settle()
       harness.tick(after: 1000)

@@ -15,13 +15,18 @@ import Testing
     harness.receive(ShardRequest(edge: EdgeReactorID(edge), ticket: harness.ticket(), .session(operation)))
   }
 
-  private func opening(_ client: String, _ owner: SessionOwner, nonce: UInt64, expiry: UInt32 = 100, will: String? = nil) -> SessionOperation {
+  private func opening(
+    _ client: String, _ owner: SessionOwner, nonce: UInt64, expiry: UInt32 = 100, will: String? = nil
+  ) -> SessionOperation {
     let will = will.map { SessionWill(record: Bytes($0), delay: 0) }
     return .change(
-      .open(SessionOpening(client: Bytes(client), owner: owner, nonce: nonce, isClean: false, expiry: expiry, will: will)))
+      .open(
+        SessionOpening(client: Bytes(client), owner: owner, nonce: nonce, isClean: false, expiry: expiry, will: will)))
   }
 
-  private func claim(_ client: String, _ epoch: UInt64) -> SessionClaim { SessionClaim(client: Bytes(client), epoch: epoch) }
+  private func claim(_ client: String, _ epoch: UInt64) -> SessionClaim {
+    SessionClaim(client: Bytes(client), epoch: epoch)
+  }
 
   private func wait(_ harness: Harness, seconds: Int) {
     for _ in 0..<seconds * 10 {
@@ -37,7 +42,10 @@ import Testing
     harness.endTurn()
     #expect(harness.removeSessionReplies().isEmpty)
     harness.settle()
-    #expect(try harness.removeSessionReplies().map { try $0.result.get() } == [.opened(SessionOpened(epoch: 1, identity: 9, kept: nil))])
+    #expect(
+      try harness.removeSessionReplies().map { try $0.result.get() } == [
+        .opened(SessionOpened(epoch: 1, identity: 9, kept: nil))
+      ])
     harness.replies.removeAll()
     send(harness, opening("c", two, nonce: 10), edge: 2)
     harness.settle()
@@ -48,12 +56,17 @@ import Testing
     let notices = harness.replies.compactMap { addressed in
       if let notice = SessionNotice(addressed.reply) { (addressed.edge, notice) } else { nil }
     }
-    #expect(notices.allSatisfy { $0.0 == EdgeReactorID(1) && $0.1 == .takenOver(Harness.shard, claim("c", 1)) } && !notices.isEmpty)
+    #expect(
+      notices.allSatisfy { $0.0 == EdgeReactorID(1) && $0.1 == .takenOver(Harness.shard, claim("c", 1)) }
+        && !notices.isEmpty)
     try harness.reopen()
     harness.settle()
     send(harness, .claim(one, [claim("c", 1)]))
     send(harness, .claim(two, [claim("c", 2), claim("d", 1)]))
-    #expect(try harness.removeSessionReplies().map { try $0.result.get() } == [.lost([claim("c", 1)]), .lost([claim("d", 1)])])
+    #expect(
+      try harness.removeSessionReplies().map { try $0.result.get() } == [
+        .lost([claim("c", 1)]), .lost([claim("d", 1)]),
+      ])
   }
 
   @Test("A session that its owner returns on request resumes with its latest progress")
@@ -75,20 +88,28 @@ import Testing
     #expect(answers[1] == .opened(SessionOpened(epoch: 2, identity: 9, kept: kept)))
   }
 
-  @Test("A client's earlier will is published before its new connection is accepted, if that takes less than a second", arguments: [true, false])
+  @Test(
+    "A client's earlier will is published before its new connection is accepted, if that takes less than a second",
+    arguments: [true, false])
   func willFirst(isPublished: Bool) throws {
     let harness = try Harness()
     send(harness, opening("c", one, nonce: 9, will: "offline"))
     harness.settle()
     send(
-      harness, .change(.close(SessionClosing(SessionSave(claim("c", 1), number: 1, subscriptions: nil, progress: nil), expiry: 0, will: .publish))))
+      harness,
+      .change(
+        .close(
+          SessionClosing(
+            SessionSave(claim("c", 1), number: 1, subscriptions: nil, progress: nil), expiry: 0, will: .publish))))
     // These belong to other connections. The second one is not delayed.
     send(harness, opening("c", one, nonce: 10))
     send(harness, opening("d", one, nonce: 11))
     harness.settle()
     #expect(harness.notices == [.willDue(Harness.shard, number: 1, record: Bytes("offline"))])
     func opened() throws -> [UInt64] {
-      try harness.removeSessionReplies().compactMap { if case .opened(let opened) = try $0.result.get() { opened.identity } else { nil } }
+      try harness.removeSessionReplies().compactMap {
+        if case .opened(let opened) = try $0.result.get() { opened.identity } else { nil }
+      }
     }
     #expect(try opened() == [9, 11])
     if isPublished {
@@ -162,7 +183,9 @@ import Testing
     #expect(asks())
   }
 
-  @Test("The time in which the leader is paused or cannot be reached is not the silence of an owner", arguments: [true, false])
+  @Test(
+    "The time in which the leader is paused or cannot be reached is not the silence of an owner",
+    arguments: [true, false])
   func deafLeader(isPaused: Bool) throws {
     let harness = try Harness()
     send(harness, opening("c", one, nonce: 9))

@@ -22,7 +22,9 @@ extension Harness {
   }
 
   func join(_ opening: UInt64, credit: Int = 256, holding: [UInt64] = [], edge: UInt32 = 1) -> Ticket {
-    share(.join(GroupMembership(opening: opening, members: 1, credit: credit, holding: holding.map { Offset($0) })), edge: edge)
+    share(
+      .join(GroupMembership(opening: opening, members: 1, credit: credit, holding: holding.map { Offset($0) })),
+      edge: edge)
   }
 
   /// The reply to a request: nil if there is none, otherwise the error or a nested nil.
@@ -34,9 +36,15 @@ extension Harness {
   }
 
   func removeAssigned(edge: UInt32 = 1) -> [Seen] {
-    defer { replies.removeAll { if let reply = GroupReply($0.reply) { $0.edge == EdgeReactorID(edge) && reply.push != nil } else { false } } }
+    defer {
+      replies.removeAll {
+        if let reply = GroupReply($0.reply) { $0.edge == EdgeReactorID(edge) && reply.push != nil } else { false }
+      }
+    }
     return replies.flatMap { reply -> [Seen] in
-      guard reply.edge == EdgeReactorID(edge), let group = GroupReply(reply.reply), let push = group.push else { return [] }
+      guard reply.edge == EdgeReactorID(edge), let group = GroupReply(reply.reply), let push = group.push else {
+        return []
+      }
       return Seen.all(push.pieces)
     }
   }
@@ -44,7 +52,9 @@ extension Harness {
   /// Runs several turns, until all committed messages are assigned.
   func settleTurns() { for _ in 0..<4 { settle() } }
 
-  func acknowledge(_ seen: [Seen], edge: UInt32 = 1) -> Ticket { share(.acknowledge(seen.map { Offset($0.offset) }), edge: edge) }
+  func acknowledge(_ seen: [Seen], edge: UInt32 = 1) -> Ticket {
+    share(.acknowledge(seen.map { Offset($0.offset) }), edge: edge)
+  }
 }
 
 @Suite("Shared subscriptions in replicas") struct SharedSubscriptionTests {
@@ -81,7 +91,9 @@ extension Harness {
     harness.settleTurns()
     let given = harness.removeAssigned()
     let before = harness.replica.committed
-    let tickets = [harness.acknowledge([given[0], given[1]]), harness.acknowledge([given[4]]), harness.acknowledge([given[6]])]
+    let tickets = [
+      harness.acknowledge([given[0], given[1]]), harness.acknowledge([given[4]]), harness.acknowledge([given[6]]),
+    ]
     harness.settleTurns()
     #expect(tickets.allSatisfy { harness.answer($0) == nil })
     harness.tick()
@@ -120,7 +132,9 @@ extension Harness {
     #expect(harness.removeAssigned(edge: 2).map(\.payload) == ["1", "3"])
   }
 
-  @Test("A group with a stored session keeps its progress without members, and then receives its backlog from the disk in pages")
+  @Test(
+    "A group with a stored session keeps its progress without members, and then receives its backlog from the disk in pages"
+  )
   func catchesUp() throws {
     let harness = try Harness { settings in
       settings.settlingTime = .zero
@@ -179,7 +193,9 @@ extension Harness {
     #expect(harness.removeAssigned(edge: 2).map(\.payload) == ["1", "3", "4", "6"])
   }
 
-  @Test("Any edge can acknowledge for a worker, but nothing that is not committed; only a group without members can be deleted")
+  @Test(
+    "Any edge can acknowledge for a worker, but nothing that is not committed; only a group without members can be deleted"
+  )
   func finishesElsewhere() throws {
     let harness = try Harness { $0.settlingTime = .zero }
     func ask(_ operation: GroupOperation) -> ShardError?? {
@@ -195,7 +211,10 @@ extension Harness {
     let given = harness.removeAssigned().map { Offset($0.offset) }
     let future = (1...20).map { Offset(given[1].value + $0) } + [Offset(.max)]
     #expect(ask(.finish([given[1]] + future)) == .some(nil))
-    #expect(harness.replies.filter { $0.edge == EdgeReactorID(1) }.compactMap { GroupReply($0.reply)?.push?.finished } == [[given[1]]])
+    #expect(
+      harness.replies.filter { $0.edge == EdgeReactorID(1) }.compactMap { GroupReply($0.reply)?.push?.finished } == [
+        [given[1]]
+      ])
     harness.share(.release(opening: 1, given))
     harness.publish([Draft("a/1", "three")])
     harness.settleTurns()
@@ -205,7 +224,8 @@ extension Harness {
     harness.share(.extendExpiry(seconds: 90))
     harness.settleTurns()
     harness.share(.leave(opening: 1, isPermanent: false))
-    #expect([ask(.delete), ask(.delete), ask(.finish(given))] == [.some(nil), .some(.noSuchGroup), .some(.noSuchGroup)])
+    #expect(
+      [ask(.delete), ask(.delete), ask(.finish(given))] == [.some(nil), .some(.noSuchGroup), .some(.noSuchGroup)])
   }
 
   @Test("A group ends when its last member leaves permanently, and not before")
@@ -237,7 +257,9 @@ extension Harness {
     #expect(harness.removeAssigned().map(\.payload) == ["new"])
   }
 
-  @Test("A group ends when its last session leaves, a minute after its last edge is lost, or when all stored sessions have expired")
+  @Test(
+    "A group ends when its last session leaves, a minute after its last edge is lost, or when all stored sessions have expired"
+  )
   func endsWithItsSessions() throws {
     let harness = try Harness { $0.settlingTime = .zero }
     var groups: Int { harness.replica.state.groups.count }
@@ -276,7 +298,8 @@ extension Harness {
     for number in 0..<GroupLimits.perShard + 3 {
       let name = GroupName(name: Bytes("\(number)"), filter: Harness.group.filter)
       let membership = GroupMembership(opening: 1, members: 1, credit: 1)
-      harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(UInt64(number + 1)), .group(name, .join(membership))))
+      harness.receive(
+        ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(UInt64(number + 1)), .group(name, .join(membership))))
       if number % 500 == 0 { harness.settleTurns() }
     }
     harness.settleTurns()
@@ -308,7 +331,8 @@ extension Harness {
     }
   }
 
-  @Test("If retention deletes messages of a group without members, one of the members that return receives a gap notice")
+  @Test(
+    "If retention deletes messages of a group without members, one of the members that return receives a gap notice")
   func gap() throws {
     let harness = try Harness { settings in
       settings.settlingTime = .zero
@@ -364,7 +388,9 @@ extension Harness {
     _ = harness.join(2)
     harness.publish([Draft("a/x", "its own")])
     harness.settleTurns()
-    let pushes = harness.replies.compactMap { reply -> GroupPush? in if let group = GroupReply(reply.reply) { group.push } else { nil } }
+    let pushes = harness.replies.compactMap { reply -> GroupPush? in
+      if let group = GroupReply(reply.reply) { group.push } else { nil }
+    }
     #expect(pushes.compactMap(\.gap) == [])
     #expect(pushes.flatMap { Seen.all($0.pieces) }.map(\.payload) == ["its own"])
   }
@@ -392,11 +418,13 @@ extension Harness {
     harness.cut = [old.node]
     harness.run { harness.leader != nil && !old.isServing }
     #expect(
-      old.replies.filter { if let reply = GroupReply($0.reply), case .ended = reply.content { true } else { false } }.map(\.edge) == [
-        EdgeReactorID(1), EdgeReactorID(2),
-      ])
+      old.replies.filter { if let reply = GroupReply($0.reply), case .ended = reply.content { true } else { false } }
+        .map(\.edge) == [
+          EdgeReactorID(1), EdgeReactorID(2),
+        ])
     let new = try #require(harness.leader)
-    // The first edge still exists and has one of its two messages. The second one is permanently lost. A third one joins.
+    // The first edge still exists and has one of its two messages. The second one is permanently lost. A third one
+    // joins.
     harness.share(.join(GroupMembership(opening: 11, members: 1, credit: 9, holding: [Offset(one[1].offset)])), at: new)
     harness.share(.join(GroupMembership(opening: 12, members: 1, credit: 9)), from: EdgeReactorID(3), at: new)
     harness.run(milliseconds: 3000)
@@ -412,11 +440,15 @@ extension ReplicaGroupHarness {
   private static let group = GroupName(name: Bytes("g"), filter: try! Filter("#"))
 
   /// The error, if the member refuses immediately.
-  @discardableResult func share(_ operation: GroupOperation, from edge: EdgeReactorID = EdgeReactorID(1), at member: Member) -> ShardError? {
+  @discardableResult func share(
+    _ operation: GroupOperation, from edge: EdgeReactorID = EdgeReactorID(1), at member: Member
+  ) -> ShardError? {
     let ticket = Ticket(random.next())
     let request = ShardRequest(edge: edge, ticket: ticket, .group(ReplicaGroupHarness.group, operation))
     receive(request, at: member)
-    for reply in member.replies.compactMap({ GroupReply($0.reply) }) { if case .answer(ticket, let refusal) = reply.content { return refusal } }
+    for reply in member.replies.compactMap({ GroupReply($0.reply) }) {
+      if case .answer(ticket, let refusal) = reply.content { return refusal }
+    }
     return nil
   }
 

@@ -24,7 +24,9 @@ import Testing
         let topic = random.below(40) == 0 ? "quiet/\(random.below(9))/x" : "busy"
         return Draft(topic, "\(seen.count + place)", timeToLive: random.below(50) == 0 ? 1 : 0)
       }
-      for draft in drafts { seen.append(Seen(offset: UInt64(seen.count + 1), topic: draft.topic, payload: draft.payload)) }
+      for draft in drafts {
+        seen.append(Seen(offset: UInt64(seen.count + 1), topic: draft.topic, payload: draft.payload))
+      }
       harness.publish(drafts)
       harness.settle()
     }
@@ -32,7 +34,9 @@ import Testing
     return (harness, seen)
   }
 
-  @Test("Reading along the topics returns the same messages as the log, from any position", arguments: [3, 77, 1001] as [UInt64])
+  @Test(
+    "Reading along the topics returns the same messages as the log, from any position",
+    arguments: [3, 77, 1001] as [UInt64])
   func same(seed: UInt64) throws {
     for perRecord in [1, 16, 1 << 40] as [UInt64] {
       let (harness, log) = try filled(1500, seed: seed, perRecord: perRecord)
@@ -40,7 +44,10 @@ import Testing
       let whole = try harness.page(.after(.zero), ["#"])
       let alive = Set(Seen.all(whole.pieces).map(\.offset))
       var random = SeededGenerator(seed: seed &+ 1)
-      for filters in [["quiet/+/x"], ["quiet/3/x"], ["quiet/3/x", "quiet/1/#"], ["none/+"], ["quiet/3/x", "none"], ["busy", "quiet/2/x"]] {
+      for filters in [
+        ["quiet/+/x"], ["quiet/3/x"], ["quiet/3/x", "quiet/1/#"], ["none/+"], ["quiet/3/x", "none"],
+        ["busy", "quiet/2/x"],
+      ] {
         let wanted = try filters.map { try Filter($0) }
         for maximumBytes in [200, 1 << 20] {
           let start = Offset(UInt64(random.below(1500)))

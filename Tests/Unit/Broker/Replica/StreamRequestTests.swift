@@ -8,9 +8,11 @@ import Testing
 @testable import Replica
 
 @Suite("Requests to durable streams") struct StreamRequestTests {
-  /// Sends the records with these numbers of a request that creates a stream with `count` messages. Returns the ticket of the last one.
+  /// Sends the records with these numbers of a request that creates a stream with `count` messages. Returns the ticket
+  /// of the last one.
   private func send(
-    _ numbers: Range<Int>, of count: Int, to member: ReplicaGroupHarness.Member, _ group: ReplicaGroupHarness, ticket: UInt64
+    _ numbers: Range<Int>, of count: Int, to member: ReplicaGroupHarness.Member, _ group: ReplicaGroupHarness,
+    ticket: UInt64
   ) -> Ticket {
     let batch = PublishBatch()
     for number in numbers {
@@ -21,10 +23,13 @@ import Testing
       let before = batch.records.count
       // Large enough for the leader to send the request to its followers in several appends.
       let payload = [UInt8](repeating: UInt8(ascii: "x"), count: 150_000)
-      RecordDraft().encode(topic: "s", contentType: "text/plain", properties: change.freeze().array, payload: payload, into: &batch.records)
+      RecordDraft().encode(
+        topic: "s", contentType: "text/plain", properties: change.freeze().array, payload: payload, into: &batch.records
+      )
       batch.entries.append(
         PublishEntry(
-          ticket: Ticket(ticket), length: batch.records.count - before, wantsAnswer: number == numbers.last, continuesRequest: number > 0))
+          ticket: Ticket(ticket), length: batch.records.count - before, wantsAnswer: number == numbers.last,
+          continuesRequest: number > 0))
     }
     group.receive(.publish(batch, from: EdgeReactorID(1)), at: member)
     return Ticket(ticket)
@@ -41,7 +46,9 @@ import Testing
         var change = ByteBuffer()
         StreamChange(action).encode(into: &change)
         let before = batch.records.count
-        draft.encode(topic: String(repeating: "s", count: 1000), properties: change.freeze().array, payload: [], into: &batch.records)
+        draft.encode(
+          topic: String(repeating: "s", count: 1000), properties: change.freeze().array, payload: [],
+          into: &batch.records)
         batch.entries.append(PublishEntry(ticket: .none, length: batch.records.count - before, wantsAnswer: false))
       }
       harness.receive(.publish(batch, from: EdgeReactorID(1)))
@@ -58,7 +65,9 @@ import Testing
     #expect(Seen.all(try harness.page(.after(.zero), ["kept"]).pieces).count == 1)
   }
 
-  @Test("If the next leader has only the first records of a request, nobody reads them, and a retry stores all", arguments: 1...3)
+  @Test(
+    "If the next leader has only the first records of a request, nobody reads them, and a retry stores all",
+    arguments: 1...3)
   func leaderFails(arrived: Int) throws {
     let group = try ReplicaGroupHarness(3)
     _ = try group.publishUntilAccepted("before")

@@ -23,7 +23,8 @@ import Testing
       lastTicket += 1
       // As it would arrive over a link.
       let request = FeatureRequest(feature: .subscriberCounts, message: .encoded(try! operation.encoded()))
-      harness.receive(ShardRequest(edge: EdgeReactorID(UInt32(edge)), ticket: Ticket(lastTicket), .feature(request)), at: leader)
+      harness.receive(
+        ShardRequest(edge: EdgeReactorID(UInt32(edge)), ticket: Ticket(lastTicket), .feature(request)), at: leader)
       return Ticket(lastTicket)
     }
 
@@ -40,11 +41,15 @@ import Testing
 
     func ask(_ topics: [String], awaitsCommit: Bool = false) -> Ticket {
       var buffer = ByteBuffer()
-      for topic in topics { Bytes(topic).withUnsafeBytes { CountQuestions.append($0, withPatterns: true, to: &buffer) } }
+      for topic in topics {
+        Bytes(topic).withUnsafeBytes { CountQuestions.append($0, withPatterns: true, to: &buffer) }
+      }
       return send(.count(CountQuestions(packed: buffer.freeze(), awaitsCommit: awaitsCommit)))
     }
 
-    func counts(_ ticket: Ticket) -> [UInt32]? { if case .success(.counts(let counts)) = answer(ticket) { counts } else { nil } }
+    func counts(_ ticket: Ticket) -> [UInt32]? {
+      if case .success(.counts(let counts)) = answer(ticket) { counts } else { nil }
+    }
     func counts(_ topics: String...) -> [UInt32]? { counts(ask(topics)) }
   }
 
@@ -80,11 +85,15 @@ import Testing
     #expect(throws: ShardError.electing) { try cluster.answer(ticket)?.get() }
   }
 
-  @Test("The subscriptions of all edges add up. Those of a lost edge count for one more second, and those of a silent one for ten")
+  @Test(
+    "The subscriptions of all edges add up. Those of a lost edge count for one more second, and those of a silent one for ten"
+  )
   func edges() throws {
     let cluster = try Cluster()
     for edge in 0..<2 {
-      for subscription in [channel("a%23b"), channel("a%23b"), pattern("a#*")] { cluster.reporters[edge].change(subscription, by: 1) }
+      for subscription in [channel("a%23b"), channel("a%23b"), pattern("a#*")] {
+        cluster.reporters[edge].change(subscription, by: 1)
+      }
       cluster.report(edge)
     }
     #expect(cluster.counts("a%23b", "a%23", "b", "a%23%shard") == [6, 2, 0, 0])
@@ -120,7 +129,9 @@ import Testing
     cluster.report(0)
     harness.run(milliseconds: 100)
     #expect(cluster.counts(ticket) == [2, 1])
-    let detached = first.replies.filter { if case .feature(let reply) = $0.reply, case .ended = reply.content { true } else { false } }
+    let detached = first.replies.filter {
+      if case .feature(let reply) = $0.reply, case .ended = reply.content { true } else { false }
+    }
     #expect(detached.map(\.edge) == [EdgeReactorID(0), EdgeReactorID(1)])
   }
 
@@ -147,12 +158,16 @@ import Testing
           reporter.restart()
           continue
         }
-        for confirmed in reporter.handle(.success(.receipt(isAccepted: table.apply(report, from: EdgeReactorID(0), at: .zero)))).due {
+        for confirmed in reporter.handle(
+          .success(.receipt(isAccepted: table.apply(report, from: EdgeReactorID(0), at: .zero)))
+        ).due {
           confirmed(nil)
         }
       }
       var steps = 0
-      if channels.map({ $0.name.withUnsafeBytes { table.count($0, withPatterns: false, steps: &steps) } }) == expected { confirmations += 1 }
+      if channels.map({ $0.name.withUnsafeBytes { table.count($0, withPatterns: false, steps: &steps) } }) == expected {
+        confirmations += 1
+      }
     }
     #expect(confirmations == 12)
   }
@@ -173,9 +188,12 @@ import Testing
   func globs() {
     let long = String(repeating: "a", count: Topic.maximumLength)
     let cases: [(pattern: String, matching: [String], other: [String])] = [
-      ("h?llo", ["hello"], ["hllo", "helloo"]), ("h*o", ["ho", "h/o/o"], ["h", "o", "hoh"]), ("a*a", ["aa"], ["a"]), ("**", ["", "x"], []),
-      ("*ab*ab*b", ["ababb", "xaabxabxb"], ["abab", "abbb"]), ("h[ae]", ["ha", "he"], ["hi", "h"]), ("[^a-c]", ["d"], ["a", "c"]),
-      ("[c-a]", ["b"], ["-"]), (#"[\]]"#, ["]"], [#"\"#]), (#"\*\"#, [#"*\"#], [#"a\"#]), ("[ab", ["b"], ["[ab"]), ("[]", [], ["", "]"]),
+      ("h?llo", ["hello"], ["hllo", "helloo"]), ("h*o", ["ho", "h/o/o"], ["h", "o", "hoh"]), ("a*a", ["aa"], ["a"]),
+      ("**", ["", "x"], []),
+      ("*ab*ab*b", ["ababb", "xaabxabxb"], ["abab", "abbb"]), ("h[ae]", ["ha", "he"], ["hi", "h"]),
+      ("[^a-c]", ["d"], ["a", "c"]),
+      ("[c-a]", ["b"], ["-"]), (#"[\]]"#, ["]"], [#"\"#]), (#"\*\"#, [#"*\"#], [#"a\"#]), ("[ab", ["b"], ["[ab"]),
+      ("[]", [], ["", "]"]),
       (String(repeating: "a*", count: 500) + "b*", [], [long]), ("*aaaaaaab*", [], [long]),
     ]
     var wrong: [String] = []

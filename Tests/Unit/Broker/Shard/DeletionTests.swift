@@ -69,7 +69,8 @@ import Testing
     let size = UInt64(log.entries[0].count)
     state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
     try state.apply(change(&log, "a", .delete))
-    #expect(state.deletions.waiting == Deletions.Waiting(first: Offset(1), last: Offset(4), bytes: 2 * size, since: log.time))
+    #expect(
+      state.deletions.waiting == Deletions.Waiting(first: Offset(1), last: Offset(4), bytes: 2 * size, since: log.time))
     try state.apply(change(&log, "b", .delete))
     // The leader did not know about the second deletion when it wrote the command.
     try state.apply(log.command([.eraseDeleted(upTo: Offset(4), bytes: 2 * size)]))
@@ -78,7 +79,9 @@ import Testing
     let restored = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
     #expect(restored.deletions == state.deletions && restored.snapshot() == state.snapshot())
     try state.apply(log.command([.eraseDeleted(upTo: Offset(5), bytes: size)]))
-    #expect(state.deletions.erasable == Offset(1)...Offset(5) && state.deletions.waiting == nil && state.deletions.commands == 2)
+    #expect(
+      state.deletions.erasable == Offset(1)...Offset(5) && state.deletions.waiting == nil
+        && state.deletions.commands == 2)
     // A repeated command changes nothing.
     try state.apply(log.command([.eraseDeleted(upTo: Offset(5), bytes: size)]))
     #expect(state.deletions.commands == 2)

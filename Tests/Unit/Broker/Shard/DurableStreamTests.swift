@@ -37,7 +37,8 @@ import Testing
       case 0, 1:
         .create(
           StreamProperties(
-            contentType: Bytes(random.below(4) == 0 ? "a/b" : "text/plain"), timeToLive: random.below(2) == 0 ? nil : UInt32(random.below(9))))
+            contentType: Bytes(random.below(4) == 0 ? "a/b" : "text/plain"),
+            timeToLive: random.below(2) == 0 ? nil : UInt32(random.below(9))))
       case 2: .delete
       case 3: .purge
       case 4: .renew
@@ -47,7 +48,8 @@ import Testing
     var change = StreamChange(action)
     guard action == .append else { return (change, .noMessage) }
     if random.below(2) == 0 {
-      change.producer = StreamProducer(name: names[random.below(2)], epoch: UInt64(random.below(2)), sequence: UInt64(random.below(4)))
+      change.producer = StreamProducer(
+        name: names[random.below(2)], epoch: UInt64(random.below(2)), sequence: UInt64(random.below(4)))
       change.owner = names[random.below(2)]
     }
     if random.below(4) == 0 { change.sequence = Bytes("\(random.below(5))") }
@@ -95,7 +97,9 @@ import Testing
     let time = log.time
     let topic = Bytes("a")
     func status(_ state: ShardState) -> StreamStatus? {
-      topic.withUnsafeBytes { state.streams.status(of: $0, state.topic($0).head, start: state.topic($0).start, at: time) }
+      topic.withUnsafeBytes {
+        state.streams.status(of: $0, state.topic($0).head, start: state.topic($0).start, at: time)
+      }
     }
     let properties = StreamProperties(contentType: Bytes("text/plain"))
     #expect(status(pipeline.state) == nil)
@@ -105,7 +109,9 @@ import Testing
     _ = pipeline.offer(log.record("a", flags: .noMessage, change: StreamChange(.delete)), time: time)
     // The deletion counts before it is committed.
     log.heads = [:]
-    #expect(pipeline.offer(log.record("a", "new", change: StreamChange(.create(properties))), time: time) == .accept(previous: .zero))
+    #expect(
+      pipeline.offer(log.record("a", "new", change: StreamChange(.create(properties))), time: time)
+        == .accept(previous: .zero))
     try pipeline.commit(.max)
     let new = try #require(status(pipeline.state))
     #expect((new.isClosed, new.start, new.newest) == (false, Offset(2), Offset(3)))
@@ -116,7 +122,9 @@ import Testing
   func forgotten() throws {
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
-    try state.apply(log.record("a", flags: .noMessage, change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"))))))
+    try state.apply(
+      log.record(
+        "a", flags: .noMessage, change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"))))))
     try state.apply(log.record("b"))
     try state.apply(log.command([.forgetTopics(before: Offset(1))]))
     #expect(state.streams.count == 1)
@@ -129,7 +137,9 @@ import Testing
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
     try state.apply(log.record("b"))
-    try state.apply(log.record("a", flags: .noMessage, change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"))))))
+    try state.apply(
+      log.record(
+        "a", flags: .noMessage, change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"))))))
     try state.apply(log.command([.forgetTopics(before: Offset(2))]))
     state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
     #expect(Bytes("a").withUnsafeBytes { state.visibility.start(of: $0) } == Offset(1))
@@ -140,8 +150,10 @@ import Testing
   @Test("Every refusal survives its way as an error of the shard")
   func refusals() {
     let refusals: [StreamRefusal] = [
-      .notFound, .deletedWithForks, .alreadyExists(isSame: true), .alreadyExists(isSame: false), .expired, .closed, .otherContentType,
-      .sequenceTooLow, .alreadyAppended(7), .newerEpoch(8), .epochStartsAtZero, .sequenceGap(expected: .max), .tooManyStreams, .tooManyProducers,
+      .notFound, .deletedWithForks, .alreadyExists(isSame: true), .alreadyExists(isSame: false), .expired, .closed,
+      .otherContentType,
+      .sequenceTooLow, .alreadyAppended(7), .newerEpoch(8), .epochStartsAtZero, .sequenceGap(expected: .max),
+      .tooManyStreams, .tooManyProducers,
       .renewedAlready,
     ]
     #expect(refusals.compactMap { StreamRefusal($0.error) } == refusals)
@@ -151,28 +163,36 @@ import Testing
   func forgottenWithMessages() throws {
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
-    try state.apply(log.record("a", change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"), timeToLive: 60)))))
+    try state.apply(
+      log.record("a", change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"), timeToLive: 60))))
+    )
     try state.apply(log.record("a", flags: .noMessage, change: StreamChange(.renew)))
     try state.apply(log.command([.forgetTopics(before: Offset(2))]))
     #expect(state.streams.count == 0)
   }
 
-  @Test("A stream lives for its whole time to live after every read, also if the read is not recorded", arguments: [1, 8, 3600, UInt32.max])
+  @Test(
+    "A stream lives for its whole time to live after every read, also if the read is not recorded",
+    arguments: [1, 8, 3600, UInt32.max])
   func timeToLive(seconds: UInt32) {
     var stream = DurableStream()
     stream.properties = StreamProperties(contentType: Bytes("text/plain"), timeToLive: seconds)
     let span = Int64(seconds) * 1000
-    for read in stride(from: 0, to: span, by: Int(span / 1000)) where !stream.isRenewalDue(at: WallTime(milliseconds: read)) {
+    for read in stride(from: 0, to: span, by: Int(span / 1000))
+    where !stream.isRenewalDue(at: WallTime(milliseconds: read)) {
       #expect(!stream.hasExpired(at: WallTime(milliseconds: read + span)))
     }
     #expect(stream.hasExpired(at: WallTime(milliseconds: span + min(span / 16, 10_000))))
   }
 
-  @Test("An owner with too many producers is refused until some have been idle for an hour, and other owners are not affected")
+  @Test(
+    "An owner with too many producers is refused until some have been idle for an hour, and other owners are not affected"
+  )
   func producerLimit() throws {
     var log = LogWriter()
     var pipeline = Pipeline()
-    try pipeline.state.apply(log.record("a", change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"))))))
+    try pipeline.state.apply(
+      log.record("a", change: StreamChange(.create(StreamProperties(contentType: Bytes("text/plain"))))))
     func append(_ owner: String, _ producer: Int) -> StreamChange {
       var change = StreamChange(.append, producer: StreamProducer(name: Bytes("\(producer)"), epoch: 0, sequence: 0))
       change.owner = Bytes(owner)
@@ -180,14 +200,18 @@ import Testing
     }
     func refusal(_ owner: String, _ producer: Int) throws -> StreamRefusal? {
       var attempt = log
-      if case .changeRefused(let error) = pipeline.offer(attempt.record("a", change: append(owner, producer)), time: log.time) {
+      if case .changeRefused(let error) = pipeline.offer(
+        attempt.record("a", change: append(owner, producer)), time: log.time)
+      {
         return try #require(StreamRefusal(error) as StreamRefusal?)
       }
       log = attempt
       try pipeline.commit(.max)
       return nil
     }
-    for producer in 0..<StreamLimits.producersPerOwner { try pipeline.state.apply(log.record("a", change: append("x", producer))) }
+    for producer in 0..<StreamLimits.producersPerOwner {
+      try pipeline.state.apply(log.record("a", change: append("x", producer)))
+    }
     pipeline.state = try ShardState(snapshot: pipeline.state.snapshot(), tables: .ofFeatures)
     let refusals = [try refusal("x", -1), try refusal("x", 0), try refusal("y", 0)]
     #expect(refusals == [.tooManyProducers, .alreadyAppended(0), nil])
@@ -203,7 +227,9 @@ import Testing
     var stream = DurableStream()
     stream.properties = StreamProperties(contentType: Bytes("text/plain"))
     stream.owner = Bytes("x")
-    for number in 0..<StreamLimits.streamsPerOwner { _ = table.restore(StoredStream(topic: Bytes("\(number)"), stream: stream)) }
+    for number in 0..<StreamLimits.streamsPerOwner {
+      _ = table.restore(StoredStream(topic: Bytes("\(number)"), stream: stream))
+    }
     #expect(!table.hasRoom(for: Bytes("x")) && table.hasRoom(for: Bytes("y")))
     var log = LogWriter()
     let deletion = log.record("0", flags: .noMessage, change: StreamChange(.delete))
@@ -211,7 +237,9 @@ import Testing
     #expect(table.hasRoom(for: Bytes("x")))
   }
 
-  @Test("The parts of a request count only with its last record, also if a snapshot is taken between them", arguments: [true, false])
+  @Test(
+    "The parts of a request count only with its last record, also if a snapshot is taken between them",
+    arguments: [true, false])
   func parts(isCompleted: Bool) throws {
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
@@ -231,10 +259,15 @@ import Testing
 
   @Test("Offsets sort like texts, and only complete ones are accepted")
   func positions() {
-    let positions = [(0, 0), (0, 9), (0, 10), (1, 0), (1, 4_000_000_000), (12, 3)].map { StreamPosition(part: $0, offset: Offset($1)) }
+    let positions = [(0, 0), (0, 9), (0, 10), (1, 0), (1, 4_000_000_000), (12, 3)].map {
+      StreamPosition(part: $0, offset: Offset($1))
+    }
     #expect(positions.map(\.description) == positions.map(\.description).sorted())
     for position in positions { #expect(StreamPosition(position.description) == position) }
-    for text in ["", "0_0", "0000000000000000-0000000000000000", "000000000000000x_0000000000000000", "0000000000000000_00000000000000000"] {
+    for text in [
+      "", "0_0", "0000000000000000-0000000000000000", "000000000000000x_0000000000000000",
+      "0000000000000000_00000000000000000",
+    ] {
       #expect(StreamPosition(text) == nil)
     }
   }

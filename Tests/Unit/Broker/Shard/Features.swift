@@ -11,7 +11,9 @@ import Streams
 // A shard's state with the tables of all features, and short names for their commands.
 
 extension FeatureTables {
-  static var ofFeatures: FeatureTables { FeatureTables([ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self]) }
+  static var ofFeatures: FeatureTables {
+    FeatureTables([ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self])
+  }
 }
 
 extension ShardState {
@@ -28,15 +30,23 @@ extension ShardCommand {
   private static func consumer(_ command: ConsumerOperation) -> Self { .feature(.consumers, .value(command)) }
   private static func group(_ command: GroupCommand) -> Self { .feature(.sharedSubscriptions, .value(command)) }
 
-  static func openConsumer(name: String, filters: [Filter], cursor: Cursor) -> Self { consumer(.open(name: name, filters: filters, cursor: cursor)) }
-  static func acknowledge(name: String, cursor: Cursor, reset: Bool) -> Self { consumer(.acknowledge(name: name, cursor: cursor, reset: reset)) }
+  static func openConsumer(name: String, filters: [Filter], cursor: Cursor) -> Self {
+    consumer(.open(name: name, filters: filters, cursor: cursor))
+  }
+  static func acknowledge(name: String, cursor: Cursor, reset: Bool) -> Self {
+    consumer(.acknowledge(name: name, cursor: cursor, reset: reset))
+  }
   static func deleteConsumer(name: String) -> Self { consumer(.delete(name: name)) }
   static func session(_ change: SessionChange) -> Self { .feature(.sessions, .value(change)) }
   static func openGroup(_ name: GroupName) -> Self { group(.open(name)) }
   static func acknowledgeGroup(_ name: GroupName, _ ranges: [OffsetRange]) -> Self { group(.acknowledge(name, ranges)) }
-  static func claimGroup(_ name: GroupName, session: UInt64, _ offsets: [Offset]) -> Self { group(.claim(name, session: session, offsets)) }
+  static func claimGroup(_ name: GroupName, session: UInt64, _ offsets: [Offset]) -> Self {
+    group(.claim(name, session: session, offsets))
+  }
   static func closeGroup(_ name: GroupName) -> Self { group(.close(name)) }
-  static func extendGroupExpiry(_ name: GroupName, seconds: UInt32) -> Self { group(.extendExpiry(name, seconds: seconds)) }
+  static func extendGroupExpiry(_ name: GroupName, seconds: UInt32) -> Self {
+    group(.extendExpiry(name, seconds: seconds))
+  }
 }
 
 /// The body of an entry. Throws if a leader would refuse one of the commands.

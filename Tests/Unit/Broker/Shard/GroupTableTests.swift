@@ -9,7 +9,9 @@ import Testing
 @Suite("Progress of groups in a shard") struct GroupTableTests {
   private let group = GroupName(name: Bytes("workers"), filter: try! Filter("jobs/#"))
 
-  private func range(_ first: UInt64, _ last: UInt64) -> OffsetRange { OffsetRange(first: Offset(first), last: Offset(last)) }
+  private func range(_ first: UInt64, _ last: UInt64) -> OffsetRange {
+    OffsetRange(first: Offset(first), last: Offset(last))
+  }
 
   /// A state with a group that starts after the first entry.
   private func stateWithGroup() throws -> (ShardState, LogWriter) {
@@ -34,13 +36,16 @@ import Testing
     #expect(state.groups[group]?.cursor == Offset(5))
   }
 
-  @Test("Messages acknowledged out of order are stored as ranges, and the cursor passes them when all earlier messages are done")
+  @Test(
+    "Messages acknowledged out of order are stored as ranges, and the cursor passes them when all earlier messages are done"
+  )
   func outOfTurn() throws {
     var (state, log) = try stateWithGroup()
     try state.apply(log.command([.acknowledgeGroup(group, [range(4, 5), range(9, 9)])]))
     var place = try #require(state.groups[group])
     #expect(place.cursor == Offset(1) && place.doneRanges == [range(4, 5), range(9, 9)])
-    #expect([1, 4, 5, 9].allSatisfy { place.isDone(Offset($0)) } && [2, 3, 6, 8, 10].allSatisfy { !place.isDone(Offset($0)) })
+    #expect(
+      [1, 4, 5, 9].allSatisfy { place.isDone(Offset($0)) } && [2, 3, 6, 8, 10].allSatisfy { !place.isDone(Offset($0)) })
     try state.apply(log.command([.acknowledgeGroup(group, [range(6, 6), range(8, 12), range(20, 30)])]))
     #expect(state.groups[group]?.doneRanges == [range(4, 6), range(8, 12), range(20, 30)])
     try state.apply(log.command([.acknowledgeGroup(group, [range(2, 3)])]))
@@ -53,7 +58,8 @@ import Testing
     #expect(state.groups[group]?.cursor == Offset(30) && state.groups[group]?.doneRanges == [])
   }
 
-  @Test("Messages can be acknowledged in any order, and exactly these are done", arguments: 1...50 as ClosedRange<UInt64>)
+  @Test(
+    "Messages can be acknowledged in any order, and exactly these are done", arguments: 1...50 as ClosedRange<UInt64>)
   func anyOrder(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
     var (state, log) = try stateWithGroup()
@@ -83,7 +89,10 @@ import Testing
     for number in 1...UInt64(GroupLimits.doneRanges) { ranges.append(range(number * 2 + 1, number * 2 + 1)) }
     #expect(try state.apply(log.command([.acknowledgeGroup(group, ranges)])) == [.done])
     let more = Offset(ranges.last!.last.value + 10)
-    #expect(try state.apply(log.command([.acknowledgeGroup(group, [OffsetRange(first: more, last: more)])])) == [.refused(.overloaded)])
+    #expect(
+      try state.apply(log.command([.acknowledgeGroup(group, [OffsetRange(first: more, last: more)])])) == [
+        .refused(.overloaded)
+      ])
     #expect(state.groups[group]?.doneRanges == ranges)
     for number in 1..<GroupLimits.perShard {
       try state.apply(log.command([.openGroup(GroupName(name: Bytes("\(number)"), filter: group.filter))]))
@@ -96,8 +105,13 @@ import Testing
   @Test("A snapshot contains the groups in a fixed order and restores them")
   func snapshot() throws {
     var (state, log) = try stateWithGroup()
-    for name in ["b", "a", "größe", ""] { try state.apply(log.command([.openGroup(GroupName(name: Bytes(name), filter: try Filter("+/x")))])) }
-    try state.apply(log.command([.acknowledgeGroup(group, [range(4, 5), range(9, 9)]), .claimGroup(group, session: 7, [Offset(9), Offset(4)])]))
+    for name in ["b", "a", "größe", ""] {
+      try state.apply(log.command([.openGroup(GroupName(name: Bytes(name), filter: try Filter("+/x")))]))
+    }
+    try state.apply(
+      log.command([
+        .acknowledgeGroup(group, [range(4, 5), range(9, 9)]), .claimGroup(group, session: 7, [Offset(9), Offset(4)]),
+      ]))
     #expect(state.groups[group]?.claims.map(\.offset) == [Offset(4), Offset(9)])
     let snapshot = state.snapshot()
     let restored = try ShardState(snapshot: snapshot, tables: .ofFeatures)
@@ -110,7 +124,9 @@ import Testing
       _ = try? ShardState(snapshot: Bytes(wrong), tables: .ofFeatures)
     }
     for length in bytes.indices {
-      #expect(throws: ShardStateError.self) { _ = try ShardState(snapshot: snapshot.slice(0..<length), tables: .ofFeatures) }
+      #expect(throws: ShardStateError.self) {
+        _ = try ShardState(snapshot: snapshot.slice(0..<length), tables: .ofFeatures)
+      }
     }
   }
 
@@ -121,7 +137,9 @@ import Testing
     func place(_ cursor: UInt64, _ done: [OffsetRange]) -> GroupProgress {
       GroupProgress(group: group, cursor: Offset(cursor), doneRanges: done, created: time, updated: time)
     }
-    let places = [place(4, [range(5, 6)]), place(4, [range(6, 7), range(8, 9)]), place(4, [range(6, 7), range(9, 9)]), place(4, [])]
+    let places = [
+      place(4, [range(5, 6)]), place(4, [range(6, 7), range(8, 9)]), place(4, [range(6, 7), range(9, 9)]), place(4, []),
+    ]
     let isTaken = places.map { table.restore($0) }
     #expect(isTaken == [false, false, true, false])
   }
@@ -145,12 +163,15 @@ import Testing
   @Test("Group commands survive encoding; truncated, unordered or too large ones are refused")
   func coding() throws {
     let commands: [ShardCommand] = [
-      .openGroup(group), .acknowledgeGroup(group, [range(1, 2), range(9, 9)]), .acknowledgeGroup(group, []), .closeGroup(group),
+      .openGroup(group), .acknowledgeGroup(group, [range(1, 2), range(9, 9)]), .acknowledgeGroup(group, []),
+      .closeGroup(group),
       .extendGroupExpiry(group, seconds: 600), .claimGroup(group, session: 7, [Offset(9), Offset(3)]),
     ]
     let bytes = try encoded(commands)
     let values = try [commands, decoded(bytes)].map { list in
-      try list.map { if case .feature(_, let message) = $0 { try message.decode(as: GroupCommand.self) } else { GroupCommand?.none } }
+      try list.map {
+        if case .feature(_, let message) = $0 { try message.decode(as: GroupCommand.self) } else { GroupCommand?.none }
+      }
     }
     #expect(values[0] == values[1])
     for length in bytes.indices { #expect(throws: ShardStateError.self) { try decoded(Array(bytes[..<length])) } }
@@ -172,7 +193,9 @@ import Testing
 }
 
 extension GroupTable {
-  fileprivate mutating func claim(_ group: GroupName, by session: UInt64, _ offsets: [Offset]) -> Result<Void, ShardError> {
+  fileprivate mutating func claim(_ group: GroupName, by session: UInt64, _ offsets: [Offset]) -> Result<
+    Void, ShardError
+  > {
     apply(.claim(group, session: session, offsets), at: .zero, time: WallTime(milliseconds: 0))
   }
 }

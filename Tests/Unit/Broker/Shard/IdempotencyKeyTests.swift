@@ -7,7 +7,9 @@ import Testing
 @Suite struct IdempotencyKeyTests {
   private func use(_ state: ShardState, _ topic: String, _ key: String, at time: Int64) -> UInt64? {
     var name: [UInt8] = []
-    Bytes(topic).withUnsafeBytes { topic in Bytes(key).withUnsafeBytes { IdempotencyKeys.encodeName(topic: topic, key: $0, into: &name) } }
+    Bytes(topic).withUnsafeBytes { topic in
+      Bytes(key).withUnsafeBytes { IdempotencyKeys.encodeName(topic: topic, key: $0, into: &name) }
+    }
     if let key = Bytes(key).withUnsafeBytes(EdgeKey.parts) { return state.keys.edges.use(key)?.offset.value }
     return state.keys.use(name, at: WallTime(milliseconds: time))?.offset.value
   }
@@ -80,7 +82,9 @@ import Testing
     #expect(state.keys.count == 0)
   }
 
-  @Test("Keys of edges are found in whatever order they were stored, and a replica that starts from a snapshot removes the same ones")
+  @Test(
+    "Keys of edges are found in whatever order they were stored, and a replica that starts from a snapshot removes the same ones"
+  )
   func retryKeys() {
     var random = SeededGenerator(seed: 1)
     var keys = RetryKeys()
@@ -97,7 +101,9 @@ import Testing
     #expect(all.compactMap(keys.use).count == 100 && all.map(keys.use) == all.map(restored.use))
   }
 
-  @Test("Keys of batches are found exactly, with gaps and late messages, also after a snapshot", arguments: 1...20 as ClosedRange<UInt64>)
+  @Test(
+    "Keys of batches are found exactly, with gaps and late messages, also after a snapshot",
+    arguments: 1...20 as ClosedRange<UInt64>)
   func batches(seed: UInt64) {
     var (random, keys) = (SeededGenerator(seed: seed), RetryKeys())
     var (model, next) = ([[UInt64: IdempotencyKeys.Use]](repeating: [:], count: 3), [UInt64](repeating: 0, count: 3))
@@ -116,13 +122,17 @@ import Testing
       }
       next[edge] = max(next[edge], number)
     }
-    func all(_ keys: RetryKeys) -> [[IdempotencyKeys.Use?]] { (0..<3).map { edge in (0...next[edge]).map { keys.use((UInt64(edge), $0)) } } }
+    func all(_ keys: RetryKeys) -> [[IdempotencyKeys.Use?]] {
+      (0..<3).map { edge in (0...next[edge]).map { keys.use((UInt64(edge), $0)) } }
+    }
     var restored = RetryKeys()
     keys.visitAll { restored.insert($0, $1) }
     let expected = (0..<3).map { edge in (0...next[edge]).map { model[edge][$0] } }
     #expect(all(keys) == expected && all(restored) == expected)
     keys.removeOldest { remaining, _ in remaining >= 500 }
     restored.removeOldest { remaining, _ in remaining >= 500 }
-    #expect(all(keys) == all(restored) && (500..<564).contains(keys.count) && all(keys).joined().count { $0 != nil } == keys.count)
+    #expect(
+      all(keys) == all(restored) && (500..<564).contains(keys.count)
+        && all(keys).joined().count { $0 != nil } == keys.count)
   }
 }

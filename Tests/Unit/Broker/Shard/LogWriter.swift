@@ -13,7 +13,8 @@ struct LogWriter {
   var nextOffset: Offset { Offset(UInt64(entries.count) + 1) }
 
   mutating func record(
-    _ topic: String, _ payload: String = "x", key: String = "", flags: RecordFlags = [], timeToLive: UInt32 = 0, change: StreamChange? = nil
+    _ topic: String, _ payload: String = "x", key: String = "", flags: RecordFlags = [], timeToLive: UInt32 = 0,
+    change: StreamChange? = nil
   ) -> Bytes {
     var draft = RecordDraft()
     draft.flags = flags
@@ -22,8 +23,8 @@ struct LogWriter {
     var properties = ByteBuffer()
     change?.encode(into: &properties)
     draft.encode(
-      topic: topic, type: "t", contentType: "text/plain", key: key, properties: properties.freeze().array, payload: Array(payload.utf8),
-      into: &buffer)
+      topic: topic, type: "t", contentType: "text/plain", key: key, properties: properties.freeze().array,
+      payload: Array(payload.utf8), into: &buffer)
     let stamp = RecordStamp(offset: nextOffset, previous: heads[topic] ?? .zero, time: time, term: 1)
     buffer.withUnsafeMutableBytes { stamp.stamp($0.baseAddress!) }
     heads[topic] = nextOffset
@@ -35,7 +36,8 @@ struct LogWriter {
   mutating func nonMessage(_ kind: EntryKind, _ body: [UInt8]) -> Bytes {
     var buffer = ByteBuffer()
     body.withUnsafeBytes {
-      ControlEntry.append(kind, body: $0, stamp: RecordStamp(offset: nextOffset, previous: .zero, time: time, term: 1), into: &buffer)
+      ControlEntry.append(
+        kind, body: $0, stamp: RecordStamp(offset: nextOffset, previous: .zero, time: time, term: 1), into: &buffer)
     }
     return append(buffer)
   }

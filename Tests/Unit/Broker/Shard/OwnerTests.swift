@@ -35,7 +35,9 @@ import Testing
     }
 
     func names(_ kind: OwnedSelection.Kind, of owner: Owner) -> [String] {
-      state.list(OwnedSelection(kind, owner: owner), after: Bytes(), limit: 1000).items.map { Owner.unqualify($0.storedName).text }
+      state.list(OwnedSelection(kind, owner: owner), after: Bytes(), limit: 1000).items.map {
+        Owner.unqualify($0.storedName).text
+      }
     }
   }
 
@@ -63,7 +65,9 @@ import Testing
     ]
     for (kind, share, open) in kinds {
       var scene = Fixture()
-      for number in 0..<share { #expect(try scene.perform(open(Self.ann.qualify("\(number)"))) != .refused(.quotaExceeded)) }
+      for number in 0..<share {
+        #expect(try scene.perform(open(Self.ann.qualify("\(number)"))) != .refused(.quotaExceeded))
+      }
       try scene.restart()
       #expect(try scene.perform(open(Self.ann.qualify("more"))) == .refused(.quotaExceeded))
       _ = try scene.perform(open(Self.bob.qualify("0")))
@@ -85,7 +89,8 @@ import Testing
     let claim = SessionClaim(client: client, epoch: try #require(scene.state.sessions[client]).epoch)
     let save = SessionSave(claim, number: 1, subscriptions: will.slice(0..<10_000), progress: nil)
     #expect(try scene.perform(.session(.save(save))) == .refused(.quotaExceeded))
-    #expect(try scene.perform(.session(.close(SessionClosing(save, expiry: 100, will: .discard)))) == .refused(.sessionLost))
+    #expect(
+      try scene.perform(.session(.close(SessionClosing(save, expiry: 100, will: .discard)))) == .refused(.sessionLost))
     #expect(scene.state.sessions.connectedCount == 0 && scene.state.sessions[client]?.subscriptions.isEmpty == true)
     #expect(try scene.open("c", of: Self.bob, will: will) != .refused(.quotaExceeded))
     _ = try scene.perform(.removeOwned(OwnedSelection(.sessions, owner: Self.ann)))
@@ -96,7 +101,9 @@ import Testing
   func manyWills() throws {
     var scene = Fixture()
     let record = Bytes([UInt8](repeating: 1, count: SnapshotFormat.maximumItemLength / 4))
-    for number: UInt64 in 1...5 { _ = scene.state.sessions.restore(.will(SessionTable.DueWill(number: number, client: Bytes("c"), record: record))) }
+    for number: UInt64 in 1...5 {
+      _ = scene.state.sessions.restore(.will(SessionTable.DueWill(number: number, client: Bytes("c"), record: record)))
+    }
     #expect(try ShardState(snapshot: scene.state.snapshot(), tables: .ofFeatures).sessions.dueWills.count == 5)
   }
 
@@ -113,7 +120,9 @@ import Testing
       if number >= 2 * share { try restored.apply(record) }
     }
     #expect(scene.state.keys.count == share + 1 && restored.snapshot() == scene.state.snapshot())
-    #expect(scene.names(.keys, of: Self.bob) == ["mine"] && scene.names(.keys, of: Self.ann).first == "\(100_000 + 2 * share)")
+    #expect(
+      scene.names(.keys, of: Self.bob) == ["mine"] && scene.names(.keys, of: Self.ann).first == "\(100_000 + 2 * share)"
+    )
   }
 
   @Test("An edge's retry is refused, not stored again, if the messages of others have displaced its key")
@@ -132,7 +141,8 @@ import Testing
     for (number, expected): (UInt64, PublishGate.Decision) in [(1, .retryTooLate), (2, .accept(previous: Offset(2)))] {
       let (draft, time) = (record(edge: 1, number: number), scene.log.time)
       let decision = draft.withUnsafeBytes {
-        gate.admit(RecordView(trusting: $0.baseAddress!), expectedHead: nil, at: Offset(3), time: time, over: &scene.state)
+        gate.admit(
+          RecordView(trusting: $0.baseAddress!), expectedHead: nil, at: Offset(3), time: time, over: &scene.state)
       }
       #expect(decision == expected)
     }
@@ -147,7 +157,8 @@ import Testing
       merged = OwnedPage()
       for shard in 0..<3 {
         var page = OwnedPage()
-        for (index, id) in ids.enumerated().reversed() where index % 3 != shard && (listed.last ?? Bytes()).precedes(id) {
+        for (index, id) in ids.enumerated().reversed() where index % 3 != shard && (listed.last ?? Bytes()).precedes(id)
+        {
           page.add(OwnedItem(id: id), limit: 9)
         }
         merged.merge(page, limit: 9)

@@ -6,12 +6,14 @@ import Testing
 
 @Suite struct PublishGateTests {
   private func admit(
-    _ gate: inout PublishGate, _ state: ShardState, _ record: Bytes, at offset: UInt64, head: UInt64? = nil, time: WallTime
+    _ gate: inout PublishGate, _ state: ShardState, _ record: Bytes, at offset: UInt64, head: UInt64? = nil,
+    time: WallTime
   ) -> PublishGate.Decision {
     var state = state
     return record.withUnsafeBytes {
       gate.admit(
-        RecordView(trusting: $0.baseAddress!), expectedHead: head.map { Offset($0) }, at: Offset(offset), time: time, over: &state)
+        RecordView(trusting: $0.baseAddress!), expectedHead: head.map { Offset($0) }, at: Offset(offset), time: time,
+        over: &state)
     }
   }
 
@@ -61,7 +63,8 @@ import Testing
       // The publisher that has closed the topic learns that it succeeded.
       #expect(admit(&gate, state, closing, at: 3, time: time) == .duplicate(.init(offset: Offset(1), time: time)))
       #expect(admit(&gate, state, other, at: 3, time: time) == .accept(previous: Offset(2)))
-      #expect([["a"], ["a", "b"], ["#"]].map { state.topics.areClosed($0.map { try! Filter($0) }) } == [true, false, false])
+      #expect(
+        [["a"], ["a", "b"], ["#"]].map { state.topics.areClosed($0.map { try! Filter($0) }) } == [true, false, false])
     }
     // When retention has deleted its messages, the name can be used again.
     try state.apply(log.record("c"))
@@ -99,7 +102,8 @@ import Testing
       }
       let topic = "t\(random.below(20))"
       let key = random.below(3) == 0 ? "k\(random.below(30))" : ""
-      let expected: UInt64? = random.below(4) == 0 ? [heads[topic] ?? 0, UInt64(random.below(100))][random.below(2)] : nil
+      let expected: UInt64? =
+        random.below(4) == 0 ? [heads[topic] ?? 0, UInt64(random.below(100))][random.below(2)] : nil
       var scratch = log
       let draft = scratch.record(topic, key: key)
       let decision = admit(&gate, state, draft, at: log.nextOffset.value, head: expected, time: log.time)

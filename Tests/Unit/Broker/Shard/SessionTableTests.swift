@@ -16,19 +16,26 @@ import Testing
     let one = SessionOwner(high: 1, low: 1)
     let two = SessionOwner(high: 2, low: 2)
 
-    mutating func change(_ change: SessionChange) throws -> Outcome { try state.apply(log.command([.session(change)]))[0] }
+    mutating func change(_ change: SessionChange) throws -> Outcome {
+      try state.apply(log.command([.session(change)]))[0]
+    }
 
-    mutating func wait(seconds: Int) { log.time = WallTime(milliseconds: log.time.milliseconds + Int64(seconds) * 1000) }
+    mutating func wait(seconds: Int) {
+      log.time = WallTime(milliseconds: log.time.milliseconds + Int64(seconds) * 1000)
+    }
 
     mutating func open(
-      _ client: String, _ owner: SessionOwner? = nil, clean: Bool = false, expiry: UInt32 = 100, will: String? = nil, delay: UInt32 = 0,
-      nonce given: UInt64? = nil
+      _ client: String, _ owner: SessionOwner? = nil, clean: Bool = false, expiry: UInt32 = 100, will: String? = nil,
+      delay: UInt32 = 0, nonce given: UInt64? = nil
     ) throws -> SessionOpened {
       nonce += 1
       let will = will.map { SessionWill(record: Bytes($0), delay: delay) }
-      let opening = SessionOpening(client: Bytes(client), owner: owner ?? one, nonce: given ?? nonce, isClean: clean, expiry: expiry, will: will)
+      let opening = SessionOpening(
+        client: Bytes(client), owner: owner ?? one, nonce: given ?? nonce, isClean: clean, expiry: expiry, will: will)
       let isNew = state.sessions[Bytes(client)] == nil
-      guard case .session(let opened, of: _, ended: _, heldBy: _) = try change(.open(opening)) else { throw Unexpected() }
+      guard case .session(let opened, of: _, ended: _, heldBy: _) = try change(.open(opening)) else {
+        throw Unexpected()
+      }
       if isNew { firstEpochs[client] = opened.epoch }
       return opened
     }
@@ -39,11 +46,13 @@ import Testing
 
     func makeSave(_ client: String, _ epoch: UInt64, _ number: UInt64, _ progress: String) -> SessionSave {
       SessionSave(
-        SessionClaim(client: Bytes(client), epoch: epoch - 1 + (firstEpochs[client] ?? 1)), number: number, subscriptions: Bytes("s"),
-        progress: Bytes(progress))
+        SessionClaim(client: Bytes(client), epoch: epoch - 1 + (firstEpochs[client] ?? 1)), number: number,
+        subscriptions: Bytes("s"), progress: Bytes(progress))
     }
 
-    mutating func close(_ client: String, _ epoch: UInt64, expiry: UInt32 = 100, will: SessionClosing.WillAction = .discard) throws -> Outcome {
+    mutating func close(
+      _ client: String, _ epoch: UInt64, expiry: UInt32 = 100, will: SessionClosing.WillAction = .discard
+    ) throws -> Outcome {
       try change(.close(SessionClosing(makeSave(client, epoch, .max, "closed"), expiry: expiry, will: will)))
     }
 
@@ -71,7 +80,9 @@ import Testing
     let second = try scene.open("c", scene.two)
     #expect(
       second
-        == SessionOpened(epoch: 2, identity: first.identity, kept: SavedSession(subscriptions: Bytes("s"), progress: Bytes("late"), isExact: false)))
+        == SessionOpened(
+          epoch: 2, identity: first.identity,
+          kept: SavedSession(subscriptions: Bytes("s"), progress: Bytes("late"), isExact: false)))
     #expect(try scene.close("c", 2) == .done)
     let third = try scene.open("c")
     #expect(third.kept == SavedSession(subscriptions: Bytes("s"), progress: Bytes("closed"), isExact: true))
@@ -124,7 +135,8 @@ import Testing
     var scene = Fixture()
     _ = try scene.open("c", scene.one, nonce: 70)
     let opening = SessionOpening(client: Bytes("c"), owner: scene.two, nonce: 71, isClean: false, expiry: 9, will: nil)
-    let opened = SessionOpened(epoch: 2, identity: 70, kept: SavedSession(subscriptions: Bytes(), progress: Bytes(), isExact: false))
+    let opened = SessionOpened(
+      epoch: 2, identity: 70, kept: SavedSession(subscriptions: Bytes(), progress: Bytes(), isExact: false))
     let claim = SessionClaim(client: Bytes("c"), epoch: 1)
     #expect(try scene.change(.open(opening)) == .session(opened, of: Bytes("c"), ended: claim, heldBy: scene.one))
     #expect(try scene.change(.open(opening)) == .session(opened, of: Bytes("c"), ended: nil, heldBy: nil))
@@ -134,7 +146,9 @@ import Testing
     #expect(scene.state.sessions["new".bytes]?.kept == nil)
   }
 
-  @Test("A session expires after its interval and never while its client is connected; with an interval of 0 it ends with the connection")
+  @Test(
+    "A session expires after its interval and never while its client is connected; with an interval of 0 it ends with the connection"
+  )
   func expiry() throws {
     var scene = Fixture()
     _ = try scene.open("short", expiry: 0)
@@ -201,7 +215,9 @@ import Testing
     #expect(scene.wills == ["a at once", "c delayed"])
   }
 
-  @Test("When a node shuts down, its clients have time to reconnect before their wills are published, even without a session")
+  @Test(
+    "When a node shuts down, its clients have time to reconnect before their wills are published, even without a session"
+  )
   func shutdownGracePeriod() throws {
     var scene = Fixture()
     _ = try scene.open("comes", expiry: 0, will: "comes")
@@ -217,17 +233,22 @@ import Testing
     #expect(scene.state.sessions.count == 1)
   }
 
-  @Test("After the loss of its owner a session can resume, is marked as not exact, and can no longer be saved by that owner")
+  @Test(
+    "After the loss of its owner a session can resume, is marked as not exact, and can no longer be saved by that owner"
+  )
   func lostOwner() throws {
     var scene = Fixture()
-    for number in 0..<20 { _ = try scene.open("c\(number)", number % 2 == 0 ? scene.one : scene.two, expiry: number % 3 == 0 ? 0 : 100) }
+    for number in 0..<20 {
+      _ = try scene.open("c\(number)", number % 2 == 0 ? scene.one : scene.two, expiry: number % 3 == 0 ? 0 : 100)
+    }
     #expect(scene.state.sessions.owners == [scene.one: 10, scene.two: 10])
     #expect(try scene.save("c2", 1, 1, "far") == .done)
     _ = try scene.change(.ownerLost(scene.one))
     #expect(scene.state.sessions.owners == [scene.two: 10])
     #expect(scene.state.sessions.count == 16)
     #expect(try scene.save("c2", 1, 2, "further") == .refused(.sessionLost))
-    #expect(try scene.open("c2").kept == SavedSession(subscriptions: Bytes("s"), progress: Bytes("far"), isExact: false))
+    #expect(
+      try scene.open("c2").kept == SavedSession(subscriptions: Bytes("s"), progress: Bytes("far"), isExact: false))
   }
 
   @Test("A snapshot contains sessions and wills, and the restored state behaves like the original")
@@ -235,10 +256,13 @@ import Testing
     var scene = Fixture()
     for number in 0..<40 {
       _ = try scene.open(
-        "c\(number)", number % 2 == 0 ? scene.one : scene.two, expiry: UInt32(number * 10), will: number % 3 == 0 ? "w\(number)" : nil,
-        delay: UInt32(number % 7))
+        "c\(number)", number % 2 == 0 ? scene.one : scene.two, expiry: UInt32(number * 10),
+        will: number % 3 == 0 ? "w\(number)" : nil, delay: UInt32(number % 7))
       if number % 4 == 0 { _ = try scene.save("c\(number)", 1, 1, "p\(number)") }
-      if number % 5 == 0 { _ = try scene.close("c\(number)", 1, expiry: UInt32(number * 10), will: number % 2 == 0 ? .publish : .delay(seconds: 4)) }
+      if number % 5 == 0 {
+        _ = try scene.close(
+          "c\(number)", 1, expiry: UInt32(number * 10), will: number % 2 == 0 ? .publish : .delay(seconds: 4))
+      }
     }
     _ = try scene.change(.removeWill(1))
     var restored = scene
@@ -265,16 +289,22 @@ import Testing
     let owner = SessionOwner(high: .max, low: 1)
     let changes: [SessionChange] = [
       .open(SessionOpening(client: Bytes("c"), owner: owner, nonce: 5, isClean: true, expiry: .max, will: nil)),
-      .open(SessionOpening(client: Bytes(), owner: owner, nonce: 5, isClean: false, expiry: 0, will: SessionWill(record: Bytes("r"), delay: 9))),
+      .open(
+        SessionOpening(
+          client: Bytes(), owner: owner, nonce: 5, isClean: false, expiry: 0,
+          will: SessionWill(record: Bytes("r"), delay: 9))),
       .save(save), .save(SessionSave(claim, number: 3, subscriptions: nil, progress: Bytes("p"))),
       .close(SessionClosing(save, expiry: 8, will: .discard)), .close(SessionClosing(save, expiry: 8, will: .publish)),
-      .close(SessionClosing(save, expiry: 8, will: .delay(seconds: 4))), .close(SessionClosing(save, expiry: 8, will: .publishNow)),
+      .close(SessionClosing(save, expiry: 8, will: .delay(seconds: 4))),
+      .close(SessionClosing(save, expiry: 8, will: .publishNow)),
       .ownerLost(owner), .expire(claim), .removeWill(99),
     ]
     for change in changes {
       let bytes = try change.encoded()
       #expect(try SessionChange(decoding: bytes) == change)
-      for cut in 0..<bytes.count { #expect(throws: CodingError.truncated) { try SessionChange(decoding: bytes.slice(0..<cut)) } }
+      for cut in 0..<bytes.count {
+        #expect(throws: CodingError.truncated) { try SessionChange(decoding: bytes.slice(0..<cut)) }
+      }
     }
     // Version 1, one command for sessions, with a change of the unknown kind 9.
     #expect(throws: ShardStateError.unknownCommand(9)) { try decoded([1, 1, 0, 3, 2, 1, 0, 0, 0, 9]) }

@@ -21,7 +21,9 @@ import Testing
     let commands = try all()
     let found = try decoded(encoded(commands))
     #expect(try encoded(found) == encoded(commands))
-    guard case .feature(.consumers, let last) = found[3], case .delete(name: "n") = try last.decode(as: ConsumerOperation.self) else {
+    guard case .feature(.consumers, let last) = found[3],
+      case .delete(name: "n") = try last.decode(as: ConsumerOperation.self)
+    else {
       throw ShardError.invalid("\(found[3])")
     }
   }
@@ -39,7 +41,9 @@ import Testing
   func unknown() throws {
     #expect(throws: ShardStateError.unknownCommandVersion(2)) { try decoded([2, 0, 0]) }
     #expect(throws: ShardStateError.unknownCommand(99)) { try decoded([1, 1, 0, 99]) }
-    #expect(throws: ShardStateError.malformedCommand("too many commands in one entry: 65535")) { try decoded([1, 0xff, 0xff]) }
+    #expect(throws: ShardStateError.malformedCommand("too many commands in one entry: 65535")) {
+      try decoded([1, 0xff, 0xff])
+    }
     let long = String(repeating: "n", count: Consumer.maximumNameLength + 1)
     #expect(throws: ShardError.self) { try encoded([.deleteConsumer(name: long)]) }
     #expect(throws: ShardStateError.unknownFeature(FeatureTag(9))) { try decoded([1, 1, 0, 3, 9, 0, 0, 0, 0]) }
@@ -59,7 +63,8 @@ import Testing
     try state.apply(log.command([.openConsumer(name: "n", filters: [a, b], cursor: cursor)]))
     let outcomes = try state.apply(
       log.command([
-        .openConsumer(name: "n", filters: [b, a], cursor: cursor), .openConsumer(name: "n", filters: [a], cursor: cursor),
+        .openConsumer(name: "n", filters: [b, a], cursor: cursor),
+        .openConsumer(name: "n", filters: [a], cursor: cursor),
       ]))
     guard case .consumer(let consumer) = outcomes[0] else {
       Issue.record("differs")

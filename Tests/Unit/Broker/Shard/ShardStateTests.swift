@@ -7,7 +7,9 @@ import Testing
 @testable import Shard
 
 @Suite struct ShardStateTests {
-  @Test("A random log leads to the same state as in a simple model, also with a snapshot restored halfway", arguments: [1, 2, 3, 4, 5] as [UInt64])
+  @Test(
+    "A random log leads to the same state as in a simple model, also with a snapshot restored halfway",
+    arguments: [1, 2, 3, 4, 5] as [UInt64])
   func model(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
     var log = LogWriter()
@@ -25,7 +27,8 @@ import Testing
         let cursor = Cursor(cluster: cluster, positions: [Position(ShardID(3 as UInt16), Offset(place))])
         switch random.below(4) {
         case 0:
-          let outcome = try state.apply(log.command([.openConsumer(name: name, filters: [try Filter("a/#")], cursor: cursor)]))
+          let outcome = try state.apply(
+            log.command([.openConsumer(name: name, filters: [try Filter("a/#")], cursor: cursor)]))
           if cursors[name] == nil { cursors[name] = place }
           guard case .consumer(let consumer) = outcome[0] else {
             Issue.record("not opened, seed \(seed)")
@@ -99,7 +102,8 @@ import Testing
     let after = state.topics.currentValues(matching: filters, at: WallTime(milliseconds: start.milliseconds + 1000))
     #expect(before.map(\.payloadText) == ["old", "kept"])
     #expect(after.map(\.payloadText) == ["kept"])
-    let exact = state.topics.currentValues(matching: [try Filter("a/b"), try Filter("a/c"), try Filter("a/c")], at: start)
+    let exact = state.topics.currentValues(
+      matching: [try Filter("a/b"), try Filter("a/c"), try Filter("a/c")], at: start)
     #expect(exact.map(\.payloadText) == ["old", "kept"])
   }
 
@@ -108,7 +112,8 @@ import Testing
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
     for topic in ["a/1", "a/2", "b/1", "c"] { try state.apply(log.record(topic)) }
-    var search = TopicSearch(for: .heads(atMost: 10), matching: try ["a/1", "a/#", "+/1", "none"].map { try Filter($0) })
+    var search = TopicSearch(
+      for: .heads(atMost: 10), matching: try ["a/1", "a/#", "+/1", "none"].map { try Filter($0) })
     let isComplete = search.advance(in: state.topics)
     #expect(isComplete && search.heads.map(\.value) == [3, 2, 1])
   }
@@ -157,7 +162,8 @@ import Testing
     for number in 0..<50 { try state.apply(log.record("t/\(number)")) }
     func found(_ filters: [String], after: UInt64, atMost: Int = 100) throws -> [UInt64]? {
       var steps = 0
-      return state.topics.newest(matching: try filters.map { try Filter($0) }, after: Offset(after), atMost: atMost, steps: &steps)?.map(\.value)
+      return state.topics.newest(
+        matching: try filters.map { try Filter($0) }, after: Offset(after), atMost: atMost, steps: &steps)?.map(\.value)
         .sorted()
     }
     #expect(try found(["t/+"], after: 47) == [48, 49, 50])
@@ -170,25 +176,37 @@ import Testing
     #expect(try found(["t/1", "t/2"], after: 0, atMost: 1) == nil)
   }
 
-  @Test("Filters with wildcards find the same as a check of every topic, also after removals and a snapshot", arguments: [3, 500])
+  @Test(
+    "Filters with wildcards find the same as a check of every topic, also after removals and a snapshot",
+    arguments: [3, 500])
   func wildcards(topicsPerValue: Int) throws {
     var random = SeededGenerator(seed: UInt64(topicsPerValue))
-    func name(_ words: [String]) -> String { "t/" + (0...random.below(8)).map { _ in words[random.below(words.count)] }.joined(separator: "/") }
+    func name(_ words: [String]) -> String {
+      "t/" + (0...random.below(8)).map { _ in words[random.below(words.count)] }.joined(separator: "/")
+    }
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
     for round in 0..<4 {
       let first = log.nextOffset
-      for number in 0..<400 { try state.apply(log.record(name(["a", "b", ""]), flags: number % topicsPerValue == 0 ? .retain : [])) }
+      for number in 0..<400 {
+        try state.apply(log.record(name(["a", "b", ""]), flags: number % topicsPerValue == 0 ? .retain : []))
+      }
       try state.apply(log.command([.forgetTopics(before: first)]))
       if round == 2 { state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures) }
       let topics = state.topics
       for _ in 0..<30 {
-        let filters = try (0...random.below([2, 50][round % 2])).map { _ in try Filter(name(["a", "b", "", "+", "+"]) + ["", "/#"][random.below(2)]) }
-        let expected = (0..<topics.count).filter { index in topics.withTopic(at: index) { topic in filters.contains { $0.matches(topic) } } }
+        let filters = try (0...random.below([2, 50][round % 2])).map { _ in
+          try Filter(name(["a", "b", "", "+", "+"]) + ["", "/#"][random.below(2)])
+        }
+        let expected = (0..<topics.count).filter { index in
+          topics.withTopic(at: index) { topic in filters.contains { $0.matches(topic) } }
+        }
         var search = TopicSearch(for: .heads(atMost: .max), matching: filters)
         while !search.advance(in: topics, by: 1) {}
         #expect(search.heads == expected.map { topics.head(at: $0).newest }.sorted(by: >), "\(filters)")
-        #expect(Set(topics.currentValues(matching: filters, at: log.time)) == Set(expected.compactMap(topics.retainedValue(at:))), "\(filters)")
+        #expect(
+          Set(topics.currentValues(matching: filters, at: log.time))
+            == Set(expected.compactMap(topics.retainedValue(at:))), "\(filters)")
       }
     }
   }
@@ -197,10 +215,13 @@ import Testing
   func changingTopics() throws {
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
-    for number in 0..<1000 { try state.apply(log.record("t/\(number)", flags: number.isMultiple(of: 2) ? [] : .retain)) }
+    for number in 0..<1000 {
+      try state.apply(log.record("t/\(number)", flags: number.isMultiple(of: 2) ? [] : .retain))
+    }
     let (filters, start) = ([try Filter("t/+")], log.nextOffset)
     let expected = state.topics.currentValues(matching: filters, at: log.time)
-    var search = TopicSearch(for: .values(at: log.time, maximumBytes: .max), matching: filters, upTo: Offset(start.value - 1))
+    var search = TopicSearch(
+      for: .values(at: log.time, maximumBytes: .max), matching: filters, upTo: Offset(start.value - 1))
     var steps: UInt64 = 0
     while !search.advance(in: state.topics, by: 1) {
       steps += 1
@@ -216,17 +237,23 @@ import Testing
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
     for number in 0..<2000 { try state.apply(log.record("a/a/a/a/a/a/a/a/a/\(number)")) }
-    let filters = try (0..<512).map { bits in try Filter((0..<9).map { bits >> $0 & 1 == 0 ? "a/" : "+/" }.joined() + "none") }
+    let filters = try (0..<512).map { bits in
+      try Filter((0..<9).map { bits >> $0 & 1 == 0 ? "a/" : "+/" }.joined() + "none")
+    }
     var search = TopicSearch(for: .heads(atMost: 10), matching: filters)
     var (before, longest) = (0, 0)
-    while !search.advance(in: state.topics, by: 10_000) { longest = max(longest, search.steps - exchange(&before, with: search.steps)) }
+    while !search.advance(in: state.topics, by: 10_000) {
+      longest = max(longest, search.steps - exchange(&before, with: search.steps))
+    }
     #expect(search.heads.isEmpty && search.steps > 2_000_000 && longest < 100_000)
   }
 
   @Test("The filter of one device needs to examine hardly any topics of other devices")
   func signatures() {
     let pattern = Bytes("site/+/device-7/#").withUnsafeBytes(TopicSignature.Pattern.init)
-    let candidates = (0..<10_000).filter { pattern.mayMatch(Bytes("site/1/device-\($0)/settings").withUnsafeBytes(TopicSignature.init)) }
+    let candidates = (0..<10_000).filter {
+      pattern.mayMatch(Bytes("site/1/device-\($0)/settings").withUnsafeBytes(TopicSignature.init))
+    }
     #expect(candidates.contains(7) && candidates.count < 30)
   }
 }

@@ -12,10 +12,15 @@ import Testing
     var state = ShardState(tables: .ofFeatures)
     for number in 0..<30 {
       try state.apply(
-        log.record("room/\(number % 7)", "value \(number)", key: number % 3 == 0 ? "k\(number)" : "", flags: number % 5 == 0 ? .retain : []))
+        log.record(
+          "room/\(number % 7)", "value \(number)", key: number % 3 == 0 ? "k\(number)" : "",
+          flags: number % 5 == 0 ? .retain : []))
     }
-    let cursor = Cursor(cluster: ClusterID(9), positions: [Position(ShardID(1 as UInt16), Offset(4)), Position(ShardID(5 as UInt16), Offset(9))])
-    try state.apply(log.command([.openConsumer(name: "näme", filters: [try Filter("a/#"), try Filter("b")], cursor: cursor)]))
+    let cursor = Cursor(
+      cluster: ClusterID(9),
+      positions: [Position(ShardID(1 as UInt16), Offset(4)), Position(ShardID(5 as UInt16), Offset(9))])
+    try state.apply(
+      log.command([.openConsumer(name: "näme", filters: [try Filter("a/#"), try Filter("b")], cursor: cursor)]))
     return (state, log)
   }
 
@@ -63,7 +68,9 @@ import Testing
   func cut() throws {
     let snapshot = try someState().0.snapshot()
     for length in 0..<snapshot.count {
-      #expect(throws: ShardStateError.self) { _ = try ShardState(snapshot: snapshot.slice(0..<length), tables: .ofFeatures) }
+      #expect(throws: ShardStateError.self) {
+        _ = try ShardState(snapshot: snapshot.slice(0..<length), tables: .ofFeatures)
+      }
     }
   }
 
@@ -77,8 +84,12 @@ import Testing
     }
     var newer = snapshot
     newer[SnapshotFormat.itemHeaderSize] = 9
-    #expect(throws: ShardStateError.unknownSnapshotVersion(9)) { _ = try ShardState(snapshot: Bytes(newer), tables: .ofFeatures) }
-    #expect(throws: ShardStateError.self) { _ = try ShardState(snapshot: Bytes(snapshot + snapshot), tables: .ofFeatures) }
+    #expect(throws: ShardStateError.unknownSnapshotVersion(9)) {
+      _ = try ShardState(snapshot: Bytes(newer), tables: .ofFeatures)
+    }
+    #expect(throws: ShardStateError.self) {
+      _ = try ShardState(snapshot: Bytes(snapshot + snapshot), tables: .ofFeatures)
+    }
   }
 }
 
@@ -99,7 +110,9 @@ import Testing
       for from in 0..<30 {
         for to in from...30 {
           let expected = from == to ? 0 : (from + 1...to).count { $0 % 10 != 0 }
-          #expect(state.messages(matching: [try Filter("#")], after: Offset(UInt64(from)), upTo: Offset(UInt64(to))) == UInt64(expected))
+          #expect(
+            state.messages(matching: [try Filter("#")], after: Offset(UInt64(from)), upTo: Offset(UInt64(to)))
+              == UInt64(expected))
         }
       }
       #expect(state.messages(matching: [try Filter("room/+")], after: Offset(3), upTo: Offset(12)) == 8)

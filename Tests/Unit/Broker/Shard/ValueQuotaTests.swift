@@ -6,7 +6,8 @@ import Testing
 @testable import Shard
 
 @Suite("The memory for topics and current values") struct ValueQuotaTests {
-  /// A leader with room for 1,000 topics with a value of the usual size. An owner can have 500 of them, and one in the last quarter.
+  /// A leader with room for 1,000 topics with a value of the usual size. An owner can have 500 of them, and one in the
+  /// last quarter.
   private struct Leader {
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
@@ -14,7 +15,8 @@ import Testing
     var appended: [Bytes] = []
     var number: UInt64 = 0
 
-    /// Appends a record with a key of an edge, unless the gate refuses it. As a current value, it takes `size` bytes together with its topic.
+    /// Appends a record with a key of an edge, unless the gate refuses it. As a current value, it takes `size` bytes
+    /// together with its topic.
     mutating func put(_ topic: String, by owner: String, size: Int = 1000, flags: RecordFlags = .retain) -> Bool {
       number += 1
       // The key must be valid text for `LogWriter`.
@@ -22,7 +24,9 @@ import Testing
       let edgeKey = EdgeKey.withKey(edge: 1, number: digits) { String(decoding: $0, as: UTF8.self) }
       let key = Owner(owner)!.qualify(edgeKey)
       var measuring = LogWriter()
-      let empty = Bytes(topic).withUnsafeBytes(TopicHeads.memory(ofTopic:)) + TopicHeads.memory(ofValue: measuring.record(topic, "", key: key).count)
+      let empty =
+        Bytes(topic).withUnsafeBytes(TopicHeads.memory(ofTopic:))
+        + TopicHeads.memory(ofValue: measuring.record(topic, "", key: key).count)
       let payload = String(repeating: "x", count: size - empty)
       let before = log
       let record = log.record(topic, payload, key: key, flags: flags)
@@ -47,7 +51,9 @@ import Testing
     }
 
     /// Returns how many of 2,000 new values are accepted.
-    mutating func fill(_ prefix: String, by owner: String) -> Int { (0..<2000).first { !put("\(prefix)/\($0)", by: owner) } ?? 2000 }
+    mutating func fill(_ prefix: String, by owner: String) -> Int {
+      (0..<2000).first { !put("\(prefix)/\($0)", by: owner) } ?? 2000
+    }
 
     mutating func restart() throws {
       try commit()
@@ -67,14 +73,16 @@ import Testing
     #expect(counts == [500, 0, 0, 250])
   }
 
-  @Test("At its limit, an owner can replace and clear its values, and a value belongs to the owner that has set it last")
+  @Test(
+    "At its limit, an owner can replace and clear its values, and a value belongs to the owner that has set it last")
   func replacing() throws {
     var leader = Leader()
     _ = (leader.fill("a", by: "ann"), leader.put("b", by: "bob"))
     try leader.commit()
     let answers = [
-      leader.put("a/0", by: "ann"), leader.put("a/0", by: "ann"), leader.put("a/0", by: "ann", size: 1001), leader.put("b", by: "ann"),
-      leader.put("a/1", by: "bob"), leader.put("a/2", by: "ann", flags: .clear), leader.put("a/3", by: "ann", flags: []),
+      leader.put("a/0", by: "ann"), leader.put("a/0", by: "ann"), leader.put("a/0", by: "ann", size: 1001),
+      leader.put("b", by: "ann"), leader.put("a/1", by: "bob"), leader.put("a/2", by: "ann", flags: .clear),
+      leader.put("a/3", by: "ann", flags: []),
     ]
     #expect(answers == [true, true, false, false, true, true, true])
     try leader.commit()
@@ -86,7 +94,9 @@ import Testing
   @Test("Topics without a value count too, until retention removes them, and those that exist take messages")
   func plainTopics() throws {
     var leader = Leader()
-    func fill(_ prefix: String) -> Int { (1000..<9000).prefix { leader.put("\(prefix)/\($0)", by: "ann", flags: []) }.count }
+    func fill(_ prefix: String) -> Int {
+      (1000..<9000).prefix { leader.put("\(prefix)/\($0)", by: "ann", flags: []) }.count
+    }
     let room = 500_000 / Bytes("a/1000").withUnsafeBytes(TopicHeads.memory(ofTopic:))
     #expect(fill("a") == room)
     try leader.restart()
@@ -99,7 +109,9 @@ import Testing
     #expect(fill("c") == room)
   }
 
-  @Test("Deleted topics count for their creator until retention has passed them, so creating and deleting takes nothing from others")
+  @Test(
+    "Deleted topics count for their creator until retention has passed them, so creating and deleting takes nothing from others"
+  )
   func deletedTopics() throws {
     var leader = Leader()
     let created = try (1000..<9000).prefix { number in
@@ -129,7 +141,9 @@ import Testing
     #expect(leader.state.topicMemory <= 500_000)
   }
 
-  @Test("The last quarter is kept for small owners, the implicit owner can have everything, and the cluster's own value always fits")
+  @Test(
+    "The last quarter is kept for small owners, the implicit owner can have everything, and the cluster's own value always fits"
+  )
   func reserve() throws {
     var leader = Leader()
     let counts = (0..<4).map { leader.fill("t\($0)", by: "user\($0)") }

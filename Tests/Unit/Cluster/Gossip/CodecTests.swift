@@ -99,7 +99,8 @@ struct CodecTests {
   func rejectedPacketsChangeNothing() {
     var profile = SimulatedGossip.profile(0)
     profile.cluster = ClusterID(77)
-    var node = GossipNode(id: SimulatedGossip.id(0), address: SimulatedGossip.address(0), profile: profile, seed: 1, at: .zero)
+    var node = GossipNode(
+      id: SimulatedGossip.id(0), address: SimulatedGossip.address(0), profile: profile, seed: 1, at: .zero)
     var output = GossipOutput()
     func receive(_ bytes: [UInt8]) {
       node.receive(packet: bytes.span.bytes, from: SimulatedGossip.address(1), at: .zero, into: &output)
@@ -122,7 +123,8 @@ struct CodecTests {
     #expect(counters.refusedVersion == 1 && counters.refusedCluster == 1 && counters.refusedProfile == 1)
     #expect(counters.refusedMisdirected == 1 && counters.refusedUnexpected == 1)
     #expect(counters.refused == good.count + 5)
-    node.receive(request: Self.frame([.ack(sequence: 1)]).span.bytes, from: SimulatedGossip.address(1), at: .zero, into: &output)
+    node.receive(
+      request: Self.frame([.ack(sequence: 1)]).span.bytes, from: SimulatedGossip.address(1), at: .zero, into: &output)
     #expect(output.streamReply == nil)
   }
 
@@ -149,7 +151,9 @@ struct CodecTests {
     #expect(node.relays.count <= GossipLimits.relays)
   }
 
-  @Test("A profile decodes to what was encoded, unknown fields are ignored, invalid values are rejected, and the largest profile fits")
+  @Test(
+    "A profile decodes to what was encoded, unknown fields are ignored, invalid values are rejected, and the largest profile fits"
+  )
   func profiles() throws {
     var profile = MemberProfile(role: .edge, boot: .max, name: String(repeating: "n", count: MemberProfile.maximumName))
     profile.version = String(repeating: "v", count: MemberProfile.maximumVersion)

@@ -30,7 +30,9 @@ struct ComponentTests {
 
   @Test("Clusters that are too small for confirmations, and plain SWIM, use the minimum suspicion time")
   func suspicionInSmallClusters() {
-    #expect(Suspicion(since: .zero, reporter: NodeID(1), members: 2, settings: GossipSettings()).deadline == .zero + .seconds(4))
+    #expect(
+      Suspicion(since: .zero, reporter: NodeID(1), members: 2, settings: GossipSettings()).deadline == .zero
+        + .seconds(4))
     var plain = GossipSettings()
     plain.usesLifeguard = false
     #expect(Suspicion(since: .zero, reporter: NodeID(1), members: 100, settings: plain).deadline == .zero + .seconds(8))
@@ -76,10 +78,12 @@ struct ComponentTests {
   @Test("Each member is probed once before any is probed again")
   func roundRobin() {
     var node = GossipNode(
-      id: SimulatedGossip.id(0), address: SimulatedGossip.address(0), profile: SimulatedGossip.profile(0), seed: 4, at: .zero)
+      id: SimulatedGossip.id(0), address: SimulatedGossip.address(0), profile: SimulatedGossip.profile(0), seed: 4,
+      at: .zero)
     var output = GossipOutput()
     for index in 1...9 {
-      let claim = Claim(status: .alive, subject: SimulatedGossip.id(index), incarnation: 1, address: SimulatedGossip.address(index))
+      let claim = Claim(
+        status: .alive, subject: SimulatedGossip.id(index), incarnation: 1, address: SimulatedGossip.address(index))
       node.apply(claim, profile: SimulatedGossip.profile(index).encoded, at: .zero, into: &output)
     }
     var rounds: [[GossipAddress]] = []
@@ -109,7 +113,9 @@ struct ComponentTests {
     }
     let claim = Claim(status: .alive, subject: nodes[1].id, incarnation: 1, address: nodes[1].address)
     nodes[0].apply(claim, profile: nodes[1].profileBytes, at: .zero, into: &output)
-    nodes[0].apply(Claim(status: .suspect, subject: nodes[1].id, incarnation: 1, reporter: nodes[0].id), profile: Bytes(), at: .zero, into: &output)
+    nodes[0].apply(
+      Claim(status: .suspect, subject: nodes[1].id, incarnation: 1, reporter: nodes[0].id), profile: Bytes(), at: .zero,
+      into: &output)
     nodes[0].queue = GossipQueue()
     output.removeAll()
     while output.packets.isEmpty { nodes[0].tick(at: nodes[0].nextTick, into: &output) }
@@ -123,13 +129,17 @@ struct ComponentTests {
     #expect(nodes[0].probe?.isAnswered == true)
   }
 
-  @Test("When states are merged, dead members become suspects, left members stay left, and unknown dead members are ignored")
+  @Test(
+    "When states are merged, dead members become suspects, left members stay left, and unknown dead members are ignored"
+  )
   func mergingStates() {
     var node = GossipNode(
-      id: SimulatedGossip.id(0), address: SimulatedGossip.address(0), profile: SimulatedGossip.profile(0), seed: 1, at: .zero)
+      id: SimulatedGossip.id(0), address: SimulatedGossip.address(0), profile: SimulatedGossip.profile(0), seed: 1,
+      at: .zero)
     var output = GossipOutput()
     for index in 1...2 {
-      let claim = Claim(status: .alive, subject: SimulatedGossip.id(index), incarnation: 1, address: SimulatedGossip.address(index))
+      let claim = Claim(
+        status: .alive, subject: SimulatedGossip.id(index), incarnation: 1, address: SimulatedGossip.address(index))
       node.apply(claim, profile: SimulatedGossip.profile(index).encoded, at: .zero, into: &output)
     }
     func statusClaim(_ status: MemberStatus, _ index: Int) -> GossipMessage {

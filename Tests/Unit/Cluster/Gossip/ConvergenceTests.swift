@@ -22,7 +22,9 @@ struct ConvergenceTests {
     }
   }
 
-  @Test("Members converge, detect a death, and find each other again after a partition, within a bounded number of periods", arguments: seeds)
+  @Test(
+    "Members converge, detect a death, and find each other again after a partition, within a bounded number of periods",
+    arguments: seeds)
   func convergenceDeathAndPartition(_ seed: UInt64) {
     let sim = started(seed)
     #expect(sim.run(for: .seconds(15)) { $0.hasConverged }, "seed \(seed): not converged in 15 periods")
@@ -30,7 +32,8 @@ struct ConvergenceTests {
 
     let killed = sim.now
     sim.stop(42)
-    #expect(sim.run(for: .seconds(17)) { all($0, except: 42, believe: .dead) }, "seed \(seed): a death was not detected")
+    #expect(
+      sim.run(for: .seconds(17)) { all($0, except: 42, believe: .dead) }, "seed \(seed): a death was not detected")
     print("seed \(seed): all members knew of a death after \((sim.now - killed).milliseconds) ms")
 
     for index in 0..<50 { sim.hosts[index].side = 1 }
@@ -91,6 +94,7 @@ struct ConvergenceTests {
     #expect(trace(11) == first)
     #expect(trace(12) != first)
     // The value is the same in every process, although dictionaries and sets have another order in each.
-    #expect(first == 7_069_338_544_228_042_051, "update this value only after an intended change of behaviour: \(first)")
+    #expect(
+      first == 7_069_338_544_228_042_051, "update this value only after an intended change of behaviour: \(first)")
   }
 }

@@ -5,7 +5,8 @@ import Testing
 
 @Suite("Joining, leaving and wrong suspicions")
 struct MembershipTests {
-  private func cluster(_ count: Int, seed: UInt64 = 21, settings: GossipSettings = GossipSettings()) -> SimulatedGossip {
+  private func cluster(_ count: Int, seed: UInt64 = 21, settings: GossipSettings = GossipSettings()) -> SimulatedGossip
+  {
     let sim = SimulatedGossip(seed: seed)
     sim.start(count: count, settings: settings)
     #expect(sim.run(for: .seconds(15)) { $0.hasConverged }, "seed \(seed)")
@@ -101,7 +102,8 @@ struct MembershipTests {
   func refutation() {
     let sim = cluster(12)
     let before = sim.hosts[2].node.incarnation
-    let falseClaim = Claim(status: .suspect, subject: SimulatedGossip.id(2), incarnation: before, reporter: SimulatedGossip.id(9))
+    let falseClaim = Claim(
+      status: .suspect, subject: SimulatedGossip.id(2), incarnation: before, reporter: SimulatedGossip.id(9))
     sim.withNode(9) { node, now, output in node.apply(falseClaim, profile: Bytes(), at: now, into: &output) }
     #expect(!sim.hasConverged)
     #expect(sim.run(for: .seconds(8)) { $0.hasConverged })
@@ -141,11 +143,13 @@ struct MembershipTests {
   @Test("The number of members is limited, and new members replace dead ones")
   func memberLimit() {
     var node = GossipNode(
-      id: SimulatedGossip.id(0), address: SimulatedGossip.address(0), profile: SimulatedGossip.profile(0), seed: 1, at: .zero)
+      id: SimulatedGossip.id(0), address: SimulatedGossip.address(0), profile: SimulatedGossip.profile(0), seed: 1,
+      at: .zero)
     var output = GossipOutput()
     let profile = SimulatedGossip.profile(1).encoded
     func join(_ index: Int) {
-      let claim = Claim(status: .alive, subject: SimulatedGossip.id(index), incarnation: 1, address: SimulatedGossip.address(index))
+      let claim = Claim(
+        status: .alive, subject: SimulatedGossip.id(index), incarnation: 1, address: SimulatedGossip.address(index))
       node.apply(claim, profile: profile, at: .zero, into: &output)
       // The queued updates do not matter here, and keeping them would make the test slow.
       node.queue = GossipQueue()

@@ -12,7 +12,8 @@ struct FakeSeal: PacketCipher {
     return (first, plain.withUnsafeBytes { StableHash.of($0, seed: first ^ UInt64(nonce.counter)) })
   }
 
-  mutating func seal(_ plain: RawSpan, header: RawSpan, key: SealKeyID, nonce: SealNonce, into buffer: inout ByteBuffer) {
+  mutating func seal(_ plain: RawSpan, header: RawSpan, key: SealKeyID, nonce: SealNonce, into buffer: inout ByteBuffer)
+  {
     let secret = keys[key]!
     for index in 0..<plain.byteCount { buffer.append(plain.byte(at: index) ^ UInt8(truncatingIfNeeded: secret)) }
     let (first, second) = tag(plain, header, secret, nonce)
@@ -78,7 +79,9 @@ struct SealTests {
         #expect(throws: SealError.self) { try opened(damaged, keys: [Self.old]) }
       }
     }
-    for length in bytes.indices { #expect(throws: SealError.self) { try opened(Array(bytes[..<length]), keys: [Self.old]) } }
+    for length in bytes.indices {
+      #expect(throws: SealError.self) { try opened(Array(bytes[..<length]), keys: [Self.old]) }
+    }
     #expect(throws: SealError.malformed) { try opened([UInt8](repeating: 1, count: 1401), keys: [Self.old]) }
   }
 

@@ -275,7 +275,9 @@ extension SimulatedGossip {
     var parent = 0
     while true {
       var first = parent
-      for child in [2 * parent + 1, 2 * parent + 2] where child < events.count && isBefore(child, first) { first = child }
+      for child in [2 * parent + 1, 2 * parent + 2] where child < events.count && isBefore(child, first) {
+        first = child
+      }
       guard first != parent else { return }
       events.swapAt(parent, first)
       parent = first

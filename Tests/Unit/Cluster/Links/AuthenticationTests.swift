@@ -9,7 +9,9 @@ struct AuthenticationTests {
   private let stranger = CertificateAuthority(name: "Another")
 
   private func context(_ issued: (certificate: Bytes, key: Bytes)) throws -> TLSLinkContext {
-    try TLSLinkContext(TLSCertificate(chain: issued.certificate, key: issued.key), authorities: ClientAuthorities(authority.certificateText))
+    try TLSLinkContext(
+      TLSCertificate(chain: issued.certificate, key: issued.key),
+      authorities: ClientAuthorities(authority.certificateText))
   }
 
   private func member() throws -> TLSLinkContext { try context(authority.issue(for: ["any.example"])) }
@@ -18,10 +20,13 @@ struct AuthenticationTests {
   private func expectRefusal(_ from: TestNode, _ fromWords: String, _ to: TestNode, _ toWords: String) throws {
     let cluster = TestCluster(from, to)
     from.connect(to: to)
-    try #require(cluster.turn { from.hasReported(.handshakeFailed) && to.hasReported(.handshakeFailed) }, "\(from.issues) \(to.issues)")
+    try #require(
+      cluster.turn { from.hasReported(.handshakeFailed) && to.hasReported(.handshakeFailed) },
+      "\(from.issues) \(to.issues)")
     #expect(from.issues.map { $0.text.contains(fromWords) } == [true], "\(from.issues)")
     #expect(to.issues.map { $0.text.contains(toWords) } == [true], "\(to.issues)")
-    #expect(cluster.turn(until: { from.port.connectionCount + to.port.connectionCount == 0 }, within: .milliseconds(100)))
+    #expect(
+      cluster.turn(until: { from.port.connectionCount + to.port.connectionCount == 0 }, within: .milliseconds(100)))
     #expect(from.port.counters.bytesReceived == 0 && to.port.counters.bytesReceived == 0)
   }
 
@@ -53,7 +58,9 @@ struct AuthenticationTests {
   @Test("A certificate of another authority, or of a client, is refused on both sides", arguments: [false, true])
   func wrongCertificate(isClient: Bool) throws {
     let wrong = try context(isClient ? authority.issue(toClient: "device") : stranger.issue(for: ["any.example"]))
-    let (reason, refused) = (isClient ? "certificate purpose" : "unable to get local issuer", "does not accept this node's certificate")
+    let (reason, refused) = (
+      isClient ? "certificate purpose" : "unable to get local issuer", "does not accept this node's certificate"
+    )
     try expectRefusal(TestNode(1, certificates: wrong), refused, TestNode(2, certificates: member()), reason)
     try expectRefusal(TestNode(1, certificates: member()), reason, TestNode(2, certificates: wrong), refused)
   }

@@ -33,7 +33,8 @@ struct ChannelTests {
     return numbers
   }
 
-  @Test("The messages and their order are the same, however the bytes are split", arguments: [1, 7, 1000, 65_557, 1 << 24])
+  @Test(
+    "The messages and their order are the same, however the bytes are split", arguments: [1, 7, 1000, 65_557, 1 << 24])
   func cuts(piece: Int) throws {
     var channel = LinkChannel()
     for number in 1...30 {

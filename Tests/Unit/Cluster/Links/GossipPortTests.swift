@@ -37,9 +37,11 @@ struct GossipPortTests {
     for node in nodes.dropFirst() { node.seeds = [nodes[0].address] }
     let cluster = TestCluster(nodes)
     #expect(cluster.turn { nodes.allSatisfy { alive($0).count == 2 } })
-    #expect(nodes[1].gossip?.members.first { $0.id == nodes[2].id }.map { SocketAddress($0.address) } == nodes[2].address)
+    #expect(
+      nodes[1].gossip?.members.first { $0.id == nodes[2].id }.map { SocketAddress($0.address) } == nodes[2].address)
     cluster.turn(for: .seconds(2))
-    #expect(nodes.allSatisfy { node in !node.gossipEvents.contains { if case .suspected = $0 { true } else { false } } })
+    #expect(
+      nodes.allSatisfy { node in !node.gossipEvents.contains { if case .suspected = $0 { true } else { false } } })
     nodes[2].stop()
     cluster.nodes.removeLast()
     #expect(cluster.turn { nodes[..<2].allSatisfy { $0.gossipEvents.contains(.died(nodes[2].id)) } })
@@ -56,11 +58,17 @@ struct GossipPortTests {
     var profile = MemberProfile(role: .broker, boot: 1, name: "renamed")
     profile.cluster = ClusterID(7)
     nodes[0].gossip?.update(profile: profile)
-    #expect(cluster.turn { nodes.dropFirst().allSatisfy { $0.gossip?.members.first { $0.id == nodes[0].id }?.profile.name == "renamed" } })
+    #expect(
+      cluster.turn {
+        nodes.dropFirst().allSatisfy { $0.gossip?.members.first { $0.id == nodes[0].id }?.profile.name == "renamed" }
+      })
     var isDone = false
     nodes[1].gossip?.leave { isDone = true }
     #expect(cluster.turn { isDone })
-    #expect(cluster.turn { nodes[0].gossipEvents.contains(.left(nodes[1].id)) && nodes[2].gossipEvents.contains(.left(nodes[1].id)) })
+    #expect(
+      cluster.turn {
+        nodes[0].gossipEvents.contains(.left(nodes[1].id)) && nodes[2].gossipEvents.contains(.left(nodes[1].id))
+      })
   }
 
   @Test("A node with another secret gets no information over UDP or TCP, and both sides report the problem")
@@ -102,7 +110,9 @@ struct GossipPortTests {
     one.seeds = [relay.address, gone, foreign.address, two.address]
     let cluster = TestCluster(one, two, foreign)
     cluster.extraWork = { relay.turn() }
-    #expect(cluster.turn { one.hasReported(.ownJoinAddress) && foreign.hasReported(.foreignGossip) && alive(one) == [two.id] })
+    #expect(
+      cluster.turn { one.hasReported(.ownJoinAddress) && foreign.hasReported(.foreignGossip) && alive(one) == [two.id] }
+    )
     #expect(one.issue(.ownJoinAddress)?.address == relay.address)
     let failed = one.issues.filter { $0.kind == .joinFailed }.compactMap(\.address)
     #expect(failed.contains(gone) && failed.contains(foreign.address))

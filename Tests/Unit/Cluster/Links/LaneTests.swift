@@ -28,7 +28,9 @@ struct LaneTests {
     two.isStopped = false
     #expect(cluster.turn { two.received.count == 10 })
     let order = two.received.compactMap(\.message.number)
-    #expect(order.firstIndex(of: 100)! < order.firstIndex(of: 7)! && order.firstIndex(of: 101)! < order.firstIndex(of: 7)!, "\(order)")
+    #expect(
+      order.firstIndex(of: 100)! < order.firstIndex(of: 7)! && order.firstIndex(of: 101)! < order.firstIndex(of: 7)!,
+      "\(order)")
     #expect(order.filter { $0 < 100 } == Array(1...8))
   }
 
@@ -90,7 +92,9 @@ struct LaneTests {
     #expect(!two.port.answer(live(1), on: connection))
     one.isStopped = false
     #expect(cluster.turn { two.events.last == .linked(one.id, dialled: false) })
-    #expect(one.received.count < answered && one.received.map(\.message.number) == (0..<UInt64(one.received.count)).map { $0 })
+    #expect(
+      one.received.count < answered && one.received.map(\.message.number) == (0..<UInt64(one.received.count)).map { $0 }
+    )
   }
 
   @Test("When the bulk lane is full, pages become refusals, and other answers pass until a reserve is used up")
@@ -101,11 +105,18 @@ struct LaneTests {
     #expect(one.port.send(urgent(1), to: two.id))
     #expect(cluster.turn { two.received.count == 1 })
     let connection = two.received[0].peer.connection
-    let page = ReadReply(shard: ShardID(0), ticket: Ticket(2), result: .success(ReadReply.Page(pieces: [], upTo: .zero, committed: .zero)))
-    for message in [bulk(1, bytes: 3500), .reply(edge: EdgeReactorID(0), .read(page)), bulk(3)] { #expect(two.port.answer(message, on: connection)) }
+    let page = ReadReply(
+      shard: ShardID(0), ticket: Ticket(2), result: .success(ReadReply.Page(pieces: [], upTo: .zero, committed: .zero)))
+    for message in [bulk(1, bytes: 3500), .reply(edge: EdgeReactorID(0), .read(page)), bulk(3)] {
+      #expect(two.port.answer(message, on: connection))
+    }
     #expect(cluster.turn { one.received.count == 3 })
     let isRefusal = one.received.map {
-      if case .reply(_, .read(let reply)) = $0.message, case .failure(.tooManyReads) = reply.result { true } else { false }
+      if case .reply(_, .read(let reply)) = $0.message, case .failure(.tooManyReads) = reply.result {
+        true
+      } else {
+        false
+      }
     }
     #expect(isRefusal == [false, true, false] && two.port.counters.tooSlow == 0)
     #expect((0..<3).map { two.port.answer(bulk($0, bytes: 3500), on: connection) } == [true, true, false])

@@ -41,7 +41,9 @@ struct LinkTests {
     #expect(cluster.turn { one.isLinked(to: two) && two.isLinked(to: one) && one.port.status.first?.roundTrip != nil })
     #expect(one.port.connectionCount == 2)
     let status = one.port.status
-    #expect(status.map(\.dialled) == [true, false] && status.allSatisfy { $0.state == .linked && $0.node == two.id && $0.problem == nil })
+    #expect(
+      status.map(\.dialled) == [true, false]
+        && status.allSatisfy { $0.state == .linked && $0.node == two.id && $0.problem == nil })
     #expect(status[0].address == two.address)
     one.port.disconnect(from: two.id)
     #expect(cluster.turn { two.events.contains(.unlinked(one.id, dialled: false)) })
@@ -115,7 +117,8 @@ struct LinkTests {
     #expect(one.port.counters.dials == 1, "the same address changes nothing")
     one.port.connect(to: two.id, at: elsewhere.address)
     #expect(cluster.turn(until: { one.isLinked(to: elsewhere) }, within: .milliseconds(100)))
-    #expect(one.events == [.linked(two.id, dialled: true), .unlinked(two.id, dialled: true), .linked(two.id, dialled: true)])
+    #expect(
+      one.events == [.linked(two.id, dialled: true), .unlinked(two.id, dialled: true), .linked(two.id, dialled: true)])
     #expect(two.events.last == .unlinked(one.id, dialled: false))
   }
 
@@ -183,7 +186,9 @@ struct LinkTests {
     cluster.extraWork = { relay.turn() }
     one.port.connect(to: two.id, at: relay.address)
     #expect(cluster.turn { one.isLinked(to: two) })
-    for number in 1...20 { #expect(one.port.send(number % 2 == 0 ? live(UInt64(number)) : urgent(UInt64(number)), to: two.id)) }
+    for number in 1...20 {
+      #expect(one.port.send(number % 2 == 0 ? live(UInt64(number)) : urgent(UInt64(number)), to: two.id))
+    }
     #expect(cluster.turn { two.received.count == 20 })
     let inOrder: [UInt64] = Array(stride(from: 1, through: 19, by: 2)) + Array(stride(from: 2, through: 20, by: 2))
     #expect(two.received.compactMap(\.message.number) == inOrder)

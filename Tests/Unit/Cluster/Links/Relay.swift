@@ -57,7 +57,9 @@ final class Relay {
     var bytes = [UInt8](repeating: 0, count: pieceBytes)
     guard case .bytes(let count) = from.receive(into: &bytes, count: pieceBytes) else { return false }
     if isAway {
-      if let changedByte, (forwardedBytes..<forwardedBytes + count).contains(changedByte) { bytes[changedByte - forwardedBytes] ^= 0x10 }
+      if let changedByte, (forwardedBytes..<forwardedBytes + count).contains(changedByte) {
+        bytes[changedByte - forwardedBytes] ^= 0x10
+      }
       forwardedBytes += count
     }
     var sent = 0

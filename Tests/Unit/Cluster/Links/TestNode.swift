@@ -27,7 +27,9 @@ final class TestNode: LinkHost, GossipHost {
 
   let id: NodeID
   let loop: TestLoop
-  let clock: (system: WallTime, agreed: WallTime?) = (WallTime(milliseconds: 1_760_000_000_000), WallTime(milliseconds: 1_750_000_000_000))
+  let clock: (system: WallTime, agreed: WallTime?) = (
+    WallTime(milliseconds: 1_760_000_000_000), WallTime(milliseconds: 1_750_000_000_000)
+  )
   private(set) var port: LinkPort!
   private(set) var gossip: GossipPort?
   var listener: TCPListener?
@@ -59,8 +61,8 @@ final class TestNode: LinkHost, GossipHost {
     generator = SeededGenerator(seed: number &* 31 &+ incarnation)
     listener = try TCPListener.listen(address, loops: 1)[0]
     let hello = NodeHello(
-      cluster: cluster.map { ClusterID($0) }, node: id, incarnation: incarnation, roles: .broker, shards: ShardMap(16), settings: ClusterSettings(),
-      name: "b\(number)")
+      cluster: cluster.map { ClusterID($0) }, node: id, incarnation: incarnation, roles: .broker, shards: ShardMap(16),
+      settings: ClusterSettings(), name: "b\(number)")
     port = LinkPort(settings: settings, network: network, own: hello, loop: loop, host: self, seed: generator.next())
   }
 
@@ -76,7 +78,8 @@ final class TestNode: LinkHost, GossipHost {
     let node = GossipNode(
       id: id, address: GossipAddress(address), profile: profile, settings: settings, seed: id.value, at: loop.now)
     let port = GossipPort(
-      node: node, secret: key, socket: socket, links: port, loop: loop, host: self, random: { [unowned self] in randomBytes() })
+      node: node, secret: key, socket: socket, links: port, loop: loop, host: self,
+      random: { [unowned self] in randomBytes() })
     gossip = port
     try port.start()
   }
@@ -95,7 +98,11 @@ final class TestNode: LinkHost, GossipHost {
         if token.kind == GossipPort.kind { gossip?.ready(token, readiness) } else { port.ready(token, readiness) }
       },
       expired: { timer in
-        if PollToken(rawValue: timer.rawValue).kind == GossipPort.kind { gossip?.expired(timer) } else { port.expired(timer) }
+        if PollToken(rawValue: timer.rawValue).kind == GossipPort.kind {
+          gossip?.expired(timer)
+        } else {
+          port.expired(timer)
+        }
       })
     port.flush()
     return happened || didSomething
@@ -116,7 +123,9 @@ final class TestNode: LinkHost, GossipHost {
     hellos.append(hello)
   }
 
-  func unlinked(_ node: NodeID, dialled: Bool, connection: ConnectionID) { events.append(.unlinked(node, dialled: dialled)) }
+  func unlinked(_ node: NodeID, dialled: Bool, connection: ConnectionID) {
+    events.append(.unlinked(node, dialled: dialled))
+  }
 
   func received(_ message: NodeMessage, from peer: LinkPeer) {
     received.append((message, peer))
@@ -194,7 +203,8 @@ extension NodeMessage {
     switch self {
     case .formation(.confirm(let cluster)): cluster.value
     case .reply(_, .published(_, let results)): results.first?.ticket.value
-    case .statusRequest(let ticket, let bytes): bytes.array.allSatisfy { $0 == UInt8(truncatingIfNeeded: ticket) } ? ticket : nil
+    case .statusRequest(let ticket, let bytes):
+      bytes.array.allSatisfy { $0 == UInt8(truncatingIfNeeded: ticket) } ? ticket : nil
     default: nil
     }
   }

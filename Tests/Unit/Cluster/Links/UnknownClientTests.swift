@@ -103,7 +103,8 @@ struct UnknownClientTests {
     #expect(other.isLinked(to: node) && node.port.connectionCount == 129)
   }
 
-  @Test("A byte that is changed in transit ends the link before the data is used", arguments: [10, 60, 90, 130, 300, 700])
+  @Test(
+    "A byte that is changed in transit ends the link before the data is used", arguments: [10, 60, 90, 130, 300, 700])
   func changed(place: Int) throws {
     let one = try TestNode(1)
     let two = try TestNode(2)

@@ -30,7 +30,9 @@ struct SimulatedClusterFormation {
   static func id(_ index: Int) -> NodeID { NodeID(UInt64(10 + index)) }
   static let settings = ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), first: ClusterSettings())
 
-  mutating func add(_ terms: ClusterFormationSettings = SimulatedClusterFormation.settings, record: ClusterFormationRecord = .none) {
+  mutating func add(
+    _ terms: ClusterFormationSettings = SimulatedClusterFormation.settings, record: ClusterFormationRecord = .none
+  ) {
     let id = Self.id(hosts.count)
     let node = ClusterFormation(id: id, settings: terms, record: record, seed: random.next(), at: now)
     hosts.append(Host(node: node, settings: terms, disk: record))
@@ -58,7 +60,8 @@ struct SimulatedClusterFormation {
     let candidates = seen.map { other in
       var cluster: ClusterID?
       if case .formed(let certificate) = hosts[other].disk { cluster = certificate.cluster }
-      return ClusterFormationCandidate(id: Self.id(other), expectedBrokers: hosts[other].settings.expectedBrokers, cluster: cluster)
+      return ClusterFormationCandidate(
+        id: Self.id(other), expectedBrokers: hosts[other].settings.expectedBrokers, cluster: cluster)
     }
     var output = ClusterFormationOutput()
     hosts[index].node.updateCandidates(candidates, at: now, into: &output)
@@ -109,8 +112,9 @@ struct ClusterFormationTests {
   @Test("A broker that expects no others forms its cluster immediately")
   func singleBroker() {
     var node = ClusterFormation(
-      id: NodeID(1), settings: ClusterFormationSettings(expectedBrokers: 1, shards: ShardMap(16), first: ClusterSettings()), record: .none, seed: 1,
-      at: .zero)
+      id: NodeID(1),
+      settings: ClusterFormationSettings(expectedBrokers: 1, shards: ShardMap(16), first: ClusterSettings()),
+      record: .none, seed: 1, at: .zero)
     var output = ClusterFormationOutput()
     node.tick(at: .zero, into: &output)
     #expect(output.formed?.members == [NodeID(1)])
@@ -153,7 +157,8 @@ struct ClusterFormationTests {
 
   @Test("A broker with data refuses to form another cluster, and new brokers wait to join its cluster")
   func withData() {
-    let old = ClusterDefinition(cluster: ClusterID(7), settings: SimulatedClusterFormation.settings, members: [NodeID(1), NodeID(2), NodeID(3)])
+    let old = ClusterDefinition(
+      cluster: ClusterID(7), settings: SimulatedClusterFormation.settings, members: [NodeID(1), NodeID(2), NodeID(3)])
     var sim = SimulatedClusterFormation(seed: 5)
     for _ in 0..<3 { sim.add() }
     sim.add(record: .formed(old))
@@ -163,17 +168,20 @@ struct ClusterFormationTests {
     // It also refuses a proposal from a broker that does not see it.
     var output = ClusterFormationOutput()
     let proposal = ClusterDefinition(
-      cluster: ClusterID(8), settings: SimulatedClusterFormation.settings, members: [0, 1, 3].map(SimulatedClusterFormation.id))
+      cluster: ClusterID(8), settings: SimulatedClusterFormation.settings,
+      members: [0, 1, 3].map(SimulatedClusterFormation.id))
     sim.hosts[3].node.receive(.propose(proposal), from: SimulatedClusterFormation.id(0), at: sim.now, into: &output)
     #expect(output.messages.map(\.message) == [.refuse(ClusterID(8), .alreadyInCluster)] && output.record == nil)
   }
 
   @Test("A promise is binding: a broker refuses every other proposal until the first one is withdrawn")
   func promiseBinds() {
-    var node = ClusterFormation(id: NodeID(5), settings: SimulatedClusterFormation.settings, record: .none, seed: 1, at: .zero)
+    var node = ClusterFormation(
+      id: NodeID(5), settings: SimulatedClusterFormation.settings, record: .none, seed: 1, at: .zero)
     var output = ClusterFormationOutput()
     func certificate(_ cluster: UInt64, _ members: [UInt64]) -> ClusterDefinition {
-      ClusterDefinition(cluster: ClusterID(cluster), settings: SimulatedClusterFormation.settings, members: members.map { NodeID($0) })
+      ClusterDefinition(
+        cluster: ClusterID(cluster), settings: SimulatedClusterFormation.settings, members: members.map { NodeID($0) })
     }
     let first = certificate(1, [3, 5, 9])
     node.receive(.propose(first), from: NodeID(3), at: .zero, into: &output)
@@ -189,7 +197,8 @@ struct ClusterFormationTests {
     #expect(output.formed == nil, "a withdrawn proposal cannot be started")
   }
 
-  @Test("With 30 % message loss and restarting brokers, there is never more than one cluster, and exactly one in the end")
+  @Test(
+    "With 30 % message loss and restarting brokers, there is never more than one cluster, and exactly one in the end")
   func lossAndRestarts() {
     var formed = 0
     for seed: UInt64 in 1...200 {
@@ -218,7 +227,8 @@ struct ClusterFormationTests {
     #expect(formed > 20 && formed < 200, "the test must cover both outcomes")
   }
 
-  @Test("If a proposer disappears, the others are released after `promiseTimeout` and form a cluster with another broker")
+  @Test(
+    "If a proposer disappears, the others are released after `promiseTimeout` and form a cluster with another broker")
   func vanishedProposer() {
     var sim = SimulatedClusterFormation(seed: 6)
     for _ in 0..<3 { sim.add() }
@@ -241,8 +251,11 @@ struct ClusterFormationTests {
   func returningProposer() {
     var sim = SimulatedClusterFormation(seed: 6)
     let decided = ClusterDefinition(
-      cluster: ClusterID(7), settings: SimulatedClusterFormation.settings, members: [0, 1, 2].map(SimulatedClusterFormation.id))
-    for record in [ClusterFormationRecord.formed(decided), .promised(decided), .promised(decided)] { sim.add(record: record) }
+      cluster: ClusterID(7), settings: SimulatedClusterFormation.settings,
+      members: [0, 1, 2].map(SimulatedClusterFormation.id))
+    for record in [ClusterFormationRecord.formed(decided), .promised(decided), .promised(decided)] {
+      sim.add(record: record)
+    }
     sim.hosts[0].isUp = false
     sim.run(for: .seconds(120))
     sim.restart(0)
@@ -252,7 +265,8 @@ struct ClusterFormationTests {
 
   @Test("Each message and record decodes to what was encoded, and a truncated one is rejected")
   func codec() throws {
-    let certificate = ClusterDefinition(cluster: ClusterID(9), settings: SimulatedClusterFormation.settings, members: [1, 2, 3].map { NodeID($0) })
+    let certificate = ClusterDefinition(
+      cluster: ClusterID(9), settings: SimulatedClusterFormation.settings, members: [1, 2, 3].map { NodeID($0) })
     let cluster = certificate.cluster
     let messages: [ClusterFormationMessage] =
       [
@@ -261,7 +275,8 @@ struct ClusterFormationTests {
     for message in messages {
       var buffer = ByteBuffer()
       message.encode(into: &buffer)
-      let outcomes = try CodecVerifier.verify(buffer.freeze().array, isPart: { partial, _ in partial == nil }) { pieces in
+      let outcomes = try CodecVerifier.verify(buffer.freeze().array, isPart: { partial, _ in partial == nil }) {
+        pieces in
         [decodeFormationMessage(pieces.flatMap { $0 })]
       }
       #expect(outcomes == [message])
@@ -269,12 +284,17 @@ struct ClusterFormationTests {
     for record in [ClusterFormationRecord.none, .promised(certificate), .formed(certificate)] {
       var buffer = ByteBuffer()
       record.encode(into: &buffer)
-      let outcomes = try CodecVerifier.verify(buffer.freeze().array, isPart: { partial, _ in partial == nil }) { pieces in
+      let outcomes = try CodecVerifier.verify(buffer.freeze().array, isPart: { partial, _ in partial == nil }) {
+        pieces in
         [decodeFormationRecord(pieces.flatMap { $0 })]
       }
       #expect(outcomes == [record])
     }
-    #expect(throws: PlacementDecodingError.unknownKind(77)) { try ClusterFormationMessage(decoding: ([1, 77] as [UInt8]).span.bytes) }
-    #expect(throws: PlacementDecodingError.unknownVersion(3)) { try ClusterFormationRecord(decoding: ([3, 0] as [UInt8]).span.bytes) }
+    #expect(throws: PlacementDecodingError.unknownKind(77)) {
+      try ClusterFormationMessage(decoding: ([1, 77] as [UInt8]).span.bytes)
+    }
+    #expect(throws: PlacementDecodingError.unknownVersion(3)) {
+      try ClusterFormationRecord(decoding: ([3, 0] as [UInt8]).span.bytes)
+    }
   }
 }

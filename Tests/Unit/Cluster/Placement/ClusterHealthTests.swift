@@ -11,7 +11,8 @@ import Testing
       let node = NodeID(UInt64(number))
       let leader = NodeID(UInt64(shard + 1))
       let situation = ShardStatus(shard: ShardID(shard), voters: [NodeID(1), NodeID(2), NodeID(3)], leader: leader)
-      return ReplicaView(node: node, shard: ShardID(shard), term: 1, leaderStatus: node == leader ? situation : nil, leader: leader)
+      return ReplicaView(
+        node: node, shard: ShardID(shard), term: 1, leaderStatus: node == leader ? situation : nil, leader: leader)
     }
   }
 
@@ -21,7 +22,8 @@ import Testing
     for index in reports.indices where reports[index].leaderStatus != nil { change(&reports[index].leaderStatus!) }
   }
 
-  @Test("A cluster is healthy, and a broker may be stopped, if every shard has all its replicas on brokers that respond")
+  @Test(
+    "A cluster is healthy, and a broker may be stopped, if every shard has all its replicas on brokers that respond")
   func whole() {
     #expect(health.state == .healthy)
     #expect(health.reasons == [])
@@ -75,12 +77,16 @@ import Testing
     reports = reports.filter { $0.node != NodeID(3) }
     reports.append(
       ReplicaView(
-        node: NodeID(1), shard: ShardID(2), term: 2, leaderStatus: ShardStatus(shard: ShardID(2), voters: [NodeID(1), NodeID(2)], leader: NodeID(1))))
-    #expect(health.reasons == ["3 of 3 shards lack a replica", "3 replicas need 3 brokers, but the cluster has 2; add 1"])
+        node: NodeID(1), shard: ShardID(2), term: 2,
+        leaderStatus: ShardStatus(shard: ShardID(2), voters: [NodeID(1), NodeID(2)], leader: NodeID(1))))
+    #expect(
+      health.reasons == ["3 of 3 shards lack a replica", "3 replicas need 3 brokers, but the cluster has 2; add 1"])
     #expect(!health.isSafeToContinue)
   }
 
-  @Test("A broker whose disk hangs counts as a missing replica, and two of three stop publishing although every shard has a leader")
+  @Test(
+    "A broker whose disk hangs counts as a missing replica, and two of three stop publishing although every shard has a leader"
+  )
   mutating func hungDisks() {
     nodes[1].fitness.disk = .hangs
     #expect(health.reasons == ["3 of 3 shards lack a replica"])
@@ -96,7 +102,8 @@ import Testing
     #expect(health.state == .healthy)
     nodes[2].state = .dead
     #expect(health.reasons.first == "broker-3 is dead")
-    #expect(health.reasons.contains { $0.contains("lack a replica") || $0.contains("no leader") || $0.contains("start") })
+    #expect(
+      health.reasons.contains { $0.contains("lack a replica") || $0.contains("no leader") || $0.contains("start") })
   }
 
   @Test("If two of three brokers are dead, publishing is stopped, and the reason names the brokers to start")
@@ -119,7 +126,8 @@ import Testing
       reports[index].leader = nil
       if reports[index].node != NodeID(1) { reports[index].condition = .full }
     }
-    #expect(health.reasons == ["publishing is stopped: the disks of broker-2 and broker-3 are full; free some space there"])
+    #expect(
+      health.reasons == ["publishing is stopped: the disks of broker-2 and broker-3 are full; free some space there"])
   }
 
   @Test("If an edge cannot reach a leader, the cluster is degraded, although other nodes forward the leader's reports")
@@ -136,7 +144,9 @@ import Testing
   mutating func rememberedLeader() {
     nodes[0].unreachable = [NodeID(2), NodeID(3)]
     #expect(!ClusterHealth(shards: 3, replicas: 3, nodes: nodes, reports: reports, viewer: NodeID(1)).lacksAllLeaders)
-    reports = (0..<3).map { ReplicaView(node: NodeID(1), shard: ShardID($0), term: 1, leaderStatus: nil, leader: $0 == 1 ? NodeID(2) : nil) }
+    reports = (0..<3).map {
+      ReplicaView(node: NodeID(1), shard: ShardID($0), term: 1, leaderStatus: nil, leader: $0 == 1 ? NodeID(2) : nil)
+    }
     #expect(ClusterHealth(shards: 3, replicas: 3, nodes: nodes, reports: reports, viewer: NodeID(1)).lacksAllLeaders)
   }
 

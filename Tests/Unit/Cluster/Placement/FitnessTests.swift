@@ -22,7 +22,8 @@ struct FitnessTests {
 
   private mutating func setSyncTimes(_ milliseconds: [ClosedRange<Int>]) {
     for (index, range) in milliseconds.enumerated() {
-      nodes[index].fitness.syncTimes = .init(shortest: .milliseconds(range.lowerBound), longest: .milliseconds(range.upperBound))
+      nodes[index].fitness.syncTimes = .init(
+        shortest: .milliseconds(range.lowerBound), longest: .milliseconds(range.upperBound))
     }
   }
 

@@ -69,14 +69,18 @@ import Testing
     for number in 0..<PlacementLimits.drainingOrLeaving { _ = refusal(of: .remove(NodeID(UInt64(number))), by: &state) }
     _ = refusal(of: .leave(NodeID(1 << 40)), by: &state)
     _ = refusal(of: .remove(NodeID(1 << 40)), by: &state)
-    #expect(state.removed.count == PlacementLimits.removed && state.removed.last == NodeID(1 << 40) && !state.removed.contains(NodeID(0)))
+    #expect(
+      state.removed.count == PlacementLimits.removed && state.removed.last == NodeID(1 << 40)
+        && !state.removed.contains(NodeID(0)))
     #expect(bytes(state).count <= MembershipState.maximumLength)
   }
 
   @Test("A state decodes to what was encoded, and anything else is rejected")
   func coding() {
     var whole = MembershipState()
-    for command in [MembershipCommand.drain(nodes[0]), .leave(nodes[1]), .leave(nodes[2]), .remove(nodes[2])] { _ = refusal(of: command, by: &whole) }
+    for command in [MembershipCommand.drain(nodes[0]), .leave(nodes[1]), .leave(nodes[2]), .remove(nodes[2])] {
+      _ = refusal(of: command, by: &whole)
+    }
     let written = bytes(whole)
     #expect(state(written) == whole)
     for length in 0..<written.count { #expect(state(Array(written.prefix(length))) == nil) }
@@ -103,9 +107,9 @@ import Testing
     }
   }
 
-  private func settle(_ session: inout MembershipStore, _ topic: inout Topic, at now: Instant, meanwhile: (inout Topic) -> Void = { _ in })
-    -> [String]
-  {
+  private func settle(
+    _ session: inout MembershipStore, _ topic: inout Topic, at now: Instant, meanwhile: (inout Topic) -> Void = { _ in }
+  ) -> [String] {
     var answers: [String] = []
     var next = session.tick(at: now)
     for _ in 0..<100 {
@@ -129,12 +133,15 @@ import Testing
   @Test("Several commands at the same time are all applied and answered")
   func changes() {
     var (session, topic) = (MembershipStore(), Topic())
-    for (tag, command) in [MembershipCommand.drain(NodeID(1)), .drain(NodeID(1)), .leave(NodeID(2)), .remove(NodeID(3))].enumerated() {
+    for (tag, command) in [
+      MembershipCommand.drain(NodeID(1)), .drain(NodeID(1)), .leave(NodeID(2)), .remove(NodeID(3)),
+    ].enumerated() {
       let isTaken = session.submit(command, tag: UInt64(tag), at: .zero)
       #expect(isTaken)
     }
     let answers = settle(&session, &topic, at: .zero)
-    #expect(answers == ["0 done", "1 done", "2 done", "3 \(MembershipStore.CommandResult.refused(.isNotLeaving(NodeID(3))))"])
+    #expect(
+      answers == ["0 done", "1 done", "2 done", "3 \(MembershipStore.CommandResult.refused(.isNotLeaving(NodeID(3))))"])
     #expect(session.state.draining == [NodeID(1)] && session.state.leaving == [NodeID(2)])
   }
 

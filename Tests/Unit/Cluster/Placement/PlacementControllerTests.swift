@@ -6,7 +6,9 @@ import Testing
   private static let policy = PlacementPolicy(replicas: 3, replaceAfter: .seconds(60))
   private let nodes = (1...4).map { NodeID(UInt64($0)) }
 
-  private func led(_ shard: Int, by leader: NodeID, voters: [NodeID], learners: [LearnerStatus] = [], term: UInt64 = 1) -> ReplicaView {
+  private func led(_ shard: Int, by leader: NodeID, voters: [NodeID], learners: [LearnerStatus] = [], term: UInt64 = 1)
+    -> ReplicaView
+  {
     ReplicaView(
       node: leader, shard: ShardID(shard), term: term,
       leaderStatus: ShardStatus(shard: ShardID(shard), voters: voters, learners: learners, leader: leader))
@@ -23,13 +25,16 @@ import Testing
   private func orders(
     _ controller: inout PlacementController, _ brokers: [BrokerObservation], _ reports: [ReplicaView], at seconds: Int
   ) -> [String] {
-    controller.nextOrders(brokers: brokers, reports: reports, at: Instant.zero + .seconds(seconds)).map { "\($0.to) \($0.order)" }
+    controller.nextOrders(brokers: brokers, reports: reports, at: Instant.zero + .seconds(seconds)).map {
+      "\($0.to) \($0.order)"
+    }
   }
 
   @Test("If a shard lacks a replica and a broker is free, its leader is ordered to add a learner there")
   func fills() {
     var controller = PlacementController(policy: Self.policy)
-    let found = orders(&controller, seen(Array(nodes[0...2])), [led(0, by: nodes[1], voters: Array(nodes[0...1]))], at: 0)
+    let found = orders(
+      &controller, seen(Array(nodes[0...2])), [led(0, by: nodes[1], voters: Array(nodes[0...1]))], at: 0)
     #expect(found == ["\(nodes[1]) \(PlacementOrder.step(.addLearner(ShardID(0), nodes[2])))"])
   }
 
@@ -73,8 +78,8 @@ import Testing
     let shard = [led(0, by: nodes[0], voters: Array(nodes[0...2]))]
     let dead = seen([nodes[0], nodes[1], nodes[3]], dead: [nodes[2]])
     let all = [
-      orders(&controller, dead, shard, at: 0), orders(&controller, seen(nodes), shard, at: 50), orders(&controller, dead, shard, at: 61),
-      orders(&controller, dead, shard, at: 120),
+      orders(&controller, dead, shard, at: 0), orders(&controller, seen(nodes), shard, at: 50),
+      orders(&controller, dead, shard, at: 61), orders(&controller, dead, shard, at: 120),
     ]
     #expect(all.allSatisfy { $0.isEmpty })
   }
@@ -83,16 +88,26 @@ import Testing
   func emptied() {
     var controller = PlacementController(policy: Self.policy)
     let leaving = [nodes[3]]
-    let without = [led(0, by: nodes[0], voters: Array(nodes[0...2])), led(1, by: nodes[1], voters: Array(nodes[0...2]))]
+    let without = [
+      led(0, by: nodes[0], voters: Array(nodes[0...2])), led(1, by: nodes[1], voters: Array(nodes[0...2])),
+    ]
     let learner = LearnerStatus(id: nodes[3], isCaughtUp: false)
     let again = [without[0], led(1, by: nodes[1], voters: Array(nodes[0...2]), learners: [learner])]
     func done(_ reports: [ReplicaView], at seconds: Int) -> [NodeID] {
-      controller.brokersWithoutReplicas(among: leaving, reports: reports, shards: 2, at: Instant.zero + .seconds(seconds))
+      controller.brokersWithoutReplicas(
+        among: leaving, reports: reports, shards: 2, at: Instant.zero + .seconds(seconds))
     }
-    let early = [done(without, at: 0), done(without, at: 3), done(again, at: 4), done(without, at: 5), done(without, at: 8)]
+    let early = [
+      done(without, at: 0), done(without, at: 3), done(again, at: 4), done(without, at: 5), done(without, at: 8),
+    ]
     #expect(early == Array(repeating: [], count: 5))
-    let unheard = [done(Array(without[..<1]), at: 9), done(without, at: 10), done(without + [held(0, by: nodes[3])], at: 13), done(without, at: 14)]
-    #expect(unheard == Array(repeating: [], count: 4), "a leader's report is missing, or the broker still holds a replica that is not a member")
+    let unheard = [
+      done(Array(without[..<1]), at: 9), done(without, at: 10), done(without + [held(0, by: nodes[3])], at: 13),
+      done(without, at: 14),
+    ]
+    #expect(
+      unheard == Array(repeating: [], count: 4),
+      "a leader's report is missing, or the broker still holds a replica that is not a member")
     let late = done(without, at: 18)
     #expect(late == leaving)
   }
@@ -112,7 +127,8 @@ import Testing
     let members = Array(nodes[0...2])
     let old = led(0, by: nodes[0], voters: nodes, term: 1)
     let new = led(0, by: nodes[1], voters: members, term: 2)
-    let stray = orders(&controller, seen(nodes), [old, new, held(0, by: nodes[2], term: 2), held(0, by: nodes[3], term: 2)], at: 0)
+    let stray = orders(
+      &controller, seen(nodes), [old, new, held(0, by: nodes[2], term: 2), held(0, by: nodes[3], term: 2)], at: 0)
     #expect(stray == ["\(nodes[1]) \(PlacementOrder.dismiss(nodes[3]))"])
     let newer = orders(&controller, seen(nodes), [new, held(0, by: nodes[3], term: 3)], at: 1)
     #expect(newer.isEmpty)

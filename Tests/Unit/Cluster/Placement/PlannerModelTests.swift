@@ -73,7 +73,9 @@ struct PlannerModelTests {
   private func check(_ cluster: SimulatedPlacement, seed: UInt64) {
     for shard in cluster.shards {
       #expect(shard.voters.count == cluster.policy.replicas && shard.learners.isEmpty, "seed \(seed): \(shard)")
-      for broker in cluster.brokers where broker.isLeaving { #expect(!shard.voters.contains(broker.id), "seed \(seed)") }
+      for broker in cluster.brokers where broker.isLeaving {
+        #expect(!shard.voters.contains(broker.id), "seed \(seed)")
+      }
     }
     // Racks have priority over an even load, and racks of different sizes can prevent it.
     if cluster.brokers.allSatisfy({ $0.rack.isEmpty }) {

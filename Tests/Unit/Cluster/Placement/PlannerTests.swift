@@ -38,7 +38,8 @@ struct PlannerTests {
     #expect(cluster.spread(cluster.replicas) <= 1)
   }
 
-  @Test("The replicas of a dead broker are created elsewhere after `replaceAfter`; if it returns earlier, nothing moves")
+  @Test(
+    "The replicas of a dead broker are created elsewhere after `replaceAfter`; if it returns earlier, nothing moves")
   func replacementAfterGrace() {
     var cluster = Cluster(brokers: 4, shards: 8)
     cluster.settle()
@@ -106,7 +107,9 @@ struct PlannerTests {
       cluster.settle()
       return (0..<3).map { cluster.leads(Cluster.id($0)) }
     }
-    for index in cluster.shards.indices { (cluster.shards[index].leader, cluster.shards[index].unfitVoters) = (Cluster.id(0), [Cluster.id(2)]) }
+    for index in cluster.shards.indices {
+      (cluster.shards[index].leader, cluster.shards[index].unfitVoters) = (Cluster.id(0), [Cluster.id(2)])
+    }
     #expect(leads() == [3, 3, 0])
     cluster.brokers[0].isDraining = true
     #expect(leads() == [0, 6, 0])

@@ -8,7 +8,8 @@ import Testing
       shards: shards, replicas: 1, nodes: [NodeView(id: NodeID(1), name: "a")],
       reports: (0..<shards).map {
         ReplicaView(
-          node: NodeID(1), shard: ShardID($0), term: 1, leaderStatus: $0 < leaders ? ShardStatus(shard: ShardID($0), voters: [NodeID(1)]) : nil)
+          node: NodeID(1), shard: ShardID($0), term: 1,
+          leaderStatus: $0 < leaders ? ShardStatus(shard: ShardID($0), voters: [NodeID(1)]) : nil)
       })
   }
 
@@ -27,7 +28,10 @@ import Testing
   func successor() {
     let start = Instant.zero + .seconds(100)
     let lastHeard: [Instant?] = [nil, .zero, start + .seconds(1), start + .seconds(2)]
-    #expect(lastHeard.map { ReplacementCheck.isSuccessor(runningSince: start, ofBrokerLastHeardAt: $0) } == [true, true, true, false])
+    #expect(
+      lastHeard.map { ReplacementCheck.isSuccessor(runningSince: start, ofBrokerLastHeardAt: $0) } == [
+        true, true, true, false,
+      ])
   }
 
   @Test("The empty broker does not join while a shard has no leader, because the old data may be needed")

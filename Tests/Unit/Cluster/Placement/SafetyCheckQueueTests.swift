@@ -6,11 +6,16 @@ import Testing
   private typealias Queue = SafetyCheckQueue<String>
   private let healthy = ClusterHealth(
     shards: 1, replicas: 1, nodes: [NodeView(id: NodeID(1), name: "a")],
-    reports: [ReplicaView(node: NodeID(1), shard: ShardID(0), term: 1, leaderStatus: ShardStatus(shard: ShardID(0), voters: [NodeID(1)]))])
+    reports: [
+      ReplicaView(
+        node: NodeID(1), shard: ShardID(0), term: 1, leaderStatus: ShardStatus(shard: ShardID(0), voters: [NodeID(1)]))
+    ])
   private let broken = ClusterHealth(forming: "something is missing")
 
   private func at(_ milliseconds: Int) -> Instant { .zero + .milliseconds(milliseconds) }
-  private func text(_ answers: [(request: String, answer: Queue.Answer)]) -> [String] { answers.map { "\($0.request) \($0.answer)" } }
+  private func text(_ answers: [(request: String, answer: Queue.Answer)]) -> [String] {
+    answers.map { "\($0.request) \($0.answer)" }
+  }
 
   @Test("The answer is `safe` only if nothing was missing for 4 s after the request")
   func confirmed() {
@@ -59,7 +64,9 @@ import Testing
     // The report that was made at the time of the request arrives only now.
     #expect(text(waits.evaluate(health(committed: 100, replicated: 90), at: at(2000))) == [])
     #expect(
-      text(waits.evaluate(health(committed: 200, replicated: 99), at: at(4000))) == [#"hasty unsafe(["replicas of 1 shard lack part of the log"])"#])
+      text(waits.evaluate(health(committed: 200, replicated: 99), at: at(4000))) == [
+        #"hasty unsafe(["replicas of 1 shard lack part of the log"])"#
+      ])
     #expect(text(waits.evaluate(health(committed: 300, replicated: 100), at: at(5000))) == ["patient safe"])
   }
 

@@ -64,7 +64,9 @@ struct SimulatedPlacement {
     #expect(before != shard, "seed \(seed): \(step) changes nothing")
     #expect(hasQuorum(before) && hasQuorum(shard), "seed \(seed): \(step) costs \(before) its quorum")
     // After the number of replicas was lowered, a shard may have more voters for a while.
-    #expect(shard.voters.count <= max(policy.replicas + 1, before.voters.count), "seed \(seed): \(step) makes \(shard.voters.count) voters")
+    #expect(
+      shard.voters.count <= max(policy.replicas + 1, before.voters.count),
+      "seed \(seed): \(step) makes \(shard.voters.count) voters")
     shards[index] = shard
     stepsDone += 1
   }
@@ -72,7 +74,11 @@ struct SimulatedPlacement {
   /// Elects a new leader for each shard whose leader is gone, if it has a quorum.
   mutating func elect() {
     for index in shards.indices {
-      if let leader = shards[index].leader, isLive(leader), shards[index].voters.contains(leader), hasQuorum(shards[index]) { continue }
+      if let leader = shards[index].leader, isLive(leader), shards[index].voters.contains(leader),
+        hasQuorum(shards[index])
+      {
+        continue
+      }
       let live = shards[index].voters.filter(isLive)
       shards[index].leader = hasQuorum(shards[index]) ? live[random.below(live.count)] : nil
     }

@@ -30,8 +30,11 @@ struct FaultyPeerTests {
   func differsAtBase() {
     let node = TestNode.alone([3, 3], base: LogPosition(offset: Offset(5), term: 3))
     // In the leader's log, entry 5 is of term 2.
-    let entries = Bytes([TestNode.entries(["x"], from: Offset(5), term: 2), TestNode.entries(["y"], from: Offset(6), term: 4)].flatMap(\.array))
-    let append = AppendEntries(term: 4, previous: LogPosition(offset: Offset(4), term: 2), entries: entries, committed: Offset(6))
+    let entries = Bytes(
+      [TestNode.entries(["x"], from: Offset(5), term: 2), TestNode.entries(["y"], from: Offset(6), term: 4)].flatMap(
+        \.array))
+    let append = AppendEntries(
+      term: 4, previous: LogPosition(offset: Offset(4), term: 2), entries: entries, committed: Offset(6))
     let output = node.receive(.append(append), from: 2)
     #expect(output.facts.contains(.disputed(at: Offset(5), from: NodeID(2))))
     #expect(output.writes.isEmpty && node.machine.last == Offset(7))
@@ -40,29 +43,35 @@ struct FaultyPeerTests {
   @Test("A leader that lacks committed entries finds where the logs differ, and is not followed")
   func lacksCommitted() {
     let node = TestNode.alone([1, 1, 1, 1, 1])
-    let first = AppendEntries(term: 1, previous: LogPosition(offset: Offset(5), term: 1), entries: Bytes(), committed: Offset(4))
+    let first = AppendEntries(
+      term: 1, previous: LogPosition(offset: Offset(5), term: 1), entries: Bytes(), committed: Offset(4))
     _ = node.receive(.append(first), from: 2)
     #expect(node.machine.committed == Offset(4))
     // A new leader, whose log ended with entry 2, sends the entries after its own entries 3 and 4.
     let later = AppendEntries(
-      term: 3, previous: LogPosition(offset: Offset(4), term: 2), entries: TestNode.entries(["x"], from: Offset(5), term: 3), committed: Offset(4),
-      isProbe: true)
+      term: 3, previous: LogPosition(offset: Offset(4), term: 2),
+      entries: TestNode.entries(["x"], from: Offset(5), term: 3), committed: Offset(4), isProbe: true)
     let beat = node.receive(.heartbeat(Heartbeat(term: 3, committed: Offset(4), sentAt: .zero)), from: 3)
     #expect(beat.heartbeatReplies.map(\.reply.durable) == [.zero], "entries that were not compared must not count")
     let asked = node.receive(.append(later), from: 3)
     #expect(asked.writes.isEmpty && asked.facts.isEmpty)
-    guard case .appendRejection(let rejection)? = asked.messages.last?.message else { return #expect(Bool(false), "\(asked.messages)") }
+    guard case .appendRejection(let rejection)? = asked.messages.last?.message else {
+      return #expect(Bool(false), "\(asked.messages)")
+    }
     #expect(rejection.rejected == Offset(4))
     let entries = Bytes(
-      [TestNode.entries(["p", "q"], from: Offset(3), term: 2), TestNode.entries(["x"], from: Offset(5), term: 3)].flatMap(\.array))
-    let exact = AppendEntries(term: 3, previous: LogPosition(offset: Offset(2), term: 1), entries: entries, committed: Offset(4), isProbe: true)
+      [TestNode.entries(["p", "q"], from: Offset(3), term: 2), TestNode.entries(["x"], from: Offset(5), term: 3)]
+        .flatMap(\.array))
+    let exact = AppendEntries(
+      term: 3, previous: LogPosition(offset: Offset(2), term: 1), entries: entries, committed: Offset(4), isProbe: true)
     let output = node.receive(.append(exact), from: 3)
     #expect(output.facts.contains(.disputed(at: Offset(3), from: NodeID(3))))
     #expect(output.writes.isEmpty && output.messages.isEmpty && node.machine.last == Offset(5))
     // This replica neither answers nor votes for the leader. If it continues to lead, a majority follows it.
     let ignored = node.receive(.heartbeat(Heartbeat(term: 3, committed: Offset(5), sentAt: .zero)), from: 3, at: 1900)
     #expect(ignored.isEmpty)
-    let vote = node.receive(.preVote(VoteRequest(term: 4, last: LogPosition(offset: Offset(9), term: 3))), from: 3, at: 1950)
+    let vote = node.receive(
+      .preVote(VoteRequest(term: 4, last: LogPosition(offset: Offset(9), term: 3))), from: 3, at: 1950)
     #expect(vote.messages.map(\.message) == [.preVoteReply(VoteReply(term: 3, isGranted: false))])
     let settled = node.receive(.heartbeat(Heartbeat(term: 3, committed: Offset(5), sentAt: .zero)), from: 3, at: 2100)
     #expect(settled.facts == [.diverged(at: Offset(3), from: NodeID(3))])
@@ -74,18 +83,22 @@ struct FaultyPeerTests {
     summary.add(TestNode.entries(["a", "b", "c"], from: Offset(1), term: 1))
     summary.provenCommitted = Offset(9)
     var output = RaftOutput()
-    var group = RaftGroup(RaftSettings(node: NodeID(1)), hardState: HardState(term: 1), log: summary, seed: 1, at: .zero)
+    var group = RaftGroup(
+      RaftSettings(node: NodeID(1)), hardState: HardState(term: 1), log: summary, seed: 1, at: .zero)
     func append(_ words: [String], after offset: UInt64, _ term: Term) -> RaftMessage {
       let previous = LogPosition(offset: Offset(offset), term: 1)
       return .append(
-        AppendEntries(term: 2, previous: previous, entries: TestNode.entries(words, from: previous.offset.next, term: term), committed: .zero))
+        AppendEntries(
+          term: 2, previous: previous, entries: TestNode.entries(words, from: previous.offset.next, term: term),
+          committed: .zero))
     }
     group.receive(append(["d"], after: 3, 1), from: NodeID(2), at: .zero, into: &output)
     #expect(group.last == Offset(4) && output.facts.allSatisfy { if case .disputed = $0 { false } else { true } })
     output.removeAll()
     // A later leader has another entry 3.
     let previous = LogPosition(offset: Offset(2), term: 1)
-    let other = AppendEntries(term: 3, previous: previous, entries: TestNode.entries(["x"], from: Offset(3), term: 3), committed: .zero)
+    let other = AppendEntries(
+      term: 3, previous: previous, entries: TestNode.entries(["x"], from: Offset(3), term: 3), committed: .zero)
     group.receive(.append(other), from: NodeID(3), at: .zero, into: &output)
     #expect(output.facts.contains(.disputed(at: Offset(3), from: NodeID(3))) && group.last == Offset(4))
   }
@@ -93,7 +106,8 @@ struct FaultyPeerTests {
   @Test("A snapshot that contradicts earlier messages of its leader is rejected, and the replica continues")
   func contradictingSnapshot() {
     let node = TestNode.alone([1, 1, 1])
-    let probe = AppendEntries(term: 1, previous: LogPosition(offset: Offset(3), term: 1), entries: Bytes(), committed: .zero)
+    let probe = AppendEntries(
+      term: 1, previous: LogPosition(offset: Offset(3), term: 1), entries: Bytes(), committed: .zero)
     _ = node.receive(.append(probe), from: 2)
     let mark = SnapshotMark(state: Offset(2), base: LogPosition(offset: Offset(2), term: 0), membership: TestNode.three)
     let chunk = SnapshotChunk(term: 1, mark: mark, position: 0, bytes: Bytes(TestNode.snapshotBytes(0)), isLast: true)
@@ -117,7 +131,8 @@ struct FaultyPeerTests {
         case 1: node.completeHardState(at: now)
         case 2: node.completeLog(at: now)
         default:
-          let message = try RaftMessage(decoding: Bytes(RaftMessageCodingTests.encoded(Self.randomMessage(&random, node.machine.term))))
+          let message = try RaftMessage(
+            decoding: Bytes(RaftMessageCodingTests.encoded(Self.randomMessage(&random, node.machine.term))))
           node.machine.receive(message, from: NodeID(UInt64(1 + random.below(4))), at: now, into: &node.output)
         }
         node.submitDiskRequests()
@@ -150,22 +165,29 @@ struct FaultyPeerTests {
     case 6:
       let mark = SnapshotMark(state: Offset(9), base: position(), membership: TestNode.three)
       return .snapshotChunk(
-        SnapshotChunk(term: term, mark: mark, position: random.below(2) * 4, bytes: Bytes("four"), isLast: random.below(2) == 0))
+        SnapshotChunk(
+          term: term, mark: mark, position: random.below(2) * 4, bytes: Bytes("four"), isLast: random.below(2) == 0))
     case 7: return .snapshotReply(SnapshotReply(term: term, state: offset(), received: random.below(50)))
     case 8:
       let (received, durable) = acknowledged()
       let sentAt = Instant.zero + .milliseconds(random.below(500))
       return .heartbeatReply(HeartbeatReply(term: term, sentAt: sentAt, received: received, durable: durable))
-    case 9: return random.below(5) == 0 ? .timeoutNow(term: term) : .heartbeat(Heartbeat(term: term, committed: offset(), sentAt: .zero))
+    case 9:
+      return random.below(5) == 0
+        ? .timeoutNow(term: term) : .heartbeat(Heartbeat(term: term, committed: offset(), sentAt: .zero))
     default:
       let previous = position()
       var bytes = ByteBuffer()
       var last = previous
       for _ in 0..<random.below(4) {
-        last = LogPosition(offset: random.below(20) == 0 ? offset() : last.offset.next, term: random.below(20) == 0 ? old() : max(last.term, old()))
+        last = LogPosition(
+          offset: random.below(20) == 0 ? offset() : last.offset.next,
+          term: random.below(20) == 0 ? old() : max(last.term, old()))
         bytes.append(TestNode.entries([""], from: last.offset, term: last.term))
       }
-      return .append(AppendEntries(term: term, previous: previous, entries: bytes.freeze(), committed: offset(), isProbe: random.below(3) == 0))
+      return .append(
+        AppendEntries(
+          term: term, previous: previous, entries: bytes.freeze(), committed: offset(), isProbe: random.below(3) == 0))
     }
   }
 }

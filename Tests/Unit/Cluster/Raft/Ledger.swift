@@ -45,7 +45,9 @@ final class Ledger {
       let offset = Offset(UInt64(index + 1))
       guard offset > log.base.offset else { continue }
       if log.entry(offset)?.chain != committed[index].chain {
-        return fail("leader completeness: \(node.short) leads term \(term) without entry \(offset), committed in term \(committed[index].term)")
+        return fail(
+          "leader completeness: \(node.short) leads term \(term) without entry \(offset), committed in term \(committed[index].term)"
+        )
       }
     }
   }
@@ -54,7 +56,9 @@ final class Ledger {
   func check(committed upTo: Offset, after: Offset, log: TestDisk.Contents, at node: NodeID, term: Term) {
     var offset = max(after, log.base.offset).next
     while offset <= upTo {
-      guard let entry = log.entry(offset) else { return fail("\(node.short) commits entry \(offset), which it does not have") }
+      guard let entry = log.entry(offset) else {
+        return fail("\(node.short) commits entry \(offset), which it does not have")
+      }
       let index = Int(offset.value) - 1
       if index < committed.count {
         if committed[index].chain != entry.chain {
@@ -73,7 +77,9 @@ final class Ledger {
   func check(promise message: RaftMessage, disk: TestDisk, at node: NodeID) {
     switch message {
     case .voteReply(let reply) where reply.isGranted:
-      if disk.synced.hardState.term < reply.term { fail("\(node.short) votes in term \(reply.term) before that is durable") }
+      if disk.synced.hardState.term < reply.term {
+        fail("\(node.short) votes in term \(reply.term) before that is durable")
+      }
     case .appendReply(let reply): check(durable: reply.durable, disk, at: node)
     case .heartbeatReply(let reply): check(durable: reply.durable, disk, at: node)
     default: break
@@ -81,8 +87,12 @@ final class Ledger {
   }
 
   private func check(durable offset: Offset, _ disk: TestDisk, at node: NodeID) {
-    guard offset > max(disk.synced.base.offset, disk.cached.base.offset), let entry = disk.cached.entry(offset) else { return }
-    if disk.synced.entry(offset)?.chain != entry.chain { fail("\(node.short) acknowledges entry \(offset) before it is durable") }
+    guard offset > max(disk.synced.base.offset, disk.cached.base.offset), let entry = disk.cached.entry(offset) else {
+      return
+    }
+    if disk.synced.entry(offset)?.chain != entry.chain {
+      fail("\(node.short) acknowledges entry \(offset) before it is durable")
+    }
   }
 
   func check(snapshot bytes: [UInt8], of mark: SnapshotMark, at node: NodeID) {
@@ -96,7 +106,8 @@ final class Ledger {
       switch fact {
       case .disputed(let offset, let from), .diverged(let offset, let from):
         fail("\(node.short) has committed entry \(offset), but leader \(from.short) has another one")
-      case .leaderContradictsItself(let offset, let from): fail("\(node.short) gets contradictory messages from \(from.short) about entry \(offset)")
+      case .leaderContradictsItself(let offset, let from):
+        fail("\(node.short) gets contradictory messages from \(from.short) about entry \(offset)")
       default: break
       }
     }

@@ -15,15 +15,16 @@ struct RaftMessageCodingTests {
     .preVoteReply(VoteReply(term: 7, isGranted: true)),
     .vote(VoteRequest(term: 7, last: LogPosition(offset: Offset(12), term: 7), isTransfer: true)),
     .voteReply(VoteReply(term: RaftLimits.maximumNumber, isGranted: false)),
-    .append(AppendEntries(term: 3, previous: LogPosition(offset: Offset(7), term: 2), entries: entries, committed: Offset(5))),
+    .append(
+      AppendEntries(term: 3, previous: LogPosition(offset: Offset(7), term: 2), entries: entries, committed: Offset(5))),
     .append(AppendEntries(term: 3, previous: .zero, entries: Bytes(), committed: .zero, isProbe: true)),
     .appendReply(AppendReply(term: 3, received: Offset(9), durable: Offset(8))),
     .appendRejection(AppendRejection(term: 3, rejected: Offset(9), hint: LogPosition(offset: Offset(4), term: 1))),
     .snapshotChunk(SnapshotChunk(term: 4, mark: mark, position: 1 << 33, bytes: Bytes("a piece"), isLast: true)),
     .snapshotChunk(
       SnapshotChunk(
-        term: 4, mark: SnapshotMark(state: .zero, base: .zero, membership: Membership(voters: [])), position: 0, bytes: Bytes(),
-        isLast: false)),
+        term: 4, mark: SnapshotMark(state: .zero, base: .zero, membership: Membership(voters: [])), position: 0,
+        bytes: Bytes(), isLast: false)),
     .snapshotReply(SnapshotReply(term: 4, state: Offset(90), received: 1 << 34)),
     .heartbeat(Heartbeat(term: 3, committed: Offset(5), sentAt: Instant(nanoseconds: -1))),
     .heartbeatReply(HeartbeatReply(term: 3, sentAt: Instant(nanoseconds: .max), received: Offset(9), durable: .zero)),
@@ -57,7 +58,9 @@ struct RaftMessageCodingTests {
     #expect(Self.decodingError(whole + [0]) == .trailingBytes)
   }
 
-  @Test("A message with a flipped bit is rejected or becomes another valid message, but its entries never change", arguments: samples)
+  @Test(
+    "A message with a flipped bit is rejected or becomes another valid message, but its entries never change",
+    arguments: samples)
   func flipped(message: RaftMessage) throws {
     let whole = Self.encoded(message)
     for bit in 0..<whole.count * 8 {
@@ -66,7 +69,9 @@ struct RaftMessageCodingTests {
       guard let other = try? RaftMessage(decoding: Bytes(bytes)) else { continue }
       #expect(other != message, "bit \(bit)")
       #expect(Self.encoded(other) == bytes, "bit \(bit)")
-      if case .append(let append) = message, case .append(let found) = other { #expect(append.entries == found.entries, "bit \(bit)") }
+      if case .append(let append) = message, case .append(let found) = other {
+        #expect(append.entries == found.entries, "bit \(bit)")
+      }
     }
   }
 
@@ -105,8 +110,12 @@ struct RaftMessageCodingTests {
     bytes[1] = 0
     #expect(Self.decodingError(bytes) == .unknownKind(0))
     #expect(Self.decodingError(Self.encoded(.timeoutNow(term: RaftLimits.maximumNumber + 1))) == .outOfBounds)
-    #expect(Self.decodingError(Self.encoded(.snapshotReply(SnapshotReply(term: 1, state: .zero, received: .max)))) == .outOfBounds)
-    #expect(Self.decodingError(Self.encoded(.appendReply(AppendReply(term: 1, received: .zero, durable: Offset(1))))) == .contradiction)
+    #expect(
+      Self.decodingError(Self.encoded(.snapshotReply(SnapshotReply(term: 1, state: .zero, received: .max))))
+        == .outOfBounds)
+    #expect(
+      Self.decodingError(Self.encoded(.appendReply(AppendReply(term: 1, received: .zero, durable: Offset(1)))))
+        == .contradiction)
     let newer = LogPosition(offset: Offset(1), term: 2)
     #expect(Self.decodingError(Self.encoded(.vote(VoteRequest(term: 1, last: newer)))) == .contradiction)
     let ahead = AppendEntries(term: 1, previous: newer, entries: Bytes(), committed: .zero)
@@ -133,7 +142,8 @@ struct RaftMessageCodingTests {
       bytes[at] ^= 0x10
       #expect(Self.decodingError(bytes) == .damagedEntries, "byte \(at)")
     }
-    let half = AppendEntries(term: 3, previous: .zero, entries: Self.entries.slice(0..<Self.entries.count - 1), committed: .zero)
+    let half = AppendEntries(
+      term: 3, previous: .zero, entries: Self.entries.slice(0..<Self.entries.count - 1), committed: .zero)
     #expect(Self.decodingError(Self.encoded(.append(half))) == .damagedEntries)
   }
 

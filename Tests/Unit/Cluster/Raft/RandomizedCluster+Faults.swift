@@ -67,12 +67,15 @@ extension RandomizedCluster {
     }
   }
 
-  /// Kills a follower before its disk has synced the received entries, and restarts it with the content of the page cache.
+  /// Kills a follower before its disk has synced the received entries, and restarts it with the content of the page
+  /// cache.
   ///
   /// Only just enough other nodes receive the entries. Then the follower loses power, and the others elect a leader.
   func loseUnsyncedEntries() {
     guard let leader = someLeader() else { return }
-    let voters = nodes.indices.filter { $0 != leader && nodes[leader].machine.membership.isVoter(nodes[$0].id) && nodes[$0].isUp }
+    let voters = nodes.indices.filter {
+      $0 != leader && nodes[leader].machine.membership.isVoter(nodes[$0].id) && nodes[$0].isUp
+    }
     guard voters.count >= 2 else { return }
     var others = voters
     let victim = others.remove(at: random.below(others.count))
@@ -140,7 +143,9 @@ extension RandomizedCluster {
       // Two partitions.
       let side = random.next()
       for from in nodes.indices {
-        for to in nodes.indices where side >> from & 1 != side >> to & 1 { blocked[from * RandomizedCluster.size + to] = true }
+        for to in nodes.indices where side >> from & 1 != side >> to & 1 {
+          blocked[from * RandomizedCluster.size + to] = true
+        }
       }
     case 2: isolate(random.below(nodes.count))
     default:
@@ -171,13 +176,16 @@ extension RandomizedCluster {
     processOutput(index)
   }
 
-  /// Checks a membership that a leader has appended: the future voters must have replied since the change was requested.
+  /// Checks a membership that a leader has appended: the future voters must have replied since the change was
+  /// requested.
   func check(_ membership: Membership, at index: Int) {
-    guard nodes[index].machine.role == .leader, let change = questions[index], membership.voters == change.target.voters else { return }
+    guard nodes[index].machine.role == .leader, let change = questions[index], membership.voters == change.target.voters
+    else { return }
     questions[index] = nil
     guard membership.voters != change.before.voters else { return }
     if !membership.isQuorum({ $0 == nodes[index].id || change.answered.contains($0) }) {
-      ledger.fail("\(nodes[index].id.short) changes the members to \(membership) without replies from the future voters")
+      ledger.fail(
+        "\(nodes[index].id.short) changes the members to \(membership) without replies from the future voters")
     }
     guard random.below(100) < mix.splitChanges else { return }
     let (before, target) = (change.before, change.target)
@@ -201,7 +209,8 @@ extension RandomizedCluster {
     // The log keeps some of its old entries, or none.
     let base = Offset(state.value - UInt64(random.below(Int(state.value - cached.base.offset.value) + 1)))
     let term = node.machine.term(at: base)!
-    let mark = SnapshotMark(state: state, base: LogPosition(offset: base, term: term), membership: node.disk.membership(at: base))
+    let mark = SnapshotMark(
+      state: state, base: LogPosition(offset: base, term: term), membership: node.disk.membership(at: base))
     trace("\(index + 1) takes a \(mark.traceText)")
     node.disk.keepSnapshot(mark)
     node.machine.snapshotTaken(state)

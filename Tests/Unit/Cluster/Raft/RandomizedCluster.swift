@@ -100,7 +100,10 @@ final class RandomizedCluster {
 
   /// Whether there is one leader, and all members have almost all of its committed entries.
   private var isStable: Bool {
-    guard let leading = nodes.indices.first(where: { nodes[$0].machine.role == .leader && nodes[$0].machine.hasQuorum(at: clock) })
+    guard
+      let leading = nodes.indices.first(where: {
+        nodes[$0].machine.role == .leader && nodes[$0].machine.hasQuorum(at: clock)
+      })
     else { return false }
     let end = nodes[leading].machine.committed
     let membership = nodes[leading].machine.membership
@@ -113,7 +116,9 @@ final class RandomizedCluster {
   private func step() {
     steps += 1
     clock = clock + TimeSpan(nanoseconds: Int64(random.below(mix.stepMicroseconds)) * 1000)
-    if let place = scheduledEvents.firstIndex(where: { $0.step <= steps }) { return scheduledEvents.remove(at: place).happens(self) }
+    if let place = scheduledEvents.firstIndex(where: { $0.step <= steps }) {
+      return scheduledEvents.remove(at: place).happens(self)
+    }
     let draw = random.below(10_000)
     if draw < mix.proposals { return propose() }
     var bound = mix.proposals
@@ -172,7 +177,9 @@ final class RandomizedCluster {
     let place = random.below(min(network.count, mix.reordering))
     let envelope = network[place]
     if random.below(1000) >= mix.duplication { network.remove(at: place) }
-    guard random.below(1000) >= mix.loss, !blocked[envelope.from * RandomizedCluster.size + envelope.to], isAwake(envelope.to) else { return }
+    guard random.below(1000) >= mix.loss, !blocked[envelope.from * RandomizedCluster.size + envelope.to],
+      isAwake(envelope.to)
+    else { return }
     let node = nodes[envelope.to]
     addToHash(UInt64(envelope.from * 16 + envelope.to))
     trace("\(envelope.from + 1)→\(envelope.to + 1) \(envelope.message.traceText)")
@@ -197,7 +204,9 @@ final class RandomizedCluster {
       for reply in output.heartbeatReplies {
         send(.heartbeatReply(reply.reply), from: index, to: reply.to)
         let leader = Int(reply.to.value) - 1
-        if let change = questions[leader], reply.reply.sentAt >= change.requestedAt { questions[leader]?.answered.insert(node.id) }
+        if let change = questions[leader], reply.reply.sentAt >= change.requestedAt {
+          questions[leader]?.answered.insert(node.id)
+        }
       }
       for fetch in output.fetches { node.machine.fetched(fetch, node.fetch(fetch), at: clock, into: &node.output) }
       for read in output.snapshotReads {
@@ -218,7 +227,9 @@ final class RandomizedCluster {
     ledger.check(leader: nodes[index].id, term: term, log: nodes[index].disk.cached)
     // A leader that was elected late in an earlier term than that of the lease commits nothing.
     for other in nodes.indices
-    where other != index && nodes[other].isUp && nodes[other].machine.term < term && nodes[other].machine.hasLease(at: clock) {
+    where other != index && nodes[other].isUp && nodes[other].machine.term < term
+      && nodes[other].machine.hasLease(at: clock)
+    {
       ledger.fail("lease: \(nodes[other].id.short) holds one while \(nodes[index].id.short) is elected in term \(term)")
     }
   }
@@ -252,7 +263,9 @@ final class RandomizedCluster {
     network.append(Envelope(from: from, to: Int(node.value) - 1, message: message))
   }
 
-  func schedule(after count: Int, _ happens: @escaping (RandomizedCluster) -> Void) { scheduledEvents.append((steps + count, happens)) }
+  func schedule(after count: Int, _ happens: @escaping (RandomizedCluster) -> Void) {
+    scheduledEvents.append((steps + count, happens))
+  }
 
   func addToHash(_ value: UInt64) { traceHash = StableHash.mixed(traceHash, value) }
 }

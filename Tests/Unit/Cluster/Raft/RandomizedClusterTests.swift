@@ -11,7 +11,9 @@ struct RandomizedClusterTests {
   static let seedsPerGroup = 10
   static let stepsPerSeed = 5000
 
-  @Test("Whatever messages are lost, delayed or repeated and whatever nodes fail, the invariants hold, and the cluster recovers", arguments: groups)
+  @Test(
+    "Whatever messages are lost, delayed or repeated and whatever nodes fail, the invariants hold, and the cluster recovers",
+    arguments: groups)
   func invariantsHold(group: Int) {
     var committed = 0
     var leaderships = 0

@@ -27,7 +27,8 @@ extension Scenario {
     case "propose": try propose(words)
     case "wait": clock = clock + .milliseconds(try number(words.first))
     case "run": try run(until: clock + .milliseconds(try number(words.first)))
-    case "approach": try run(until: nodes[try node(words.first)].machine.electionDeadline + .milliseconds(-Scenario.stepMilliseconds))
+    case "approach":
+      try run(until: nodes[try node(words.first)].machine.electionDeadline + .milliseconds(-Scenario.stepMilliseconds))
     case "tick": at(try node(words.first)) { $0.machine.tick(at: clock, into: &$0.output) }
     case "beat": try beat(words)
     case "disk": try disk(words)
@@ -38,7 +39,8 @@ extension Scenario {
     case "snapshot": try takeSnapshot(words)
     case "erase": nodes[try node(words.first)].machine.erasedUpTo = Offset(UInt64(try number(words.last)))
     case "status": for index in nodes.indices { record("\(index + 1) \(nodes[index].traceText)") }
-    case "network": for envelope in network { record("\(envelope.from + 1)→\(envelope.to + 1) \(envelope.message.traceText)") }
+    case "network":
+      for envelope in network { record("\(envelope.from + 1)→\(envelope.to + 1) \(envelope.message.traceText)") }
     case "lease": try reportLease(words)
     default: throw ScenarioError("unknown command \(verb)")
     }
@@ -153,7 +155,8 @@ extension Scenario {
     return try ends.map { $0 == "*" ? -1 : try node($0) }
   }
 
-  /// Handles messages one by one: all of them and those that result, or those of the given links, optionally limited by a number.
+  /// Handles messages one by one: all of them and those that result, or those of the given links, optionally limited by
+  /// a number.
   private func forEachMessage(_ words: ArraySlice<Substring>, _ take: (Int) -> Void) throws {
     if words.isEmpty {
       var left = Scenario.mostDeliveries
@@ -169,7 +172,8 @@ extension Scenario {
       func place() -> Int? {
         network.firstIndex { (wanted[0] < 0 || $0.from == wanted[0]) && (wanted[1] < 0 || $0.to == wanted[1]) }
       }
-      var left = network.filter { (wanted[0] < 0 || $0.from == wanted[0]) && (wanted[1] < 0 || $0.to == wanted[1]) }.count
+      var left = network.filter { (wanted[0] < 0 || $0.from == wanted[0]) && (wanted[1] < 0 || $0.to == wanted[1]) }
+        .count
       if let count = rest.first.flatMap({ Int($0) }) {
         rest.removeFirst()
         left = count
@@ -198,7 +202,8 @@ extension Scenario {
     let index = try node(words.first)
     var verdict: ProposalResult?
     at(index) {
-      let entries = TestNode.entries(words.dropFirst().map(String.init), from: $0.machine.last.next, term: $0.machine.term)
+      let entries = TestNode.entries(
+        words.dropFirst().map(String.init), from: $0.machine.last.next, term: $0.machine.term)
       verdict = $0.machine.propose(entries, at: clock, into: &$0.output)
     }
     if let words = verdict?.traceText { record(words) }
@@ -249,18 +254,22 @@ extension Scenario {
     if let words = verdict?.traceText { record(words) }
   }
 
-  /// Delivers the heartbeats with which a leader asks the future voters, and their replies. They are not in the trace, because
-  /// they are always the same.
+  /// Delivers the heartbeats with which a leader asks the future voters, and their replies. They are not in the trace,
+  /// because they are always the same.
   private func deliverMemberHeartbeats(_ index: Int) {
     let beats = network.filter { $0.from == index && $0.message.isBeat }
     network.removeAll { $0.from == index && $0.message.isBeat }
     let wasQuiet = isQuiet
     isQuiet = true
-    for beat in beats { at(beat.to) { $0.machine.receive(beat.message, from: nodes[index].id, at: clock, into: &$0.output) } }
+    for beat in beats {
+      at(beat.to) { $0.machine.receive(beat.message, from: nodes[index].id, at: clock, into: &$0.output) }
+    }
     isQuiet = wasQuiet
     let answers = network.filter { $0.to == index && $0.message.isBeat }
     network.removeAll { $0.to == index && $0.message.isBeat }
-    for answer in answers { at(index) { $0.machine.receive(answer.message, from: nodes[answer.from].id, at: clock, into: &$0.output) } }
+    for answer in answers {
+      at(index) { $0.machine.receive(answer.message, from: nodes[answer.from].id, at: clock, into: &$0.output) }
+    }
   }
 
   private func transfer(_ words: ArraySlice<Substring>) throws {
@@ -271,13 +280,15 @@ extension Scenario {
     if let words = verdict?.traceText { record(words) }
   }
 
-  /// Takes a snapshot of everything committed. `snapshot 1 4` trims the log up to entry 4. The default is the whole snapshot.
+  /// Takes a snapshot of everything committed. `snapshot 1 4` trims the log up to entry 4. The default is the whole
+  /// snapshot.
   private func takeSnapshot(_ words: ArraySlice<Substring>) throws {
     let node = nodes[try node(words.first)]
     let state = min(node.machine.committed, node.machine.durable)
     let base = words.count > 1 ? Offset(UInt64(try number(words.last))) : state
     guard let term = node.machine.term(at: base) else { throw ScenarioError("entry \(base) is not in the log") }
-    let mark = SnapshotMark(state: state, base: LogPosition(offset: base, term: term), membership: node.disk.membership(at: base))
+    let mark = SnapshotMark(
+      state: state, base: LogPosition(offset: base, term: term), membership: node.disk.membership(at: base))
     node.disk.keepSnapshot(mark)
     node.machine.snapshotTaken(state)
     node.machine.compacted(upTo: base)

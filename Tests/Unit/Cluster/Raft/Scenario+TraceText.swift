@@ -30,7 +30,8 @@ extension LogWrite {
 
 extension SnapshotWrite {
   var traceText: String {
-    "stores \(bytes.count) bytes from byte \(position) of the snapshot of \(mark.state)" + (isLast ? ", and installs it" : "")
+    "stores \(bytes.count) bytes from byte \(position) of the snapshot of \(mark.state)"
+      + (isLast ? ", and installs it" : "")
   }
 }
 
@@ -51,7 +52,8 @@ extension RaftFact {
     case .steppedDown(.resigned, let term): "resigns, term \(term)"
     case .membershipChanged(let membership, let at): "has members \(membership), since entry \(at)"
     case .membershipCommitted(let membership, _): "has committed members \(membership)"
-    case .transferEnded(let node, let isTaken): isTaken ? "has transferred the leadership to \(node.short)" : "gives up the transfer to \(node.short)"
+    case .transferEnded(let node, let isTaken):
+      isTaken ? "has transferred the leadership to \(node.short)" : "gives up the transfer to \(node.short)"
     case .membershipChangeFailed(_, let verdict): "cannot change the members: \(verdict.traceText ?? "accepted")"
     case .snapshotNeeded(let node): "needs a snapshot for \(node.short)"
     case .snapshotInstalled(let mark): "has installed the \(mark.traceText)"
@@ -68,7 +70,8 @@ extension RaftMessage {
   var traceText: String {
     switch self {
     case .preVote(let request): "pre-vote request, term \(request.term), log ends at \(request.last)"
-    case .preVoteReply(let reply): reply.isGranted ? "pre-vote granted, term \(reply.term)" : "pre-vote denied, term \(reply.term)"
+    case .preVoteReply(let reply):
+      reply.isGranted ? "pre-vote granted, term \(reply.term)" : "pre-vote denied, term \(reply.term)"
     case .vote(let request):
       "vote request, term \(request.term), log ends at \(request.last)" + (request.isTransfer ? ", for a transfer" : "")
     case .voteReply(let reply): reply.isGranted ? "vote granted, term \(reply.term)" : "vote denied, term \(reply.term)"
@@ -78,10 +81,12 @@ extension RaftMessage {
     case .appendReply(let reply): "received \(reply.received), durable \(reply.durable)"
     case .appendRejection(let rejection): "rejected: no entry \(rejection.rejected), hint \(rejection.hint)"
     case .snapshotChunk(let chunk):
-      "\(chunk.mark.traceText): bytes \(chunk.position)..<\(chunk.position + chunk.bytes.count)" + (chunk.isLast ? ", last chunk" : "")
+      "\(chunk.mark.traceText): bytes \(chunk.position)..<\(chunk.position + chunk.bytes.count)"
+        + (chunk.isLast ? ", last chunk" : "")
     case .snapshotReply(let reply): "received \(reply.received) bytes of the snapshot of \(reply.state)"
     case .heartbeat(let heartbeat): "heartbeat, term \(heartbeat.term); committed \(heartbeat.committed)"
-    case .heartbeatReply(let reply): "heartbeat reply, term \(reply.term); received \(reply.received), durable \(reply.durable)"
+    case .heartbeatReply(let reply):
+      "heartbeat reply, term \(reply.term); received \(reply.received), durable \(reply.durable)"
     case .timeoutNow(let term): "timeout now, term \(term)"
     }
   }
@@ -135,6 +140,7 @@ extension TestNode {
     let start = log.base == .zero ? "" : "after \(log.base) "
     let vote = machine.vote.map { ", vote \($0.short)" } ?? ""
     let durable = machine.durable == machine.last ? "" : ", durable \(machine.durable)"
-    return "\(machine.role), term \(machine.term)\(vote); log \(start)[\(terms)]\(durable), committed \(machine.committed)"
+    return
+      "\(machine.role), term \(machine.term)\(vote); log \(start)[\(terms)]\(durable), committed \(machine.committed)"
   }
 }

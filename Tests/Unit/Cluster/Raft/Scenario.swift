@@ -4,8 +4,8 @@ import Core
 
 /// A cluster that only executes the commands of a scenario, and records a trace.
 ///
-/// Messages wait until they are delivered, and the clock stands still until a command advances it. Disks complete everything
-/// immediately, unless a command makes them slow. `Scenarios/README.md` lists the commands.
+/// Messages wait until they are delivered, and the clock stands still until a command advances it. Disks complete
+/// everything immediately, unless a command makes them slow. `Scenarios/README.md` lists the commands.
 final class Scenario {
   struct Envelope {
     var from: Int
@@ -91,7 +91,8 @@ final class Scenario {
     for piece in output.snapshotWrites { record("  \(index + 1) \(piece.traceText)") }
     if let offset = output.committed {
       record("  \(index + 1) commits up to \(offset)")
-      ledger.check(committed: offset, after: applied[index], log: node.disk.cached, at: node.id, term: node.machine.term)
+      ledger.check(
+        committed: offset, after: applied[index], log: node.disk.cached, at: node.id, term: node.machine.term)
       applied[index] = max(applied[index], offset)
     }
     for message in output.messages { send(message.message, from: index, to: message.to) }

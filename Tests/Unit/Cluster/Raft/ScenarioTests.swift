@@ -5,8 +5,8 @@ import Testing
 
 /// A file with commands and the expected trace of each one.
 ///
-/// Empty lines and lines that begin with `#` are comments. Lines that begin with two spaces are the trace of the command above.
-/// `RAFT_SCENARIOS=rewrite swift test --filter ScenarioTests` writes the traces again.
+/// Empty lines and lines that begin with `#` are comments. Lines that begin with two spaces are the trace of the
+/// command above. `RAFT_SCENARIOS=rewrite swift test --filter ScenarioTests` writes the traces again.
 struct ScenarioFile: CustomTestStringConvertible {
   struct Step {
     /// The comments before the command.

@@ -6,14 +6,16 @@ import Testing
 /// Tests of the time during which a snapshot replaces the log.
 @Suite("Installing a snapshot")
 struct SnapshotInstallTests {
-  static let mark = SnapshotMark(state: Offset(9), base: LogPosition(offset: Offset(5), term: 1), membership: TestNode.three)
+  static let mark = SnapshotMark(
+    state: Offset(9), base: LogPosition(offset: Offset(5), term: 1), membership: TestNode.three)
   static let beat = RaftMessage.heartbeat(Heartbeat(term: 1, committed: Offset(7), sentAt: .zero))
 
   /// Returns replica 1 with three received entries that are not committed. Its disk is installing a complete snapshot.
   func installing() -> TestNode {
     let node = TestNode.alone([1, 1, 1])
     node.isDiskSlow = true
-    let probe = AppendEntries(term: 1, previous: LogPosition(offset: Offset(3), term: 1), entries: Bytes(), committed: .zero)
+    let probe = AppendEntries(
+      term: 1, previous: LogPosition(offset: Offset(3), term: 1), entries: Bytes(), committed: .zero)
     _ = node.receive(.append(probe), from: 2)
     let bytes = Bytes(TestNode.snapshotBytes(0))
     let chunk = SnapshotChunk(term: 1, mark: Self.mark, position: 0, bytes: bytes, isLast: true)

@@ -1,7 +1,8 @@
 import Core
 import Raft
 
-/// The disk of one replica: the durable content, the content that the process reads, and the pending operations between them.
+/// The disk of one replica: the durable content, the content that the process reads, and the pending operations between
+/// them.
 struct TestDisk {
   struct Entry {
     var term: Term
@@ -197,7 +198,9 @@ struct TestDisk {
     guard opened != nil else { return cached.last }
     guard synced.base == cached.base else { return cached.base.offset }
     var count = 0
-    while count < min(synced.entries.count, cached.entries.count), synced.entries[count].chain == cached.entries[count].chain { count += 1 }
+    while count < min(synced.entries.count, cached.entries.count),
+      synced.entries[count].chain == cached.entries[count].chain
+    { count += 1 }
     return Offset(cached.base.offset.value + UInt64(count))
   }
 

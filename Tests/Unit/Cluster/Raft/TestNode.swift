@@ -111,15 +111,17 @@ final class TestNode {
     guard disk.cached.entry(fetch.from) != nil else { return nil }
     var buffer = ByteBuffer()
     var offset = fetch.from
-    while let entry = disk.cached.entry(offset), buffer.isEmpty || buffer.count + entry.bytes.count <= fetch.maximumBytes {
+    while let entry = disk.cached.entry(offset),
+      buffer.isEmpty || buffer.count + entry.bytes.count <= fetch.maximumBytes
+    {
       buffer.append(entry.bytes)
       offset = offset.next
     }
     return buffer.freeze()
   }
 
-  /// Returns a replacement for the state of a shard: the hash of the log up to the offset of the state, repeated so that it takes
-  /// several chunks.
+  /// Returns a replacement for the state of a shard: the hash of the log up to the offset of the state, repeated so
+  /// that it takes several chunks.
   static func snapshotBytes(_ chain: UInt64) -> [UInt8] {
     var buffer = ByteBuffer()
     for number in [chain, ~chain, chain &+ 1, chain &+ 2, 7] { buffer.append(littleEndian: number) }
@@ -143,7 +145,8 @@ final class TestNode {
       body.withUnsafeBytes { bytes in
         ControlEntry.append(
           .command, body: bytes,
-          stamp: RecordStamp(offset: offset, previous: .zero, time: WallTime(milliseconds: 0), term: term), into: &buffer)
+          stamp: RecordStamp(offset: offset, previous: .zero, time: WallTime(milliseconds: 0), term: term),
+          into: &buffer)
       }
       offset = offset.next
     }

@@ -6,12 +6,15 @@ import Testing
 
 @Suite("The cluster secret")
 struct ClusterSecretTests {
-  @Test("The first line is used for sending, all lines for receiving; comments, empty lines and surrounding spaces are ignored")
+  @Test(
+    "The first line is used for sending, all lines for receiving; comments, empty lines and surrounding spaces are ignored"
+  )
   func lines() throws {
     let plain = try secret(newSecret, oldSecret)
     #expect(plain.keys.count == 2)
     #expect(plain.sendingKey.id == plain.keyIDs[0] && plain.keyIDs[0] != plain.keyIDs[1])
-    let formatted = try secret("\u{feff}# made in spring", "", "  \(newSecret)\t\r", "   ", " # the old one", oldSecret, "", "")
+    let formatted = try secret(
+      "\u{feff}# made in spring", "", "  \(newSecret)\t\r", "   ", " # the old one", oldSecret, "", "")
     #expect(formatted.keyIDs == plain.keyIDs)
     #expect(formatted.keys[0].gossipKey == plain.keys[0].gossipKey)
     #expect(try secret(oldSecret).keyIDs == [plain.keyIDs[1]])
@@ -43,7 +46,8 @@ struct ClusterSecretTests {
     expect(.duplicate(line: 4, first: 2), says: "line 2", "", sixteen, oldSecret, sixteen)
     expect(.controlCharacter(line: 1), says: "control character", "0123456789\0abcdef")
     expect(
-      .tooMany(line: 9), says: "line 9: there are more than 8", sixteen + "1", sixteen + "2", sixteen + "3", sixteen + "4", sixteen + "5",
+      .tooMany(line: 9), says: "line 9: there are more than 8", sixteen + "1", sixteen + "2", sixteen + "3",
+      sixteen + "4", sixteen + "5",
       sixteen + "6", sixteen + "7", sixteen + "8", sixteen + "9")
   }
 
@@ -78,7 +82,9 @@ struct ClusterSecretTests {
     var (taken, refused) = (0, 0)
     for _ in 0..<3000 {
       // Mostly letters, so that some inputs are accepted.
-      let text = randomBytes(random.below(120), &random).map { $0 < 250 ? 97 + $0 % 26 : [10, 13, 35, 32, 0, 239][Int($0) - 250] }
+      let text = randomBytes(random.below(120), &random).map {
+        $0 < 250 ? 97 + $0 % 26 : [10, 13, 35, 32, 0, 239][Int($0) - 250]
+      }
       do {
         let secret = try ClusterSecret(parsing: text.span.bytes)
         #expect((1...8).contains(secret.keys.count))

@@ -37,7 +37,10 @@ struct KnownAnswerTests {
   @Test(
     "Encryption matches the test vectors of the GCM specification",
     arguments: [
-      (String(repeating: "0", count: 64), String(repeating: "0", count: 24), "", "", "", "530f8afbc74536b9a963b4f1c4cb738b"),
+      (
+        String(repeating: "0", count: 64), String(repeating: "0", count: 24), "", "", "",
+        "530f8afbc74536b9a963b4f1c4cb738b"
+      ),
       (
         String(repeating: "0", count: 64), String(repeating: "0", count: 24), "", String(repeating: "0", count: 32),
         "cea7403d4d606b6e074ec5d3baf39d18", "d0d1c8a799996bf0265b98b5d48ab919"

@@ -30,7 +30,9 @@ struct PacketSealerTests {
 
   @Test("At every step of a change of the secret, all nodes can decrypt each other's packets")
   func rotation() throws {
-    let steps = [try secret(oldSecret), try secret(oldSecret, newSecret), try secret(newSecret, oldSecret), try secret(newSecret)]
+    let steps = [
+      try secret(oldSecret), try secret(oldSecret, newSecret), try secret(newSecret, oldSecret), try secret(newSecret),
+    ]
     for step in 0..<steps.count - 1 {
       for (from, to) in [(step, step), (step, step + 1), (step + 1, step)] {
         let packet = sealed([1, 2, 3], steps[from])

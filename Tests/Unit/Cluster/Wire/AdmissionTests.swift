@@ -8,12 +8,12 @@ struct AdmissionTests {
   static let ours = ClusterID(0xaaaa)
 
   static func hello(
-    _ node: UInt64 = 2, incarnation: UInt64 = 10, cluster: ClusterID? = ours, versions: ClosedRange<UInt16> = NodeHello.supportedVersions,
-    isRemoved: Bool = false
+    _ node: UInt64 = 2, incarnation: UInt64 = 10, cluster: ClusterID? = ours,
+    versions: ClosedRange<UInt16> = NodeHello.supportedVersions, isRemoved: Bool = false
   ) -> NodeHello {
     NodeHello(
-      versions: versions, cluster: cluster, node: NodeID(node), incarnation: incarnation, roles: .broker, knowsItIsRemoved: isRemoved,
-      name: "b\(node)")
+      versions: versions, cluster: cluster, node: NodeID(node), incarnation: incarnation, roles: .broker,
+      knowsItIsRemoved: isRemoved, name: "b\(node)")
   }
 
   var admission = LinkAdmission(own: hello(1, incarnation: 5))
@@ -75,7 +75,9 @@ struct AdmissionTests {
     #expect(reason(Self.hello(1, incarnation: 4)) == .sameIdentity)
   }
 
-  @Test("Two processes with one identity are never linked together; a restarted one is accepted when the old link has ended")
+  @Test(
+    "Two processes with one identity are never linked together; a restarted one is accepted when the old link has ended"
+  )
   mutating func duplicateIdentity() {
     let old = Self.hello(incarnation: 10)
     let new = Self.hello(incarnation: 11)
@@ -113,7 +115,9 @@ struct AdmissionTests {
     for node in 0..<WireLimits.nodes + 50 { admission.learn(NodeID(UInt64(1000 + node)), incarnation: 7) }
     #expect(reason(Self.hello(2, incarnation: 9)) == .oldIncarnation)
     for node in 1..<WireLimits.nodes {
-      #expect(admission.decide(Self.hello(UInt64(100_000 + node))) == .accept(version: NodeHello.supportedVersions.upperBound))
+      #expect(
+        admission.decide(Self.hello(UInt64(100_000 + node))) == .accept(version: NodeHello.supportedVersions.upperBound)
+      )
     }
     #expect(reason(Self.hello(3)) == .crowded)
     admission.linkClosed(Self.hello(100_001))

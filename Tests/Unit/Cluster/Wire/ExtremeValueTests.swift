@@ -28,7 +28,8 @@ struct ExtremeValueTests {
   }
 
   private func append(_ entries: Bytes) -> NodeMessage {
-    let append = AppendEntries(term: 1, previous: LogPosition(offset: Offset(4), term: 1), entries: entries, committed: .zero)
+    let append = AppendEntries(
+      term: 1, previous: LogPosition(offset: Offset(4), term: 1), entries: entries, committed: .zero)
     return .replica(shard, .raft(.append(append), incarnation: 0))
   }
 
@@ -58,6 +59,8 @@ struct ExtremeValueTests {
     let group = GroupName(name: Bytes("g"), filter: try Filter("#"))
     let request = ShardRequest(edge: edge, ticket: Ticket(1), .group(group, .acknowledge([Offset(1 << 62)])))
     #expect(throws: WireError.outOfBounds) { try encoded(.request(shard, request)) }
-    #expect(throws: CodingError.outOfBounds) { try GroupOperation(decoding: Bytes([2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x40] as [UInt8])) }
+    #expect(throws: CodingError.outOfBounds) {
+      try GroupOperation(decoding: Bytes([2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x40] as [UInt8]))
+    }
   }
 }

@@ -42,7 +42,9 @@ struct FrameTests {
 
   @Test("An invalid header is refused before its payload arrives")
   func headerErrors() {
-    func step(_ bytes: [UInt8], limit: Int = 1000) -> WireFrame.Step { WireFrame.next(in: bytes.span.bytes, limit: limit) }
+    func step(_ bytes: [UInt8], limit: Int = 1000) -> WireFrame.Step {
+      WireFrame.next(in: bytes.span.bytes, limit: limit)
+    }
     #expect(step([]) == .needMore(8))
     #expect(step([16, 0, 0, 0, 3]) == .needMore(3))
     #expect(step([16, 0, 0, 0, 3, 0, 0xff, 0xff]) == .needMore(8))

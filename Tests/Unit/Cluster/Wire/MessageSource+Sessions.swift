@@ -11,12 +11,19 @@ extension MessageSource {
     let save = SessionSave(claim(), number: random.next(), subscriptions: blob(), progress: blob())
     let will = SessionWill(record: blob(), delay: 7)
     return [
-      .change(.open(SessionOpening(client: id(), owner: owner(), nonce: random.next(), isClean: true, expiry: .max, will: nil))),
-      .change(.open(SessionOpening(client: id(), owner: owner(), nonce: random.next(), isClean: false, expiry: 0, will: will))),
+      .change(
+        .open(
+          SessionOpening(client: id(), owner: owner(), nonce: random.next(), isClean: true, expiry: .max, will: nil))),
+      .change(
+        .open(SessionOpening(client: id(), owner: owner(), nonce: random.next(), isClean: false, expiry: 0, will: will))
+      ),
       .change(.save(save)), .change(.save(SessionSave(claim(), number: 1, subscriptions: nil, progress: nil))),
-      .change(.close(SessionClosing(save, expiry: 9, will: .delay(seconds: 3)))), .change(.close(SessionClosing(save, expiry: 9, will: .publish))),
-      .change(.close(SessionClosing(save, expiry: 9, will: .discard))), .change(.ownerLost(owner())), .change(.expire(claim())),
-      .change(.removeWill(random.next())), .heartbeat(owner()), .claim(owner(), []), .claim(owner(), [claim(), claim()]),
+      .change(.close(SessionClosing(save, expiry: 9, will: .delay(seconds: 3)))),
+      .change(.close(SessionClosing(save, expiry: 9, will: .publish))),
+      .change(.close(SessionClosing(save, expiry: 9, will: .discard))), .change(.ownerLost(owner())),
+      .change(.expire(claim())),
+      .change(.removeWill(random.next())), .heartbeat(owner()), .claim(owner(), []),
+      .claim(owner(), [claim(), claim()]),
       .search(SessionSearch(texts: [id()], isConnected: false, remaining: 9)), .find(id()),
     ]
   }
@@ -26,7 +33,8 @@ extension MessageSource {
     let answers: [Result<SessionReply.Answer, ShardError>] = [
       .success(.opened(SessionOpened(epoch: random.next(), identity: random.next(), kept: nil))),
       .success(.opened(SessionOpened(epoch: random.next(), identity: random.next(), kept: kept))), .success(.done),
-      .success(.heartbeat(term: random.next())), .success(.lost([])), .success(.lost([claim()])), .failure(.sessionLost),
+      .success(.heartbeat(term: random.next())), .success(.lost([])), .success(.lost([claim()])),
+      .failure(.sessionLost),
       .success(.found([.blank], remaining: 7)),
     ]
     return answers.map { .answer(SessionReply(shard: shard(), ticket: ticket(), result: $0)) } + [

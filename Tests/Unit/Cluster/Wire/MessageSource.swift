@@ -28,13 +28,19 @@ struct MessageSource {
     ]
     messages.append(.settings(ClusterSettings(replicas: 5)))
     for content in [QuestionMessage.Content.question(tag: 7, blob()), .answer(loops: 4, blob()), .failure] {
-      messages.append(.question(QuestionMessage(asker: node(), loop: 3, number: random.next(), asked: node(), relay: node(), content: content)))
+      messages.append(
+        .question(
+          QuestionMessage(asker: node(), loop: 3, number: random.next(), asked: node(), relay: node(), content: content)
+        ))
     }
     for reason in NodeDisconnect.Reason.allCases { messages.append(.disconnect(NodeDisconnect(reason, text()))) }
-    for message in rafts() { messages.append(.replica(shard(), .raft(message, incarnation: UInt32(truncatingIfNeeded: random.next())))) }
+    for message in rafts() {
+      messages.append(.replica(shard(), .raft(message, incarnation: UInt32(truncatingIfNeeded: random.next()))))
+    }
     messages += [
       .replica(shard(), .repair(.request(incident: random.next()))),
-      .replica(shard(), .repair(.diskFull(.exhausted, logBytes: random.next()))), .replica(shard(), .repair(.startOver(term: term()))),
+      .replica(shard(), .repair(.diskFull(.exhausted, logBytes: random.next()))),
+      .replica(shard(), .repair(.startOver(term: term()))),
       .replica(shard(), .repair(.damageFound)),
       .replica(shard(), .repair(.begin(term: term(), incident: random.next(), last: offset()))),
       .replica(shard(), .repair(.missing(term: term(), upTo: offset(), incarnation: 7))),
@@ -43,16 +49,22 @@ struct MessageSource {
     for reply in replies() { messages.append(.reply(edge: edge(), reply)) }
     let members = (1...3).map { NodeID(UInt64($0 * 10 + random.below(10))) }
     let certificate = ClusterDefinition(
-      cluster: cluster(), settings: ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), first: ClusterSettings()), members: members)
+      cluster: cluster(),
+      settings: ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), first: ClusterSettings()),
+      members: members)
     messages += [
-      .formation(.propose(certificate)), .formation(.confirm(cluster())), .formation(.refuse(cluster(), .settingsDiffer)),
+      .formation(.propose(certificate)), .formation(.confirm(cluster())),
+      .formation(.refuse(cluster(), .settingsDiffer)),
       .formation(.withdraw(cluster())), .formation(.start(certificate)), .formation(.started(cluster())),
     ]
     messages += [
       .order(shard(), .dismiss(node())), .order(shard(), .deleteReplica(term: term(), last: offset())),
     ]
     let shard = shard()
-    for step: PlacementStep in [.addLearner(shard, node()), .promote(shard, node()), .transferLeadership(shard, to: node()), .remove(shard, node())] {
+    for step: PlacementStep in [
+      .addLearner(shard, node()), .promote(shard, node()), .transferLeadership(shard, to: node()),
+      .remove(shard, node()),
+    ] {
       messages.append(.order(shard, .step(step)))
     }
     return messages
@@ -60,8 +72,9 @@ struct MessageSource {
 
   mutating func hello() -> NodeHello {
     NodeHello(
-      versions: 1...UInt16(1 + random.below(9)), cluster: cluster(), node: node(), incarnation: random.next(), roles: [.broker, .edge],
-      knowsItIsRemoved: random.below(2) == 0, shards: random.below(4) == 0 ? nil : ShardMap(1 + random.below(Cursor.maximumPositions)),
+      versions: 1...UInt16(1 + random.below(9)), cluster: cluster(), node: node(), incarnation: random.next(),
+      roles: [.broker, .edge], knowsItIsRemoved: random.below(2) == 0,
+      shards: random.below(4) == 0 ? nil : ShardMap(1 + random.below(Cursor.maximumPositions)),
       settings: ClusterSettings(replicas: 1 + random.below(9)), name: "b\(random.below(9))",
       clock: random.below(3) == 0 ? nil : WallTime(milliseconds: Int64(bitPattern: random.next())))
   }
@@ -86,7 +99,8 @@ struct MessageSource {
   }
 
   mutating func cursor() -> Cursor {
-    Cursor(cluster: cluster(), positions: (0..<random.below(4)).map { Position(ShardID($0 * 3), Offset(random.next())) })
+    Cursor(
+      cluster: cluster(), positions: (0..<random.below(4)).map { Position(ShardID($0 * 3), Offset(random.next())) })
   }
 
   /// Complete records in order, from the offset `first` on.
@@ -100,7 +114,8 @@ struct MessageSource {
         topic: "t/\(index)", type: "ty", contentType: "text/plain", key: "k\(index)",
         payload: (0..<random.below(20)).map { UInt8($0) }, into: &draft)
       let offset = Offset(first + UInt64(index))
-      let stamp = RecordStamp(offset: offset, previous: .zero, time: WallTime(milliseconds: time().milliseconds >> 4), term: 4)
+      let stamp = RecordStamp(
+        offset: offset, previous: .zero, time: WallTime(milliseconds: time().milliseconds >> 4), term: 4)
       if isStamped { draft.withUnsafeMutableBytes { stamp.stamp($0.baseAddress!) } }
       row.append(draft.bytes)
     }
@@ -118,13 +133,16 @@ struct MessageSource {
   mutating func heartbeat() -> ShardHeartbeat {
     let heartbeat = Heartbeat(term: term(), committed: offset(), sentAt: Instant(nanoseconds: 5))
     let reply = HeartbeatReply(term: term(), sentAt: Instant(nanoseconds: -5), received: offset(), durable: .zero)
-    return ShardHeartbeat(shard: shard(), message: .raft(random.below(2) == 0 ? .heartbeat(heartbeat) : .heartbeatReply(reply), incarnation: 9))
+    return ShardHeartbeat(
+      shard: shard(),
+      message: .raft(random.below(2) == 0 ? .heartbeat(heartbeat) : .heartbeatReply(reply), incarnation: 9))
   }
 
   mutating func rafts() -> [RaftMessage] {
     let last = LogPosition(offset: offset(), term: 3)
     let mark = SnapshotMark(
-      state: Offset(90), base: LogPosition(offset: Offset(70), term: 4), membership: Membership(voters: [NodeID(1), NodeID(2)]))
+      state: Offset(90), base: LogPosition(offset: Offset(70), term: 4),
+      membership: Membership(voters: [NodeID(1), NodeID(2)]))
     return [
       .preVote(VoteRequest(term: 7, last: last)), .preVoteReply(VoteReply(term: 7, isGranted: true)),
       .vote(VoteRequest(term: 7, last: last, isTransfer: true)), .voteReply(VoteReply(term: term(), isGranted: false)),
@@ -135,7 +153,8 @@ struct MessageSource {
       .snapshotChunk(SnapshotChunk(term: 4, mark: mark, position: 1 << 33, bytes: blob(), isLast: true)),
       .snapshotReply(SnapshotReply(term: 4, state: Offset(90), received: 1 << 34)),
       .heartbeat(Heartbeat(term: 3, committed: offset(), sentAt: .zero)),
-      .heartbeatReply(HeartbeatReply(term: 3, sentAt: .zero, received: Offset(9), durable: .zero)), .timeoutNow(term: 1),
+      .heartbeatReply(HeartbeatReply(term: 3, sentAt: .zero, received: Offset(9), durable: .zero)),
+      .timeoutNow(term: 1),
     ]
   }
 
@@ -146,43 +165,64 @@ struct MessageSource {
       batch.records.append(draft)
       let head = index % 2 == 0 ? Offset(random.next()) : nil
       batch.entries.append(
-        PublishEntry(ticket: ticket(), length: draft.count, expectedHead: head, wantsAnswer: index % 3 != 0, continuesRequest: index > 1))
+        PublishEntry(
+          ticket: ticket(), length: draft.count, expectedHead: head, wantsAnswer: index % 3 != 0,
+          continuesRequest: index > 1))
     }
     return batch
   }
 
   mutating func requests() -> [ShardRequest] {
     let starts: [ReadStart] = [
-      .after(Offset(.max)), .latest, .earliest, .time(time()), .last(10), .current, .values(after: Offset(7), upTo: Offset(.max)),
+      .after(Offset(.max)), .latest, .earliest, .time(time()), .last(10), .current,
+      .values(after: Offset(7), upTo: Offset(.max)),
       .topics(after: offset()), .state(at: Offset(9), position: .max),
     ]
     var requests: [ShardRequest] = [.publish(batch(0), from: edge()), .publish(batch(3), from: edge())]
     requests[1].followsUnanswered = true
-    for records in [Bytes(), unstoredRecords()] { requests.append(ShardRequest(edge: edge(), ticket: .none, .unstored(records))) }
+    for records in [Bytes(), unstoredRecords()] {
+      requests.append(ShardRequest(edge: edge(), ticket: .none, .unstored(records)))
+    }
     for start in starts {
       requests.append(
-        ShardRequest(edge: edge(), ticket: ticket(), payer: Payer(.max), .read(ReadRequest(filters: filters(), start: start, maximumBytes: 4096))))
+        ShardRequest(
+          edge: edge(), ticket: ticket(), payer: Payer(.max),
+          .read(ReadRequest(filters: filters(), start: start, maximumBytes: 4096))))
     }
     for before in [nil, Offset(.max)] {
       requests.append(
-        ShardRequest(edge: edge(), ticket: ticket(), .history(HistoryRequest(topic: Topic(trusting: Bytes("a/ü")), before: before, limit: 3))))
+        ShardRequest(
+          edge: edge(), ticket: ticket(),
+          .history(HistoryRequest(topic: Topic(trusting: Bytes("a/ü")), before: before, limit: 3))))
     }
     requests.append(
       ShardRequest(
-        edge: edge(), ticket: ticket(), .interest(InterestChange(add: filters(atLeast: 1), remove: filters(), restarts: true, seen: offset()))))
+        edge: edge(), ticket: ticket(),
+        .interest(InterestChange(add: filters(atLeast: 1), remove: filters(), restarts: true, seen: offset()))))
     let operations: [ConsumerOperation] = [
       .show(name: text()), .open(name: "c", filters: filters(atLeast: 1), cursor: cursor()),
       .acknowledge(name: text(), cursor: cursor(), reset: true), .delete(name: "ü"),
     ]
     for operation in operations { requests.append(ShardRequest(edge: edge(), ticket: ticket(), .consumer(operation))) }
-    requests.append(ShardRequest(edge: edge(), ticket: ticket(), .feature(FeatureRequest(StreamLookup(Topic(trusting: Bytes("a/ü"))), .forClient))))
+    requests.append(
+      ShardRequest(
+        edge: edge(), ticket: ticket(),
+        .feature(FeatureRequest(StreamLookup(Topic(trusting: Bytes("a/ü"))), .forClient))))
     let selection = OwnedSelection(.keys, owner: Owner("user:ann"), name: Bytes("k"))
-    for operation: OwnedOperation in [.list(OwnedSelection(.sessions), after: Bytes("a"), limit: 7), .remove(selection)] {
+    for operation: OwnedOperation in [
+      .list(OwnedSelection(.sessions), after: Bytes("a"), limit: 7), .remove(selection),
+    ] {
       requests.append(ShardRequest(edge: edge(), ticket: ticket(), .owned(operation)))
     }
-    for operation in groupOperations() { requests.append(ShardRequest(edge: edge(), ticket: ticket(), .group(group(), operation))) }
-    for operation in presenceOperations() { requests.append(ShardRequest(edge: edge(), ticket: ticket(), .presence(operation))) }
-    for operation in sessionOperations() { requests.append(ShardRequest(edge: edge(), ticket: ticket(), .session(operation))) }
+    for operation in groupOperations() {
+      requests.append(ShardRequest(edge: edge(), ticket: ticket(), .group(group(), operation)))
+    }
+    for operation in presenceOperations() {
+      requests.append(ShardRequest(edge: edge(), ticket: ticket(), .presence(operation)))
+    }
+    for operation in sessionOperations() {
+      requests.append(ShardRequest(edge: edge(), ticket: ticket(), .session(operation)))
+    }
     return requests
   }
 
@@ -190,7 +230,9 @@ struct MessageSource {
   mutating func topics() -> [Topic] { (0..<random.below(3)).map { Topic(trusting: Bytes("t/\($0)")) } }
 
   mutating func members() -> [PresenceMember] {
-    (0..<random.below(3)).map { _ in PresenceMember(id: id(), data: Bytes("{\"a\":1}"), since: time(), connections: random.below(9)) }
+    (0..<random.below(3)).map { _ in
+      PresenceMember(id: id(), data: Bytes("{\"a\":1}"), since: time(), connections: random.below(9))
+    }
   }
 
   mutating func presenceOperations() -> [PresenceOperation] {
@@ -206,8 +248,11 @@ struct MessageSource {
   }
 
   mutating func presenceReplies() -> [ShardReply] {
-    let denials = PresenceRejection.Reason.allCases.map { PresenceRejection(topic: Topic(trusting: Bytes("a")), id: Bytes("bob"), reason: $0) }
-    let receipt = PresenceReceipt(table: random.next(), sequence: random.next(), pushes: random.next(), wantsWhole: true, refused: denials)
+    let denials = PresenceRejection.Reason.allCases.map {
+      PresenceRejection(topic: Topic(trusting: Bytes("a")), id: Bytes("bob"), reason: $0)
+    }
+    let receipt = PresenceReceipt(
+      table: random.next(), sequence: random.next(), pushes: random.next(), wantsWhole: true, refused: denials)
     let topics = topics().map { topic in PresenceList.Entry(topic: topic, count: random.below(99), members: members()) }
     let answers: [Result<PresenceReply.Answer, ShardError>] = [
       .success(.receipt(receipt)), .success(.receipt(PresenceReceipt(table: 1, sequence: 2, pushes: 3))),
@@ -215,19 +260,28 @@ struct MessageSource {
       .success(.list(PresenceList(topics: [], count: 0))), .failure(.electing),
     ]
     let changes = topics.map { entry in
-      PresenceChange(topic: entry.topic, begins: true, completes: random.below(2) == 0, isPartial: true, joined: entry.members, left: [id()])
+      PresenceChange(
+        topic: entry.topic, begins: true, completes: random.below(2) == 0, isPartial: true, joined: entry.members,
+        left: [id()])
     }
     return answers.map { .answer(PresenceReply(shard: shard(), ticket: ticket(), result: $0)) } + [
-      .push(PresencePush(shard: ShardID(7), table: random.next(), number: random.next(), changes: changes), from: ShardID(7)),
-      .push(PresencePush(shard: ShardID(7), table: 1, number: 1, changes: [PresenceChange(topic: Topic(trusting: Bytes("a")))]), from: ShardID(7)),
+      .push(
+        PresencePush(shard: ShardID(7), table: random.next(), number: random.next(), changes: changes), from: ShardID(7)
+      ),
+      .push(
+        PresencePush(
+          shard: ShardID(7), table: 1, number: 1, changes: [PresenceChange(topic: Topic(trusting: Bytes("a")))]),
+        from: ShardID(7)),
     ]
   }
 
   mutating func refusals() -> [ShardError] {
     [
       .memoryFull,
-      .headMoved(offset()), .topicClosed(offset()), .diskFull, .journalFailed(text()), .damaged(text()), .overloaded, .notLeader(node()),
-      .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .noSuchConsumer, .consumerDiffers, .sessionLost, .quotaExceeded, .retryTooLate,
+      .headMoved(offset()), .topicClosed(offset()), .diskFull, .journalFailed(text()), .damaged(text()), .overloaded,
+      .notLeader(node()),
+      .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .noSuchConsumer, .consumerDiffers, .sessionLost,
+      .quotaExceeded, .retryTooLate,
       .tooManyReads,
       .incomplete, StreamRefusal.newerEpoch(random.next()).error,
     ]
@@ -240,8 +294,8 @@ struct MessageSource {
     let statuses: [StreamStatus?] = [
       nil, StreamStatus(properties: nil, isClosed: false, start: .zero, newest: offset()),
       StreamStatus(
-        properties: StreamProperties(contentType: Bytes("text/plain"), timeToLive: 60), isClosed: true, forks: [Bytes("f"), Bytes("größe")],
-        start: offset(), newest: offset(), isRenewalDue: true),
+        properties: StreamProperties(contentType: Bytes("text/plain"), timeToLive: 60), isClosed: true,
+        forks: [Bytes("f"), Bytes("größe")], start: offset(), newest: offset(), isRenewalDue: true),
       StreamStatus(
         properties: StreamProperties(contentType: Bytes("a/b"), expiresAt: time(), origin: origin), isClosed: false,
         start: offset(), newest: .zero),
@@ -269,16 +323,18 @@ struct MessageSource {
     ]
     for gap in gaps {
       let page = ReadReply.Page(
-        pieces: gap == nil ? [] : [records(2, from: 40), records(1, from: 3)], upTo: offset(), committed: offset(), gap: gap,
-        isCurrentValues: random.below(2) == 0, isBehind: random.below(2) == 0, isLast: random.below(2) == 0)
+        pieces: gap == nil ? [] : [records(2, from: 40), records(1, from: 3)], upTo: offset(), committed: offset(),
+        gap: gap, isCurrentValues: random.below(2) == 0, isBehind: random.below(2) == 0, isLast: random.below(2) == 0)
       replies.append(.read(ReadReply(shard: shard(), ticket: ticket(), result: .success(page))))
     }
     let consumer = Consumer(name: "c", filters: filters(), cursor: cursor(), created: time(), updated: time())
     let page = OwnedPage(
-      items: [OwnedItem(id: Bytes("c\0"), detail: try! consumer.encoded()), OwnedItem(id: Bytes("k\0a"))], hasMore: true, removed: 3)
+      items: [OwnedItem(id: Bytes("c\0"), detail: try! consumer.encoded()), OwnedItem(id: Bytes("k\0a"))],
+      hasMore: true, removed: 3)
     replies += [
       .read(ReadReply(shard: shard(), ticket: ticket(), result: .failure(.electing))),
-      .history(HistoryReply(shard: shard(), ticket: ticket(), result: .success([records(1, from: 9), records(1, from: 4)]))),
+      .history(
+        HistoryReply(shard: shard(), ticket: ticket(), result: .success([records(1, from: 9), records(1, from: 4)]))),
       .history(HistoryReply(shard: shard(), ticket: ticket(), result: .failure(.overloaded))),
       .interest(InterestReply(shard: shard(), ticket: ticket(), liveFrom: offset())),
       .interest(InterestReply(shard: shard(), ticket: ticket(), liveFrom: offset(), closed: filters())),

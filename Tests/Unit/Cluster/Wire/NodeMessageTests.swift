@@ -16,15 +16,18 @@ import Testing
 struct NodeMessageTests {
   static let seeds: [UInt64] = [1, 0x7469_6469_6e67, 99]
 
-  /// The meaning of a message as text. Records and pieces are represented by their bytes, regardless of how they are split.
+  /// The meaning of a message as text. Records and pieces are represented by their bytes, regardless of how they are
+  /// split.
   static func meaning(_ message: NodeMessage) -> String {
     switch message {
     case .request(let shard, let request):
-      return "\(shard) \(request.edge) \(request.ticket) \(request.payer) \(request.followsUnanswered) \(meaning(request.operation))"
+      return
+        "\(shard) \(request.edge) \(request.ticket) \(request.payer) \(request.followsUnanswered) \(meaning(request.operation))"
     case .reply(let edge, .push(var push)):
       push.pieces = [Bytes(push.pieces.flatMap(\.array))]
       return "\(edge) \(push.shard) \(push.upTo) \(push.pieces[0].array)"
-    case .reply(let edge, .unstored(let push)): return "\(edge) unstored \(push.shard) \(push.upTo) \(push.pieces.flatMap(\.array))"
+    case .reply(let edge, .unstored(let push)):
+      return "\(edge) unstored \(push.shard) \(push.upTo) \(push.pieces.flatMap(\.array))"
     case .reply(let edge, .read(let reply)):
       guard case .success(var page) = reply.result else { return "\(message)" }
       let bytes = page.pieces.flatMap(\.array)
@@ -33,8 +36,10 @@ struct NodeMessageTests {
     case .reply(let edge, .history(let reply)):
       guard case .success(let records) = reply.result else { return "\(message)" }
       return "\(edge) \(reply.shard) \(reply.ticket) \(records.map(\.array))"
-    case .replica(let shard, .raft(.append(let append), let session)): return "\(shard) \(session) \(append.entries.array) \(append.previous)"
-    case .gossipRequest(let ticket, let bytes), .statusRequest(let ticket, let bytes), .statusReply(let ticket, let bytes):
+    case .replica(let shard, .raft(.append(let append), let session)):
+      return "\(shard) \(session) \(append.entries.array) \(append.previous)"
+    case .gossipRequest(let ticket, let bytes), .statusRequest(let ticket, let bytes),
+      .statusReply(let ticket, let bytes):
       return "\(message.kind) \(ticket) \(bytes.array)"
     case .settings(let settings): return "settings \(settings.bytes.array)"
     case .question(let question):
@@ -52,7 +57,8 @@ struct NodeMessageTests {
       return "\(page.removed) \(page.hasMore) \(page.items.map { "\($0.id.array) \($0.consumer.hashValue)" })"
     case .reply(let edge, let reply) where GroupReply(reply) != nil:
       guard case .push(let push) = GroupReply(reply)!.content else { return "\(edge) \(GroupReply(reply)!)" }
-      return "\(edge) \(fields(push.group)) \(push.opening) \(push.pieces.flatMap(\.array)) \(String(describing: push.gap))"
+      return
+        "\(edge) \(fields(push.group)) \(push.opening) \(push.pieces.flatMap(\.array)) \(String(describing: push.gap))"
     case .reply(let edge, let reply):
       guard case .feature = reply else { return "\(message)" }
       let forms: [Any?] = [
@@ -188,9 +194,11 @@ struct NodeMessageTests {
   func longLists() throws {
     let (shard, edge) = (ShardID(1 as UInt16), EdgeReactorID(1))
     let read = ReadRequest(filters: try (0..<10_000).map { try Filter("t/\($0)/#") }, start: .earliest, maximumBytes: 1)
-    let results = [PublishResult](repeating: PublishResult(ticket: Ticket(1), outcome: .refused(.overloaded)), count: 70_000)
+    let results = [PublishResult](
+      repeating: PublishResult(ticket: Ticket(1), outcome: .refused(.overloaded)), count: 70_000)
     for message in [
-      NodeMessage.request(shard, ShardRequest(edge: edge, ticket: Ticket(1), .read(read))), .reply(edge: edge, .published(shard, results)),
+      NodeMessage.request(shard, ShardRequest(edge: edge, ticket: Ticket(1), .read(read))),
+      .reply(edge: edge, .published(shard, results)),
     ] {
       let bytes = try encoded(message)
       #expect(try encoded(NodeMessage(decoding: Bytes(bytes))) == bytes)
@@ -206,7 +214,8 @@ struct NodeMessageTests {
       .interest(InterestChange(add: [Filter](repeating: filter, count: WireLimits.filters + 1), remove: [])))
     let longName = String(repeating: "n", count: Consumer.maximumNameLength + 1)
     let long = ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), .consumer(.show(name: longName)))
-    let read = ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), .read(ReadRequest(filters: [], start: .last(-1), maximumBytes: 1)))
+    let read = ShardRequest(
+      edge: EdgeReactorID(1), ticket: Ticket(1), .read(ReadRequest(filters: [], start: .last(-1), maximumBytes: 1)))
     let group = GroupName(name: Bytes("g"), filter: filter)
     func share(_ operation: GroupOperation, _ group: GroupName) -> NodeMessage {
       .request(shard, ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), .group(group, operation)))
@@ -234,7 +243,8 @@ struct NodeMessageTests {
   @Test("A text for people that is too long is truncated at a character boundary")
   func longText() throws {
     let text = String(repeating: "ä", count: 600)
-    guard case .disconnect(let disconnect) = try decoded(encoded(.disconnect(NodeDisconnect(.draining, text)))).get() else {
+    guard case .disconnect(let disconnect) = try decoded(encoded(.disconnect(NodeDisconnect(.draining, text)))).get()
+    else {
       Issue.record("expected a disconnect message")
       return
     }
@@ -270,15 +280,20 @@ struct NodeMessageTests {
     var source = MessageSource(seed: 8)
     let shard = ShardID(1 as UInt16)
     let row = source.records(2, from: 5)
-    let push = try encoded(.reply(edge: EdgeReactorID(1), .push(FeedPush(shard: shard, pieces: [row], upTo: Offset(9)))))
+    let push = try encoded(
+      .reply(edge: EdgeReactorID(1), .push(FeedPush(shard: shard, pieces: [row], upTo: Offset(9)))))
     for at in push.count - row.count..<push.count {
       var bytes = push
       bytes[at] ^= 0x40
       #expect(decoded(bytes).failure == .damagedRecords, "byte \(at)")
     }
-    let early = try encoded(.reply(edge: EdgeReactorID(1), .push(FeedPush(shard: shard, pieces: [row], upTo: Offset(5)))))
+    let early = try encoded(
+      .reply(edge: EdgeReactorID(1), .push(FeedPush(shard: shard, pieces: [row], upTo: Offset(5)))))
     #expect(decoded(early).failure == .contradiction)
-    let back = try encoded(.reply(edge: EdgeReactorID(1), .push(FeedPush(shard: shard, pieces: [source.records(1, from: 6), row], upTo: Offset(9)))))
+    let back = try encoded(
+      .reply(
+        edge: EdgeReactorID(1),
+        .push(FeedPush(shard: shard, pieces: [source.records(1, from: 6), row], upTo: Offset(9)))))
     #expect(decoded(back).failure == .contradiction)
     let group = GroupPush(group: GroupName(name: Bytes("g"), filter: try Filter("#")), opening: 1, pieces: [row])
     var given = try encoded(.reply(edge: EdgeReactorID(1), .group(GroupReply(shard: shard, .push(group)))))
@@ -287,7 +302,10 @@ struct NodeMessageTests {
     let batch = source.batch(2)
     let publish = try encoded(.request(shard, .publish(batch, from: EdgeReactorID(1))))
     let first = publish.count - batch.records.count
-    for at in [first, first + 8, first + RecordLayout.topicLength, first + RecordLayout.keyLength, first + RecordLayout.payloadLength] {
+    for at in [
+      first, first + 8, first + RecordLayout.topicLength, first + RecordLayout.keyLength,
+      first + RecordLayout.payloadLength,
+    ] {
       var bytes = publish
       bytes[at] &+= 1
       #expect(decoded(bytes).failure == .damagedRecords, "byte \(at)")
@@ -301,7 +319,9 @@ struct NodeMessageTests {
   func shares() throws {
     var source = MessageSource(seed: 9)
     let row = source.records(3, from: 5)
-    let bytes = Bytes(try encoded(.reply(edge: EdgeReactorID(1), .push(FeedPush(shard: ShardID(1 as UInt16), pieces: [row], upTo: Offset(9))))))
+    let bytes = Bytes(
+      try encoded(
+        .reply(edge: EdgeReactorID(1), .push(FeedPush(shard: ShardID(1 as UInt16), pieces: [row], upTo: Offset(9))))))
     guard case .reply(_, .push(let push)) = try NodeMessage(decoding: bytes) else {
       Issue.record("no push")
       return

@@ -36,9 +36,11 @@ struct AccessPolicyTests {
       user root    admin
       """)
     let nobody = policy.permissions(of: .anonymous)
-    #expect(nobody.allows(.subscribe, "news/a") && !nobody.allows(.publish, "news/a") && !nobody.allows(.publish, "lobby/1"))
+    #expect(
+      nobody.allows(.subscribe, "news/a") && !nobody.allows(.publish, "news/a") && !nobody.allows(.publish, "lobby/1"))
     let ann = policy.permissions(of: user("ann"))
-    #expect(ann.allows(.subscribe, "orders/#") && ann.allows(.publish, "orders/1/notes") && ann.allows(.publish, "lobby/1"))
+    #expect(
+      ann.allows(.subscribe, "orders/#") && ann.allows(.publish, "orders/1/notes") && ann.allows(.publish, "lobby/1"))
     #expect(!ann.allows(.publish, "orders/1") && !ann.allows(.subscribe, "#") && !ann.allows(.status))
     let bob = policy.permissions(of: user("bob", ["groups": ["guests", "staff"]]))
     #expect(bob.allows(.status) && !bob.allows(.admin) && !bob.allows(.subscribe, "orders/1"))
@@ -50,7 +52,8 @@ struct AccessPolicyTests {
   func variables() throws {
     let policy = try policy("users subscribe {user}/#, publish sites/{site}/in")
     let ann = policy.permissions(of: user("ann", ["site": ["berlin"]]))
-    #expect(ann.allows(.subscribe, "ann/#") && ann.allows(.publish, "sites/berlin/in") && !ann.allows(.subscribe, "bob/a"))
+    #expect(
+      ann.allows(.subscribe, "ann/#") && ann.allows(.publish, "sites/berlin/in") && !ann.allows(.subscribe, "bob/a"))
     for name in ["+", "#", "a/b", "$SYS", "", "a#", "a\n"] {
       #expect(policy.permissions(of: user(name)) == .nothing, "\(name)")
     }
@@ -91,7 +94,9 @@ struct AccessPolicyTests {
     let policy = try policy("revoke user ann before 2026-01-01T00:00:00.500Z")
     var identity = Identity(user: "ann")
     identity.isFromToken = true
-    identity.issuedAt = WallTime(timestamp: "2026-01-01T00:00:00Z").map { WallTime(milliseconds: $0.milliseconds + milliseconds) }
+    identity.issuedAt = WallTime(timestamp: "2026-01-01T00:00:00Z").map {
+      WallTime(milliseconds: $0.milliseconds + milliseconds)
+    }
     #expect((policy.revocation(of: identity) != nil) == isRevoked)
   }
 
@@ -108,7 +113,11 @@ struct AccessPolicyTests {
     #expect(line(.privilege(.status), ann) == 2)
     #expect(policy.explain(.publish("a/ann"), by: ann) == .token(ann.grants[0]))
     #expect(policy.explain(.publish("orders/42"), by: ann) == .nothing)
-    if case .revoked(let revocation) = policy.explain(.subscribe("news/1"), by: user("bob")) { #expect(revocation.line == 3) } else { Issue.record() }
+    if case .revoked(let revocation) = policy.explain(.subscribe("news/1"), by: user("bob")) {
+      #expect(revocation.line == 3)
+    } else {
+      Issue.record()
+    }
   }
 
   @Test(

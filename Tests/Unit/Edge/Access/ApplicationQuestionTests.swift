@@ -12,13 +12,16 @@ struct ApplicationQuestionTests {
   @Test("An answer is valid for as long as it says, within limits, and a minute if it says nothing")
   func ages() {
     for (sent, used) in [(nil, 60), (0, 1), (5, 5), (1_000_000, 86_400)] as [(Int?, Int)] {
-      let result = ApplicationQuestion.result(status: 200, body: Bytes(#"{"sub":"ann"}"#), maximumAge: sent.map { .seconds($0) }, to: ann, at: now)
+      let result = ApplicationQuestion.result(
+        status: 200, body: Bytes(#"{"sub":"ann"}"#), maximumAge: sent.map { .seconds($0) }, to: ann, at: now)
       guard case .accepted(let identity, let validFor) = result else { Issue.record("refused"); continue }
       #expect(identity.user == "ann" && !identity.isFromToken && validFor == .seconds(used))
     }
   }
 
-  @Test("The user of an answer is a text or an integer. Somebody without a name, or with an expired access, does not sign in with a password")
+  @Test(
+    "The user of an answer is a text or an integer. Somebody without a name, or with an expired access, does not sign in with a password"
+  )
   func users() {
     func result(_ answer: String) -> String {
       switch ApplicationQuestion.result(status: 200, body: Bytes(answer), maximumAge: nil, to: ann, at: now) {

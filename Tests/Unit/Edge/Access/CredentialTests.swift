@@ -23,7 +23,8 @@ struct PasswordTests {
   @Test("Hashes of Mosquitto's password files are accepted")
   func mosquitto() throws {
     // Created with `mosquitto_passwd -b FILE ann secret`.
-    let line = "ann:$7$101$wjVHFJtdEneohTGr$5Q1PKeYFDEGyVhUG/ZQq52i5Djaj0yLsvZ+JblfrlVt5wL9OvdmwnfmbXbslpnd/R5HvDeuS6oLouaIi2LZWRg=="
+    let line =
+      "ann:$7$101$wjVHFJtdEneohTGr$5Q1PKeYFDEGyVhUG/ZQq52i5Djaj0yLsvZ+JblfrlVt5wL9OvdmwnfmbXbslpnd/R5HvDeuS6oLouaIi2LZWRg=="
     let hash = try #require(try PasswordFile(parsing: line).hash(of: "ann"))
     #expect(hash.matches(Bytes("secret")))
     #expect(!hash.matches(Bytes("wrong")))
@@ -32,8 +33,8 @@ struct PasswordTests {
   @Test(
     "Damaged lines and hashes that would exhaust the memory are refused",
     arguments: [
-      "ann", ":x", "ann:plain", "ann:$scrypt$ln=30,r=8,p=1$AAAA$AAAA", "ann:$scrypt$ln=16,r=1,p=1$AAAA$AAAA", "ann:$scrypt$ln=15,r=8$AAAA$AAAA",
-      "ann:$7$0$AAAA$AAAA",
+      "ann", ":x", "ann:plain", "ann:$scrypt$ln=30,r=8,p=1$AAAA$AAAA", "ann:$scrypt$ln=16,r=1,p=1$AAAA$AAAA",
+      "ann:$scrypt$ln=15,r=8$AAAA$AAAA", "ann:$7$0$AAAA$AAAA",
       "ann:$7$101$AAAA$", "ann:$6$AAAA$AAAA",
     ])
   func damaged(line: String) { #expect(throws: AccessFileError.self) { _ = try PasswordFile(parsing: line) } }
@@ -44,7 +45,9 @@ struct TokenTests {
   private let secret = Bytes("0123456789abcdef0123456789abcdef")
   private let now = WallTime(milliseconds: 1_800_000_000_000)
 
-  private func token(_ claims: String) throws -> Bytes { Bytes(try #require(try TokenSigner(secret: secret).sign(claims: Bytes(claims)))) }
+  private func token(_ claims: String) throws -> Bytes {
+    Bytes(try #require(try TokenSigner(secret: secret).sign(claims: Bytes(claims))))
+  }
 
   private func reason(_ token: Bytes, _ verifier: TokenVerifier) -> String {
     do throws(TokenError) {
@@ -66,7 +69,9 @@ struct TokenTests {
     #expect(identity.user == "ann" && identity.tokenID == "t1" && identity.claims[Bytes("groups")] == ["staff"])
     #expect(identity.expiresAt == WallTime(milliseconds: 1_800_000_001_000))
     let permissions = AccessPolicy(AccessFile()).permissions(of: identity)
-    #expect(permissions.allows(.publish, "orders/ann") && permissions.allows(.subscribe, "orders/#") && permissions.allows(.status))
+    #expect(
+      permissions.allows(.publish, "orders/ann") && permissions.allows(.subscribe, "orders/#")
+        && permissions.allows(.status))
     #expect(!permissions.allows(.admin) && !permissions.allows(.publish, "orders/bob"))
   }
 
@@ -75,15 +80,19 @@ struct TokenTests {
     let verifier = TokenVerifier(try TokenKeys(secret: secret), issuer: "app", audience: "tidings")
     let valid = #""iss":"app","aud":"tidings""#
     #expect(reason(try token("{\(valid)}"), verifier) == "accepted")
-    #expect(reason(try token("{\(valid),\"exp\":1800000000}"), verifier) == "the token expired at 2027-01-15T08:00:00.000Z")
+    #expect(
+      reason(try token("{\(valid),\"exp\":1800000000}"), verifier) == "the token expired at 2027-01-15T08:00:00.000Z")
     #expect(reason(try token("{\(valid),\"exp\":\"soon\"}"), verifier) == "'exp' is not a time")
     #expect(reason(try token("{\(valid),\"nbf\":1800000100}"), verifier).hasPrefix("the token is not valid before"))
     #expect(reason(try token(#"{"aud":"tidings"}"#), verifier) == "the token is from another issuer")
     #expect(reason(try token(#"{"iss":"app","aud":"bank"}"#), verifier) == "the token is for another audience")
-    #expect(reason(try token("{\(valid),\"tidings\":{\"publish\":\"a\"}}"), verifier) == "grants must be lists of filters")
+    #expect(
+      reason(try token("{\(valid),\"tidings\":{\"publish\":\"a\"}}"), verifier) == "grants must be lists of filters")
     #expect(reason(try token("{\(valid),\"tidings\":{\"delete\":[\"a\"]}}"), verifier) == "'delete' cannot be allowed")
     let other = try TokenSigner(secret: Bytes("another secret with 32 bytes and more"))
-    #expect(reason(Bytes(try #require(other.sign(claims: Bytes("{\(valid)}")))), verifier) == "the signature of the token is not valid")
+    #expect(
+      reason(Bytes(try #require(other.sign(claims: Bytes("{\(valid)}")))), verifier)
+        == "the signature of the token is not valid")
     #expect(reason(Bytes("a.b"), verifier) == "it is not a token")
     #expect(reason(Bytes(String(repeating: "a", count: 20_000)), verifier).hasPrefix("the token is larger"))
     // Somebody exchanges the claims but keeps the signature.
@@ -95,7 +104,8 @@ struct TokenTests {
   @Test("A token cannot choose the algorithm: neither 'none', nor a public key as a secret")
   func algorithms() throws {
     // The example of RFC 8037, appendix A.
-    let keySet = #"{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"k1","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#
+    let keySet =
+      #"{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"k1","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#
     let keys = try TokenKeys(parsing: Bytes(keySet))
     let verifier = TokenVerifier(keys)
     for algorithm in ["none", "HS256", "RS256", "hs256", ""] {

@@ -11,7 +11,9 @@ struct PasswordGateTests {
   private var turns: [UInt64: PasswordGate.Turn] = [:]
   private var grantedCount: Int { turns.values.count { $0.isGranted } }
 
-  private func address(_ number: Int) -> ClientSource { ClientSource(high: 0, low: 0xffff_0a00_0000 + UInt64(number), text: "") }
+  private func address(_ number: Int) -> ClientSource {
+    ClientSource(high: 0, low: 0xffff_0a00_0000 + UInt64(number), text: "")
+  }
 
   private func attempt(_ user: String, _ password: String, _ source: ClientSource) -> PasswordAttempt {
     PasswordAttempt(user: user, password: Bytes(password), from: source, key: Bytes("key"))
@@ -19,7 +21,8 @@ struct PasswordGateTests {
 
   private mutating func note(_ begun: [PasswordGate.Turn]) { for turn in begun { turns[turn.number] = turn } }
 
-  @discardableResult private mutating func add(_ user: String, _ password: String, from source: ClientSource) -> UInt64 {
+  @discardableResult private mutating func add(_ user: String, _ password: String, from source: ClientSource) -> UInt64
+  {
     let (number, begun) = gate.add(attempt(user, password, source), on: 0, at: now)
     note(begun)
     return number
@@ -51,7 +54,9 @@ struct PasswordGateTests {
 
   @Test("The addresses of an IPv6 /48 count as one network")
   mutating func prefixes() {
-    for number in UInt64(0)..<100 { add("user\(number)", "x", from: ClientSource(high: 0x2001_0db8_0001_0000 + number, low: number, text: "")) }
+    for number in UInt64(0)..<100 {
+      add("user\(number)", "x", from: ClientSource(high: 0x2001_0db8_0001_0000 + number, low: number, text: ""))
+    }
     #expect(grantedCount == 30)
   }
 
@@ -60,7 +65,9 @@ struct PasswordGateTests {
     for number in 0..<200 { try signIn("user\(number)", from: address(0)) }
   }
 
-  @Test("A user that has signed in from an address does not wait for those who guess other names there, or its name elsewhere")
+  @Test(
+    "A user that has signed in from an address does not wait for those who guess other names there, or its name elsewhere"
+  )
   mutating func familiar() throws {
     try signIn("ann", from: address(0))
     for number in 1...100 {

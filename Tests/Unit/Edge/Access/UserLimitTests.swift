@@ -11,13 +11,15 @@ struct UserLimitTests {
 
   @Test("The highest of all limits counts, because rules only add")
   func highest() throws {
-    let policy = AccessPolicy(try AccessFile(parsing: "users connections 5, messages 100/s\nuser ann messages 50/s, connections 7"))
+    let policy = AccessPolicy(
+      try AccessFile(parsing: "users connections 5, messages 100/s\nuser ann messages 50/s, connections 7"))
     var ann = Identity(user: "ann")
     #expect(policy.limits(of: ann).connections == 7 && policy.limits(of: ann).messages?.amount == 100)
     ann.grants = [.limit(.messages(1000))]
     #expect(policy.limits(of: ann).messages?.amount == 1000)
     #expect(policy.limits(of: .anonymous) == UserLimits())
-    #expect(try writes("users writes 1GiB/day, writes 1MiB/min, writes 10MiB/h", of: ann) == Rate(1 << 20, per: .minute))
+    #expect(
+      try writes("users writes 1GiB/day, writes 1MiB/min, writes 10MiB/h", of: ann) == Rate(1 << 20, per: .minute))
     #expect(try writes("users writes 1GiB/s\nuser ann writes unlimited", of: ann) == nil)
   }
 
@@ -46,7 +48,8 @@ struct UserLimitTests {
       ("anyone connections 5", "'connections' needs a user"), ("users connections 0", "'connections 0' is not a limit"),
       ("users messages 100", "'messages 100' is not a limit"), ("users connections", "'connections ' is not a limit"),
       ("users writes 1MiB", "'writes 1MiB' is not a limit"), ("users writes 0/s", "'writes 0/s' is not a limit"),
-      ("users writes 1MiB/week", "'writes 1MiB/week' is not a limit"), ("users writes 9999999TiB/s", "'writes 9999999TiB/s' is not a limit"),
+      ("users writes 1MiB/week", "'writes 1MiB/week' is not a limit"),
+      ("users writes 9999999TiB/s", "'writes 9999999TiB/s' is not a limit"),
     ] {
       #expect(throws: AccessFileError.self) { try AccessFile(parsing: rule) }
       do throws(AccessFileError) { _ = try AccessFile(parsing: rule) } catch { #expect(error.problem == problem) }

@@ -11,10 +11,13 @@ import Testing
 private struct Fixture {
   let harness: EdgeHarness
 
-  init(_ rules: String = "anyone subscribe news/#\nclaim groups=staff subscribe orders/#", hasPasswords: Bool = false) throws {
+  init(_ rules: String = "anyone subscribe news/#\nclaim groups=staff subscribe orders/#", hasPasswords: Bool = false)
+    throws
+  {
     let control =
       try hasPasswords
-      ? AccessFixture.control(rules, asksApplication: true) : AccessControl(AccessPolicy(AccessFile(parsing: rules)), asksApplication: true)
+      ? AccessFixture.control(rules, asksApplication: true)
+      : AccessControl(AccessPolicy(AccessFile(parsing: rules)), asksApplication: true)
     harness = try EdgeHarness { $0.access = SharedAccess(control) }
   }
 
@@ -37,7 +40,9 @@ private struct Fixture {
   /// The same streams, after answers that are valid for 10 s.
   func streams(_ numbers: Range<Int>) throws -> [TestClient] {
     let clients = try waitingStreams(numbers)
-    for _ in clients { harness.pages.answer(200, #"{"sub":"ann"}"#, maximumAge: .seconds(10), at: harness.loop.wallTime) }
+    for _ in clients {
+      harness.pages.answer(200, #"{"sub":"ann"}"#, maximumAge: .seconds(10), at: harness.loop.wallTime)
+    }
     harness.settle()
     return clients
   }
@@ -51,7 +56,8 @@ struct AccessApplicationTests {
   func questions() throws {
     let fixture = try Fixture()
     let harness = fixture.harness
-    let clients = try (0..<5).map { _ in try harness.connect(sending: post("/v1/topics/a", "x", token) + request("/v1/events?topic=orders/1", token))
+    let clients = try (0..<5).map { _ in
+      try harness.connect(sending: post("/v1/topics/a", "x", token) + request("/v1/events?topic=orders/1", token))
     }
     #expect(harness.pages.questions == [#"{"token":"t-1"}"#])
     fixture.answer(200, #"{"sub":"ann","groups":["staff"],"tidings":{"publish":["a"]}}"#)
@@ -69,7 +75,9 @@ struct AccessApplicationTests {
   func refusals() throws {
     let fixture = try Fixture()
     let harness = fixture.harness
-    let answers = [(401, "", 401), (403, "", 401), (500, "", 503), (200, "no JSON", 503), (200, #"{"tidings":{"fly":["a"]}}"#, 503)]
+    let answers = [
+      (401, "", 401), (403, "", 401), (500, "", 503), (200, "no JSON", 503), (200, #"{"tidings":{"fly":["a"]}}"#, 503),
+    ]
     for (status, body, expected) in answers {
       let client = try harness.connect(sending: request("/v1/events?topic=news/1", token))
       fixture.answer(status, body)
@@ -79,7 +87,9 @@ struct AccessApplicationTests {
     }
   }
 
-  @Test("While a client is connected, the application is asked again when its answer is out of date, and can take access back")
+  @Test(
+    "While a client is connected, the application is asked again when its answer is out of date, and can take access back"
+  )
   func renewal() throws {
     let fixture = try Fixture()
     let harness = fixture.harness
@@ -101,7 +111,8 @@ struct AccessApplicationTests {
     #expect(stream.hasEnded)
   }
 
-  @Test("A WebSocket signs in while the application is asked, and what the client sends meanwhile runs with the new rights")
+  @Test(
+    "A WebSocket signs in while the application is asked, and what the client sends meanwhile runs with the new rights")
   func webSocket() throws {
     let fixture = try Fixture()
     let socket = try fixture.harness.connect(sending: TestClient.upgrade)
@@ -110,11 +121,13 @@ struct AccessApplicationTests {
     fixture.harness.settle()
     #expect(socket.messages().count == 1 && fixture.harness.pages.questions == [#"{"token":"t-1"}"#])
     fixture.answer(200, #"{"sub":"ann","tidings":{"publish":["a"]}}"#, maximumAge: .seconds(5))
-    #expect(socket.messages().dropFirst().map { $0.contains("authenticated") || $0.contains("published") } == [true, true])
+    #expect(
+      socket.messages().dropFirst().map { $0.contains("authenticated") || $0.contains("published") } == [true, true])
     // What the application takes back does not return when the rules change.
     fixture.harness.advance(by: .seconds(7))
     fixture.answer(403)
-    fixture.harness.edge.setAccess(AccessControl(AccessPolicy(try AccessFile(parsing: "anyone subscribe news/#")), asksApplication: true))
+    fixture.harness.edge.setAccess(
+      AccessControl(AccessPolicy(try AccessFile(parsing: "anyone subscribe news/#")), asksApplication: true))
     fixture.harness.settle()
     #expect(socket.hasEnded)
   }
@@ -129,13 +142,15 @@ struct AccessApplicationTests {
     #expect(stream.hasEnded)
   }
 
-  @Test("Unknown tokens do not keep out a user whose password the node knows, and connected clients are asked about first")
+  @Test(
+    "Unknown tokens do not keep out a user whose password the node knows, and connected clients are asked about first")
   func flood() throws {
     let fixture = try Fixture("anyone subscribe news/#\nuser reader subscribe orders/#", hasPasswords: true)
     let harness = fixture.harness
     let flood = try fixture.waitingStreams(0..<PendingChecks.maximum + 100)
     #expect(flood.flatMap { $0.responses().map(\.status) } == [Int](repeating: 503, count: 100))
-    let reader = try harness.connect(sending: request("/v1/events?topic=orders/1", "Authorization: Basic cmVhZGVyOnNlY3JldA=="))
+    let reader = try harness.connect(
+      sending: request("/v1/events?topic=orders/1", "Authorization: Basic cmVhZGVyOnNlY3JldA=="))
     #expect(harness.pages.questions.count < 100)
     harness.pages.checkPassword()
     harness.settle()
@@ -183,7 +198,9 @@ struct AccessApplicationTests {
     #expect(!streams.contains { $0.hasEnded })
   }
 
-  @Test("A slow application is asked about the oldest answers first, and a refusal ends only the connections with these credentials")
+  @Test(
+    "A slow application is asked about the oldest answers first, and a refusal ends only the connections with these credentials"
+  )
   func orderOfRenewals() throws {
     let fixture = try Fixture()
     let count = PendingChecks.Kind.renewal.maximumRunning
@@ -216,7 +233,8 @@ struct AccessApplicationTests {
     func add(_ number: Int) -> Bool {
       let credentials = Credentials.token(Bytes("t\(number)"))
       return checks.add(
-        .application(credentials), CredentialDigest(credentials, key: Bytes("key")), for: SlotKey(index: UInt32(number), generation: 0),
+        .application(credentials), CredentialDigest(credentials, key: Bytes("key")),
+        for: SlotKey(index: UInt32(number), generation: 0),
         from: .unknown, at: .zero)
     }
     let accepted = (0..<2000).count(where: add)
@@ -239,7 +257,9 @@ struct AccessApplicationTests {
     #expect(harness.pages.questions.count == 1)
   }
 
-  @Test("The application takes access back completely, and the user can be revoked on the node as well", arguments: [true, false])
+  @Test(
+    "The application takes access back completely, and the user can be revoked on the node as well",
+    arguments: [true, false])
   func withdrawal(byApplication: Bool) throws {
     let fixture = try Fixture()
     let harness = fixture.harness

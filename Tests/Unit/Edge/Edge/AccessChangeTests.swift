@@ -25,7 +25,8 @@ struct PartialRevocationTests {
   }
 
   private func expectOnlyNews(in received: String, notice: String) {
-    #expect(["before", "secret", "after", notice].map { received.ranges(of: $0).count } == [1, 0, 1, 1], "\(received)")
+    #expect(
+      ["before", "secret", "after", notice].map { received.ranges(of: $0).count } == [1, 0, 1, 1], "\(received)")
   }
 
   @Test(
@@ -52,7 +53,9 @@ struct PartialRevocationTests {
 
   @Test("An upload ends when its user loses the grant, and subscribers are told that it was interrupted")
   func interruptedUpload() throws {
-    let head = request("/v1/topics/orders/7", method: "POST", "Tidings-Split: lines", "Transfer-Encoding: chunked", try fixture.bearer("writer"))
+    let head = request(
+      "/v1/topics/orders/7", method: "POST", "Tidings-Split: lines", "Transfer-Encoding: chunked",
+      try fixture.bearer("writer"))
     let client = try harness.connect(sending: head + "4\r\none\n\r\n")
     try fixture.setRules("anyone subscribe news/#")
     client.send("4\r\ntwo\n\r\n")
@@ -61,7 +64,9 @@ struct PartialRevocationTests {
     #expect(["one", "two", "tidings.interrupted"].map { stored.ranges(of: $0).count } == [1, 0, 1] && client.hasEnded)
   }
 
-  @Test("A stream that is still reading old messages receives none of a lost topic afterwards", arguments: 1...12, ["since=earliest", "last=1"])
+  @Test(
+    "A stream that is still reading old messages receives none of a lost topic afterwards", arguments: 1...12,
+    ["since=earliest", "last=1"])
   func whileReading(turns: Int, start: String) throws {
     harness.publish("orders/1", "secret")
     harness.publish("news/1", "old")
@@ -77,7 +82,8 @@ struct PartialRevocationTests {
 
   @Test("The stream of a consumer ends, because it would skip the messages of the lost topics")
   func consumer() throws {
-    let client = try harness.connect(sending: request("/v1/events?topic=orders/1&topic=news/1&consumer=c", eventStream, try fixture.bearer("reader")))
+    let client = try harness.connect(
+      sending: request("/v1/events?topic=orders/1&topic=news/1&consumer=c", eventStream, try fixture.bearer("reader")))
     try revokeOrders()
     #expect(client.hasEnded && !text(client.received).contains("after"))
   }
@@ -110,7 +116,9 @@ struct PartialRevocationTests {
     expectOnlyNews(in: text(client.packets().joined()), notice: "after")
   }
 
-  @Test("An MQTT client keeps its other subscriptions, and is disconnected when it has lost all", arguments: [0, 1] as [UInt8])
+  @Test(
+    "An MQTT client keeps its other subscriptions, and is disconnected when it has lost all",
+    arguments: [0, 1] as [UInt8])
   func mqtt(qos: UInt8) throws {
     let client = try RawMQTTClient(harness, "r", user: "", password: try fixture.token("reader"))
     _ = client.subscribe([("orders/#", qos), ("$share/g/orders/1", qos), ("news/1", qos)])
@@ -140,7 +148,8 @@ struct TokenRenewalTests {
     harness.publish("orders/1", "a coffee")
   }
 
-  @Test("An event stream is told before its token expires, and continues if its user sends a new one", arguments: tokens)
+  @Test(
+    "An event stream is told before its token expires, and continues if its user sends a new one", arguments: tokens)
   func eventStreams(user: String, seconds: Int64, isAccepted: Bool) throws {
     let cookie = "Cookie: tidings-token=\(old)"
     let client = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, cookie))
@@ -148,7 +157,8 @@ struct TokenRenewalTests {
     harness.advance(by: .seconds(40))
     #expect(text(client.received).ranges(of: "event: tidings.auth-expires\ndata: {\"at\":\"").count == 1)
     let stream = try #require(text(client.received).firstMatch(of: /"stream":"(\d+)"/)).1
-    _ = try fixture.status(post("/v1/session?stream=\(stream)", "", cookie, try fixture.bearer(user, expiresIn: seconds)))
+    _ = try fixture.status(
+      post("/v1/session?stream=\(stream)", "", cookie, try fixture.bearer(user, expiresIn: seconds)))
     publishAfterExpiry()
     #expect(text(client.received).contains("a coffee") == isAccepted && client.hasEnded != isAccepted)
     #expect(other.hasEnded, "the stream of somebody who has stolen the old token")
@@ -164,22 +174,27 @@ struct TokenRenewalTests {
     #expect(text(client.received).ranges(of: "event: tidings.auth-expires").count == 1)
   }
 
-  @Test("An MQTT client is told before its token expires, and publishes a new one, which is not stored", arguments: tokens)
+  @Test(
+    "An MQTT client is told before its token expires, and publishes a new one, which is not stored", arguments: tokens)
   func published(user: String, seconds: Int64, isAccepted: Bool) throws {
     let client = try RawMQTTClient(harness, "c", user: "", password: old)
     _ = client.subscribe([("orders/1", 0)])
     harness.advance(by: .seconds(40))
     #expect(client.packets().map { text($0).contains("$tidings/auth-expires") } == [true])
-    client.client.send(RawMQTTClient.publish("$tidings/auth", identifier: 7, try fixture.token(user, expiresIn: seconds)))
+    client.client.send(
+      RawMQTTClient.publish("$tidings/auth", identifier: 7, try fixture.token(user, expiresIn: seconds)))
     #expect(client.packets().map { Array($0.dropFirst(2).prefix(3)) } == [isAccepted ? [0, 7] : [0, 7, 0x87]])
     #expect(harness.shards.allSatisfy { $0.log.isEmpty })
     publishAfterExpiry()
     #expect(text(client.packets().joined()).contains("a coffee") == isAccepted)
   }
 
-  @Test("[MQTT-4.12.0-5] [MQTT-4.12.1-2] An MQTT 5 client sends a new token with AUTH, and is disconnected if it is refused", arguments: tokens)
+  @Test(
+    "[MQTT-4.12.0-5] [MQTT-4.12.1-2] An MQTT 5 client sends a new token with AUTH, and is disconnected if it is refused",
+    arguments: tokens)
   func authentication(user: String, seconds: Int64, isAccepted: Bool) throws {
-    let client = try RawMQTTClient(harness, "c", user: nil, password: nil, properties: method + [0x16] + RawMQTTClient.text(old))
+    let client = try RawMQTTClient(
+      harness, "c", user: nil, password: nil, properties: method + [0x16] + RawMQTTClient.text(old))
     #expect(client.packets().first?.contains(method) == true)
     _ = client.subscribe([("orders/1", 0)])
     let data = [0x16] + RawMQTTClient.text(try fixture.token(user, expiresIn: seconds))
@@ -192,9 +207,11 @@ struct TokenRenewalTests {
 
   @Test("Packets that follow a refused AUTH create no subscription")
   func afterRefusal() throws {
-    let client = try RawMQTTClient(harness, "c", user: nil, password: nil, properties: method + [0x16] + RawMQTTClient.text(old))
+    let client = try RawMQTTClient(
+      harness, "c", user: nil, password: nil, properties: method + [0x16] + RawMQTTClient.text(old))
     _ = client.packets()
-    client.client.send(RawMQTTClient.packet(0xf0, [0x19] + RawMQTTClient.withLength(method + [0x16] + RawMQTTClient.text("a.b.c"))))
+    client.client.send(
+      RawMQTTClient.packet(0xf0, [0x19] + RawMQTTClient.withLength(method + [0x16] + RawMQTTClient.text("a.b.c"))))
     #expect(client.subscribe([("$share/g/orders/1", 1)]).map { $0[0] } == [0xe0])
     #expect(harness.groups.all.isEmpty)
   }

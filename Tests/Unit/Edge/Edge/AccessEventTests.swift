@@ -17,12 +17,16 @@ struct AccessEventTests {
     #expect(try fixture.status(request("/v1/cluster", "Authorization: Bearer wrong")) == 401)
     _ = try fixture.status(post("/v1/cluster/nodes/b/drain", "", try fixture.bearer("root")))
     harness.advance(by: .seconds(2))
-    let stream = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, try fixture.bearer("reader")))
+    let stream = try harness.connect(
+      sending: request("/v1/events?topic=orders/1", eventStream, try fixture.bearer("reader")))
     try fixture.setRules("user root admin")
     #expect(stream.hasEnded)
     harness.settle()
     let events = admin.events().filter { !$0.data.isEmpty }
-    #expect(events.map(\.type) == ["command", "sign-in-refused", "request-refused", "request-refused", "access-revoked", "rules-changed"])
+    #expect(
+      events.map(\.type) == [
+        "command", "sign-in-refused", "request-refused", "request-refused", "access-revoked", "rules-changed",
+      ])
     guard events.count == 6 else { return }
     #expect(events[0].data.contains(#""user":"root","detail":"drain b""#))
     #expect(events[1].data.contains(#""count":1,"detail":"The token is refused"#))
@@ -39,8 +43,12 @@ struct AccessEventTests {
     }
     #expect(try explain("")?.body == #"{"enforced":true,"user":"root","admin":true}"#)
     #expect(try explain("", "reader")?.body == #"{"enforced":true,"user":"reader","admin":false}"#)
-    #expect(try explain("user=reader&action=subscribe&topic=orders/1")?.body.contains(#""allowed":true,"reason":"line 2 allows"#) == true)
-    #expect(try explain("action=subscribe&topic=orders/1")?.body.contains(#""allowed":false,"reason":"no rule allows it""#) == true)
+    #expect(
+      try explain("user=reader&action=subscribe&topic=orders/1")?.body.contains(
+        #""allowed":true,"reason":"line 2 allows"#) == true)
+    #expect(
+      try explain("action=subscribe&topic=orders/1")?.body.contains(#""allowed":false,"reason":"no rule allows it""#)
+        == true)
     #expect(try explain("action=fly")?.status == 400 && explain("action=subscribe&topic=a/%23/b")?.status == 400)
     #expect(try explain("action=status", "reader")?.status == 403)
   }

@@ -31,11 +31,12 @@ struct AccessFixture {
 
   static func control(_ rules: String, asksApplication: Bool = false) throws -> AccessControl {
     // A fast hash in the format of Mosquitto, of the password "secret".
-    let hash = "$7$101$wjVHFJtdEneohTGr$5Q1PKeYFDEGyVhUG/ZQq52i5Djaj0yLsvZ+JblfrlVt5wL9OvdmwnfmbXbslpnd/R5HvDeuS6oLouaIi2LZWRg=="
+    let hash =
+      "$7$101$wjVHFJtdEneohTGr$5Q1PKeYFDEGyVhUG/ZQq52i5Djaj0yLsvZ+JblfrlVt5wL9OvdmwnfmbXbslpnd/R5HvDeuS6oLouaIi2LZWRg=="
     let users = ["reader", "writer", "viewer", "root"].map { "\($0):\(hash)\n" }.joined()
     return AccessControl(
-      AccessPolicy(try AccessFile(parsing: rules)), passwords: try PasswordFile(parsing: users), tokens: TokenVerifier(try TokenKeys(secret: secret)),
-      asksApplication: asksApplication)
+      AccessPolicy(try AccessFile(parsing: rules)), passwords: try PasswordFile(parsing: users),
+      tokens: TokenVerifier(try TokenKeys(secret: secret)), asksApplication: asksApplication)
   }
 
   func setRules(_ rules: String) throws {
@@ -46,10 +47,13 @@ struct AccessFixture {
   /// A token that expires after this many seconds; nil: never.
   func token(_ user: String, expiresIn seconds: Int64? = nil) throws -> String {
     let expiry = seconds.map { ",\"exp\":\(harness.loop.wallTime.milliseconds / 1000 + $0)" } ?? ""
-    return try #require(try TokenSigner(secret: AccessFixture.secret).sign(claims: Bytes("{\"sub\":\"\(user)\"\(expiry)}")))
+    return try #require(
+      try TokenSigner(secret: AccessFixture.secret).sign(claims: Bytes("{\"sub\":\"\(user)\"\(expiry)}")))
   }
 
-  func bearer(_ user: String, expiresIn seconds: Int64? = nil) throws -> String { "Authorization: Bearer \(try token(user, expiresIn: seconds))" }
+  func bearer(_ user: String, expiresIn seconds: Int64? = nil) throws -> String {
+    "Authorization: Bearer \(try token(user, expiresIn: seconds))"
+  }
 
   /// The status of the response to one request.
   func status(_ request: String) throws -> Int? { try harness.connect(sending: request).responses().first?.status }

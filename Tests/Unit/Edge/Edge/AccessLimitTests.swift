@@ -6,7 +6,8 @@ import Testing
 
 @Suite("Limits of users")
 struct AccessLimitTests {
-  private static let rules = "users subscribe a, publish a, connections 2, messages 10/s\nuser big connections 3, messages 100/s\nanyone subscribe a"
+  private static let rules =
+    "users subscribe a, publish a, connections 2, messages 10/s\nuser big connections 3, messages 100/s\nanyone subscribe a"
 
   @Test("A user has at most as many connections as its highest limit, however it signs in, and can use them again")
   func connections() throws {
@@ -14,10 +15,12 @@ struct AccessLimitTests {
     let harness = fixture.harness
     for (user, limit) in [("ann", 2), ("big", 3)] {
       let streams = try (0..<limit).map { _ in
-        try harness.connect(sending: request("/v1/events?topic=a", eventStream, try fixture.bearer(user, expiresIn: 1000)))
+        try harness.connect(
+          sending: request("/v1/events?topic=a", eventStream, try fixture.bearer(user, expiresIn: 1000)))
       }
       #expect(streams.allSatisfy { $0.readText().hasPrefix("HTTP/1.1 200") })
-      let refused = try #require(try harness.connect(sending: request("/v1/events?topic=a", try fixture.bearer(user))).responses().first)
+      let refused = try #require(
+        try harness.connect(sending: request("/v1/events?topic=a", try fixture.bearer(user))).responses().first)
       #expect(refused.status == 429 && refused.body.contains("You already have \(limit) connections to this node"))
       #expect(try RawMQTTClient(harness, "c", user: "", password: try fixture.token(user)).packets().first?[3] == 0x97)
       // Others are not affected, nor is a request of the same user on a connection that it has.
@@ -33,7 +36,9 @@ struct AccessLimitTests {
   func sharedConnection() throws {
     let fixture = try AccessFixture(Self.rules)
     let client = try fixture.harness.connect()
-    for user in ["ann", "bob", "ann", "bob", "ann"] { client.send(request("/v1/events?topic=a", try fixture.bearer(user))) }
+    for user in ["ann", "bob", "ann", "bob", "ann"] {
+      client.send(request("/v1/events?topic=a", try fixture.bearer(user)))
+    }
     fixture.harness.settle()
     #expect(client.responses().map(\.status) == [200, 200, 200, 200, 200])
     let others = try (0..<2).map { _ in try fixture.status(request("/v1/events?topic=a", try fixture.bearer("bob"))) }
@@ -67,7 +72,8 @@ struct AccessLimitTests {
     #expect(answers.map(\.status) == [200, 429, 200], "\(answers.map(\.body))")
   }
 
-  @Test("A user that has used up its writes is refused what stores something, but can still read, acknowledge and delete")
+  @Test(
+    "A user that has used up its writes is refused what stores something, but can still read, acknowledge and delete")
   func writes() throws {
     let fixture = try AccessFixture("users subscribe a, publish a, writes 10kB/day")
     let ann = try fixture.bearer("ann")
@@ -83,11 +89,13 @@ struct AccessLimitTests {
     #expect(try fixture.status(post("/v1/topics/a", "x", try fixture.bearer("bob"))) == 200)
   }
 
-  @Test("An MQTT client whose user has used up its writes can connect and subscribe, but not publish or store a session")
+  @Test(
+    "An MQTT client whose user has used up its writes can connect and subscribe, but not publish or store a session")
   func mqttWrites() throws {
     let fixture = try AccessFixture("users subscribe #, publish a, writes 10kB/day")
     let token = try fixture.token("ann")
-    #expect(try fixture.status(post("/v1/topics/a", String(repeating: "x", count: 11_000), try fixture.bearer("ann"))) == 200)
+    #expect(
+      try fixture.status(post("/v1/topics/a", String(repeating: "x", count: 11_000), try fixture.bearer("ann"))) == 200)
     #expect(try RawMQTTClient(fixture.harness, "c", user: "", password: token, expiry: 100).packets().first?[3] == 0x97)
     #expect(try RawMQTTClient(fixture.harness, "c", user: "", password: token, will: "a").packets().first?[3] == 0x97)
     let client = try RawMQTTClient(fixture.harness, "c", user: "", password: token)

@@ -7,8 +7,8 @@ import Testing
 
 @testable import Edge
 
-/// A protocol that has no thought for limits, and ignores every refusal. It waits for a complete line, however long that is. Then each `p` in it
-/// becomes a message, and each `c` a command.
+/// A protocol that has no thought for limits, and ignores every refusal. It waits for a complete line, however long
+/// that is. Then each `p` in it becomes a message, and each `c` a command.
 private final class CarelessProtocol: ClientProtocol {
   static let payload = Bytes(String(repeating: "x", count: 1000))
 
@@ -34,7 +34,8 @@ private final class CarelessProtocol: ClientProtocol {
 }
 
 private struct CarelessPlugin: Plugin {
-  static let listener = ListenerProtocol("Careless", option: "careless", tlsOption: "careless-tls", applicationProtocols: [])
+  static let listener = ListenerProtocol(
+    "Careless", option: "careless", tlsOption: "careless-tls", applicationProtocols: [])
 
   func install(in registry: Registry) {
     let session = CarelessProtocol(registry.transport("careless"))

@@ -20,7 +20,8 @@ struct CatchUpTests {
       if topic == "old" { expected.append("\(harness.cursor([position])) \(data)") }
     }
     let target = "/v1/events?topic=old&since=earliest"
-    let client = try harness.connect(sending: isChunked ? request(target, eventStream) : "GET \(target) HTTP/1.0\r\n\(eventStream)\r\n\r\n")
+    let client = try harness.connect(
+      sending: isChunked ? request(target, eventStream) : "GET \(target) HTTP/1.0\r\n\(eventStream)\r\n\r\n")
     #expect(client.events().map { "\($0.id) \($0.data)" } == expected)
   }
 

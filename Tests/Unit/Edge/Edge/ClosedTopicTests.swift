@@ -8,7 +8,9 @@ import Testing
 struct ClosedTopicTests {
   private let close = "Tidings-Close: true"
 
-  private func publish(_ harness: EdgeHarness, _ text: String, _ headers: String..., topic: String = "run/1") throws -> Int? {
+  private func publish(_ harness: EdgeHarness, _ text: String, _ headers: String..., topic: String = "run/1") throws
+    -> Int?
+  {
     let request = post("/v1/topics/\(topic)", text, headers.isEmpty ? "X: y" : headers.joined(separator: "\r\n"))
     return try harness.connect(sending: request).responses().first?.status
   }
@@ -20,11 +22,14 @@ struct ClosedTopicTests {
       #expect(try publish(harness, "a", close, "Idempotency-Key: k", topic: "other") == 200)
       #expect(try publish(harness, last, close) == 200)
       let refused = try #require(try harness.connect(sending: post("/v1/topics/run/1", "late")).responses().first)
-      #expect(refused.status == 409 && refused.body.contains("This topic is closed") && refused.body.contains("\"outcome\":\"refused\""))
+      #expect(
+        refused.status == 409 && refused.body.contains("This topic is closed")
+          && refused.body.contains("\"outcome\":\"refused\""))
       #expect(try publish(harness, "", close) == 409)
       // The publisher that has closed the topic learns that it succeeded.
       #expect(try publish(harness, "a", close, "Idempotency-Key: k", topic: "other") == 200)
-      let batch = try harness.connect(sending: post("/v1/publish", #"[{"topic":"run/1","data":1},{"topic":"run/2","data":1,"close":true}]"#))
+      let batch = try harness.connect(
+        sending: post("/v1/publish", #"[{"topic":"run/1","data":1},{"topic":"run/2","data":1,"close":true}]"#))
       let results = try #require(batch.responses().first?.body)
       #expect(results.contains("\"status\":409") && results.contains("\"published\":1,\"failed\":1"))
       #expect(try publish(harness, "late", topic: "run/2") == 409)
@@ -39,7 +44,9 @@ struct ClosedTopicTests {
     }
   }
 
-  @Test("A subscriber gets the last message and a notice, and then its response ends", arguments: ["", "the end"], [false, true])
+  @Test(
+    "A subscriber gets the last message and a notice, and then its response ends", arguments: ["", "the end"],
+    [false, true])
   func liveStream(last: String, isLate: Bool) throws {
     let harness = try EdgeHarness()
     harness.publish("run/1", "first")
@@ -54,9 +61,11 @@ struct ClosedTopicTests {
     #expect(stream.hasEnded)
     // EventSource reconnects, and is told that nothing follows.
     let id = try #require(stream.events().last?.id)
-    let again = try harness.connect(sending: request("/v1/events?topic=run/1&since=earliest", eventStream, "Last-Event-ID: \(id)"))
+    let again = try harness.connect(
+      sending: request("/v1/events?topic=run/1&since=earliest", eventStream, "Last-Event-ID: \(id)"))
     #expect(again.responses().map(\.status) == [204])
-    #expect(try harness.connect(sending: request("/v1/events?topic=run/1", eventStream)).responses().map(\.status) == [204])
+    #expect(
+      try harness.connect(sending: request("/v1/events?topic=run/1", eventStream)).responses().map(\.status) == [204])
   }
 
   @Test("With several topics, the stream ends when all of them are closed. With wildcards, it never does")
@@ -69,7 +78,9 @@ struct ClosedTopicTests {
     harness.publish("run/2", "b")
     #expect(try publish(harness, "", close, topic: "run/2") == 200)
     #expect(both.hasEnded && !all.hasEnded)
-    for stream in [both, all] { #expect(stream.events().map(\.data).filter { !$0.isEmpty } == ["a", "run/1", "b", "run/2"]) }
+    for stream in [both, all] {
+      #expect(stream.events().map(\.data).filter { !$0.isEmpty } == ["a", "run/1", "b", "run/2"])
+    }
     harness.publish("run/3", "c")
     #expect(all.events().last?.data == "c")
   }
@@ -96,7 +107,8 @@ struct ClosedTopicTests {
     #expect(try publish(harness, "last", close) == 200)
     let answer = try #require(waiting.responses().first)
     #expect(
-      answer.body.contains(#""data":"last"}"#) && answer.body.contains(#""type":"tidings.closed"}"#) && answer.body.hasSuffix(#","closed":true}"#))
+      answer.body.contains(#""data":"last"}"#) && answer.body.contains(#""type":"tidings.closed"}"#)
+        && answer.body.hasSuffix(#","closed":true}"#))
     let cursor = try #require(answer["Tidings-Cursor"])
     for query in ["&cursor=\(cursor)", "&cursor=\(cursor)&wait=60", "", "&wait=60", "&last=5"] {
       let found = try #require(try poll(query), "\(query)")
@@ -119,7 +131,10 @@ struct ClosedTopicTests {
     #expect(try publish(harness, "last", close) == 200)
     harness.publish("news", "still there")
     let messages = client.messages()
-    #expect(messages.filter { $0.contains("\"op\":\"closed\"") } == [#"{"op":"closed","id":"c"}"#, #"{"op":"closed","id":"a"}"#])
+    #expect(
+      messages.filter { $0.contains("\"op\":\"closed\"") } == [
+        #"{"op":"closed","id":"c"}"#, #"{"op":"closed","id":"a"}"#,
+      ])
     #expect(messages.contains { $0.contains("\"data\":\"last\"") } && messages.last?.contains("still there") == true)
     // The ID can be used again.
     client.sendFrame(#"{"op":"subscribe","id":"a","topic":"news"}"#)
@@ -153,7 +168,8 @@ struct ClosedTopicTests {
     let device = try RawMQTTClient(harness)
     _ = device.subscribe([("run/1", options: 0)])
     device.client.send(
-      RawMQTTClient.publish("run/1", identifier: 7, properties: RawMQTTClient.userProperty("tidings-close", "true"), "last"))
+      RawMQTTClient.publish(
+        "run/1", identifier: 7, properties: RawMQTTClient.userProperty("tidings-close", "true"), "last"))
     let packets = device.packets()
     let delivered = try #require(packets.first { $0[0] & 0xf0 == 0x30 })
     #expect(String(decoding: delivered, as: UTF8.self).contains("tidings-close"))

@@ -42,7 +42,8 @@ struct ConsumerTests {
     #expect(client.responses().first?.body.contains("\"events\":[]") == true)
   }
 
-  @Test("A response waits until its acknowledgement is stored, so that the next poll does not repeat it on another node")
+  @Test(
+    "A response waits until its acknowledgement is stored, so that the next poll does not repeat it on another node")
   func acknowledgesBeforeResponse() throws {
     let harness = try EdgeHarness()
     let client = try harness.connect(sending: request("/v1/events?topic=a&consumer=c&since=earliest&wait=25"))
@@ -76,11 +77,15 @@ struct ConsumerTests {
     let harness = try EdgeHarness()
     for _ in 0..<3 { harness.publish("a", "x") }
     let client = try harness.connect()
-    for name in ["one", "two"] { client.send(request("/v1/events?topic=a&consumer=\(name)&ack=explicit&since=earliest")) }
+    for name in ["one", "two"] {
+      client.send(request("/v1/events?topic=a&consumer=\(name)&ack=explicit&since=earliest"))
+    }
     let position = Position(harness.shard(of: "a").id, Offset(2))
     client.send(post("/v1/consumers/one/ack", "{\"cursor\":\"\(harness.cursor([position]))\"}"))
-    client.send(request("/v1/consumers") + request("/v1/consumers/one") + request("/v1/consumers/two", method: "DELETE"))
-    client.send(request("/v1/consumers/two") + post("/v1/consumers/one/ack", "{}") + request("/v1/events?topic=b&consumer=one"))
+    client.send(
+      request("/v1/consumers") + request("/v1/consumers/one") + request("/v1/consumers/two", method: "DELETE"))
+    client.send(
+      request("/v1/consumers/two") + post("/v1/consumers/one/ack", "{}") + request("/v1/events?topic=b&consumer=one"))
     harness.settle()
     harness.advance(by: .seconds(3))
     let answers = client.responses()

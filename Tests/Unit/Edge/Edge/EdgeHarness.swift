@@ -59,17 +59,20 @@ final class EdgeHarness: ShardTransport {
     SystemCalls.ignoreBrokenPipe()
     loop = try FakeLoop()
     shards = (0..<count).map { ModelShard(ShardID($0)) }
-    var settings = Settings(edge: EdgeSettings(cluster: Self.cluster, node: Self.node, nodeName: "test", version: "0.0.0", shardMap: ShardMap(count)))
+    var settings = Settings(
+      edge: EdgeSettings(
+        cluster: Self.cluster, node: Self.node, nodeName: "test", version: "0.0.0", shardMap: ShardMap(count)))
     settings.edge.heartbeat = .seconds(15)
     change(&settings)
     let plugins: [any Plugin] = [
-      ConsumerPlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(), SubscriberCountPlugin(), HTTPPlugin(settings.http), APIPlugin(),
-      WebSocketPlugin(hasEcho: settings.diagnostics),
+      ConsumerPlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(), SubscriberCountPlugin(),
+      HTTPPlugin(settings.http), APIPlugin(), WebSocketPlugin(hasEcho: settings.diagnostics),
       DurableStreamsPlugin(),
       MQTTPlugin(settings.mqtt), RedisPlugin(prefix: ""), AdminPlugin(), LinePlugin(),
     ]
     edge = EdgeReactor(
-      edge: EdgeReactorID(0), settings: settings.edge, plugins: plugins + settings.morePlugins, host: loop, nodeServices: pages, shards: self)
+      edge: EdgeReactorID(0), settings: settings.edge, plugins: plugins + settings.morePlugins, host: loop,
+      nodeServices: pages, shards: self)
     pages.edge = edge
   }
 
@@ -87,14 +90,15 @@ final class EdgeHarness: ShardTransport {
   // MARK: Clients
 
   /// Connects a client. `buffer` limits the size of the kernel's send buffer.
-  func connect(buffer: Int? = nil, from host: String = "192.0.2.1", speaking listener: ListenerProtocol = .http, hasProxyHeader: Bool = false) throws
-    -> TestClient
-  {
+  func connect(
+    buffer: Int? = nil, from host: String = "192.0.2.1", speaking listener: ListenerProtocol = .http,
+    hasProxyHeader: Bool = false
+  ) throws -> TestClient {
     let client = try TestClient(buffer: buffer)
     clients.append(client)
     edge.accept(
-      ClientSocket(client.serverEnd.rawValue), from: RemoteAddress(host: host, port: 4000) ?? .unknown, speaking: listener,
-      hasProxyHeader: hasProxyHeader)
+      ClientSocket(client.serverEnd.rawValue), from: RemoteAddress(host: host, port: 4000) ?? .unknown,
+      speaking: listener, hasProxyHeader: hasProxyHeader)
     return client
   }
 
@@ -183,7 +187,10 @@ final class EdgeHarness: ShardTransport {
   }
 
   @discardableResult
-  func publish(_ topic: String, _ payload: String, type: String = "", retain: Bool = false, stored: Bool = true, settling: Bool = true) -> Position {
+  func publish(
+    _ topic: String, _ payload: String, type: String = "", retain: Bool = false, stored: Bool = true,
+    settling: Bool = true
+  ) -> Position {
     let batch = PublishBatch()
     var draft = RecordDraft()
     draft.flags = retain ? [.text, .retain] : stored ? .text : [.text, .unstored]
@@ -196,7 +203,9 @@ final class EdgeHarness: ShardTransport {
     return Position(shard.id, shard.committed)
   }
 
-  func cursor(_ positions: [Position]) -> String { Cursor(cluster: EdgeHarness.cluster, positions: positions).description }
+  func cursor(_ positions: [Position]) -> String {
+    Cursor(cluster: EdgeHarness.cluster, positions: positions).description
+  }
 
   /// The cursor after all published messages.
   var end: String { cursor(shards.map { Position($0.id, $0.committed) }) }
@@ -217,10 +226,15 @@ final class FakeNodeServices: NodeServices {
 
   func status(then: @escaping (Bytes) -> Void) { waiting.append(then) }
   func metrics(then: @escaping (Bytes) -> Void) { waiting.append(then) }
-  func awaitMaintenance(within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void) {
+  func awaitMaintenance(
+    within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void
+  ) {
     waiting.append { then(.success($0)) }
   }
-  func ask(tag: UInt8, _ question: Bytes, of nodes: Set<String>?, then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void) {
+  func ask(
+    tag: UInt8, _ question: Bytes, of nodes: Set<String>?,
+    then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void
+  ) {
     edge?.answer(tag: tag, question) { answer in
       var answers = ClusterAnswers<Bytes>()
       if let answer { answers.all = [("node", answer)] } else { answers.addMissing("node") }
@@ -245,7 +259,9 @@ final class FakeNodeServices: NodeServices {
   }
 
   private(set) var passwordChecks: [(check: CredentialCheck, number: UInt32)] = []
-  func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) { passwordChecks.append((credentials, number)) }
+  func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) {
+    passwordChecks.append((credentials, number))
+  }
 
   private final class Gate: SharedPasswordGate {
     let key = Bytes("the key of the gate")
@@ -270,7 +286,8 @@ final class FakeNodeServices: NodeServices {
       let (check, number) = passwordChecks.removeFirst()
       guard case .password(let password) = check else { preconditionFailure("this check is for an application") }
       edge?.credentialsChecked(
-        number, password.run() ? .accepted(Identity(user: password.user), validFor: nil) : .refused(PasswordCheck.wrong))
+        number, password.run() ? .accepted(Identity(user: password.user), validFor: nil) : .refused(PasswordCheck.wrong)
+      )
     }
   }
 
@@ -280,7 +297,8 @@ final class FakeNodeServices: NodeServices {
     guard let index, case (.password(let password), let number) = passwordChecks.remove(at: index) else {
       preconditionFailure("no password is waiting")
     }
-    edge?.credentialsChecked(number, password.run() ? .accepted(Identity(user: password.user), validFor: nil) : .refused(PasswordCheck.wrong))
+    edge?.credentialsChecked(
+      number, password.run() ? .accepted(Identity(user: password.user), validFor: nil) : .refused(PasswordCheck.wrong))
   }
 
   /// The questions to the operator's application that have no answer yet, as the application would receive them.
@@ -292,10 +310,13 @@ final class FakeNodeServices: NodeServices {
 
   /// The application answers the oldest question.
   func answer(_ status: Int, _ body: String = "", maximumAge: TimeSpan? = nil, at now: WallTime) {
-    guard case (.application(let credentials), let number)? = passwordChecks.first else { preconditionFailure("there is no question") }
+    guard case (.application(let credentials), let number)? = passwordChecks.first else {
+      preconditionFailure("there is no question")
+    }
     passwordChecks.removeFirst()
     edge?.credentialsChecked(
-      number, ApplicationQuestion.result(status: status, body: Bytes(body), maximumAge: maximumAge, to: credentials, at: now))
+      number,
+      ApplicationQuestion.result(status: status, body: Bytes(body), maximumAge: maximumAge, to: credentials, at: now))
   }
 
   private(set) var loggedRefusals: [(last: Refusal, count: Int)] = []

@@ -12,9 +12,10 @@ import Testing
 /// What the edge does for every protocol, whether or not the protocol has a line for it.
 @Suite("Every protocol")
 struct EveryProtocolTests {
-  /// The transports that the plug-ins have registered. One that `Speaker` does not know fails all tests. Durable Streams is counted as "sse" and
-  /// "longpoll", but has its own code for both.
-  static let transports = ((try? EdgeHarness().edge.report().transports.map(\.name)) ?? ["none"]) + ["stream-sse", "stream-longpoll"]
+  /// The transports that the plug-ins have registered. One that `Speaker` does not know fails all tests. Durable
+  /// Streams is counted as "sse" and "longpoll", but has its own code for both.
+  static let transports =
+    ((try? EdgeHarness().edge.report().transports.map(\.name)) ?? ["none"]) + ["stream-sse", "stream-longpoll"]
   private static let rules = "anyone subscribe news\nusers publish news, messages 10/s"
   private static let count = 600
 
@@ -42,7 +43,9 @@ struct EveryProtocolTests {
     let speaker = try Speaker(transport, subscribingTo: "secrets", harness)
     harness.publish("secrets", "<0>")
     #expect(speaker.readAll().isEmpty && harness.edge.counters.requestsRefused == 1)
-    let recorded = harness.edge.refusals.entries.map { [$0.refusal.reason.name, $0.refusal.topic, $0.refusal.client.address.text, "\($0.count)"] }
+    let recorded = harness.edge.refusals.entries.map {
+      [$0.refusal.reason.name, $0.refusal.topic, $0.refusal.client.address.text, "\($0.count)"]
+    }
     #expect(recorded == [["forbidden", "secrets", "192.0.2.1:4000", "1"]])
   }
 
@@ -79,11 +82,14 @@ struct EveryProtocolTests {
     }
   }
 
-  /// Redis has no words for it, and a disconnect would cost its client the messages of other channels. See `RedisTests`.
-  @Test("A client learns that its topic is closed, after the last message", arguments: transports.filter { $0 != "redis" })
+  /// Redis has no words for it, and a disconnect would cost its client the messages of other channels. See
+  /// `RedisTests`.
+  @Test(
+    "A client learns that its topic is closed, after the last message", arguments: transports.filter { $0 != "redis" })
   func closed(transport: String) throws {
     let speaker = try Speaker(transport, subscribingTo: "news", harness)
-    _ = try harness.connect(sending: post("/v1/topics/news", "<0>", "Tidings-Close: true", "Authorization: Bearer \(try Speaker.token())"))
+    _ = try harness.connect(
+      sending: post("/v1/topics/news", "<0>", "Tidings-Close: true", "Authorization: Bearer \(try Speaker.token())"))
     #expect(speaker.readAll() == [0])
     let isMarked = ["tidings-close", "Stream-Closed: true"].contains { speaker.text.contains($0) }
     #expect(speaker.client.hasEnded || speaker.text.split(separator: "<0>").last?.contains("close") == true || isMarked)
@@ -118,7 +124,9 @@ private struct Speaker {
   /// The header in which it gets its cursor, and the parameter in which it returns it.
   private var cursor = (header: "Tidings-Cursor", parameter: "cursor")
 
-  static func token() throws -> String { try #require(try TokenSigner(secret: AccessFixture.secret).sign(claims: Bytes("{\"sub\":\"ann\"}"))) }
+  static func token() throws -> String {
+    try #require(try TokenSigner(secret: AccessFixture.secret).sign(claims: Bytes("{\"sub\":\"ann\"}")))
+  }
 
   init(_ transport: String, subscribingTo topic: String, _ harness: EdgeHarness) throws {
     self.harness = harness
@@ -155,7 +163,8 @@ private struct Speaker {
       case "redis": client.send("PUBLISH \(topic) \(payload)\r\n")
       case "websocket": client.sendFrame("{\"op\":\"publish\",\"topic\":\"\(topic)\",\"data\":\"\(payload)\"}")
       case "mqtt": client.send(RawMQTTClient.publish(topic, payload))
-      case "stream-longpoll": client.send(post("/v1/streams/\(topic)", payload, "Content-Type: text/plain", "Authorization: Bearer \(token)"))
+      case "stream-longpoll":
+        client.send(post("/v1/streams/\(topic)", payload, "Content-Type: text/plain", "Authorization: Bearer \(token)"))
       case "lines": client.send("PUB \(topic) \(payload)\n")
       default: throw UnknownTransport()
       }
@@ -167,7 +176,9 @@ private struct Speaker {
     let listeners: [String: ListenerProtocol] = ["mqtt": .mqtt, "redis": .redis, "lines": LinePlugin.listener]
     let client = try harness.connect(buffer: 4096, speaking: listeners[transport] ?? .http)
     if transport == "websocket" { client.send(TestClient.upgrade) }
-    if transport == "mqtt" { client.send(RawMQTTClient.packet(0x10, RawMQTTClient.text("MQTT") + [5, 2, 0, 0, 0] + RawMQTTClient.text("a"))) }
+    if transport == "mqtt" {
+      client.send(RawMQTTClient.packet(0x10, RawMQTTClient.text("MQTT") + [5, 2, 0, 0, 0] + RawMQTTClient.text("a")))
+    }
     harness.settle()
     return client
   }

@@ -61,7 +61,8 @@ struct HTTPAccessTests {
     let fixture = try AccessFixture()
     let harness = fixture.harness
     let basic = "Authorization: Basic d3JpdGVyOnNlY3JldA==" // writer:secret
-    let client = try harness.connect(sending: post("/v1/topics/orders/1", "a", basic) + post("/v1/topics/orders/2", "b", basic))
+    let client = try harness.connect(
+      sending: post("/v1/topics/orders/1", "a", basic) + post("/v1/topics/orders/2", "b", basic))
     #expect(client.responses().isEmpty)
     harness.pages.checkPasswords()
     harness.settle()
@@ -98,7 +99,8 @@ struct HTTPAccessTests {
     func signIn(_ pair: String) throws -> TestClient {
       var encoded = ByteBuffer()
       Array(pair.utf8).withUnsafeBytes { Base64.append(encoded: $0, into: &encoded) }
-      return try harness.connect(sending: post("/v1/topics/orders/1", "a", "Authorization: Basic \(encoded.freeze().text)"))
+      return try harness.connect(
+        sending: post("/v1/topics/orders/1", "a", "Authorization: Basic \(encoded.freeze().text)"))
     }
     let guesses = try (0..<100).map { try signIn("reader:\($0)") }
     let right = try (0..<50).map { _ in try signIn("writer:secret") }
@@ -117,7 +119,8 @@ struct HTTPAccessTests {
     #expect(try fixture.status(request("/v1/events?topic=news/1&consumer=billing&since=earliest", reader)) == 200)
     #expect(try fixture.status(request("/v1/events?topic=news/1")) == 200)
     #expect(try fixture.status(request("/v1/events?consumer=billing")) == 401)
-    #expect(try fixture.status(post("/v1/consumers/billing/ack", "{\"cursor\":\"v1~\(EdgeHarness.cluster)~0.1\"}")) == 401)
+    #expect(
+      try fixture.status(post("/v1/consumers/billing/ack", "{\"cursor\":\"v1~\(EdgeHarness.cluster)~0.1\"}")) == 401)
     #expect(try fixture.status(request("/v1/events?topic=news/1&enter=news/1&member=ann", eventStream)) == 401)
     // An image on a page of another site makes the browser send this, with the user's password.
     #expect(try fixture.status(request("/v1/events?consumer=billing", reader, "Sec-Fetch-Site: cross-site")) == 403)
@@ -138,15 +141,20 @@ struct HTTPAccessTests {
   @Test("A token ends with its key, also on open connections")
   func removedKey() throws {
     let fixture = try AccessFixture()
-    let stream = try fixture.harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, try fixture.bearer("reader")))
+    let stream = try fixture.harness.connect(
+      sending: request("/v1/events?topic=orders/1", eventStream, try fixture.bearer("reader")))
     let keys = try TokenKeys(secret: Bytes("another secret of 32 bytes or more"))
     fixture.harness.edge.setAccess(
-      AccessControl(AccessPolicy(try AccessFile(parsing: AccessFixture.rules)), passwords: PasswordFile(), tokens: TokenVerifier(keys)))
+      AccessControl(
+        AccessPolicy(try AccessFile(parsing: AccessFixture.rules)), passwords: PasswordFile(),
+        tokens: TokenVerifier(keys)))
     fixture.harness.settle()
     #expect(stream.hasEnded)
   }
 
-  @Test("An event loop refuses a revoked user before it has read its messages, and ends the user's streams afterwards", arguments: [true, false])
+  @Test(
+    "An event loop refuses a revoked user before it has read its messages, and ends the user's streams afterwards",
+    arguments: [true, false])
   func revokedOnAnotherLoop(byFile: Bool) throws {
     let fixture = try AccessFixture()
     let (harness, bearer) = (fixture.harness, try fixture.bearer("reader"))
@@ -157,7 +165,8 @@ struct HTTPAccessTests {
       harness.edge.settings.access.replace(try AccessFixture.control(AccessFixture.rules + "\nrevoke user reader"))
     } else {
       var stored = StoredAccess.empty
-      stored.revocations?.store(StoredRevocation(name: Bytes("user:reader"), issuedBefore: nil, reason: Bytes(), author: Bytes(), time: .blank))
+      stored.revocations?.store(
+        StoredRevocation(name: Bytes("user:reader"), issuedBefore: nil, reason: Bytes(), author: Bytes(), time: .blank))
       harness.edge.settings.access.replace(stored, restricts: true)
     }
     proxy.send(request("/v1/cluster", bearer))
@@ -181,10 +190,12 @@ struct HTTPAccessTests {
   func reports() throws {
     let fixture = try AccessFixture()
     let harness = fixture.harness
-    for _ in 0..<3 { _ = try harness.connect(sending: request("/v1/cluster", "Authorization: Basic cmVhZGVyOndyb25n")) } // reader:wrong
+    // reader:wrong
+    for _ in 0..<3 { _ = try harness.connect(sending: request("/v1/cluster", "Authorization: Basic cmVhZGVyOndyb25n")) }
     harness.pages.checkPasswords()
     harness.advance(by: .seconds(2))
-    _ = try harness.connect(sending: request("/v1/cluster", "Authorization: Basic c2VjcmV0OnNlY3JldA==")) // secret:secret
+    // secret:secret
+    _ = try harness.connect(sending: request("/v1/cluster", "Authorization: Basic c2VjcmV0OnNlY3JldA=="))
     harness.pages.checkPasswords()
     harness.advance(by: .seconds(5))
     #expect(harness.pages.loggedRefusals.map(\.count) == [3])
@@ -207,7 +218,8 @@ struct HTTPAccessTests {
   func damagedCredentials() throws {
     let fixture = try AccessFixture()
     let cases = [
-      (try fixture.bearer("reader", expiresIn: -1), 401), ("Authorization: Bearer x.y.z", 401), ("Authorization: Basic !", 400),
+      (try fixture.bearer("reader", expiresIn: -1), 401), ("Authorization: Bearer x.y.z", 401),
+      ("Authorization: Basic !", 400),
       ("Authorization: Digest a", 400), ("Authorization: Basic bm9jb2xvbg==", 400),
     ]
     for (header, status) in cases {
@@ -219,7 +231,8 @@ struct HTTPAccessTests {
   @Test("A browser exchanges its token for a cookie that scripts cannot read, and signs in with it")
   func cookies() throws {
     let fixture = try AccessFixture()
-    let client = try fixture.harness.connect(sending: post("/v1/session", "", try fixture.bearer("reader", expiresIn: 100), "Origin: https://h"))
+    let client = try fixture.harness.connect(
+      sending: post("/v1/session", "", try fixture.bearer("reader", expiresIn: 100), "Origin: https://h"))
     let response = try #require(client.responses().first)
     let cookie = try #require(response["Set-Cookie"])
     #expect(response.status == 204 && cookie.hasSuffix("; Path=/; HttpOnly; SameSite=Strict; Secure; Max-Age=100"))
@@ -230,7 +243,8 @@ struct HTTPAccessTests {
     let others = client.responses()
     #expect(others.map(\.status) == [200, 204, 401])
     #expect(others[1]["Set-Cookie"]?.contains("Max-Age=0") == true)
-    // With a cookie that is no longer valid, a browser can do what everybody may. It can be removed, and one that browsers would ignore is refused.
+    // With a cookie that is no longer valid, a browser can do what everybody may. It can be removed, and one that
+    // browsers would ignore is refused.
     let stale = "Cookie: tidings-token=expired"
     #expect(try fixture.status(request("/v1/events?topic=news/1", stale)) == 200)
     #expect(try fixture.status(request("/v1/events?topic=orders/1", stale)) == 401)
@@ -242,11 +256,15 @@ struct HTTPAccessTests {
   func consumers() throws {
     let fixture = try AccessFixture()
     fixture.harness.publish("orders/1", "a")
-    #expect(try fixture.status(request("/v1/events?topic=orders/%23&consumer=c&since=earliest", try fixture.bearer("reader"))) == 200)
+    #expect(
+      try fixture.status(request("/v1/events?topic=orders/%23&consumer=c&since=earliest", try fixture.bearer("reader")))
+        == 200)
     let cursor = "v1~\(EdgeHarness.cluster)~0.1"
     for (user, read, moved) in [("reader", 200, 200), ("writer", 404, 404)] {
       #expect(try fixture.status(request("/v1/events?consumer=c", try fixture.bearer(user))) == read)
-      #expect(try fixture.status(post("/v1/consumers/c/ack", "{\"cursor\":\"\(cursor)\"}", try fixture.bearer(user))) == moved)
+      #expect(
+        try fixture.status(post("/v1/consumers/c/ack", "{\"cursor\":\"\(cursor)\"}", try fixture.bearer(user))) == moved
+      )
     }
   }
 
@@ -254,11 +272,14 @@ struct HTTPAccessTests {
   func endOfAccess() throws {
     let fixture = try AccessFixture()
     let harness = fixture.harness
-    let stream = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, try fixture.bearer("reader")))
-    let news = try harness.connect(sending: request("/v1/events?topic=news/1", eventStream, try fixture.bearer("reader")))
+    let stream = try harness.connect(
+      sending: request("/v1/events?topic=orders/1", eventStream, try fixture.bearer("reader")))
+    let news = try harness.connect(
+      sending: request("/v1/events?topic=news/1", eventStream, try fixture.bearer("reader")))
     let poll = try harness.connect(sending: request("/v1/events?topic=orders/1&wait=50", try fixture.bearer("reader")))
     let status = try harness.connect(sending: request("/v1/cluster/events", try fixture.bearer("viewer")))
-    let short = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, try fixture.bearer("reader", expiresIn: 5)))
+    let short = try harness.connect(
+      sending: request("/v1/events?topic=orders/1", eventStream, try fixture.bearer("reader", expiresIn: 5)))
     harness.advance(by: .seconds(3))
     #expect(!stream.hasEnded && !short.hasEnded)
     harness.advance(by: .seconds(4))

@@ -17,7 +17,8 @@ struct HeartbeatTests {
     let begun = client.chunks.count
     harness.advance(by: .seconds(140))
     let heartbeats = client.chunks.dropFirst(begun).map { String(decoding: $0, as: UTF8.self) }
-    #expect(heartbeats == [":\n", ":\n", ":\n", ":\nid: \(harness.cursor([position]))\n\n", ":\n", ":\n", ":\n", ":\n"])
+    #expect(
+      heartbeats == [":\n", ":\n", ":\n", ":\nid: \(harness.cursor([position]))\n\n", ":\n", ":\n", ":\n", ":\n"])
   }
 
   @Test("A stream that starts at a cursor does not receive it again, and the ID of a message replaces a cursor")

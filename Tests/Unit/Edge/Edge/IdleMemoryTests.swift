@@ -12,9 +12,12 @@ struct IdleMemoryTests {
   func size() throws {
     let harness = try EdgeHarness()
     let clients = try (0..<50).map { _ in try harness.connect(sending: "") }
-    let usableSize = unsafeBitCast(dlsym(nil, "malloc_usable_size"), to: (@convention(c) (UnsafeRawPointer) -> Int).self)
+    let usableSize = unsafeBitCast(
+      dlsym(nil, "malloc_usable_size"), to: (@convention(c) (UnsafeRawPointer) -> Int).self)
     // Sometimes malloc returns a larger block than necessary.
-    let sizes = clients.indices.compactMap { harness.edge.connections[slot: $0] }.map { usableSize(Unmanaged.passUnretained($0).toOpaque()) }
+    let sizes = clients.indices.compactMap { harness.edge.connections[slot: $0] }.map {
+      usableSize(Unmanaged.passUnretained($0).toOpaque())
+    }
     #expect(sizes.contains { $0 <= 152 }, "\(sizes)")
   }
 

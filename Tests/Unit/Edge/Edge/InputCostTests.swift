@@ -5,7 +5,8 @@ import Testing
 
 @testable import Edge
 
-/// `LineProtocol` stands for a protocol without a thought for limits: it loops over all input that it gets, and reports no memory.
+/// `LineProtocol` stands for a protocol without a thought for limits: it loops over all input that it gets, and reports
+/// no memory.
 @Suite("What the input of a client can cost")
 struct InputCostTests {
   private static let line = String(repeating: "x", count: 999) + "\n"
@@ -27,7 +28,9 @@ struct InputCostTests {
     #expect(busy.allSatisfy { $0.readText().split(separator: "\n").count == 100 })
   }
 
-  @Test("While the shards cannot keep up, a machine that publishes much waits and loses nothing, and another one does not wait")
+  @Test(
+    "While the shards cannot keep up, a machine that publishes much waits and loses nothing, and another one does not wait"
+  )
   func congestion() throws {
     let harness = try EdgeHarness(shards: 1) { $0.unansweredBytes = 50_000 }
     let busy = try (0..<20).map { _ in try harness.connect() }
@@ -71,13 +74,17 @@ struct InputCostTests {
     #expect(client.responses().map(\.status) == [Int](repeating: 200, count: 100) && client.hasEnded)
   }
 
-  @Test("Unfinished input counts for its user, and the connections that have stalled longest are closed", arguments: ["lines", "HTTP", "WebSocket"])
+  @Test(
+    "Unfinished input counts for its user, and the connections that have stalled longest are closed",
+    arguments: ["lines", "HTTP", "WebSocket"])
   func unfinished(kind: String) throws {
     let harness = try EdgeHarness { $0.userMemory = 256 << 10 }
     let filler = String(repeating: "x", count: 60_000)
     let clients = try (0..<30).map { _ in
       let client = try harness.connect(speaking: kind == "lines" ? LinePlugin.listener : .http)
-      if kind == "HTTP" { client.send("POST /v1/topics/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 65000\r\n\r\n") }
+      if kind == "HTTP" {
+        client.send("POST /v1/topics/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 65000\r\n\r\n")
+      }
       if kind == "WebSocket" {
         client.send(TestClient.upgrade)
         harness.settle()
@@ -110,7 +117,8 @@ struct InputCostTests {
     sockets[1].sendFrame(#"{"op":"auth","token":"\#(try fixture.token("writer"))"}"#)
     sockets[1].sendFrame(large)
     fixture.harness.settle()
-    #expect(sockets.map(\.hasEnded) == [true, false, false] && sockets[1].messages().last?.contains("published") == true)
+    #expect(
+      sockets.map(\.hasEnded) == [true, false, false] && sockets[1].messages().last?.contains("published") == true)
     fixture.harness.advance(by: .seconds(11))
     #expect(sockets.map(\.hasEnded) == [true, false, true])
   }
@@ -139,7 +147,9 @@ struct InputCostTests {
   func links() throws {
     let fixture = try AccessFixture()
     let client = try fixture.harness.connect(
-      sending: request("/v1/events?topic=orders/1&consumer=c", "Authorization: Basic cmVhZGVyOnNlY3JldA==", "Sec-Fetch-Site: cross-site"))
+      sending: request(
+        "/v1/events?topic=orders/1&consumer=c", "Authorization: Basic cmVhZGVyOnNlY3JldA==",
+        "Sec-Fetch-Site: cross-site"))
     #expect(client.responses().map(\.status) == [401])
   }
 }

@@ -7,7 +7,9 @@ import Testing
 
 @Suite("Limits, timeouts and draining")
 struct LimitTests {
-  @Test("A request head that does not arrive completely in time is rejected, also if it is not the first one of its connection")
+  @Test(
+    "A request head that does not arrive completely in time is rejected, also if it is not the first one of its connection"
+  )
   func slowHead() throws {
     let harness = try EdgeHarness()
     let client = try harness.connect(sending: "GET /healthz HT")
@@ -151,7 +153,9 @@ struct LimitTests {
     harness.settle()
     #expect(idle.hasEnded && upload.responses().map(\.status) == [200] && upload.hasEnded)
     #expect(stream.hasEnded && stream.readText().contains("retry: "))
-    #expect(socket.messages().contains { $0.contains("\"op\":\"drain\",\"reconnectAfter\":") } && socket.messages().last == "close 1001")
+    #expect(
+      socket.messages().contains { $0.contains("\"op\":\"drain\",\"reconnectAfter\":") }
+        && socket.messages().last == "close 1001")
     let answer = try #require(poll.responses().first)
     #expect(answer.status == 204 && answer["Retry-After"] != nil && answer["Tidings-Cursor"] != nil)
     #expect(publisher.responses().map(\.status) == [200])

@@ -11,7 +11,8 @@ import Reading
 /// ```
 struct LinePlugin: Plugin {
   /// With this, the node has the options `--lines ADDRESS` and `--lines-tls ADDRESS`.
-  static let listener = ListenerProtocol("Lines", option: "lines", tlsOption: "lines-tls", applicationProtocols: ["lines"])
+  static let listener = ListenerProtocol(
+    "Lines", option: "lines", tlsOption: "lines-tls", applicationProtocols: ["lines"])
   static let listeners = [listener]
 
   func install(in registry: Registry) {
@@ -23,7 +24,9 @@ struct LinePlugin: Plugin {
 
 /// Each message is encoded once for all subscribers.
 final class LineEncoder: EventEncoder {
-  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+  func appendMessage(
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+  ) {
     guard !record.flags.contains(.noMessage) else { return }
     let text = "MSG \(String(decoding: record.topic, as: UTF8.self)) \(String(decoding: record.payload, as: UTF8.self))"
     buffer.append(text: text.split(whereSeparator: \.isNewline).joined(separator: " ") + "\n")
@@ -42,7 +45,9 @@ final class LineProtocol: ClientProtocol {
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
     var start = 0
     while let end = input[start...].firstIndex(of: UInt8(ascii: "\n")) {
-      do throws(Problem) { try handle(String(decoding: input[start..<end], as: UTF8.self), client) } catch { answer("ERR \(error.detail)", client) }
+      do throws(Problem) { try handle(String(decoding: input[start..<end], as: UTF8.self), client) } catch {
+        answer("ERR \(error.detail)", client)
+      }
       start = end + 1
     }
     guard input.count - start > Self.longestLine else { return start }
@@ -58,7 +63,9 @@ final class LineProtocol: ClientProtocol {
     case ("SUB", 2):
       let filter: Filter
       do throws(TopicError) { filter = try Filter(words[1]) } catch { throw Problem(.badRequest, error.description) }
-      if let problem = client.subscribe(to: ReadQuery(filters: [filter], start: .latest), as: format, advancing: nil) { throw problem }
+      if let problem = client.subscribe(to: ReadQuery(filters: [filter], start: .latest), as: format, advancing: nil) {
+        throw problem
+      }
     default: throw Problem(.badRequest, "Use SUB FILTER or PUB TOPIC TEXT.")
     }
   }

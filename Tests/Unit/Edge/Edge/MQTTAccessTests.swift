@@ -16,7 +16,9 @@ struct MQTTAccessTests {
   func connecting() throws {
     let fixture = try AccessFixture()
     let harness = fixture.harness
-    for (user, password, code) in [("writer", "secret", 0), ("writer", "wrong", wrongPassword), ("any", try fixture.token("writer"), 0)] {
+    for (user, password, code) in [
+      ("writer", "secret", 0), ("writer", "wrong", wrongPassword), ("any", try fixture.token("writer"), 0),
+    ] {
       let client = try RawMQTTClient(harness, "c", user: user, password: password)
       #expect(harness.pages.passwordChecks.isEmpty || client.packets().isEmpty)
       harness.settle()
@@ -34,7 +36,8 @@ struct MQTTAccessTests {
     let reader = try RawMQTTClient(fixture.harness, "r", user: "", password: try fixture.token("reader"))
     _ = reader.packets()
     let filters = ["orders/#", "#", "news/1", "$share/g/orders/1", "$share/g/#", "$SYS/#"]
-    let codes = try #require(reader.subscribe(filters.map { ($0, options: 0) }).first { $0[0] == 0x90 }).suffix(filters.count)
+    let codes = try #require(reader.subscribe(filters.map { ($0, options: 0) }).first { $0[0] == 0x90 }).suffix(
+      filters.count)
     #expect(Array(codes) == [0, notAuthorized, 0, 0, notAuthorized, notAuthorized])
     reader.client.send(RawMQTTClient.publish("orders/1", identifier: 7, "x"))
     #expect(reader.packets().first?[4] == notAuthorized)
@@ -47,7 +50,8 @@ struct MQTTAccessTests {
     let ann = try fixture.token("ann")
     let device = try RawMQTTClient(harness, "device", user: "", password: ann, expiry: 100)
     _ = device.subscribe([("orders/#", options: 1)])
-    let other = try RawMQTTClient(harness, "device", user: "", password: try fixture.token("eve"), isClean: false, expiry: 100)
+    let other = try RawMQTTClient(
+      harness, "device", user: "", password: try fixture.token("eve"), isClean: false, expiry: 100)
     #expect(other.packets().first?.prefix(4).suffix(2) == [0, 0], "a new session")
     harness.publish("orders/1", "for ann")
     #expect(device.packets().contains { String(decoding: $0, as: UTF8.self).contains("for ann") })
@@ -59,10 +63,13 @@ struct MQTTAccessTests {
 
   enum End: CaseIterable { case closed, expired, revoked }
 
-  @Test("A will is published when a connection breaks or its token expires, but not without the permission", arguments: End.allCases)
+  @Test(
+    "A will is published when a connection breaks or its token expires, but not without the permission",
+    arguments: End.allCases)
   func wills(end: End) throws {
     let fixture = try AccessFixture()
-    let client = try RawMQTTClient(fixture.harness, "w", user: "", password: try fixture.token("writer", expiresIn: 5), will: "orders/1")
+    let client = try RawMQTTClient(
+      fixture.harness, "w", user: "", password: try fixture.token("writer", expiresIn: 5), will: "orders/1")
     #expect(client.packets().first?[3] == 0)
     switch end {
     case .closed: client.client.close()
@@ -82,7 +89,8 @@ struct MQTTAccessTests {
   @Test("A client that loses the permission for its retained will is disconnected, and the will is published at once")
   func retainedWill() throws {
     let fixture = try AccessFixture()
-    let client = try RawMQTTClient(fixture.harness, "w", user: "", password: try fixture.token("writer"), will: "orders/1", retainsWill: true)
+    let client = try RawMQTTClient(
+      fixture.harness, "w", user: "", password: try fixture.token("writer"), will: "orders/1", retainsWill: true)
     #expect(client.packets().first?[3] == 0)
     try fixture.setRules("users subscribe orders/#")
     fixture.harness.settle()

@@ -23,7 +23,9 @@ struct MQTTPositionTests {
     let second = harness.cursor([Position(ShardID(0), Offset(1)), Position(ShardID(1), Offset(2))])
     #expect(
       hand.packets() == [
-        RawMQTTClient.publish(topics[1], identifier: 2, properties: RawMQTTClient.userProperty("tidings-event", "seen") + position(second), "two")
+        RawMQTTClient.publish(
+          topics[1], identifier: 2, properties: RawMQTTClient.userProperty("tidings-event", "seen") + position(second),
+          "two")
       ])
   }
 
@@ -34,7 +36,10 @@ struct MQTTPositionTests {
     let hand = try RawMQTTClient(harness)
     _ = hand.subscribe([(topic, 0)], properties: positionRequest)
     harness.publish(topic, "x")
-    #expect(hand.packets() == [RawMQTTClient.publish(topic, properties: position(harness.cursor([Position(ShardID(3), Offset(1))])), "x")])
+    #expect(
+      hand.packets() == [
+        RawMQTTClient.publish(topic, properties: position(harness.cursor([Position(ShardID(3), Offset(1))])), "x")
+      ])
   }
 
   @Test("Current values have no position, but the first message after them has one")
@@ -42,7 +47,10 @@ struct MQTTPositionTests {
     let harness = try EdgeHarness(shards: 1)
     harness.publish("p/kept", "value", retain: true)
     let hand = try RawMQTTClient(harness)
-    #expect(hand.subscribe([("p/#", 0)], properties: positionRequest).dropFirst() == [RawMQTTClient.publish("p/kept", retain: true, "value")])
+    #expect(
+      hand.subscribe([("p/#", 0)], properties: positionRequest).dropFirst() == [
+        RawMQTTClient.publish("p/kept", retain: true, "value")
+      ])
     harness.publish("p/live", "x")
     #expect(hand.packets() == [RawMQTTClient.publish("p/live", properties: position("v1~0123456789ab~0.2"), "x")])
   }
@@ -57,7 +65,8 @@ struct MQTTPositionTests {
     harness.publish("p/asked", "2")
     #expect(
       hand.packets() == [
-        RawMQTTClient.publish("p/plain", "1"), RawMQTTClient.publish("p/asked", properties: position("v1~0123456789ab~0.2"), "2"),
+        RawMQTTClient.publish("p/plain", "1"),
+        RawMQTTClient.publish("p/asked", properties: position("v1~0123456789ab~0.2"), "2"),
       ])
     _ = hand.subscribe([("p/asked", 0)], identifier: 3)
     harness.publish("p/asked", "3")
@@ -110,7 +119,8 @@ struct MQTTPositionTests {
     let harness = try EdgeHarness(shards: 1)
     let hand = try RawMQTTClient(harness)
     _ = hand.subscribe([("p/x", 0)])
-    let said = hand.subscribe([("p/x", 1)], identifier: 2, properties: RawMQTTClient.userProperty("tidings-position", value))
+    let said = hand.subscribe(
+      [("p/x", 1)], identifier: 2, properties: RawMQTTClient.userProperty("tidings-position", value))
     #expect(said.count == 1 && said[0].first == 0x90 && said[0].last == 0x83)
     harness.publish("p/x", "1")
     #expect(hand.packets() == [RawMQTTClient.publish("p/x", "1")])

@@ -45,7 +45,9 @@ import Testing
     }
 
     var payloads: [String] {
-      shard.log.map { $0.withUnsafeBytes { String(decoding: RecordView(trusting: $0.baseAddress!).payload, as: UTF8.self) } }
+      shard.log.map {
+        $0.withUnsafeBytes { String(decoding: RecordView(trusting: $0.baseAddress!).payload, as: UTF8.self) }
+      }
     }
 
     var closings: [SessionClosing] {
@@ -63,7 +65,8 @@ import Testing
   /// Encodes a PUBLISH to the topic `t`.
   private func publish(_ payload: String, qos: UInt8, id: UInt8 = 0, dup: Bool = false) -> [UInt8] {
     let head: UInt8 = 0x30 | qos << 1 | (dup ? 8 : 0)
-    return [head, UInt8(3 + (qos > 0 ? 2 : 0) + payload.utf8.count), 0, 1, 0x74] + (qos > 0 ? [0, id] : []) + Array(payload.utf8)
+    return [head, UInt8(3 + (qos > 0 ? 2 : 0) + payload.utf8.count), 0, 1, 0x74] + (qos > 0 ? [0, id] : [])
+      + Array(payload.utf8)
   }
 
   private func pubrec(_ id: UInt8) -> [UInt8] { [0x50, 2, 0, id] }
@@ -109,9 +112,13 @@ import Testing
     let scene = try Setup()
     let client = try scene.connect("c")
     func saved() throws -> [String] {
-      let parts = scene.shard.sessions.changes.compactMap { if case .save(let save) = $0 { save.subscriptions } else { nil } }
+      let parts = scene.shard.sessions.changes.compactMap {
+        if case .save(let save) = $0 { save.subscriptions } else { nil }
+      }
       guard let last = parts.last else { return [] }
-      return try MQTTSessionState.subscriptions(decoding: last.bytes).map { "\($0.subscription.filter.text) \($0.subscription.qos.rawValue)" }
+      return try MQTTSessionState.subscriptions(decoding: last.bytes).map {
+        "\($0.subscription.filter.text) \($0.subscription.qos.rawValue)"
+      }
     }
     scene.send(client, subscribe)
     scene.send(client, [0x82, 6, 0, 10, 0, 1, 0x75, 1])
@@ -216,7 +223,9 @@ import Testing
     scene.harness.settle()
     scene.harness.publish("t", "c")
     client = try scene.connect("c")
-    let message = { (head: UInt8, id: UInt8, payload: String) -> [UInt8] in [head, 6, 0, 1, 0x74, 0, id] + Array(payload.utf8) }
+    let message = { (head: UInt8, id: UInt8, payload: String) -> [UInt8] in
+      [head, 6, 0, 1, 0x74, 0, id] + Array(payload.utf8)
+    }
     #expect(client.unread == resumed + message(0x3c, 1, "a") + message(0x3c, 2, "b") + message(0x34, 3, "c"))
     // Before MQTT 5.0 only the settings limit the number of messages in flight, so all three are in flight now.
     for id in 1...3 as ClosedRange<UInt8> {
@@ -326,12 +335,16 @@ import Testing
     }
     client.close()
     scene.harness.settle()
-    for _ in 0..<2 { scene.harness.edge.receive(.push(SessionNotice.willDue(ShardID(0), number: 4, record: will.record), from: ShardID(0))) }
+    for _ in 0..<2 {
+      scene.harness.edge.receive(
+        .push(SessionNotice.willDue(ShardID(0), number: 4, record: will.record), from: ShardID(0)))
+    }
     scene.harness.settle()
     #expect(scene.payloads == ["gone"])
     #expect(scene.shard.sessions.changes.filter { $0 == .removeWill(4) }.count == 2)
     // Invalid records are not published.
-    scene.harness.edge.receive(.push(SessionNotice.willDue(ShardID(0), number: 5, record: Bytes("nonsense")), from: ShardID(0)))
+    scene.harness.edge.receive(
+      .push(SessionNotice.willDue(ShardID(0), number: 5, record: Bytes("nonsense")), from: ShardID(0)))
     scene.harness.settle()
     #expect(scene.payloads == ["gone"])
   }

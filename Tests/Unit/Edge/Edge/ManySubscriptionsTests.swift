@@ -38,10 +38,14 @@ private final class Gateway {
   /// The first filter is the name of the subscription.
   func subscribe(_ filters: [String], from cursor: String? = nil) {
     guard mqtt != nil else {
-      return client.sendFrame(#"{"op":"subscribe","id":"\#(filters[0])","topics":\#(filters)\#(cursor.map { #","cursor":"\#($0)""# } ?? "")}"#)
+      return client.sendFrame(
+        #"{"op":"subscribe","id":"\#(filters[0])","topics":\#(filters)\#(cursor.map { #","cursor":"\#($0)""# } ?? "")}"#
+      )
     }
     let properties = RawMQTTClient.withLength(cursor.map { RawMQTTClient.userProperty("tidings-cursor", $0) } ?? [])
-    client.send(RawMQTTClient.packet(0x82, nextPacket() + properties + filters.flatMap { RawMQTTClient.text($0) + [kind == .reliableMQTT ? 1 : 0] }))
+    client.send(
+      RawMQTTClient.packet(
+        0x82, nextPacket() + properties + filters.flatMap { RawMQTTClient.text($0) + [kind == .reliableMQTT ? 1 : 0] }))
   }
 
   func subscribe(toNumbered count: Int, _ prefix: String) {
@@ -67,7 +71,9 @@ private final class Gateway {
       let text = String(decoding: body, as: UTF8.self)
       if first == 0x90 { refusals += body.dropFirst(3).count { $0 >= 0x80 } }
       if first == 0x32 { client.send([0x40, 2] + body.dropFirst(2 + Int(body[1])).prefix(2)) }
-      if mqtt == nil ? text.hasPrefix(#"{"op":"event""#) : first >> 4 == 3, let start = body.lastIndex(of: 60), let end = body.lastIndex(of: 62) {
+      if mqtt == nil ? text.hasPrefix(#"{"op":"event""#) : first >> 4 == 3, let start = body.lastIndex(of: 60),
+        let end = body.lastIndex(of: 62)
+      {
         payloads.append(String(decoding: body[start + 1..<end], as: UTF8.self))
       } else if mqtt == nil {
         notices.append(text)
@@ -82,7 +88,9 @@ private final class Gateway {
   private func removeFrame(from bytes: inout ArraySlice<UInt8>) -> (UInt8, [UInt8])? {
     let head = bytes.prefix(4).map(Int.init) + [0, 0, 0, 0]
     let (start, length) =
-      mqtt == nil ? (head[1] == 126 ? (4, head[2] << 8 | head[3]) : (2, head[1])) : (head[1] > 127 ? (3, head[1] & 127 | head[2] << 7) : (2, head[1]))
+      mqtt == nil
+      ? (head[1] == 126 ? (4, head[2] << 8 | head[3]) : (2, head[1]))
+      : (head[1] > 127 ? (3, head[1] & 127 | head[2] << 7) : (2, head[1]))
     guard bytes.count >= start + length else { return nil }
     defer { bytes = bytes.dropFirst(start + length) }
     return (UInt8(head[0]), Array(bytes.dropFirst(start).prefix(length)))
@@ -128,12 +136,15 @@ struct ManySubscriptionsTests {
     return cost
   }
 
-  @Test("Subscribing, receiving and unsubscribing cost the same however many subscriptions a client has", arguments: Gateway.Kind.allCases)
+  @Test(
+    "Subscribing, receiving and unsubscribing cost the same however many subscriptions a client has",
+    arguments: Gateway.Kind.allCases)
   fileprivate func constantCost(kind: Gateway.Kind) throws {
     // With two requests, even the smaller client has an audience of its own.
     let (few, many) = (try cost(kind, besides: 600), try cost(kind, besides: 30_000))
     #expect(many.filters == few.filters)
-    // No counter sees a loop over all subscriptions. This is the processor time of the best round, which other tests hardly change.
+    // No counter sees a loop over all subscriptions. This is the processor time of the best round, which other tests
+    // hardly change.
     #expect(many.nanoseconds < 4 * few.nanoseconds)
   }
 
@@ -178,8 +189,8 @@ struct ManySubscriptionsTests {
   }
 
   @Test(
-    "Each subscription receives its messages once and in order while others come and go", arguments: Gateway.Kind.allCases,
-    1...8 as ClosedRange<UInt64>)
+    "Each subscription receives its messages once and in order while others come and go",
+    arguments: Gateway.Kind.allCases, 1...8 as ClosedRange<UInt64>)
   fileprivate func churn(kind: Gateway.Kind, seed: UInt64) throws {
     var chance = SeededGenerator(seed: seed)
     let harness = try EdgeHarness {
@@ -207,7 +218,9 @@ struct ManySubscriptionsTests {
         gateway.subscribe([filter(subscribed.count)], from: cursors[start])
         subscribed.append((start, false))
       case 15:
-        guard let topic = subscribed.indices.filter({ !subscribed[$0].hasEnded }).randomElement(using: &chance) else { break }
+        guard let topic = subscribed.indices.filter({ !subscribed[$0].hasEnded }).randomElement(using: &chance) else {
+          break
+        }
         gateway.unsubscribe(filter(topic))
         subscribed[topic].hasEnded = true
       case 16 where chance.below(3) == 0:
@@ -251,7 +264,9 @@ struct ManySubscriptionsTests {
     harness.shards[0].expire(before: harness.publish("a", "<lost>", settling: false).offset.next)
     _ = harness.shards[0].nextReply()
     gateway.settle()
-    #expect(gateway.notices.suffix(3).map { $0.prefix(21) }.sorted() == ["+", "a", "c"].map { #"{"op":"gap","id":"\#($0)","# })
+    #expect(
+      gateway.notices.suffix(3).map { $0.prefix(21) }.sorted()
+        == ["+", "a", "c"].map { #"{"op":"gap","id":"\#($0)","# })
   }
 
   @Test("A connection has at most 256 subscriptions with the same filter")

@@ -55,7 +55,9 @@ struct ModelSessions {
   }
 
   private mutating func apply(_ save: SessionSave) -> Bool {
-    guard let kept = byClient[save.claim.client], kept.epoch == save.claim.epoch, kept.owner != nil else { return false }
+    guard let kept = byClient[save.claim.client], kept.epoch == save.claim.epoch, kept.owner != nil else {
+      return false
+    }
     if let subscriptions = save.subscriptions { byClient[save.claim.client]?.subscriptions = subscriptions }
     if let progress = save.progress { byClient[save.claim.client]?.progress = progress }
     return true

@@ -74,19 +74,25 @@ final class ModelShard {
       filtersRead += read.filters.count
       let result = refusal.map { Result<ReadReply.Page, ShardError>.failure($0) } ?? .success(self.read(read))
       outbox.append(.read(ReadReply(shard: id, ticket: ticket, result: result)))
-    case .history(let history): outbox.append(.history(HistoryReply(shard: id, ticket: ticket, result: .success(self.history(history)))))
+    case .history(let history):
+      outbox.append(.history(HistoryReply(shard: id, ticket: ticket, result: .success(self.history(history)))))
     case .interest(let change):
-      for filter in change.remove where trie.remove(filter, 0) { if let index = interests.lastIndex(of: filter) { interests.remove(at: index) } }
+      for filter in change.remove where trie.remove(filter, 0) {
+        if let index = interests.lastIndex(of: filter) { interests.remove(at: index) }
+      }
       for filter in change.add { trie.insert(filter, 0) }
       interests += change.add
       pushedUpTo = committed
-      outbox.append(.interest(InterestReply(shard: id, ticket: ticket, liveFrom: committed, closed: change.add.filter { areClosed([$0]) })))
+      outbox.append(
+        .interest(
+          InterestReply(shard: id, ticket: ticket, liveFrom: committed, closed: change.add.filter { areClosed([$0]) })))
     case .owned: outbox.append(.owned(OwnedReply(shard: id, ticket: ticket, result: .success(OwnedPage()))))
     case .feature:
       if let operation = request.operation(as: ConsumerOperation.self) { consumer(operation, ticket, at: wall) }
       if let operation = request.operation(as: PresenceOperation.self) { handlePresence(operation, request, at: wall) }
       if let operation = request.operation(as: CountOperation.self) {
-        let result: Result<CountAnswer, ShardError> = refusal.map { .failure($0) } ?? .success(answer(operation, from: request.edge))
+        let result: Result<CountAnswer, ShardError> =
+          refusal.map { .failure($0) } ?? .success(answer(operation, from: request.edge))
         outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: result)))
       }
       if let operation = request.operation(as: SessionOperation.self) {
@@ -101,7 +107,9 @@ final class ModelShard {
         outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: .success(answer(inspection)))))
       }
       if let lookup = request.operation(as: StreamLookup.self) {
-        outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: .success(StreamAnswer(streamStatus(of: lookup.topic))))))
+        outbox.append(
+          .answer(
+            FeatureAnswer(shard: id, ticket: ticket, result: .success(StreamAnswer(streamStatus(of: lookup.topic))))))
       }
     }
   }
@@ -110,13 +118,15 @@ final class ModelShard {
   private func answer(_ request: InspectionRequest) -> InspectionAnswer {
     guard case .consumers = request else { return .done }
     let rows = consumers.values.sorted { $0.name < $1.name }.map { MeasuredConsumer(consumer: $0) }
-    return .consumers(OwnedPage(items: rows.map { OwnedItem(id: Bytes($0.consumer.name + "\0"), detail: try! $0.encoded()) }))
+    return .consumers(
+      OwnedPage(items: rows.map { OwnedItem(id: Bytes($0.consumer.name + "\0"), detail: try! $0.encoded()) }))
   }
 
   /// In the model, every topic is a durable stream of text.
   private func streamStatus(of topic: Topic) -> StreamStatus {
     let (properties, name) = (StreamProperties(contentType: Bytes("text/plain")), topic.description)
-    return StreamStatus(properties: properties, isClosed: closed.contains(name), start: .zero, newest: heads[name] ?? .zero)
+    return StreamStatus(
+      properties: properties, isClosed: closed.contains(name), start: .zero, newest: heads[name] ?? .zero)
   }
 
   struct GroupRequest {
@@ -145,7 +155,9 @@ final class ModelShard {
     case .totals: return counts.totals
     case .list(let listing): return counts.page(of: listing, term: 1, steps: &steps)
     case .count(let questions):
-      while let count = questions.read(at: &position, { counts.count($0, withPatterns: $1, steps: &steps) }) { found.append(UInt32(count)) }
+      while let count = questions.read(at: &position, { counts.count($0, withPatterns: $1, steps: &steps) }) {
+        found.append(UInt32(count))
+      }
       return .counts(found)
     }
   }
@@ -191,9 +203,14 @@ final class ModelShard {
   /// Does the work of the router too.
   private func pushUnstored(_ batch: PublishBatch) {
     let records = batch.records.withUnsafeBytes { RecordSequence(trusting: $0).map { Bytes(copying: $0.encoded) } }
-    let results = batch.entries.filter(\.wantsAnswer).map { PublishResult(ticket: $0.ticket, outcome: .accepted(.zero, records[0].view.time)) }
+    let results = batch.entries.filter(\.wantsAnswer).map {
+      PublishResult(ticket: $0.ticket, outcome: .accepted(.zero, records[0].view.time))
+    }
     outbox.append(.published(id, results))
-    outbox.append(.unstored(FeedPush(shard: id, pieces: records.filter { record in interests.contains { $0.matches(record) } }, upTo: committed)))
+    outbox.append(
+      .unstored(
+        FeedPush(
+          shard: id, pieces: records.filter { record in interests.contains { $0.matches(record) } }, upTo: committed)))
   }
 
   private func admit(_ record: consuming ByteBuffer, _ entry: PublishEntry, _ wall: WallTime) -> PublishResult.Outcome {
@@ -251,7 +268,8 @@ final class ModelShard {
     case .current:
       let values = retained.values.filter { record in request.filters.contains { $0.matches(record) } }
       return ReadReply.Page(
-        pieces: values.sorted { $0.view.offset < $1.view.offset }, upTo: committed, committed: committed, isCurrentValues: true)
+        pieces: values.sorted { $0.view.offset < $1.view.offset }, upTo: committed, committed: committed,
+        isCurrentValues: true)
     case .last(let count):
       var perTopic: [Bytes: Int] = [:]
       var kept: [Bytes] = []
@@ -295,7 +313,9 @@ final class ModelShard {
 
   private func history(_ request: HistoryRequest) -> [Bytes] {
     let before = request.before ?? committed.next
-    let found = log.reversed().filter { $0.topic == request.topic.bytes && $0.view.offset < before && $0.view.offset >= first }
+    let found = log.reversed().filter {
+      $0.topic == request.topic.bytes && $0.view.offset < before && $0.view.offset >= first
+    }
     return Array(found.prefix(request.limit))
   }
 
@@ -309,12 +329,17 @@ final class ModelShard {
     switch operation {
     case .show(let name): answer(consumers[name].map { .success($0) } ?? .failure(.noSuchConsumer))
     case .open(let name, let filters, let cursor):
-      let consumer = consumers[name] ?? Consumer(name: name, filters: filters, cursor: cursor, created: wall, updated: wall)
+      let consumer =
+        consumers[name] ?? Consumer(name: name, filters: filters, cursor: cursor, created: wall, updated: wall)
       consumers[name] = consumer
       answer(.success(consumer))
     case .acknowledge(let name, let cursor, let reset):
       guard var consumer = consumers[name] else { return answer(.failure(.noSuchConsumer)) }
-      if reset { consumer.cursor = cursor } else { for position in cursor.positions { consumer.cursor.advance(to: position) } }
+      if reset {
+        consumer.cursor = cursor
+      } else {
+        for position in cursor.positions { consumer.cursor.advance(to: position) }
+      }
       consumers[name] = consumer
       answer(.success(consumer))
     case .delete(let name):
@@ -332,14 +357,18 @@ extension Bytes {
 }
 
 extension Filter {
-  func matches(_ record: Bytes) -> Bool { record.withUnsafeBytes { matches(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).topic) } }
+  func matches(_ record: Bytes) -> Bool {
+    record.withUnsafeBytes { matches(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).topic) }
+  }
 }
 
 extension ShardReply {
   static func group(_ reply: GroupReply) -> ShardReply {
     switch reply.content {
     case .answer(let ticket, let refusal):
-      .answer(FeatureAnswer(shard: reply.shard, ticket: ticket, result: refusal.map { .failure($0) } ?? .success(GroupAnswer.blank)))
+      .answer(
+        FeatureAnswer(
+          shard: reply.shard, ticket: ticket, result: refusal.map { .failure($0) } ?? .success(GroupAnswer.blank)))
     case .push(let push): .push(push, pieces: push.pieces, from: reply.shard)
     case .ended(let reason): .feature(FeatureReply(shard: reply.shard, feature: .sharedSubscriptions, .ended(reason)))
     }

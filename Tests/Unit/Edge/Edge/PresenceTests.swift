@@ -25,7 +25,9 @@ struct PresenceTests {
   }
 
   /// Replaces timestamps, which vary.
-  private func withoutTimestamps(_ text: String) -> String { text.replacing(/"since":"[^"]*"/, with: "\"since\":\"…\"") }
+  private func withoutTimestamps(_ text: String) -> String {
+    text.replacing(/"since":"[^"]*"/, with: "\"since\":\"…\"")
+  }
 
   private func receivedMessages(_ client: TestClient) -> [String] {
     client.messages().filter { !$0.contains("\"welcome\"") && $0 != "ping" }.map(withoutTimestamps)
@@ -45,13 +47,16 @@ struct PresenceTests {
     #expect(
       try query(harness, "topic=room/%2B&topic=nowhere&count=true").body
         == #"{"count":3,"topics":[{"topic":"room/1","count":2},{"topic":"room/2","count":1}]}"#)
-    #expect(withoutTimestamps(try query(harness, "topic=room/1&limit=1").body).hasSuffix(#""connections":2}],"truncated":true}"#))
+    #expect(
+      withoutTimestamps(try query(harness, "topic=room/1&limit=1").body).hasSuffix(
+        #""connections":2}],"truncated":true}"#))
     #expect(
       withoutTimestamps(try query(harness, "topic=room/1&limit=1&after=ann").body)
         == #"{"topic":"room/1","count":2,"members":[{"id":"bob","since":"…","connections":1}]}"#)
     ann.close()
     harness.advance(by: .seconds(11))
-    #expect(try query(harness, "topic=room/%2B&count=true").body == #"{"count":2,"topics":[{"topic":"room/1","count":2}]}"#)
+    #expect(
+      try query(harness, "topic=room/%2B&count=true").body == #"{"count":2,"topics":[{"topic":"room/1","count":2}]}"#)
     again.close()
     bob.close()
     harness.advance(by: .seconds(11))
@@ -75,7 +80,10 @@ struct PresenceTests {
     let bob = try socket(harness)
     bob.sendFrame(#"{"op":"presence","id":"x","topic":"r","events":true}"#)
     harness.settle()
-    #expect(receivedMessages(bob) == [#"{"op":"presence","topic":"r","count":1,"members":[{"id":"ann","data":{"n":1},"since":"…"}]}"#])
+    #expect(
+      receivedMessages(bob) == [
+        #"{"op":"presence","topic":"r","count":1,"members":[{"id":"ann","data":{"n":1},"since":"…"}]}"#
+      ])
     for operation in [#""member":{"id":"ann","data":{"n":2}}"#, #""member":{"id":"anna"}"#, #""leave":true"#] {
       ann.sendFrame(#"{"op":"presence","topic":"r",\#(operation)}"#)
       harness.advance(by: .milliseconds(200))
@@ -111,7 +119,8 @@ struct PresenceTests {
     #expect(try query(harness, "topic=a&topic=b&count=true").body == #"{"count":0,"topics":[]}"#)
     #expect(
       bob.events().filter { $0.type == "tidings.presence" }.map { withoutTimestamps($0.data) } == [
-        #"{"topic":"a","count":0,"members":[]}"#, #"{"topic":"a","count":1,"joined":[{"id":"ann","since":"…"}],"left":[]}"#,
+        #"{"topic":"a","count":0,"members":[]}"#,
+        #"{"topic":"a","count":1,"joined":[{"id":"ann","since":"…"}],"left":[]}"#,
         #"{"topic":"a","count":0,"joined":[],"left":[{"id":"ann"}]}"#,
       ])
   }
@@ -127,7 +136,10 @@ struct PresenceTests {
     first.close()
     let second = try stream(harness, "presence=a")
     harness.advance(by: .milliseconds(300))
-    #expect(second.events().map { withoutTimestamps($0.data) } == [#"{"topic":"a","count":1,"members":[{"id":"ann","since":"…"}]}"#])
+    #expect(
+      second.events().map { withoutTimestamps($0.data) } == [
+        #"{"topic":"a","count":1,"members":[{"id":"ann","since":"…"}]}"#
+      ])
   }
 
   @Test("An NDJSON stream contains presence notifications among its events")
@@ -182,10 +194,14 @@ struct PresenceTests {
     #expect(watcher.events().last?.data == #"{"topic":"r","count":0,"joined":[],"left":[{"id":"ann"}]}"#)
   }
 
-  @Test("By default, a client that has gone silently leaves after a minute", arguments: ["websocket", "sse", "ndjson", "longpoll"])
+  @Test(
+    "By default, a client that has gone silently leaves after a minute",
+    arguments: ["websocket", "sse", "ndjson", "longpoll"])
   func silentClient(transport: String) throws {
     let harness = try EdgeHarness { $0.edge.heartbeat = EdgeSettings.defaultHeartbeat }
-    let accept = ["sse": eventStream, "ndjson": "Accept: application/x-ndjson", "longpoll": "Accept: application/json"][transport]
+    let accept = [
+      "sse": eventStream, "ndjson": "Accept: application/x-ndjson", "longpoll": "Accept: application/json",
+    ][transport]
     let client = try accept.map { try stream(harness, "enter=r&member=ann&wait=60", accept: $0) } ?? socket(harness)
     if accept == nil { client.sendFrame(#"{"op":"presence","topic":"r","member":{"id":"ann"}}"#) }
     harness.settle()
@@ -210,7 +226,8 @@ struct PresenceTests {
     #expect(clients.allSatisfy { $0.events().isEmpty && $0.hasEnded })
   }
 
-  @Test("A member's WebSocket gets pings although it is busy, and stays while it answers. Other clients need not answer")
+  @Test(
+    "A member's WebSocket gets pings although it is busy, and stays while it answers. Other clients need not answer")
   func answeringClient() throws {
     let harness = try EdgeHarness()
     let other = try socket(harness)
@@ -275,18 +292,24 @@ struct PresenceTests {
     #expect(messages.last?.contains(#""members":[{"id":"busy","data":"299"#) == true)
     busy.sendFrame(#"{"op":"presence","topic":"r","leave":true}"#)
     harness.advance(by: .seconds(1))
-    #expect(receivedMessages(slow).last == #"{"op":"presence","topic":"r","count":0,"joined":[],"left":[{"id":"busy"}]}"#)
+    #expect(
+      receivedMessages(slow).last == #"{"op":"presence","topic":"r","count":0,"joined":[],"left":[{"id":"busy"}]}"#)
   }
 
   @Test(
     "Invalid presence parameters are rejected with their name",
     arguments: [
       ("enter=a", "enter=TOPIC requires member=NAME"), ("member=ann", "member=NAME requires enter=TOPIC"),
-      ("memberData=1", "memberData requires"), ("enter=a/%23&member=ann", "wildcards"), ("enter=&member=ann", "at least one character"),
+      ("memberData=1", "memberData requires"), ("enter=a/%23&member=ann", "wildcards"),
+      ("enter=&member=ann", "at least one character"),
       ("presence=a/%2B", "wildcards"), ("enter=a/+&member=ann", "wildcards"), ("enter=a&member=", "1 to 128 bytes"),
-      ("enter=a&member=" + String(repeating: "n", count: 129), "1 to 128 bytes"), ("enter=a&member=a%0Ab", "1 to 128 bytes"),
+      ("enter=a&member=" + String(repeating: "n", count: 129), "1 to 128 bytes"),
+      ("enter=a&member=a%0Ab", "1 to 128 bytes"),
       ("enter=a&member=ann&memberData=%7B", "not JSON"),
-      ("enter=a&member=ann&memberData=%22" + String(repeating: "n", count: 1023) + "%22", "at most 1024 bytes, but it has 1025"),
+      (
+        "enter=a&member=ann&memberData=%22" + String(repeating: "n", count: 1023) + "%22",
+        "at most 1024 bytes, but it has 1025"
+      ),
       ((0...256).map { "enter=t\($0)" }.joined(separator: "&") + "&member=ann", "at most 256 topics"),
       ((0...256).map { "presence=t\($0)" }.joined(separator: "&"), "at most 256 topics"),
     ])
@@ -304,13 +327,17 @@ struct PresenceTests {
   @Test(
     "Presence parameters that a request type does not support are rejected, and so are reserved topics",
     arguments: [
-      ("/v1/events?topic=t&presence=a", 400, "requires a stream"), ("/v1/events?topic=t&wait=5&presence=a", 400, "requires a stream"),
+      ("/v1/events?topic=t&presence=a", 400, "requires a stream"),
+      ("/v1/events?topic=t&wait=5&presence=a", 400, "requires a stream"),
       ("/v1/events?topic=t&enter=a&member=ann", 400, "wait=SECONDS"),
       ("/v1/events?topic=t&wait=9&enter=%24SYS/a&member=ann", 403, "reserved for the system"),
       ("/v1/history?topic=t&presence=a", 400, "only at /v1/events"), ("/v1/presence", 400, "Add topic=FILTER"),
-      ("/v1/presence?topic=a/%23/b", 400, "'#' must be the last level"), ("/v1/presence?topic=a&limit=0", 400, "from 1 to 1000"),
-      ("/v1/presence?topic=a&limit=1001", 400, "from 1 to 1000"), ("/v1/presence?topic=a&count=yes", 400, "count must be"),
-      ("/v1/presence?topic=a/%2B&after=ann", 400, "a single topic"), ("/v1/presence?topic=a&after=", 400, "1 to 128 bytes"),
+      ("/v1/presence?topic=a/%23/b", 400, "'#' must be the last level"),
+      ("/v1/presence?topic=a&limit=0", 400, "from 1 to 1000"),
+      ("/v1/presence?topic=a&limit=1001", 400, "from 1 to 1000"),
+      ("/v1/presence?topic=a&count=yes", 400, "count must be"),
+      ("/v1/presence?topic=a/%2B&after=ann", 400, "a single topic"),
+      ("/v1/presence?topic=a&after=", 400, "1 to 128 bytes"),
       ("/v1/presence?topic=a&who=me", 400, "Unknown parameter 'who'"),
     ])
   func refused(target: String, status: Int, detail: String) throws {
@@ -326,15 +353,22 @@ struct PresenceTests {
     arguments: [
       (#"{"op":"presence"}"#, "bad-request"), (#"{"op":"presence","topic":"a"}"#, "bad-request"),
       (#"{"op":"presence","topic":7,"leave":true}"#, "bad-request"),
-      (#"{"op":"presence","topic":"a/+","member":{"id":"x"}}"#, "bad-request"), (#"{"op":"presence","topic":"a","member":"x"}"#, "bad-request"),
-      (#"{"op":"presence","topic":"a","member":{}}"#, "bad-request"), (#"{"op":"presence","topic":"a","member":{"id":""}}"#, "bad-request"),
+      (#"{"op":"presence","topic":"a/+","member":{"id":"x"}}"#, "bad-request"),
+      (#"{"op":"presence","topic":"a","member":"x"}"#, "bad-request"),
+      (#"{"op":"presence","topic":"a","member":{}}"#, "bad-request"),
+      (#"{"op":"presence","topic":"a","member":{"id":""}}"#, "bad-request"),
       (#"{"op":"presence","topic":"a","member":{"id":7}}"#, "bad-request"),
       (#"{"op":"presence","topic":"a","member":{"id":"x","nick":1}}"#, "bad-request"),
-      (#"{"op":"presence","topic":"a","member":{"id":"x","data":""# + String(repeating: "y", count: 1023) + #""}}"#, "bad-request"),
+      (
+        #"{"op":"presence","topic":"a","member":{"id":"x","data":""# + String(repeating: "y", count: 1023) + #""}}"#,
+        "bad-request"
+      ),
       (#"{"op":"presence","topic":"a","member":{"id":"x"},"leave":true}"#, "bad-request"),
       (#"{"op":"presence","topic":"a","leave":1}"#, "bad-request"),
-      (#"{"op":"presence","topic":"a","leave":true}"#, "not-present"), (#"{"op":"presence","topic":"a","events":false}"#, "not-present"),
-      (#"{"op":"presence","topic":"a","events":"yes"}"#, "bad-request"), (#"{"op":"presence","topic":"a","dance":true}"#, "bad-request"),
+      (#"{"op":"presence","topic":"a","leave":true}"#, "not-present"),
+      (#"{"op":"presence","topic":"a","events":false}"#, "not-present"),
+      (#"{"op":"presence","topic":"a","events":"yes"}"#, "bad-request"),
+      (#"{"op":"presence","topic":"a","dance":true}"#, "bad-request"),
       (#"{"op":"presence","topic":"$SYS/a","member":{"id":"x"}}"#, "forbidden"),
       (#"{"op":"subscribe","id":"s","topics":["a"],"presence":"a"}"#, "bad-request"),
     ])

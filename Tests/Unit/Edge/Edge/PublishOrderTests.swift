@@ -31,7 +31,9 @@ struct PublishOrderTests {
     let client = try RawMQTTClient(harness)
     _ = client.subscribe([("n/+", qos)])
     try publish(harness)
-    let payloads = client.packets().map { packet in String(decoding: packet.reversed().prefix { $0 > 0x2f && $0 < 0x3a }.reversed(), as: UTF8.self) }
+    let payloads = client.packets().map { packet in
+      String(decoding: packet.reversed().prefix { $0 > 0x2f && $0 < 0x3a }.reversed(), as: UTF8.self)
+    }
     #expect(payloads == numbers)
   }
 
@@ -52,9 +54,12 @@ struct PublishOrderTests {
     var cursor = "since=earliest"
     var received: [String] = []
     for _ in 0..<10 {
-      let client = try harness.connect(sending: request("/v1/events?topic=n/%2B&limit=7&\(cursor)", "Accept: application/json"))
+      let client = try harness.connect(
+        sending: request("/v1/events?topic=n/%2B&limit=7&\(cursor)", "Accept: application/json"))
       let answer = try #require(client.responses().first)
-      for part in answer.body.split(separator: "\"data\":\"").dropFirst() { received.append(String(part.prefix { $0 != "\"" })) }
+      for part in answer.body.split(separator: "\"data\":\"").dropFirst() {
+        received.append(String(part.prefix { $0 != "\"" }))
+      }
       cursor = "cursor=\(answer["Tidings-Cursor"] ?? "")"
     }
     #expect(received == numbers)
@@ -93,7 +98,10 @@ struct PublishOrderTests {
       let body = packet.drop { $0 != UInt8(ascii: "p") }
       let topic = body.prefix { $0 > 0x20 }
       let payload = body.dropFirst(topic.count + 3)
-      return ("\(String(decoding: topic, as: UTF8.self))=\(String(decoding: payload, as: UTF8.self))", Array(body.dropFirst(topic.count).prefix(2)))
+      return (
+        "\(String(decoding: topic, as: UTF8.self))=\(String(decoding: payload, as: UTF8.self))",
+        Array(body.dropFirst(topic.count).prefix(2))
+      )
     }
   }
 

@@ -14,7 +14,9 @@ struct PublishingTests {
   @Test("The values of the headers are stored with the message")
   func headers() throws {
     let harness = try EdgeHarness()
-    let text = post("/v1/topics/a%2Fb", "{}", "Content-Type: application/json", "Tidings-Event: made", "Idempotency-Key: k1", "Tidings-TTL: 30s")
+    let text = post(
+      "/v1/topics/a%2Fb", "{}", "Content-Type: application/json", "Tidings-Event: made", "Idempotency-Key: k1",
+      "Tidings-TTL: 30s")
     let client = try harness.connect(sending: text + text)
     let answers = client.responses()
     #expect(answers.map(\.status) == [200, 200])
@@ -68,7 +70,9 @@ struct PublishingTests {
     #expect(harness.shards.allSatisfy { $0.log.isEmpty })
   }
 
-  @Test("A batch returns one result per message, in order, regardless of which shard replies first", arguments: ["array", "lines"])
+  @Test(
+    "A batch returns one result per message, in order, regardless of which shard replies first",
+    arguments: ["array", "lines"])
   func batch(form: String) throws {
     let harness = try EdgeHarness()
     harness.delays = SeededGenerator(seed: 4)
@@ -78,11 +82,14 @@ struct PublishingTests {
     events[11] = "{\"topic\":\"b\",\"data_base64\":\"//8=\",\"retain\":true,\"ttl\":\"1m\",\"type\":\"bin\"}"
     let body = form == "array" ? "[" + events.joined(separator: ",") + "]" : events.joined(separator: "\n") + "\n"
     let type = form == "array" ? "application/json" : "application/x-ndjson"
-    let answer = try #require(try harness.connect(sending: post("/v1/publish", body, "Content-Type: \(type)")).responses().first)
+    let answer = try #require(
+      try harness.connect(sending: post("/v1/publish", body, "Content-Type: \(type)")).responses().first)
     #expect(answer.status == 200)
     #expect(answer.body.contains("\"published\":18,\"failed\":2}"))
     #expect(answer.body.contains("{\"index\":7,\"error\":") && answer.body.contains("{\"index\":9,\"error\":"))
-    #expect(answer.body.all(between: "{\"topic\":\"t", and: "\"").compactMap { Int($0) } == (0..<20).filter { ![7, 9, 11].contains($0) })
+    #expect(
+      answer.body.all(between: "{\"topic\":\"t", and: "\"").compactMap { Int($0) }
+        == (0..<20).filter { ![7, 9, 11].contains($0) })
     let record = try #require(harness.shard(of: "b").log.first { $0.topic == Bytes("b") }).view
     #expect(record.payload.elementsEqual([0xff, 0xff]) && record.flags == [.retain])
   }
@@ -91,7 +98,9 @@ struct PublishingTests {
   func batchOfClosedConnection() throws {
     let harness = try EdgeHarness()
     let client = try harness.connect()
-    client.send(post("/v1/publish", "[{\"topic\":\"a\",\"data\":1},{\"topic\":\"b\",\"data\":2}]", "Content-Type: application/json"))
+    client.send(
+      post(
+        "/v1/publish", "[{\"topic\":\"a\",\"data\":1},{\"topic\":\"b\",\"data\":2}]", "Content-Type: application/json"))
     harness.edge.flushOutput()
     client.close()
     harness.settle()
@@ -101,7 +110,8 @@ struct PublishingTests {
   @Test("Invalid JSON in a batch is rejected with line and column")
   func badBatch() throws {
     let harness = try EdgeHarness()
-    let client = try harness.connect(sending: post("/v1/publish", "[{\"topic\":\n  x}]", "Content-Type: application/json"))
+    let client = try harness.connect(
+      sending: post("/v1/publish", "[{\"topic\":\n  x}]", "Content-Type: application/json"))
     let answer = try #require(client.responses().first)
     #expect(answer.status == 400)
     #expect(answer.body.contains("line 2"))
@@ -139,7 +149,9 @@ struct PublishingTests {
     }
     harness.settle()
     #expect(client.responses().count == 2001)
-    guard let key = harness.edge.connections.keys.first, let session = harness.edge.connections[key]?.session as? HTTPSession else {
+    guard let key = harness.edge.connections.keys.first,
+      let session = harness.edge.connections[key]?.session as? HTTPSession
+    else {
       Issue.record("the connection does not exist")
       return
     }

@@ -17,10 +17,11 @@ struct RawMQTTClient {
     _ = packets()
   }
 
-  /// Connects with a user name and a password. `expiry` is that of the session, in seconds; `will` is the topic of a will message.
+  /// Connects with a user name and a password. `expiry` is that of the session, in seconds; `will` is the topic of a
+  /// will message.
   init(
-    _ harness: EdgeHarness, _ name: String, user: String?, password: String?, isClean: Bool = true, expiry: UInt8 = 0, will: String? = nil,
-    retainsWill: Bool = false, properties more: [UInt8] = []
+    _ harness: EdgeHarness, _ name: String, user: String?, password: String?, isClean: Bool = true, expiry: UInt8 = 0,
+    will: String? = nil, retainsWill: Bool = false, properties more: [UInt8] = []
   ) throws {
     self.harness = harness
     client = try harness.connect(speaking: ListenerProtocol.mqtt)
@@ -30,7 +31,9 @@ struct RawMQTTClient {
     let message = will.map { [0] + RawMQTTClient.text($0) + RawMQTTClient.text("gone") } ?? []
     let credentials = [user, password].compactMap { $0.map(RawMQTTClient.text) }.flatMap(\.self)
     client.send(
-      RawMQTTClient.packet(0x10, RawMQTTClient.text("MQTT") + [5, flags, 0, 0] + properties + RawMQTTClient.text(name) + message + credentials))
+      RawMQTTClient.packet(
+        0x10,
+        RawMQTTClient.text("MQTT") + [5, flags, 0, 0] + properties + RawMQTTClient.text(name) + message + credentials))
   }
 
   /// Returns the packets received since the last call.
@@ -74,12 +77,16 @@ struct RawMQTTClient {
     return bytes + [UInt8(rest)] + body
   }
 
-  static func text(_ text: String) -> [UInt8] { [UInt8(text.utf8.count >> 8), UInt8(text.utf8.count & 255)] + Array(text.utf8) }
+  static func text(_ text: String) -> [UInt8] {
+    [UInt8(text.utf8.count >> 8), UInt8(text.utf8.count & 255)] + Array(text.utf8)
+  }
 
   static func userProperty(_ name: String, _ value: String) -> [UInt8] { [0x26] + text(name) + text(value) }
 
   /// Encodes a PUBLISH packet of MQTT 5.0. Without an identifier it has QoS 0.
-  static func publish(_ topic: String, identifier: UInt16 = 0, properties: [UInt8] = [], retain: Bool = false, _ payload: String) -> [UInt8] {
+  static func publish(
+    _ topic: String, identifier: UInt16 = 0, properties: [UInt8] = [], retain: Bool = false, _ payload: String
+  ) -> [UInt8] {
     let qos: UInt8 = identifier > 0 ? 2 : 0
     let number = identifier > 0 ? [UInt8(identifier >> 8), UInt8(identifier & 255)] : []
     var body = text(topic) + number

@@ -54,7 +54,8 @@ struct ReadingTests {
     #expect(first.lastEventID == harness.end)
     first.close()
     for number in 20..<40 { harness.publish("n/\(number)", "\(number)") }
-    let second = try harness.connect(sending: request("/v1/events?topic=n/%2B", eventStream, "Last-Event-ID: \(first.lastEventID)"))
+    let second = try harness.connect(
+      sending: request("/v1/events?topic=n/%2B", eventStream, "Last-Event-ID: \(first.lastEventID)"))
     #expect(second.events().map { Int($0.data) ?? -1 }.sorted() == Array(20..<40))
   }
 
@@ -93,13 +94,17 @@ struct ReadingTests {
     #expect(gaps.allSatisfy { $0.data.contains("\"reason\":\"\(reason)\"") })
     #expect(stream.events().count - gaps.count == expected)
     #expect(stream.lastEventID == harness.end)
-    let answer = try #require(try harness.connect(sending: request("/v1/events?topic=g/%2B&cursor=\(from)")).responses().first)
+    let answer = try #require(
+      try harness.connect(sending: request("/v1/events?topic=g/%2B&cursor=\(from)")).responses().first)
     #expect(answer.body.contains("\"gap\":{\"reason\":\"\(reason)\""))
     #expect(answer.body.components(of: "\"topic\"") == expected)
     if reason != "foreign" {
       // The single gap covers all shards, so it must end after each shard's own gap.
       let to = try Cursor(parsing: try #require(answer.body.text(between: "\"to\":\"", and: "\"")))
-      #expect(harness.shards.allSatisfy { to[$0.id] == (reason == "expired" ? Offset(3) : Offset(5)) || to[$0.id] == $0.committed })
+      #expect(
+        harness.shards.allSatisfy {
+          to[$0.id] == (reason == "expired" ? Offset(3) : Offset(5)) || to[$0.id] == $0.committed
+        })
     }
     #expect(answer["Tidings-Cursor"] == harness.end)
   }
@@ -150,7 +155,8 @@ struct ReadingTests {
   @Test(
     "A filter that has lost its '#' because the URL was cut off is rejected, with the correct spelling",
     arguments: [
-      ("topic=orders/", "topic=orders/%23"), ("topic=a&topic=", "topic=%23"), ("since=earliest&topics=a/%2B/", "topics=a/+/%23"),
+      ("topic=orders/", "topic=orders/%23"), ("topic=a&topic=", "topic=%23"),
+      ("since=earliest&topics=a/%2B/", "topics=a/+/%23"),
     ])
   func lostWildcard(query: String, remedy: String) throws {
     let harness = try EdgeHarness()
@@ -358,7 +364,9 @@ struct ReadingTests {
     let harness = try EdgeHarness()
     harness.publish("a", "1")
     harness.publish("b", "2")
-    let text = post("/v1/events", "{\"topics\":[\"a\",\"b\"],\"since\":\"earliest\"}", method: method, "Content-Type: application/json")
+    let text = post(
+      "/v1/events", "{\"topics\":[\"a\",\"b\"],\"since\":\"earliest\"}", method: method,
+      "Content-Type: application/json")
     let answer = try #require(try harness.connect(sending: text).responses().first)
     #expect(answer.body.components(of: "\"data\"") == 2)
   }

@@ -22,10 +22,14 @@ struct RedisTests {
     harness.shards[3].isSilent = true
     client.send("PUBLISH \(one) e\r\nPUBLISH \(one) f\r\nPUBLISH \(other) g\r\n")
     harness.settle()
-    #expect(harness.shards[0].log.count == 3 && harness.edge.connections[slot: 0]?.undecodedBytes == "PUBLISH \(other) g\r\n".utf8.count)
+    #expect(
+      harness.shards[0].log.count == 3
+        && harness.edge.connections[slot: 0]?.undecodedBytes == "PUBLISH \(other) g\r\n".utf8.count)
   }
 
-  @Test("While a subscriber adds a channel, the messages of its other channels continue, in their order", arguments: ["SUBSCRIBE", "PSUBSCRIBE"])
+  @Test(
+    "While a subscriber adds a channel, the messages of its other channels continue, in their order",
+    arguments: ["SUBSCRIBE", "PSUBSCRIBE"])
   func orderWhileSubscribing(command: String) throws {
     let harness = try EdgeHarness()
     let (one, other) = (harness.topic(in: 3), harness.topic(in: 0))
@@ -39,7 +43,9 @@ struct RedisTests {
 
   @Test("A subscriber that is behind gets no earlier messages for a new subscription")
   func behind() throws {
-    let harness = try EdgeHarness(shards: 1) { ($0.fanout.recentCacheBytes, $0.reading.window, $0.reading.pageBytes) = (8 << 10, 8 << 10, 8 << 10) }
+    let harness = try EdgeHarness(shards: 1) {
+      ($0.fanout.recentCacheBytes, $0.reading.window, $0.reading.pageBytes) = (8 << 10, 8 << 10, 8 << 10)
+    }
     let client = try harness.connect(buffer: 4096, speaking: .redis, sending: "PSUBSCRIBE n*\r\n")
     client.isStalled = true
     for _ in 0..<100 { harness.publish("news", String(repeating: "x", count: 1000)) }
@@ -49,7 +55,10 @@ struct RedisTests {
     harness.settle()
     harness.publish("news", "last")
     let kinds = client.words().filter { $0.hasSuffix("message") || $0.hasSuffix("subscribe") }
-    #expect(kinds == ["psubscribe"] + repeatElement("pmessage", count: 100) + ["subscribe", "psubscribe", "message", "pmessage", "pmessage"])
+    #expect(
+      kinds == ["psubscribe"] + repeatElement("pmessage", count: 100) + [
+        "subscribe", "psubscribe", "message", "pmessage", "pmessage",
+      ])
   }
 
   @Test("A subscriber stays connected when one of its topics is closed, and is sent only messages")
@@ -58,7 +67,10 @@ struct RedisTests {
     let client = try harness.connect(speaking: .redis, sending: "SUBSCRIBE a b\r\n")
     _ = try harness.connect(sending: post("/v1/topics/a", "", "Tidings-Close: true"))
     harness.publish("b", "hello")
-    #expect(client.words().filter { $0.first?.isLetter == true } == ["subscribe", "a", "subscribe", "b", "message", "b", "hello"])
+    #expect(
+      client.words().filter { $0.first?.isLetter == true } == [
+        "subscribe", "a", "subscribe", "b", "message", "b", "hello",
+      ])
   }
 
   @Test("Many channels and many commands take several turns")
@@ -71,18 +83,23 @@ struct RedisTests {
     harness.settle()
     #expect(client.words().last == ":600")
 
-    let silent = try harness.connect(speaking: .redis, sending: "CLIENT REPLY OFF\n" + String(repeating: "x\n", count: 300) + "CLIENT REPLY ON\n")
+    let silent = try harness.connect(
+      speaking: .redis, sending: "CLIENT REPLY OFF\n" + String(repeating: "x\n", count: 300) + "CLIENT REPLY ON\n")
     #expect(silent.received.isEmpty)
     harness.advance(by: .milliseconds(20))
     #expect(silent.words() == ["+OK"])
   }
 
-  @Test("Clients with costly patterns take turns, however many they are, and one with a simple pattern does not wait for them")
+  @Test(
+    "Clients with costly patterns take turns, however many they are, and one with a simple pattern does not wait for them"
+  )
   func matching() throws {
     let harness = try EdgeHarness(shards: 1)
     // Each match takes a sixteenth of a turn.
     let text = String(repeating: "x", count: 510)
-    let clients = try (repeatElement("*\(text)y*", count: 20) + ["*"]).map { try harness.connect(speaking: .redis, sending: "PSUBSCRIBE \($0)\r\n") }
+    let clients = try (repeatElement("*\(text)y*", count: 20) + ["*"]).map {
+      try harness.connect(speaking: .redis, sending: "PSUBSCRIBE \($0)\r\n")
+    }
     func served() -> [Bool] { clients.map { $0.words().contains("pmessage") } }
     harness.publish(text + text + "y", "")
     #expect(served().suffix(3) == [false, false, true])
@@ -94,13 +111,19 @@ struct RedisTests {
   func patternMemory() throws {
     let harness = try EdgeHarness(shards: 1) { $0.userMemory = 1 << 20 }
     let patterns = (0..<100).map { "PSUBSCRIBE \($0)\(String(repeating: "[]", count: 300))\r\n" }.joined()
-    #expect(try (0..<3).map { _ in try harness.connect(speaking: .redis, sending: patterns) }.map(\.hasEnded) == [true, true, false])
+    #expect(
+      try (0..<3).map { _ in try harness.connect(speaking: .redis, sending: patterns) }.map(\.hasEnded) == [
+        true, true, false,
+      ])
   }
 
   @Test("A client that may do nothing has ten seconds to sign in, also if its password is checked later")
   func signInTime() throws {
     let harness = try AccessFixture("user reader subscribe #").harness
-    let (busy, late, wrong) = (try harness.connect(speaking: .redis), try harness.connect(speaking: .redis), try harness.connect(speaking: .redis))
+    let (busy, late, wrong) = (
+      try harness.connect(speaking: .redis), try harness.connect(speaking: .redis),
+      try harness.connect(speaking: .redis)
+    )
     // The pause between these commands uses the same timer.
     busy.send(String(repeating: "x\n", count: 300))
     harness.settle()
@@ -125,7 +148,9 @@ struct RedisTests {
 }
 
 extension EdgeHarness {
-  fileprivate func connect(buffer: Int? = nil, speaking listener: ListenerProtocol, sending text: String) throws -> TestClient {
+  fileprivate func connect(buffer: Int? = nil, speaking listener: ListenerProtocol, sending text: String) throws
+    -> TestClient
+  {
     let client = try connect(buffer: buffer, speaking: listener)
     client.send(text)
     settle()

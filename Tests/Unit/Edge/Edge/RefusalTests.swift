@@ -15,8 +15,10 @@ struct RefusalTests {
   private static func recorded(_ harness: EdgeHarness) -> [String] {
     harness.edge.refusals.entries.sorted { $0.number < $1.number }.map { entry in
       let (refusal, client) = (entry.refusal, entry.refusal.client)
-      return ["\(entry.count)", refusal.reason.name, client.transport, client.name, client.user, refusal.topic].filter { !$0.isEmpty }
-        .joined(separator: " ")
+      return ["\(entry.count)", refusal.reason.name, client.transport, client.name, client.user, refusal.topic].filter {
+        !$0.isEmpty
+      }
+      .joined(separator: " ")
     }
   }
 
@@ -25,23 +27,30 @@ struct RefusalTests {
     let fixture = try AccessFixture()
     let (harness, writer) = (fixture.harness, try fixture.bearer("writer"))
     for text in [
-      post("/v1/topics/other", "1", writer), post("/v1/topics/other", "2", writer), post("/v1/topics/orders/%23", "1", writer),
-      post("/v1/topics/orders/1", "1", writer, "Tidings-Close: true"), post("/v1/topics/orders/1", "2", writer),
+      post("/v1/topics/other", "1", writer), post("/v1/topics/other", "2", writer),
+      post("/v1/topics/orders/%23", "1", writer), post("/v1/topics/orders/1", "1", writer, "Tidings-Close: true"),
+      post("/v1/topics/orders/1", "2", writer),
       request("/v1/topics/news/nothing"), request("/v1/cluster", "Authorization: Bearer a.b.c"), "nonsense\r\n\r\n",
     ] { _ = try harness.connect(sending: text) }
     let device = try RawMQTTClient(harness, "lamp", user: "", password: try fixture.token("writer"))
     _ = device.subscribe([("a/#/b", options: 0)])
-    for topic in ["other", "$x", "a/+"] { device.client.send(RawMQTTClient.publish(topic, identifier: UInt16(topic.count), "1")) }
+    for topic in ["other", "$x", "a/+"] {
+      device.client.send(RawMQTTClient.publish(topic, identifier: UInt16(topic.count), "1"))
+    }
     harness.settle()
     let socket = try harness.connect(sending: TestClient.upgrade)
-    for frame in ["{", #"{"op":"publish","topic":"other","data":1}"#, #"{"op":"auth","token":"a.b.c"}"#] { socket.sendFrame(frame) }
+    for frame in ["{", #"{"op":"publish","topic":"other","data":1}"#, #"{"op":"auth","token":"a.b.c"}"#] {
+      socket.sendFrame(frame)
+    }
     harness.settle()
     try harness.connect(speaking: .redis).send("CLIENT SETNAME cache\r\nGET a\r\nPUBLISH other 1\r\n")
     harness.settle()
     let expected = [
-      "2 forbidden http writer other", "1 invalid http writer orders/#", "1 conflict http writer", "1 credentials http", "1 invalid http",
-      "1 invalid mqtt lamp writer a/#/b", "1 forbidden mqtt lamp writer other", "1 forbidden mqtt lamp writer $x", "1 invalid mqtt lamp writer a/+",
-      "1 invalid websocket", "1 forbidden websocket other", "1 credentials websocket", "1 invalid redis cache", "1 forbidden redis cache other",
+      "2 forbidden http writer other", "1 invalid http writer orders/#", "1 conflict http writer", "1 credentials http",
+      "1 invalid http", "1 invalid mqtt lamp writer a/#/b", "1 forbidden mqtt lamp writer other",
+      "1 forbidden mqtt lamp writer $x", "1 invalid mqtt lamp writer a/+", "1 invalid websocket",
+      "1 forbidden websocket other", "1 credentials websocket", "1 invalid redis cache",
+      "1 forbidden redis cache other",
     ]
     #expect(Self.recorded(harness) == expected)
   }
@@ -51,15 +60,22 @@ struct RefusalTests {
     let fixture = try AccessFixture()
     let (harness, secrets) = (fixture.harness, [1, 2].map { (number: UInt64) in DeviceSecret.generate { number } })
     var stored = StoredAccess.empty
-    stored.devices?.store(Device(name: Bytes("pump"), secret: DeviceSecret(of: Bytes(secrets[0])), grants: Bytes(), created: .blank))
-    stored.revocations?.store(StoredRevocation(name: Bytes("user:viewer"), issuedBefore: nil, reason: Bytes(), author: Bytes(), time: .blank))
+    stored.devices?.store(
+      Device(name: Bytes("pump"), secret: DeviceSecret(of: Bytes(secrets[0])), grants: Bytes(), created: .blank))
+    stored.revocations?.store(
+      StoredRevocation(name: Bytes("user:viewer"), issuedBefore: nil, reason: Bytes(), author: Bytes(), time: .blank))
     harness.edge.setStoredAccess(stored, restricts: true)
-    let (revoked, isGuess, knows) = ("viewer: The credentials are revoked; an administrator has stored: revoke user viewer", true, false)
+    let (revoked, isGuess, knows) = (
+      "viewer: The credentials are revoked; an administrator has stored: revoke user viewer", true, false
+    )
     let cases: [(String, String, Bool, String)] = [
-      ("pump", secrets[1], isGuess, "pump: The secret of the device is wrong"), ("pmup", secrets[0], isGuess, ": No device has the name 'pmup'."),
-      (secrets[0], secrets[0], isGuess, ": No device has this name."), ("pump", "secret", isGuess, "pump: The password of the device is not a"),
+      ("pump", secrets[1], isGuess, "pump: The secret of the device is wrong"),
+      ("pmup", secrets[0], isGuess, ": No device has the name 'pmup'."),
+      (secrets[0], secrets[0], isGuess, ": No device has this name."),
+      ("pump", "secret", isGuess, "pump: The password of the device is not a"),
       ("reader", "guess", isGuess, "reader: The password is wrong."), ("viewer", "secret", isGuess, revoked),
-      ("", try fixture.token("viewer"), knows, revoked), ("", try fixture.token("root") + "A", knows, ": The token is refused"),
+      ("", try fixture.token("viewer"), knows, revoked),
+      ("", try fixture.token("root") + "A", knows, ": The token is refused"),
       ("", try fixture.token("root", expiresIn: -1), knows, "root: The token is refused: the token expired"),
     ]
     for (name, password, isGuess, expected) in cases {
@@ -68,7 +84,10 @@ struct RefusalTests {
       let client = try harness.connect(sending: request("/v1/cluster", "Authorization: Basic \(encoded.freeze().text)"))
       harness.pages.checkPasswords()
       harness.advance(by: .seconds(2))
-      let last = harness.edge.refusals.entries.max { $0.number < $1.number }.map { "\($0.refusal.client.user): \($0.refusal.detail)" } ?? ""
+      let last =
+        harness.edge.refusals.entries.max { $0.number < $1.number }.map {
+          "\($0.refusal.client.user): \($0.refusal.detail)"
+        } ?? ""
       let answer = client.responses().first?.body ?? ""
       #expect(last.hasPrefix(expected) && answer.contains(PasswordCheck.wrong) == isGuess, "\(last) \(answer)")
     }
@@ -104,7 +123,9 @@ struct RefusalTests {
       harness.advance(by: .milliseconds(500))
     }
     let (log, topics) = (harness.edge.refusals, harness.edge.refusals.entries.map(\.refusal.topic))
-    #expect(topics.count < RefusalLog.capacity && topics.contains("needle") && topics.contains("flood/14/99") && !topics.contains("flood/0/0"))
+    #expect(
+      topics.count < RefusalLog.capacity && topics.contains("needle") && topics.contains("flood/14/99")
+        && !topics.contains("flood/0/0"))
     harness.advance(by: .seconds(20))
     let logged = harness.pages.loggedRefusals.map(\.count)
     #expect(log.total(of: .forbidden) == 1651 && logged.count == 2 && logged.reduce(0, +) == 1651)
@@ -119,7 +140,8 @@ struct RefusalTests {
       harness.settle()
     }
     harness.advance(by: .seconds(11))
-    return client.readText() == "+PONG\r\n" ? harness.edge.connections[slot: 0]?.address.text ?? "closed" : Self.recorded(harness).joined()
+    return client.readText() == "+PONG\r\n"
+      ? harness.edge.connections[slot: 0]?.address.text ?? "closed" : Self.recorded(harness).joined()
   }
 
   @Test("A trusted proxy says the address with the PROXY protocol, and nobody else can", arguments: [1, 1000])
@@ -127,14 +149,16 @@ struct RefusalTests {
     let (start, refused) = (Array("\r\n\r\n\0\r\nQUIT\n".utf8), "1 invalid redis")
     let v6: [UInt8] = [0x20, 1, 0xd, 0xb8] + [UInt8](repeating: 0, count: 11) + [7]
     let texts = [
-      ("PROXY TCP4 192.0.2.7 10.0.0.2 51234 1883\r\n", "192.0.2.7:51234"), ("PROXY TCP6 2001:db8::7 ::1 1 2\r\n", "[2001:db8::7]:1"),
+      ("PROXY TCP4 192.0.2.7 10.0.0.2 51234 1883\r\n", "192.0.2.7:51234"),
+      ("PROXY TCP6 2001:db8::7 ::1 1 2\r\n", "[2001:db8::7]:1"),
       ("PROXY UNKNOWN\r\n", "10.0.0.1:4000"), ("", refused), ("PROXY TCP4 192.0.2.7 10.0.0.2 65536 1\r\n", refused),
       ("PROXY UNKNOWN " + String(repeating: "x", count: 100) + "\r\n", refused), ("PROXY         \r\n", refused),
     ]
     let binaries: [([UInt8], String)] = [
       ([0x21, 0x11, 0, 15, 192, 0, 2, 7, 10, 0, 0, 2, 1, 0, 0, 80, 4, 0, 0], "192.0.2.7:256"),
       ([0x21, 0x21, 0, 36] + v6 + v6 + [0, 1, 0, 2], "[2001:db8::7]:1"), ([0x20, 0, 0, 0], "10.0.0.1:4000"),
-      ([0x21, 0x21, 0, 1, 0], refused), ([0x31, 0x11, 0, 0], refused), ([0x21, 0x11, 0xff, 0xff], refused), ([0x21, 0x11, 0, 99], refused),
+      ([0x21, 0x21, 0, 1, 0], refused), ([0x31, 0x11, 0, 0], refused), ([0x21, 0x11, 0xff, 0xff], refused),
+      ([0x21, 0x11, 0, 99], refused),
     ]
     for (bytes, expected) in texts.map({ (Array($0.utf8), $1) }) + binaries.map({ (start + $0, $1) }) {
       #expect(try Self.connect(bytes, step: step) == expected, "\(bytes)")
@@ -144,7 +168,8 @@ struct RefusalTests {
   }
 
   @Test(
-    "Each request through a trusted proxy has its own address, which the client cannot forge", arguments: [ForwardedHeader.xForwardedFor, .forwarded])
+    "Each request through a trusted proxy has its own address, which the client cannot forge",
+    arguments: [ForwardedHeader.xForwardedFor, .forwarded])
   func headers(header: ForwardedHeader) throws {
     let harness = try EdgeHarness(shards: 1) {
       ($0.trustedProxies, $0.http.forwardedHeader) = ([AddressRange("10.0.0.0/8")].compactMap(\.self), header)
@@ -152,13 +177,16 @@ struct RefusalTests {
     let (proxy, stranger) = (try harness.connect(from: "10.0.0.1"), try harness.connect(from: "192.0.2.9"))
     let cases = [
       ("6.6.6.6, 192.0.2.7, 10.0.0.5", #"for="6.6.6.6, For=192.0.2.7;proto=https, by=x;for=10.0.0.5"#, "192.0.2.7"),
-      ("[2001:db8::7]:443", #"for="[2001:db8::7]:443""#, "[2001:db8::7]:443"), ("2001:db8::8", #"for="[2001:db8::8]""#, "2001:db8::8"),
+      ("[2001:db8::7]:443", #"for="[2001:db8::7]:443""#, "[2001:db8::7]:443"),
+      ("2001:db8::8", #"for="[2001:db8::8]""#, "2001:db8::8"),
       ("192.0.2.8", #"host="a;for=6.6.6.6";for=192.0.2.8;x="\",for=6.6.6.6;\\""#, "192.0.2.8"),
       ("6.6.6.6, unknown", "for=6.6.6.6, for=_hidden", "10.0.0.1:4000"),
     ]
     for (plain, standard, expected) in cases {
       let (first, second) = header == .forwarded ? ("6.6.6.6", standard) : (plain, "for=6.6.6.6")
-      for client in [proxy, stranger] { client.send(request("/healthz", "X-Forwarded-For: \(first)", "Forwarded: \(second)")) }
+      for client in [proxy, stranger] {
+        client.send(request("/healthz", "X-Forwarded-For: \(first)", "Forwarded: \(second)"))
+      }
       harness.settle()
       #expect([0, 1].map { harness.edge.connections[slot: $0]?.address.text } == [expected, "192.0.2.9:4000"])
     }
@@ -179,23 +207,31 @@ struct RefusalTests {
     }
     let (lamp, other) = (try RawMQTTClient(harness, "lamp"), try RawMQTTClient(harness, "other"))
     for device in [lamp, other] { _ = device.subscribe([("commands/+", options: 0)]) }
-    let ids = try ["?client=lamp&for=1m", "?topic=commands/%23&for=1m"].flatMap { Self.values(of: "id", in: try call("POST", $0)) }
+    let ids = try ["?client=lamp&for=1m", "?topic=commands/%23&for=1m"].flatMap {
+      Self.values(of: "id", in: try call("POST", $0))
+    }
     harness.publish("commands/all", "on")
     _ = lamp.subscribe([("+/lamp", options: 1)])
-    other.client.send(RawMQTTClient.publish("commands/lamp", identifier: 1, "off") + RawMQTTClient.publish("elsewhere", "1"))
+    other.client.send(
+      RawMQTTClient.publish("commands/lamp", identifier: 1, "off") + RawMQTTClient.publish("elsewhere", "1"))
     harness.settle()
     lamp.client.send(RawMQTTClient.publish("$x", "1") + [0xe0, 0])
     harness.advance(by: .seconds(61))
     _ = try RawMQTTClient(harness, "lamp")
     let pages = try ids.map { try call("GET", "/\($0)") }
-    #expect(Self.values(of: "event", in: pages[0]) == ["delivered", "subscribed", "delivered", "refused", "disconnected"], "\(pages[0])")
-    #expect(Self.values(of: "payload", in: pages[1]) == ["on", "off", "off", "off"] && pages[1].contains("To 2 subscribers"), "\(pages[1])")
+    #expect(
+      Self.values(of: "event", in: pages[0]) == ["delivered", "subscribed", "delivered", "refused", "disconnected"],
+      "\(pages[0])")
+    #expect(
+      Self.values(of: "payload", in: pages[1]) == ["on", "off", "off", "off"] && pages[1].contains("To 2 subscribers"),
+      "\(pages[1])")
     #expect(harness.edge.observer == nil && !harness.edge.examinesPublishes)
 
     let first = try call("GET", "/\(ids[0])?limit=4")
     let rest = try call("GET", "/\(ids[0])?after=" + Self.values(of: "next", in: first).joined())
     #expect(Self.values(of: "event", in: rest) == ["disconnected"] && !rest.contains("next"))
     // Traces that have ended make room.
-    #expect(try (0..<9).map { _ in try call("POST", "?user=ann").prefix(3) } == Array(repeating: "201", count: 8) + ["429"])
+    #expect(
+      try (0..<9).map { _ in try call("POST", "?user=ann").prefix(3) } == Array(repeating: "201", count: 8) + ["429"])
   }
 }

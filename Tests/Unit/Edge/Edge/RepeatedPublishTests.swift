@@ -5,7 +5,8 @@ import Testing
 
 @Suite("Publishes with the same headers on one connection")
 struct RepeatedPublishTests {
-  private func publish(_ topics: String..., with header: String, _ client: TestClient, _ harness: EdgeHarness) -> [Int] {
+  private func publish(_ topics: String..., with header: String, _ client: TestClient, _ harness: EdgeHarness) -> [Int]
+  {
     client.send(topics.map { post("/v1/topics/\($0)", "to \($0)", header) }.joined())
     harness.settle()
     return client.responses().suffix(topics.count).map(\.status)
@@ -14,12 +15,21 @@ struct RepeatedPublishTests {
   @Test("Each has its own topic and body, and other requests in between do not change its headers")
   func ownTopics() throws {
     let harness = try EdgeHarness(shards: 1)
-    let (subscriber, client) = (try harness.connect(sending: request("/v1/events?topic=%23", eventStream)), try harness.connect())
+    let (subscriber, client) = (
+      try harness.connect(sending: request("/v1/events?topic=%23", eventStream)), try harness.connect()
+    )
     #expect(
-      publish("a", "a/longer", "%2B", "$SYS", "", "%zz", "b", with: "Tidings-Event: one", client, harness) == [200, 200, 400, 403, 400, 400, 200])
+      publish("a", "a/longer", "%2B", "$SYS", "", "%zz", "b", with: "Tidings-Event: one", client, harness) == [
+        200, 200, 400, 403, 400, 400, 200,
+      ])
     client.send(request("/healthz"))
-    #expect(publish("c", with: "Tidings-Event: one", client, harness) + publish("d", with: "Tidings-Event: two", client, harness) == [200, 200])
-    #expect(subscriber.events().map { "\($0.type) \($0.data)" } == ["one to a", "one to a/longer", "one to b", "one to c", "two to d"])
+    #expect(
+      publish("c", with: "Tidings-Event: one", client, harness)
+        + publish("d", with: "Tidings-Event: two", client, harness) == [200, 200])
+    #expect(
+      subscriber.events().map { "\($0.type) \($0.data)" } == [
+        "one to a", "one to a/longer", "one to b", "one to c", "two to d",
+      ])
   }
 
   @Test("Each is checked against the current rules, and against the end of its token")
@@ -62,7 +72,8 @@ struct RepeatedPublishTests {
     #expect(responses.count == topics.count)
     for (index, response) in responses.enumerated() {
       let cursor = harness.cursor([Position(ShardID(0), Offset(UInt64(index + 1)))])
-      #expect(response.body.hasPrefix(#"{"topic":"\#(topics[index])","cursor":"\#(cursor)","position":"0.\#(index + 1)","#))
+      #expect(
+        response.body.hasPrefix(#"{"topic":"\#(topics[index])","cursor":"\#(cursor)","position":"0.\#(index + 1)","#))
     }
   }
 }

@@ -66,7 +66,9 @@ struct RequestTests {
   @Test("A read after pipelined publishes sees their messages")
   func readBehindPublish() throws {
     let harness = try EdgeHarness()
-    let text = post("/v1/topics/a", "one") + post("/v1/topics/a", "two") + request("/v1/events?topic=a&since=earliest") + request("/healthz")
+    let text =
+      post("/v1/topics/a", "one") + post("/v1/topics/a", "two") + request("/v1/events?topic=a&since=earliest")
+      + request("/healthz")
     let answers = try harness.connect(sending: text).responses()
     #expect(answers.map(\.status) == [200, 200, 200, 200])
     #expect(answers[2].body.contains("\"one\"") && answers[2].body.contains("\"two\""))
@@ -76,7 +78,8 @@ struct RequestTests {
   func behindClose() throws {
     let harness = try EdgeHarness()
     harness.delays = SeededGenerator(seed: 3)
-    let text = post("/v1/topics/a", "one") + post("/v1/topics/b", "two", "Connection: close") + post("/v1/topics/a", "three")
+    let text =
+      post("/v1/topics/a", "one") + post("/v1/topics/b", "two", "Connection: close") + post("/v1/topics/a", "three")
     let client = try harness.connect(sending: text)
     #expect(client.responses().count == 2)
     #expect(client.hasEnded)
@@ -121,7 +124,9 @@ struct RequestTests {
     #expect(value["Content-Type"] == "application/json")
     #expect(value["Tidings-Event"] == "set")
     let tag = try #require(value["ETag"])
-    client.send(request("/v1/topics/a", "If-None-Match: \(tag)") + request("/v1/topics/none") + request("/v1/topics/a", method: "DELETE"))
+    client.send(
+      request("/v1/topics/a", "If-None-Match: \(tag)") + request("/v1/topics/none")
+        + request("/v1/topics/a", method: "DELETE"))
     client.send(request("/v1/topics/a"))
     harness.settle()
     #expect(client.responses().map(\.status) == [304, 404, 200, 404])
@@ -130,8 +135,10 @@ struct RequestTests {
   @Test(
     "Errors are problem documents with a detail",
     arguments: [
-      ("GET", "/nowhere", 404), ("PATCH", "/v1/topics/a", 405), ("GET", "/v1/events", 400), ("GET", "/v1/events?topic=a/%23/b", 400),
-      ("GET", "/v1/events?topic=a&curser=x", 400), ("GET", "/v1/events?topic=a&cursor=nonsense", 400), ("GET", "/v1/history?topic=%23", 400),
+      ("GET", "/nowhere", 404), ("PATCH", "/v1/topics/a", 405), ("GET", "/v1/events", 400),
+      ("GET", "/v1/events?topic=a/%23/b", 400),
+      ("GET", "/v1/events?topic=a&curser=x", 400), ("GET", "/v1/events?topic=a&cursor=nonsense", 400),
+      ("GET", "/v1/history?topic=%23", 400),
       ("GET", "/v1/consumers/none", 404), ("GET", "/v1/topics/%ff", 400), ("GET", "/v1/topics/%23", 400),
     ])
   func problems(method: String, target: String, status: Int) throws {
@@ -146,12 +153,15 @@ struct RequestTests {
   @Test("Each error of a shard has its own status")
   func refusals() throws {
     let expected: [(ShardError, Int)] = [
-      (.diskFull, 507), (.journalFailed("why"), 503), (.overloaded, 503), (.damaged("there"), 500), (.headMoved(Offset(3)), 412),
+      (.diskFull, 507), (.journalFailed("why"), 503), (.overloaded, 503), (.damaged("there"), 500),
+      (.headMoved(Offset(3)), 412),
     ]
     for (refusal, status) in expected {
       let harness = try EdgeHarness()
       for shard in harness.shards { shard.refusal = refusal }
-      let answers = try harness.connect(sending: post("/v1/topics/a", "x") + request("/v1/events?topic=a&since=earliest")).responses()
+      let answers = try harness.connect(
+        sending: post("/v1/topics/a", "x") + request("/v1/events?topic=a&since=earliest")
+      ).responses()
       #expect(answers.map(\.status) == [status, status])
     }
   }
@@ -159,7 +169,8 @@ struct RequestTests {
   @Test("CORS preflights and origins follow the configured rules")
   func origins() throws {
     let harness = try EdgeHarness()
-    let preflight = request("/v1/topics/a", method: "OPTIONS", "Origin: http://localhost:3000", "Access-Control-Request-Method: POST")
+    let preflight = request(
+      "/v1/topics/a", method: "OPTIONS", "Origin: http://localhost:3000", "Access-Control-Request-Method: POST")
     let client = try harness.connect(
       sending: preflight + request("/healthz", "Origin: http://evil.example") + request("/healthz", "Origin: http://h"))
     let answers = client.responses(to: [.options, .get, .get])
@@ -206,7 +217,8 @@ struct RequestTests {
     #expect(post("/v1/cluster/nodes/a/leave")?.status == 202)
     #expect(post("/v1/cluster/nodes/a/leave?confirm=true")?.status == 202)
     #expect(post("/v1/cluster/nodes/a/leave?confirm=yes")?.status == 400)
-    #expect(harness.pages.adminCommands == ["drain broker 1", "leave(isConfirmed: false) a", "leave(isConfirmed: true) a"])
+    #expect(
+      harness.pages.adminCommands == ["drain broker 1", "leave(isConfirmed: false) a", "leave(isConfirmed: true) a"])
     for (kind, status) in [(Problem.Kind.notFound, 404), (.conflict, 409), (.unavailable, 503)] {
       harness.pages.adminResult = .failure(Problem(kind, "no"))
       #expect(post("/v1/cluster/nodes/a/resume")?.status == status)
@@ -236,7 +248,9 @@ struct RequestTests {
     let harness = try EdgeHarness()
     let client = try harness.connect()
     client.send("GET /healthz HTTP/1.0\r\n\r\n")
-    func readWithoutWriting() { _ = harness.loop.events(ready: { harness.edge.socketReady(of: $0.slot, $1) }, expired: { _ in }) }
+    func readWithoutWriting() {
+      _ = harness.loop.events(ready: { harness.edge.socketReady(of: $0.slot, $1) }, expired: { _ in })
+    }
     readWithoutWriting()
     client.finishSending()
     readWithoutWriting()

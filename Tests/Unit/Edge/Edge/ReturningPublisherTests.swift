@@ -73,14 +73,16 @@ struct ReturningPublisherTests {
     #expect(harness.shards[0].committed == Offset(10))
   }
 
-  @Test("Whatever the publishers do, a message waits at most half a millisecond", arguments: 1...3 as ClosedRange<UInt64>)
+  @Test(
+    "Whatever the publishers do, a message waits at most half a millisecond", arguments: 1...3 as ClosedRange<UInt64>)
   func bounded(seed: UInt64) {
     var (random, returning, now) = (SeededGenerator(seed: seed), ReturningPublishers(), Instant.zero)
     var (holdingSince, waits) = (Instant?.none, 0)
     for _ in 0..<20_000 {
       now = now + TimeSpan(nanoseconds: Int64(random.below(20_000)))
       // Two of them have the same index.
-      let connection = SlotKey(index: [0, 1, 2, 3, UInt32(ReturningPublishers.capacity)][random.below(5)], generation: 0)
+      let connection = SlotKey(
+        index: [0, 1, 2, 3, UInt32(ReturningPublishers.capacity)][random.below(5)], generation: 0)
       if random.below(2) == 0 {
         returning.answered(connection, at: now, isHoldingMessages: holdingSince != nil)
       } else {

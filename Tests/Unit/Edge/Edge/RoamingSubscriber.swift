@@ -45,7 +45,9 @@ final class RoamingSubscriber {
   }
 
   private func sendRequest() {
-    let topics = filters.map { "topic=" + $0.description.split(separator: "#", omittingEmptySubsequences: false).joined(separator: "%23") }
+    let topics = filters.map {
+      "topic=" + $0.description.split(separator: "#", omittingEmptySubsequences: false).joined(separator: "%23")
+    }
     let target = "/v1/events?" + topics.joined(separator: "&").replacing("+", with: "%2B") + "&cursor=\(cursor)"
     switch mode {
     case .sse: client?.send(request(target, eventStream))
@@ -82,13 +84,16 @@ final class RoamingSubscriber {
     case .sse, .sseJSON:
       for event in client.events() {
         #expect(event.type == "message")
-        received.append(try number(in: mode == .sse ? event.data : try #require(event.data.text(between: "\"data\":\"", and: "\""))))
+        received.append(
+          try number(in: mode == .sse ? event.data : try #require(event.data.text(between: "\"data\":\"", and: "\""))))
       }
       if !client.lastEventID.isEmpty { cursor = try Cursor(parsing: client.lastEventID) }
     case .lines:
       // The last line may be incomplete.
       let text = String(decoding: client.body, as: UTF8.self)
-      for line in text.split(separator: "\n", omittingEmptySubsequences: false).dropLast() where !line.isEmpty { try handleEvent(String(line)) }
+      for line in text.split(separator: "\n", omittingEmptySubsequences: false).dropLast() where !line.isEmpty {
+        try handleEvent(String(line))
+      }
     case .webSocket:
       for message in client.messages() {
         #expect(!message.contains("\"op\":\"gap\"") && !message.contains("\"op\":\"error\""))
@@ -110,8 +115,11 @@ final class RoamingSubscriber {
 
   /// The messages that it must have received from a shard by now.
   func expected(of shard: ModelShard) -> [Int] {
-    shard.log[Int(start[shard.id].value)...].filter { record in filters.contains { $0.matches(record) } }.map(RoamingSubscriber.number)
+    shard.log[Int(start[shard.id].value)...].filter { record in filters.contains { $0.matches(record) } }.map(
+      RoamingSubscriber.number)
   }
 
-  static func number(of record: Bytes) -> Int { Int(String(decoding: record.view.payload, as: UTF8.self).prefix { $0 != " " }) ?? -1 }
+  static func number(of record: Bytes) -> Int {
+    Int(String(decoding: record.view.payload, as: UTF8.self).prefix { $0 != " " }) ?? -1
+  }
 }

@@ -8,11 +8,14 @@ import Testing
 @Suite("Subscribers that change their transport")
 struct RoamingTests {
   static let filters = [
-    ["w/0"], ["w/1", "w/2"], ["w/+"], ["#"], ["w/3", "w/+", "#"], ["w/4", "v/#"], ["v/1/+", "w/5"], ["w/6", "w/7", "w/8", "v/2/x"],
+    ["w/0"], ["w/1", "w/2"], ["w/+"], ["#"], ["w/3", "w/+", "#"], ["w/4", "v/#"], ["v/1/+", "w/5"],
+    ["w/6", "w/7", "w/8", "v/2/x"],
   ]
   static let topics = (0..<10).map { "w/\($0)" } + ["v/1/x", "v/2/x", "v/1/y"]
 
-  @Test("Subscribers that stall, disconnect and resume over other transports receive every message once and in order", arguments: 1...16)
+  @Test(
+    "Subscribers that stall, disconnect and resume over other transports receive every message once and in order",
+    arguments: 1...16)
   func roaming(seed: UInt64) throws {
     var chance = SeededGenerator(seed: seed)
     let harness = try EdgeHarness { settings in
@@ -36,14 +39,19 @@ struct RoamingTests {
       case 8..<10 where readers.count < 12:
         let filters = try RoamingTests.filters[chance.below(RoamingTests.filters.count)].map { try Filter($0) }
         let end = Cursor(cluster: EdgeHarness.cluster, positions: harness.shards.map { Position($0.id, $0.committed) })
-        let reader = RoamingSubscriber(filters: filters, start: chance.below(2) == 0 ? end : Cursor(cluster: EdgeHarness.cluster))
+        let reader = RoamingSubscriber(
+          filters: filters, start: chance.below(2) == 0 ? end : Cursor(cluster: EdgeHarness.cluster))
         try reader.connect(randomMode(&chance), limit: 1 + chance.below(20), to: harness)
         readers.append(reader)
       case 10..<14 where !readers.isEmpty:
         readers[chance.below(readers.count)].isStalled.toggle()
       case 14..<16 where !readers.isEmpty:
         let reader = readers[chance.below(readers.count)]
-        if reader.client != nil { try reader.disconnect() } else { try reader.connect(randomMode(&chance), limit: 1 + chance.below(20), to: harness) }
+        if reader.client != nil {
+          try reader.disconnect()
+        } else {
+          try reader.connect(randomMode(&chance), limit: 1 + chance.below(20), to: harness)
+        }
       case 16: for shard in harness.shards { shard.tick() }
       case 17: harness.loop.move(by: .seconds(chance.below(9)))
       default: break
@@ -56,7 +64,9 @@ struct RoamingTests {
       for shard in harness.shards {
         let expected = reader.expected(of: shard)
         let here = Set(shard.log.map(RoamingSubscriber.number))
-        #expect(reader.received.filter { here.contains($0) } == expected, "seed \(seed), shard \(shard.id), \(reader.filters), last \(reader.mode)")
+        #expect(
+          reader.received.filter { here.contains($0) } == expected,
+          "seed \(seed), shard \(shard.id), \(reader.filters), last \(reader.mode)")
       }
     }
     for reader in readers { try reader.disconnect() }

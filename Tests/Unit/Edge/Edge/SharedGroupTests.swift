@@ -7,7 +7,9 @@ import Testing
 
 private final class IdleMember: GroupMember {
   func credit(in group: SharedGroup) -> Int { 0 }
-  func deliver(_ message: SharedGroup.Message, _ record: RecordView, of group: SharedGroup, to client: Client) -> GroupDelivery { .refused }
+  func deliver(_ message: SharedGroup.Message, _ record: RecordView, of group: SharedGroup, to client: Client)
+    -> GroupDelivery
+  { .refused }
   func handle(_ event: GroupEvent, of group: SharedGroup, _ client: Client) {}
 }
 
@@ -31,14 +33,17 @@ extension SharedGroup {
     var draft = ByteBuffer()
     RecordDraft().encode(topic: "a", payload: [1], into: &draft)
     draft.withUnsafeMutableBytes {
-      RecordStamp(offset: Offset(offset), previous: .zero, time: WallTime(milliseconds: 1), term: 1).stamp($0.baseAddress!)
+      RecordStamp(offset: Offset(offset), previous: .zero, time: WallTime(milliseconds: 1), term: 1).stamp(
+        $0.baseAddress!)
     }
     return GroupPush(group: name, opening: 1, pieces: [draft.freeze()])
   }
 
   /// The credit that the group reports to the shard; nil if it reports nothing new.
   private func reportedCredit(_ group: SharedGroup, _ credit: Int) -> Int? {
-    for case .join(let membership) in group.nextOperations(for: 0, credit: group.isStalled ? nil : credit) { return membership.credit }
+    for case .join(let membership) in group.nextOperations(for: 0, credit: group.isStalled ? nil : credit) {
+      return membership.credit
+    }
     return nil
   }
 
@@ -50,7 +55,9 @@ extension SharedGroup {
     #expect(group.queue.map(\.offset) == [Offset(5), Offset(6)])
   }
 
-  @Test("When a client leaves, another one here gets its message, unless the contact to the leader was lost since", arguments: [false, true])
+  @Test(
+    "When a client leaves, another one here gets its message, unless the contact to the leader was lost since",
+    arguments: [false, true])
   func leavingClient(wasContactLost: Bool) throws {
     let group = makeGroup()
     group.join(1)
@@ -75,7 +82,9 @@ extension SharedGroup {
     }
     group.requeue(try #require(given.first))
     #expect(group.queue.map(\.offset) == (wasContactLost ? [] : [Offset(5)]))
-    let released = group.nextOperations(for: 0, credit: 9).contains { if case .release(2, [Offset(5)]) = $0 { true } else { false } }
+    let released = group.nextOperations(for: 0, credit: 9).contains {
+      if case .release(2, [Offset(5)]) = $0 { true } else { false }
+    }
     #expect(released == wasContactLost)
   }
 
@@ -93,10 +102,14 @@ extension SharedGroup {
     #expect(reportedCredit(group, 9) == 9)
   }
 
-  @Test("A message is released after the request to join that names it was answered, also by a later leader", arguments: [false, true])
+  @Test(
+    "A message is released after the request to join that names it was answered, also by a later leader",
+    arguments: [false, true])
   func releaseAfterJoin(hasLeaderChanged: Bool) throws {
     let group = makeGroup()
-    func releases() -> Bool { group.nextOperations(for: 0, credit: 9).contains { if case .release(1, [Offset(5)]) = $0 { true } else { false } } }
+    func releases() -> Bool {
+      group.nextOperations(for: 0, credit: 9).contains { if case .release(1, [Offset(5)]) = $0 { true } else { false } }
+    }
     group.join(1)
     group.receive(push(5), from: ShardID(0))
     let message = group.queue.removeFirst()
@@ -110,7 +123,9 @@ extension SharedGroup {
     #expect(releases())
   }
 
-  @Test("The edge joins again only when no earlier request to join can reach the leader later", arguments: [nil, ShardError.noQuorum])
+  @Test(
+    "The edge joins again only when no earlier request to join can reach the leader later",
+    arguments: [nil, ShardError.noQuorum])
   func joinsInOrder(refusal: ShardError?) throws {
     let group = makeGroup()
     group.join(1)
@@ -146,7 +161,9 @@ extension SharedGroup {
     group.handleLeaderChange(0, opening: 2)
     group.leave(SlotKey(index: 1, generation: 0), isPermanent: true)
     group.release(message)
-    let expected: [GroupOperation] = [.release(opening: 1, [Offset(6), Offset(5)]), .leave(opening: 1, isPermanent: true)]
+    let expected: [GroupOperation] = [
+      .release(opening: 1, [Offset(6), Offset(5)]), .leave(opening: 1, isPermanent: true),
+    ]
     #expect("\(group.nextOperations(for: 0, credit: 0))" == "\(expected)")
   }
 }

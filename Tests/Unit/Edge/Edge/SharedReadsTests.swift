@@ -46,7 +46,9 @@ struct SharedReadsTests {
     #expect(harness.shards.map(\.reads) == reads)
     for client in [first, second] {
       #expect(numbers(client).sorted() == Array(0..<40))
-      for shard in 0..<4 { #expect(numbers(client).filter { $0 % 4 == shard } == Array(stride(from: shard, to: 40, by: 4))) }
+      for shard in 0..<4 {
+        #expect(numbers(client).filter { $0 % 4 == shard } == Array(stride(from: shard, to: 40, by: 4)))
+      }
     }
   }
 

@@ -18,7 +18,8 @@ private struct Device {
     client = try harness.connectMQTT()
     let properties: [UInt8] = [0x21, 0, 2] + (isKept ? [0x11, 0, 0, 0, 60] : [])
     let identifier = [0, UInt8(name.utf8.count)] + Array(name.utf8)
-    let body = [0, 4] + Array("MQTT".utf8) + [5, comesBack ? 0 : 2, 0, 60, UInt8(properties.count)] + properties + identifier
+    let body =
+      [0, 4] + Array("MQTT".utf8) + [5, comesBack ? 0 : 2, 0, 60, UInt8(properties.count)] + properties + identifier
     client.send([0x10, UInt8(body.count)] + body)
     harness.settle()
     #expect(receivePackets().map { $0[0] } == [0x20])
@@ -34,7 +35,9 @@ private struct Device {
 
   mutating func unsubscribe(_ filter: String, _ harness: EdgeHarness) {
     lastPacketIdentifier += 1
-    client.send([0xa2, UInt8(5 + filter.utf8.count), 0, lastPacketIdentifier, 0, 0, UInt8(filter.utf8.count)] + Array(filter.utf8))
+    client.send(
+      [0xa2, UInt8(5 + filter.utf8.count), 0, lastPacketIdentifier, 0, 0, UInt8(filter.utf8.count)] + Array(filter.utf8)
+    )
     harness.settle()
   }
 
@@ -77,7 +80,9 @@ private struct Device {
   private let filter = "$share/g/a/+"
   private let group = GroupName(name: Bytes("g"), filter: try! Filter("a/+"))
 
-  private func harness() throws -> EdgeHarness { try EdgeHarness(shards: 2) { $0.mqtt.channel.sessionExpiryMaximum = 600 } }
+  private func harness() throws -> EdgeHarness {
+    try EdgeHarness(shards: 2) { $0.mqtt.channel.sessionExpiryMaximum = 600 }
+  }
 
   private func joins(_ shard: ModelShard) -> [GroupMembership] {
     shard.drainGroupRequests().compactMap { if case .join(let membership) = $0.operation { membership } else { nil } }
@@ -87,7 +92,8 @@ private struct Device {
   private func push(_ payloads: [String], of topic: String, _ opening: UInt64, _ harness: EdgeHarness) -> [Offset] {
     let shard = harness.shard(of: topic)
     let offsets = payloads.map { harness.publish(topic, $0, settling: false).offset }
-    shard.sendGroupReply(.push(GroupPush(group: group, opening: opening, pieces: offsets.map { shard.log[Int($0.value) - 1] })))
+    shard.sendGroupReply(
+      .push(GroupPush(group: group, opening: opening, pieces: offsets.map { shard.log[Int($0.value) - 1] })))
     harness.settle()
     return offsets
   }
@@ -117,7 +123,9 @@ private struct Device {
     #expect(device.receivePackets() == [[0x90, 5, 0, 3, 0, 0x97, 0x8f]])
   }
 
-  @Test("Members receive messages in turn as their receive windows allow, and each message is acknowledged to its shard after its client did")
+  @Test(
+    "Members receive messages in turn as their receive windows allow, and each message is acknowledged to its shard after its client did"
+  )
   func turns() throws {
     let harness = try harness()
     var one = try Device(harness, "one")
@@ -130,10 +138,14 @@ private struct Device {
     (_, _) = (one.receivePackets(), two.receivePackets())
     let offsets = push((1...8).map(String.init), of: "a/x", joined[0].opening, harness)
     let (first, second) = (one.messages(), two.messages())
-    #expect(first.count == 2 && first.allSatisfy { $0.qos == 1 } && second.count == 6 && second.allSatisfy { $0.qos == 0 })
+    #expect(
+      first.count == 2 && first.allSatisfy { $0.qos == 1 } && second.count == 6 && second.allSatisfy { $0.qos == 0 })
     #expect(Set((first + second).map(\.payload)).count == 8)
     func acknowledged() -> Set<Offset> {
-      Set(shard.drainGroupRequests().flatMap { request -> [Offset] in if case .acknowledge(let offsets) = request.operation { offsets } else { [] } })
+      Set(
+        shard.drainGroupRequests().flatMap { request -> [Offset] in
+          if case .acknowledge(let offsets) = request.operation { offsets } else { [] }
+        })
     }
     #expect(acknowledged() == Set(second.map { offsets[Int($0.payload)! - 1] }))
     one.acknowledge(first[0], harness)
@@ -166,7 +178,8 @@ private struct Device {
     var said = shard.drainGroupRequests().map { "\($0.operation)" }
     #expect(
       said == [
-        "\(GroupOperation.release(opening: opening, [offsets[4]]))", "\(GroupOperation.leave(opening: opening, isPermanent: true))",
+        "\(GroupOperation.release(opening: opening, [offsets[4]]))",
+        "\(GroupOperation.leave(opening: opening, isPermanent: true))",
       ])
     // It keeps the messages that it has received, and returns them when it disconnects.
     two.client.close()
@@ -176,7 +189,8 @@ private struct Device {
     #expect(said == ["\(GroupOperation.release(opening: opening, had.reversed()))"])
   }
 
-  @Test("A QoS 2 message that was sent to a client is never delivered to another one, even if the client has disconnected")
+  @Test(
+    "A QoS 2 message that was sent to a client is never delivered to another one, even if the client has disconnected")
   func exactlyOnce() throws {
     let harness = try harness()
     var one = try Device(harness, "one")
@@ -212,12 +226,16 @@ private struct Device {
     return (client, shard, try #require(joins(shard).first?.opening))
   }
 
-  @Test("For a persistent session, a QoS 2 message belongs to the group until the session has been saved with it, and is sent only then")
+  @Test(
+    "For a persistent session, a QoS 2 message belongs to the group until the session has been saved with it, and is sent only then"
+  )
   func exactlyOncePersistent() throws {
     let harness = try harness()
     let (one, shard, opening) = try persistentMember(harness)
     func groupRequests() -> [String] {
-      shard.drainGroupRequests().map { "\($0.operation)" }.filter { !$0.hasPrefix("join") && !$0.hasPrefix("keep") && !$0.hasPrefix("claim") }
+      shard.drainGroupRequests().map { "\($0.operation)" }.filter {
+        !$0.hasPrefix("join") && !$0.hasPrefix("keep") && !$0.hasPrefix("claim")
+      }
     }
     for shard in harness.shards { shard.delaysSessionReplies = true }
     _ = push(["1", "2"], of: "a/x", opening, harness)
@@ -235,7 +253,9 @@ private struct Device {
     #expect(groupRequests() == ["\(GroupOperation.leave(opening: opening, isPermanent: false))"])
   }
 
-  @Test("A QoS 2 message goes to another member if its session was lost, and stays with a session that was closed", arguments: [true, false])
+  @Test(
+    "A QoS 2 message goes to another member if its session was lost, and stays with a session that was closed",
+    arguments: [true, false])
   func exactlyOnceLost(comesBack: Bool) throws {
     for isLost in [true, false] {
       let harness = try harness()
@@ -255,7 +275,8 @@ private struct Device {
     }
   }
 
-  @Test("Messages that a new leader assigns to a membership that has ended are returned, so that other nodes receive them")
+  @Test(
+    "Messages that a new leader assigns to a membership that has ended are returned, so that other nodes receive them")
   func endedMembership() throws {
     let harness = try harness()
     var client = try Device(harness, "one")
@@ -270,7 +291,9 @@ private struct Device {
     #expect(shard.drainGroupRequests().map { "\($0.operation)" } == operations.map { "\($0)" })
   }
 
-  @Test("A resumed session claims a message before it sends it again, because another member may have received it", arguments: [true, false])
+  @Test(
+    "A resumed session claims a message before it sends it again, because another member may have received it",
+    arguments: [true, false])
   func resumedSession(isOthers: Bool) throws {
     let harness = try harness()
     let (one, shard, opening) = try persistentMember(harness)
@@ -281,14 +304,18 @@ private struct Device {
     _ = shard.drainGroupRequests()
     shard.repliesToGroups = false
     let again = try Device(harness, "one", isKept: true, comesBack: true)
-    let claims = shard.drainGroupRequests().filter { if case .claim(_, [offsets[0]]) = $0.operation { true } else { false } }
+    let claims = shard.drainGroupRequests().filter {
+      if case .claim(_, [offsets[0]]) = $0.operation { true } else { false }
+    }
     #expect(claims.count == 1 && again.messages() == [])
     shard.sendGroupReply(.answer(try #require(claims.first).ticket, isOthers ? .claimedByOther : nil))
     harness.settle()
     #expect(again.messages().map(\.payload) == (isOthers ? [] : ["1"]))
   }
 
-  @Test("After a change of leader, the edge joins again, reports the messages of its clients, and ignores pushes of the old leader")
+  @Test(
+    "After a change of leader, the edge joins again, reports the messages of its clients, and ignores pushes of the old leader"
+  )
   func newLeader() throws {
     let harness = try harness()
     var one = try Device(harness, "one")

@@ -88,7 +88,9 @@ struct SlowReaderTests {
       client.isStalled = turns % 3 != 0
       harness.turn()
       if turns % 50 == 0 {
-        guard let key = harness.edge.connections.keys.first, let connection = harness.edge.connections[key] else { break }
+        guard let key = harness.edge.connections.keys.first, let connection = harness.edge.connections[key] else {
+          break
+        }
         try #require(connection.output.own.capacity < 2 << 20)
       }
     }
@@ -136,7 +138,9 @@ struct SlowReaderTests {
       if chance.below(3) > 0 {
         let client = try harness.connect()
         client.send(
-          request("/v1/events?topic=a&cursor=\(harness.cursor([Position(harness.shard(of: "a").id, Offset(UInt64(number)))]))", eventStream))
+          request(
+            "/v1/events?topic=a&cursor=\(harness.cursor([Position(harness.shard(of: "a").id, Offset(UInt64(number)))]))",
+            eventStream))
         members.append((client, number))
       }
       if members.count > 25 { members.remove(at: chance.below(members.count)).client.close() }

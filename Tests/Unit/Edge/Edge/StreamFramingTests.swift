@@ -12,7 +12,8 @@ struct StreamFramingTests {
   @Test(
     "In HTTP/1.1 each message is one chunk, for subscribers of one shard and of several",
     arguments: [
-      ("topic=a", "Accept: text/event-stream"), ("topic=%23", "Accept: text/event-stream"), ("topic=%23&format=json", "Accept: text/event-stream"),
+      ("topic=a", "Accept: text/event-stream"), ("topic=%23", "Accept: text/event-stream"),
+      ("topic=%23&format=json", "Accept: text/event-stream"),
       ("topic=%23", "Accept: application/x-ndjson"),
     ])
   func chunks(query: String, accept: String) throws {
@@ -29,7 +30,9 @@ struct StreamFramingTests {
     for (number, message) in messages.enumerated() {
       #expect(message.contains("message \(number)") && message.hasSuffix(accept == lines ? "}\n" : "\n\n"))
     }
-    #expect(other.chunks.suffix(50).map { text($0).split(separator: "\n").last } == messages.map { $0.split(separator: "\n").last })
+    #expect(
+      other.chunks.suffix(50).map { text($0).split(separator: "\n").last }
+        == messages.map { $0.split(separator: "\n").last })
   }
 
   @Test("Messages that are read from the log, heartbeats and gaps are single chunks as well")
@@ -45,7 +48,8 @@ struct StreamFramingTests {
   @Test(
     "HTTP/1.0 clients receive the same messages without chunks, until the connection closes",
     arguments: [
-      ("topic=a", "Accept: text/event-stream"), ("topic=%23&format=json", "Accept: text/event-stream"), ("topic=a", "Accept: application/x-ndjson"),
+      ("topic=a", "Accept: text/event-stream"), ("topic=%23&format=json", "Accept: text/event-stream"),
+      ("topic=a", "Accept: application/x-ndjson"),
     ])
   func oldClients(query: String, accept: String) throws {
     let harness = try EdgeHarness()

@@ -24,7 +24,9 @@ import Testing
   }
 
   private func channel(_ topic: String) -> CountedSubscription { .channel(try! Topic(topic)) }
-  private func pattern(_ text: String, _ filter: String) -> CountedSubscription { .pattern(Glob(Bytes(text))!, within: try! Filter(filter)) }
+  private func pattern(_ text: String, _ filter: String) -> CountedSubscription {
+    .pattern(Glob(Bytes(text))!, within: try! Filter(filter))
+  }
 
   private func result<Value>(_ ask: (@escaping (Result<Value, Problem>) -> Void) -> Void) throws -> Value {
     var result: Result<Value, Problem>?
@@ -34,22 +36,33 @@ import Testing
   }
 
   private func names(sharded: Bool = false, _ glob: String? = nil, _ client: Client) throws -> [String] {
-    try result { counts.listChannels(sharded: sharded, matching: glob.flatMap { Glob(Bytes($0)) }, client, then: $0) }.map(\.text).sorted()
+    try result { counts.listChannels(sharded: sharded, matching: glob.flatMap { Glob(Bytes($0)) }, client, then: $0) }
+      .map(\.text).sorted()
   }
 
   @Test("A user gets counts, channels and patterns only as far as its grants reach")
   func grants() throws {
     let (root, reader, writer) = (try client("root"), try client("reader"), try client("writer"))
-    let all = [channel("orders/1"), channel("x%23"), channel("y%shard"), pattern("orders/*", "orders/#"), pattern("*", "#")]
-    #expect(all.map { counts.add($0, root) == nil && counts.add($0, reader) == nil } == [true, false, false, true, false])
+    let all = [
+      channel("orders/1"), channel("x%23"), channel("y%shard"), pattern("orders/*", "orders/#"), pattern("*", "#"),
+    ]
+    #expect(
+      all.map { counts.add($0, root) == nil && counts.add($0, reader) == nil } == [true, false, false, true, false])
     harness.settle()
     let topics = try ["orders/1", "x%23"].map { try Topic($0) }
-    let found = try [root, reader, writer].map { client in try result { counts.count(topics, withPatterns: false, client, then: $0) } }
+    let found = try [root, reader, writer].map { client in
+      try result { counts.count(topics, withPatterns: false, client, then: $0) }
+    }
     #expect(found == [[2, 1], [2, 0], [2, 0]])
-    #expect(try [root, reader, writer].map { client in try result { counts.countPatterns(client, then: $0) } } == [2, 1, 0])
-    let listed = [try names(nil, root), try names("?#", root), try names(sharded: true, "y", root), try names(nil, reader), try names(nil, writer)]
+    #expect(
+      try [root, reader, writer].map { client in try result { counts.countPatterns(client, then: $0) } } == [2, 1, 0])
+    let listed = [
+      try names(nil, root), try names("?#", root), try names(sharded: true, "y", root), try names(nil, reader),
+      try names(nil, writer),
+    ]
     #expect(listed == [["orders/1", "x#"], ["x#"], ["y"], ["orders/1"], []])
-    let response = try harness.connect(sending: request("/v1/subscribers?topic=orders/1", try fixture.bearer("writer"))).received
+    let response = try harness.connect(sending: request("/v1/subscribers?topic=orders/1", try fixture.bearer("writer")))
+      .received
     #expect(String(decoding: response, as: UTF8.self).contains(#"{"topic":"orders/1","count":5}"#))
   }
 
@@ -57,7 +70,9 @@ import Testing
   func totals() throws {
     let (root, reader) = (try client("root"), try client("reader"))
     func totals(_ client: Client) throws -> [Int]? {
-      try result { then in counts.countTotals(client) { then(.success($0)) } }.map { [$0.channels, $0.shardChannels, $0.patterns] }
+      try result { then in counts.countTotals(client) { then(.success($0)) } }.map {
+        [$0.channels, $0.shardChannels, $0.patterns]
+      }
     }
     for topic in [harness.topic(in: 0), harness.topic(in: 1), "a", "a%shard", "a%shard", "b%shard", "c%shard"] {
       _ = counts.add(channel(topic), root)
@@ -96,7 +111,9 @@ import Testing
     let topics = try (0..<1100).map { try Topic("{one}\($0)") }
     for topic in topics.dropFirst() { _ = counts.add(.channel(topic), root) }
     harness.settle()
-    #expect(try result { counts.count(topics, withPatterns: false, root, then: $0) } == [0] + topics.dropFirst().map { _ in 1 })
+    #expect(
+      try result { counts.count(topics, withPatterns: false, root, then: $0) } == [0]
+        + topics.dropFirst().map { _ in 1 })
     #expect(try names(nil, root) == topics.dropFirst().map(\.description).sorted())
   }
 

@@ -9,9 +9,13 @@ import Testing
 struct SubscriptionTests {
   private func open(_ harness: EdgeHarness) throws -> TestClient { try harness.connect(sending: TestClient.upgrade) }
 
-  private func operations(_ client: TestClient, _ name: String) -> [String] { client.messages().filter { $0.contains("\"op\":\"\(name)\"") } }
+  private func operations(_ client: TestClient, _ name: String) -> [String] {
+    client.messages().filter { $0.contains("\"op\":\"\(name)\"") }
+  }
 
-  private func data(_ messages: [String]) -> [String] { messages.compactMap { $0.text(between: "\"data\":\"", and: "\"") } }
+  private func data(_ messages: [String]) -> [String] {
+    messages.compactMap { $0.text(between: "\"data\":\"", and: "\"") }
+  }
 
   /// A client that maintains its cursor from the messages that it receives, and records errors.
   private struct Subscriber {
@@ -32,7 +36,9 @@ struct SubscriptionTests {
       if message.contains("\"op\":\"subscribed\"") || message.contains("\"op\":\"cursor\"") {
         let newCursor = try Cursor(parsing: try #require(message.text(between: "\"cursor\":\"", and: "\"")))
         if message.contains("\"op\":\"cursor\"") {
-          for position in newCursor.positions where position.offset < cursor[position.shard] { faults.append("\(message) goes back from \(cursor)") }
+          for position in newCursor.positions where position.offset < cursor[position.shard] {
+            faults.append("\(message) goes back from \(cursor)")
+          }
         }
         for position in newCursor.positions { offsets[position.shard] = position.offset }
         isSubscribed = true
@@ -47,7 +53,9 @@ struct SubscriptionTests {
     }
   }
 
-  @Test("Positions never decrease, and a client that resumes with the union of its filters misses nothing", arguments: 1...12)
+  @Test(
+    "Positions never decrease, and a client that resumes with the union of its filters misses nothing",
+    arguments: 1...12)
   func cursorIsExact(seed: UInt64) throws {
     var chance = SeededGenerator(seed: seed)
     let harness = try EdgeHarness { settings in
@@ -57,7 +65,8 @@ struct SubscriptionTests {
     for shard in harness.shards { shard.pageBytes = 1500 }
     var published = 0
     func publish() {
-      harness.publish("s/\(chance.below(6))", "\(published) " + String(repeating: "p", count: chance.below(200)), settling: false)
+      harness.publish(
+        "s/\(chance.below(6))", "\(published) " + String(repeating: "p", count: chance.below(200)), settling: false)
       published += 1
     }
     for _ in 0..<60 { publish() }
@@ -65,7 +74,8 @@ struct SubscriptionTests {
     let client = try open(harness)
     harness.delays = SeededGenerator(seed: seed &+ 77)
     let starts = [
-      "\"since\":\"earliest\"", "\"since\":\"latest\"", "\"last\":3", "\"cursor\":\"v1~\(EdgeHarness.cluster)~0.3~1.5~2.2\"", "\"since\":\"1h\"",
+      "\"since\":\"earliest\"", "\"since\":\"latest\"", "\"last\":3",
+      "\"cursor\":\"v1~\(EdgeHarness.cluster)~0.3~1.5~2.2\"", "\"since\":\"1h\"",
     ]
     let topics = ["s/0", "s/+", "s/1\",\"s/2", "#", "s/4"]
     client.sendFrame("{\"op\":\"subscribe\",\"id\":\"0\",\"topics\":[\"s/+\"],\"since\":\"earliest\"}")
@@ -73,7 +83,8 @@ struct SubscriptionTests {
     for round in 1..<80 {
       if round % 10 == 0, round < 70 {
         client.sendFrame(
-          "{\"op\":\"subscribe\",\"id\":\"\(round)\",\"topics\":[\"\(topics[chance.below(topics.count)])\"],\(starts[chance.below(starts.count)])}")
+          "{\"op\":\"subscribe\",\"id\":\"\(round)\",\"topics\":[\"\(topics[chance.below(topics.count)])\"],\(starts[chance.below(starts.count)])}"
+        )
       }
       if chance.below(3) == 0 { client.isStalled.toggle() }
       for _ in 0..<chance.below(5) { publish() }
@@ -103,7 +114,9 @@ struct SubscriptionTests {
     client.sendFrame("{\"op\":\"subscribe\",\"id\":\"a\",\"topics\":[\"f\"]}")
     harness.settle()
     let shard = harness.shard(of: "f").id
-    client.sendFrame("{\"op\":\"subscribe\",\"id\":\"b\",\"topics\":[\"f\",\"f/+\"],\"cursor\":\"\(harness.cursor([Position(shard, Offset(99))]))\"}")
+    client.sendFrame(
+      "{\"op\":\"subscribe\",\"id\":\"b\",\"topics\":[\"f\",\"f/+\"],\"cursor\":\"\(harness.cursor([Position(shard, Offset(99))]))\"}"
+    )
     harness.settle()
     harness.publish("f", "2")
     let messages = client.messages()
@@ -133,15 +146,19 @@ struct SubscriptionTests {
     try #require(harness.shards.lazy.compactMap { $0.cursor(ofConsumer: name) }.first)
   }
 
-  @Test("A WebSocket can read as a consumer, which is created on first use, acknowledged automatically, and resumed later")
+  @Test(
+    "A WebSocket can read as a consumer, which is created on first use, acknowledged automatically, and resumed later")
   func asConsumer() throws {
     let harness = try EdgeHarness()
     for number in 0..<4 { harness.publish("c/\(number)", "\(number)") }
     let first = try open(harness)
-    first.sendFrame("{\"op\":\"subscribe\",\"id\":\"s\",\"topics\":[\"c/#\"],\"consumer\":\"billing\",\"since\":\"earliest\"}")
+    first.sendFrame(
+      "{\"op\":\"subscribe\",\"id\":\"s\",\"topics\":[\"c/#\"],\"consumer\":\"billing\",\"since\":\"earliest\"}")
     harness.settle()
     let messages = first.messages()
-    #expect(messages[1].hasPrefix("{\"op\":\"subscribed\",\"id\":\"s\",\"cursor\":\"v1~") && messages[1].hasSuffix("\"resumed\":false}"))
+    #expect(
+      messages[1].hasPrefix("{\"op\":\"subscribed\",\"id\":\"s\",\"cursor\":\"v1~")
+        && messages[1].hasSuffix("\"resumed\":false}"))
     #expect(data(messages).sorted() == ["0", "1", "2", "3"])
     harness.advance(by: .seconds(2))
     first.close()
@@ -160,7 +177,9 @@ struct SubscriptionTests {
     let harness = try EdgeHarness()
     for number in 0..<3 { harness.publish("e", "\(number)") }
     let client = try open(harness)
-    client.sendFrame("{\"op\":\"subscribe\",\"id\":\"s\",\"topics\":[\"e\"],\"consumer\":\"c\",\"ack\":\"explicit\",\"since\":\"earliest\"}")
+    client.sendFrame(
+      "{\"op\":\"subscribe\",\"id\":\"s\",\"topics\":[\"e\"],\"consumer\":\"c\",\"ack\":\"explicit\",\"since\":\"earliest\"}"
+    )
     harness.settle()
     harness.advance(by: .seconds(3))
     let shard = harness.shard(of: "e").id

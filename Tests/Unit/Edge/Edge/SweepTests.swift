@@ -20,7 +20,9 @@ struct SweepTests {
     return clients
   }
 
-  private func heartbeats(_ clients: [TestClient]) -> Int { clients.reduce(0) { $0 + $1.chunks.count { $0 == Array(":\n".utf8) } } }
+  private func heartbeats(_ clients: [TestClient]) -> Int {
+    clients.reduce(0) { $0 + $1.chunks.count { $0 == Array(":\n".utf8) } }
+  }
 
   @Test("A sweep visits each slot once, in a limited number of steps", arguments: [0, 1, 64, 65, 18_000, 1_000_000])
   func steps(clients: Int) {

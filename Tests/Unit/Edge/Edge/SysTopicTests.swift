@@ -39,14 +39,17 @@ import Testing
       values == [
         "$SYS/broker/version": "tidings version 1.2.3", "$SYS/broker/node": "here", "$SYS/broker/uptime": "12 seconds",
         "$SYS/broker/clients/total": "3", "$SYS/broker/clients/connected": "3", "$SYS/broker/clients/active": "3",
-        "$SYS/broker/clients/maximum": "9", "$SYS/broker/subscriptions/count": "4", "$SYS/broker/retained messages/count": "5",
-        "$SYS/broker/heap/current": "6", "$SYS/broker/messages/received": "10", "$SYS/broker/messages/sent": "11",
+        "$SYS/broker/clients/maximum": "9", "$SYS/broker/subscriptions/count": "4",
+        "$SYS/broker/retained messages/count": "5", "$SYS/broker/heap/current": "6",
+        "$SYS/broker/messages/received": "10", "$SYS/broker/messages/sent": "11",
         "$SYS/broker/publish/messages/received": "12", "$SYS/broker/publish/messages/sent": "13",
-        "$SYS/broker/publish/messages/dropped": "14", "$SYS/broker/publish/bytes/received": "15", "$SYS/broker/publish/bytes/sent": "16",
-        "$SYS/broker/bytes/received": "17", "$SYS/broker/bytes/sent": "18",
+        "$SYS/broker/publish/messages/dropped": "14", "$SYS/broker/publish/bytes/received": "15",
+        "$SYS/broker/publish/bytes/sent": "16", "$SYS/broker/bytes/received": "17", "$SYS/broker/bytes/sent": "18",
       ])
     let loads = facts.topics.map(\.name.text).filter { $0.contains("/load/") }
-    #expect(loads.count == 27 && loads.contains("$SYS/broker/load/publish/dropped/15min") && loads.contains("$SYS/broker/load/connections/1min"))
+    #expect(
+      loads.count == 27 && loads.contains("$SYS/broker/load/publish/dropped/15min")
+        && loads.contains("$SYS/broker/load/connections/1min"))
   }
 
   @Test("The cluster has its own topics")
@@ -64,9 +67,10 @@ import Testing
     facts.summary.connections = 80
     #expect(
       values(facts).filter { $0.key.hasPrefix("$SYS/cluster/") } == [
-        "$SYS/cluster/state": "degraded", "$SYS/cluster/nodes/total": "5", "$SYS/cluster/nodes/alive": "4", "$SYS/cluster/brokers/total": "3",
-        "$SYS/cluster/brokers/alive": "0", "$SYS/cluster/edges/total": "0", "$SYS/cluster/edges/alive": "2", "$SYS/cluster/shards/count": "16",
-        "$SYS/cluster/shards/leaderless": "1", "$SYS/cluster/shards/short": "2", "$SYS/cluster/clients/connected": "70",
+        "$SYS/cluster/state": "degraded", "$SYS/cluster/nodes/total": "5", "$SYS/cluster/nodes/alive": "4",
+        "$SYS/cluster/brokers/total": "3", "$SYS/cluster/brokers/alive": "0", "$SYS/cluster/edges/total": "0",
+        "$SYS/cluster/edges/alive": "2", "$SYS/cluster/shards/count": "16", "$SYS/cluster/shards/leaderless": "1",
+        "$SYS/cluster/shards/short": "2", "$SYS/cluster/clients/connected": "70",
         "$SYS/cluster/connections": "80", "$SYS/cluster/versions": "1.2.2, 1.2.3",
       ])
   }
@@ -110,7 +114,9 @@ import Testing
     return found
   }
 
-  @Test("Subscribers receive retained values immediately, then changes every ten seconds; without subscribers nothing is requested")
+  @Test(
+    "Subscribers receive retained values immediately, then changes every ten seconds; without subscribers nothing is requested"
+  )
   func updates() throws {
     let harness = try EdgeHarness(shards: 1)
     let hand = try RawMQTTClient(harness)
@@ -134,7 +140,8 @@ import Testing
     // A new subscriber receives the last values without another request.
     let late = try RawMQTTClient(harness, "late")
     let said = late.subscribe([("$SYS/broker/clients/connected", 0)])
-    #expect(said == [[0x90, 4, 0, 1, 0, 0], RawMQTTClient.publish("$SYS/broker/clients/connected", retain: true, "4")])
+    #expect(
+      said == [[0x90, 4, 0, 1, 0, 0], RawMQTTClient.publish("$SYS/broker/clients/connected", retain: true, "4")])
     #expect(harness.pages.sysTopicRequests == 2)
     late.client.close()
     hand.client.send(RawMQTTClient.packet(0xa2, [0, 9, 0] + RawMQTTClient.text("$SYS/broker/+")))
@@ -175,7 +182,10 @@ import Testing
     #expect(second.subscribe([("$SYS/#", 0x10)], identifier: 2) == [[0x90, 4, 0, 2, 0, 0]])
     harness.advance(by: .seconds(11))
     harness.mqtt.systemTopics.publish(Self.makeValues(uptime: 22))
-    #expect(first.packets() == [RawMQTTClient.publish("$SYS/broker/uptime", properties: [0x0b, 7], retain: true, "22 seconds")])
+    #expect(
+      first.packets() == [
+        RawMQTTClient.publish("$SYS/broker/uptime", properties: [0x0b, 7], retain: true, "22 seconds")
+      ])
     #expect(second.packets() == [RawMQTTClient.publish("$SYS/broker/uptime", "22 seconds")])
   }
 
@@ -193,8 +203,12 @@ import Testing
     let heard = shared.packets() + alone.packets()
     let after = harness.mqtt.totals
     #expect(after.packetsReceived - before.traffic.packetsReceived == 1)
-    #expect(after.publishesReceived - before.traffic.publishesReceived == 1 && after.payloadBytesReceived - before.traffic.payloadBytesReceived == 4)
-    #expect(after.publishesSent - before.traffic.publishesSent == 2 && after.payloadBytesSent - before.traffic.payloadBytesSent == 8)
+    #expect(
+      after.publishesReceived - before.traffic.publishesReceived == 1
+        && after.payloadBytesReceived - before.traffic.payloadBytesReceived == 4)
+    #expect(
+      after.publishesSent - before.traffic.publishesSent == 2
+        && after.payloadBytesSent - before.traffic.payloadBytesSent == 8)
     #expect(after.packetsSent - before.traffic.packetsSent == 3, "two messages and a PUBACK")
     #expect(after.bytesReceived - before.traffic.bytesReceived == publish.count)
     #expect(after.bytesSent - before.traffic.bytesSent == heard.map(\.count).reduce(0, +))

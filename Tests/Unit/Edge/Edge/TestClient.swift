@@ -44,7 +44,9 @@ final class TestClient {
     let before = received.count
     var chunk = [UInt8](unsafeUninitializedCapacity: 64 << 10) { $1 = 64 << 10 }
     while true {
-      switch chunk.withUnsafeMutableBytes({ descriptor.receive(into: $0.baseAddress.unsafelyUnwrapped, count: $0.count) }) {
+      switch chunk.withUnsafeMutableBytes({
+        descriptor.receive(into: $0.baseAddress.unsafelyUnwrapped, count: $0.count)
+      }) {
       case .bytes(let count): received += chunk[..<count]
       case .wouldBlock: return received.count > before
       case .closed, .failed:
@@ -57,7 +59,9 @@ final class TestClient {
   /// Reads at most `count` bytes.
   func receive(atMost count: Int) {
     var chunk = [UInt8](repeating: 0, count: count)
-    if case .bytes(let count) = chunk.withUnsafeMutableBytes({ descriptor.receive(into: $0.baseAddress.unsafelyUnwrapped, count: $0.count) }) {
+    if case .bytes(let count) = chunk.withUnsafeMutableBytes({
+      descriptor.receive(into: $0.baseAddress.unsafelyUnwrapped, count: $0.count)
+    }) {
       received += chunk[..<count]
     }
   }
@@ -257,7 +261,8 @@ func request(_ target: String, method: String = "GET", _ headers: String...) -> 
 
 /// Returns a request with a body.
 func post(_ target: String, _ body: String, method: String = "POST", _ headers: String...) -> String {
-  "\(method) \(target) HTTP/1.1\r\nHost: h\r\nContent-Length: \(body.utf8.count)\r\n" + headers.map { $0 + "\r\n" }.joined()
+  "\(method) \(target) HTTP/1.1\r\nHost: h\r\nContent-Length: \(body.utf8.count)\r\n"
+    + headers.map { $0 + "\r\n" }.joined()
     + "\r\n" + body
 }
 

@@ -9,7 +9,9 @@ import Testing
 
 @Suite("Answers reach the client that asked")
 struct TicketTests {
-  private func publish(_ topic: String) -> String { "POST /v1/topics/\(topic) HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx" }
+  private func publish(_ topic: String) -> String {
+    "POST /v1/topics/\(topic) HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx"
+  }
 
   @Test("With more than a million connections on one event loop")
   func manyConnections() throws {

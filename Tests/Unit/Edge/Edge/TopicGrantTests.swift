@@ -22,7 +22,9 @@ struct TopicGrantTests {
   private func connect(_ grants: [(topic: String, grant: String)]) throws -> TestClient {
     let client = try harness.connect(sending: TestClient.upgrade)
     client.sendFrame(#"{"op":"auth","token":"\#(try fixture.token("ann"))"}"#)
-    for (topic, grant) in grants { client.sendFrame(#"{"op":"subscribe","id":"\#(topic)","topic":"\#(topic)","grant":"\#(grant)"}"#) }
+    for (topic, grant) in grants {
+      client.sendFrame(#"{"op":"subscribe","id":"\#(topic)","topic":"\#(topic)","grant":"\#(grant)"}"#)
+    }
     harness.settle()
     #expect(client.messages().count { $0.contains(#""op":"subscribed""#) } == grants.count)
     return client
@@ -46,7 +48,9 @@ struct TopicGrantTests {
     #expect(heard(client, among: ["a", "b"]) == [] && !client.hasEnded)
   }
 
-  @Test("No grant is valid for more than a day, or from the future", arguments: [(86_000, 200), (86_401, 403), (-100, 403)] as [(Int64, Int)])
+  @Test(
+    "No grant is valid for more than a day, or from the future",
+    arguments: [(86_000, 200), (86_401, 403), (-100, 403)] as [(Int64, Int)])
   func longestLife(age: Int64, status: Int) throws {
     let header = "Tidings-Grant: \(try grant("a", age: age, life: 1_000_000))"
     #expect(try fixture.status(request("/v1/events?topic=a", try fixture.bearer("ann"), header)) == status)

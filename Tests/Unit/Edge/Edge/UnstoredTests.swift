@@ -16,21 +16,27 @@ struct UnstoredTests {
 
   private func subscribe(_ harness: EdgeHarness, overWebSocket: Bool, newest: Bool) throws -> TestClient {
     let target = "/v1/events?topic=%2B&format=json&newest=\(newest)"
-    let client = try harness.connect(sending: overWebSocket ? TestClient.upgrade : request(target, eventStream), buffer: 4096)
+    let client = try harness.connect(
+      sending: overWebSocket ? TestClient.upgrade : request(target, eventStream), buffer: 4096)
     if overWebSocket { client.sendFrame("{\"op\":\"subscribe\",\"id\":1,\"topic\":\"+\",\"newest\":\(newest)}") }
     harness.settle()
     return client
   }
 
-  @Test("The flag and the rule keep a message out of the log. It is rendered once, has no ID, and keeps its place among stored ones")
+  @Test(
+    "The flag and the rule keep a message out of the log. It is rendered once, has no ID, and keeps its place among stored ones"
+  )
   func delivery() throws {
     let harness = try EdgeHarness(shards: 1)
     try harness.stopStoring("rule/#")
     let streams = try ["a", "%23"].map { try harness.connect(sending: request("/v1/events?topic=\($0)", eventStream)) }
     let poll = try harness.connect(sending: request("/v1/events?topic=rule/x&wait=30"))
     let publisher = try harness.connect(
-      sending: post("/v1/topics/a", "1", "Tidings-Stored: false") + post("/v1/topics/rule/x", "2", "Idempotency-Key: k"))
-    #expect(publisher.responses().map(\.status) == [202, 202] && harness.shards[0].log.isEmpty && harness.edge.fanout.renderings == 3)
+      sending: post("/v1/topics/a", "1", "Tidings-Stored: false") + post("/v1/topics/rule/x", "2", "Idempotency-Key: k")
+    )
+    #expect(
+      publisher.responses().map(\.status) == [202, 202] && harness.shards[0].log.isEmpty
+        && harness.edge.fanout.renderings == 3)
     #expect(poll.responses().first?.body.contains("\"topic\":\"rule/x\",\"stored\":false") == true)
     for number in 3...6 { harness.publish("a", "\(number)", stored: number % 2 == 1, settling: false) }
     harness.settle()
@@ -45,14 +51,21 @@ struct UnstoredTests {
     let harness = try EdgeHarness()
     try harness.stopStoring("a")
     let headers = ["If-Match: 0", "Tidings-Close: true", "Tidings-Lease: 10s", "Tidings-Split: lines"]
-    let others = [post("/v1/topics/b", "x", method: "PUT", "Tidings-Stored: false"), request("/v1/topics/a", method: "DELETE")]
-    for text in headers.map({ post("/v1/topics/a", "x", $0) }) + others + [post("/v1/streams/a", "x", method: "PUT", "Content-Type: text/plain")] {
+    let others = [
+      post("/v1/topics/b", "x", method: "PUT", "Tidings-Stored: false"), request("/v1/topics/a", method: "DELETE"),
+    ]
+    for text in headers.map({ post("/v1/topics/a", "x", $0) }) + others + [
+      post("/v1/streams/a", "x", method: "PUT", "Content-Type: text/plain")
+    ] {
       let response = try harness.connect(sending: text).responses().first
       #expect(response?.status == 400 && response?.body.contains("requires a stored message") == true, "\(text)")
     }
     let mqtt = try RawMQTTClient(harness)
-    mqtt.client.send(RawMQTTClient.packet(0x34, RawMQTTClient.text("a") + [0, 1, 0]) + RawMQTTClient.publish("a", identifier: 2, retain: true, "x"))
-    #expect(mqtt.packets().map { [$0[0], $0[4]] } == [[0x50, 0x83], [0x40, 0x83]] && harness.shards.allSatisfy(\.log.isEmpty))
+    mqtt.client.send(
+      RawMQTTClient.packet(0x34, RawMQTTClient.text("a") + [0, 1, 0])
+        + RawMQTTClient.publish("a", identifier: 2, retain: true, "x"))
+    #expect(
+      mqtt.packets().map { [$0[0], $0[4]] } == [[0x50, 0x83], [0x40, 0x83]] && harness.shards.allSatisfy(\.log.isEmpty))
   }
 
   @Test("An MQTT client with QoS 1 gets each one with QoS 0, in order, also while it adds a subscription")
@@ -81,7 +94,9 @@ struct UnstoredTests {
     #expect(words(client) == (0...20).map { "\($0)" })
   }
 
-  @Test("A subscriber that is behind gets all stored messages, and each unstored one is delivered or counted", arguments: [false, true])
+  @Test(
+    "A subscriber that is behind gets all stored messages, and each unstored one is delivered or counted",
+    arguments: [false, true])
   func behind(overWebSocket: Bool) throws {
     let harness = try EdgeHarness { $0.fanout.readerBuffer = 16 << 10 }
     let slow = try subscribe(harness, overWebSocket: overWebSocket, newest: false)
@@ -106,23 +121,31 @@ struct UnstoredTests {
     }
   }
 
-  @Test("The subscribers of a burst that is too large read the rest in their turns, in the order of each topic", arguments: [false, true])
+  @Test(
+    "The subscribers of a burst that is too large read the rest in their turns, in the order of each topic",
+    arguments: [false, true])
   func burst(overWebSocket: Bool) throws {
     let harness = try overloaded()
     let client = try subscribe(harness, overWebSocket: overWebSocket, newest: false)
     let mqtt = try RawMQTTClient(harness)
     _ = mqtt.subscribe([(harness.topic(in: 0), 0b100)])
-    for number in 0..<600 { harness.publish(harness.topic(in: number % 2), "\(number) ", stored: number % 7 == 6, settling: false) }
+    for number in 0..<600 {
+      harness.publish(harness.topic(in: number % 2), "\(number) ", stored: number % 7 == 6, settling: false)
+    }
     harness.settle()
     #expect(harness.edge.fanout.renderings < 10)
     harness.publish(harness.topic(in: 0), "600 ", stored: false)
     let numbers = words(client).compactMap { Int($0) }
-    for shard in 0..<2 { #expect(numbers.filter { $0 % 2 == shard } == Array(stride(from: shard, through: 600, by: 2))) }
+    for shard in 0..<2 {
+      #expect(numbers.filter { $0 % 2 == shard } == Array(stride(from: shard, through: 600, by: 2)))
+    }
     #expect(harness.edge.counters.unstoredDropped == 0)
     #expect(harness.edge.connections.keys.allSatisfy { harness.edge.connections[$0]!.unstoredBacklog == nil })
   }
 
-  @Test("A poll that has an unstored message is not spared the limit for bursts, and gets as much as its limit allows", arguments: [1, 7, 1000])
+  @Test(
+    "A poll that has an unstored message is not spared the limit for bursts, and gets as much as its limit allows",
+    arguments: [1, 7, 1000])
   func burstForPoll(unstoredEvery: Int) throws {
     let harness = try overloaded(shards: 1)
     let polls = try ["limit=1000", "limit=100&topic=b", "newest=true&topic=c"].map {
@@ -142,8 +165,12 @@ struct UnstoredTests {
       $0.fanout.appendsPerTurn = -1
       $0.userMemory = 1 << 20
     }
-    let clients = try (0..<20).map { _ in try harness.connect(sending: request("/v1/events?topic=a&format=json", eventStream)) }
-    for number in 0..<700 { harness.publish("a", "\(number) \(Self.padding)\(Self.padding)", stored: false, settling: false) }
+    let clients = try (0..<20).map { _ in
+      try harness.connect(sending: request("/v1/events?topic=a&format=json", eventStream))
+    }
+    for number in 0..<700 {
+      harness.publish("a", "\(number) \(Self.padding)\(Self.padding)", stored: false, settling: false)
+    }
     harness.settle()
     #expect(harness.edge.fanout.renderings == 640)
     #expect(clients.allSatisfy { words($0).count == 700 })
@@ -159,14 +186,19 @@ struct UnstoredTests {
     #expect(mqtt.packets().count == 5)
   }
 
-  @Test("A subscriber that cannot read does not lose its part of a burst to the messages of others", arguments: [false, true])
+  @Test(
+    "A subscriber that cannot read does not lose its part of a burst to the messages of others",
+    arguments: [false, true])
   func burstForStalled(newest: Bool) throws {
     let harness = try overloaded(shards: 1, recentBytes: 200_000)
     let slow = try subscribe(harness, overWebSocket: false, newest: newest)
     _ = try harness.connect(sending: request("/v1/events?topic=other/1", eventStream))
     slow.isStalled = true
     for round in 0..<2 {
-      for number in 0..<100 { harness.publish("t\(round * 100 + number)", "\(round * 100 + number) \(Self.padding)", stored: false, settling: false) }
+      for number in 0..<100 {
+        harness.publish(
+          "t\(round * 100 + number)", "\(round * 100 + number) \(Self.padding)", stored: false, settling: false)
+      }
       harness.settle()
     }
     for _ in 0..<1000 { harness.publish("other/1", Self.padding, stored: false) }
@@ -175,7 +207,9 @@ struct UnstoredTests {
     #expect(words(slow) == (0..<200).map { "\($0)" })
   }
 
-  @Test("With 'newest', a subscriber that was behind ends with the last message of each topic, stored or not", arguments: [false, true])
+  @Test(
+    "With 'newest', a subscriber that was behind ends with the last message of each topic, stored or not",
+    arguments: [false, true])
   func newest(overWebSocket: Bool) throws {
     let harness = try EdgeHarness(shards: 1) { ($0.fanout.recentCacheBytes, $0.reading.pageBytes) = (8 << 10, 8 << 10) }
     let slow = try subscribe(harness, overWebSocket: overWebSocket, newest: true)
@@ -221,7 +255,9 @@ struct UnstoredTests {
     for number in 0..<50 { for topic in ["a", "b"] { harness.publish(topic, "\(topic)\(number) \(Self.padding)") } }
     slow.isStalled = false
     harness.settle()
-    #expect(words(slow).drop { $0.count == 2 }.filter { $0.first == "a" } == ["a49"] && words(slow).count { $0.first == "b" } == 50)
+    #expect(
+      words(slow).drop { $0.count == 2 }.filter { $0.first == "a" } == ["a49"]
+        && words(slow).count { $0.first == "b" } == 50)
   }
 }
 

@@ -24,12 +24,16 @@ struct WebSocketAccessTests {
     #expect(send("{\"op\":\"presence\",\"enter\":\"orders/1\",\"member\":\"m\"}").contains("\"op\":\"error\""))
     #expect(send("{\"op\":\"auth\",\"token\":\"wrong\"}").contains("\"code\":\"unauthorized\""))
     #expect(send("{\"op\":\"auth\"}").contains("requires a 'token'"))
-    #expect(send("{\"op\":\"auth\",\"token\":\"\(try fixture.token("writer"))\"}").contains("\"op\":\"authenticated\",\"user\":\"writer\""))
+    #expect(
+      send("{\"op\":\"auth\",\"token\":\"\(try fixture.token("writer"))\"}").contains(
+        "\"op\":\"authenticated\",\"user\":\"writer\""))
     #expect(send(publish).contains("\"op\":\"published\""))
     #expect(send("{\"op\":\"auth\",\"token\":\"\(try fixture.token("reader"))\"}").contains("\"user\":\"reader\""))
     #expect(send(publish).contains("\"code\":\"forbidden\""))
     #expect(send(subscribe).contains("\"op\":\"subscribed\""))
-    #expect(send("{\"op\":\"ack\",\"consumer\":\"other\",\"cursor\":\"v1~\(EdgeHarness.cluster)~0.1\"}").contains("\"code\":\"forbidden\""))
+    #expect(
+      send("{\"op\":\"ack\",\"consumer\":\"other\",\"cursor\":\"v1~\(EdgeHarness.cluster)~0.1\"}").contains(
+        "\"code\":\"forbidden\""))
   }
 
   @Test("A client is told before its token expires, and continues with a new one")

@@ -10,7 +10,9 @@ struct WebSocketTests {
   private func open(_ harness: EdgeHarness) throws -> TestClient { try harness.connect(sending: TestClient.upgrade) }
 
   private func events(_ client: TestClient) -> [String] {
-    client.messages().filter { $0.contains("\"op\":\"event\"") }.compactMap { $0.text(between: "\"data\":\"", and: "\"") }
+    client.messages().filter { $0.contains("\"op\":\"event\"") }.compactMap {
+      $0.text(between: "\"data\":\"", and: "\"")
+    }
   }
 
   @Test("A client can subscribe, and receives messages from others and from itself")
@@ -38,19 +40,25 @@ struct WebSocketTests {
     harness.delays = SeededGenerator(seed: seed)
     let client = try harness.connect()
     client.send(TestClient.upgrade)
-    for name in ["a", "b", "c"] { client.sendFrame("{\"op\":\"subscribe\",\"id\":\"\(name)\",\"topics\":[\"\(name)\"],\"since\":\"earliest\"}") }
+    for name in ["a", "b", "c"] {
+      client.sendFrame("{\"op\":\"subscribe\",\"id\":\"\(name)\",\"topics\":[\"\(name)\"],\"since\":\"earliest\"}")
+    }
     client.sendFrame("{\"op\":\"unsubscribe\",\"id\":\"b\"}")
     client.sendFrame("{\"op\":\"subscribe\",\"id\":\"d\",\"topics\":[\"#\"]}")
     harness.settle()
     for name in ["a", "b", "c", "d"] { harness.publish(name, name + "1") }
     let messages = client.messages()
-    let answers = messages.compactMap { $0.text(between: "\"op\":\"", and: "\",\"cursor") }.filter { $0.hasPrefix("subscribed") }
+    let answers = messages.compactMap { $0.text(between: "\"op\":\"", and: "\",\"cursor") }.filter {
+      $0.hasPrefix("subscribed")
+    }
     #expect(answers == ["a", "b", "c", "d"].map { "subscribed\",\"id\":\"\($0)" })
     #expect(messages.contains { $0.contains("\"op\":\"unsubscribed\",\"id\":\"b\"") })
     #expect(events(client).sorted() == ["a0", "a1", "b0", "b1", "c1", "d1"])
   }
 
-  @Test("A second subscription delivers its history while the first one continues, and common messages are delivered once", arguments: 1...6)
+  @Test(
+    "A second subscription delivers its history while the first one continues, and common messages are delivered once",
+    arguments: 1...6)
   func secondSubscription(seed: UInt64) throws {
     let harness = try EdgeHarness()
     for number in 0..<30 { harness.publish("h/\(number % 5)", "\(number)") }
@@ -95,7 +103,8 @@ struct WebSocketTests {
     let positions = (0..<6).map { harness.publish("a", "\($0)") }
     harness.shard(of: "a").expire(before: Offset(3))
     let client = try open(harness)
-    client.sendFrame("{\"op\":\"subscribe\",\"id\":\"s\",\"topics\":[\"a\"],\"cursor\":\"\(harness.cursor([positions[0]]))\"}")
+    client.sendFrame(
+      "{\"op\":\"subscribe\",\"id\":\"s\",\"topics\":[\"a\"],\"cursor\":\"\(harness.cursor([positions[0]]))\"}")
     harness.settle()
     let messages = client.messages()
     #expect(messages.contains { $0.contains("\"resumed\":true") })
@@ -107,9 +116,12 @@ struct WebSocketTests {
     "Invalid operations are answered with an error code, and the connection stays open",
     arguments: [
       ("{", "bad-json"), ("[]", "bad-message"), ("{}", "bad-message"), ("{\"op\":\"dance\"}", "unknown-op"),
-      ("{\"op\":\"subscribe\",\"id\":\"x\"}", "bad-request"), ("{\"op\":\"subscribe\",\"topics\":[\"a\"]}", "bad-request"),
-      ("{\"op\":\"subscribe\",\"id\":\"x\",\"topics\":[\"a/#/b\"]}", "bad-request"), ("{\"op\":\"unsubscribe\",\"id\":\"x\"}", "no-such-id"),
-      ("{\"op\":\"publish\",\"topic\":\"a/#\",\"data\":1}", "bad-request"), ("{\"op\":\"publish\",\"topic\":\"$a\",\"data\":1}", "forbidden"),
+      ("{\"op\":\"subscribe\",\"id\":\"x\"}", "bad-request"),
+      ("{\"op\":\"subscribe\",\"topics\":[\"a\"]}", "bad-request"),
+      ("{\"op\":\"subscribe\",\"id\":\"x\",\"topics\":[\"a/#/b\"]}", "bad-request"),
+      ("{\"op\":\"unsubscribe\",\"id\":\"x\"}", "no-such-id"),
+      ("{\"op\":\"publish\",\"topic\":\"a/#\",\"data\":1}", "bad-request"),
+      ("{\"op\":\"publish\",\"topic\":\"$a\",\"data\":1}", "forbidden"),
       ("{\"op\":\"ack\"}", "bad-request"),
     ])
   func errors(text: String, code: String) throws {
@@ -160,7 +172,8 @@ struct WebSocketTests {
     let refusal = try #require(try harness.connect(sending: request("/v1/ws")).responses().first)
     #expect(refusal.status == 426)
     #expect(
-      refusal.body.contains("\"detail\":\"This URL is for WebSocket connections. Send the header Upgrade: websocket.\""),
+      refusal.body.contains(
+        "\"detail\":\"This URL is for WebSocket connections. Send the header Upgrade: websocket.\""),
       "the detail must be a sentence")
     let other = TestClient.upgrade.dropLast() + "Sec-WebSocket-Protocol: other\r\n\r\n"
     #expect(try harness.connect(sending: String(other)).responses().first?.status == 400)

@@ -24,7 +24,9 @@ import Testing
 
   /// `transport` is "websocket" or a value of `Accept`.
   private func connect(_ transport: String) throws -> TestClient {
-    guard transport == "websocket" else { return try harness.connect(sending: request(Self.path, "Accept: \(transport)", bearer)) }
+    guard transport == "websocket" else {
+      return try harness.connect(sending: request(Self.path, "Accept: \(transport)", bearer))
+    }
     let client = try harness.connect(sending: String(TestClient.upgrade.dropLast()) + bearer + "\r\n\r\n")
     client.sendFrame(Self.subscribe)
     harness.settle()
@@ -33,9 +35,14 @@ import Testing
 
   /// Assigns new messages to the edge, which must have joined.
   private func assign(_ payloads: String...) throws -> [Offset] {
-    let openings = shard.drainGroupRequests().compactMap { if case .join(let join) = $0.operation, $0.group == group { join.opening } else { nil } }
+    let openings = shard.drainGroupRequests().compactMap {
+      if case .join(let join) = $0.operation, $0.group == group { join.opening } else { nil }
+    }
     let offsets = payloads.map { harness.publish("orders/1", $0, settling: false).offset }
-    shard.sendGroupReply(.push(GroupPush(group: group, opening: try #require(openings.last), pieces: offsets.map { shard.log[Int($0.value) - 1] })))
+    shard.sendGroupReply(
+      .push(
+        GroupPush(
+          group: group, opening: try #require(openings.last), pieces: offsets.map { shard.log[Int($0.value) - 1] })))
     harness.settle()
     return offsets
   }
@@ -57,7 +64,9 @@ import Testing
     return ["job1", "job2", "job3"].filter { text.contains(#""data":"\#($0)""#) }
   }
 
-  @Test("A worker gets the next message as soon as its connection has sent a large one", arguments: ["websocket", "text/event-stream"])
+  @Test(
+    "A worker gets the next message as soon as its connection has sent a large one",
+    arguments: ["websocket", "text/event-stream"])
   func largeMessage(transport: String) throws {
     let client = try connect(transport)
     _ = try assign(String(repeating: "x", count: harness.edge.settings.reading.window), "job1")
@@ -111,7 +120,10 @@ import Testing
     harness.advance(by: .milliseconds(100))
     #expect(jobs(of: client) == ["job1", "job2"] && reports() == ["release [3]"])
     let next = try connect("application/json")
-    #expect(shard.drainGroupRequests().compactMap { if case .join(let join) = $0.operation { join.credit } else { nil } } == [4])
+    #expect(
+      shard.drainGroupRequests().compactMap { if case .join(let join) = $0.operation { join.credit } else { nil } } == [
+        4
+      ])
     harness.advance(by: .seconds(4))
     #expect(next.responses().map(\.status) == [204] && reports() == ["release [1, 2]"] && harness.groups.all.isEmpty)
   }
@@ -122,8 +134,9 @@ import Testing
     let other = #"{"positions":["\#((shard.id.index + 1) % 4).1"]}"#
     let requests = [
       request("/v1/events?group=g&topic=news/1"), request(Self.path, writer), post(ack, other, writer),
-      request("/v1/groups/g?topic=orders/1", method: "DELETE", writer), post(ack, other, bearer), post(ack, #"{"positions":[]}"#, bearer),
-      request(Self.path + "&since=earliest", bearer), request(Self.path + "&ack=auto", bearer), request(Self.path + "&topic=orders/2", bearer),
+      request("/v1/groups/g?topic=orders/1", method: "DELETE", writer), post(ack, other, bearer),
+      post(ack, #"{"positions":[]}"#, bearer), request(Self.path + "&since=earliest", bearer),
+      request(Self.path + "&ack=auto", bearer), request(Self.path + "&topic=orders/2", bearer),
       request("/v1/events?group=a/b&topic=orders/1", bearer),
     ]
     #expect(try requests.map(fixture.status) == [401, 403, 403, 403, 400, 400, 400, 400, 400, 400])

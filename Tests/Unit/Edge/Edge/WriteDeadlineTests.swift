@@ -92,7 +92,8 @@ struct WriteDeadlineTests {
     harness.publish("a", Self.large, retain: true)
     let client = try harness.connect(buffer: 4096)
     client.send(
-      request("/healthz") + request("/v1/topics/a") + request("/v1/topics/a") + request("/v1/topics/a", method: "HEAD") + request("/healthz"))
+      request("/healthz") + request("/v1/topics/a") + request("/v1/topics/a") + request("/v1/topics/a", method: "HEAD")
+        + request("/healthz"))
     harness.settle()
     let answers = client.responses(to: [.get, .get, .get, .head, .get])
     #expect(answers.map(\.status) == [200, 200, 200, 200, 200])

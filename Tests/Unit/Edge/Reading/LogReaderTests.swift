@@ -6,11 +6,16 @@ import Testing
 /// The reader alone, without an edge, a connection or a protocol.
 @Suite("Reading for one client")
 struct LogReaderTests {
-  private func reader(_ world: ReadingWorld, _ filters: [String], from start: ReadQuery.Start, shards: Int = 1) throws -> LogReader {
+  private func reader(_ world: ReadingWorld, _ filters: [String], from start: ReadQuery.Start, shards: Int = 1) throws
+    -> LogReader
+  {
     let filters = try filters.map { try Filter($0) }
     world.subscribe(filters)
     let reader = LogReader(
-      cursors: [LogReader.SubscriptionCursor(ReadQuery(filters: filters, start: start), in: world.cluster, shardMap: ShardMap(shards))])
+      cursors: [
+        LogReader.SubscriptionCursor(
+          ReadQuery(filters: filters, start: start), in: world.cluster, shardMap: ShardMap(shards))
+      ])
     reader.followsFeeds = true
     return reader
   }
@@ -55,21 +60,26 @@ struct LogReaderTests {
   }
 
   @Test(
-    "Subscriptions that are each behind another one in some shard all start", arguments: [[[1, 3], [3, 1]], [[1, 2, 3], [2, 3, 1], [3, 1, 2]]])
+    "Subscriptions that are each behind another one in some shard all start",
+    arguments: [[[1, 3], [3, 1]], [[1, 2, 3], [2, 3, 1], [3, 1, 2]]])
   func crossedStarts(starts: [[UInt64]]) throws {
     let world = ReadingWorld(shards: starts.count)
     let filters = [try Filter("#")]
     world.subscribe(filters)
     for index in 0..<4 * starts.count { world.publish("a", in: index % starts.count) }
     let cursors = starts.enumerated().map { number, offsets in
-      let cursor = Cursor(cluster: world.cluster, positions: offsets.enumerated().map { Position(ShardID($0), Offset($1)) })
+      let cursor = Cursor(
+        cluster: world.cluster, positions: offsets.enumerated().map { Position(ShardID($0), Offset($1)) })
       return LogReader.SubscriptionCursor(
-        ReadQuery(filters: filters, start: .cursor(cursor)), subscriptionID: "\(number)", in: world.cluster, shardMap: ShardMap(starts.count))
+        ReadQuery(filters: filters, start: .cursor(cursor)), subscriptionID: "\(number)", in: world.cluster,
+        shardMap: ShardMap(starts.count))
     }
     let reader = LogReader(cursors: cursors)
     reader.followsFeeds = true
     #expect(world.run(reader))
-    for shard in starts.indices { #expect(world.delivered.filter { $0.shard.index == shard }.map(\.offset.value) == [2, 3, 4]) }
+    for shard in starts.indices {
+      #expect(world.delivered.filter { $0.shard.index == shard }.map(\.offset.value) == [2, 3, 4])
+    }
   }
 
   @Test("A client that resumes in several shards does not receive a deleted topic from the recent messages")
@@ -98,7 +108,9 @@ struct LogReaderTests {
     #expect(offsets(world) == Array(6...9))
   }
 
-  @Test("Every stored message after the cursor is delivered once and in order, or reported as deleted", arguments: 1...200 as ClosedRange<UInt64>)
+  @Test(
+    "Every stored message after the cursor is delivered once and in order, or reported as deleted",
+    arguments: 1...200 as ClosedRange<UInt64>)
   func random(seed: UInt64) throws { #expect(try problem(seed: seed) == nil, "seed \(seed)") }
 
   /// Reads while messages are published and deleted and the client stalls. Returns what is wrong in the end, or nil.

@@ -41,7 +41,8 @@ final class ReadingWorld: ReaderClient {
     for index in logs.indices {
       for filter in filters { feeds.feeds[index].hold(filter) }
       guard let change = feeds.feeds[index].change(for: EdgeReactorID(0)) else { continue }
-      _ = feeds.feeds[index].handle(InterestReply(shard: ShardID(index), ticket: change.ticket, liveFrom: committed(index)))
+      _ = feeds.feeds[index].handle(
+        InterestReply(shard: ShardID(index), ticket: change.ticket, liveFrom: committed(index)))
     }
   }
 
@@ -50,7 +51,9 @@ final class ReadingWorld: ReaderClient {
     var buffer = ByteBuffer()
     RecordDraft().encode(topic: topic, payload: [UInt8](repeating: 1, count: 20), into: &buffer)
     let offset = Offset(UInt64(logs[shard].count + 1))
-    buffer.withUnsafeMutableBytes { RecordStamp(offset: offset, previous: .zero, time: time, term: 1).stamp($0.baseAddress.unsafelyUnwrapped) }
+    buffer.withUnsafeMutableBytes {
+      RecordStamp(offset: offset, previous: .zero, time: time, term: 1).stamp($0.baseAddress.unsafelyUnwrapped)
+    }
     let record = buffer.freeze()
     logs[shard].append(record)
     if isPushed { feeds.feeds[shard].append(FeedPush(shard: ShardID(shard), pieces: [record], upTo: offset)) }
@@ -126,7 +129,9 @@ final class ReadingWorld: ReaderClient {
 
   func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool { false }
   func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool { true }
-  func report(_ gap: SubscriptionGap) { if let part = gap.shardGap { gaps.append(ReadGapInShard(shard: part.shard, gap: part.gap)) } }
+  func report(_ gap: SubscriptionGap) {
+    if let part = gap.shardGap { gaps.append(ReadGapInShard(shard: part.shard, gap: part.gap)) }
+  }
   func announceStart() -> Bool { reader?.hasSubscriptions == true && reader?.announceStarts() != [] }
   func continueReading() {}
 }

@@ -12,9 +12,12 @@ private struct Stored<Element: ListedRow> {
   var table = ListTable<Element>()
   private var offset = Offset.zero
 
-  @discardableResult mutating func apply(_ change: Element.Change, at seconds: Int64 = 0) throws -> ListAnswer<Element> {
+  @discardableResult mutating func apply(_ change: Element.Change, at seconds: Int64 = 0) throws -> ListAnswer<Element>
+  {
     offset = offset.next
-    return try table.apply(Element.Change(decoding: change.encoded()), at: offset, time: WallTime(milliseconds: seconds * 1000)).get()
+    return try table.apply(
+      Element.Change(decoding: change.encoded()), at: offset, time: WallTime(milliseconds: seconds * 1000)
+    ).get()
   }
 
   func answer(_ copy: inout ListCopy<Element>) throws -> ListCopy<Element>.Effect {
@@ -36,7 +39,9 @@ private struct Stored<Element: ListedRow> {
   }
 }
 
-private func names<Element>(_ rows: SortedRows<Element>?) -> [String] { rows?.rows(after: Bytes()).map(\.name.text) ?? ["no list"] }
+private func names<Element>(_ rows: SortedRows<Element>?) -> [String] {
+  rows?.rows(after: Bytes()).map(\.name.text) ?? ["no list"]
+}
 private func secret(_ number: UInt64) -> Bytes { Bytes(DeviceSecret.generate { number }) }
 
 private func create(_ names: [String], secret number: UInt64 = 1, grants: String = "") -> DeviceChange {
@@ -46,7 +51,9 @@ private func create(_ names: [String], secret number: UInt64 = 1, grants: String
 
 private func revoke(_ user: String, before seconds: Int64? = nil) -> RevocationChange {
   let time = seconds.map { WallTime(milliseconds: $0 * 1000) }
-  return .add(StoredRevocation(name: StoredRevocation.name(.user, user), issuedBefore: time, reason: Bytes(), author: Bytes(), time: .blank))
+  return .add(
+    StoredRevocation(
+      name: StoredRevocation.name(.user, user), issuedBefore: time, reason: Bytes(), author: Bytes(), time: .blank))
 }
 
 @Suite("Revocations and devices")
@@ -86,7 +93,9 @@ struct ManagedAccessTests {
     for number in 0..<10 * perDay {
       let seconds = Int64(number * 86_400 / perDay)
       let name = StoredRevocation.name(ofTopic: Bytes("rooms/\(number)"), user: "a#n")
-      let row = StoredRevocation(name: name, issuedBefore: WallTime(milliseconds: seconds * 1000), reason: Bytes(), author: Bytes(), time: .blank)
+      let row = StoredRevocation(
+        name: name, issuedBefore: WallTime(milliseconds: seconds * 1000), reason: Bytes(), author: Bytes(), time: .blank
+      )
       try stored.apply(.add(row), at: seconds)
     }
     let rows = Array(stored.table.rows.rows(after: Bytes()))
@@ -102,7 +111,8 @@ struct ManagedAccessTests {
       var control = AccessControl(AccessPolicy(AccessFile()))
       (control.policy.stored.devices, control.policy.stored.revocations) = (devices.table.rows, revocations.table.rows)
       return (1...3).map { (number: UInt64) in
-        let finding = control.examine(.password(user: "d", password: secret(number)), at: WallTime(milliseconds: seconds * 1000))
+        let finding = control.examine(
+          .password(user: "d", password: secret(number)), at: WallTime(milliseconds: seconds * 1000))
         guard case .identity(let identity) = finding else { return false }
         return control.policy.permissions(of: identity).allows(.publish, "devices/d")
       }
@@ -111,7 +121,9 @@ struct ManagedAccessTests {
     for _ in 0..<2 { try devices.apply(create(["d"], grants: "publish devices/{user}")) }
     try devices.apply(create(["e", "d"], secret: 2))
     #expect(outcomes(at: 0) == [true, false, false] && names(devices.table.rows) == ["d"])
-    for _ in 0..<2 { try devices.apply(.rotate(Bytes("d"), to: DeviceSecret(of: secret(2)), grace: .seconds(5)), at: 10) }
+    for _ in 0..<2 {
+      try devices.apply(.rotate(Bytes("d"), to: DeviceSecret(of: secret(2)), grace: .seconds(5)), at: 10)
+    }
     try devices.restart()
     #expect([outcomes(at: 14), outcomes(at: 15)] == [[true, true, false], [false, true, false]])
     try revocations.apply(revoke("d", before: 9))

@@ -33,7 +33,8 @@ struct PresenceWorld {
   init(edges count: Int, settings: PresenceSettings = PresenceSettings()) {
     table = PresenceTable(shard: Self.shard, settings: settings)
     for _ in 0..<count {
-      edges.append(Edge(announcer: PresenceAnnouncer(shard: Self.shard, source: nextSource), address: EdgeReactorID(nextAddress)))
+      edges.append(
+        Edge(announcer: PresenceAnnouncer(shard: Self.shard, source: nextSource), address: EdgeReactorID(nextAddress)))
       nextAddress += 1
       nextSource += 1
     }
@@ -79,7 +80,9 @@ struct PresenceWorld {
       }
       let receipt = table.apply(announcement, from: request.edge, at: now)
       handleReply(
-        PresenceReply(shard: Self.shard, ticket: request.ticket, result: loses() ? .failure(.noQuorum) : .success(.receipt(receipt))), index)
+        PresenceReply(
+          shard: Self.shard, ticket: request.ticket, result: loses() ? .failure(.noQuorum) : .success(.receipt(receipt))
+        ), index)
       if table.hasPendingStates { deliver(table.drainPushes(changes: false), loses: loses) }
     }
     table.tick(at: now)
@@ -107,7 +110,8 @@ struct PresenceWorld {
       for news in edges[index].mirror.apply(delivery.push) {
         edges[index].updates.append(news)
         if news.isFullState {
-          edges[index].clientLists[news.topic] = Set(edges[index].mirror.state(of: news.topic, atMost: .max)?.members.map(\.id.text) ?? [])
+          edges[index].clientLists[news.topic] = Set(
+            edges[index].mirror.state(of: news.topic, atMost: .max)?.members.map(\.id.text) ?? [])
         } else {
           edges[index].clientLists[news.topic]?.formUnion(news.joined.map(\.id.text))
           edges[index].clientLists[news.topic]?.subtract(news.left.map(\.text))

@@ -7,7 +7,8 @@ import Testing
 @Suite("Presence with several edges and leaders") struct PresenceWorldTests {
   private let room = topic("room/1")
 
-  @Test("A client that watches a topic receives the full list first, then members that join, leave or change their data")
+  @Test(
+    "A client that watches a topic receives the full list first, then members that join, leave or change their data")
   func updates() {
     var world = PresenceWorld(edges: 2)
     world.enter(0, room, "ann")
@@ -43,7 +44,9 @@ import Testing
     var sent: [Int] = []
     for millisecond in 0..<3000 {
       let now = Instant(nanoseconds: Int64(millisecond) * 1_000_000)
-      if millisecond < 500 { announcer.enter(room, Bytes("m\(millisecond)"), data: Bytes(), since: WallTime(milliseconds: 0)) }
+      if millisecond < 500 {
+        announcer.enter(room, Bytes("m\(millisecond)"), data: Bytes(), since: WallTime(milliseconds: 0))
+      }
       guard let request = announcer.nextRequest(at: now, from: EdgeReactorID(1)),
         case .announce(let announcement)? = request.operation(as: PresenceOperation.self)
       else {
@@ -51,7 +54,8 @@ import Testing
       }
       sent.append(millisecond)
       let receipt = table.apply(announcement, from: EdgeReactorID(1), at: now)
-      _ = announcer.handleReply(PresenceReply(shard: PresenceWorld.shard, ticket: request.ticket, result: .success(.receipt(receipt))), at: now)
+      _ = announcer.handleReply(
+        PresenceReply(shard: PresenceWorld.shard, ticket: request.ticket, result: .success(.receipt(receipt))), at: now)
     }
     #expect(sent == [0, 1, 101, 201, 301, 401, 501, 1501, 2501])
     #expect(table.memberCount == 500)
@@ -74,7 +78,8 @@ import Testing
     #expect(world.memberIDs(room) == ["bob", "both"])
   }
 
-  @Test("A renewal through another edge does not overwrite newer data, and data ends with the connection that has set it")
+  @Test(
+    "A renewal through another edge does not overwrite newer data, and data ends with the connection that has set it")
   func dataOfSeveralConnections() {
     var world = PresenceWorld(edges: 3)
     world.run(6000)

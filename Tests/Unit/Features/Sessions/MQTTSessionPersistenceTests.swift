@@ -76,7 +76,9 @@ import Testing
     scene.persistence.trackGap(gap, of: ShardID(2))
     scene.persistence.discardPendingGaps()
     #expect(try kept() == [])
-    for number in 1...100 { scene.persistence.trackGap(ReadGap(reason: .future, from: Offset(UInt64(number)), to: .zero), of: ShardID(0)) }
+    for number in 1...100 {
+      scene.persistence.trackGap(ReadGap(reason: .future, from: Offset(UInt64(number)), to: .zero), of: ShardID(0))
+    }
     #expect(try kept().map(\.from.value) == Array(37...100))
   }
 
@@ -97,7 +99,9 @@ import Testing
   @Test("The number of a message is removed only if the message is certainly not stored")
   func refusals() throws {
     let scene = Fixture()
-    for identifier in 1...3 as ClosedRange<UInt16> { _ = scene.persistence.handlePublish(try scene.publish(identifier)) }
+    for identifier in 1...3 as ClosedRange<UInt16> {
+      _ = scene.persistence.handlePublish(try scene.publish(identifier))
+    }
     #expect(scene.persistence.forgetNumber(1, refused: .noQuorum, in: .v5))
     #expect(!scene.persistence.forgetNumber(2, refused: .unknownOutcome, in: .v5))
     // Before MQTT 5 the client sends the same message again.
@@ -106,7 +110,8 @@ import Testing
     // Another connection restores the numbers, but cannot know whether the messages were stored.
     let save = scene.save()
     let next = Fixture()
-    _ = try next.persistence.resume(SavedSession(subscriptions: Bytes(), progress: try #require(save.progress), isExact: false))
+    _ = try next.persistence.resume(
+      SavedSession(subscriptions: Bytes(), progress: try #require(save.progress), isExact: false))
     #expect(next.persistence.numbers == [2: 2, 3: 3])
     #expect(!next.persistence.forgetNumber(2, refused: .noQuorum, in: .v5))
     next.persistence.release(2)
@@ -133,7 +138,8 @@ import Testing
     let save = scene.save()
     #expect(save.subscriptions == nil)
     let next = Fixture()
-    let (state, _) = try next.persistence.resume(SavedSession(subscriptions: Bytes(), progress: try #require(save.progress), isExact: false))
+    let (state, _) = try next.persistence.resume(
+      SavedSession(subscriptions: Bytes(), progress: try #require(save.progress), isExact: false))
     #expect(state.subscriptions.isEmpty)
     #expect(next.persistence.numbers == [5: 1])
     #expect(next.persistence.handlePublish(try next.publish(5)) == .forward(number: 1))
@@ -163,9 +169,13 @@ import Testing
     registry.queueDeferredSave(3, persistence)
     _ = persistence.beginSave(at: .zero + .seconds(2))
     _ = persistence.finishSave(into: &bytes)
-    #expect(registry.removeDueSaves(at: .zero + .seconds(4), every: pause) { _ in persistence }.isEmpty && registry.deferredSaves.isEmpty)
+    #expect(
+      registry.removeDueSaves(at: .zero + .seconds(4), every: pause) { _ in persistence }.isEmpty
+        && registry.deferredSaves.isEmpty)
     // A session that has ended is removed from the list.
     registry.queueDeferredSave(3, persistence)
-    #expect(registry.removeDueSaves(at: .zero + .seconds(4), every: pause) { _ in nil }.isEmpty && registry.deferredSaves.isEmpty)
+    #expect(
+      registry.removeDueSaves(at: .zero + .seconds(4), every: pause) { _ in nil }.isEmpty
+        && registry.deferredSaves.isEmpty)
   }
 }

@@ -36,19 +36,24 @@ struct PatchTests {
     for length in 0..<patch.count { #expect(Patch.apply(patch.slice(0..<length), to: old, maximumLength: 1000) == nil) }
   }
 
-  @Test("A patch builds on a save that is not applied yet. If that one is refused, the patch changes nothing", arguments: [true, false])
+  @Test(
+    "A patch builds on a save that is not applied yet. If that one is refused, the patch changes nothing",
+    arguments: [true, false])
   mutating func pendingSave(isApplied: Bool) throws {
     var table = SessionTable()
     var patches = SessionPatches()
     let client = Bytes("c")
     let time = WallTime(milliseconds: 0)
-    let opening = SessionOpening(client: client, owner: SessionOwner(high: 1, low: 1), nonce: 1, isClean: true, expiry: 100, will: nil)
+    let opening = SessionOpening(
+      client: client, owner: SessionOwner(high: 1, low: 1), nonce: 1, isClean: true, expiry: 100, will: nil)
     _ = table.apply(.open(opening), at: Offset(1), time: time)
     let claim = SessionClaim(client: client, epoch: 1)
     let filters = noise(5000)
     let save = SessionSave(claim, number: 1, subscriptions: Bytes(filters), progress: nil)
     let last = SessionSave(claim, number: 2, subscriptions: Bytes(filters + [1]), progress: Bytes("p"))
-    let changes = [SessionChange.save(save), .close(SessionClosing(last, expiry: 100, will: .discard))].compactMap { patches.patch($0, of: table) }
+    let changes = [SessionChange.save(save), .close(SessionClosing(last, expiry: 100, will: .discard))].compactMap {
+      patches.patch($0, of: table)
+    }
     try #require(changes.count == 2)
     if isApplied { _ = table.apply(changes[0].change, at: Offset(2), time: time) }
     let result = table.apply(changes[1].change, at: Offset(3), time: time)

@@ -21,7 +21,8 @@ struct MarkerTests {
   func roundTrip() {
     let first = Marker(nanoseconds: 1_234_567_890_123_456_789, run: 0xdead_beef, publisher: 1023, sequence: UInt32.max)
     let second = Marker(nanoseconds: 0, run: 0, publisher: 0, sequence: 1)
-    let text = Array("data: @@".utf8) + bytes(first) + Array("\n@not a marker but as long as one would be@".utf8) + bytes(second)
+    let text =
+      Array("data: @@".utf8) + bytes(first) + Array("\n@not a marker but as long as one would be@".utf8) + bytes(second)
     #expect(bytes(first).count == Marker.length)
     #expect(scan(text).found == [first, second])
     #expect(scan(text).used == text.count)
@@ -46,7 +47,9 @@ struct SequenceWindowTests {
     var window = SequenceWindow()
     let verdicts = [1, 2, 5, 3, 3, 5, 4, 6].map { window.record($0) }
     #expect(
-      verdicts == [.new(skipped: 0), .new(skipped: 0), .new(skipped: 2), .late, .duplicate, .duplicate, .late, .new(skipped: 0)])
+      verdicts == [
+        .new(skipped: 0), .new(skipped: 0), .new(skipped: 2), .late, .duplicate, .duplicate, .late, .new(skipped: 0),
+      ])
   }
 
   @Test("A number older than the window counts as a duplicate")
@@ -66,7 +69,9 @@ struct ResponseTests {
   @Test("A response head is parsed as soon as it is complete")
   func everyPrefix() {
     let text = "HTTP/1.1 204 No Content\r\nContent-Length: 12\r\nTIDINGS-cursor:  v1~x\r\nConnection: close\r\n\r\n"
-    for length in 0..<text.utf8.count { #expect(read(String(decoding: text.utf8.prefix(length), as: UTF8.self)) == .needMore) }
+    for length in 0..<text.utf8.count {
+      #expect(read(String(decoding: text.utf8.prefix(length), as: UTF8.self)) == .needMore)
+    }
     guard case .head(let head, let length) = read(text + "rest") else {
       Issue.record("no head in \(text)")
       return

@@ -5,7 +5,9 @@ import Testing
 
 @Suite("Benchmark: MQTT packets")
 struct BenchMQTTTests {
-  func read(_ bytes: some Collection<UInt8>) -> MQTTClientPacket.ParseResult { Array(bytes).withUnsafeBytes { MQTTClientPacket.parse($0) } }
+  func read(_ bytes: some Collection<UInt8>) -> MQTTClientPacket.ParseResult {
+    Array(bytes).withUnsafeBytes { MQTTClientPacket.parse($0) }
+  }
 
   func written(_ body: (inout ByteBuffer) -> Void) -> [UInt8] {
     var buffer = ByteBuffer()
@@ -19,7 +21,9 @@ struct BenchMQTTTests {
       written { MQTTClientPacket.writeConnect("b1", into: &$0) }
         == [0x10, 14, 0, 4, 0x4d, 0x51, 0x54, 0x54, 4, 2, 0, 0, 0, 2, 0x62, 0x31])
     #expect(
-      written { MQTTClientPacket.writeSubscribe("a/7", qos: 1, into: &$0) } == [0x82, 8, 0, 1, 0, 3, 0x61, 0x2f, 0x37, 1])
+      written { MQTTClientPacket.writeSubscribe("a/7", qos: 1, into: &$0) } == [
+        0x82, 8, 0, 1, 0, 3, 0x61, 0x2f, 0x37, 1,
+      ])
     #expect(
       written { MQTTClientPacket.writePublish(Array("a/".utf8), 10, identifier: 0x102, payloadLength: 2, into: &$0) }
         == [0x32, 10, 0, 4, 0x61, 0x2f, 0x31, 0x30, 1, 2])
@@ -29,7 +33,9 @@ struct BenchMQTTTests {
   @Test("A packet is parsed as soon as it is complete", arguments: [0, 1, 127, 128, 16_383, 16_384])
   func lengths(count: Int) throws {
     // The topic `t/0` and the identifier are 7 bytes.
-    var bytes = written { MQTTClientPacket.writePublish(Array("t/".utf8), 0, identifier: 513, payloadLength: count, into: &$0) }
+    var bytes = written {
+      MQTTClientPacket.writePublish(Array("t/".utf8), 0, identifier: 513, payloadLength: count, into: &$0)
+    }
     let head = bytes.count
     bytes += [UInt8](repeating: 7, count: count)
     #expect(read(bytes.dropLast(count > 0 ? 1 : 3)) == .needMore)

@@ -72,7 +72,8 @@ struct BenchReportTests {
   @Test(
     "Only loopback addresses count as this machine",
     arguments: [
-      ("http://127.0.0.1:8080", true), ("http://127.5.0.1/", true), ("http://[::1]:80", true), ("http://192.0.2.1:80", false),
+      ("http://127.0.0.1:8080", true), ("http://127.5.0.1/", true), ("http://[::1]:80", true),
+      ("http://192.0.2.1:80", false),
       ("http://[2001:db8::1]:80", false),
     ])
   func loopback(url: String, isLoopback: Bool) throws {
@@ -91,7 +92,8 @@ struct BenchReportTests {
   @Test(
     "Unsupported URLs are refused",
     arguments: [
-      "", "127.0.0.1:80", "https://127.0.0.1", "http://", "http://127.0.0.1:x", "http://127.0.0.1/v1", "mqtts://127.0.0.1", "mqtt:127.0.0.1",
+      "", "127.0.0.1:80", "https://127.0.0.1", "http://", "http://127.0.0.1:x", "http://127.0.0.1/v1",
+      "mqtts://127.0.0.1", "mqtt:127.0.0.1",
     ])
   func badURL(url: String) {
     #expect(throws: BenchError.self) { try ServerAddress(url: url) }

@@ -10,7 +10,9 @@ struct LatencySummaryTests {
     var histogram = LatencyHistogram.microseconds
     for number in Int64(1)...1000 { histogram.record(number * step) }
     let summary = BenchReport.LatencySummary(histogram)
-    for (reported, rank) in [(summary.p50, 500.0), (summary.p90, 900), (summary.p99, 990), (summary.p999, 999), (summary.maximum, 1000)] {
+    for (reported, rank) in [
+      (summary.p50, 500.0), (summary.p90, 900), (summary.p99, 990), (summary.p999, 999), (summary.maximum, 1000),
+    ] {
       let exact = rank * Double(step)
       #expect((exact...exact * 65 / 64).contains(reported))
     }

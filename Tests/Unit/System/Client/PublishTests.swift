@@ -31,12 +31,14 @@ struct PublishTests {
     #expect(try publisher.publish(Bytes("{}"), options).body.text.contains("0.1"))
     #expect(try publisher.clear(PublishOptions(topic: "x")).isSuccess)
     let requests = server.requests
-    #expect(requests[0].hasPrefix("POST /v1/topics/a/b%20c HTTP/1.1\r\nHost: 127.0.0.1:\(server.port)\r\nAuthorization: Bearer secret\r\n"))
+    #expect(
+      requests[0].hasPrefix(
+        "POST /v1/topics/a/b%20c HTTP/1.1\r\nHost: 127.0.0.1:\(server.port)\r\nAuthorization: Bearer secret\r\n"))
     #expect(requests[0].contains("Content-Type: text/plain; charset=utf-8\r\n"))
     #expect(requests[0].hasSuffix("Content-Length: 5\r\n\r\nhello"))
     for line in [
-      "PUT /v1/topics/a/b%20c ", "Tidings-Event: greeting\r\n", "Tidings-TTL: 30s\r\n", "Idempotency-Key: k1\r\n", "If-Match: 0.1\r\n",
-      "Tidings-Ack: none\r\n",
+      "PUT /v1/topics/a/b%20c ", "Tidings-Event: greeting\r\n", "Tidings-TTL: 30s\r\n", "Idempotency-Key: k1\r\n",
+      "If-Match: 0.1\r\n", "Tidings-Ack: none\r\n",
     ] {
       #expect(requests[1].contains(line), "\(line)")
     }
@@ -47,10 +49,15 @@ struct PublishTests {
   func refusal() throws {
     let problem = #"{"type":"about:blank","title":"Too large","status":413,"detail":"at most 1MiB"}"#
     let server = ScriptedServer([
-      [ScriptedServer.response(problem, status: "413 Content Too Large", type: "application/problem+json", extra: "Retry-After: 7\r\n")]
+      [
+        ScriptedServer.response(
+          problem, status: "413 Content Too Large", type: "application/problem+json", extra: "Retry-After: 7\r\n")
+      ]
     ])
     let expected = ResponseProblem(status: 413, title: "Too large", detail: "at most 1MiB", retryAfter: .seconds(7))
-    #expect(throws: ClientError.rejected(expected)) { try Publisher(client: client(server)).publish(Bytes("x"), PublishOptions(topic: "t")) }
+    #expect(throws: ClientError.rejected(expected)) {
+      try Publisher(client: client(server)).publish(Bytes("x"), PublishOptions(topic: "t"))
+    }
     #expect(expected.description == "HTTP 413 Too large: at most 1MiB")
   }
 
@@ -99,9 +106,13 @@ struct PublishTests {
     let server = ScriptedServer([[ScriptedServer.response("12345")]])
     var request = ClientRequest(.get, "/a/../b")
     request.headers = [("Tidings-Event", "x\r\nEvil: y")]
-    let client = HTTPClient(server: ServerURL(host: "127.0.0.1", port: server.port, basePath: "/my node"), maximumResponse: 4)
+    let client = HTTPClient(
+      server: ServerURL(host: "127.0.0.1", port: server.port, basePath: "/my node"), maximumResponse: 4)
     #expect(throws: ClientError.malformedResponse("it is too large")) { try client.perform(request) }
-    #expect(server.requests == ["GET /my%20node/a/../b HTTP/1.1\r\nHost: 127.0.0.1:\(server.port)\r\nTidings-Event: x  Evil: y\r\n\r\n"])
+    #expect(
+      server.requests == [
+        "GET /my%20node/a/../b HTTP/1.1\r\nHost: 127.0.0.1:\(server.port)\r\nTidings-Event: x  Evil: y\r\n\r\n"
+      ])
   }
 
   @Test("If no node listens at the address, the error has a hint")
@@ -127,7 +138,9 @@ struct PublishTests {
       ]
     ])
     var failures: [LinePublisher.FailedLine] = []
-    let publisher = LinePublisher(client: client(server), options: PublishOptions(topic: "t"), input: input, keyPrefix: "r", seed: 1) {
+    let publisher = LinePublisher(
+      client: client(server), options: PublishOptions(topic: "t"), input: input, keyPrefix: "r", seed: 1
+    ) {
       failures.append($0)
     }
     let summary = try publisher.run()
@@ -143,25 +156,33 @@ struct PublishTests {
     #expect(server.requests.first?.contains("Content-Type: application/x-ndjson\r\n") == true)
   }
 
-  @Test("With keys, a batch with an unknown result is sent again unchanged; without keys, the unknown result is reported")
+  @Test(
+    "With keys, a batch with an unknown result is sent again unchanged; without keys, the unknown result is reported")
   func repeated() throws {
     let folder = TemporaryFolder()
     let success = ScriptedServer.response(#"[{"position":"0.1"}]"#)
     let server = ScriptedServer([[""], [ScriptedServer.response("{}", status: "503 Service Unavailable")], [success]])
     let input = folder.open("input", "a\n")
     defer { close(input) }
-    let keyed = LinePublisher(client: client(server), options: PublishOptions(topic: "t"), input: input, keyPrefix: "r", seed: 1) { _ in }
+    let keyed = LinePublisher(
+      client: client(server), options: PublishOptions(topic: "t"), input: input, keyPrefix: "r", seed: 1
+    ) { _ in }
     #expect(try keyed.run() == LinePublisher.Summary(published: 1, failed: 0))
     #expect(server.requests.count == 3)
     #expect(Set(server.requests).count == 1)
 
     lseek(input, 0, SEEK_SET)
     var failures: [LinePublisher.FailedLine] = []
-    let bare = LinePublisher(client: client(ScriptedServer([[""]])), options: PublishOptions(topic: "t"), input: input, seed: 1) {
+    let bare = LinePublisher(
+      client: client(ScriptedServer([[""]])), options: PublishOptions(topic: "t"), input: input, seed: 1
+    ) {
       failures.append($0)
     }
     #expect(throws: ClientError.disconnected) { try bare.run() }
-    #expect(failures == [LinePublisher.FailedLine(line: 1, reason: "the node closed the connection; the message may have been published")])
+    #expect(
+      failures == [
+        LinePublisher.FailedLine(line: 1, reason: "the node closed the connection; the message may have been published")
+      ])
   }
 
   @Test("A batch accepts lines until it is full, and refuses invalid ones with a reason")
@@ -174,7 +195,8 @@ struct PublishTests {
     #expect(add("{\"a\": [1,\t2]}") == .added)
     #expect(add("{oops}") == .invalid("not JSON at column 2: expected a member name in quotes or '}'"))
     #expect(options.validationError(for: Bytes("{\"a\": 1}").bytes) == nil)
-    #expect(options.validationError(for: Bytes("[1,\n 2,,]").bytes)?.hasPrefix("not JSON at line 2, column 4: ") == true)
+    #expect(
+      options.validationError(for: Bytes("[1,\n 2,,]").bytes)?.hasPrefix("not JSON at line 2, column 4: ") == true)
     #expect(PublishOptions(topic: "t").validationError(for: Bytes("{oops}").bytes) == nil)
     let encoded = Bytes(copying: batch.body.bytes).text
     #expect(encoded == #"{"topic":"t","type":"e","datacontenttype":"application/json","data":{"a": [1,2]}}"# + "\n")
@@ -206,7 +228,10 @@ struct PublishTests {
       return try BatchResponse(answer, expecting: count).failures.map { "\($0.index) \($0.reason)" }
     }
     #expect(try failures("[{},{}]", 2).isEmpty)
-    #expect(try failures(#"[{"status":200},{"status":400,"title":"Bad topic"},{"error":"no"}]"#, 3, status: 207) == ["1 Bad topic", "2 no"])
+    #expect(
+      try failures(#"[{"status":200},{"status":400,"title":"Bad topic"},{"error":"no"}]"#, 3, status: 207) == [
+        "1 Bad topic", "2 no",
+      ])
     #expect(throws: ClientError.malformedResponse("1 results for 2 messages")) { try failures("[{}]", 2) }
     #expect(throws: ClientError.malformedResponse("it has no list of results")) { try failures("{}", 2) }
     #expect(throws: ClientError.rejected(ResponseProblem(status: 413, title: "Too large", detail: ""))) {

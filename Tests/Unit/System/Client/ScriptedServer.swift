@@ -37,7 +37,8 @@ final class ScriptedServer: Sendable {
     while true {
       let text = String(decoding: bytes, as: UTF8.self)
       if let end = text.range(of: "\r\n\r\n") {
-        let length = text.range(of: "Content-Length: ").flatMap { Int(text[$0.upperBound...].prefix { $0.isNumber }) } ?? 0
+        let length =
+          text.range(of: "Content-Length: ").flatMap { Int(text[$0.upperBound...].prefix { $0.isNumber }) } ?? 0
         if text[end.upperBound...].utf8.count >= length { return text }
       }
       let count = read(connection, &chunk, chunk.count)
@@ -55,7 +56,9 @@ final class ScriptedServer: Sendable {
     }
   }
 
-  static func response(_ body: String, status: String = "200 OK", type: String = "application/json", extra: String = "") -> String {
+  static func response(_ body: String, status: String = "200 OK", type: String = "application/json", extra: String = "")
+    -> String
+  {
     "HTTP/1.1 \(status)\r\nContent-Type: \(type)\r\n\(extra)Content-Length: \(body.utf8.count)\r\n\r\n\(body)"
   }
 
@@ -109,7 +112,9 @@ final class TemporaryFolder {
   }
 
   func open(_ name: String, _ text: String = "") -> Int32 {
-    precondition(FileManager.default.createFile(atPath: path + "/" + name, contents: Data(text.utf8)), "the test's folder is not writable")
+    precondition(
+      FileManager.default.createFile(atPath: path + "/" + name, contents: Data(text.utf8)),
+      "the test's folder is not writable")
     return Glibc.open(path + "/" + name, O_RDWR)
   }
 }

@@ -7,7 +7,8 @@ struct ServerURLTests {
   @Test("Addresses may omit the scheme, the port and the path")
   func known() throws {
     let known: [(String, String, UInt16, String)] = [
-      ("http://127.0.0.1:8080", "127.0.0.1", 8080, ""), ("http://node", "node", 80, ""), ("node:9000", "node", 9000, ""), ("node", "node", 8080, ""),
+      ("http://127.0.0.1:8080", "127.0.0.1", 8080, ""), ("http://node", "node", 80, ""),
+      ("node:9000", "node", 9000, ""), ("node", "node", 8080, ""),
       ("HTTP://Node:1/", "Node", 1, ""), ("http://[::1]:8080/base/", "::1", 8080, "/base"), ("[::1]", "::1", 8080, ""),
     ]
     for (text, host, port, path) in known {

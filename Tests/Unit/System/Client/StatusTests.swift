@@ -58,7 +58,9 @@ struct StatusTests {
 
   @Test("Uptime is shown with its two largest units")
   func uptime() {
-    let known: [(Int?, String)] = [(nil, ""), (0, "0s"), (59, "59s"), (60, "1m"), (3661, "1h 1m"), (3601, "1h"), (90_061, "1d 1h"), (-1, "")]
+    let known: [(Int?, String)] = [
+      (nil, ""), (0, "0s"), (59, "59s"), (60, "1m"), (3661, "1h 1m"), (3601, "1h"), (90_061, "1d 1h"), (-1, ""),
+    ]
     for (seconds, text) in known { #expect(ValueText.duration(seconds) == text) }
   }
 
@@ -67,13 +69,19 @@ struct StatusTests {
     var table = TextTable(["state", "name"])
     table.add(["ok", "é\u{1b}[2J\n\u{9b}\u{202e}"])
     #expect(
-      table.text(Palette(isOn: true)) == "\u{1b}[1mSTATE\u{1b}[0m  \u{1b}[1mNAME\u{1b}[0m\n\u{1b}[32mok\u{1b}[0m     é\\u001b[2J\\n\\u009b\\u202e\n")
-    #expect(ValueText.details(try response(#"{"name":"a\r","idle":true,"gone":null}"#).document()) == "name  a\\u000d\nidle  yes\ngone  \n")
+      table.text(Palette(isOn: true))
+        == "\u{1b}[1mSTATE\u{1b}[0m  \u{1b}[1mNAME\u{1b}[0m\n\u{1b}[32mok\u{1b}[0m     é\\u001b[2J\\n\\u009b\\u202e\n")
+    #expect(
+      ValueText.details(try response(#"{"name":"a\r","idle":true,"gone":null}"#).document())
+        == "name  a\\u000d\nidle  yes\ngone  \n")
   }
 
   @Test("A list continues after short pages, stops at its limit, and names all that did not answer")
   func paging() throws {
-    let pages = [#"{"items":[1],"next":"a","missing":["x"]}"#, #"{"items":[],"next":"b","missing":["y","x"]}"#, #"{"items":[2, 3],"next":"c"}"#]
+    let pages = [
+      #"{"items":[1],"next":"a","missing":["x"]}"#, #"{"items":[],"next":"b","missing":["y","x"]}"#,
+      #"{"items":[2, 3],"next":"c"}"#,
+    ]
     let server = ScriptedServer([pages.map { ScriptedServer.response($0) }])
     var items: [String] = []
     let client = HTTPClient(server: ServerURL(host: "127.0.0.1", port: server.port))

@@ -21,7 +21,8 @@ struct SubscriberTests {
   }
 
   private func subscribe(
-    _ server: ScriptedServer, _ request: SubscriptionRequest, limit: Int, style: EventPrinter.Style = .payload, kept: String? = nil
+    _ server: ScriptedServer, _ request: SubscriptionRequest, limit: Int, style: EventPrinter.Style = .payload,
+    kept: String? = nil
   ) throws -> Outcome {
     let folder = TemporaryFolder()
     let output = folder.open("output")
@@ -31,7 +32,8 @@ struct SubscriberTests {
     var notices: [String] = []
     let printer = EventPrinter(style: style, output: output) { notices.append($0) }
     let subscriber = Subscriber(
-      server: ServerURL(host: "127.0.0.1", port: server.port), request: request, cursorFile: file, limit: limit, sink: printer, seed: 7)
+      server: ServerURL(host: "127.0.0.1", port: server.port), request: request, cursorFile: file, limit: limit,
+      sink: printer, seed: 7)
     var failure: ClientError?
     do throws(ClientError) { try subscriber.run() } catch { failure = error }
     return Outcome(output: folder.text("output"), cursor: folder.text("cursor"), notices: notices, failure: failure)
@@ -42,12 +44,14 @@ struct SubscriberTests {
     let server = ScriptedServer([
       [
         ScriptedServer.stream(
-          "retry: 1\n\nid: v1~0123456789ab~0.0\n\n" + Self.event(Self.first, "\"one\"") + Self.event(Self.second, "{\"n\":2}")
+          "retry: 1\n\nid: v1~0123456789ab~0.0\n\n" + Self.event(Self.first, "\"one\"")
+            + Self.event(Self.second, "{\"n\":2}")
             + "id: \(Self.third)\ndata: {\"topic\":")
       ],
       [ScriptedServer.stream(Self.event(Self.third, "\"three\"") + Self.event("v1~0123456789ab~0.4", "\"four\""))],
     ])
-    let outcome = try subscribe(server, SubscriptionRequest(filters: ["a/#", "b c"], start: .earliest, retained: true), limit: 3)
+    let outcome = try subscribe(
+      server, SubscriptionRequest(filters: ["a/#", "b c"], start: .earliest, retained: true), limit: 3)
     #expect(outcome.failure == nil)
     #expect(outcome.output == "one\n{\"n\":2}\nthree\n")
     #expect(outcome.cursor == Self.third + "\n")
@@ -74,7 +78,8 @@ struct SubscriberTests {
   @Test("A stored cursor replaces the start position, except for a consumer, whose cursor the cluster stores")
   func keptCursor() throws {
     let server = ScriptedServer([[ScriptedServer.stream(Self.event(Self.third, "3"))]])
-    let outcome = try subscribe(server, SubscriptionRequest(filters: ["t"], start: .last(5)), limit: 1, kept: Self.second)
+    let outcome = try subscribe(
+      server, SubscriptionRequest(filters: ["t"], start: .last(5)), limit: 1, kept: Self.second)
     #expect(outcome.cursor == Self.third + "\n")
     #expect(server.requests.first?.contains("cursor=\(Self.second)") == true)
     #expect(server.requests.first?.contains("last=") == false)
@@ -98,12 +103,15 @@ struct SubscriberTests {
   @Test("A permanent error ends the command; a temporary one is retried")
   func refusals() throws {
     let problem = #"{"title":"Bad filter","status":400,"detail":"'#' must be last"}"#
-    let refused = ScriptedServer([[ScriptedServer.response(problem, status: "400 Bad Request", type: "application/problem+json")]])
+    let refused = ScriptedServer([
+      [ScriptedServer.response(problem, status: "400 Bad Request", type: "application/problem+json")]
+    ])
     let outcome = try subscribe(refused, SubscriptionRequest(filters: ["#/a"]), limit: 1)
     #expect(outcome.failure == .rejected(ResponseProblem(status: 400, title: "Bad filter", detail: "'#' must be last")))
 
     let busy = ScriptedServer([
-      [ScriptedServer.response(#"{"title":"Starting"}"#, status: "503 Service Unavailable")], [ScriptedServer.stream(Self.event(Self.first, "true"))],
+      [ScriptedServer.response(#"{"title":"Starting"}"#, status: "503 Service Unavailable")],
+      [ScriptedServer.stream(Self.event(Self.first, "true"))],
     ])
     let later = try subscribe(busy, SubscriptionRequest(filters: ["t"]), limit: 1)
     #expect(later.failure == nil)
@@ -121,7 +129,9 @@ struct SubscriberTests {
 
   @Test("Payloads are printed as they were published")
   func payloads() throws {
-    let events = [#""caf\u00e9 \"x\"""#, "[1,{\"a\":null}]", "null"].enumerated().map { Self.event("v1~0123456789ab~0.\($0.offset + 1)", $0.element) }
+    let events = [#""caf\u00e9 \"x\"""#, "[1,{\"a\":null}]", "null"].enumerated().map {
+      Self.event("v1~0123456789ab~0.\($0.offset + 1)", $0.element)
+    }
     let binary =
       "id: \(Self.third)\ndata: {\"data_base64\":\"AP8B\",\"topic\":\"t\"}\n\ndata: {\"topic\":\"t\"}\n\n"
       + "data: {\"data\":\"s\",\"datacontenttype\":\"application/json\"}\n\n"
@@ -131,10 +141,13 @@ struct SubscriberTests {
     defer { close(output) }
     let printer = EventPrinter(style: .payload, output: output) { _ in }
     let address = ServerURL(host: "127.0.0.1", port: server.port)
-    try Subscriber(server: address, request: SubscriptionRequest(filters: ["t"]), limit: 6, sink: printer, seed: 1).run()
+    try Subscriber(server: address, request: SubscriptionRequest(filters: ["t"]), limit: 6, sink: printer, seed: 1)
+      .run()
     var printed = [UInt8](repeating: 0, count: 100)
     let count = pread(output, &printed, 100, 0)
-    #expect(Array(printed[..<count]) == Array("café \"x\"\n[1,{\"a\":null}]\nnull\n".utf8) + [0, 255, 1, 10, 10] + Array("\"s\"\n".utf8))
+    #expect(
+      Array(printed[..<count]) == Array("café \"x\"\n[1,{\"a\":null}]\nnull\n".utf8) + [0, 255, 1, 10, 10]
+        + Array("\"s\"\n".utf8))
   }
 
   @Test("A cursor file returns the last stored cursor, and is refused if it contains something else")

@@ -24,7 +24,10 @@ struct AddressTests {
 
   @Test(
     "Addresses are read and written as the system does",
-    arguments: ["10.0.0.1", "::", "::1", "1::", "fd00::3", "1:0:0:2::3", "1::2:0:0:3:4", "1:2:3:4:5:6:0:8", "2001:db8:1:2:3:4:5:ffff"])
+    arguments: [
+      "10.0.0.1", "::", "::1", "1::", "fd00::3", "1:0:0:2::3", "1::2:0:0:3:4", "1:2:3:4:5:6:0:8",
+      "2001:db8:1:2:3:4:5:ffff",
+    ])
   func text(host: String) throws {
     var address = try #require(SocketAddress(numericHost: host))
     address.port = 80
@@ -35,8 +38,8 @@ struct AddressTests {
   @Test(
     "Other text is no address",
     arguments: [
-      "", "1.2.3", "1.2.3.4.5", "1.2.3.256", "01.2.3.4", "+1.2.3.4", ":::", "1::2::3", ":1", "1:2:3:4:5:6:7", "1:2:3:4::5:6:7:8", "12345::",
-      "1.2.3.4::", "a",
+      "", "1.2.3", "1.2.3.4.5", "1.2.3.256", "01.2.3.4", "+1.2.3.4", ":::", "1::2::3", ":1", "1:2:3:4:5:6:7",
+      "1:2:3:4::5:6:7:8", "12345::", "1.2.3.4::", "a",
     ])
   func invalidText(host: String) { #expect(SocketAddress(numericHost: host) == nil) }
 }

@@ -68,7 +68,9 @@ struct DatagramTests {
   func addressInUse() throws {
     let socket = try UDPSocket.bind(loopback)
     defer { socket.close() }
-    #expect(throws: SystemError.addressInUse(socket.boundAddress.description)) { try UDPSocket.bind(socket.boundAddress) }
+    #expect(throws: SystemError.addressInUse(socket.boundAddress.description)) {
+      try UDPSocket.bind(socket.boundAddress)
+    }
   }
 
   @Test("An IPv4-mapped address is equal to the IPv4 address")

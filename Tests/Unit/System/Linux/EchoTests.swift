@@ -39,7 +39,9 @@ struct EchoTests {
       guard token.kind == listenerKind else { return serve(token.slot) }
       _ = loop.accept(&acceptor, resumeKey: TimerKey(0)) { descriptor, _ in
         let key = connections.insert(Connection(descriptor: descriptor))
-        do { try loop.watch(descriptor, PollToken(kind: connectionKind, key), .connection) } catch { Issue.record(error) }
+        do { try loop.watch(descriptor, PollToken(kind: connectionKind, key), .connection) } catch {
+          Issue.record(error)
+        }
       }
     }
 

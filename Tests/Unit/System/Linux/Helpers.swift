@@ -74,7 +74,9 @@ struct LoopThread<Application: EventLoopApplication> {
   let mailbox: Mailbox<Application.MailboxMessage>
   let join: () -> Void
 
-  static func start(index: Int, making make: @escaping @Sendable (EventLoop<Application>) -> Application) throws -> LoopThread {
+  static func start(index: Int, making make: @escaping @Sendable (EventLoop<Application>) -> Application) throws
+    -> LoopThread
+  {
     let poller = try EPoller.make(named: "reactor-\(index)")
     let mailbox = Mailbox<Application.MailboxMessage>(waking: poller)
     try poller.start {

@@ -6,7 +6,9 @@ import Testing
 @testable import TLS
 
 private let version13 = ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"]
-private let version12 = ["ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-AES256-GCM-SHA384", "ECDHE-ECDSA-CHACHA20-POLY1305"]
+private let version12 = [
+  "ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-AES256-GCM-SHA384", "ECDHE-ECDSA-CHACHA20-POLY1305",
+]
 
 @Suite("Records after the handshake")
 struct RecordTests {
@@ -16,7 +18,8 @@ struct RecordTests {
   init() throws {
     let (chain, key) = try authority.issue(for: ["localhost"])
     let tickets = SessionTicketSecret(random: [UInt8](repeating: 7, count: 32).span.bytes)
-    context = try TLSServerContext([try TLSCertificate(chain: chain, key: key)], applicationProtocols: ["http/1.1"], tickets: tickets)
+    context = try TLSServerContext(
+      [try TLSCertificate(chain: chain, key: key)], applicationProtocols: ["http/1.1"], tickets: tickets)
   }
 
   private func connect(_ suite: String, configure: (OpaquePointer) -> Void = { _ in }) throws -> Pair {
@@ -31,7 +34,9 @@ struct RecordTests {
     return pair
   }
 
-  private func send(_ bytes: [UInt8], from connection: TLSConnection) { #expect(bytes.withUnsafeBytes { connection.send($0) }) }
+  private func send(_ bytes: [UInt8], from connection: TLSConnection) {
+    #expect(bytes.withUnsafeBytes { connection.send($0) })
+  }
 
   /// Returns the client's next record without sending it.
   private func record(_ bytes: [UInt8], _ pair: Pair) -> [UInt8] {
@@ -42,7 +47,9 @@ struct RecordTests {
 
   private func isFailure(_ input: TLSConnection.Input) -> Bool { if case .failed = input { true } else { false } }
 
-  @Test("Data and the end arrive in both directions, with every cipher and in any pieces", arguments: version13 + version12, [3, 5000, 1 << 20])
+  @Test(
+    "Data and the end arrive in both directions, with every cipher and in any pieces", arguments: version13 + version12,
+    [3, 5000, 1 << 20])
   func roundTrip(suite: String, size: Int) throws {
     let pair = try connect(suite) { SSL_CTX_set_block_padding($0, 64) }
     let parts = [1, 16_384, 16_385].map { count in (0..<count).map { UInt8(truncatingIfNeeded: $0 &* 31) } }
@@ -69,7 +76,9 @@ struct RecordTests {
     #expect(pair.receivedByServer == [1, 2])
   }
 
-  @Test("After a record that is changed, repeated or early, nothing is received or sent", arguments: version13 + version12, 0..<3)
+  @Test(
+    "After a record that is changed, repeated or early, nothing is received or sent", arguments: version13 + version12,
+    0..<3)
   func wrongRecords(suite: String, number: Int) throws {
     let pair = try connect(suite)
     let records = (1...3).map { record([$0], pair) }
@@ -80,7 +89,9 @@ struct RecordTests {
     #expect(![UInt8(1)].withUnsafeBytes { pair.server.send($0) })
   }
 
-  @Test("A client changes its keys, and the server changes its own once for any number of requests", arguments: version13, [false, true])
+  @Test(
+    "A client changes its keys, and the server changes its own once for any number of requests", arguments: version13,
+    [false, true])
   func newKeys(suite: String, isRequested: Bool) throws {
     let pair = try connect(suite)
     for number: UInt8 in 1...3 {

@@ -30,7 +30,10 @@ final class Pair {
   /// Passes on the bytes, in pieces of `size`, until neither side has more.
   func exchange(inPiecesOf size: Int = 1 << 20) {
     while !clientRecords.output.isEmpty || !serverRecords.output.isEmpty {
-      let ends = (Pair.move(clientRecords, to: server, size, &receivedByServer), Pair.move(serverRecords, to: client, size, &receivedByClient))
+      let ends = (
+        Pair.move(clientRecords, to: server, size, &receivedByServer),
+        Pair.move(serverRecords, to: client, size, &receivedByClient)
+      )
       if ends.0 != .open { serverEnd = ends.0 }
       if ends.1 != .open { clientEnd = ends.1 }
     }
@@ -46,7 +49,9 @@ final class Pair {
       let piece = [UInt8](bytes.prefix(size))
       bytes = bytes.dropFirst(size)
       var plain = [UInt8](repeating: 0, count: piece.count + TLSConnection.maximumRecord)
-      let (count, end) = plain.withUnsafeMutableBytes { target in piece.withUnsafeBytes { connection.receive($0, into: target) } }
+      let (count, end) = plain.withUnsafeMutableBytes { target in
+        piece.withUnsafeBytes { connection.receive($0, into: target) }
+      }
       received += plain[..<count]
       last = end
     }
@@ -93,7 +98,8 @@ struct TLSConnectionTests {
 
   @Test("A client gets the certificate for the name that it asks for, or else the first one")
   func serverName() throws {
-    let context = try context(try certificate(for: "a.example"), try certificate(for: "*.b.example"), try certificate(for: "127.0.0.1"))
+    let context = try context(
+      try certificate(for: "a.example"), try certificate(for: "*.b.example"), try certificate(for: "127.0.0.1"))
     for (name, isAccepted) in [("a.example", true), ("x.b.example", true), ("c.example", false), ("127.0.0.1", false)] {
       let pair = try Pair(context, trusting: authority, connectingTo: name)
       pair.exchange()
@@ -109,7 +115,9 @@ struct TLSConnectionTests {
     #expect(other.clientEnd == .failed(TLSError("the server's certificate is not valid: hostname mismatch")))
     let stranger = try Pair(context, trusting: CertificateAuthority(name: "Another"))
     stranger.exchange()
-    #expect(stranger.clientEnd == .failed(TLSError("the server's certificate is not valid: unable to get local issuer certificate")))
+    #expect(
+      stranger.clientEnd
+        == .failed(TLSError("the server's certificate is not valid: unable to get local issuer certificate")))
     #expect(!stranger.server.isEstablished)
   }
 
@@ -117,7 +125,8 @@ struct TLSConnectionTests {
   func clientCertificate() throws {
     let node = try certificate(for: "localhost")
     let authorities = try ClientAuthorities(authority.certificateText)
-    let context = try TLSServerContext([node], applicationProtocols: ["http/1.1"], clientAuthorities: authorities, tickets: tickets)
+    let context = try TLSServerContext(
+      [node], applicationProtocols: ["http/1.1"], clientAuthorities: authorities, tickets: tickets)
     func connect(_ certificate: TLSCertificate?) throws -> Pair {
       let pair = try Pair(context, trusting: authority, with: certificate)
       pair.exchange()
@@ -135,9 +144,13 @@ struct TLSConnectionTests {
     let anonymous = try connect(nil)
     #expect(anonymous.server.isEstablished && anonymous.server.clientCertificate == nil)
     let stranger = try connect(try issue("device-7", by: CertificateAuthority(name: "Another")))
-    #expect(stranger.serverEnd == .failed(TLSError("the client's certificate is not valid: unable to get local issuer certificate")))
+    #expect(
+      stranger.serverEnd
+        == .failed(TLSError("the client's certificate is not valid: unable to get local issuer certificate")))
     // The certificate of a node does not identify a client.
-    #expect(try connect(node).serverEnd == .failed(TLSError("the client's certificate is not valid: unsuitable certificate purpose")))
+    #expect(
+      try connect(node).serverEnd
+        == .failed(TLSError("the client's certificate is not valid: unsuitable certificate purpose")))
   }
 
   @Test("Bytes of another protocol end the connection with an error, and the client gets an alert")
@@ -146,7 +159,9 @@ struct TLSConnectionTests {
     let server = TLSConnection(try context(try certificate(for: "localhost")), records)
     let request = [UInt8]("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n".utf8)
     var plain = [UInt8](repeating: 0, count: request.count + TLSConnection.maximumRecord)
-    let (count, end) = plain.withUnsafeMutableBytes { target in request.withUnsafeBytes { server.receive($0, into: target) } }
+    let (count, end) = plain.withUnsafeMutableBytes { target in
+      request.withUnsafeBytes { server.receive($0, into: target) }
+    }
     #expect(count == 0)
     #expect(end == .failed(TLSError("http request")))
     #expect(!server.isEstablished)
@@ -183,7 +198,8 @@ struct TLSCertificateTests {
     #expect(reason(chain, chain).hasPrefix("there is no usable private key in the file"))
     let damaged = chain.text.replacing("MII", with: "MIX")
     #expect(reason(Bytes(damaged), key).hasPrefix("certificate 1 in the file is damaged"))
-    let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nMIIBHTBXBgkqhkiG9w0BBQ0wSjApBgkqhkiG9w0BBQwwHAQI\n-----END ENCRYPTED PRIVATE KEY-----\n"
+    let encrypted =
+      "-----BEGIN ENCRYPTED PRIVATE KEY-----\nMIIBHTBXBgkqhkiG9w0BBQ0wSjApBgkqhkiG9w0BBQwwHAQI\n-----END ENCRYPTED PRIVATE KEY-----\n"
     #expect(reason(chain, Bytes(encrypted)).hasPrefix("there is no usable private key in the file"))
   }
 
@@ -193,6 +209,8 @@ struct TLSCertificateTests {
     #expect(restored.certificateText == authority.certificateText)
     let (chain, key) = try restored.issue(for: ["a"])
     _ = try TLSCertificate(chain: chain, key: key)
-    #expect(throws: TLSError("the certificate is not that of an authority")) { _ = try CertificateAuthority(certificate: chain, key: key) }
+    #expect(throws: TLSError("the certificate is not that of an authority")) {
+      _ = try CertificateAuthority(certificate: chain, key: key)
+    }
   }
 }

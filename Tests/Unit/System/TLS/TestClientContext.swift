@@ -26,7 +26,8 @@ final class TestClientContext {
   func makeConnection(to server: String) -> OpaquePointer {
     let connection: OpaquePointer = SSL_new(settings)
     let parameters = SSL_get0_param(connection)
-    // An address is compared with the certificate's addresses, a name with its names. Only names are sent to the server (RFC 6066).
+    // An address is compared with the certificate's addresses, a name with its names. Only names are sent to the server
+    // (RFC 6066).
     if X509_VERIFY_PARAM_set1_ip_asc(parameters, server) != 1 {
       ERR_clear_error()
       X509_VERIFY_PARAM_set1_host(parameters, server, 0)

@@ -24,7 +24,8 @@ final class Exchange: Sendable {
   /// `URLSession` on Linux cannot pause a response.
   struct OverflowError: Error {}
 
-  /// The log keeps the rest for a slow application. Current values do not count, because there is no cursor among them to resume at.
+  /// The log keeps the rest for a slow application. Current values do not count, because there is no cursor among them
+  /// to resume at.
   static let maximumWaitingEvents = 1_000
   /// The rest of a response that is not a stream is ignored. The results and errors of a node are much shorter.
   static let maximumBodyBytes = 65_536
@@ -47,8 +48,9 @@ final class Exchange: Sendable {
   /// Sends a request whose response can be endless.
   static func stream(_ request: URLRequest) async throws -> Exchange {
     #if canImport(FoundationNetworking)
-    // On Linux, URLSession keeps a core busy for as long as the first request of a connection runs, because it continues to watch whether
-    // the socket is writable. So a short request opens the connection, in a session where no other request can take it.
+    // On Linux, URLSession keeps a core busy for as long as the first request of a connection runs, because it
+    // continues to watch whether the socket is writable. So a short request opens the connection, in a session where no
+    // other request can take it.
     let lease = Sessions.Lease()
     var opener = request
     opener.httpMethod = "OPTIONS"
@@ -99,8 +101,11 @@ struct Receiver {
   }
 
   func complete(_ response: URLResponse?, error: (any Error)?) {
-    // The status of a refusal counts even if the task fails: on Linux, URLSession cancels a task whose challenge it cannot answer.
-    if let response = response as? HTTPURLResponse, !Receiver.isStream(response), error == nil || response.statusCode >= 300 {
+    // The status of a refusal counts even if the task fails: on Linux, URLSession cancels a task whose challenge it
+    // cannot answer.
+    if let response = response as? HTTPURLResponse, !Receiver.isStream(response),
+      error == nil || response.statusCode >= 300
+    {
       parts.yield(.response(response, buffer))
     }
     parts.finish(throwing: error)
@@ -125,7 +130,9 @@ struct Receiver {
     case "event": event.type = String(decoding: value, as: UTF8.self)
     case "data": event.data = event.data.map { $0 + [UInt8(ascii: "\n")] + value } ?? Data(value)
     // This line counts at once: it begins each stream, and the first empty line may follow much later.
-    case "retry": parts.yield(.event(ServerSentEvent(retry: UInt32(String(decoding: value, as: UTF8.self)).map { .milliseconds($0) })))
+    case "retry":
+      parts.yield(
+        .event(ServerSentEvent(retry: UInt32(String(decoding: value, as: UTF8.self)).map { .milliseconds($0) })))
     default: break
     }
   }

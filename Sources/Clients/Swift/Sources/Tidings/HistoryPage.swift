@@ -20,14 +20,18 @@ struct HistoryPage: Sendable {
   /// The events are only separated here, because `Message` must get their JSON unchanged.
   init(_ reply: Transport.Reply) throws {
     let start = Data(#"{"events":["#.utf8)
-    guard case .response(_, let body) = reply.first, body.starts(with: start) else { throw TidingsError.notANode(reply.node) }
+    guard case .response(_, let body) = reply.first, body.starts(with: start) else {
+      throw TidingsError.notANode(reply.node)
+    }
     var rest = body.dropFirst(start.count)
     var events: [Data] = []
     while case let event = Message.firstValue(of: rest), !event.isEmpty {
       events.append(Data(event))
       rest = rest.dropFirst(event.count).drop { $0 == UInt8(ascii: ",") }
     }
-    guard let fields = try? JSONDecoder().decode(Rest.self, from: start + rest) else { throw TidingsError.notANode(reply.node) }
+    guard let fields = try? JSONDecoder().decode(Rest.self, from: start + rest) else {
+      throw TidingsError.notANode(reply.node)
+    }
     before = fields.before
     let cluster = fields.cursor?.split(separator: "~").prefix(2).joined(separator: "~") ?? ""
     for event in events {

@@ -42,7 +42,8 @@ public struct Message: Sendable {
   public let isRetained: Bool
   /// Subscribe with this cursor to continue after this message. Current values have none, because they have no order.
   public internal(set) var cursor: String?
-  /// Trace context, CloudEvents attributes, user properties of MQTT. A name has several values if the publisher has repeated it.
+  /// Trace context, CloudEvents attributes, user properties of MQTT. A name has several values if the publisher has
+  /// repeated it.
   public let properties: [String: [String]]
   /// Where the publisher expects an answer.
   public let responseTopic: String?
@@ -53,7 +54,9 @@ public struct Message: Sendable {
   public var text: String { String(decoding: data, as: UTF8.self) }
 
   /// Decodes the payload as JSON. A failure does not affect the subscription.
-  public func decode<Value: Decodable>(_ type: Value.Type = Value.self, using decoder: JSONDecoder = JSONDecoder()) throws -> Value {
+  public func decode<Value: Decodable>(_ type: Value.Type = Value.self, using decoder: JSONDecoder = JSONDecoder())
+    throws -> Value
+  {
     try decoder.decode(type, from: data)
   }
 }
@@ -87,7 +90,8 @@ extension Message {
     }
   }
 
-  /// Decodes an event. JSON in its field `data` is not parsed: numbers keep their digits, and no payload can stop a subscription.
+  /// Decodes an event. JSON in its field `data` is not parsed: numbers keep their digits, and no payload can stop a
+  /// subscription.
   init(event: Data, cursor: String?) throws {
     var rest = event
     var value = Data()
@@ -101,13 +105,16 @@ extension Message {
       value = Data(try JSONDecoder().decode(String.self, from: value).utf8)
     }
     self.init(
-      topic: envelope.topic, data: envelope.bytes ?? value, type: envelope.type, contentType: envelope.contentType, sender: envelope.sender,
-      time: try Date.ISO8601FormatStyle(includingFractionalSeconds: true).parse(envelope.time), position: envelope.position ?? "",
-      isRetained: envelope.retained ?? false, cursor: cursor, properties: envelope.properties?.mapValues(\.all) ?? [:],
-      responseTopic: envelope.responseTopic, correlationData: envelope.correlationBytes ?? envelope.correlationData.map { Data($0.utf8) })
+      topic: envelope.topic, data: envelope.bytes ?? value, type: envelope.type, contentType: envelope.contentType,
+      sender: envelope.sender, time: try Date.ISO8601FormatStyle(includingFractionalSeconds: true).parse(envelope.time),
+      position: envelope.position ?? "", isRetained: envelope.retained ?? false, cursor: cursor,
+      properties: envelope.properties?.mapValues(\.all) ?? [:],
+      responseTopic: envelope.responseTopic,
+      correlationData: envelope.correlationBytes ?? envelope.correlationData.map { Data($0.utf8) })
   }
 
-  /// Finds the name of the field `data`, with the comma before it. A property can have the same name, so the fields are visited in order.
+  /// Finds the name of the field `data`, with the comma before it. A property can have the same name, so the fields are
+  /// visited in order.
   private static func dataField(of event: Data) -> Range<Data.Index>? {
     let name = Data(#","data":"#.utf8)
     var at = event.firstIndex(of: UInt8(ascii: "{")) ?? event.endIndex

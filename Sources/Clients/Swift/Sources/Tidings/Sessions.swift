@@ -4,7 +4,8 @@ import Foundation
 import FoundationNetworking
 #endif
 
-/// The URL sessions of all clients, and their delegate. Unlike `bytes(for:)` and the delegate of a task, that of a session streams on Linux too.
+/// The URL sessions of all clients, and their delegate. Unlike `bytes(for:)` and the delegate of a task, that of a
+/// session streams on Linux too.
 final class Sessions: NSObject, URLSessionDataDelegate, @unchecked Sendable {
   /// A session with a single user. It is kept for the next one, because invalidating a session can crash on Linux.
   final class Lease: Sendable {
@@ -48,9 +49,14 @@ final class Sessions: NSObject, URLSessionDataDelegate, @unchecked Sendable {
     lock.withLock { receivers.removeValue(forKey: ObjectIdentifier(task)) }?.complete(task.response, error: error)
   }
 
-  /// On Linux, this is called if a reused connection has closed without a response. URLSession would repeat the request without its body, and wait.
-  func urlSession(_ session: URLSession, task: URLSessionTask, needNewBodyStream completionHandler: @escaping @Sendable (InputStream?) -> Void) {
-    lock.withLock { receivers.removeValue(forKey: ObjectIdentifier(task)) }?.complete(nil, error: URLError(.networkConnectionLost))
+  /// On Linux, this is called if a reused connection has closed without a response. URLSession would repeat the request
+  /// without its body, and wait.
+  func urlSession(
+    _ session: URLSession, task: URLSessionTask,
+    needNewBodyStream completionHandler: @escaping @Sendable (InputStream?) -> Void
+  ) {
+    lock.withLock { receivers.removeValue(forKey: ObjectIdentifier(task)) }?.complete(
+      nil, error: URLError(.networkConnectionLost))
     completionHandler(nil)
     // The caller holds the queue that `cancel` waits for.
     Task { task.cancel() }
@@ -58,8 +64,8 @@ final class Sessions: NSObject, URLSessionDataDelegate, @unchecked Sendable {
 
   /// A node does not redirect, and the token must not go to another host.
   func urlSession(
-    _ session: URLSession, task: URLSessionTask, willPerformHTTPRedirection response: HTTPURLResponse, newRequest request: URLRequest,
-    completionHandler: @escaping @Sendable (URLRequest?) -> Void
+    _ session: URLSession, task: URLSessionTask, willPerformHTTPRedirection response: HTTPURLResponse,
+    newRequest request: URLRequest, completionHandler: @escaping @Sendable (URLRequest?) -> Void
   ) {
     completionHandler(nil)
   }

@@ -21,8 +21,8 @@ public enum Start: Sendable {
 
 /// Yields each message once and in order, through disconnects. It ends when all its topics are closed.
 ///
-/// Read it from one task at a time. If that task is cancelled, the loop throws `CancellationError` and the connection closes; a later loop
-/// continues with the next item. Releasing the subscription closes the connection too.
+/// Read it from one task at a time. If that task is cancelled, the loop throws `CancellationError` and the connection
+/// closes; a later loop continues with the next item. Releasing the subscription closes the connection too.
 public actor Subscription: AsyncSequence {
   public struct AsyncIterator: AsyncIteratorProtocol, Sendable {
     let subscription: Subscription
@@ -44,8 +44,8 @@ public actor Subscription: AsyncSequence {
     var newest: Bool?
   }
 
-  /// Subscribe with this cursor to continue after the last item that this subscription has returned. It is nil until the current values
-  /// have been read, and until a consumer has received something.
+  /// Subscribe with this cursor to continue after the last item that this subscription has returned. It is nil until
+  /// the current values have been read, and until a consumer has received something.
   public var cursor: String? { query.cursor }
 
   private let transport: Transport
@@ -76,7 +76,8 @@ public actor Subscription: AsyncSequence {
       var poll = query
       poll.format = nil
       poll.limit = 1
-      try await transport.send(Transport.Request(path: "v1/events", body: JSONEncoder().encode(poll), topics: filters)) { reply in
+      try await transport.send(Transport.Request(path: "v1/events", body: JSONEncoder().encode(poll), topics: filters))
+      { reply in
         guard case .response(let response, _) = reply.first, response.mimeType == "application/json" else {
           throw TidingsError.notANode(reply.node)
         }
@@ -90,7 +91,9 @@ public actor Subscription: AsyncSequence {
 
   /// Returns the next item, or nil if all topics are closed.
   public func next() async throws -> Item? {
-    guard !isReading else { throw TidingsError(.invalidRequest, "Another task reads this subscription. Give each task its own.") }
+    guard !isReading else {
+      throw TidingsError(.invalidRequest, "Another task reads this subscription. Give each task its own.")
+    }
     isReading = true
     defer { isReading = false }
     while let event = try await nextEvent() {
@@ -102,10 +105,13 @@ public actor Subscription: AsyncSequence {
   /// Acknowledges this item and all earlier ones, so that the consumer does not deliver them again.
   public func acknowledge(_ item: Item) async throws {
     struct Consumer: Codable { let cursor: String }
-    guard let consumer else { throw TidingsError(.invalidRequest, "Only a consumer can acknowledge. Subscribe with a consumer's name.") }
+    guard let consumer else {
+      throw TidingsError(.invalidRequest, "Only a consumer can acknowledge. Subscribe with a consumer's name.")
+    }
     guard let cursor = item.cursor else { return }
     let request = Transport.Request(
-      path: "v1/consumers/\(consumer)/ack", body: try JSONEncoder().encode(Consumer(cursor: cursor)), topics: query.topics)
+      path: "v1/consumers/\(consumer)/ack", body: try JSONEncoder().encode(Consumer(cursor: cursor)),
+      topics: query.topics)
     _ = try await transport.send(request) { try $0.decode(Consumer.self) }
   }
 
@@ -135,11 +141,12 @@ public actor Subscription: AsyncSequence {
   }
 
   private func connect(retriesForever: Bool) async throws {
-    // Without a cursor or a consumer, the subscription has started when the node sends its first cursor. If the stream breaks before
-    // that, the node sends all current values again, so none is returned until then.
+    // Without a cursor or a consumer, the subscription has started when the node sends its first cursor. If the stream
+    // breaks before that, the node sends all current values again, so none is returned until then.
     let awaitsCursor = query.cursor == nil && query.consumer == nil
     let request = Transport.Request(
-      path: "v1/events", body: try JSONEncoder().encode(query), topics: query.topics, isStream: true, retriesForever: retriesForever)
+      path: "v1/events", body: try JSONEncoder().encode(query), topics: query.topics, isStream: true,
+      retriesForever: retriesForever)
     (exchange, initialEvents) = try await transport.send(request) { reply -> (Exchange?, [ServerSentEvent]) in
       switch reply.first {
       case .response(let response, _):
@@ -175,12 +182,14 @@ public actor Subscription: AsyncSequence {
       gap.cursor = event.id ?? cursor
       return .gap(gap)
     case "tidings.revoked":
-      // The stream would continue without these topics, and its cursor would pass their messages. A new request is refused or renews the token and the grants.
+      // The stream would continue without these topics, and its cursor would pass their messages. A new request is
+      // refused or renews the token and the grants.
       exchange = nil
       reconnectDelay = .zero
       return nil
     case "tidings.closed":
-      // The node ends the stream after its last topic, and the next request says so. With a wildcard, there is no last topic.
+      // The node ends the stream after its last topic, and the next request says so. With a wildcard, there is no last
+      // topic.
       if !query.topics.contains(where: { $0.contains("+") || $0.contains("#") }) { reconnectDelay = .zero }
       return nil
     case "tidings.auth-expires":

@@ -7,7 +7,8 @@ public struct TidingsClient: Sendable {
   /// Creates a client for the node at this address. See the initializer for several addresses.
   public init(
     _ address: String, retryFor: Duration = .seconds(60), token: (@Sendable () async throws -> String?)? = nil,
-    grant: (@Sendable (_ topic: String) async throws -> String?)? = nil, onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
+    grant: (@Sendable (_ topic: String) async throws -> String?)? = nil,
+    onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
   ) throws {
     try self.init([address], retryFor: retryFor, token: token, grant: grant, onRetry: onRetry)
   }
@@ -17,41 +18,53 @@ public struct TidingsClient: Sendable {
   /// - Parameters:
   ///   - addresses: The addresses of nodes of one cluster, such as `http://127.0.0.1:8080`.
   ///   - retryFor: How long a request is retried. A subscription that has started is retried without a limit.
-  ///   - token: Returns the token to sign in with. It is called again before the token expires, and once after a refusal.
-  ///   - grant: Returns the user's grant for one topic, or nil. It is called when the client first uses the topic, and again like `token`.
+  ///   - token: Returns the token to sign in with. It is called again before the token expires, and once after a
+  ///     refusal.
+  ///   - grant: Returns the user's grant for one topic, or nil. It is called when the client first uses the topic, and
+  ///     again like `token`.
   ///   - onRetry: Is told each failure that will be retried, and the delay.
   public init(
     _ addresses: [String], retryFor: Duration = .seconds(60), token: (@Sendable () async throws -> String?)? = nil,
-    grant: (@Sendable (_ topic: String) async throws -> String?)? = nil, onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
+    grant: (@Sendable (_ topic: String) async throws -> String?)? = nil,
+    onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
   ) throws {
     let nodes = addresses.compactMap { URL(string: $0) }.filter {
-      ["http", "https"].contains($0.scheme) && $0.host?.isEmpty == false && $0.user == nil && $0.query == nil && $0.fragment == nil
-        && ($0.port ?? 0) <= UInt16.max
+      ["http", "https"].contains($0.scheme) && $0.host?.isEmpty == false && $0.user == nil && $0.query == nil
+        && $0.fragment == nil && ($0.port ?? 0) <= UInt16.max
     }
     guard !nodes.isEmpty, nodes.count == addresses.count else {
       // The message does not repeat the address, which may contain a password.
-      throw TidingsError(.address, "An address is missing or not valid. Write it like http://127.0.0.1:8080, and pass credentials in token.")
+      throw TidingsError(
+        .address,
+        "An address is missing or not valid. Write it like http://127.0.0.1:8080, and pass credentials in token.")
     }
     guard (.zero...Transport.longestRetry).contains(retryFor) else {
-      throw TidingsError(.invalidRequest, "retryFor must be at most \(Transport.longestRetry). A later retry could store a message twice.")
+      throw TidingsError(
+        .invalidRequest,
+        "retryFor must be at most \(Transport.longestRetry). A later retry could store a message twice.")
     }
-    transport = Transport(nodes: nodes, tokens: token.map { TokenCache($0) }, grant: grant, retryFor: retryFor, onRetry: onRetry)
+    transport = Transport(
+      nodes: nodes, tokens: token.map { TokenCache($0) }, grant: grant, retryFor: retryFor, onRetry: onRetry)
   }
 
-  /// Starts a subscription, and returns when it has started. A `consumer` that exists begins after its last acknowledgement.
-  /// With `newest`, a subscription that is behind gets only the newest message of each topic.
-  public func subscribe(_ filter: String, from start: Start = .latest, consumer: String? = nil, newest: Bool = false) async throws -> Subscription {
+  /// Starts a subscription, and returns when it has started. A `consumer` that exists begins after its last
+  /// acknowledgement. With `newest`, a subscription that is behind gets only the newest message of each topic.
+  public func subscribe(_ filter: String, from start: Start = .latest, consumer: String? = nil, newest: Bool = false)
+    async throws -> Subscription
+  {
     try await subscribe([filter], from: start, consumer: consumer, newest: newest)
   }
 
   /// Starts one subscription for several filters.
-  public func subscribe(_ filters: [String], from start: Start = .latest, consumer: String? = nil, newest: Bool = false) async throws -> Subscription
+  public func subscribe(_ filters: [String], from start: Start = .latest, consumer: String? = nil, newest: Bool = false)
+    async throws -> Subscription
   {
     try await Subscription(filters, start: start, consumer: consumer, newest: newest, transport: transport)
   }
 
-  /// Returns the newest `limit` messages of a topic, or those before the message at the position `before`, oldest first. There are fewer only
-  /// at the beginning of what is stored. If that message has been removed, the error is `positionGone`.
+  /// Returns the newest `limit` messages of a topic, or those before the message at the position `before`, oldest
+  /// first. There are fewer only at the beginning of what is stored. If that message has been removed, the error is
+  /// `positionGone`.
   public func history(_ topic: String, before: String? = nil, limit: Int = 50) async throws -> [Message] {
     var messages: [Message] = []
     var before = before
@@ -72,30 +85,46 @@ public struct TidingsClient: Sendable {
     return messages.reversed()
   }
 
-  /// Publishes a value as JSON, and returns when it is on disk. All attempts use one idempotency key, so the message is stored once.
+  /// Publishes a value as JSON, and returns when it is on disk. All attempts use one idempotency key, so the message is
+  /// stored once.
   @discardableResult
-  public func publish(_ topic: String, json value: some Encodable, encoder: JSONEncoder = JSONEncoder(), options: PublishOptions = PublishOptions())
+  public func publish(
+    _ topic: String, json value: some Encodable, encoder: JSONEncoder = JSONEncoder(),
+    options: PublishOptions = PublishOptions()
+  )
     async throws -> Published
   {
-    try await publish(topic, field: "data", value: encoder.encode(value), contentType: "application/json", options: options)
+    try await publish(
+      topic, field: "data", value: encoder.encode(value), contentType: "application/json", options: options)
   }
 
   /// Publishes text.
   @discardableResult
-  public func publish(_ topic: String, text: String, options: PublishOptions = PublishOptions()) async throws -> Published {
-    try await publish(topic, field: "data", value: TidingsClient.encode(text), contentType: "text/plain; charset=utf-8", options: options)
+  public func publish(_ topic: String, text: String, options: PublishOptions = PublishOptions()) async throws
+    -> Published
+  {
+    try await publish(
+      topic, field: "data", value: TidingsClient.encode(text), contentType: "text/plain; charset=utf-8",
+      options: options)
   }
 
   /// Publishes bytes.
   @discardableResult
-  public func publish(_ topic: String, data: Data, contentType: String = "application/octet-stream", options: PublishOptions = PublishOptions())
+  public func publish(
+    _ topic: String, data: Data, contentType: String = "application/octet-stream",
+    options: PublishOptions = PublishOptions()
+  )
     async throws -> Published
   {
-    try await publish(topic, field: "data_base64", value: TidingsClient.encode(data), contentType: contentType, options: options)
+    try await publish(
+      topic, field: "data_base64", value: TidingsClient.encode(data), contentType: contentType, options: options)
   }
 
-  /// Sends the message as an event in JSON, because URLSession would change a topic in a path and an event type in a header.
-  private func publish(_ topic: String, field: String, value: Data, contentType: String, options: PublishOptions) async throws -> Published {
+  /// Sends the message as an event in JSON, because URLSession would change a topic in a path and an event type in a
+  /// header.
+  private func publish(_ topic: String, field: String, value: Data, contentType: String, options: PublishOptions)
+    async throws -> Published
+  {
     struct Event: Encodable {
       let topic, datacontenttype, key: String
       let type, ttl, ifMatch: String?
@@ -121,16 +150,21 @@ public struct TidingsClient: Sendable {
     let key = options.key ?? UUID().uuidString
     let event = Event(
       topic: topic, datacontenttype: contentType, key: key, type: options.type,
-      ttl: options.timeToLive.map { String(format: "%.0fms", ($0 / .milliseconds(1)).rounded(.up)) }, ifMatch: options.ifMatch,
-      retain: options.retain, close: options.close, stored: options.isStored, properties: options.properties.isEmpty ? nil : options.properties,
-      responseTopic: options.responseTopic, correlationBytes: options.correlationData)
+      ttl: options.timeToLive.map { String(format: "%.0fms", ($0 / .milliseconds(1)).rounded(.up)) },
+      ifMatch: options.ifMatch, retain: options.retain, close: options.close, stored: options.isStored,
+      properties: options.properties.isEmpty ? nil : options.properties, responseTopic: options.responseTopic,
+      correlationBytes: options.correlationData)
     let body = try TidingsClient.encode(event).dropLast() + Data(",\"\(field)\":".utf8) + value + Data("}".utf8)
     do {
       return try await transport.send(Transport.Request(path: "v1/publish", body: body, topics: [topic])) { reply in
         let result = try reply.decode(Answer.self).results.first
-        if let problem = result?.error { throw TidingsError(status: problem.status, problem: problem, node: reply.node, conflict: .topicClosed) }
+        if let problem = result?.error {
+          throw TidingsError(status: problem.status, problem: problem, node: reply.node, conflict: .topicClosed)
+        }
         if result?.stored == false { return Published(position: "", cursor: "", isDuplicate: false) }
-        guard let position = result?.position, let cursor = result?.cursor else { throw TidingsError.notANode(reply.node, outcome: .unknown) }
+        guard let position = result?.position, let cursor = result?.cursor else {
+          throw TidingsError.notANode(reply.node, outcome: .unknown)
+        }
         return Published(position: position, cursor: cursor, isDuplicate: result?.duplicate ?? false)
       }
     } catch var error as TidingsError {
@@ -168,8 +202,9 @@ public struct PublishOptions: Sendable {
   public var correlationData: Data?
 
   public init(
-    type: String? = nil, key: String? = nil, timeToLive: Duration? = nil, retain: Bool = false, ifMatch: String? = nil, close: Bool = false,
-    isStored: Bool = true, properties: [String: [String]] = [:], responseTopic: String? = nil, correlationData: Data? = nil
+    type: String? = nil, key: String? = nil, timeToLive: Duration? = nil, retain: Bool = false, ifMatch: String? = nil,
+    close: Bool = false, isStored: Bool = true, properties: [String: [String]] = [:], responseTopic: String? = nil,
+    correlationData: Data? = nil
   ) {
     self.type = type
     self.key = key

@@ -46,7 +46,8 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
     self.outcome = outcome
   }
 
-  /// Converts the error response of a node, or of a proxy in front of it. `conflict` is the meaning of the status 409 for this request.
+  /// Converts the error response of a node, or of a proxy in front of it. `conflict` is the meaning of the status 409
+  /// for this request.
   init(status: Int, problem: Problem?, node: URL, conflict: Kind = .conflict) {
     let detail = problem?.detail ?? "\(node) answers with status \(status)."
     switch status {

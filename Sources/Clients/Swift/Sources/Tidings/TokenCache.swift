@@ -6,7 +6,8 @@ import FoundationNetworking
 
 /// Keeps the result of the application's token function until it is about to expire or a node refuses it.
 actor TokenCache {
-  /// The seconds before its expiry at which a token is replaced. A token with a short life is replaced after half of it.
+  /// The seconds before its expiry at which a token is replaced. A token with a short life is replaced after half of
+  /// it.
   static let renewBefore: TimeInterval = 60
 
   /// After this time, a function that has not returned counts as failed, and is called again.
@@ -21,7 +22,8 @@ actor TokenCache {
     self.function = function
   }
 
-  /// Returns the token. Requests that need a new one at the same time share one call, and each of them can be cancelled alone.
+  /// Returns the token. Requests that need a new one at the same time share one call, and each of them can be cancelled
+  /// alone.
   func get() async throws -> String? {
     if Date() < renewAt { return token }
     let (results, waiter) = AsyncThrowingStream.makeStream(of: String?.self)
@@ -62,8 +64,11 @@ actor TokenCache {
   private static func expiry(of token: String) -> Date? {
     struct Claims: Decodable { let exp: Double }
     guard let part = token.split(separator: ".").dropFirst().first else { return nil }
-    let base64 = String(part.map { $0 == "-" ? "+" : $0 == "_" ? "/" : $0 }) + String(repeating: "=", count: -part.count & 3)
-    guard let json = Data(base64Encoded: base64), let claims = try? JSONDecoder().decode(Claims.self, from: json) else { return nil }
+    let base64 =
+      String(part.map { $0 == "-" ? "+" : $0 == "_" ? "/" : $0 }) + String(repeating: "=", count: -part.count & 3)
+    guard let json = Data(base64Encoded: base64), let claims = try? JSONDecoder().decode(Claims.self, from: json) else {
+      return nil
+    }
     return Date(timeIntervalSince1970: claims.exp)
   }
 }

@@ -4,7 +4,8 @@ import Foundation
 import FoundationNetworking
 #endif
 
-/// Sends a request until it succeeds, or until it is clear that it cannot. Requests go to one node until it fails, and then to the next.
+/// Sends a request until it succeeds, or until it is clear that it cannot. Requests go to one node until it fails, and
+/// then to the next.
 actor Transport {
   /// The limit of the random delay doubles each time that all nodes have failed.
   static let firstBackoff = Duration.milliseconds(250)
@@ -81,7 +82,8 @@ actor Transport {
       do {
         for cache in caches { proofs.append(try await value(of: cache, named: "grant")) }
         token = try await value(of: tokens, named: "token")
-        let result = try await read(try await attempt(request, at: nodes[index], token: token, grants: proofs.compactMap { $0 }))
+        let result = try await read(
+          try await attempt(request, at: nodes[index], token: token, grants: proofs.compactMap { $0 }))
         hasReachedNode = true
         return result
       } catch let error as TidingsError {
@@ -117,7 +119,8 @@ actor Transport {
       if !request.retriesForever {
         let left = deadline - .now
         if left <= .zero, failures >= nodes.count {
-          var last = TidingsError(.unavailable, "\(failure) Gave up after \(retryFor). Check the address and the cluster, and try again.")
+          var last = TidingsError(
+            .unavailable, "\(failure) Gave up after \(retryFor). Check the address and the cluster, and try again.")
           last.status = failure.status
           last.outcome = outcome
           throw last
@@ -141,7 +144,8 @@ actor Transport {
   private func grantCaches(of filters: [String]) -> [TokenCache] {
     guard let grant else { return [] }
     if grants.count >= Transport.maximumGrants { grants = [:] }
-    return filters.filter { !$0.utf8.contains(UInt8(ascii: "+")) && !$0.utf8.contains(UInt8(ascii: "#")) }.map { topic in
+    return filters.filter { !$0.utf8.contains(UInt8(ascii: "+")) && !$0.utf8.contains(UInt8(ascii: "#")) }.map {
+      topic in
       let cache = grants[Data(topic.utf8)] ?? TokenCache { try await grant(topic) }
       grants[Data(topic.utf8)] = cache
       return cache
@@ -166,12 +170,15 @@ actor Transport {
     http.setValue(request.isStream ? "text/event-stream" : "application/json", forHTTPHeaderField: "Accept")
     if let token {
       guard token.utf8.allSatisfy({ (0x20...0x7E).contains($0) }) else {
-        throw TidingsError(.authentication, "The token contains a line break or another character that a header cannot have. Check it.")
+        throw TidingsError(
+          .authentication, "The token contains a line break or another character that a header cannot have. Check it.")
       }
       http.setValue("Bearer \(token)", forHTTPHeaderField: "Authorization")
     }
     guard grants.allSatisfy({ $0.utf8.allSatisfy { (0x21...0x7E).contains($0) } }) else {
-      throw TidingsError(.forbidden, "The grant function has returned something that is not a token. Return nil for a topic without a grant.")
+      throw TidingsError(
+        .forbidden,
+        "The grant function has returned something that is not a token. Return nil for a topic without a grant.")
     }
     if !grants.isEmpty, request.path != "v1/publish", let body = request.body {
       // A header has no room for many.
@@ -185,8 +192,11 @@ actor Transport {
     if case .response(let response, let body) = first, response.statusCode >= 300 {
       // All paths that this library uses exist on every node, except those of deleted consumers.
       if response.statusCode == 404, !request.path.hasPrefix("v1/consumers/") { throw TidingsError.notANode(node) }
-      var error = TidingsError(status: response.statusCode, problem: try? JSONDecoder().decode(Problem.self, from: body), node: node)
-      if let seconds = response.value(forHTTPHeaderField: "Retry-After").flatMap({ UInt16($0) }), seconds > 0 { error.retryAfter = .seconds(seconds) }
+      var error = TidingsError(
+        status: response.statusCode, problem: try? JSONDecoder().decode(Problem.self, from: body), node: node)
+      if let seconds = response.value(forHTTPHeaderField: "Retry-After").flatMap({ UInt16($0) }), seconds > 0 {
+        error.retryAfter = .seconds(seconds)
+      }
       throw error
     }
     return Reply(node: node, first: first, exchange: exchange)
@@ -195,15 +205,19 @@ actor Transport {
   private static func explain(_ error: URLError, node: URL) -> TidingsError {
     let reason = error.localizedDescription
     let refusedTLS: [URLError.Code] = [
-      .serverCertificateUntrusted, .serverCertificateHasUnknownRoot, .serverCertificateHasBadDate, .serverCertificateNotYetValid,
+      .serverCertificateUntrusted, .serverCertificateHasUnknownRoot, .serverCertificateHasBadDate,
+      .serverCertificateNotYetValid,
       .appTransportSecurityRequiresSecureConnection,
     ]
     switch error.code {
     case .cannotConnectToHost, .cannotFindHost, .dnsLookupFailed:
       return TidingsError(.unavailable, "Cannot reach \(node): \(reason).")
     // On Linux, only the text of libcurl has the reason.
-    case _ where refusedTLS.contains(error.code) || reason.contains("certificate") || reason.contains("wrong version number"):
-      return TidingsError(.address, "TLS with \(node) has failed: \(reason). Check the address, and that the system trusts the node's CA.")
+    case _
+    where refusedTLS.contains(error.code) || reason.contains("certificate") || reason.contains("wrong version number"):
+      return TidingsError(
+        .address, "TLS with \(node) has failed: \(reason). Check the address, and that the system trusts the node's CA."
+      )
     default:
       return TidingsError(.unavailable, "No answer from \(node): \(reason).", outcome: .unknown)
     }

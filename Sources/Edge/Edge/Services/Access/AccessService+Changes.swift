@@ -8,10 +8,12 @@ internal import Security
 extension AccessService {
   /// How long before its credentials expire a client is told.
   static let warningTime = TimeSpan.seconds(60)
-  /// If the turns are so long that changed rules have not reached all clients after this time, the next step takes the rest.
+  /// If the turns are so long that changed rules have not reached all clients after this time, the next step takes the
+  /// rest.
   static let longestRulesSweep = TimeSpan.milliseconds(500)
 
-  /// Makes the node's newest rules and lists apply to clients that sign in. It calls no client, so it can run between reading input and handling it.
+  /// Makes the node's newest rules and lists apply to clients that sign in. It calls no client, so it can run between
+  /// reading input and handling it.
   func catchUp() {
     guard case let count = shared.changeCount, count != copiedChanges else { return }
     copiedChanges = count
@@ -33,7 +35,9 @@ extension AccessService {
     if new.ofFiles != old.ofFiles { sweepsForFiles = true }
     if new.newest != old.newest { checkAllClients() }
     // Each event loop gets the new rules, but the node has changed only once.
-    if new.ofFiles != old.ofFiles, id == EdgeReactorID(0) { record(.rulesChanged, "The node uses changed rules, passwords or keys.") }
+    if new.ofFiles != old.ofFiles, id == EdgeReactorID(0) {
+      record(.rulesChanged, "The node uses changed rules, passwords or keys.")
+    }
     continueEarlySignIns()
   }
 
@@ -48,21 +52,29 @@ extension AccessService {
 
   func continueApplyingRules() {
     for slot in now < rulesSweepEnd ? rulesSweep.removeStep() : rulesSweep.removeAll() {
-      guard let connection = connections[slot: slot], !connection.isClosed, !connection.traits.contains(.isOfNode) else { continue }
-      if connection.access.identity.isSignedIn { applyRules(to: connection.access) } else { connection.setAccess(everybody) }
+      guard let connection = connections[slot: slot], !connection.isClosed, !connection.traits.contains(.isOfNode)
+      else { continue }
+      if connection.access.identity.isSignedIn {
+        applyRules(to: connection.access)
+      } else {
+        connection.setAccess(everybody)
+      }
       let user = connection.access.identity.user
       let hasLostGrants = connection.dropRevokedGrants(afterChangeOfFiles: sweepsForFiles)
       // Removals from rooms are frequent. They must not cost a look at each subscription of all other users.
-      guard sweepsForFiles || hasLostGrants || connection.access.isWithdrawn || connection.access.identity.isDevice else { continue }
+      guard sweepsForFiles || hasLostGrants || connection.access.isWithdrawn || connection.access.identity.isDevice
+      else { continue }
       if enforce(on: connection, hasLostGrants: hasLostGrants) { revokedByRules.add(user) }
     }
-    guard rulesSweep.isFinished else { return edge.schedule(maintenance: EdgeReactor.nextRulesStep, after: Sweep.pause) }
+    guard rulesSweep.isFinished else {
+      return edge.schedule(maintenance: EdgeReactor.nextRulesStep, after: Sweep.pause)
+    }
     sweepsForFiles = false
     record(exchange(&revokedByRules, with: Revocations()))
   }
 
-  /// Returns the access of credentials that were accepted before, if the current rules still accept them. A password that is still right needs no new
-  /// check, which takes long.
+  /// Returns the access of credentials that were accepted before, if the current rules still accept them. A password
+  /// that is still right needs no new check, which takes long.
   func knownAccess(_ digest: CredentialDigest) -> ClientAccess? {
     if let access = known[digest] { applyRules(to: access) }
     return known[digest]
@@ -84,12 +96,15 @@ extension AccessService {
       return false
     }
     let stored = control.policy.stored
-    guard let identity = access.identity.isDevice ? stored.current(access.identity) : access.identity, stored.revocation(of: identity) == nil else {
+    guard let identity = access.identity.isDevice ? stored.current(access.identity) : access.identity,
+      stored.revocation(of: identity) == nil
+    else {
       access.end()
       return false
     }
     let isValid =
-      !access.isOver && control.accepts(identity) && access.password.map(control.accepts) ?? true && control.policy.revocation(of: identity) == nil
+      !access.isOver && control.accepts(identity) && access.password.map(control.accepts) ?? true
+      && control.policy.revocation(of: identity) == nil
     if isValid { access.update(identity, by: control.policy) } else { access.withdraw() }
     return isValid
   }
@@ -105,13 +120,16 @@ extension AccessService {
 
   /// Ends what a connection may no longer receive. Returns whether there was anything.
   ///
-  /// A client that has only lost grants stays connected even without a subscription, because it can still publish, be present, and get new grants.
+  /// A client that has only lost grants stays connected even without a subscription, because it can still publish, be
+  /// present, and get new grants.
   @discardableResult func enforce(on connection: Connection, hasLostGrants: Bool = false) -> Bool {
     let mayContinue = !connection.access.isOver && connection.status.mayContinue
     if mayContinue, connection.usesOnlyAllowedTopics { return false }
     let staysAlone = hasLostGrants && !connection.access.isWithdrawn
     let continues =
-      mayContinue && (connection.subscriptionSet?.continueWithAllowedTopics(evenWithNone: staysAlone) ?? connection.continueWithAllowedTopics())
+      mayContinue
+      && (connection.subscriptionSet?.continueWithAllowedTopics(evenWithNone: staysAlone)
+        ?? connection.continueWithAllowedTopics())
     if !continues { connection.endAccess(connection.access.isOver ? .withdrawn : .revoked) }
     return true
   }
@@ -129,7 +147,9 @@ extension AccessService {
 
   private func record(_ revocations: Revocations) {
     guard revocations.count > 0 else { return }
-    record(.accessRevoked, count: revocations.count, user: revocations.user, "Connections have lost topics that they may no longer receive.")
+    record(
+      .accessRevoked, count: revocations.count, user: revocations.user,
+      "Connections have lost topics that they may no longer receive.")
   }
 
   /// Warns the client or ends its access, and requests a visit for the time at which the next of these is due.
@@ -143,8 +163,11 @@ extension AccessService {
     }
     let remaining = Int(min(end.milliseconds - host.wallTime.milliseconds, Int64(Int32.max)))
     let warning = Self.warningTime.milliseconds
-    if remaining <= warning, !exchange(&connection.isExpiryAnnounced, with: true) { connection.notify(.accessExpires(at: end)) }
-    edge.visits.request(Int(connection.key.index), at: now + .milliseconds(remaining > warning ? remaining - warning : remaining))
+    if remaining <= warning, !exchange(&connection.isExpiryAnnounced, with: true) {
+      connection.notify(.accessExpires(at: end))
+    }
+    edge.visits.request(
+      Int(connection.key.index), at: now + .milliseconds(remaining > warning ? remaining - warning : remaining))
   }
 
   /// Visits are planned in monotonic time, so they would be late after the date has moved ahead.

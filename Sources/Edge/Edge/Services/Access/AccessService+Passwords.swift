@@ -21,7 +21,8 @@ extension AccessService {
   private static let crowded = "Too many passwords are being tried. Try again in a moment."
 
   /// Continues like `signIn`, immediately or when the password has its turn.
-  func awaitTurn(_ waiting: WaitingPassword, _ gate: any SharedPasswordGate, _ connection: Connection) -> SignInResult? {
+  func awaitTurn(_ waiting: WaitingPassword, _ gate: any SharedPasswordGate, _ connection: Connection) -> SignInResult?
+  {
     let loop = id.value
     let now = now
     let (number, turns) = gate.update { $0.add(waiting.attempt, on: loop, at: now) }
@@ -34,7 +35,9 @@ extension AccessService {
   /// Handles a turn from `NodeServices.deliver`.
   func beginTurn(_ turn: PasswordGate.Turn) {
     guard let waiting = waitingPasswords.removeValue(forKey: turn.number) else { return }
-    guard let connection = connections[waiting.connection], !connection.isClosed else { return countUnanswered(waiting) }
+    guard let connection = connections[waiting.connection], !connection.isClosed else {
+      return countUnanswered(waiting)
+    }
     if let result = use(turn, waiting, connection) { connection.notify(.signedIn(result)) }
   }
 
@@ -50,19 +53,26 @@ extension AccessService {
   }
 
   /// A guesser does not wait for its answers, and must appear in the counters all the same.
-  private func countUnanswered(_ waiting: WaitingPassword) { signInRefused(Self.crowded, waiting.connection, from: waiting.attempt.source) }
+  private func countUnanswered(_ waiting: WaitingPassword) {
+    signInRefused(Self.crowded, waiting.connection, from: waiting.attempt.source)
+  }
 
   func passwordWasRight(_ password: AdmittedPassword) {
     let now = now
     updateGate { $0.succeeded(password.attempt, in: password.turn, at: now) }
   }
 
-  func passwordWasWrong(_ password: AdmittedPassword) { nodeServices.passwordGate?.update { $0.failed(password.attempt) } }
+  func passwordWasWrong(_ password: AdmittedPassword) {
+    nodeServices.passwordGate?.update { $0.failed(password.attempt) }
+  }
 
-  /// Runs once a second. Clients that have hung up lose their places, so that each place costs a guesser an open connection.
+  /// Runs once a second. Clients that have hung up lose their places, so that each place costs a guesser an open
+  /// connection.
   func advancePasswords() {
     guard !waitingPasswords.isEmpty else { return }
-    let gone = Set(waitingPasswords.filter { connections[$0.value.connection].map { $0.isClosed || $0.peerHasShutDown } ?? true }.keys)
+    let gone = Set(
+      waitingPasswords.filter { connections[$0.value.connection].map { $0.isClosed || $0.peerHasShutDown } ?? true }
+        .keys)
     let now = now
     updateGate { gate in
       gate.remove(gone)

@@ -14,7 +14,8 @@ extension AccessService {
   private static let maximumEarlySignIns = 1000
   /// A node that starts usually has the lists within milliseconds. This is enough for an election.
   private static let longestEarlyWait = TimeSpan.seconds(3)
-  static let listsAreMissing = "The node has not yet received the revocations and devices of its cluster. Try again in a moment."
+  static let listsAreMissing =
+    "The node has not yet received the revocations and devices of its cluster. Try again in a moment."
 
   /// Operators must be able to find out why a cluster does not work, so the status needs no revocations.
   func lacksLists(for credentials: Credentials, of connection: Connection) -> Bool {
@@ -25,8 +26,11 @@ extension AccessService {
 
   /// Continues like `signIn` when the lists are there.
   func awaitLists(_ connection: Connection, _ credentials: Credentials) -> SignInResult? {
-    guard earlySignIns.count < Self.maximumEarlySignIns, !settings.isForming else { return unavailable(Self.listsAreMissing, connection) }
-    earlySignIns.append(EarlySignIn(connection: connection.key, credentials: credentials, until: now + Self.longestEarlyWait))
+    guard earlySignIns.count < Self.maximumEarlySignIns, !settings.isForming else {
+      return unavailable(Self.listsAreMissing, connection)
+    }
+    earlySignIns.append(
+      EarlySignIn(connection: connection.key, credentials: credentials, until: now + Self.longestEarlyWait))
     return nil
   }
 

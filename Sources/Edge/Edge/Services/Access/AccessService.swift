@@ -21,9 +21,11 @@ final class AccessService: EdgeService {
   let everybody: ClientAccess
   /// Credentials that were accepted before. Without this, each request would need another check.
   var known: [CredentialDigest: ClientAccess] = [:]
-  /// The same for grants, by their user and their proof. A long-poll presents all of its grants again for each response.
+  /// The same for grants, by their user and their proof. A long-poll presents all of its grants again for each
+  /// response.
   var knownGrants: [CredentialDigest: TopicGrant] = [:]
-  /// Counts the changes of the files and the stored lists. An element of `known` can have an older number; see `knownAccess`.
+  /// Counts the changes of the files and the stored lists. An element of `known` can have an older number; see
+  /// `knownAccess`.
   var rulesVersion = (newest: 0, ofFiles: 0)
   /// The version for which the last sweep was started.
   var sweptVersion = (newest: 0, ofFiles: 0)
@@ -48,7 +50,8 @@ final class AccessService: EdgeService {
   var nextReportAt = Instant.zero
   /// When the application is asked again. An element no longer counts if its `ClientAccess` has another time.
   private var questionsToRepeat = PriorityQueue<RepeatedQuestion>()
-  /// Event streams that were told that their token expires, by their number, and the new token if it has not been checked yet.
+  /// Event streams that were told that their token expires, by their number, and the new token if it has not been
+  /// checked yet.
   private var renewals: [UInt64: (connection: SlotKey, token: Bytes?)] = [:]
   /// Clients that publish more than they may. Their input waits.
   var throttled: [SlotKey] = []
@@ -87,15 +90,18 @@ final class AccessService: EdgeService {
   func signIn(_ connection: Connection, with sent: Credentials) -> SignInResult? {
     let credentials = control?.recognize(sent) ?? sent
     if lacksLists(for: credentials, of: connection) { return awaitLists(connection, credentials) }
-    guard case .password(let user, let password) = credentials, !credentials.isDeviceSecret, control?.hasPasswords == true,
-      let gate = nodeServices.passwordGate
+    guard case .password(let user, let password) = credentials, !credentials.isDeviceSecret,
+      control?.hasPasswords == true, let gate = nodeServices.passwordGate
     else {
       return identify(connection, by: credentials, nil)
     }
     // A connection that repeats its own password does not guess. After any other password, it loses this shortcut.
-    if connection.access.digest == CredentialDigest(credentials, key: digestKey), isCurrent(connection.access) { return .accepted(connection.access) }
+    if connection.access.digest == CredentialDigest(credentials, key: digestKey), isCurrent(connection.access) {
+      return .accepted(connection.access)
+    }
     let attempt = PasswordAttempt(user: user, password: password, from: connection.address.source, key: gate.key)
-    return awaitTurn(WaitingPassword(connection: connection.key, credentials: credentials, attempt: attempt), gate, connection)
+    return awaitTurn(
+      WaitingPassword(connection: connection.key, credentials: credentials, attempt: attempt), gate, connection)
   }
 
   /// Continues `signIn` with credentials that may be looked at now.
@@ -104,11 +110,14 @@ final class AccessService: EdgeService {
     let digest = CredentialDigest(credentials, key: digestKey)
     if let outdatedAt = known[digest]?.renewal?.at, outdatedAt <= now, isUnused(digest) { known[digest] = nil }
     // While the application fails, its last answer keeps connections alive. It admits no new ones.
-    if let access = knownAccess(digest), !access.isExpired(at: host.wallTime), connection.access === access || !access.isOutdated(at: now) {
+    if let access = knownAccess(digest), !access.isExpired(at: host.wallTime),
+      connection.access === access || !access.isOutdated(at: now)
+    {
       return .accepted(access)
     }
     switch control.examine(credentials, at: host.wallTime) {
-    case .identity(let identity): return .accepted(remember(makeAccess(identity, digest, by: control.policy), as: digest))
+    case .identity(let identity):
+      return .accepted(remember(makeAccess(identity, digest, by: control.policy), as: digest))
     case .refused(let refusal):
       signInRefused(refusal.detail, connection.key, user: refusal.user)
       return .refused(refusal.answer)
@@ -124,7 +133,9 @@ final class AccessService: EdgeService {
 
   func grant(from token: Bytes, for user: String, by control: AccessControl) throws(TokenError) -> TopicGrant {
     let digest = CredentialDigest(.password(user: user, password: token), key: digestKey)
-    if let grant = knownGrants[digest], grant.expiresAt > host.wallTime, control.accepts(grant, of: user) { return grant }
+    if let grant = knownGrants[digest], grant.expiresAt > host.wallTime, control.accepts(grant, of: user) {
+      return grant
+    }
     let grant = try control.grant(from: token, for: user, at: host.wallTime)
     if knownGrants.count >= Self.maximumKnownGrants { knownGrants = [:] }
     knownGrants[digest] = grant
@@ -132,7 +143,9 @@ final class AccessService: EdgeService {
   }
 
   /// Whether `signIn` would immediately give the same result for the same credentials.
-  func isCurrent(_ access: ClientAccess) -> Bool { access.digest.map { knownAccess($0) === access } == true && !access.isExpired(at: host.wallTime) }
+  func isCurrent(_ access: ClientAccess) -> Bool {
+    access.digest.map { knownAccess($0) === access } == true && !access.isExpired(at: host.wallTime)
+  }
 
   private func startChecks() {
     askAgain()
@@ -143,11 +156,14 @@ final class AccessService: EdgeService {
 
   private func isConnected(_ key: SlotKey) -> Bool { connections[key]?.isClosed == false }
 
-  private func makeAccess(_ identity: Identity, _ digest: CredentialDigest, by policy: AccessPolicy, password: PasswordCheck? = nil) -> ClientAccess {
+  private func makeAccess(
+    _ identity: Identity, _ digest: CredentialDigest, by policy: AccessPolicy, password: PasswordCheck? = nil
+  ) -> ClientAccess {
     // Without a name, all clients with the same token count as one user.
     let user = identity.user ?? "\u{0}\(identity.tokenDigest ?? "\(digest)")"
     let meter = shared.meters.meter(of: user, at: now)
-    return ClientAccess(identity, policy.permissions(of: identity), policy.limits(of: identity), meter: meter, password: password)
+    return ClientAccess(
+      identity, policy.permissions(of: identity), policy.limits(of: identity), meter: meter, password: password)
   }
 
   private func remember(_ access: ClientAccess, as digest: CredentialDigest) -> ClientAccess {
@@ -181,7 +197,9 @@ final class AccessService: EdgeService {
         old.end()
         enforce(on: old.connections)
       }
-      let access = known[entry.digest] ?? remember(makeAccess(identity, entry.digest, by: control.policy, password: password), as: entry.digest)
+      let access =
+        known[entry.digest]
+        ?? remember(makeAccess(identity, entry.digest, by: control.policy, password: password), as: entry.digest)
       if let validFor, case .application(let credentials) = entry.check {
         access.outdatedAt = now + validFor
         replaceIdentity(of: access, with: identity)
@@ -191,7 +209,9 @@ final class AccessService: EdgeService {
       for connection in waiting(entry) { connection.notify(.signedIn(.accepted(access))) }
     case .refused(let reason): refuse(entry, password?.refusal ?? SignInRefusal(reason))
     case .unavailable(let reason):
-      if let renewal = known[entry.digest]?.renewal { scheduleQuestion(about: renewal.credentials, entry.digest, after: Self.retryDelay) }
+      if let renewal = known[entry.digest]?.renewal {
+        scheduleQuestion(about: renewal.credentials, entry.digest, after: Self.retryDelay)
+      }
       for connection in waiting(entry) { connection.notify(.signedIn(unavailable(reason, connection))) }
     }
   }
@@ -200,14 +220,18 @@ final class AccessService: EdgeService {
     // The words of the application would reveal that the name is not in the password file.
     let reason = entry.passwords.isEmpty ? refusal.answer : PasswordCheck.wrong
     for password in entry.passwords { passwordWasWrong(password) }
-    for key in entry.connections { signInRefused(refusal.detail, key, user: refusal.user, from: entry.passwords.last?.attempt.source) }
+    for key in entry.connections {
+      signInRefused(refusal.detail, key, user: refusal.user, from: entry.passwords.last?.attempt.source)
+    }
     refusals += entry.connections.map { (entry.startedAt + Self.refusalDelay, $0, reason) }
     guard let access = known.removeValue(forKey: entry.digest) else { return }
     access.end()
     enforce(on: access.connections)
   }
 
-  private func waiting(_ entry: PendingChecks.Entry) -> [Connection] { entry.connections.compactMap { connections[$0] }.filter { !$0.isClosed } }
+  private func waiting(_ entry: PendingChecks.Entry) -> [Connection] {
+    entry.connections.compactMap { connections[$0] }.filter { !$0.isClosed }
+  }
 
   /// Uses the result for all further requests of the connection. Returns why that is not possible.
   func apply(_ access: ClientAccess, to connection: Connection) -> String? {
@@ -216,7 +240,8 @@ final class AccessService: EdgeService {
     if access.digest != nil {
       let limit = connection.access.meter === access.meter ? nil : access.limits.connections
       guard access.meter.update({ $0.connect(atMost: limit) }) else {
-        let reason = "You already have \(access.limits.connections ?? 0) connections to this node, and may not have more. Close one first."
+        let reason =
+          "You already have \(access.limits.connections ?? 0) connections to this node, and may not have more. Close one first."
         connection.recordRefusal(.limit, reason, user: access.identity.user ?? "")
         return reason
       }
@@ -225,7 +250,8 @@ final class AccessService: EdgeService {
     return nil
   }
 
-  /// Continues a connection with new credentials of the same user. Returns why that is not possible. Call `enforce` afterwards.
+  /// Continues a connection with new credentials of the same user. Returns why that is not possible. Call `enforce`
+  /// afterwards.
   func renew(_ connection: Connection, with result: SignInResult) -> String? {
     switch result {
     case .accepted(let access):
@@ -237,8 +263,8 @@ final class AccessService: EdgeService {
     }
   }
 
-  /// Returns the secret number with which another request can replace the token of an event stream. The old token cannot identify the stream: if
-  /// it was stolen, the stream of the thief would continue too.
+  /// Returns the secret number with which another request can replace the token of an event stream. The old token
+  /// cannot identify the stream: if it was stolen, the stream of the thief would continue too.
   func expectToken(for connection: Connection) -> UInt64 {
     let number = streamNumber(of: connection)
     renewals[number] = (connection.key, nil)
@@ -246,7 +272,8 @@ final class AccessService: EdgeService {
   }
 
   private func streamNumber(of connection: Connection) -> UInt64 {
-    CredentialDigest(.token(Bytes("stream \(connection.key.index) \(connection.key.generation)")), key: digestKey).number
+    CredentialDigest(.token(Bytes("stream \(connection.key.index) \(connection.key.generation)")), key: digestKey)
+      .number
   }
 
   /// The new token of an event stream was refused. The client can send another one.
@@ -254,7 +281,8 @@ final class AccessService: EdgeService {
 
   func replaceToken(ofStream number: UInt64, by token: Bytes) { renewals[number]?.token = token }
 
-  /// Runs once a second. A token is tried until the operator's application has answered. A refused token changes nothing.
+  /// Runs once a second. A token is tried until the operator's application has answered. A refused token changes
+  /// nothing.
   func renewStreams() {
     for (number, renewal) in renewals {
       guard let connection = connections[renewal.connection], !connection.isClosed else {
@@ -294,10 +322,13 @@ final class AccessService: EdgeService {
     // Elements that no longer count could otherwise remain for a day.
     guard questionsToRepeat.count > 3 * known.count else { return }
     questionsToRepeat = PriorityQueue()
-    for (digest, access) in known { if let at = access.renewal?.at { questionsToRepeat.add(RepeatedQuestion(at: at, digest: digest)) } }
+    for (digest, access) in known {
+      if let at = access.renewal?.at { questionsToRepeat.add(RepeatedQuestion(at: at, digest: digest)) }
+    }
   }
 
-  /// Asks the application again about clients that are still connected, and forgets the others. The oldest answers come first.
+  /// Asks the application again about clients that are still connected, and forgets the others. The oldest answers come
+  /// first.
   private func askAgain() {
     while pendingChecks.acceptsRenewal, let due = questionsToRepeat.first, due.at <= now {
       questionsToRepeat.removeFirst()

@@ -45,7 +45,8 @@ extension Connection {
   /// Whether the client may still receive everything that it has subscribed to.
   var usesOnlyAllowedTopics: Bool {
     let filters = subscriptionSet?.filters ?? audience?.filters ?? (reader ?? waitingPoll)?.filters ?? []
-    return filters.allSatisfy { allows(.subscribe, $0.bytes) } && edge.registry.attachments.allSatisfy { $0.forbiddenTopics(of: self).isEmpty }
+    return filters.allSatisfy { allows(.subscribe, $0.bytes) }
+      && edge.registry.attachments.allSatisfy { $0.forbiddenTopics(of: self).isEmpty }
   }
 
   /// Tells the client that it has lost these filters, and ends what features may no longer keep for it.

@@ -35,11 +35,17 @@ final class HeldGrants {
 extension Connection {
   func present(grant token: Bytes) -> Result<TopicGrant?, Problem> {
     guard let control = edge.access.control else { return .success(nil) }
-    guard let user = access.identity.user, !access.isWithdrawn else { return .failure(accessProblem("A grant counts only for its user.")) }
-    guard control.policy.stored.revocations != nil else { return .failure(Problem(.unavailable, AccessService.listsAreMissing)) }
+    guard let user = access.identity.user, !access.isWithdrawn else {
+      return .failure(accessProblem("A grant counts only for its user."))
+    }
+    guard control.policy.stored.revocations != nil else {
+      return .failure(Problem(.unavailable, AccessService.listsAreMissing))
+    }
     let grant: TopicGrant
     do throws(TokenError) { grant = try edge.access.grant(from: token, for: user, by: control) } catch {
-      if control.isWaitingForKeys { return .failure(Problem(.unavailable, "The keys for grants are not available yet. Try again in a moment.")) }
+      if control.isWaitingForKeys {
+        return .failure(Problem(.unavailable, "The keys for grants are not available yet. Try again in a moment."))
+      }
       return .failure(accessProblem("The grant is refused: \(error). Ask your application for a new one."))
     }
     return hold(grant, of: user).map { .failure($0) } ?? .success(grant)
@@ -50,9 +56,14 @@ extension Connection {
     let held = grants ?? HeldGrants(of: user)
     if held.byTopic[grant.topic] == nil {
       let limit = edge.settings.maximumFilters
-      guard held.byTopic.count < limit else { return recorded(Problem(.tooManyRequests, "A connection can hold at most \(limit) grants.")) }
+      guard held.byTopic.count < limit else {
+        return recorded(Problem(.tooManyRequests, "A connection can hold at most \(limit) grants."))
+      }
       guard edge.memory.covers(grants: held.weight + HeldGrants.weight(of: grant.topic), of: self) else {
-        return recorded(Problem(.tooManyRequests, "The grants and filters of your connections have used up --user-memory. Close some of them."))
+        return recorded(
+          Problem(
+            .tooManyRequests,
+            "The grants and filters of your connections have used up --user-memory. Close some of them."))
       }
     }
     if grant.expiresAt < held.earliestExpiry { requestVisit() }
@@ -91,7 +102,8 @@ extension Connection {
     let count = held.byTopic.count
     if held.earliestExpiry <= now { drop(held.byTopic.values.filter { $0.expiresAt <= now }, from: held) }
     if !held.byTopic.isEmpty {
-      let remaining = min(held.earliestExpiry.milliseconds - now.milliseconds, Int64(TopicGrant.longestLife.milliseconds))
+      let remaining = min(
+        held.earliestExpiry.milliseconds - now.milliseconds, Int64(TopicGrant.longestLife.milliseconds))
       edge.visits.request(Int(key.index), at: edge.now + .milliseconds(Int(remaining)))
     }
     return held.byTopic.count < count

@@ -2,7 +2,8 @@ internal import Access
 internal import Core
 internal import EdgeKit
 
-/// Credentials that are being checked outside the event loop. However many clients send the same ones, they are checked once.
+/// Credentials that are being checked outside the event loop. However many clients send the same ones, they are checked
+/// once.
 struct PendingChecks {
   /// Each kind has its own limits, so that none delays the others.
   enum Kind: Int, CaseIterable {
@@ -12,7 +13,8 @@ struct PendingChecks {
     /// The application is asked again about clients that are connected.
     case renewal
 
-    /// Passwords need a processor, so one after the other is checked. The application can answer many questions at the same time.
+    /// Passwords need a processor, so one after the other is checked. The application can answer many questions at the
+    /// same time.
     var maximumRunning: Int {
       switch self {
       case .password: 1
@@ -53,8 +55,8 @@ struct PendingChecks {
 
   /// Adds a client that waits. Returns false if too much is waiting already.
   mutating func add(
-    _ check: CredentialCheck, _ digest: CredentialDigest, for client: SlotKey, from address: RemoteAddress, _ password: AdmittedPassword? = nil,
-    at now: Instant
+    _ check: CredentialCheck, _ digest: CredentialDigest, for client: SlotKey, from address: RemoteAddress,
+    _ password: AdmittedPassword? = nil, at now: Instant
   )
     -> Bool
   {
@@ -73,7 +75,9 @@ struct PendingChecks {
   var acceptsRenewal: Bool { lines[Kind.renewal.rawValue].count < Kind.renewal.maximumRunning }
 
   mutating func addRenewal(of credentials: Credentials, _ digest: CredentialDigest, at now: Instant) {
-    if entries[digest] == nil { insert(Entry(digest: digest, check: .application(credentials), kind: .renewal, startedAt: now), from: .unknown) }
+    if entries[digest] == nil {
+      insert(Entry(digest: digest, check: .application(credentials), kind: .renewal, startedAt: now), from: .unknown)
+    }
   }
 
   private mutating func insert(_ entry: Entry, from machine: RemoteAddress) {
@@ -84,7 +88,9 @@ struct PendingChecks {
   /// Returns the next check that can start, and skips those for which nobody waits any more.
   mutating func next(numbered number: () -> UInt32, isConnected: (SlotKey) -> Bool) -> (CredentialCheck, UInt32)? {
     for kind in Kind.allCases {
-      while lines[kind.rawValue].runningCount < kind.maximumRunning, let digest = lines[kind.rawValue].waiting.popFirst() {
+      while lines[kind.rawValue].runningCount < kind.maximumRunning,
+        let digest = lines[kind.rawValue].waiting.popFirst()
+      {
         guard let entry = keepIfNeeded(digest, isConnected) else { continue }
         let number = number()
         running[number] = entry.digest
@@ -105,7 +111,9 @@ struct PendingChecks {
   }
 
   private mutating func keepIfNeeded(_ digest: CredentialDigest, _ isConnected: (SlotKey) -> Bool) -> Entry? {
-    if let entry = entries[digest], entry.kind == .renewal || entry.connections.contains(where: isConnected) { return entry }
+    if let entry = entries[digest], entry.kind == .renewal || entry.connections.contains(where: isConnected) {
+      return entry
+    }
     remove(digest)
     return nil
   }

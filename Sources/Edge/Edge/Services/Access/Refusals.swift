@@ -12,7 +12,8 @@ struct Refusals {
   private static let maximumReasonLength = 200
 
   private(set) var count = 0
-  /// The user of the last one. For a wrong password, only if it exists: people also type passwords into the field for the name, and these must not be logged.
+  /// The user of the last one. For a wrong password, only if it exists: people also type passwords into the field for
+  /// the name, and these must not be logged.
   private(set) var user: String?
   /// Why the last one was refused.
   private(set) var reason = ""

@@ -56,7 +56,8 @@ final class Audience: Hashable {
   /// The last record that was rendered for this audience, so that overlapping filters deliver it once.
   var lastRecord: UInt64 = 0
   var lastSent: Instant
-  /// The sum of the offsets in the cursor that members received last, and when. A heartbeat contains the cursor only if it has changed.
+  /// The sum of the offsets in the cursor that members received last, and when. A heartbeat contains the cursor only if
+  /// it has changed.
   var announcedProgress = UInt64.max
   var announcedAt: Instant
 
@@ -124,7 +125,8 @@ final class Audience: Hashable {
 
   /// Whether the member at `index` is still this connection, is not stalled, and has unsent bytes.
   func hasUnsentBytes(_ index: Int, _ connection: SlotKey, to end: UInt64) -> Bool {
-    index < members.count && members[index].connection == connection && !members[index].isStalled && members[index].position < end
+    index < members.count && members[index].connection == connection && !members[index].isStalled
+      && members[index].position < end
   }
 
   // MARK: Other subscribers

@@ -25,7 +25,8 @@ struct AudienceStream {
     var offset: Offset
   }
 
-  /// What a stream needs only while it is not empty. The arena passes it on to the next stream, so that a message allocates nothing.
+  /// What a stream needs only while it is not empty. The arena passes it on to the next stream, so that a message
+  /// allocates nothing.
   final class Contents {
     /// Larger contents are freed instead.
     fileprivate static let keptCapacity = 2048
@@ -71,7 +72,9 @@ struct AudienceStream {
     guard piece.count > 0 else { return }
     guard let contents else { preconditionFailure("the stream has not begun") }
     let last = contents.parts.count - 1
-    if last >= 0, contents.parts[last].chunk == piece.chunk, contents.parts[last].start + contents.parts[last].count == piece.start {
+    if last >= 0, contents.parts[last].chunk == piece.chunk,
+      contents.parts[last].start + contents.parts[last].count == piece.start
+    {
       contents.parts[last].count += piece.count
     } else {
       arena.retain(piece.chunk)
@@ -156,14 +159,18 @@ struct AudienceStream {
       return
     }
     var keptFrom = 0
-    while keptFrom < contents.parts.count, contents.parts[keptFrom].position + UInt64(contents.parts[keptFrom].count) <= position {
+    while keptFrom < contents.parts.count,
+      contents.parts[keptFrom].position + UInt64(contents.parts[keptFrom].count) <= position
+    {
       arena.release(contents.parts[keptFrom].chunk)
       keptFrom += 1
     }
     contents.parts.removeFirst(keptFrom)
     var passed = 0
     while passed < contents.marks.count, contents.marks[passed].end <= position {
-      if contents.marks[passed].shard >= 0 { contents.base[Int(contents.marks[passed].shard)] = contents.marks[passed].offset }
+      if contents.marks[passed].shard >= 0 {
+        contents.base[Int(contents.marks[passed].shard)] = contents.marks[passed].offset
+      }
       passed += 1
     }
     contents.marks.removeFirst(passed)

@@ -7,7 +7,9 @@ extension Fanout {
   /// Whether every shard pushes all messages that match the audience's filters.
   func isLive(_ audience: Audience) -> Bool {
     if audience.shards.allSatisfy({ feeds[$0.index].areAllFiltersLive }) { return true }
-    return audience.filters.allSatisfy { filter in shardMap.shards(of: filter).allSatisfy { feeds[$0.index].liveFrom(filter) != nil } }
+    return audience.filters.allSatisfy { filter in
+      shardMap.shards(of: filter).allSatisfy { feeds[$0.index].liveFrom(filter) != nil }
+    }
   }
 
   /// The offsets of a member that has received everything in the stream.

@@ -71,7 +71,9 @@ extension Fanout {
   }
 
   @inline(__always)
-  private func send(_ audience: Audience, _ index: Int, _ gathered: (count: Int, bytes: Int), _ outcome: (MemberEvent) -> Void) {
+  private func send(
+    _ audience: Audience, _ index: Int, _ gathered: (count: Int, bytes: Int), _ outcome: (MemberEvent) -> Void
+  ) {
     let socket = audience.members[index].socket
     let result =
       gathered.count == 1

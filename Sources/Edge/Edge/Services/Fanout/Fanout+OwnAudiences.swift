@@ -29,7 +29,8 @@ final class OwnFilters {
   var all: some Collection<Filter> { holders.keys }
 }
 
-/// A client that changes many subscriptions has an audience of its own. Finding a shared one would take time for each filter, at each change.
+/// A client that changes many subscriptions has an audience of its own. Finding a shared one would take time for each
+/// filter, at each change.
 extension Fanout {
   /// Adds the filters of one subscription.
   func add(_ filters: [Filter], to audience: Audience) {

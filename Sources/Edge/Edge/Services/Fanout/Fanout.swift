@@ -50,7 +50,8 @@ final class Fanout {
   /// What remains of `FanoutLimits.appendsPerTurn`.
   private var spareAppends = Int.max
   var cutOffAudiences: [Audience] = []
-  /// By index, the audiences that need nothing more from this burst. Looking at an audience costs fifty times more than looking here.
+  /// By index, the audiences that need nothing more from this burst. Looking at an audience costs fifty times more than
+  /// looking here.
   private var isFinished = (withStored: [Bool](), withUnstored: [Bool]())
   /// The appends of a message with this many audiences cost no more than the message itself.
   private static let fewAudiences = 8
@@ -72,7 +73,9 @@ final class Fanout {
   }
 
   /// The formats must be added in the order of the registry.
-  func addFormat(_ encoder: any EventEncoder, of transport: Transport) { formats.append(RenderedMessages(encoder, transport)) }
+  func addFormat(_ encoder: any EventEncoder, of transport: Transport) {
+    formats.append(RenderedMessages(encoder, transport))
+  }
 
   subscript(format: EventFormat) -> RenderedMessages { formats[Int(format.index)] }
 
@@ -88,7 +91,8 @@ final class Fanout {
 
   // MARK: Audiences
 
-  /// Returns the audience for filters that are sorted and distinct. If it does not exist, it is created and its filters are registered.
+  /// Returns the audience for filters that are sorted and distinct. If it does not exist, it is created and its filters
+  /// are registered.
   func audience(_ format: EventFormat, _ filters: [Filter], now: Instant) -> Audience {
     let index = vacantAudiences.last ?? audiences.count
     let shards = shardMap.shards(of: filters)
@@ -102,7 +106,8 @@ final class Fanout {
 
   /// Returns a new audience for one client, without filters.
   func makeOwnAudience(countsRepetitions: Bool, now: Instant) -> Audience {
-    let audience = Audience(.individual, [], index: vacantAudiences.last ?? audiences.count, shards: singleShards[0], now: now)
+    let audience = Audience(
+      .individual, [], index: vacantAudiences.last ?? audiences.count, shards: singleShards[0], now: now)
     audience.own = OwnFilters(countsRepetitions: countsRepetitions, shardCount: shardMap.count)
     insert(audience)
     return audience
@@ -146,7 +151,9 @@ final class Fanout {
   func forEachAudienceWithReaders(_ body: (Audience) -> Void) {
     var index = 0
     while index < audiencesWithReaders.count {
-      guard let audience = audiences[audiencesWithReaders[index]], audience.isListedWithReaders, !audience.readers.isEmpty else {
+      guard let audience = audiences[audiencesWithReaders[index]], audience.isListedWithReaders,
+        !audience.readers.isEmpty
+      else {
         audiences[audiencesWithReaders[index]]?.isListedWithReaders = false
         audiencesWithReaders.swapAt(index, audiencesWithReaders.count - 1)
         audiencesWithReaders.removeLast()
@@ -224,19 +231,25 @@ final class Fanout {
       let shardIndex = Int(audience.shardIndices[shard.index])
       if audience.hasParkedReaders { wakeParkedReaders(audience, shardIndex, before) }
       if audience.members.isEmpty, !audience.hasWaiters {
-        // What the last member has left behind would be a stream with a hole, from which the next member could not get its cursor.
-        if !audience.stream.isEmpty { audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena) }
+        // What the last member has left behind would be a stream with a hole, from which the next member could not get
+        // its cursor.
+        if !audience.stream.isEmpty {
+          audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
+        }
         if isOverloaded { isFinished.withStored[Int(index)] = true }
         continue
       }
       let rendered = self[audience.format]
       let shards = audience.shards
       if audience.stream.isEmpty {
-        audience.stream.begin(shards: shards.count, arena: &rendered.arena) { $0 == shardIndex ? before : feeds[shards[$0].index].upTo }
+        audience.stream.begin(shards: shards.count, arena: &rendered.arena) {
+          $0 == shardIndex ? before : feeds[shards[$0].index].upTo
+        }
       }
       rendered.append(
         record, shard, number: recordNumber, at: wallTime,
-        cursor: { renderer.cursor(shards: shards.count) { Position(shards[$0], feeds[shards[$0].index].upTo) } }, to: audience)
+        cursor: { renderer.cursor(shards: shards.count) { Position(shards[$0], feeds[shards[$0].index].upTo) } },
+        to: audience)
       audience.stream.mark(shard: shardIndex, offset: record.offset)
       noteAppended(record, to: audience, rendered)
       audience.lastSent = now
@@ -247,7 +260,8 @@ final class Fanout {
     }
   }
 
-  /// Until `endBurst`, the caller must detach the subscribers of `cutOffAudiences` after each message, and let no subscriber join or park.
+  /// Until `endBurst`, the caller must detach the subscribers of `cutOffAudiences` after each message, and let no
+  /// subscriber join or park.
   func beginBurst() { spareAppends = limits.appendsPerTurn }
 
   func endBurst() {
@@ -295,7 +309,9 @@ final class Fanout {
       }
       let rendered = self[audience.format]
       let shards = audience.shards
-      if audience.stream.isEmpty { audience.stream.begin(shards: shards.count, arena: &rendered.arena) { feeds[shards[$0].index].upTo } }
+      if audience.stream.isEmpty {
+        audience.stream.begin(shards: shards.count, arena: &rendered.arena) { feeds[shards[$0].index].upTo }
+      }
       rendered.append(unstored: record, shard, number: recordNumber, to: audience)
       audience.stream.mark(shard: AudienceStream.unstored, offset: .zero)
       // `lastSent` remains, because only heartbeats then keep the cursors of the members fresh.
@@ -305,7 +321,8 @@ final class Fanout {
     }
   }
 
-  @inline(__always) private func noteAppended(_ record: RecordView, to audience: Audience, _ rendered: RenderedMessages) {
+  @inline(__always) private func noteAppended(_ record: RecordView, to audience: Audience, _ rendered: RenderedMessages)
+  {
     if audience.hasWaiters, !audience.hasResponsesDue {
       audience.hasResponsesDue = true
       audiencesToAnswer.append(audience.index)
@@ -317,7 +334,9 @@ final class Fanout {
   }
 
   @inline(never) private func observe(_ record: RecordView, in audience: Audience) {
-    if !audience.members.isEmpty { observer?.delivered(record, toStreamOf: audience.members.count) { $0.connection.audience === audience } }
+    if !audience.members.isEmpty {
+      observer?.delivered(record, toStreamOf: audience.members.count) { $0.connection.audience === audience }
+    }
   }
 
   /// Clients with an audience of their own look only at the topics that are noted here when they have caught up.
@@ -325,7 +344,9 @@ final class Fanout {
     var found: [UInt32] = []
     topic.bytes.withUnsafeBytes { trie.match($0, into: &found) }
     for index in found {
-      if let own = audiences[Int(index)]?.own, own.countsRepetitions, own.contains(topic) { own.possiblyClosed.insert(topic) }
+      if let own = audiences[Int(index)]?.own, own.countsRepetitions, own.contains(topic) {
+        own.possiblyClosed.insert(topic)
+      }
     }
   }
 
@@ -371,7 +392,8 @@ final class Fanout {
     let isDue = !rendered.carriesCursor || now - audience.announcedAt >= limits.cursorRefresh
     let hasMoved = isDue && progress(of: audience) != audience.announcedProgress
     scratch.removeAll()
-    rendered.encoder.appendHeartbeat(hasMoved ? zip(audience.shards, cursor).map { Position($0, $1) } : nil, into: &scratch)
+    rendered.encoder.appendHeartbeat(
+      hasMoved ? zip(audience.shards, cursor).map { Position($0, $1) } : nil, into: &scratch)
     if hasMoved { recordAnnouncedCursor(of: audience, now: now) }
     audience.stream.append(scratch.withUnsafeBytes { rendered.arena.store($0) }, arena: &rendered.arena)
     audience.stream.mark(shard: AudienceStream.heartbeat, offset: .zero)
@@ -389,7 +411,9 @@ struct FanoutCounters {
 
 /// For clients that are served individually.
 private final class NoEventEncoder: EventEncoder {
-  func appendMessage(_ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer) {
+  func appendMessage(
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+  ) {
     preconditionFailure("individually served clients have no shared stream")
   }
 }

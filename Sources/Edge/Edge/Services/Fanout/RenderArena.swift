@@ -68,7 +68,8 @@ struct RenderArena {
   }
 
   private mutating func allocateChunk(capacity: Int) -> Int {
-    let chunk = Chunk(memory: .allocate(byteCount: max(capacity, 1), alignment: 64), capacity: capacity, used: 0, references: 0)
+    let chunk = Chunk(
+      memory: .allocate(byteCount: max(capacity, 1), alignment: 64), capacity: capacity, used: 0, references: 0)
     if let index = vacant.popLast() {
       chunks[index] = chunk
       return index

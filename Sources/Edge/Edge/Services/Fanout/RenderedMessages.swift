@@ -26,7 +26,8 @@ final class RenderedMessages {
 
   /// Appends a message to the stream of an audience. `number` is the same for all audiences that receive it.
   @inline(__always) func append(
-    _ record: RecordView, _ shard: ShardID, number: UInt64, at time: WallTime, cursor: () -> UnsafeRawBufferPointer, to audience: Audience
+    _ record: RecordView, _ shard: ShardID, number: UInt64, at time: WallTime, cursor: () -> UnsafeRawBufferPointer,
+    to audience: Audience
   ) {
     let hasOwnHead = carriesCursor && audience.shards.count > 1
     let known = last?.number == number ? last : nil
@@ -47,7 +48,10 @@ final class RenderedMessages {
       length = append(record, shard, at: time, cursor: cursor, to: &text)
     }
     let whole = text.withUnsafeBytes { arena.store($0) }
-    last = (number, RenderArena.Piece(start: whole.start + (whole.count - length), count: length, chunk: whole.chunk), hasOwnHead ? nil : whole)
+    last = (
+      number, RenderArena.Piece(start: whole.start + (whole.count - length), count: length, chunk: whole.chunk),
+      hasOwnHead ? nil : whole
+    )
     audience.stream.append(whole, arena: &arena)
   }
 
@@ -64,10 +68,12 @@ final class RenderedMessages {
 
   /// Appends a message, after a head if there is a cursor. Returns the length of the message without the head.
   @discardableResult @inline(__always) func append(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, cursor: UnsafeRawBufferPointer?, to output: inout ByteBuffer
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, cursor: UnsafeRawBufferPointer?,
+    to output: inout ByteBuffer
   ) -> Int {
     if let cursor, let length = encoder.appendSimple(record, cursor: cursor, into: &output) { return length }
-    // The head depends on the length of the message. It is nearly always as long as the previous head, so the message need not move.
+    // The head depends on the length of the message. It is nearly always as long as the previous head, so the message
+    // need not move.
     let gap = output.count..<output.count + head.count
     _ = output.reserve(gap.count)
     output.advance(gap.count)

@@ -7,7 +7,8 @@ internal import Security
 extension Connection {
   func publish(_ message: inout NewMessage) -> Problem? {
     if let grant = message.grant,
-      Topic.isSystem(message.topic) || !(access.permissions.allows(grant, message.topic) || holdsGrant(grant, message.topic))
+      Topic.isSystem(message.topic)
+        || !(access.permissions.allows(grant, message.topic) || holdsGrant(grant, message.topic))
     {
       edge.counters.publishErrors += 1
       return refusal(ofTopic: message.topic, for: grant)
@@ -26,7 +27,8 @@ extension Connection {
     }
     let before = edge.publishing.unsentBytes
     if let problem = enqueue(&message) { return problem }
-    access.charge(messages: message.grant == .publish ? 1 : 0, bytes: edge.publishing.unsentBytes - before, at: edge.now)
+    access.charge(
+      messages: message.grant == .publish ? 1 : 0, bytes: edge.publishing.unsentBytes - before, at: edge.now)
     if message.isAdmitted { throttleIfNeeded() }
     return nil
   }
@@ -61,25 +63,34 @@ extension Connection {
   // MARK: Limits
 
   var rateProblem: Problem? {
-    guard let rate = access.limits.messages, let seconds = access.meter.update({ $0.messages.wait(for: rate, at: edge.now) }) else { return nil }
+    guard let rate = access.limits.messages,
+      let seconds = access.meter.update({ $0.messages.wait(for: rate, at: edge.now) })
+    else { return nil }
     return problem("may publish \(rate.amount) messages per second.", wait: seconds, cause: nil)
   }
 
   var writeProblem: Problem? {
-    guard let rate = access.limits.writes, let seconds = access.meter.update({ $0.writes.wait(for: rate, at: edge.now) }) else { return nil }
+    guard let rate = access.limits.writes,
+      let seconds = access.meter.update({ $0.writes.wait(for: rate, at: edge.now) })
+    else { return nil }
     return problem(
-      "have used up the limit '\(UserLimit.writes(rate))'. The operator can raise it in the access rules.", wait: seconds, cause: .writeLimit)
+      "have used up the limit '\(UserLimit.writes(rate))'. The operator can raise it in the access rules.",
+      wait: seconds, cause: .writeLimit)
   }
 
   private func problem(_ text: String, wait seconds: Int, cause: ShardError?) -> Problem {
     let subject = access.identity.isSignedIn ? "You" : "All clients that have not signed in together"
-    var problem = Problem(.tooManyRequests, "\(subject) \(text) Try again in \(seconds > 1 ? "\(seconds) seconds" : "a second").", cause: cause)
+    var problem = Problem(
+      .tooManyRequests, "\(subject) \(text) Try again in \(seconds > 1 ? "\(seconds) seconds" : "a second").",
+      cause: cause)
     problem.retryAfterSeconds = seconds
     return problem
   }
 
   func throttleIfNeeded() {
-    guard !isThrottled, let rate = access.limits.messages, access.meter.update({ $0.messages.wait(for: rate, at: edge.now) }) != nil else { return }
+    guard !isThrottled, let rate = access.limits.messages,
+      access.meter.update({ $0.messages.wait(for: rate, at: edge.now) }) != nil
+    else { return }
     isThrottled = true
     edge.access.throttled.append(key)
   }

@@ -2,11 +2,13 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 
-/// Collects the messages that clients publish, in batches for each shard. They are sent at the end of the turn, unless more are about to arrive.
+/// Collects the messages that clients publish, in batches for each shard. They are sent at the end of the turn, unless
+/// more are about to arrive.
 ///
 /// All protocols add their records here, so no batch exceeds `PublishBatch.maximumBytes`.
 final class PublishingService {
-  /// With this many bytes of records, the event loop reads no more input until they are sent. Records can be much larger than their input.
+  /// With this many bytes of records, the event loop reads no more input until they are sent. Records can be much
+  /// larger than their input.
   static let bytesPerTurn = 2 * PublishBatch.maximumBytes
 
   private let shardMap: ShardMap
@@ -24,7 +26,8 @@ final class PublishingService {
   private var fullBatches: [(shard: ShardID, batch: PublishBatch)] = []
   /// The size of the stored records of this turn.
   private(set) var unsentBytes = 0
-  /// The size of the records that were sent and have no result. Results do not lower it, so it can be far too high: see `isCongested`.
+  /// The size of the records that were sent and have no result. Results do not lower it, so it can be far too high: see
+  /// `isCongested`.
   private var unansweredBytes = 0
   var hasMessages: Bool { unsentBytes > 0 }
   var unstored: UnstoredBatches
@@ -59,7 +62,8 @@ final class PublishingService {
     return unsentBytes - exchange(&bytesBeforeInput, with: unsentBytes)
   }
 
-  /// Whether more than `limit` bytes of records wait for their shards. `measure` visits all shards, so it is called only if that is possible.
+  /// Whether more than `limit` bytes of records wait for their shards. `measure` visits all shards, so it is called
+  /// only if that is possible.
   @inline(__always) func isCongested(beyond limit: Int, measure: () -> Int) -> Bool {
     guard unansweredBytes + unsentBytes > limit else { return false }
     unansweredBytes = measure()
@@ -67,7 +71,9 @@ final class PublishingService {
   }
 
   /// A client gets the result of a publish.
-  func answered(_ connection: SlotKey, at now: Instant) { returning.answered(connection, at: now, isHoldingMessages: hasMessages) }
+  func answered(_ connection: SlotKey, at now: Instant) {
+    returning.answered(connection, at: now, isHoldingMessages: hasMessages)
+  }
 
   /// Sends all messages.
   func flush(at now: Instant, _ send: (ShardID, PublishBatch) -> Void) {
@@ -82,9 +88,11 @@ final class PublishingService {
     }
   }
 
-  /// Encodes the message into its shard's batch. It is not encoded again later. With access control, the key names the `owner`, who pays for a
-  /// new topic and a current value.
-  @inline(__always) func enqueue(_ message: inout NewMessage, hasOwner: Bool, owner: @autoclosure () -> Owner, _ ticket: Ticket) {
+  /// Encodes the message into its shard's batch. It is not encoded again later. With access control, the key names the
+  /// `owner`, who pays for a new topic and a current value.
+  @inline(__always) func enqueue(
+    _ message: inout NewMessage, hasOwner: Bool, owner: @autoclosure () -> Owner, _ ticket: Ticket
+  ) {
     let shard = shardMap.shard(of: message.topic)
     let isOwned = hasOwner || !message.key.isEmpty
     if !message.key.isEmpty {
@@ -93,28 +101,35 @@ final class PublishingService {
       let owner = message.owner ?? owner()
       edgeKey.withNext(followsOtherShard: followsOtherShard(shard, ticket)) { owner.qualify($0, into: &ownedKey) }
     }
-    let parts = message.topic.count + message.type.count + message.contentType.count + message.properties.count + message.payload.count
-    let length = RecordLayout.headerSize + parts + (isOwned ? ownedKey.count : EdgeKey.length) + message.draft.addedLength
+    let parts =
+      message.topic.count + message.type.count + message.contentType.count + message.properties.count
+      + message.payload.count
+    let length =
+      RecordLayout.headerSize + parts + (isOwned ? ownedKey.count : EdgeKey.length) + message.draft.addedLength
     var entry = PublishEntry(
-      ticket: ticket, length: 0, expectedHead: message.expectedHead, wantsAnswer: message.number != nil && message.endsRequest,
-      continuesRequest: message.continuesRequest)
+      ticket: ticket, length: 0, expectedHead: message.expectedHead,
+      wantsAnswer: message.number != nil && message.endsRequest, continuesRequest: message.continuesRequest)
     let batch = batch(for: shard, adding: length, entry)
     let before = batch.records.count
     if isOwned {
       ownedKey.withUnsafeBytes { message.encode(key: $0, into: &batch.records) }
     } else {
-      edgeKey.withNext(followsOtherShard: followsOtherShard(shard, ticket)) { message.encode(key: $0, into: &batch.records) }
+      edgeKey.withNext(followsOtherShard: followsOtherShard(shard, ticket)) {
+        message.encode(key: $0, into: &batch.records)
+      }
     }
     entry.length = batch.records.count - before
     batch.entries.append(entry)
   }
 
-  /// Whether the publisher's previous message may be committed later than its next one, which belongs to `shard`. The next one becomes the
-  /// previous one.
+  /// Whether the publisher's previous message may be committed later than its next one, which belongs to `shard`. The
+  /// next one becomes the previous one.
   @inline(__always) func followsOtherShard(_ shard: ShardID, _ ticket: Ticket) -> Bool {
     let previous = lastPublish
     lastPublish = receiving.map { ($0.connection, shard, ticket, $0.at) }
-    guard let previous, let receiving, previous.connection == receiving.connection, previous.shard != shard else { return false }
+    guard let previous, let receiving, previous.connection == receiving.connection, previous.shard != shard else {
+      return false
+    }
     // Some publishers want no acknowledgement. After this time, no message would wait for theirs.
     return receiving.at - previous.at < PushSequencer.longestWait
   }
@@ -141,7 +156,8 @@ final class PublishingService {
     return batch.records.count + length <= PublishBatch.maximumBytes ? batch : replace(batch, of: shard, before: entry)
   }
 
-  /// The records of one request stay together, so those that precede `entry` move to the new batch. The protocol has checked that they fit.
+  /// The records of one request stay together, so those that precede `entry` move to the new batch. The protocol has
+  /// checked that they fit.
   private func replace(_ full: PublishBatch, of shard: ShardID, before entry: PublishEntry) -> PublishBatch {
     let next = PublishBatch()
     let kept = entry.continuesRequest ? full.entries.lastIndex { !$0.continuesRequest } ?? 0 : full.entries.count

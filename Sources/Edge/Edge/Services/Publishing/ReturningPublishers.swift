@@ -2,11 +2,13 @@ internal import Core
 
 /// The publishers that have just got their results and will send their next messages at once, as they did before.
 ///
-/// They come back one after the other, in several turns. If each turn sent its messages, every small batch would take the whole way through routing,
-/// consensus and the journal, only to wait there for the same sync. So the edge collects them, and sends one batch when the last publisher is back.
-/// No message waits for a publisher that usually takes longer, or for its own publisher.
+/// They come back one after the other, in several turns. If each turn sent its messages, every small batch would take
+/// the whole way through routing, consensus and the journal, only to wait there for the same sync. So the edge collects
+/// them, and sends one batch when the last publisher is back. No message waits for a publisher that usually takes
+/// longer, or for its own publisher.
 struct ReturningPublishers {
-  /// A publisher is quick if it is back within twice the time of a commit, and within this time. No message waits longer.
+  /// A publisher is quick if it is back within twice the time of a commit, and within this time. No message waits
+  /// longer.
   static let longestWait = TimeSpan(nanoseconds: 500_000)
   /// A publisher is expected after it was quick this many times in a row.
   static let quickReturnsNeeded: UInt8 = 2

@@ -2,7 +2,8 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 
-/// Collects the unstored messages of one turn, in batches for each shard. They wait for nothing, because no sync follows that they could share.
+/// Collects the unstored messages of one turn, in batches for each shard. They wait for nothing, because no sync
+/// follows that they could share.
 struct UnstoredBatches {
   private static let reservation = 256
 
@@ -21,7 +22,9 @@ struct UnstoredBatches {
   }
 
   mutating func append(_ message: borrowing NewMessage, _ ticket: Ticket, at time: WallTime) {
-    let parts = message.topic.count + message.type.count + message.contentType.count + message.properties.count + message.payload.count
+    let parts =
+      message.topic.count + message.type.count + message.contentType.count + message.properties.count
+      + message.payload.count
     let length = RecordLayout.headerSize + parts + EdgeKey.length + message.draft.addedLength
     let batch = batch(for: shardMap.shard(of: message.topic), adding: length)
     let start = batch.records.count
@@ -32,7 +35,9 @@ struct UnstoredBatches {
   }
 
   private mutating func batch(for shard: ShardID, adding length: Int) -> PublishBatch {
-    if let index = filling[shard.index], batches[index].batch.records.count + length <= PublishBatch.maximumBytes { return batches[index].batch }
+    if let index = filling[shard.index], batches[index].batch.records.count + length <= PublishBatch.maximumBytes {
+      return batches[index].batch
+    }
     let batch = PublishBatch(capacity: max(Self.reservation, length))
     batch.isUnstored = true
     filling[shard.index] = batches.count

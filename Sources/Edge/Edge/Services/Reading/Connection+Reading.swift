@@ -12,7 +12,9 @@ extension Connection {
 
   func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) -> Problem? {
     guard readingState == .nothing else { return Problem(.conflict, "This connection has a subscription.") }
-    if let problem = refusal(of: query.filters) ?? budgetProblem(of: query.filters) ?? shapeProblem(of: query.filters) { return problem }
+    if let problem = refusal(of: query.filters) ?? budgetProblem(of: query.filters) ?? shapeProblem(of: query.filters) {
+      return problem
+    }
     let reader = Reader(goal: .subscribe(format), cursors: [edge.makeCursor(for: query)])
     // A client that resumes with a cursor knows its start.
     if case .cursor = query.start { reader.hasAnnouncedStart = true }
@@ -28,7 +30,9 @@ extension Connection {
     let poll = Poll(request, at: edge.now, then: then)
     if poll.waits, let problem = shapeProblem(of: request.query.filters) { return problem }
     wantsNewest = request.query.wantsNewest
-    edge.reading.start(Reader(goal: .poll(poll), cursors: [edge.makeCursor(for: request.query)]), on: self, format: poll.waits ? poll.format : nil)
+    edge.reading.start(
+      Reader(goal: .poll(poll), cursors: [edge.makeCursor(for: request.query)]), on: self,
+      format: poll.waits ? poll.format : nil)
     return nil
   }
 
@@ -39,13 +43,17 @@ extension Connection {
   }
 
   /// Asks one shard after the other, so that only one page is on its way.
-  private func findStart(in rest: ArraySlice<LogReader.ShardCursor>, after found: [Position], then: @escaping (Result<Cursor, ShardError>) -> Void) {
+  private func findStart(
+    in rest: ArraySlice<LogReader.ShardCursor>, after found: [Position],
+    then: @escaping (Result<Cursor, ShardError>) -> Void
+  ) {
     guard let next = rest.first else { return then(.success(Cursor(cluster: cluster, positions: found))) }
     let request = ReadRequest(filters: next.filters, start: next.firstRead, maximumBytes: readingLimits.pageBytes)
     ask(next.shard, .read(request), checksGrants: false) { [unowned self] result in
       guard case .success(.read(let reply)) = result else { return then(.failure(.unknownOutcome)) }
       switch reply.result {
-      case .success(let page): findStart(in: rest.dropFirst(), after: found + [Position(next.shard, next.startOffset(with: page))], then: then)
+      case .success(let page):
+        findStart(in: rest.dropFirst(), after: found + [Position(next.shard, next.startOffset(with: page))], then: then)
       case .failure(let error): then(.failure(error))
       }
     }
@@ -83,7 +91,9 @@ extension Connection {
       guard reader.isParked, let audience = reader.audience else { return reader.positions }
       // The cursor of a parked reader does not follow the messages of other topics.
       let offsets = edge.reading.parkedOffsets(of: audience)
-      return reader.positions.map { Position($0.shard, max($0.offset, offsets[Int(audience.shardIndices[$0.shard.index])])) }
+      return reader.positions.map {
+        Position($0.shard, max($0.offset, offsets[Int(audience.shardIndices[$0.shard.index])]))
+      }
     }
     var least: [ShardID: Offset] = [:]
     for known in reader.cursors.lazy.flatMap(\.shardCursors) where known.phase == .ready {
@@ -120,12 +130,16 @@ extension Connection: ReaderClient {
     return mayHaveWaiting ? deliverAmongWaiting(record, cursors, reader) : deliverNow(record, cursors, reader)
   }
 
-  @inline(__always) func deliverNow(_ record: RecordView, _ cursors: LogReader.AlignedCursors, _ reader: Reader) -> Bool {
+  @inline(__always) func deliverNow(_ record: RecordView, _ cursors: LogReader.AlignedCursors, _ reader: Reader) -> Bool
+  {
     if let poll = reader.poll { return edge.polls.add(record, cursors.shard, isCurrent: false, to: poll, reader, self) }
-    return deliversItself ? session.deliver(record, cursors.shard, isCurrent: false, self) : append(record.encoded, cursors)
+    return deliversItself
+      ? session.deliver(record, cursors.shard, isCurrent: false, self) : append(record.encoded, cursors)
   }
 
-  func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool { !mayHaveWaiting && append(records, cursors) }
+  func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool {
+    !mayHaveWaiting && append(records, cursors)
+  }
 
   /// While a client catches up, it gets the same messages as its audience, in its own output.
   private func append(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool {
@@ -135,11 +149,14 @@ extension Connection: ReaderClient {
     let shard = cursors.shard
     let rendered = edge.fanout[format]
     let time = edge.time(of: RecordView(trusting: start), shard)
-    if output.own.isEmpty, records.count > edge.outputs.largeBuffer.capacity / 8, output.own.capacity < edge.outputs.largeBuffer.capacity {
+    if output.own.isEmpty, records.count > edge.outputs.largeBuffer.capacity / 8,
+      output.own.capacity < edge.outputs.largeBuffer.capacity
+    {
       let buffer = exchange(&edge.outputs.largeBuffer, with: ByteBuffer())
       output.own = buffer
     }
-    precondition(!rendered.carriesCursor || reader.cursors.count == 1, "a cursor in each message requires a single subscription")
+    precondition(
+      !rendered.carriesCursor || reader.cursors.count == 1, "a cursor in each message requires a single subscription")
     let encoder = rendered.encoder
     let renderer = edge.renderer
     let shardCursors = reader.cursors[0].shardCursors
@@ -160,7 +177,9 @@ extension Connection: ReaderClient {
     _ = consume shardCursors
     reader.move(cursors, to: last)
     rendered.transport.deliveries += count
-    if let observer = edge.observer { for record in RecordSequence(trusting: records) { observer.delivered(record, to: self) } }
+    if let observer = edge.observer {
+      for record in RecordSequence(trusting: records) { observer.delivered(record, to: self) }
+    }
     scheduleWrite()
     return true
   }
@@ -170,7 +189,9 @@ extension Connection: ReaderClient {
     guard let reader else { return false }
     sendNewest(reader)
     if let poll = reader.poll { return edge.polls.add(record, shard, isCurrent: true, to: poll, reader, self) }
-    guard let format = reader.format, !deliversItself else { return session.deliver(record, shard, isCurrent: true, self) }
+    guard let format = reader.format, !deliversItself else {
+      return session.deliver(record, shard, isCurrent: true, self)
+    }
     beginOutput(of: reader)
     let encoder = edge.fanout[format].encoder
     let time = edge.time(of: record, shard)

@@ -6,7 +6,8 @@ internal import Reading
 /// What a reader has collected for a client that wants only the newest messages.
 final class NewestMessages {
   var queue = MessageQueue()
-  /// The cursor before the first message. The reader's own is ahead of it, so the client must not learn that one before it has these messages.
+  /// The cursor before the first message. The reader's own is ahead of it, so the client must not learn that one before
+  /// it has these messages.
   var positions: [Position]
 
   init(after positions: [Position]) { self.positions = positions }
@@ -19,7 +20,8 @@ final class NewestMessages {
 ///   UnstoredBacklog, at their place ┴─▶ NewestMessages ─ caught up, or full ─▶ output
 /// ```
 ///
-/// A message is left out only if a later one of its topic follows. So each cursor that the client gets leads to the last message of each topic.
+/// A message is left out only if a later one of its topic follows. So each cursor that the client gets leads to the
+/// last message of each topic.
 extension Connection {
   /// Whether `deliverAmongWaiting` must see each stored message.
   var mayHaveWaiting: Bool { wantsNewest || unstoredBacklog != nil }
@@ -30,7 +32,9 @@ extension Connection {
     guard release(reader, { $0.first(before: record.offset, of: shard) }) else { return false }
     guard wantsNewest else { return deliverNow(record, cursors, reader) }
     let isReplaceable = !record.flags.contains(.close) && reader.interest(in: record.topic) == .newest
-    return collect(MessageQueue.Message(Bytes(copying: record.encoded), shard, offset: record.offset, isReplaceable: isReplaceable), reader)
+    return collect(
+      MessageQueue.Message(Bytes(copying: record.encoded), shard, offset: record.offset, isReplaceable: isReplaceable),
+      reader)
   }
 
   /// The reader has caught up. Returns false if the client accepts no more, or no longer has this reader.
@@ -44,14 +48,17 @@ extension Connection {
 
   // MARK: Unstored messages
 
-  /// Delivers the messages that `next` finds in the backlog. Returns false if the client accepts no more, or no longer has this reader.
+  /// Delivers the messages that `next` finds in the backlog. Returns false if the client accepts no more, or no longer
+  /// has this reader.
   private func release(_ reader: Reader, _ next: (UnstoredBacklog) -> MessageQueue.Message?) -> Bool {
     var steps = 0
     while self.reader === reader, let backlog = unstoredBacklog, let message = next(backlog) {
       if backlog.cursor != nil, isFull || yieldsReader(after: &steps) { return false }
       // The subscriptions may have changed since it arrived.
       if message.withRecord({ reader.interest(in: $0.topic, onlyAnnounced: reader.hasSubscriptions) }) != .nothing {
-        guard wantsNewest ? collect(message, reader) : message.withRecord({ deliver(unstored: $0, message.shard, reader) }) else { return false }
+        guard
+          wantsNewest ? collect(message, reader) : message.withRecord({ deliver(unstored: $0, message.shard, reader) })
+        else { return false }
       }
       backlog.remove(message)
       if backlog.isEmpty { unstoredBacklog = nil }
@@ -70,18 +77,23 @@ extension Connection {
   private static let leastSteps = 32
 
   /// Adds a message to the backlog, unless the client is too far behind.
-  func keep(unstored record: RecordView, _ reader: Reader, as message: (_ isReplaceable: Bool) -> MessageQueue.Message) {
+  func keep(unstored record: RecordView, _ reader: Reader, as message: (_ isReplaceable: Bool) -> MessageQueue.Message)
+  {
     let isReplaceable = wantsNewest && reader.interest(in: record.topic) == .newest
-    if !isReplaceable, let backlog = unstoredBacklog, backlog.plainBytes > edge.settings.fanout.readerBuffer { dropUnstored() }
+    if !isReplaceable, let backlog = unstoredBacklog, backlog.plainBytes > edge.settings.fanout.readerBuffer {
+      dropUnstored()
+    }
     guard isReplaceable || !dropsUnstored else { return edge.counters.unstoredDropped += 1 }
     if unstoredBacklog == nil { unstoredBacklog = UnstoredBacklog() }
     unstoredBacklog?.append(message(isReplaceable))
   }
 
-  /// A client that cannot read moves its own messages into its backlog. Otherwise it would lose them to the traffic of others.
+  /// A client that cannot read moves its own messages into its backlog. Otherwise it would lose them to the traffic of
+  /// others.
   func leaveRecentUnstoredIfStuck() {
     // Output that is not blocked leaves in this turn, and then the reader continues.
-    guard let reader, let backlog = unstoredBacklog, let cursor = backlog.cursor, cursor.recent.isFilling, !isReaderScheduled, isBlocked || !isFull
+    guard let reader, let backlog = unstoredBacklog, let cursor = backlog.cursor, cursor.recent.isFilling,
+      !isReaderScheduled, isBlocked || !isFull
     else { return }
     defer { countMemory() }
     var steps = 0
@@ -90,7 +102,8 @@ extension Connection {
       message.withRecord { record in
         guard reader.interest(in: record.topic) != .nothing else { return }
         keep(unstored: record, reader) {
-          MessageQueue.Message(message.record, message.shard, offset: message.offset, number: message.number, isReplaceable: $0)
+          MessageQueue.Message(
+            message.record, message.shard, offset: message.offset, number: message.number, isReplaceable: $0)
         }
       }
       cursor.pass(message)
@@ -102,7 +115,9 @@ extension Connection {
   /// Returns false if the protocol accepts no more now.
   func deliver(unstored record: RecordView, _ shard: ShardID, _ reader: Reader) -> Bool {
     if let poll = reader.poll { return edge.polls.add(record, shard, isCurrent: false, to: poll, reader, self) }
-    guard let format = reader.format, !deliversItself else { return session.deliver(record, shard, isCurrent: false, self) }
+    guard let format = reader.format, !deliversItself else {
+      return session.deliver(record, shard, isCurrent: false, self)
+    }
     beginMessages(of: reader)
     append(unstored: record, shard, as: format)
     return true
@@ -138,7 +153,9 @@ extension Connection {
     let newest = reader.newest ?? NewestMessages(after: reader.positions)
     if let poll = reader.poll {
       let count = poll.result.count + newest.queue.count
-      let isTooLarge = count > 0 && poll.result.events.count + newest.queue.byteCount + message.record.count > RequestLimits.bytesPerResponse
+      let isTooLarge =
+        count > 0
+        && poll.result.events.count + newest.queue.byteCount + message.record.count > RequestLimits.bytesPerResponse
       reader.limitReached = isTooLarge || (count >= poll.limit && !newest.queue.replaces(message))
       guard !reader.limitReached else { return false }
     }
@@ -159,7 +176,9 @@ extension Connection {
         guard let format = reader.format else { return }
         if record.isUnstored { return append(unstored: record, shard, as: format) }
         let rendered = edge.fanout[format]
-        if let index = newest.positions.firstIndex(where: { $0.shard == shard }) { newest.positions[index] = Position(shard, record.offset) }
+        if let index = newest.positions.firstIndex(where: { $0.shard == shard }) {
+          newest.positions[index] = Position(shard, record.offset)
+        }
         let cursor = rendered.carriesCursor ? edge.renderer.cursor(newest.positions) : nil
         rendered.append(record, shard, at: edge.time(of: record, shard), cursor: cursor, to: &output.own)
         rendered.transport.deliveries += 1

@@ -74,7 +74,8 @@ private final class StreamExcerpt {
   }
 }
 
-/// Completes polls. Those that find no message wait in their audience, and the next turn that brings one completes them all.
+/// Completes polls. Those that find no message wait in their audience, and the next turn that brings one completes them
+/// all.
 final class PollService: EdgeService {
   private static let fewWaiters = 4
 
@@ -85,7 +86,9 @@ final class PollService: EdgeService {
   // MARK: Reading
 
   /// Returns false if the result is full. Current values are limited only by their size.
-  func add(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, to poll: Poll, _ reader: Reader, _ connection: Connection) -> Bool {
+  func add(
+    _ record: RecordView, _ shard: ShardID, isCurrent: Bool, to poll: Poll, _ reader: Reader, _ connection: Connection
+  ) -> Bool {
     let result = poll.result
     let isTooLarge = result.count > 0 && result.events.count + record.length > RequestLimits.bytesPerResponse
     reader.limitReached = isTooLarge || (!isCurrent && result.count >= poll.limit)
@@ -96,17 +99,19 @@ final class PollService: EdgeService {
 
   func append(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, to poll: Poll, _ connection: Connection) {
     let result = poll.result
-    fanout[poll.format].encoder.appendMessage(record, shard, at: edge.time(of: record, shard), isCurrent: isCurrent, into: &result.events)
+    fanout[poll.format].encoder.appendMessage(
+      record, shard, at: edge.time(of: record, shard), isCurrent: isCurrent, into: &result.events)
     result.count += 1
     if !isCurrent { connection.transport.deliveries += 1 }
   }
 
   func caughtUp(_ poll: Poll, _ reader: Reader, _ connection: Connection) {
     let result = poll.result
-    result.hasEnded = poll.waits ? fanout.areClosed(reader.filters) : reader.cursors[0].shardCursors.allSatisfy(\.isLast)
+    result.hasEnded =
+      poll.waits ? fanout.areClosed(reader.filters) : reader.cursors[0].shardCursors.allSatisfy(\.isLast)
     // The rules may have changed since the request was checked.
-    guard result.count == 0, result.gap == nil, !result.hasEnded, let audience = reader.audience, let deadline = poll.deadline, deadline > now,
-      !edge.isDraining, connection.usesOnlyAllowedTopics
+    guard result.count == 0, result.gap == nil, !result.hasEnded, let audience = reader.audience,
+      let deadline = poll.deadline, deadline > now, !edge.isDraining, connection.usesOnlyAllowedTopics
     else { return finish(poll, reader, connection) }
     poll.dropEmptyResult()
     audience.remove(reader: connection.key)
@@ -138,14 +143,17 @@ final class PollService: EdgeService {
   /// The poll waits no longer.
   func finishWaiting(_ connection: Connection) {
     // If a message has arrived in this turn, the result at the end of the turn contains it.
-    guard connection.waitingPoll?.audience?.hasMessages(for: connection.key) == false, let reader = stopWaiting(connection), let poll = reader.poll
+    guard connection.waitingPoll?.audience?.hasMessages(for: connection.key) == false,
+      let reader = stopWaiting(connection), let poll = reader.poll
     else { return }
     moveToFeeds(reader)
     finish(poll, reader, connection)
   }
 
   private func moveToFeeds(_ reader: Reader) {
-    for (index, shard) in reader.shards.enumerated() { reader.cursors[0].shardCursors[index].offset = fanout.feeds[shard.index].upTo }
+    for (index, shard) in reader.shards.enumerated() {
+      reader.cursors[0].shardCursors[index].offset = fanout.feeds[shard.index].upTo
+    }
   }
 
   /// Completes all polls that have new messages. Those that have waited for the same ones get the same result.
@@ -153,19 +161,28 @@ final class PollService: EdgeService {
     while let index = fanout.audiencesToAnswer.popLast() {
       guard let audience = fanout.audiences[index] else { continue }
       audience.hasResponsesDue = false
-      // Each audience needs a copy of its stream. With few polls, each can as well make its own in the turn of its user.
-      if audience.waiters.count <= Self.fewWaiters, audience.stream.byteCount > SharedBody.minimumBytes, edge.turns.isUsedUp {
+      // Each audience needs a copy of its stream. With few polls, each can as well make its own in the turn of its
+      // user.
+      if audience.waiters.count <= Self.fewWaiters, audience.stream.byteCount > SharedBody.minimumBytes,
+        edge.turns.isUsedUp
+      {
         readForWaiters(of: audience)
         continue
       }
       let transport = fanout[audience.format].transport
       let due = removeDueWaiters(of: audience)
-      if let oldest = audience.stream.oldestUnsent { transport.latency.record(from: oldest, to: host.wallTime, times: due.count) }
+      if let oldest = audience.stream.oldestUnsent {
+        transport.latency.record(from: oldest, to: host.wallTime, times: due.count)
+      }
       var shared: (position: UInt64, result: PollResult)?
       for waiter in due {
-        guard let connection = connections[waiter.connection], let reader = connection.waitingPoll, let poll = reader.poll else { continue }
+        guard let connection = connections[waiter.connection], let reader = connection.waitingPoll,
+          let poll = reader.poll
+        else { continue }
         connection.waitingPoll = nil
-        if shared?.position != waiter.position { shared = (waiter.position, result(of: audience, from: waiter.position)) }
+        if shared?.position != waiter.position {
+          shared = (waiter.position, result(of: audience, from: waiter.position))
+        }
         let isOverLimit = shared.map { $0.result.count > poll.limit } ?? false
         let unstored = isOverLimit ? audience.stream.unstoredMessages(from: waiter.position) : 0
         // No reader could find the last message of a topic again if it is unstored.
@@ -193,13 +210,16 @@ final class PollService: EdgeService {
     guard audience.hasWaiters else { return }
     var shared: StreamExcerpt?
     for waiter in removeDueWaiters(of: audience) {
-      guard let connection = connections[waiter.connection], let reader = exchange(&connection.waitingPoll, with: nil), let poll = reader.poll
+      guard let connection = connections[waiter.connection], let reader = exchange(&connection.waitingPoll, with: nil),
+        let poll = reader.poll
       else { continue }
       resume(reader, of: connection, in: audience)
       poll.receivesUnstored = true
       // No reader could find unstored messages again.
       guard audience.stream.hasUnstored else { continue }
-      if shared?.position != waiter.position { shared = StreamExcerpt(audience.stream, from: waiter.position, fanout[audience.format]) }
+      if shared?.position != waiter.position {
+        shared = StreamExcerpt(audience.stream, from: waiter.position, fanout[audience.format])
+      }
       guard let shared, shared.unstoredMessages > 0 else { continue }
       if shared.messages <= poll.limit || connection.wantsNewest {
         poll.excerpt = shared

@@ -3,7 +3,8 @@ internal import EdgeKit
 internal import Feeds
 internal import Reading
 
-/// Reads for a client until the client can join its audience, or receives its response. The module `Reading` decides what to read and deliver.
+/// Reads for a client until the client can join its audience, or receives its response. The module `Reading` decides
+/// what to read and deliver.
 final class Reader: LogReader {
   enum Goal {
     /// Catch up, and then join an audience's stream.
@@ -43,7 +44,8 @@ final class Reader: LogReader {
 
   var poll: Poll? { if case .poll(let poll) = goal { poll } else { nil } }
 
-  /// A protocol that reads the log itself, with its only subscription, needs an offset for each message. A poll gets them only while it waits.
+  /// A protocol that reads the log itself, with its only subscription, needs an offset for each message. A poll gets
+  /// them only while it waits.
   var receivesUnstored: Bool { format.map { $0 != .individual || hasSubscriptions } ?? poll?.receivesUnstored ?? false }
 
   var positions: [Position] { zip(shards, offsets(of: shards)).map { Position($0, $1) } }

@@ -4,10 +4,12 @@ internal import Reading
 
 /// Creates and removes audiences. Their filters take memory here and in the shards, so they count against a budget.
 extension ReadingService {
-  /// Abandoned audiences wait for returning subscribers. They may weigh this much more than the audiences that are in use.
+  /// Abandoned audiences wait for returning subscribers. They may weigh this much more than the audiences that are in
+  /// use.
   static let lingeringWeight = 8 << 20
 
-  /// Adds the reader to the audience of its filters. Returns false if that needs a new one, and the budget of the client's user is used up.
+  /// Adds the reader to the audience of its filters. Returns false if that needs a new one, and the budget of the
+  /// client's user is used up.
   func findAudience(_ format: EventFormat, for reader: Reader, _ connection: Connection) -> Bool {
     guard let audience = connection.ownAudience ?? sharedAudience(format, for: reader, connection) else { return false }
     if let own = audience.own {
@@ -63,7 +65,9 @@ extension ReadingService {
   }
 
   func removeAbandonedAudiences() {
-    for index in fanout.audiences.indices { if let audience = fanout.audiences[index], audience.isEmpty { remove(audience) } }
+    for index in fanout.audiences.indices {
+      if let audience = fanout.audiences[index], audience.isEmpty { remove(audience) }
+    }
     usedAudienceWeight = audienceWeight
   }
 }

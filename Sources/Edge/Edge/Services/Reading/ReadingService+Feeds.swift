@@ -4,7 +4,8 @@ internal import EdgeKit
 internal import Feeds
 internal import Reading
 
-/// Delivers what the shards push. After an interruption, the feeds read what is missing, and subscribers do not notice it.
+/// Delivers what the shards push. After an interruption, the feeds read what is missing, and subscribers do not notice
+/// it.
 extension ReadingService {
   // MARK: Pushes
 
@@ -59,17 +60,21 @@ extension ReadingService {
     for key in readersToAdvance { if let connection = connections[key] { findAudienceIfWanted(of: connection) } }
     let unstored = unstored
     fanout.beginBurst()
-    if !pushes.isEmpty { deliverStored(in: order) { shard, record in unstored.deliver(before: record.offset, of: shard) } }
+    if !pushes.isEmpty {
+      deliverStored(in: order) { shard, record in unstored.deliver(before: record.offset, of: shard) }
+    }
     hasUnstored = unstored.deliverAll { pushes.holdsMessages(of: $0) }
     fanout.endBurst()
     unstored.endBurst()
   }
 
-  @inline(__always) private func deliverStored(in order: PushSequencer.Order, beforeEach: (ShardID, RecordView) -> Void) {
+  @inline(__always) private func deliverStored(in order: PushSequencer.Order, beforeEach: (ShardID, RecordView) -> Void)
+  {
     let fanout = fanout
     let now = now
     let wallTime = host.wallTime
-    let delivered = pushes.deliver(at: now, in: fanout.hasSubscribersOfSeveralShards ? order : .byShard) { shard, record in
+    let delivered = pushes.deliver(at: now, in: fanout.hasSubscribersOfSeveralShards ? order : .byShard) {
+      shard, record in
       beforeEach(shard, record)
       fanout.deliver(record, shard, now: now, wallTime: wallTime)
       if !fanout.cutOffAudiences.isEmpty { detachCutOffSubscribers() }
@@ -103,11 +108,15 @@ extension ReadingService {
   }
 
   /// The first member at a position pays for a copy of the rest of the stream, and the others share a second one.
-  private func takeRest(of audience: Audience, along connection: Connection, _ previous: inout (position: UInt64, rest: SharedBody?)?) {
+  private func takeRest(
+    of audience: Audience, along connection: Connection, _ previous: inout (position: UInt64, rest: SharedBody?)?
+  ) {
     let range = audience.members[connection.memberIndex].position..<audience.stream.end
     guard previous?.position == range.lowerBound else {
       // The budget cannot wait for the end of the turn, because there can be thousands of these copies.
-      guard !edge.memory.isOverdrawn(connection) else { return connection.wantsNewest ? edge.memory.disconnect(connection) : fallBehind(connection) }
+      guard !edge.memory.isOverdrawn(connection) else {
+        return connection.wantsNewest ? edge.memory.disconnect(connection) : fallBehind(connection)
+      }
       keepUnstored(connection)
       if audience.members[connection.memberIndex].position == range.upperBound { previous = (range.lowerBound, nil) }
       return
@@ -124,7 +133,9 @@ extension ReadingService {
     guard fanout.feedClients.hasRequests else { return }
     for index in fanout.feeds.indices {
       while let change = fanout.feeds[index].change(for: id) { ask(ShardID(index), change) }
-      if let read = fanout.feeds[index].nextCatchUpRead(for: id, maximumBytes: settings.reading.pageBytes) { ask(ShardID(index), read) }
+      if let read = fanout.feeds[index].nextCatchUpRead(for: id, maximumBytes: settings.reading.pageBytes) {
+        ask(ShardID(index), read)
+      }
     }
   }
 
@@ -141,7 +152,9 @@ extension ReadingService {
       fanout.deliver(push, now: now, wallTime: host.wallTime)
     case .expired:
       // Each subscriber reads on from its own offset, because that is where its gap starts.
-      for case let audience? in fanout.audiences where audience.shardIndices[index] >= 0 { detachSubscribers(of: audience) }
+      for case let audience? in fanout.audiences where audience.shardIndices[index] >= 0 {
+        detachSubscribers(of: audience)
+      }
       fanout.feeds[index].abandonCatchUp()
     }
     finishFeedCatchUp(reply.shard)

@@ -14,7 +14,9 @@ extension ReadingService {
     connection.reader = nil
     connection.audience = audience
     requestVisit(of: audience)
-    if audience.members.isEmpty, fanout[audience.format].carriesCursor { fanout.recordAnnouncedCursor(of: audience, now: now) }
+    if audience.members.isEmpty, fanout[audience.format].carriesCursor {
+      fanout.recordAnnouncedCursor(of: audience, now: now)
+    }
     let isHeld = !connection.output.isEmpty
     connection.memberIndex = audience.join(connection.key, socket: connection.socket, stalled: isHeld)
     if let stored = reader.storedCursor {
@@ -27,7 +29,8 @@ extension ReadingService {
   func leaveAudience(_ connection: Connection) {
     guard let audience = connection.audience else { return }
     if !connection.isClosed, !connection.closesWhenSent {
-      counters.unstoredDropped += audience.stream.unstoredMessages(from: audience.members[connection.memberIndex].position)
+      counters.unstoredDropped += audience.stream.unstoredMessages(
+        from: audience.members[connection.memberIndex].position)
     }
     connection.audience = nil
     requestVisit(of: audience)
@@ -36,14 +39,17 @@ extension ReadingService {
     if connection.subscriber != nil { connection.report(.leftStream) }
   }
 
-  /// The member is about to leave, and no reader can find unstored messages again. If it lacks any, it takes the rest of the stream along.
+  /// The member is about to leave, and no reader can find unstored messages again. If it lacks any, it takes the rest
+  /// of the stream along.
   func keepUnstored(_ connection: Connection) {
     guard let audience = connection.audience else { return }
     let position = audience.members[connection.memberIndex].position
     let end = audience.stream.end
     guard audience.stream.unstoredMessages(from: position) > 0 else { return }
     connection.write { output in
-      audience.stream.forEachPiece(in: position..<end) { output.append(UnsafeRawBufferPointer(start: $0.start, count: $0.count)) }
+      audience.stream.forEachPiece(in: position..<end) {
+        output.append(UnsafeRawBufferPointer(start: $0.start, count: $0.count))
+      }
     }
     audience.members[connection.memberIndex].position = end
     connection.countMemory()
@@ -61,7 +67,8 @@ extension ReadingService {
       audience.stream.forEachPiece(in: position..<end) { piece in
         fanout[audience.format].arena.retain(piece.chunk)
         connection.output.sharedSegments.append(
-          OutputQueue.SharedSegment(start: piece.start, count: piece.count, owner: .arena(audience.format, chunk: piece.chunk)))
+          OutputQueue.SharedSegment(
+            start: piece.start, count: piece.count, owner: .arena(audience.format, chunk: piece.chunk)))
       }
       audience.members[index].position = end
     }
@@ -86,10 +93,13 @@ extension ReadingService {
     readIndividually(connection)
   }
 
-  /// Some members may have received the last message of a subscription. When their readers have caught up, their protocols decide.
+  /// Some members may have received the last message of a subscription. When their readers have caught up, their
+  /// protocols decide.
   func recheckAudiences() {
     for audience in fanout.audiencesToRecheck where !audience.isDirty {
-      for key in audience.members.map(\.connection) { if let connection = connections[key] { readIndividually(connection) } }
+      for key in audience.members.map(\.connection) {
+        if let connection = connections[key] { readIndividually(connection) }
+      }
     }
     fanout.audiencesToRecheck.removeAll { !$0.isDirty }
   }
@@ -107,7 +117,8 @@ extension ReadingService {
     } else {
       let shardCursors = audience.shards.indices.map { index in
         let shard = audience.shards[index]
-        return Reader.ShardCursor(shard: shard, filters: settings.shardMap.filters(audience.filters, in: shard), offset: cursor[index])
+        return Reader.ShardCursor(
+          shard: shard, filters: settings.shardMap.filters(audience.filters, in: shard), offset: cursor[index])
       }
       cursors = [SubscriptionCursor(filters: audience.filters, subscriptionID: "", shardCursors: shardCursors)]
       cursors[0].wantsNewest = connection.wantsNewest
@@ -124,7 +135,8 @@ extension ReadingService {
   /// What a member has received, in the order of the audience's shards.
   func offsets(ofMember connection: Connection, in audience: Audience) -> [Offset] {
     let position = audience.members[connection.memberIndex].position
-    return audience.stream.isEmpty || position == audience.stream.end ? fanout.cursor(of: audience) : audience.stream.cursor(at: position)
+    return audience.stream.isEmpty || position == audience.stream.end
+      ? fanout.cursor(of: audience) : audience.stream.cursor(at: position)
   }
 
   /// Returns the cursors of a connection, advanced to what it has received from its audience's stream.
@@ -132,7 +144,9 @@ extension ReadingService {
     guard let audience = connection.audience else { return cursors }
     let offsets = offsets(ofMember: connection, in: audience)
     var cursors = cursors
-    for index in cursors.indices where cursors[index].isAnnounced { cursors[index].move(to: offsets, of: audience, settings.shardMap) }
+    for index in cursors.indices where cursors[index].isAnnounced {
+      cursors[index].move(to: offsets, of: audience, settings.shardMap)
+    }
     return cursors
   }
 
@@ -166,7 +180,8 @@ extension ReadingService {
 }
 
 extension SubscriptionCursor {
-  /// What a subscription must keep while its client is a member of an audience, which knows the offsets. `move` restores the rest.
+  /// What a subscription must keep while its client is a member of an audience, which knows the offsets. `move`
+  /// restores the rest.
   func reduced(for audience: Audience?) -> Self {
     guard let audience, isAnnounced, storedCursor == nil, index == nil else { return self }
     var cursor = self
@@ -179,7 +194,9 @@ extension SubscriptionCursor {
   /// Moves the cursor to the offsets of the audience.
   mutating func move(to offsets: [Offset], of audience: Audience, _ shardMap: ShardMap) {
     shardCursors = (index == nil ? shardMap.shards(of: filters) : shardCursors.map(\.shard)).map { shard in
-      LogReader.ShardCursor(shard: shard, filters: shardMap.filters(filters, in: shard), offset: offsets[Int(audience.shardIndices[shard.index])])
+      LogReader.ShardCursor(
+        shard: shard, filters: shardMap.filters(filters, in: shard),
+        offset: offsets[Int(audience.shardIndices[shard.index])])
     }
   }
 }

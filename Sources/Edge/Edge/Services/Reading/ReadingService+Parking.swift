@@ -75,7 +75,8 @@ extension SubscriptionCursor {
 
   mutating func advance(toAtLeast offsets: [Offset], of audience: Audience) {
     for index in shardCursors.indices {
-      shardCursors[index].offset = max(shardCursors[index].offset, offsets[Int(audience.shardIndices[shardCursors[index].shard.index])])
+      shardCursors[index].offset = max(
+        shardCursors[index].offset, offsets[Int(audience.shardIndices[shardCursors[index].shard.index])])
       shardCursors[index].phase = .ready
       shardCursors[index].isAtEnd = false
     }

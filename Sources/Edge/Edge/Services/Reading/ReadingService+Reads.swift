@@ -9,8 +9,12 @@ extension ReadingService {
     let number = edge.requestNumbers.next()
     let ticket = edge.ticket(number, of: connection)
     // A poll sends its own read, so that a client that has published reads its own message.
-    if case .subscribe? = connection.reader?.goal, case .after(let offset) = read.start, !read.isProbe, read.filters.count <= RequestLimits.filters {
-      switch sharedReads.lookUp(to: SharedReads.Key(shard: read.shard, after: offset, filters: read.filters), ticket, at: now) {
+    if case .subscribe? = connection.reader?.goal, case .after(let offset) = read.start, !read.isProbe,
+      read.filters.count <= RequestLimits.filters
+    {
+      switch sharedReads.lookUp(
+        to: SharedReads.Key(shard: read.shard, after: offset, filters: read.filters), ticket, at: now)
+      {
       case .mustRead: break
       case .pending:
         counters.sharedReads += 1
@@ -31,7 +35,9 @@ extension ReadingService {
   func handle(_ reply: ReadReply) {
     let others = sharedReads.handleReply(reply, at: now)
     deliverOrQueue(reply, isShared: false)
-    for ticket in others { deliverOrQueue(ReadReply(shard: reply.shard, ticket: ticket, result: reply.result), isShared: true) }
+    for ticket in others {
+      deliverOrQueue(ReadReply(shard: reply.shard, ticket: ticket, result: reply.result), isShared: true)
+    }
   }
 
   /// Handles replies from the cache. This happens in the turn after the request, so that a reader with many messages
@@ -81,8 +87,8 @@ extension ReadingService {
   }
 
   private func deliverReadReply(_ reply: ReadReply) {
-    guard let connection = edge.connection(of: reply.ticket), !connection.answer(reply.ticket.number, with: .read(reply)),
-      let reader = connection.reader,
+    guard let connection = edge.connection(of: reply.ticket),
+      !connection.answer(reply.ticket.number, with: .read(reply)), let reader = connection.reader,
       reader.waits(forRead: reply.ticket.number)
     else { return }
     switch reply.result {
@@ -90,7 +96,8 @@ extension ReadingService {
       reader.abandonReads()
       fail(reader, error, connection)
     case .success(var page):
-      // The values of closed topics end before their last messages. An MQTT client would take those for new ones, at each SUBSCRIBE.
+      // The values of closed topics end before their last messages. An MQTT client would take those for new ones, at
+      // each SUBSCRIBE.
       if page.isCurrentValues, page.isLast, connection.deliversItself { page.upTo = page.committed }
       if page.isBehind { reader.poll?.result.isBehind = true }
       reader.receive(page, forRead: reply.ticket.number, connection)
@@ -109,7 +116,8 @@ extension ReadingService {
     readersWithPages.append(connection.key)
   }
 
-  /// Removes the pages of clients that have accepted nothing for a second. They are read again when the client continues.
+  /// Removes the pages of clients that have accepted nothing for a second. They are read again when the client
+  /// continues.
   func dropUnusedPages() {
     readersWithPages.removeAll { key in
       guard let connection = connections[key], let reader = connection.reader, reader.isPageWatched else { return true }

@@ -3,7 +3,8 @@ internal import EdgeKit
 internal import Feeds
 internal import Reading
 
-/// The subscriptions of all clients. A new subscriber reads from the log, at its own pace, until it can join a live stream.
+/// The subscriptions of all clients. A new subscriber reads from the log, at its own pace, until it can join a live
+/// stream.
 ///
 /// ```
 ///   start ─▶ Reader ─ reads ─▶ shards          shards ─ pushes ─▶ Fanout ─▶ Audience ─▶ clients
@@ -19,9 +20,11 @@ final class ReadingService: EdgeService {
   var sharedReads = SharedReads()
   /// Read replies that were served from `sharedReads`. They are handled in the next turn.
   var cachedReplies: [ReadReply] = []
-  /// Pages for clients that are more than a page behind. They are delivered after the live messages of a turn. A client reads no further meanwhile.
+  /// Pages for clients that are more than a page behind. They are delivered after the live messages of a turn. A client
+  /// reads no further meanwhile.
   var oldPages = Queue<(reply: ReadReply, ownBytes: Int)>()
-  /// Their size, without the pages that readers share. Beyond `EdgeSettings.waitingPageBytes`, the shards are asked for no more.
+  /// Their size, without the pages that readers share. Beyond `EdgeSettings.waitingPageBytes`, the shards are asked for
+  /// no more.
   var oldPageBytes = 0 {
     didSet {
       let limit = settings.waitingPageBytes
@@ -52,8 +55,8 @@ final class ReadingService: EdgeService {
 extension ReadingService {
   // MARK: Starting and advancing readers
 
-  /// Attaches the reader to the connection. It starts at the end of the turn, so that many changes of subscriptions create only one audience.
-  /// Without a format, it keeps no filters alive.
+  /// Attaches the reader to the connection. It starts at the end of the turn, so that many changes of subscriptions
+  /// create only one audience. Without a format, it keeps no filters alive.
   func start(_ reader: Reader, on connection: Connection, format: EventFormat?) {
     connection.reader = reader
     reader.wantedFormat = format
@@ -104,7 +107,8 @@ extension ReadingService {
     if connection.unstoredBacklog != nil { connection.leaveRecentUnstoredIfStuck() }
   }
 
-  /// Outside of its audience, a reader would miss unstored messages. If the budget does not allow one, it is told when it advances.
+  /// Outside of its audience, a reader would miss unstored messages. If the budget does not allow one, it is told when
+  /// it advances.
   func findAudienceIfWanted(of connection: Connection) {
     guard let reader = connection.reader, let format = reader.wantedFormat else { return }
     _ = findAudience(format, for: reader, connection)
@@ -139,7 +143,8 @@ extension ReadingService {
     guard !reader.isWaitingForPages, !reader.isParked, !connection.isBlocked, !connection.isFull else { return }
     if reader.hasSubscriptions, connection.subscriber?.canRead(connection) == false { return }
     let own = reader.audience?.own
-    reader.isFeedLive = own != nil ? reader.areFiltersLive(in: fanout.feedClients) : reader.audience.map { fanout.isLive($0) } ?? false
+    reader.isFeedLive =
+      own != nil ? reader.areFiltersLive(in: fanout.feedClients) : reader.audience.map { fanout.isLive($0) } ?? false
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
     let outcome = reader.advance(for: connection)
     counters.cacheReads += reader.cacheReads
@@ -151,7 +156,9 @@ extension ReadingService {
     case .waiting:
       if reader.isInParkedList { waitForFeed(reader, connection) }
       // A feed can take long, and no newer message is at hand.
-      if connection.wantsNewest, reader.poll == nil, !reader.isWaitingForPages, !connection.isReaderScheduled { connection.sendNewest(reader) }
+      if connection.wantsNewest, reader.poll == nil, !reader.isWaitingForPages, !connection.isReaderScheduled {
+        connection.sendNewest(reader)
+      }
     case .responseFull: if let poll = reader.poll { edge.polls.finish(poll, reader, connection) }
     case .caughtUp:
       if connection.mayHaveWaiting, !connection.deliverWaiting(reader) {
@@ -160,7 +167,12 @@ extension ReadingService {
       }
       connection.dropsUnstored = false
       switch reader.goal {
-      case .subscribe: if let subscriptions = connection.subscriptionSet { subscriptions.caughtUp(reader) } else { connection.caughtUp(reader) }
+      case .subscribe:
+        if let subscriptions = connection.subscriptionSet {
+          subscriptions.caughtUp(reader)
+        } else {
+          connection.caughtUp(reader)
+        }
       case .poll(let poll): edge.polls.caughtUp(poll, reader, connection)
       }
     }

@@ -3,8 +3,9 @@ internal import Reading
 
 /// All unstored messages of an event loop since a burst became too large for one turn.
 ///
-/// A burst costs the product of its messages and their subscribers. The subscribers of stored messages read the rest from the log, each in the turns
-/// of its user. This takes the place of the log for unstored ones: a message is kept once, and a subscriber is only a cursor.
+/// A burst costs the product of its messages and their subscribers. The subscribers of stored messages read the rest
+/// from the log, each in the turns of its user. This takes the place of the log for unstored ones: a message is kept
+/// once, and a subscriber is only a cursor.
 final class RecentUnstored {
   /// Their numbers are consecutive.
   private var messages = Queue<MessageQueue.Message>()
@@ -37,7 +38,9 @@ final class RecentUnstored {
     firstNumber += 1
   }
 
-  private subscript(number: UInt64) -> MessageQueue.Message? { number < endNumber ? messages[Int(number - firstNumber)] : nil }
+  private subscript(number: UInt64) -> MessageQueue.Message? {
+    number < endNumber ? messages[Int(number - firstNumber)] : nil
+  }
 
   private func first(of shard: ShardID, from number: UInt64) -> MessageQueue.Message? {
     guard let numbers = numbers[shard] else { return nil }
@@ -72,7 +75,9 @@ final class RecentUnstored {
       return nil
     }
 
-    func first(of shard: ShardID) -> MessageQueue.Message? { recent.first(of: shard, from: max(next, nextOfShard[shard, default: 0])) }
+    func first(of shard: ShardID) -> MessageQueue.Message? {
+      recent.first(of: shard, from: max(next, nextOfShard[shard, default: 0]))
+    }
 
     /// The message must be the first of its shard.
     func pass(_ message: MessageQueue.Message) {

@@ -2,7 +2,8 @@ internal import Core
 internal import EdgeKit
 internal import Feeds
 
-/// Limits the `FilterShape`s to which each owner subscribes on an event loop, and with them the time that its filters add to every message.
+/// Limits the `FilterShape`s to which each owner subscribes on an event loop, and with them the time that its filters
+/// add to every message.
 ///
 /// As with memory, the owner that creates an audience pays for it.
 struct ShapeBudget {
@@ -34,13 +35,15 @@ struct ShapeBudget {
 }
 
 extension ReadingService {
-  /// Returns why a connection may not subscribe to these filters, or nil. Abandoned audiences do not count, because `makeRoom` removes them.
+  /// Returns why a connection may not subscribe to these filters, or nil. Abandoned audiences do not count, because
+  /// `makeRoom` removes them.
   func refusal(ofShapes load: FilterLoad, _ connection: Connection) -> Problem? {
     guard let owner = owner(charged: load, connection) else { return nil }
     return shapes.covers(load, of: owner) { fanout.audiences[$0]?.isEmpty == false } ? nil : .tooManyShapes
   }
 
-  /// Checks again when the filters get their audience. Other connections can have subscribed in the same turn, and stored sessions were not checked.
+  /// Checks again when the filters get their audience. Other connections can have subscribed in the same turn, and
+  /// stored sessions were not checked.
   func makeRoom(forShapes load: FilterLoad, _ connection: Connection) -> Bool {
     guard let owner = owner(charged: load, connection), !shapes.covers(load, of: owner) else { return true }
     removeAbandonedAudiences()
@@ -53,7 +56,8 @@ extension ReadingService {
     if let owner = owner(charged: load, connection) { shapes.charge(load, ofAudience: audience.index, to: owner) }
   }
 
-  /// Nil if nothing counts. Without access control, all clients would share one budget, and each of them may do anything anyway.
+  /// Nil if nothing counts. Without access control, all clients would share one budget, and each of them may do
+  /// anything anyway.
   private func owner(charged load: FilterLoad, _ connection: Connection) -> Owner? {
     load.shapes.isEmpty || connection.traits.contains(.isOfNode) || connection.owner.isImplicit ? nil : connection.owner
   }

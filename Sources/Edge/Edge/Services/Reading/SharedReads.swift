@@ -56,7 +56,9 @@ struct SharedReads {
 
   private mutating func cache(_ page: ReadReply.Page, _ key: Key, _ now: Instant) {
     // A page that does not advance would be returned to the same reader again and again.
-    guard page.upTo > key.after, page.gap == nil, !page.isBehind, !page.isCurrentValues, pages[key] == nil else { return }
+    guard page.upTo > key.after, page.gap == nil, !page.isBehind, !page.isCurrentValues, pages[key] == nil else {
+      return
+    }
     let size = page.byteCount
     guard byteCount + size <= Self.maximumBytes, pages.count < Self.maximumPages else { return }
     byteCount += size

@@ -15,8 +15,8 @@ final class UnstoredService: EdgeService {
   /// What a message for one reader costs, in appends to a stream. The reader gets a copy, so the size matters too.
   private static let appendsPerOffer = 4
   private static let bytesPerAppend = 256
-  /// In a burst that is too large, each reader still gets this many messages into its backlog, or fewer large ones. So only the receivers of
-  /// the burst must search it, and not those of other messages in the same turn.
+  /// In a burst that is too large, each reader still gets this many messages into its backlog, or fewer large ones. So
+  /// only the receivers of the burst must search it, and not those of other messages in the same turn.
   private static let messagesBesideBurst = 8
   private static let bytesPerMessageBesideBurst = 16 << 10
 
@@ -45,7 +45,9 @@ final class UnstoredService: EdgeService {
 
   /// Delivers what the leader has pushed before the stored message at this offset.
   func deliver(before offset: Offset, of shard: ShardID) {
-    while let first = pushes[shard.index].first, first.upTo < offset { pushes[shard.index].removeFirst().forEachRecord { deliver($0, shard) } }
+    while let first = pushes[shard.index].first, first.upTo < offset {
+      pushes[shard.index].removeFirst().forEachRecord { deliver($0, shard) }
+    }
   }
 
   /// Delivers everything, except in the shards whose stored messages still wait. Returns whether something remains.
@@ -86,21 +88,29 @@ final class UnstoredService: EdgeService {
 
   private func way(of record: RecordView, to audience: Audience) -> Way {
     let readers = audience.parkedReaders.count + audience.readers.count
-    guard fanout.spend(appends: readers * (Self.appendsPerOffer + record.length / Self.bytesPerAppend)) else { return .atOnce }
+    guard fanout.spend(appends: readers * (Self.appendsPerOffer + record.length / Self.bytesPerAppend)) else {
+      return .atOnce
+    }
     let count = besideBurst[audience.index, default: 0] + 1 + record.length / Self.bytesPerMessageBesideBurst
     besideBurst[audience.index] = count
     return count <= Self.messagesBesideBurst ? .backlog : .cursor
   }
 
-  private func message(_ record: RecordView, _ shard: ShardID, _ copy: inout Bytes?, isReplaceable: Bool) -> MessageQueue.Message {
+  private func message(_ record: RecordView, _ shard: ShardID, _ copy: inout Bytes?, isReplaceable: Bool)
+    -> MessageQueue.Message
+  {
     let bytes = copy ?? Bytes(copying: record.encoded)
     copy = bytes
-    return MessageQueue.Message(bytes, shard, offset: fanout.feeds[shard.index].upTo, number: lastNumber, isReplaceable: isReplaceable)
+    return MessageQueue.Message(
+      bytes, shard, offset: fanout.feeds[shard.index].upTo, number: lastNumber, isReplaceable: isReplaceable)
   }
 
   /// A reader can be in both lists of its audience.
-  private func offer(_ record: RecordView, _ shard: ShardID, _ copy: inout Bytes?, to key: SlotKey, _ way: Way, isFromParkedList: Bool) {
-    guard let connection = connections[key], let reader = connection.reader, reader.isInParkedList == isFromParkedList, reader.receivesUnstored
+  private func offer(
+    _ record: RecordView, _ shard: ShardID, _ copy: inout Bytes?, to key: SlotKey, _ way: Way, isFromParkedList: Bool
+  ) {
+    guard let connection = connections[key], let reader = connection.reader, reader.isInParkedList == isFromParkedList,
+      reader.receivesUnstored
     else { return }
     guard connection.unstoredBacklog?.cursor == nil else { return }
     if way == .cursor { return leaveRest(to: connection, reader) }
@@ -136,7 +146,8 @@ final class UnstoredService: EdgeService {
     var least = lastNumber + 1
     var readers: [(connection: SlotKey, start: UInt64)] = []
     for each in recent.readers {
-      guard let connection = connections[each.connection], let cursor = connection.unstoredBacklog?.cursor, cursor.start == each.start
+      guard let connection = connections[each.connection], let cursor = connection.unstoredBacklog?.cursor,
+        cursor.start == each.start
       else { continue }
       if cursor.skipTrimmed() {
         // Nobody knows any more how many of them were for this client.
@@ -151,7 +162,9 @@ final class UnstoredService: EdgeService {
     recent.trim(before: least)
     recent.isFilling = recent.byteCount > settings.fanout.recentUnstoredBytes / 4
     guard recent.isFilling else { return }
-    for each in readers { if let connection = connections[each.connection] { edge.reading.scheduleReader(of: connection) } }
+    for each in readers {
+      if let connection = connections[each.connection] { edge.reading.scheduleReader(of: connection) }
+    }
   }
 }
 

@@ -3,7 +3,8 @@ internal import EdgeKit
 internal import Feeds
 internal import Reading
 
-/// Advances the stored cursors that are acknowledged automatically. A message counts as acknowledged when it has been written to the socket.
+/// Advances the stored cursors that are acknowledged automatically. A message counts as acknowledged when it has been
+/// written to the socket.
 final class StoredCursorService: EdgeService {
   unowned(unsafe) let edge: EdgeReactor
   /// The members of audiences that have such a cursor.
@@ -20,13 +21,17 @@ final class StoredCursorService: EdgeService {
   @discardableResult func acknowledgeWritten(_ connection: Connection) -> Bool {
     guard let audience = connection.audience else { return false }
     var subscriptions = connection.subscriptionSet?.resting ?? []
-    guard connection.storedCursor != nil || subscriptions.contains(where: { $0.storedCursor != nil }) else { return false }
+    guard connection.storedCursor != nil || subscriptions.contains(where: { $0.storedCursor != nil }) else {
+      return false
+    }
     // Output that still waits for the socket has not been sent.
     guard connection.output.isEmpty else { return true }
     let offsets = edge.reading.offsets(ofMember: connection, in: audience)
     acknowledge(&connection.storedCursor, at: zip(audience.shards, offsets).map { Position($0, $1) }, for: connection)
     for index in subscriptions.indices where subscriptions[index].storedCursor != nil {
-      let positions = subscriptions[index].shardCursors.map { Position($0.shard, offsets[Int(audience.shardIndices[$0.shard.index])]) }
+      let positions = subscriptions[index].shardCursors.map {
+        Position($0.shard, offsets[Int(audience.shardIndices[$0.shard.index])])
+      }
       acknowledge(&subscriptions[index].storedCursor, at: positions, for: connection)
     }
     if !subscriptions.isEmpty { connection.subscriptionSet?.resting = subscriptions }

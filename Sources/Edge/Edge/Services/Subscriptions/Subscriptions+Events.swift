@@ -10,13 +10,17 @@ extension Subscriptions {
   func caughtUp(_ reader: Reader) {
     guard reader.format != .individual else { return edge.reading.park(reader, connection) }
     // Subscriptions with stored cursors end when their messages have been sent and acknowledged.
-    let mustBeSent = reader.cursors.contains { $0.storedCursor?.acknowledgesAutomatically == true && edge.fanout.areClosed($0.filters) }
+    let mustBeSent = reader.cursors.contains {
+      $0.storedCursor?.acknowledgesAutomatically == true && edge.fanout.areClosed($0.filters)
+    }
     if mustBeSent, !connection.output.isEmpty { return }
     edge.reading.joinAudience(reader, connection)
     let cursors = subscriber.namesSubscriptions ? reader.cursors : [SubscriptionCursor(merging: reader.cursors)]
     resting = cursors.map { $0.reduced(for: connection.audience) }
     connection.report(.joinedStream(connection.audience?.filters ?? []))
-    if cursors.contains(where: { $0.storedCursor?.acknowledgesAutomatically == true }) { edge.storedCursors.watch(connection) }
+    if cursors.contains(where: { $0.storedCursor?.acknowledgesAutomatically == true }) {
+      edge.storedCursors.watch(connection)
+    }
     if subscriber.namesSubscriptions { endClosed(among: cursors) }
     if connection.reader == nil { connection.report(.caughtUp) }
   }
@@ -26,7 +30,9 @@ extension Subscriptions {
     var candidates = cursors.filter { $0.index == nil }.map { (name: $0.subscriptionID, filters: $0.filters) }
     if let own = connection.ownAudience?.own {
       let closed = exchange(&own.possiblyClosed, with: []).filter { edge.fanout.areClosed([$0]) }
-      for topic in closed.sorted(by: { $0.bytes.precedes($1.bytes) }) { candidates += cursors.first?.index?.subscriptions(with: topic) ?? [] }
+      for topic in closed.sorted(by: { $0.bytes.precedes($1.bytes) }) {
+        candidates += cursors.first?.index?.subscriptions(with: topic) ?? []
+      }
     }
     let ended = candidates.filter { edge.fanout.areClosed($0.filters) }.map(\.name).distinct
     guard !ended.isEmpty else { return }
@@ -40,7 +46,8 @@ extension Subscriptions {
   /// O(subscriptions).
   var filters: [Filter] { cursors.flatMap(\.allFilters) + subscriber.otherFilters }
 
-  /// Ends what the client may no longer receive, and tells it. Returns false if nothing remains, or if the rest cannot continue alone.
+  /// Ends what the client may no longer receive, and tells it. Returns false if nothing remains, or if the rest cannot
+  /// continue alone.
   func continueWithAllowedTopics(evenWithNone: Bool) -> Bool {
     let all = filters.distinct
     let lost = all.filter { !connection.allows(.subscribe, $0.bytes) }
@@ -53,7 +60,8 @@ extension Subscriptions {
     return true
   }
 
-  /// A stored cursor cannot continue with some of its topics. If it loses all, it ends alone, and the other subscriptions continue.
+  /// A stored cursor cannot continue with some of its topics. If it loses all, it ends alone, and the other
+  /// subscriptions continue.
   private func endStoredCursors(within lost: Set<Filter>) {
     let names = cursors.filter { $0.storedCursor != nil && $0.filters.allSatisfy(lost.contains) }.map(\.subscriptionID)
     guard !names.isEmpty else { return }
@@ -63,7 +71,8 @@ extension Subscriptions {
 }
 
 extension [SubscriptionCursor] {
-  /// A stored cursor would pass what the client has not received. A page that cannot be read again may contain the lost topics.
+  /// A stored cursor would pass what the client has not received. A page that cannot be read again may contain the lost
+  /// topics.
   func canContinue(without lost: [Filter]) -> Bool {
     let lost = Set(lost)
     return allSatisfy { cursor in

@@ -10,12 +10,14 @@ internal import Security
 ///   subscribe, unsubscribe ─▶ stop reading ─▶ change the cursors ─▶ new Reader ─ caught up ─▶ Audience, or parked
 /// ```
 ///
-/// A client with few filters has a cursor for each subscription, and shares its audience. One with many has an audience of its own, and those of its
-/// subscriptions that have caught up are in a `SubscriptionIndex`. So no command takes longer because there are many.
+/// A client with few filters has a cursor for each subscription, and shares its audience. One with many has an audience
+/// of its own, and those of its subscriptions that have caught up are in a `SubscriptionIndex`. So no command takes
+/// longer because there are many.
 struct Subscriptions: SubscriptionCommands {
   typealias Cursors = [SubscriptionCursor]
 
-  /// How often a client can subscribe to the same filter before it has caught up. Each time, the node holds current values for it.
+  /// How often a client can subscribe to the same filter before it has caught up. Each time, the node holds current
+  /// values for it.
   private static let maximumRepetitions = 32
   /// Subscriptions with a stored cursor cannot be in the index.
   static let maximumStoredCursors = 256
@@ -62,11 +64,16 @@ struct Subscriptions: SubscriptionCommands {
     return SubscriptionRequest(load: load, known: known)
   }
 
-  func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) -> SubscriptionRefusal? {
+  func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) -> SubscriptionRefusal?
+  {
     if let problem = connection.refusal(of: [filter]) { return .forbidden(problem) }
     if !subscriber.namesSubscriptions, request.known.contains(filter) || connection.ownAudience?.has(filter) == true {
-      guard cursors.count < Self.maximumRepetitions || cursors.count(where: { $0.filters.contains(filter) }) < Self.maximumRepetitions else {
-        return tooMany(Problem(.tooManyRequests, "Wait until your earlier subscriptions to this filter have caught up."), filter)
+      guard
+        cursors.count < Self.maximumRepetitions
+          || cursors.count(where: { $0.filters.contains(filter) }) < Self.maximumRepetitions
+      else {
+        return tooMany(
+          Problem(.tooManyRequests, "Wait until your earlier subscriptions to this filter have caught up."), filter)
       }
     } else {
       var load = request.after
@@ -83,17 +90,25 @@ struct Subscriptions: SubscriptionCommands {
     return nil
   }
 
-  func subscribe(_ request: SubscriptionRequest, as name: String) { add(request.queries.map { edge.makeCursor(for: $0, subscription: name) }) }
+  func subscribe(_ request: SubscriptionRequest, as name: String) {
+    add(request.queries.map { edge.makeCursor(for: $0, subscription: name) })
+  }
 
   func refusal(of filters: [Filter], as name: String, hasStoredCursor: Bool) -> SubscriptionRefusal? {
     if let problem = connection.refusal(of: filters) { return .forbidden(problem) }
     if cursors.contains(subscription: name) { return .nameInUse }
     if hasStoredCursor, cursors.count(where: { $0.storedCursor != nil }) >= Self.maximumStoredCursors {
-      return tooMany(Problem(.badRequest, "A connection can advance at most \(Self.maximumStoredCursors) stored cursors."), filters.first)
-    }
-    if let own = connection.ownAudience?.own, filters.contains(where: { own.count(of: $0) >= Self.maximumWithSameFilter }) {
       return tooMany(
-        Problem(.badRequest, "At most \(Self.maximumWithSameFilter) subscriptions of a connection can have the same filter."), filters.first)
+        Problem(.badRequest, "A connection can advance at most \(Self.maximumStoredCursors) stored cursors."),
+        filters.first)
+    }
+    if let own = connection.ownAudience?.own,
+      filters.contains(where: { own.count(of: $0) >= Self.maximumWithSameFilter })
+    {
+      return tooMany(
+        Problem(
+          .badRequest, "At most \(Self.maximumWithSameFilter) subscriptions of a connection can have the same filter."),
+        filters.first)
     }
     var request = makeRequest()
     for filter in filters { request.after.add(filter) }
@@ -101,16 +116,23 @@ struct Subscriptions: SubscriptionCommands {
   }
 
   private func problem(of wanted: FilterLoad, insteadOf current: FilterLoad) -> Problem? {
-    edge.memory.refusal(ofFilters: wanted, insteadOf: current, connection) ?? edge.reading.refusal(ofShapes: wanted, connection)
+    edge.memory.refusal(ofFilters: wanted, insteadOf: current, connection)
+      ?? edge.reading.refusal(ofShapes: wanted, connection)
   }
 
-  private func tooMany(_ problem: Problem, _ filter: Filter?) -> SubscriptionRefusal { .tooMany(connection.recordLimit(problem, filter)) }
+  private func tooMany(_ problem: Problem, _ filter: Filter?) -> SubscriptionRefusal {
+    .tooMany(connection.recordLimit(problem, filter))
+  }
 
-  func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?) -> SubscriptionRefusal? {
+  func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?)
+    -> SubscriptionRefusal?
+  {
     if let refusal = refusal(of: query.filters, as: name, hasStoredCursor: stored != nil) { return refusal }
     if query.wantsNewest {
       guard cursors.count(where: \.wantsNewest) < Self.maximumNewest else {
-        return tooMany(Problem(.badRequest, "At most \(Self.maximumNewest) subscriptions of a connection can have 'newest'."), query.filters.first)
+        return tooMany(
+          Problem(.badRequest, "At most \(Self.maximumNewest) subscriptions of a connection can have 'newest'."),
+          query.filters.first)
       }
       connection.wantsNewest = true
     }
@@ -179,7 +201,8 @@ struct Subscriptions: SubscriptionCommands {
     }
     if connection.wantsNewest { connection.wantsNewest = cursors.contains(where: \.wantsNewest) }
     let format = subscriber.format
-    // Clients that subscribe to the same filters in one step share them. Without a shared stream, each message would be compared with all of them.
+    // Clients that subscribe to the same filters in one step share them. Without a shared stream, each message would be
+    // compared with all of them.
     makeOwnAudience(for: cursors, ifMoreThan: format == .individual ? limit : RequestLimits.filters)
     if let audience = connection.ownAudience, let own = audience.own {
       edge.fanout.finishChange(of: audience, format)

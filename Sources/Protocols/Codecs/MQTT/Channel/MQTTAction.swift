@@ -5,7 +5,8 @@ public enum MQTTAction: Sendable {
   /// Authenticate the client and find its session. Answer with `accept` or `refuse`. The channel processes no further
   /// packets before that.
   indirect case connect(MQTTConnect)
-  /// The client has sent a new token with AUTH. Answer with `reauthenticated`, or with `end`. Other packets continue meanwhile.
+  /// The client has sent a new token with AUTH. Answer with `reauthenticated`, or with `end`. Other packets continue
+  /// meanwhile.
   case reauthenticate(token: Bytes)
   /// Publish a message. Answer with `published`, for every QoS.
   ///
@@ -34,8 +35,8 @@ public enum MQTTAction: Sendable {
   indirect case dropped(MQTTReasonCode, Bytes?)
   /// A CONNECT was refused. The client receives at most a return code, so log the reason.
   indirect case refusedConnect(client: Bytes, MQTTReasonCode, Bytes?)
-  /// The channel itself has refused something, and has told the client as far as its protocol version allows. Record it. `client` is the identifier
-  /// in a refused CONNECT.
+  /// The channel itself has refused something, and has told the client as far as its protocol version allows. Record
+  /// it. `client` is the identifier in a refused CONNECT.
   indirect case refused(MQTTReasonCode, StaticString, topic: Bytes = Bytes(), client: Bytes? = nil)
   /// Publish the will after `delay` seconds, unless the session is resumed before. Reported at most once.
   indirect case will(MQTTWill, delay: UInt32)

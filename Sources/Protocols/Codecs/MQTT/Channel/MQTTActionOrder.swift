@@ -18,7 +18,9 @@ struct MQTTActionOrder {
   /// When the first waiting action is submitted without waiting any longer, or nil if none is waiting.
   var deadline: Instant? { held.isEmpty ? nil : heldSince + MQTTActionOrder.maximumDelay }
 
-  mutating func submitMessage(_ request: consuming MQTTPublishRequest, at now: Instant, into output: inout MQTTChannelOutput) {
+  mutating func submitMessage(
+    _ request: consuming MQTTPublishRequest, at now: Instant, into output: inout MQTTChannelOutput
+  ) {
     guard held.isEmpty, requests == 0 else { return hold(.publish(request), at: now) }
     messages += 1
     output.actions.append(.publish(request))
@@ -49,8 +51,8 @@ struct MQTTActionOrder {
     held.removeAll()
   }
 
-  /// Handles the end of the connection. Waiting messages are still published. Waiting changes of subscriptions are discarded,
-  /// unless a session remains to which they apply.
+  /// Handles the end of the connection. Waiting messages are still published. Waiting changes of subscriptions are
+  /// discarded, unless a session remains to which they apply.
   mutating func end(keepsRequests: Bool, into output: inout MQTTChannelOutput) {
     if !keepsRequests { held.removeAll { !$0.isMessage } }
     releaseAll(into: &output)

@@ -11,7 +11,9 @@ extension MQTTChannel {
     }
     if let will = connect.will, let (reason, text) = problem(will) {
       output.actions.append(.refused(reason, text, topic: will.topic, client: connect.clientIdentifier))
-      guard connect.version != .v5 else { return refuse(reason, Bytes(sentence: text), serverReference: nil, into: &output) }
+      guard connect.version != .v5 else {
+        return refuse(reason, Bytes(sentence: text), serverReference: nil, into: &output)
+      }
       output.actions.append(.refusedConnect(client: connect.clientIdentifier, reason, Bytes(sentence: text)))
       // This is the closest return code. Without one, the client could not even detect that it was refused.
       return refuse(.notAuthorized, nil, serverReference: nil, into: &output)
@@ -39,8 +41,12 @@ extension MQTTChannel {
   private func problem(_ will: MQTTWill) -> (MQTTReasonCode, StaticString)? {
     // [MQTT-3.2.2-12], [MQTT-3.2.2-13], [MQTT-3.1.3-11].
     if will.qos > settings.maximumQoS { return (.qosNotSupported, "The QoS of the will is not supported.") }
-    if will.isRetained, !settings.isRetainAvailable { return (.retainNotSupported, "The will cannot be retained on this server.") }
-    if will.topic.withUnsafeBytes(Topic.validationError) != nil { return (.topicNameInvalid, "The topic of the will is not valid.") }
+    if will.isRetained, !settings.isRetainAvailable {
+      return (.retainNotSupported, "The will cannot be retained on this server.")
+    }
+    if will.topic.withUnsafeBytes(Topic.validationError) != nil {
+      return (.topicNameInvalid, "The topic of the will is not valid.")
+    }
     if will.properties.isPayloadText == true, !will.payload.withUnsafeBytes(UTF8Validator.isValid) {
       return (.payloadFormatInvalid, "The payload of the will is marked as UTF-8, but it is not valid UTF-8.")
     }
@@ -49,10 +55,14 @@ extension MQTTChannel {
 
   /// Accepts the client. Sends CONNACK, and then the unfinished messages of a resumed session. Does nothing if the
   /// connection has ended.
-  public mutating func accept(_ acceptance: MQTTConnectAcceptance, at now: Instant, into output: inout MQTTChannelOutput) {
+  public mutating func accept(
+    _ acceptance: MQTTConnectAcceptance, at now: Instant, into output: inout MQTTChannelOutput
+  ) {
     guard case .connecting(let connect) = phase else { return }
     let needsIdentifier = connect.version == .v5 && connect.clientIdentifier.isEmpty
-    precondition(!needsIdentifier || acceptance.assignedClientIdentifier != nil, "an empty client identifier needs an assignedClientIdentifier")
+    precondition(
+      !needsIdentifier || acceptance.assignedClientIdentifier != nil,
+      "an empty client identifier needs an assignedClientIdentifier")
     precondition(!connect.isCleanStart || acceptance.session == nil, "a clean start cannot resume a session")
     phase = .connected
     lastReceived = now
@@ -70,7 +80,9 @@ extension MQTTChannel {
 
   /// Determines the parameters of the connection. Adds those that differ from the defaults of the protocol to CONNACK,
   /// in the order of section 3.2.2.3.
-  private mutating func negotiate(_ connect: MQTTConnect, _ acceptance: MQTTConnectAcceptance, _ properties: inout MQTTProperties) {
+  private mutating func negotiate(
+    _ connect: MQTTConnect, _ acceptance: MQTTConnectAcceptance, _ properties: inout MQTTProperties
+  ) {
     let request = connect.properties
     keepAlive = settings.keepAlive(for: connect)
     sendQuota = min(request.receiveMaximum ?? 0xffff, UInt16(settings.maximumInFlight))
@@ -113,7 +125,8 @@ extension MQTTChannel {
   /// Refuses the client. Sends CONNACK with the reason, if the protocol version has a code for it, and closes the
   /// connection. Does nothing if the connection has ended.
   public mutating func refuse(
-    _ reason: MQTTReasonCode, _ text: String? = nil, serverReference: String? = nil, at now: Instant, into output: inout MQTTChannelOutput
+    _ reason: MQTTReasonCode, _ text: String? = nil, serverReference: String? = nil, at now: Instant,
+    into output: inout MQTTChannelOutput
   ) {
     guard case .connecting = phase else { return }
     refuse(reason, Bytes.reason(text), serverReference: serverReference, into: &output)
@@ -143,9 +156,13 @@ extension MQTTChannel {
     guard hasAuthenticationMethod else {
       return fail(.protocolError, "AUTH is only allowed after a CONNECT with an authentication method.", into: &output)
     }
-    guard packet.reasonCode == .reauthenticate, packet.properties.authenticationMethod == MQTTChannel.authenticationMethod,
+    guard packet.reasonCode == .reauthenticate,
+      packet.properties.authenticationMethod == MQTTChannel.authenticationMethod,
       let token = packet.properties.authenticationData
-    else { return fail(.protocolError, "AUTH needs the reason 0x19, the method 'token', and the new token as its data.", into: &output) }
+    else {
+      return fail(
+        .protocolError, "AUTH needs the reason 0x19, the method 'token', and the new token as its data.", into: &output)
+    }
     output.actions.append(.reauthenticate(token: token))
   }
 
@@ -163,7 +180,9 @@ extension MQTTChannelSettings {
   public func keepAlive(for connect: MQTTConnect) -> UInt16 {
     // Before 5.0, the server cannot announce a different keep-alive, so the client would be disconnected for using its
     // own.
-    let isOverruled = maximumKeepAlive > 0 && connect.version == .v5 && (connect.keepAlive == 0 || Int(connect.keepAlive) > maximumKeepAlive)
+    let isOverruled =
+      maximumKeepAlive > 0 && connect.version == .v5
+      && (connect.keepAlive == 0 || Int(connect.keepAlive) > maximumKeepAlive)
     return isOverruled ? UInt16(maximumKeepAlive) : connect.keepAlive
   }
 

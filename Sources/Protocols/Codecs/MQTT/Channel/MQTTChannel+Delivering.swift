@@ -133,7 +133,8 @@ extension MQTTChannel {
     // The client refuses the message and does not store its identifier (section 4.3.3).
     case (.received, true, _) where ack.reasonCode.isFailure: finish(index, into: &output)
     case (.received, true, _): received(index, into: &output)
-    default: fail(.protocolError, "The acknowledgement does not match the QoS or the state of the message.", into: &output)
+    default:
+      fail(.protocolError, "The acknowledgement does not match the QoS or the state of the message.", into: &output)
     }
   }
 

@@ -20,9 +20,11 @@ extension MQTTChannel {
   /// Ends the connection. MQTT 5.0 clients receive the reason and optionally the address of another server; earlier
   /// versions have no packet for this.
   ///
-  /// The will becomes due. While a node drains, the caller delays it, because the client should reconnect to another node.
+  /// The will becomes due. While a node drains, the caller delays it, because the client should reconnect to another
+  /// node.
   public mutating func end(
-    _ reason: MQTTReasonCode, _ text: String? = nil, serverReference: String? = nil, at now: Instant, into output: inout MQTTChannelOutput
+    _ reason: MQTTReasonCode, _ text: String? = nil, serverReference: String? = nil, at now: Instant,
+    into output: inout MQTTChannelOutput
   ) {
     switch phase {
     case .closed: return
@@ -32,7 +34,8 @@ extension MQTTChannel {
     }
   }
 
-  /// Handles a connection that ended without DISCONNECT. The will becomes due. Does nothing if the channel is already closed.
+  /// Handles a connection that ended without DISCONNECT. The will becomes due. Does nothing if the channel is already
+  /// closed.
   public mutating func connectionLost(at now: Instant, into output: inout MQTTChannelOutput) {
     if !isClosed { markClosed(into: &output) }
   }
@@ -41,7 +44,8 @@ extension MQTTChannel {
     if let expiry = packet.properties.sessionExpiry {
       // MQTT 5.0, section 3.14.2.2.2. An invalid packet does not count as DISCONNECT, so the will becomes due.
       guard expiry == 0 || hasRequestedExpiry else {
-        return fail(.protocolError, "DISCONNECT cannot extend a session whose expiry interval was 0 in CONNECT.", into: &output)
+        return fail(
+          .protocolError, "DISCONNECT cannot extend a session whose expiry interval was 0 in CONNECT.", into: &output)
       }
       sessionExpiry = min(expiry, settings.sessionExpiryMaximum)
     }
@@ -66,13 +70,17 @@ extension MQTTChannel {
   }
 
   /// Handles a protocol violation (section 4.13). MQTT 5.0 clients receive the reason, and the connection is closed.
-  mutating func fail(_ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes = Bytes(), into output: inout MQTTChannelOutput) {
+  mutating func fail(
+    _ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes = Bytes(), into output: inout MQTTChannelOutput
+  ) {
     output.counters.violations += 1
     output.actions.append(.refused(reason, text, topic: topic))
     endWithError(reason, text, into: &output)
   }
 
-  private mutating func endWithError(_ reason: MQTTReasonCode, _ text: StaticString, into output: inout MQTTChannelOutput) {
+  private mutating func endWithError(
+    _ reason: MQTTReasonCode, _ text: StaticString, into output: inout MQTTChannelOutput
+  ) {
     output.counters.count(reason)
     disconnect(reason, Bytes(sentence: text), serverReference: nil, into: &output)
   }

@@ -6,16 +6,21 @@ extension MQTTChannel {
   mutating func handle(_ publish: MQTTPublish, of input: RawSpan, into output: inout MQTTChannelOutput) {
     // [MQTT-3.2.2-11], [MQTT-3.2.2-14].
     guard publish.qos <= settings.maximumQoS else {
-      return refuseUnsupported(publish, .qosNotSupported, "The QoS of the message is not supported.", topic: publish.topic(in: input), into: &output)
+      return refuseUnsupported(
+        publish, .qosNotSupported, "The QoS of the message is not supported.", topic: publish.topic(in: input),
+        into: &output)
     }
     guard !publish.isRetained || settings.isRetainAvailable else {
-      return refuseUnsupported(publish, .retainNotSupported, "Retained messages are not supported.", topic: publish.topic(in: input), into: &output)
+      return refuseUnsupported(
+        publish, .retainNotSupported, "Retained messages are not supported.", topic: publish.topic(in: input),
+        into: &output)
     }
     let problem = topicProblem(input.extracting(publish.topic))
     if problem == .wildcard || (problem == .other && publish.qos == .atMostOnce && isVersion5) {
       // A wildcard violates the protocol ([MQTT-3.3.2-2]). For other invalid topics, only QoS 0 in 5.0 has no
       // acknowledgement that could report the error.
-      return fail(.topicNameInvalid, "The topic of the message is not valid.", topic: publish.topic(in: input), into: &output)
+      return fail(
+        .topicNameInvalid, "The topic of the message is not valid.", topic: publish.topic(in: input), into: &output)
     }
     var topic: Bytes?
     if publish.topicAlias != 0 {
@@ -36,15 +41,18 @@ extension MQTTChannel {
     guard publish.qos == .atMostOnce || isNewMessage(publish, into: &output) else { return }
     if problem != nil {
       return refuse(
-        publish, .topicNameInvalid, "Topics have at most 1,024 bytes and no control characters.", topic: publish.topic(in: input), into: &output)
+        publish, .topicNameInvalid, "Topics have at most 1,024 bytes and no control characters.",
+        topic: publish.topic(in: input), into: &output)
     }
     if publish.isPayloadText, !input.extracting(publish.payload).withUnsafeBytes(UTF8Validator.isValid) {
       return refuse(
-        publish, .payloadFormatInvalid, "The payload is marked as UTF-8, but it is not valid UTF-8.", topic: publish.topic(in: input), into: &output)
+        publish, .payloadFormatInvalid, "The payload is marked as UTF-8, but it is not valid UTF-8.",
+        topic: publish.topic(in: input), into: &output)
     }
     let size = publish.payload.upperBound - publish.topic.lowerBound
     let ticket = active.incoming.begin(publish.qos, publish.packetIdentifier, size: size)
-    active.order.submitMessage(MQTTPublishRequest(ticket, publish, in: input, topic: topic), at: lastReceived, into: &output)
+    active.order.submitMessage(
+      MQTTPublishRequest(ticket, publish, in: input, topic: topic), at: lastReceived, into: &output)
   }
 
   private enum TopicProblem {
@@ -85,7 +93,9 @@ extension MQTTChannel {
     }
     // [MQTT-3.3.4-7]. There is no receive maximum before 5.0.
     guard !isVersion5 || active.incoming.unacknowledgedCount < settings.receiveMaximum else {
-      fail(.receiveMaximumExceeded, "The client sent more unacknowledged messages than the receive maximum allows.", into: &output)
+      fail(
+        .receiveMaximumExceeded, "The client sent more unacknowledged messages than the receive maximum allows.",
+        into: &output)
       return false
     }
     return true
@@ -94,9 +104,12 @@ extension MQTTChannel {
   /// Refuses a message without asking the caller. In 5.0, the acknowledgement of QoS 1 and 2 contains the reason, and
   /// QoS 0 closes the connection.
   private mutating func refuse(
-    _ publish: MQTTPublish, _ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes, into output: inout MQTTChannelOutput
+    _ publish: MQTTPublish, _ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes,
+    into output: inout MQTTChannelOutput
   ) {
-    guard isVersion5 else { return drop(publish.qos, publish.packetIdentifier, reason, text, topic: topic, into: &output) }
+    guard isVersion5 else {
+      return drop(publish.qos, publish.packetIdentifier, reason, text, topic: topic, into: &output)
+    }
     guard publish.qos != .atMostOnce else { return fail(reason, text, topic: topic, into: &output) }
     output.actions.append(.refused(reason, text, topic: topic))
     output.counters.count(reason)
@@ -106,9 +119,12 @@ extension MQTTChannel {
 
   /// Refuses a message that CONNACK has already excluded for clients with 5.0.
   private mutating func refuseUnsupported(
-    _ publish: MQTTPublish, _ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes, into output: inout MQTTChannelOutput
+    _ publish: MQTTPublish, _ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes,
+    into output: inout MQTTChannelOutput
   ) {
-    guard isVersion5 else { return drop(publish.qos, publish.packetIdentifier, reason, text, topic: topic, into: &output) }
+    guard isVersion5 else {
+      return drop(publish.qos, publish.packetIdentifier, reason, text, topic: topic, into: &output)
+    }
     fail(reason, text, topic: topic, into: &output)
   }
 
@@ -117,7 +133,8 @@ extension MQTTChannel {
   /// These versions cannot refuse a message. If the connection were closed instead, the client would send this message
   /// again on every new connection, and all later messages would have to wait.
   mutating func drop(
-    _ qos: MQTTQoS, _ identifier: UInt16, _ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes, into output: inout MQTTChannelOutput
+    _ qos: MQTTQoS, _ identifier: UInt16, _ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes,
+    into output: inout MQTTChannelOutput
   ) {
     output.actions.append(.refused(reason, text, topic: topic))
     recordDropped(reason, Bytes(sentence: text), into: &output)
@@ -152,7 +169,8 @@ extension MQTTChannel {
       // MQTT 5.0 has no code for "try again later". This one means that the server does not accept a valid message.
       // 0x97 (quota exceeded) would blame the client.
       output.counters.count(.implementationSpecificError)
-      active.incoming.answer(ticket, .implementationSpecificError, Bytes(sentence: "The message could not be stored. Send it again later."))
+      active.incoming.answer(
+        ticket, .implementationSpecificError, Bytes(sentence: "The message could not be stored. Send it again later."))
     }
     acknowledge(into: &output)
     active.order.messageAnswered(at: now, into: &output)
@@ -163,7 +181,9 @@ extension MQTTChannel {
   private mutating func acknowledge(into output: inout MQTTChannelOutput) {
     let active = active
     while let (entry, reason) = active.incoming.nextAnswered() {
-      guard let code = MQTTReasonCode(rawValue: entry.code) else { preconditionFailure("the result must be a reason code") }
+      guard let code = MQTTReasonCode(rawValue: entry.code) else {
+        preconditionFailure("the result must be a reason code")
+      }
       active.incoming.end(entry, isFailure: code.isFailure)
       guard isConnected else { continue }
       if isVersion5 {

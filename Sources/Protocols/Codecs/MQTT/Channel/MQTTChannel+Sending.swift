@@ -48,7 +48,8 @@ extension MQTTChannel {
   }
 
   mutating func send(
-    _ step: MQTTDeliveryAck.Step, _ identifier: UInt16, _ code: MQTTReasonCode, _ text: Bytes?, into output: inout MQTTChannelOutput
+    _ step: MQTTDeliveryAck.Step, _ identifier: UInt16, _ code: MQTTReasonCode, _ text: Bytes?,
+    into output: inout MQTTChannelOutput
   ) {
     guard code != .success || text != nil else { return send(step, identifier, into: &output) }
     var ack = MQTTDeliveryAck(step, identifier, code)
@@ -68,7 +69,9 @@ extension Bytes {
   static func reason(_ text: String?) -> Bytes? {
     guard let text, !text.isEmpty else { return nil }
     var kept = String.UnicodeScalarView()
-    for scalar in text.unicodeScalars.prefix(MQTTChannelSettings.maximumReasonLength) where scalar != "\0" { kept.append(scalar) }
+    for scalar in text.unicodeScalars.prefix(MQTTChannelSettings.maximumReasonLength) where scalar != "\0" {
+      kept.append(scalar)
+    }
     return Bytes(String(kept))
   }
 }

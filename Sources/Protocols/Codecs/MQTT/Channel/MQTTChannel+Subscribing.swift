@@ -4,9 +4,12 @@ extension MQTTChannel {
   mutating func handle(_ packet: MQTTSubscribe, into output: inout MQTTChannelOutput) {
     for subscription in packet.subscriptions {
       // [MQTT-4.7.3-1].
-      guard !subscription.filter.isEmpty else { return fail(.malformedPacket, "A topic filter is empty.", into: &output) }
+      guard !subscription.filter.isEmpty else {
+        return fail(.malformedPacket, "A topic filter is empty.", into: &output)
+      }
       guard !subscription.noLocal || !MQTTSharedFilter.isShared(subscription.filter) else {
-        return fail(.protocolError, "A shared subscription cannot have the option No Local.", into: &output) // [MQTT-3.8.3-4]
+        // [MQTT-3.8.3-4]
+        return fail(.protocolError, "A shared subscription cannot have the option No Local.", into: &output)
       }
     }
     guard let isFree = isIdentifierFree(packet.packetIdentifier, into: &output) else { return }
@@ -17,7 +20,8 @@ extension MQTTChannel {
       request.codes.append(refusal)
       if let refusal {
         output.counters.count(refusal)
-        let text: StaticString = isFree ? "The filter is not valid, or not supported." : "The packet identifier is in use."
+        let text: StaticString =
+          isFree ? "The filter is not valid, or not supported." : "The packet identifier is in use."
         output.actions.append(.refused(refusal, text, topic: subscription.filter))
         continue
       }
@@ -36,7 +40,9 @@ extension MQTTChannel {
 
   mutating func handle(_ packet: MQTTUnsubscribe, into output: inout MQTTChannelOutput) {
     // [MQTT-4.7.3-1].
-    guard !packet.filters.contains(where: \.isEmpty) else { return fail(.malformedPacket, "A topic filter is empty.", into: &output) }
+    guard !packet.filters.contains(where: \.isEmpty) else {
+      return fail(.malformedPacket, "A topic filter is empty.", into: &output)
+    }
     guard let isFree = isIdentifierFree(packet.packetIdentifier, into: &output) else { return }
     var request = MQTTIncomingRequests.Request(.unsubscribe, packet.packetIdentifier)
     var filters: [Bytes] = []
@@ -79,7 +85,8 @@ extension MQTTChannel {
 
   /// Reports the reason code for each subscription in the request.
   public mutating func subscribed(
-    _ ticket: MQTTTicket, _ codes: [MQTTReasonCode], _ text: String? = nil, at now: Instant, into output: inout MQTTChannelOutput
+    _ ticket: MQTTTicket, _ codes: [MQTTReasonCode], _ text: String? = nil, at now: Instant,
+    into output: inout MQTTChannelOutput
   ) {
     let wasPaused = isPaused
     let allowedCodes = codes.map { $0.isAllowed(in: .subscribeAck) ? $0 : .unspecifiedError }
@@ -92,7 +99,8 @@ extension MQTTChannel {
 
   /// Reports the reason code for each filter in the request.
   public mutating func unsubscribed(
-    _ ticket: MQTTTicket, _ codes: [MQTTReasonCode], _ text: String? = nil, at now: Instant, into output: inout MQTTChannelOutput
+    _ ticket: MQTTTicket, _ codes: [MQTTReasonCode], _ text: String? = nil, at now: Instant,
+    into output: inout MQTTChannelOutput
   ) {
     let wasPaused = isPaused
     let allowedCodes = codes.map { $0.isAllowed(in: .unsubscribeAck) ? $0 : .unspecifiedError }

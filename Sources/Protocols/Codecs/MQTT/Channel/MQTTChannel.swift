@@ -1,6 +1,7 @@
 public import Core
 
-/// The MQTT protocol of one connection, in all versions: bytes in, bytes and actions out. It has no socket, clock or storage.
+/// The MQTT protocol of one connection, in all versions: bytes in, bytes and actions out. It has no socket, clock or
+/// storage.
 ///
 /// ```
 ///                    ┌──────────────── MQTTChannel ────────────────┐
@@ -12,8 +13,8 @@ public import Core
 ///                    └─────────────────────────────────────────────┘
 /// ```
 ///
-/// Statement numbers in comments refer to MQTT 5.0 unless they mention 3.1.1. Results that arrive after the connection has
-/// closed still update the session, but send nothing.
+/// Statement numbers in comments refer to MQTT 5.0 unless they mention 3.1.1. Results that arrive after the connection
+/// has closed still update the session, but send nothing.
 public struct MQTTChannel: ~Copyable {
   enum Phase {
     case awaitingConnect
@@ -64,7 +65,9 @@ public struct MQTTChannel: ~Copyable {
   public internal(set) var closeReason: MQTTReasonCode?
 
   /// Creates a channel for a new connection.
-  public init(settings: MQTTChannelSettings, at now: Instant) { self.init(sharing: MQTTSharedSettings(settings), at: now) }
+  public init(settings: MQTTChannelSettings, at now: Instant) {
+    self.init(sharing: MQTTSharedSettings(settings), at: now)
+  }
 
   public init(sharing shared: MQTTSharedSettings, at now: Instant) {
     self.shared = shared
@@ -72,7 +75,8 @@ public struct MQTTChannel: ~Copyable {
     lastReceived = now
   }
 
-  /// Lets a client before 5.0 send larger packets. It was told no limit, and could not learn that its messages are dropped.
+  /// Lets a client before 5.0 send larger packets. It was told no limit, and could not learn that its messages are
+  /// dropped.
   public mutating func raisePacketLimit(to size: Int) {
     if size > decoder.limits.maximumPacketSize, !isVersion5 { decoder.limits = MQTTLimits(maximumPacketSize: size) }
   }
@@ -108,7 +112,8 @@ public struct MQTTChannel: ~Copyable {
     case .connecting: true
     case .connected:
       activity?.exceeds(
-        messages: settings.maximumUnansweredMessages, bytes: settings.maximumUnansweredBytes, requests: settings.maximumUnansweredRequests) ?? false
+        messages: settings.maximumUnansweredMessages, bytes: settings.maximumUnansweredBytes,
+        requests: settings.maximumUnansweredRequests) ?? false
     }
   }
 
@@ -145,7 +150,8 @@ public struct MQTTChannel: ~Copyable {
       case .tooLarge(let qos, let identifier):
         lastReceived = now
         output.counters.packetsReceived += 1
-        drop(qos, identifier, .packetTooLarge, "The message is larger than --max-message.", topic: Bytes(), into: &output)
+        drop(
+          qos, identifier, .packetTooLarge, "The message is larger than --max-message.", topic: Bytes(), into: &output)
       case .packet(let packet):
         lastReceived = now
         output.counters.packetsReceived += 1

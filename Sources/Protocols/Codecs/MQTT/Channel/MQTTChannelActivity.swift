@@ -1,4 +1,5 @@
-/// The packets of a channel that are in progress, and its topic aliases. Most clients are idle most of the time, and have none.
+/// The packets of a channel that are in progress, and its topic aliases. Most clients are idle most of the time, and
+/// have none.
 final class MQTTChannelActivity {
   var incoming = MQTTIncomingMessages()
   var incomingAliases = MQTTIncomingAliases()
@@ -9,8 +10,8 @@ final class MQTTChannelActivity {
 
   /// Waiting actions count as messages or requests without an answer.
   var isIdle: Bool {
-    incoming.unansweredCount == 0 && incoming.unreleased.isEmpty && requests.count == 0 && outgoing.count == 0 && incomingAliases.isEmpty
-      && outgoingAliases.isEmpty
+    incoming.unansweredCount == 0 && incoming.unreleased.isEmpty && requests.count == 0 && outgoing.count == 0
+      && incomingAliases.isEmpty && outgoingAliases.isEmpty
   }
 
   /// Whether so much is unanswered that the client must wait.
@@ -34,7 +35,8 @@ extension MQTTChannel {
     return new
   }
 
-  /// Frees the memory for packets in progress if there are none. It changes nothing else, so you can call it at any time.
+  /// Frees the memory for packets in progress if there are none. It changes nothing else, so you can call it at any
+  /// time.
   public mutating func releaseIdleMemory() {
     guard activity?.isIdle == true else { return }
     idleNextIdentifier = nextPacketIdentifier

@@ -45,7 +45,9 @@ public struct MQTTChannelSettings: Equatable, Sendable {
     precondition((1...0xffff).contains(maximumInFlight), "maximumInFlight must be 1 to 65,535")
     precondition((0...0xffff).contains(topicAliasMaximum), "topicAliasMaximum must be 0 to 65,535")
     precondition(maximumPacketSize > 0, "maximumPacketSize is out of range")
-    precondition(maximumUnansweredMessages > 0 && maximumUnansweredBytes > 0 && maximumUnansweredRequests > 0, "these limits must be positive")
+    precondition(
+      maximumUnansweredMessages > 0 && maximumUnansweredBytes > 0 && maximumUnansweredRequests > 0,
+      "these limits must be positive")
   }
 }
 

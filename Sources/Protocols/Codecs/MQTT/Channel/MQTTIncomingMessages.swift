@@ -7,8 +7,8 @@ import Core
 /// QoS 2   PUBLISH ─▶ receiving ─result─▶ PUBREC ─▶ unreleased ─PUBREL─▶ PUBCOMP
 /// ```
 ///
-/// Acknowledgements are sent in the order of the messages, even if the results arrive in a different order ([MQTT-4.6.0-2],
-/// [MQTT-4.6.0-3]).
+/// Acknowledgements are sent in the order of the messages, even if the results arrive in a different order
+/// ([MQTT-4.6.0-2], [MQTT-4.6.0-3]).
 struct MQTTIncomingMessages: ~Copyable {
   /// The value of `code` until there is a result.
   private static let unanswered: UInt8 = 0xff
@@ -63,7 +63,8 @@ struct MQTTIncomingMessages: ~Copyable {
       return MQTTTicket(kind: .qos0Message, number: 0, size: UInt32(size))
     }
     if qos == .exactlyOnce { receiving.insert(identifier) } else { acknowledging.insert(identifier) }
-    return MQTTTicket(kind: .message, number: append(qos, identifier, true, MQTTIncomingMessages.unanswered), size: UInt32(size))
+    return MQTTTicket(
+      kind: .message, number: append(qos, identifier, true, MQTTIncomingMessages.unanswered), size: UInt32(size))
   }
 
   /// Registers a message that is refused immediately. Its response may have to wait for earlier ones. The packet
@@ -86,7 +87,9 @@ struct MQTTIncomingMessages: ~Copyable {
       return
     }
     let index = Int(ticket.number &- firstNumber)
-    precondition(index < waiting.count && waiting[index].code == MQTTIncomingMessages.unanswered, "each message must have exactly one result")
+    precondition(
+      index < waiting.count && waiting[index].code == MQTTIncomingMessages.unanswered,
+      "each message must have exactly one result")
     waiting[index].code = code.rawValue
     if let text { reasons.append((ticket.number, text)) }
   }
@@ -96,7 +99,9 @@ struct MQTTIncomingMessages: ~Copyable {
     guard let entry = waiting.first, entry.code != MQTTIncomingMessages.unanswered else { return nil }
     waiting.removeFirst()
     defer { firstNumber &+= 1 }
-    guard !reasons.isEmpty, let index = reasons.firstIndex(where: { $0.number == firstNumber }) else { return (entry, nil) }
+    guard !reasons.isEmpty, let index = reasons.firstIndex(where: { $0.number == firstNumber }) else {
+      return (entry, nil)
+    }
     return (entry, reasons.remove(at: index).text)
   }
 

@@ -47,7 +47,8 @@ struct MQTTIncomingRequests {
 
   mutating func answer(_ ticket: MQTTTicket, _ kind: MQTTTicket.Kind, _ codes: [MQTTReasonCode], _ reason: Bytes?) {
     let index = Int(ticket.number &- firstNumber)
-    precondition(ticket.kind == kind && index < waiting.count && !waiting[index].isAnswered, "each request has exactly one result")
+    precondition(
+      ticket.kind == kind && index < waiting.count && !waiting[index].isAnswered, "each request has exactly one result")
     waiting[index].fill(codes)
     waiting[index].reason = reason
   }

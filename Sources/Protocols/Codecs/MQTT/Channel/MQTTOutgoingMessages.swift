@@ -63,7 +63,9 @@ struct MQTTOutgoingMessages {
       let stage: Stage = isReceived ? .received : .unsent
       precondition(identifiers.insert(message.packetIdentifier), "packet identifiers in flight must be unique")
       ring.append(
-        Entry(token: message.token, identifier: message.packetIdentifier, qos: message.qos.rawValue, stage: stage.rawValue, countsTowardsQuota: false)
+        Entry(
+          token: message.token, identifier: message.packetIdentifier, qos: message.qos.rawValue, stage: stage.rawValue,
+          countsTowardsQuota: false)
       )
       if !isReceived { resendCount += 1 }
     }
@@ -84,7 +86,8 @@ struct MQTTOutgoingMessages {
   /// Registers a message that was sent with `freeIdentifier`.
   mutating func send(_ qos: MQTTQoS, token: UInt64) {
     identifiers.insert(next)
-    ring.append(Entry(token: token, identifier: next, qos: qos.rawValue, stage: Stage.sent.rawValue, countsTowardsQuota: true))
+    ring.append(
+      Entry(token: token, identifier: next, qos: qos.rawValue, stage: Stage.sent.rawValue, countsTowardsQuota: true))
     quota -= 1
     advance()
   }

@@ -37,8 +37,12 @@ public struct MQTTPublishRequest: Sendable {
   public var payloadCount: Int { publish.payload.count }
 
   /// Passes on the topic and the payload of a plain message.
-  @inline(__always) public func withTopicAndPayload<R>(_ use: (UnsafeRawBufferPointer, UnsafeRawBufferPointer) -> R) -> R {
-    body.withUnsafeBytes { use(UnsafeRawBufferPointer(rebasing: $0[publish.topic]), UnsafeRawBufferPointer(rebasing: $0[publish.payload])) }
+  @inline(__always) public func withTopicAndPayload<R>(_ use: (UnsafeRawBufferPointer, UnsafeRawBufferPointer) -> R)
+    -> R
+  {
+    body.withUnsafeBytes {
+      use(UnsafeRawBufferPointer(rebasing: $0[publish.topic]), UnsafeRawBufferPointer(rebasing: $0[publish.payload]))
+    }
   }
 
   public var qos: MQTTQoS { publish.qos }

@@ -1,7 +1,7 @@
 public import Core
 
-// The encoding: u8 version, u16 next packet identifier, then the last number and these lists, each with its count first.
-// Numbers have seven bits in each byte, the lowest first. The high bit is set in all bytes except the last.
+// The encoding: u8 version, u16 next packet identifier, then the last number and these lists, each with its count
+// first. Numbers have seven bits in each byte, the lowest first. The high bit is set in all bytes except the last.
 //   unreleased  u16 identifier, u8 accepted, number
 //   in flight   u16 identifier, u8 flags (1 QoS 2, 2 received), u64 token
 //   backlog     u64 token
@@ -64,7 +64,9 @@ extension MQTTSessionProgress {
     nextPacketIdentifier = try reader.u16()
     guard nextPacketIdentifier != 0 else { throw .invalidValue }
     lastNumber = try reader.number()
-    for _ in 0..<(try reader.count(size: 4)) { unreleased.append(try reader.unreleased(after: unreleased.last?.packetIdentifier ?? 0)) }
+    for _ in 0..<(try reader.count(size: 4)) {
+      unreleased.append(try reader.unreleased(after: unreleased.last?.packetIdentifier ?? 0))
+    }
     var identifiers = MQTTIdentifierSet()
     for _ in 0..<(try reader.count(size: 11)) {
       let message = try reader.inFlight()
@@ -116,7 +118,9 @@ extension FieldReader<MQTTSessionDecodeError> {
   }
 
   @_lifetime(self: copy self)
-  fileprivate mutating func unreleased(after last: UInt16) throws(MQTTSessionDecodeError) -> MQTTSessionProgress.Unreleased {
+  fileprivate mutating func unreleased(after last: UInt16) throws(MQTTSessionDecodeError)
+    -> MQTTSessionProgress.Unreleased
+  {
     let identifier = try u16()
     let accepted = try u8()
     guard identifier > last, accepted <= 1 else { throw .invalidValue }
@@ -141,11 +145,14 @@ extension FieldReader<MQTTSessionDecodeError> {
     let from = try number()
     let to = try number()
     let skipped = try number()
-    return MQTTSessionProgress.Gap(reason: reason, shard: UInt16(shard), from: from, to: to, skipped: skipped == 0 ? nil : skipped - 1)
+    return MQTTSessionProgress.Gap(
+      reason: reason, shard: UInt16(shard), from: from, to: to, skipped: skipped == 0 ? nil : skipped - 1)
   }
 
   @_lifetime(self: copy self)
-  fileprivate mutating func subscriptionCursor() throws(MQTTSessionDecodeError) -> MQTTSessionProgress.SubscriptionCursor {
+  fileprivate mutating func subscriptionCursor() throws(MQTTSessionDecodeError)
+    -> MQTTSessionProgress.SubscriptionCursor
+  {
     var cursor = MQTTSessionProgress.SubscriptionCursor(subscriptions: [], shardCursors: [])
     for _ in 0..<(try count(size: 1)) {
       let subscription = try number()
@@ -158,7 +165,8 @@ extension FieldReader<MQTTSessionDecodeError> {
       let (offset, isTooMuch) = start.addingReportingOverflow(try number())
       guard head >> 1 <= UInt64(UInt16.max), !isTooMuch else { throw .invalidValue }
       let valuesAfter = head & 1 == 1 ? try number() : nil
-      let shardCursor = MQTTSessionProgress.ShardCursor(shard: UInt16(head >> 1), start: start, offset: offset, valuesAfter: valuesAfter)
+      let shardCursor = MQTTSessionProgress.ShardCursor(
+        shard: UInt16(head >> 1), start: start, offset: offset, valuesAfter: valuesAfter)
       guard cursor.shardCursors.last.map({ $0.shard < shardCursor.shard }) ?? true else { throw .invalidValue }
       cursor.shardCursors.append(shardCursor)
     }

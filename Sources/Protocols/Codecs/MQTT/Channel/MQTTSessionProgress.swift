@@ -36,7 +36,8 @@ public struct MQTTSessionProgress: Hashable, Sendable {
     public var start: UInt64
     /// The offset up to which everything was read.
     public var offset: UInt64
-    /// The current values (retained messages) after this offset must still be sent, before all other messages. Nil if none remain.
+    /// The current values (retained messages) after this offset must still be sent, before all other messages. Nil if
+    /// none remain.
     public var valuesAfter: UInt64?
 
     public init(shard: UInt16, start: UInt64, offset: UInt64, valuesAfter: UInt64?) {

@@ -17,8 +17,10 @@ final class FanoutTests {
 
   init() throws {
     let loop = try FakeLoop()
-    fanout = Fanout(host: loop, sockets: EdgeSockets(loop), cluster: ClusterID(1), shardMap: ShardMap(2), limits: FanoutLimits())
-    fanout.addFormat(ServerSentEventEncoder(fanout.renderer, isJSON: false, isChunked: false), of: Transport("sse", index: 0))
+    fanout = Fanout(
+      host: loop, sockets: EdgeSockets(loop), cluster: ClusterID(1), shardMap: ShardMap(2), limits: FanoutLimits())
+    fanout.addFormat(
+      ServerSentEventEncoder(fanout.renderer, isJSON: false, isChunked: false), of: Transport("sse", index: 0))
     fanout.addFormat(JSONLineEncoder(fanout.renderer, isChunked: false), of: Transport("ndjson", index: 1))
   }
 
@@ -29,11 +31,14 @@ final class FanoutTests {
     }
   }
 
-  @discardableResult private func subscribe(_ filters: String..., as format: EventFormat = .sseUntilClose, isStalled: Bool = false) throws -> Audience
-  {
+  @discardableResult private func subscribe(
+    _ filters: String..., as format: EventFormat = .sseUntilClose, isStalled: Bool = false
+  ) throws -> Audience {
     let audience = fanout.audience(format, try filters.map { try Filter($0) }, now: .zero)
     let client = try TestClient(buffer: nil)
-    _ = audience.join(SlotKey(index: UInt32(clients.count), generation: 0), socket: ClientSocket(client.serverEnd.rawValue), stalled: isStalled)
+    _ = audience.join(
+      SlotKey(index: UInt32(clients.count), generation: 0), socket: ClientSocket(client.serverEnd.rawValue),
+      stalled: isStalled)
     clients.append(client)
     return audience
   }
@@ -44,7 +49,9 @@ final class FanoutTests {
     draft.flags = .text
     draft.encode(topic: topic, payload: Array(payload.utf8), into: &record)
     offset = offset.next
-    record.withUnsafeMutableBytes { RecordStamp(offset: offset, previous: .zero, time: time, term: 1).stamp($0.baseAddress!) }
+    record.withUnsafeMutableBytes {
+      RecordStamp(offset: offset, previous: .zero, time: time, term: 1).stamp($0.baseAddress!)
+    }
     let shard = ShardMap(2).shard(of: Bytes(topic))
     fanout.deliver(FeedPush(shard: shard, pieces: [record.freeze()], upTo: offset), now: .zero, wallTime: time)
   }
@@ -58,7 +65,9 @@ final class FanoutTests {
   private var received: [String] {
     clients.map { client in
       client.receive()
-      return Bytes(client.received).text.split(separator: "\n").filter { $0.hasPrefix("data: ") }.map { $0.dropFirst(6) }.joined()
+      return Bytes(client.received).text.split(separator: "\n").filter { $0.hasPrefix("data: ") }.map {
+        $0.dropFirst(6)
+      }.joined()
     }
   }
 
@@ -103,7 +112,9 @@ final class FanoutTests {
       push("a", String(repeating: "x", count: 10_000))
       var budget = 100
       _ = fanout.flush(budget: &budget, wallTime: time) { event in
-        guard case .fellBehind(audience.members[0].connection) = event else { return _ = Issue.record("unexpected: \(event)") }
+        guard case .fellBehind(audience.members[0].connection) = event else {
+          return _ = Issue.record("unexpected: \(event)")
+        }
         cursors.append(audience.stream.cursor(at: audience.members[0].position))
         audience.leave(at: 0) { _, _ in }
       }

@@ -11,19 +11,26 @@ struct PresenceRegistryTests {
   private let member = PresenceMemberKey(topic: Topic(trusting: Bytes("room")), id: Bytes("ann"))
 
   private func client(_ number: UInt32) -> SlotKey { SlotKey(index: number, generation: 0) }
-  private func enter(_ number: UInt32) { registry.enter(member, data: Bytes(), client(number), at: WallTime(milliseconds: 1)) }
+  private func enter(_ number: UInt32) {
+    registry.enter(member, data: Bytes(), client(number), at: WallTime(milliseconds: 1))
+  }
 
   /// What the shard is told first, at this time.
   private func announcement(after seconds: Int) -> PresenceAnnouncement? {
     let now = Instant.zero + .seconds(seconds)
     registry.tick(at: now)
-    guard case .announce(let announcement)? = registry.requests(at: now, from: EdgeReactorID(0)).first?.1.operation(as: PresenceOperation.self) else {
+    guard
+      case .announce(let announcement)? = registry.requests(at: now, from: EdgeReactorID(0)).first?.1.operation(
+        as: PresenceOperation.self)
+    else {
       return nil
     }
     return announcement
   }
 
-  private func connections(after seconds: Int) -> Int { announcement(after: seconds)?.entries.first?.member.connections ?? 0 }
+  private func connections(after seconds: Int) -> Int {
+    announcement(after: seconds)?.entries.first?.member.connections ?? 0
+  }
 
   @Test("A member with several connections stays when one leaves")
   func severalConnections() {
@@ -33,7 +40,9 @@ struct PresenceRegistryTests {
     #expect(registry.holders[member] == [client(1), client(3)])
   }
 
-  @Test("A member stays between two long-polls, and leaves if no second one comes", arguments: [(9, false, 1), (11, false, 0), (11, true, 1)])
+  @Test(
+    "A member stays between two long-polls, and leaves if no second one comes",
+    arguments: [(9, false, 1), (11, false, 0), (11, true, 1)])
   func lingering(seconds: Int, comesBack: Bool, expected: Int) {
     enter(1)
     registry.leave(member, client(1), until: .zero + .seconds(10))

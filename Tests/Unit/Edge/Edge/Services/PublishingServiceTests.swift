@@ -15,13 +15,16 @@ struct PublishingServiceTests {
 
   private func ticket(_ number: UInt32) -> Ticket { Ticket(.connection(0), number) }
 
-  private func publish(_ number: UInt32, in shard: Int, from client: UInt32 = 0, at time: Instant = .zero, key: String = "") {
+  private func publish(
+    _ number: UInt32, in shard: Int, from client: UInt32 = 0, at time: Instant = .zero, key: String = ""
+  ) {
     service.beginInput(of: SlotKey(index: client, generation: 0), at: time)
     enqueue(Bytes("\(number)"), in: shard, key: key, ticket(number))
   }
 
   private func enqueue(
-    _ payload: Bytes, in shard: Int = 0, key: String = "", owner: Owner = .implicit, _ ticket: Ticket, _ change: (inout NewMessage) -> Void = { _ in }
+    _ payload: Bytes, in shard: Int = 0, key: String = "", owner: Owner = .implicit, _ ticket: Ticket,
+    _ change: (inout NewMessage) -> Void = { _ in }
   ) {
     NewMessage.with(topic: Bytes(topic(in: shard)), key: Bytes(key), payload: payload) { message in
       change(&message)
@@ -96,15 +99,22 @@ struct PublishingServiceTests {
   @Test("A message keeps its publisher's key, and all others get distinct keys for retries")
   func keys() {
     for key in ["", "mine", ""] { publish(1, in: 0, key: key) }
-    #expect(flush { EdgeKey.parts(of: $0.key).map { "\($0.number)" } ?? Bytes(copying: $0.key).text } == [0: ["1", "mine", "2"]])
+    #expect(
+      flush { EdgeKey.parts(of: $0.key).map { "\($0.number)" } ?? Bytes(copying: $0.key).text } == [
+        0: ["1", "mine", "2"]
+      ])
   }
 
   @Test("A message names its owner, and is retried and ordered like one without")
   func owners() throws {
-    for (key, retain, owner) in [("", true, "user:ann"), ("", false, "user:ann"), ("mine", true, "user:bob"), ("", true, "")] {
+    for (key, retain, owner) in [
+      ("", true, "user:ann"), ("", false, "user:ann"), ("mine", true, "user:bob"), ("", true, ""),
+    ] {
       enqueue(Bytes("x"), key: key, owner: try #require(Owner(owner)), .none) { $0.draft.flags = retain ? .retain : [] }
     }
-    let found = flush { "\(Bytes(copying: $0.owner).text) \(EdgeKey.parts(of: $0.messageKey)?.number ?? 0) \(PublishOrder($0).number)" }
+    let found = flush {
+      "\(Bytes(copying: $0.owner).text) \(EdgeKey.parts(of: $0.messageKey)?.number ?? 0) \(PublishOrder($0).number)"
+    }
     #expect(found == [0: ["user:ann 1 1", "user:ann 2 2", "user:bob 0 0", " 3 3"]])
   }
 
@@ -116,7 +126,9 @@ struct PublishingServiceTests {
     #expect(flush { PublishOrder($0).followsOtherShard } == [0: [false]])
     if situation == "acknowledged" { service.finish(ticket(1)) }
     let shard = situation == "same shard" ? 0 : 1
-    publish(2, in: shard, from: situation == "other publisher" ? 1 : 0, at: .zero + .seconds(situation == "much later" ? 1 : 0))
+    publish(
+      2, in: shard, from: situation == "other publisher" ? 1 : 0,
+      at: .zero + .seconds(situation == "much later" ? 1 : 0))
     #expect(flush { PublishOrder($0).followsOtherShard } == [shard: [situation == "could overtake"]])
   }
 

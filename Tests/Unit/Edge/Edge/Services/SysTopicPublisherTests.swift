@@ -6,7 +6,9 @@ import Testing
 
 @Suite("Status topics, without an edge")
 struct SysTopicPublisherTests {
-  private func topics(_ values: String...) -> [SysTopic] { values.enumerated().map { SysTopic(name: Bytes("\($0)"), value: Bytes($1)) } }
+  private func topics(_ values: String...) -> [SysTopic] {
+    values.enumerated().map { SysTopic(name: Bytes("\($0)"), value: Bytes($1)) }
+  }
 
   @Test("The node is asked for its status every ten seconds, and only while there are subscribers")
   func asking() {

@@ -16,7 +16,8 @@ struct EncoderTests {
     let body = latin1Bytes("{}")
     let text = written {
       HTTPResponseEncoder.response(
-        .ok, type: "application/json", body: body.span.bytes, connection: .close, date: Bytes("Sat, 21 Nov 2026 03:00:00 GMT"),
+        .ok, type: "application/json", body: body.span.bytes, connection: .close,
+        date: Bytes("Sat, 21 Nov 2026 03:00:00 GMT"),
         into: &$0)
     }
     let head =
@@ -24,7 +25,8 @@ struct EncoderTests {
     #expect(text == head + "{}")
     let headOnly = written {
       HTTPResponseEncoder.response(
-        .ok, type: "application/json", body: body.span.bytes, connection: .close, date: Bytes("Sat, 21 Nov 2026 03:00:00 GMT"),
+        .ok, type: "application/json", body: body.span.bytes, connection: .close,
+        date: Bytes("Sat, 21 Nov 2026 03:00:00 GMT"),
         includesBody: false, into: &$0)
     }
     #expect(headOnly == head)
@@ -34,7 +36,8 @@ struct EncoderTests {
   func noContent() {
     let nothing: [UInt8] = []
     let text = written {
-      HTTPResponseEncoder.response(.noContent, type: "text/plain", body: nothing.span.bytes, connection: .keepAlive, into: &$0)
+      HTTPResponseEncoder.response(
+        .noContent, type: "text/plain", body: nothing.span.bytes, connection: .keepAlive, into: &$0)
     }
     #expect(text == "HTTP/1.1 204 No Content\r\nConnection: keep-alive\r\n\r\n")
     #expect(written { HTTPResponseEncoder.continueResponse(into: &$0) } == "HTTP/1.1 100 Continue\r\n\r\n")

@@ -39,7 +39,8 @@ let hostileLines: [HostileRequest] = [
   .init("NUL in the target", "GET /\0 HTTP/1.1\r\nHost: a\r\n\r\n", .controlCharacter),
   .init("a bell in a value", "GET / HTTP/1.1\r\nHost: a\r\nX: b\u{7}\r\n\r\n", .controlCharacter),
   .init("DEL in a value", "GET / HTTP/1.1\r\nHost: a\r\nX: b\u{7f}\r\n\r\n", .controlCharacter),
-  .init("an escape sequence in a cookie", "GET / HTTP/1.1\r\nHost: a\r\nCookie: a=\u{1b}[0m\r\n\r\n", .controlCharacter),
+  .init(
+    "an escape sequence in a cookie", "GET / HTTP/1.1\r\nHost: a\r\nCookie: a=\u{1b}[0m\r\n\r\n", .controlCharacter),
   .init("the start of a TLS connection", "\u{16}\u{3}\u{1}\u{2}\0\u{1}\0", .controlCharacter),
 ]
 
@@ -118,13 +119,20 @@ let hostileFields: [HostileRequest] = [
   .init("a Host with text after its brackets", "GET / HTTP/1.1\r\nHost: [::1]a\r\n\r\n", .malformedHost),
   .init("a non-ASCII Host", "GET / HTTP/1.1\r\nHost: \u{e9}\r\n\r\n", .malformedHost),
   .init("an unknown expectation", post("Expect: 200-maybe\r\nContent-Length: 1\r\n"), .unknownExpectation),
-  .init("a known and an unknown expectation", post("Expect: 100-continue, more\r\nContent-Length: 1\r\n"), .unknownExpectation),
+  .init(
+    "a known and an unknown expectation", post("Expect: 100-continue, more\r\nContent-Length: 1\r\n"),
+    .unknownExpectation),
 ]
 
 let hostileFraming: [HostileRequest] = [
-  .init("length then chunked", post("Content-Length: 5\r\nTransfer-Encoding: chunked\r\n", "0\r\n\r\n"), .conflictingLengths),
-  .init("chunked then length", post("Transfer-Encoding: chunked\r\nContent-Length: 5\r\n", "0\r\n\r\n"), .conflictingLengths),
-  .init("length and an unknown coding", post("Content-Length: 5\r\nTransfer-Encoding: xchunked\r\n"), .conflictingLengths),
+  .init(
+    "length then chunked", post("Content-Length: 5\r\nTransfer-Encoding: chunked\r\n", "0\r\n\r\n"), .conflictingLengths
+  ),
+  .init(
+    "chunked then length", post("Transfer-Encoding: chunked\r\nContent-Length: 5\r\n", "0\r\n\r\n"), .conflictingLengths
+  ),
+  .init(
+    "length and an unknown coding", post("Content-Length: 5\r\nTransfer-Encoding: xchunked\r\n"), .conflictingLengths),
   .init("length and identity", post("Content-Length: 5\r\nTransfer-Encoding: identity\r\n"), .conflictingLengths),
   .init("two lengths that differ", post("Content-Length: 5\r\nContent-Length: 6\r\n"), .repeatedContentLength),
   .init("two lengths that agree", post("Content-Length: 5\r\nContent-Length: 5\r\n"), .repeatedContentLength),
@@ -140,7 +148,8 @@ let hostileFraming: [HostileRequest] = [
   .init("a length that is a word", post("Content-Length: five\r\n"), .malformedContentLength),
   .init("a length with a fraction", post("Content-Length: 5.0\r\n"), .malformedContentLength),
   .init("zeros and a letter", post("Content-Length: 00x5\r\n"), .malformedContentLength),
-  .init("two lengths of which one has zeros", post("Content-Length: 5\r\nContent-Length: 005\r\n"), .repeatedContentLength),
+  .init(
+    "two lengths of which one has zeros", post("Content-Length: 5\r\nContent-Length: 005\r\n"), .repeatedContentLength),
   .init("a length above 64 bits", post("Content-Length: 18446744073709551621\r\n"), .malformedContentLength),
   .init(
     "a length of a hundred digits", post("Content-Length: " + String(repeating: "9", count: 100) + "\r\n"),
@@ -152,10 +161,12 @@ let hostileFraming: [HostileRequest] = [
   .init("an unknown coding before chunked", post("Transfer-Encoding: gzip, chunked\r\n"), .unknownTransferEncoding),
   .init("a coding after chunked", post("Transfer-Encoding: chunked, gzip\r\n"), .chunkedNotLast),
   .init(
-    "a coding after chunked on its own line", post("Transfer-Encoding: chunked\r\nTransfer-Encoding: gzip\r\n"), .chunkedNotLast
+    "a coding after chunked on its own line", post("Transfer-Encoding: chunked\r\nTransfer-Encoding: gzip\r\n"),
+    .chunkedNotLast
   ),
   .init("chunked twice", post("Transfer-Encoding: chunked, chunked\r\n"), .chunkedNotLast),
-  .init("chunked twice on two lines", post("Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n"), .chunkedNotLast),
+  .init(
+    "chunked twice on two lines", post("Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n"), .chunkedNotLast),
   .init("an empty coding", post("Transfer-Encoding:\r\n"), .malformedTransferEncoding),
   .init("a comma before chunked", post("Transfer-Encoding: , chunked\r\n"), .malformedTransferEncoding),
   .init("a comma after chunked", post("Transfer-Encoding: chunked,\r\n"), .malformedTransferEncoding),
@@ -164,7 +175,9 @@ let hostileFraming: [HostileRequest] = [
   .init("chunked and another word", post("Transfer-Encoding: chunked gzip\r\n"), .malformedTransferEncoding),
   .init("chunked with a non-ASCII byte", post("Transfer-Encoding: chunked\u{a0}\r\n"), .malformedTransferEncoding),
   .init("chunked with a vertical tab", post("Transfer-Encoding: \u{b}chunked\r\n"), .controlCharacter),
-  .init("chunked in HTTP/1.0", "POST / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", .transferEncodingInOldVersion),
+  .init(
+    "chunked in HTTP/1.0", "POST / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+    .transferEncodingInOldVersion),
 ]
 
 let hostileChunks: [HostileRequest] = [
@@ -200,7 +213,8 @@ let hostileChunks: [HostileRequest] = [
   .init("a folded trailer", chunked("0\r\nX: a\r\n b\r\n\r\n"), .foldedHeader),
   .init("a trailer ended by a bare line feed", chunked("0\r\nX: a\n\r\n"), .bareLineFeed),
   .init("trailers ended by a bare line feed", chunked("0\r\n\n"), .bareLineFeed),
-  .init("a request hidden in the trailers", chunked("0\r\nGET /admin HTTP/1.1\r\nHost: a\r\n\r\n"), .malformedFieldName),
+  .init(
+    "a request hidden in the trailers", chunked("0\r\nGET /admin HTTP/1.1\r\nHost: a\r\n\r\n"), .malformedFieldName),
   .init("endless trailers", chunked("0\r\n" + String(repeating: "X: a\r\n", count: 20_000)), .trailersTooLarge),
 ]
 

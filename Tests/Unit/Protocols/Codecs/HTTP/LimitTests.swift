@@ -22,7 +22,8 @@ struct LimitTests {
     #expect(outcome(padded((16 << 10) + 1)) == .failure(.headTooLarge))
     #expect(outcome("\r\n" + padded(16 << 10)) == .end)
     #expect(outcome("\r\n" + padded((16 << 10) + 1)) == .failure(.headTooLarge))
-    #expect(outcome("GET / HTTP/1.1\r\nHost: a\r\nX: " + String(repeating: "a", count: 17_000)) == .failure(.headTooLarge))
+    #expect(
+      outcome("GET / HTTP/1.1\r\nHost: a\r\nX: " + String(repeating: "a", count: 17_000)) == .failure(.headTooLarge))
   }
 
   @Test("A request can have up to 100 headers")
@@ -36,7 +37,9 @@ struct LimitTests {
 
   @Test("A request target can have up to 8 KiB")
   func target() {
-    func request(_ count: Int) -> String { "GET /" + String(repeating: "a", count: count - 1) + " HTTP/1.1\r\nHost: a\r\n\r\n" }
+    func request(_ count: Int) -> String {
+      "GET /" + String(repeating: "a", count: count - 1) + " HTTP/1.1\r\nHost: a\r\n\r\n"
+    }
     #expect(outcome(request(8 << 10)) == .end)
     #expect(outcome(request((8 << 10) + 1)) == .failure(.targetTooLong))
     #expect(outcome(request((8 << 10) + 400)) == .failure(.targetTooLong))
@@ -44,7 +47,8 @@ struct LimitTests {
     let method = String(repeating: "M", count: 32)
     #expect(outcome(request(8 << 10).replacing("GET", with: method)) == .end)
     #expect(outcome(request((8 << 10) + 1).replacing("GET", with: method)) == .failure(.targetTooLong))
-    #expect(outcome("GET /?" + String(repeating: "a", count: (8 << 10) - 1) + " HTTP/1.1\r\n") == .failure(.targetTooLong))
+    #expect(
+      outcome("GET /?" + String(repeating: "a", count: (8 << 10) - 1) + " HTTP/1.1\r\n") == .failure(.targetTooLong))
   }
 
   @Test("A method can have up to 32 characters")
@@ -76,7 +80,9 @@ struct LimitTests {
   func chunkOverhead() {
     let limits = HTTPLimits(chunkLine: 20, chunkExtensions: 30, trailers: 12)
     func request(_ body: String) -> String { "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n" + body }
-    func line(_ extensionBytes: Int) -> String { "1;" + String(repeating: "a", count: extensionBytes - 1) + "\r\nx\r\n" }
+    func line(_ extensionBytes: Int) -> String {
+      "1;" + String(repeating: "a", count: extensionBytes - 1) + "\r\nx\r\n"
+    }
     #expect(outcome(request(line(17) + "0\r\n\r\n"), limits) == .end)
     #expect(outcome(request(line(18) + "0\r\n\r\n"), limits) == .end)
     #expect(outcome(request(line(19) + "0\r\n\r\n"), limits) == .failure(.chunkLineTooLong))

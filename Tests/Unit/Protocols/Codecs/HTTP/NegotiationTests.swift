@@ -36,7 +36,8 @@ struct NegotiationTests {
   @Test("A type in Accept is distinguished from one that only a wildcard allows")
   func names() throws {
     func named(_ lines: String) throws -> Bool {
-      try withFields(lines) { fields, input in MediaPreference.explicitlyAccepts("text/event-stream", in: fields, input) }
+      try withFields(lines) { fields, input in MediaPreference.explicitlyAccepts("text/event-stream", in: fields, input)
+      }
     }
     #expect(try named("Accept: text/event-stream\r\n"))
     #expect(try named("Accept: text/html, TEXT/event-stream;q=0.1\r\n"))

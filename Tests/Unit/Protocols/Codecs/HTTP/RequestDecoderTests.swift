@@ -24,7 +24,8 @@ let validRequests: [ValidRequest] = [
     head: "POST /t 1.1 at a [Host=a] [Content-Length=003] keep length 3", body: "abc"),
   .init(
     text: "POST /t HTTP/1.1\r\nHost: a\r\nContent-Length: \(String(repeating: "0", count: 40))10\r\n\r\n0123456789",
-    head: "POST /t 1.1 at a [Host=a] [Content-Length=\(String(repeating: "0", count: 40))10] keep length 10", body: "0123456789"),
+    head: "POST /t 1.1 at a [Host=a] [Content-Length=\(String(repeating: "0", count: 40))10] keep length 10",
+    body: "0123456789"),
   .init(
     text: "POST /t HTTP/1.1\r\nHost: a\r\nContent-Length: 00\r\n\r\n",
     head: "POST /t 1.1 at a [Host=a] [Content-Length=00] keep length 0"),
@@ -63,13 +64,15 @@ let validRequests: [ValidRequest] = [
     text: "GET / HTTP/1.1\r\nHost: a\r\nX:\r\nY: \t a\t b \t\r\nZ: \u{e9}\r\n\r\n",
     head: "GET / 1.1 at a [Host=a] [X=] [Y=a\t b] [Z=\u{fffd}] keep"),
   .init(
-    text: "GET / HTTP/1.1\r\nHost: a\r\nConnection: foo, Close\r\n\r\n", head: "GET / 1.1 at a [Host=a] [Connection=foo, Close]"
+    text: "GET / HTTP/1.1\r\nHost: a\r\nConnection: foo, Close\r\n\r\n",
+    head: "GET / 1.1 at a [Host=a] [Connection=foo, Close]"
   ),
   .init(
     text: "GET / HTTP/1.1\r\nHost: a\r\nConnection: keep-alive, Upgrade\r\nUpgrade: h2c, WebSocket\r\n\r\n",
     head: "GET / 1.1 at a [Host=a] [Connection=keep-alive, Upgrade] [Upgrade=h2c, WebSocket] keep websocket"),
   .init(
-    text: "GET / HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\n\r\n", head: "GET / 1.1 at a [Host=a] [Upgrade=websocket] keep"),
+    text: "GET / HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\n\r\n",
+    head: "GET / 1.1 at a [Host=a] [Upgrade=websocket] keep"),
   .init(
     text: "POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-Continue\r\nContent-Length: 1\r\n\r\nx",
     head: "POST / 1.1 at a [Host=a] [Expect=100-Continue] [Content-Length=1] keep continue length 1", body: "x"),
@@ -91,8 +94,12 @@ struct RequestDecoderTests {
 
   @Test("Requests can be pipelined, with and without bodies", arguments: validRequests)
   func pipelined(_ row: ValidRequest) throws {
-    try CodecVerifier.verify(latin1Bytes(validRequests[1].text), followedBy: latin1Bytes(row.text)) { decodeRequests($0) }
-    try CodecVerifier.verify(latin1Bytes(row.text), followedBy: latin1Bytes(validRequests[2].text)) { decodeRequests($0) }
+    try CodecVerifier.verify(latin1Bytes(validRequests[1].text), followedBy: latin1Bytes(row.text)) {
+      decodeRequests($0)
+    }
+    try CodecVerifier.verify(latin1Bytes(row.text), followedBy: latin1Bytes(validRequests[2].text)) {
+      decodeRequests($0)
+    }
   }
 
   @Test("A body that has arrived completely is returned in one piece")

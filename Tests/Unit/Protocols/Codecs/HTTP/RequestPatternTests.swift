@@ -6,7 +6,9 @@ import Testing
 struct RequestPatternTests {
   private let limits = HTTPLimits(target: 200, body: 50)
 
-  private func request(_ topic: String = "a", length: String = "2", _ headers: String = "", body: String = "xy") -> String {
+  private func request(_ topic: String = "a", length: String = "2", _ headers: String = "", body: String = "xy")
+    -> String
+  {
     "POST /t/\(topic)?q HTTP/1.1\r\nHost: h\r\nContent-Length: \(length)\r\n\(headers)Accept: x\r\n\r\n\(body)"
   }
 
@@ -41,7 +43,9 @@ struct RequestPatternTests {
     #expect(try match(Bytes(request(String(repeating: "a", count: 200)))) == nil)
   }
 
-  @Test("A request whose body needs special handling is no pattern", arguments: ["Expect: 100-continue\r\n", "Tidings-Split: lines\r\n"])
+  @Test(
+    "A request whose body needs special handling is no pattern",
+    arguments: ["Expect: 100-continue\r\n", "Tidings-Split: lines\r\n"])
   func noPattern(header: String) throws {
     let head = try #require(decodeHead(Bytes(request("a", header)))).head
     #expect(HTTPRequestPattern(head, fixedPathBytes: 3) == nil)

@@ -56,12 +56,14 @@ struct ResponseDecoderTests {
     let none = latin1Bytes("HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")
     let interim = latin1Bytes("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 304 Not Modified\r\nContent-Length: 9\r\n\r\n")
     #expect(
-      try CodecVerifier.verify(sized) { decodeResponses($0) } == [.head("200 OK 1.1 [Content-Length=5] keep")] + bytes("hello")
+      try CodecVerifier.verify(sized) { decodeResponses($0) } == [.head("200 OK 1.1 [Content-Length=5] keep")]
+        + bytes("hello")
         + [.end])
     #expect(
       try CodecVerifier.verify(chunked) { decodeResponses($0) }
         == [.head("200  1.1 [Transfer-Encoding=chunked] keep")] + bytes("hello") + [.end])
-    #expect(try CodecVerifier.verify(none) { decodeResponses($0) } == [.head("204 No Content 1.1 [Connection=close]"), .end])
+    #expect(
+      try CodecVerifier.verify(none) { decodeResponses($0) } == [.head("204 No Content 1.1 [Connection=close]"), .end])
     #expect(
       try CodecVerifier.verify(interim) { decodeResponses($0) } == [
         .head("100 Continue 1.1 keep interim"), .end, .head("304 Not Modified 1.1 [Content-Length=9] keep"), .end,
@@ -100,7 +102,9 @@ struct ResponseDecoderTests {
 
   @Test("After 101 Switching Protocols, the decoder does not read the bytes that follow")
   func switching() {
-    let outcomes = decodeResponses([latin1Bytes("HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\r\n\u{81}\u{1}a")])
+    let outcomes = decodeResponses([
+      latin1Bytes("HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\r\n\u{81}\u{1}a")
+    ])
     #expect(outcomes == [.head("101 Switching Protocols 1.1 [Upgrade=websocket] keep"), .end])
   }
 

@@ -61,7 +61,9 @@ struct TargetTests {
   func paths() throws {
     try withHead("GET /v1/topics/a%2Fb HTTP/1.1\r\nHost: a\r\n\r\n") { head, input in
       #expect(HTTPPath.rest(of: head.path, in: input, after: "/v1/topics/").map { input.text($0) } == "a%2Fb")
-      #expect(HTTPPath.rest(of: head.path, in: input, after: "/v1/topics/a%2Fb") == head.path.upperBound..<head.path.upperBound)
+      #expect(
+        HTTPPath.rest(of: head.path, in: input, after: "/v1/topics/a%2Fb") == head.path
+          .upperBound..<head.path.upperBound)
       #expect(HTTPPath.rest(of: head.path, in: input, after: "/v1/publish") == nil)
       #expect(HTTPPath.rest(of: head.path, in: input, after: "/v1/topics/a%2Fb/and/more") == nil)
     }

@@ -44,9 +44,13 @@ struct HTTP2ServerTests {
       RawHTTP2Client.start
       + RawHTTP2Client.request(
         "POST", "/v1/topics/a", on: 1, isLast: false,
-        more: RawHTTP2Client.field("cookie", "a=1") + RawHTTP2Client.field("cookie", "b=2") + RawHTTP2Client.field("x-name", "value"))
-      + RawHTTP2Client.frame(.data, stream: 1, Array("hel".utf8)) + RawHTTP2Client.frame(.data, flags: 1, stream: 1, Array("lo".utf8))
-    for start in stride(from: 0, to: input.count, by: part) { send(Array(input[start..<min(start + part, input.count)])) }
+        more: RawHTTP2Client.field("cookie", "a=1") + RawHTTP2Client.field("cookie", "b=2")
+          + RawHTTP2Client.field("x-name", "value"))
+      + RawHTTP2Client.frame(.data, stream: 1, Array("hel".utf8))
+      + RawHTTP2Client.frame(.data, flags: 1, stream: 1, Array("lo".utf8))
+    for start in stride(from: 0, to: input.count, by: part) {
+      send(Array(input[start..<min(start + part, input.count)]))
+    }
     let request = try #require(application.requests[1])
     #expect([request.method, request.path, request.authority].map(\.text) == ["POST", "/v1/topics/a", "localhost"])
     #expect(request.cookies.map(\.text) == ["a=1", "b=2"])
@@ -88,7 +92,9 @@ struct HTTP2ServerTests {
     func received() -> Int { frames().reduce(0) { $0 + ($1.kind == .data ? $1.payload.count : 0) } }
     #expect(received() == 65_535)
     #expect(received() == 0)
-    for stream: Int32 in [0, 1] { send(RawHTTP2Client.frame(.windowUpdate, stream: stream, RawHTTP2Client.bytes(50_000))) }
+    for stream: Int32 in [0, 1] {
+      send(RawHTTP2Client.frame(.windowUpdate, stream: stream, RawHTTP2Client.bytes(50_000)))
+    }
     #expect(received() == 100_000 - 65_535)
   }
 
@@ -127,7 +133,8 @@ struct HTTP2ServerTests {
     // A field of 4,000 bytes that both sides remember, and then one byte for each repetition.
     let value = Array(repeating: UInt8(ascii: "a"), count: 4000)
     let field: [UInt8] = [0x40, 1, UInt8(ascii: "x"), 127, 0xa1, 0x1e] + value
-    send(RawHTTP2Client.start + RawHTTP2Client.request("GET", "/", on: 1, more: field + Array(repeating: 0xbe, count: 30)))
+    send(
+      RawHTTP2Client.start + RawHTTP2Client.request("GET", "/", on: 1, more: field + Array(repeating: 0xbe, count: 30)))
     #expect(frames().contains { $0.kind == .reset && $0.stream == 1 })
     send(RawHTTP2Client.request("GET", "/", on: 3))
     #expect(application.requests.keys.sorted() == [3])

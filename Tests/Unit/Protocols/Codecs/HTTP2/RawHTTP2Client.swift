@@ -5,7 +5,9 @@ import Core
 
 /// A client that writes its frames byte by byte, so that it can also send wrong ones.
 final class RawHTTP2Client {
-  enum Kind: UInt8 { case data, headers, priority, reset, settings, pushPromise, ping, goAway, windowUpdate, continuation }
+  enum Kind: UInt8 {
+    case data, headers, priority, reset, settings, pushPromise, ping, goAway, windowUpdate, continuation
+  }
 
   struct Frame {
     var kind: Kind?
@@ -33,8 +35,11 @@ final class RawHTTP2Client {
     [0, UInt8(name.utf8.count)] + name.utf8 + [UInt8(value.utf8.count)] + value.utf8
   }
 
-  static func request(_ method: String, _ path: String, on stream: Int32, isLast: Bool = true, more fields: [UInt8] = []) -> [UInt8] {
-    let head = field(":method", method) + field(":scheme", "http") + field(":path", path) + field(":authority", "localhost")
+  static func request(
+    _ method: String, _ path: String, on stream: Int32, isLast: Bool = true, more fields: [UInt8] = []
+  ) -> [UInt8] {
+    let head =
+      field(":method", method) + field(":scheme", "http") + field(":path", path) + field(":authority", "localhost")
     return frame(.headers, flags: isLast ? 5 : 4, stream: stream, head + fields)
   }
 
@@ -56,7 +61,10 @@ final class RawHTTP2Client {
       let length = Int(received[0]) << 16 | Int(received[1]) << 8 | Int(received[2])
       guard received.count >= 9 + length else { break }
       let stream = received[5..<9].reduce(0) { $0 << 8 | Int32($1) }
-      frames.append(Frame(kind: Kind(rawValue: received[3]), flags: received[4], stream: stream, payload: Array(received[9..<9 + length])))
+      frames.append(
+        Frame(
+          kind: Kind(rawValue: received[3]), flags: received[4], stream: stream,
+          payload: Array(received[9..<9 + length])))
       received.removeFirst(9 + length)
     }
     return frames
@@ -70,7 +78,8 @@ final class RawHTTP2Client {
       var field = nghttp2_nv()
       var flags: Int32 = 0
       let count = rest.withUnsafeBytes {
-        nghttp2_hd_inflate_hd2(inflater, &field, &flags, $0.baseAddress?.assumingMemoryBound(to: UInt8.self), $0.count, 1)
+        nghttp2_hd_inflate_hd2(
+          inflater, &field, &flags, $0.baseAddress?.assumingMemoryBound(to: UInt8.self), $0.count, 1)
       }
       guard count >= 0 else { return lines + ["error \(count)"] }
       rest = rest.dropFirst(count)

@@ -3,11 +3,14 @@ import MQTT
 import Testing
 
 @Suite struct ChannelConnectTests {
-  static let accepted: [MQTTVersion: [UInt8]] = [.v31: [0x20, 2, 0, 0], .v311: [0x20, 2, 0, 0], .v5: [0x20, 3, 0, 0, 0]]
+  static let accepted: [MQTTVersion: [UInt8]] = [
+    .v31: [0x20, 2, 0, 0], .v311: [0x20, 2, 0, 0], .v5: [0x20, 3, 0, 0, 0],
+  ]
 
   /// Sends a CONNECT of `version` and returns the channel's response.
   private func sendConnect(
-    _ version: MQTTVersion, _ settings: MQTTChannelSettings = ChannelHarness.plain, _ change: (inout MQTTConnect) -> Void
+    _ version: MQTTVersion, _ settings: MQTTChannelSettings = ChannelHarness.plain,
+    _ change: (inout MQTTConnect) -> Void
   ) -> (ChannelHarness, ChannelResponse) {
     let scene = ChannelHarness(version, settings)
     var connect = MQTTConnect(version, clientIdentifier: Bytes("c"))
@@ -50,7 +53,9 @@ import Testing
 
   @Test("[MQTT-3.1.2-2] An unsupported version is refused in the closest supported version")
   func unknownVersion() {
-    #expect(ChannelHarness(.v311).receive(wire(0x10, 13, 0, 4, "MQTT", 2, 2, 0, 0, 0, 1, "c")) == ChannelResponse([0x20, 2, 0, 1], "close"))
+    #expect(
+      ChannelHarness(.v311).receive(wire(0x10, 13, 0, 4, "MQTT", 2, 2, 0, 0, 0, 1, "c"))
+        == ChannelResponse([0x20, 2, 0, 1], "close"))
     let sentence = "Only MQTT 3.1, 3.1.1 and 5.0 are supported."
     let scene = ChannelHarness(.v5)
     let properties = [0x1f] + field(Array(sentence.utf8))
@@ -64,7 +69,9 @@ import Testing
     let said = ChannelHarness(.v5).receive(wire(0x10, 14, 0, 4, "MQTT", 5, 3, 0, 0, 0, 0, 1, "c"))
     #expect(said.bytes.prefix(4) == [0x20, UInt8(said.bytes.count - 2), 0, 0x81])
     #expect(said.actions == ["close"])
-    #expect(ChannelHarness(.v311).receive(wire(0x10, 13, 0, 4, "MQTT", 4, 3, 0, 0, 0, 1, "c")) == ChannelResponse([], "close"))
+    #expect(
+      ChannelHarness(.v311).receive(wire(0x10, 13, 0, 4, "MQTT", 4, 3, 0, 0, 0, 1, "c")) == ChannelResponse([], "close")
+    )
   }
 
   @Test("[MQTT-3.1.3-8 of 3.1.1] An empty client identifier needs a clean session in 3.1.1 and is invalid in 3.1")
@@ -84,7 +91,9 @@ import Testing
     #expect(scene.accept(acceptance) == ChannelResponse([0x20, 2, 0, 0]))
   }
 
-  @Test("[MQTT-3.1.3-6], [MQTT-3.1.3-7] Clients with 5.0 receive their generated client identifier", arguments: [true, false])
+  @Test(
+    "[MQTT-3.1.3-6], [MQTT-3.1.3-7] Clients with 5.0 receive their generated client identifier",
+    arguments: [true, false])
   func assigned(isClean: Bool) {
     let (scene, _) = sendConnect(.v5) {
       $0.clientIdentifier = Bytes()
@@ -102,11 +111,14 @@ import Testing
   func longIdentifier() {
     let bound = MQTTChannelSettings.maximumClientIdentifierSize
     #expect(
-      sendConnect(.v311) { $0.clientIdentifier = Bytes(String(repeating: "x", count: bound + 1)) }.1 == ChannelResponse([0x20, 2, 0, 2], "close"))
-    #expect(sendConnect(.v311) { $0.clientIdentifier = Bytes(String(repeating: "x", count: bound)) }.1.actions.count == 1)
+      sendConnect(.v311) { $0.clientIdentifier = Bytes(String(repeating: "x", count: bound + 1)) }.1
+        == ChannelResponse([0x20, 2, 0, 2], "close"))
+    #expect(
+      sendConnect(.v311) { $0.clientIdentifier = Bytes(String(repeating: "x", count: bound)) }.1.actions.count == 1)
   }
 
-  @Test("[MQTT-3.2.2-2], [MQTT-3.2.2-3] CONNACK reports a resumed session, except in 3.1", arguments: MQTTVersion.allCases)
+  @Test(
+    "[MQTT-3.2.2-2], [MQTT-3.2.2-3] CONNACK reports a resumed session, except in 3.1", arguments: MQTTVersion.allCases)
   func sessionPresent(version: MQTTVersion) {
     let scene = ChannelHarness.connected(version, session: MQTTSessionState())
     let expected: [UInt8] =
@@ -153,7 +165,9 @@ import Testing
     acceptance.responseInformation = Bytes("ri")
     acceptance.userProperties = [MQTTUserProperty(Bytes("k"), Bytes("v"))]
     let properties =
-      wire(0x11, 0, 0, 0, 60, 0x21, 0, 9, 0x24, 1, 0x25, 0, 0x27, 0, 1, 0, 0, 0x22, 0, 5, 0x26, 0, 1, "k", 0, 1, "v", 0x2a, 0)
+      wire(
+        0x11, 0, 0, 0, 60, 0x21, 0, 9, 0x24, 1, 0x25, 0, 0x27, 0, 1, 0, 0, 0x22, 0, 5, 0x26, 0, 1, "k", 0, 1, "v", 0x2a,
+        0)
       + wire(0x13, 0, 30, 0x1a, 0, 2, "ri")
     #expect(scene.accept(acceptance) == ChannelResponse(packet(0x20, [0, 0, UInt8(properties.count)] + properties)))
     #expect(scene.sessionExpiry == 60)
@@ -169,17 +183,21 @@ import Testing
 
   @Test("Before 5.0, CONNACK contains no settings", arguments: [MQTTVersion.v31, .v311])
   func unannounced(version: MQTTVersion) {
-    #expect(ChannelHarness.connected(version, MQTTChannelSettings()).connectResponse == ChannelResponse([0x20, 2, 0, 0]))
+    #expect(
+      ChannelHarness.connected(version, MQTTChannelSettings()).connectResponse == ChannelResponse([0x20, 2, 0, 0]))
   }
 
-  @Test("[MQTT-3.2.2-12], [MQTT-3.2.2-13] An unsupported will is refused with the reason, and before 5.0 with return code 5")
+  @Test(
+    "[MQTT-3.2.2-12], [MQTT-3.2.2-13] An unsupported will is refused with the reason, and before 5.0 with return code 5"
+  )
   func will() {
     let settings = ChannelHarness.settings {
       $0.maximumQoS = .atLeastOnce
       $0.isRetainAvailable = false
     }
     let offences: [(UInt8, (inout MQTTWill) -> Void)] = [
-      (0x9b, { $0.qos = .exactlyOnce }), (0x9a, { $0.isRetained = true }), (0x90, { $0.topic = Bytes("a/+") }), (0x90, { $0.topic = Bytes() }),
+      (0x9b, { $0.qos = .exactlyOnce }), (0x9a, { $0.isRetained = true }), (0x90, { $0.topic = Bytes("a/+") }),
+      (0x90, { $0.topic = Bytes() }),
     ]
     for (code, offend) in offences {
       for version in MQTTVersion.allCases {
@@ -191,7 +209,9 @@ import Testing
         }
         #expect(
           said
-            == (version == .v5 ? ChannelResponse([0x20, 3, 0, code, 0], "close") : ChannelResponse([0x20, 2, 0, 5], "refused c \(code)", "close")))
+            == (version == .v5
+              ? ChannelResponse([0x20, 3, 0, code, 0], "close")
+              : ChannelResponse([0x20, 2, 0, 5], "refused c \(code)", "close")))
       }
     }
     let (_, said) = sendConnect(.v5) {
@@ -205,15 +225,20 @@ import Testing
 
   @Test("[MQTT-3.2.2-6] A refusal is reported as far as the protocol version allows")
   func refusals() {
-    func refused(_ version: MQTTVersion, _ reason: MQTTReasonCode, _ text: String? = nil, reference: String? = nil) -> ChannelResponse {
+    func refused(_ version: MQTTVersion, _ reason: MQTTReasonCode, _ text: String? = nil, reference: String? = nil)
+      -> ChannelResponse
+    {
       sendConnect(version) { _ in }.0.refuse(reason, text, serverReference: reference)
     }
     #expect(refused(.v311, .badUserNameOrPassword) == ChannelResponse([0x20, 2, 0, 4], "close"))
     #expect(refused(.v311, .notAuthorized, "no") == ChannelResponse([0x20, 2, 0, 5], "close"))
     #expect(refused(.v31, .serverShuttingDown) == ChannelResponse([0x20, 2, 0, 3], "close"))
     #expect(refused(.v311, .quotaExceeded) == ChannelResponse([], "close"))
-    #expect(refused(.v5, .notAuthorized, "no\0!") == ChannelResponse(wire(0x20, 9, 0, 0x87, 6, 0x1f, 0, 3, "no!"), "close"))
-    #expect(refused(.v5, .useAnotherServer, reference: "b:1") == ChannelResponse(wire(0x20, 9, 0, 0x9c, 6, 0x1c, 0, 3, "b:1"), "close"))
+    #expect(
+      refused(.v5, .notAuthorized, "no\0!") == ChannelResponse(wire(0x20, 9, 0, 0x87, 6, 0x1f, 0, 3, "no!"), "close"))
+    #expect(
+      refused(.v5, .useAnotherServer, reference: "b:1")
+        == ChannelResponse(wire(0x20, 9, 0, 0x9c, 6, 0x1c, 0, 3, "b:1"), "close"))
     #expect(refused(.v5, .sessionTakenOver) == ChannelResponse([0x20, 3, 0, 0x80, 0], "close"))
   }
 
@@ -232,7 +257,8 @@ import Testing
     #expect(fitting.accept(acceptance) == ChannelResponse([0x20, 3, 0, 0, 0]))
   }
 
-  @Test("The session expiry is the client's value up to the maximum; before 5.0, it follows from the clean session flag")
+  @Test(
+    "The session expiry is the client's value up to the maximum; before 5.0, it follows from the clean session flag")
   func expiry() {
     let settings = ChannelHarness.settings { $0.sessionExpiryMaximum = 100 }
     #expect(ChannelHarness.connected(.v311, settings).sessionExpiry == 0)
@@ -242,7 +268,8 @@ import Testing
     #expect(five.connectResponse == ChannelResponse([0x20, 3, 0, 0, 0]))
     #expect(ChannelHarness.connected(.v5, settings) { $0.properties.sessionExpiry = 0xffff_ffff }.sessionExpiry == 100)
     #expect(
-      ChannelHarness.connected(.v5) { $0.properties.sessionExpiry = 9 }.connectResponse == ChannelResponse([0x20, 8, 0, 0, 5, 0x11, 0, 0, 0, 0]))
+      ChannelHarness.connected(.v5) { $0.properties.sessionExpiry = 9 }.connectResponse
+        == ChannelResponse([0x20, 8, 0, 0, 5, 0x11, 0, 0, 0, 0]))
   }
 
   @Test("A connection that is lost before the client is accepted sends nothing and has no will")

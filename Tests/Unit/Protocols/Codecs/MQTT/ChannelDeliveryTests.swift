@@ -4,18 +4,23 @@ import Testing
 
 /// Messages to clients.
 @Suite struct ChannelDeliveryTests {
-  @Test("[MQTT-4.3.1-1], [MQTT-4.3.2-1] Messages with QoS 0 and 1 are sent, and acknowledgements are reported", arguments: MQTTVersion.allCases)
+  @Test(
+    "[MQTT-4.3.1-1], [MQTT-4.3.2-1] Messages with QoS 0 and 1 are sent, and acknowledgements are reported",
+    arguments: MQTTVersion.allCases)
   func atLeastOnce(version: MQTTVersion) {
     let scene = ChannelHarness.connected(version)
     #expect(scene.deliver("a", "hi") == ChannelResponse(written(MQTTPublishHead(), version, "a", "hi")))
     #expect(
       scene.deliver("a", "hi", qos: .atLeastOnce, token: 70) { $0.isRetained = true }
-        == ChannelResponse(written(MQTTPublishHead(qos: .atLeastOnce, isRetained: true, packetIdentifier: 1), version, "a", "hi")))
+        == ChannelResponse(
+          written(MQTTPublishHead(qos: .atLeastOnce, isRetained: true, packetIdentifier: 1), version, "a", "hi")))
     #expect(
       scene.deliver("b", qos: .atLeastOnce, token: 71)
         == ChannelResponse(written(MQTTPublishHead(qos: .atLeastOnce, packetIdentifier: 2), version, "b", "m")))
     #expect(scene.session.inFlight.map(\.token) == [70, 71])
-    #expect(scene.receive(ack(.acknowledged, 2) + ack(.acknowledged, 1)) == ChannelResponse([], "acknowledged 71", "acknowledged 70"))
+    #expect(
+      scene.receive(ack(.acknowledged, 2) + ack(.acknowledged, 1))
+        == ChannelResponse([], "acknowledged 71", "acknowledged 70"))
     #expect(scene.session.inFlight == [])
     #expect(scene.receive(ack(.acknowledged, 1)) == .nothing)
     #expect(scene.counters.unknownAcknowledgements == 1)
@@ -28,7 +33,10 @@ import Testing
       scene.deliver("a", qos: .exactlyOnce, token: 9)
         == ChannelResponse(written(MQTTPublishHead(qos: .exactlyOnce, packetIdentifier: 1), version, "a", "m")))
     #expect(scene.receive(ack(.received, 1)) == ChannelResponse([0x62, 2, 0, 1], "received 9"))
-    #expect(scene.session.inFlight == [MQTTSessionState.InFlight(packetIdentifier: 1, token: 9, qos: .exactlyOnce, isReceived: true)])
+    #expect(
+      scene.session.inFlight == [
+        MQTTSessionState.InFlight(packetIdentifier: 1, token: 9, qos: .exactlyOnce, isReceived: true)
+      ])
     #expect(scene.receive(ack(.received, 1)) == ChannelResponse([0x62, 2, 0, 1]))
     #expect(scene.receive(ack(.complete, 1)) == ChannelResponse([], "acknowledged 9"))
     #expect(scene.receive(ack(.complete, 1)) == .nothing)
@@ -53,7 +61,9 @@ import Testing
     #expect(ChannelHarness.connected(.v311).receive(ack(.received, 5)) == ChannelResponse([0x62, 2, 0, 5]))
   }
 
-  @Test("An acknowledgement that does not match the QoS or state of the message is a protocol error", arguments: MQTTVersion.allCases)
+  @Test(
+    "An acknowledgement that does not match the QoS or state of the message is a protocol error",
+    arguments: MQTTVersion.allCases)
   func wrongAcknowledgement(version: MQTTVersion) {
     let wrong: [(MQTTQoS, MQTTDeliveryAck.Step)] = [
       (.atLeastOnce, .received), (.atLeastOnce, .complete), (.exactlyOnce, .acknowledged), (.exactlyOnce, .complete),
@@ -66,7 +76,9 @@ import Testing
     }
   }
 
-  @Test("[MQTT-3.3.4-9], [MQTT-4.9.0-2] The number of messages in flight is limited by the client's receive maximum and the server's setting")
+  @Test(
+    "[MQTT-3.3.4-9], [MQTT-4.9.0-2] The number of messages in flight is limited by the client's receive maximum and the server's setting"
+  )
   func window() {
     let scene = ChannelHarness.connected(.v5) { $0.properties.receiveMaximum = 2 }
     #expect(scene.window == 2)
@@ -109,13 +121,17 @@ import Testing
     let scene = ChannelHarness.connected(.v311, ChannelHarness.settings { $0.maximumInFlight = 0xffff })
     for token in 1...0xffff { scene.deliver("a", qos: .atLeastOnce, token: UInt64(token)) }
     #expect(scene.window == 0)
-    #expect(scene.receive(ack(.acknowledged, 0xffff) + ack(.acknowledged, 3)) == ChannelResponse([], "acknowledged 65535", "acknowledged 3"))
+    #expect(
+      scene.receive(ack(.acknowledged, 0xffff) + ack(.acknowledged, 3))
+        == ChannelResponse([], "acknowledged 65535", "acknowledged 3"))
     scene.deliver("a", qos: .atLeastOnce, token: 70_000)
     #expect(scene.session.inFlight.last?.packetIdentifier == 3)
     #expect(scene.receive(ack(.acknowledged, 3)) == ChannelResponse([], "acknowledged 70000"))
   }
 
-  @Test("[MQTT-3.1.2-24], [MQTT-3.1.2-25] A message that exceeds the client's maximum packet size is not sent and does not count as in flight")
+  @Test(
+    "[MQTT-3.1.2-24], [MQTT-3.1.2-25] A message that exceeds the client's maximum packet size is not sent and does not count as in flight"
+  )
   func tooLarge() {
     let scene = ChannelHarness.connected(.v5) { $0.properties.maximumPacketSize = 20 }
     #expect(scene.deliver("a", "12345678901234", qos: .atMostOnce).bytes.count == 20)
@@ -129,7 +145,9 @@ import Testing
   @Test("[MQTT-3.3.4-3], [MQTT-3.3.4-4] A packet contains subscription identifiers and shared properties")
   func properties() {
     let scene = ChannelHarness.connected(.v5)
-    let said = scene.deliver("a/b", "hi", qos: .exactlyOnce, token: 1, properties: PublishTests.properties) { $0.subscriptionIdentifiers = [1, 200] }
+    let said = scene.deliver("a/b", "hi", qos: .exactlyOnce, token: 1, properties: PublishTests.properties) {
+      $0.subscriptionIdentifiers = [1, 200]
+    }
     let bytes = wire(0x34, 51, 0, 3, "a/b", 0, 1, 41, 0x0b, 1, 0x0b, 0xc8, 1) + PublishTests.propertyBytes + wire("hi")
     #expect(said == ChannelResponse(bytes))
     // They do not exist before 5.0.
@@ -146,7 +164,9 @@ import Testing
     }
   }
 
-  @Test("[MQTT-3.1.2-26] A topic is sent once with its alias, then only the alias; the least recently used alias is replaced")
+  @Test(
+    "[MQTT-3.1.2-26] A topic is sent once with its alias, then only the alias; the least recently used alias is replaced"
+  )
   func aliases() {
     let scene = allowing(2)
     func used(_ alias: UInt8) -> ChannelResponse { ChannelResponse([0x30, 7, 0, 0, 3, 0x23, 0, alias, 0x6d]) }
@@ -157,7 +177,8 @@ import Testing
     #expect(scene.deliver("three") == used(2))
     #expect(scene.deliver("one") == used(1))
     #expect(scene.deliver("two") == ChannelResponse(wire(0x30, 10, 0, 3, "two", 3, 0x23, 0, 2, "m")))
-    #expect(scene.deliver("two", qos: .atLeastOnce, token: 1) == ChannelResponse([0x32, 9, 0, 0, 0, 1, 3, 0x23, 0, 2, 0x6d]))
+    #expect(
+      scene.deliver("two", qos: .atLeastOnce, token: 1) == ChannelResponse([0x32, 9, 0, 0, 0, 1, 3, 0x23, 0, 2, 0x6d]))
   }
 
   @Test("[MQTT-3.1.2-27] Topic aliases are used only if both sides allow them")

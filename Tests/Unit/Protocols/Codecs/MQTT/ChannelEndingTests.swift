@@ -4,7 +4,8 @@ import Testing
 
 @Suite struct ChannelEndingTests {
   private func withWill(
-    _ version: MQTTVersion, keepAlive: UInt16 = 0, delay: UInt32? = nil, expiry: UInt32? = nil, _ settings: MQTTChannelSettings = ChannelHarness.plain
+    _ version: MQTTVersion, keepAlive: UInt16 = 0, delay: UInt32? = nil, expiry: UInt32? = nil,
+    _ settings: MQTTChannelSettings = ChannelHarness.plain
   ) -> ChannelHarness {
     ChannelHarness.connected(version, settings) {
       var will = MQTTWill(topic: Bytes("w"), payload: Bytes("gone"))
@@ -44,10 +45,14 @@ import Testing
     let settings = ChannelHarness.settings { $0.sessionExpiryMaximum = 100 }
     #expect(withWill(.v5, delay: 20, expiry: 50, settings).loseConnection() == ChannelResponse([], "will w in 20"))
     #expect(withWill(.v5, delay: 60, expiry: 50, settings).loseConnection() == ChannelResponse([], "will w in 50"))
-    #expect(withWill(.v5, delay: 0xffff_ffff, expiry: 0xffff_ffff, settings).loseConnection() == ChannelResponse([], "will w in 100"))
+    #expect(
+      withWill(.v5, delay: 0xffff_ffff, expiry: 0xffff_ffff, settings).loseConnection()
+        == ChannelResponse([], "will w in 100"))
     #expect(withWill(.v5, delay: 20, settings).loseConnection() == ChannelResponse([], "will w in 0"))
     // The session expiry in DISCONNECT applies.
-    #expect(withWill(.v5, delay: 20, expiry: 50, settings).receive([0xe0, 7, 4, 5, 0x11, 0, 0, 0, 9]) == ChannelResponse([], "will w in 9", "close"))
+    #expect(
+      withWill(.v5, delay: 20, expiry: 50, settings).receive([0xe0, 7, 4, 5, 0x11, 0, 0, 0, 9])
+        == ChannelResponse([], "will w in 9", "close"))
   }
 
   @Test("DISCONNECT can change the session expiry, except if it was 0 (section 3.14.2.2.2)")
@@ -66,7 +71,9 @@ import Testing
     #expect(wrong.sessionExpiry == 0)
   }
 
-  @Test("[MQTT-3.1.2-22] Without a packet for 1.5 times the keep-alive, the connection ends and the will is due", arguments: MQTTVersion.allCases)
+  @Test(
+    "[MQTT-3.1.2-22] Without a packet for 1.5 times the keep-alive, the connection ends and the will is due",
+    arguments: MQTTVersion.allCases)
   func keepAlive(version: MQTTVersion) {
     let scene = withWill(version, keepAlive: 10)
     #expect(scene.wait(milliseconds: 14_999) == .nothing)
@@ -81,7 +88,9 @@ import Testing
     #expect(scene.wait(milliseconds: 100_000) == .nothing)
   }
 
-  @Test("[MQTT-3.2.2-21] A server keep-alive replaces the client's value in 5.0; in earlier versions, the client's value applies")
+  @Test(
+    "[MQTT-3.2.2-21] A server keep-alive replaces the client's value in 5.0; in earlier versions, the client's value applies"
+  )
   func serverKeepAlive() {
     let settings = ChannelHarness.settings { $0.maximumKeepAlive = 20 }
     for keepAlive: UInt16 in [0, 21, 0xffff] {
@@ -99,7 +108,9 @@ import Testing
 
   @Test("The keep-alive does not expire while the channel is paused")
   func keepAliveWhilePaused() {
-    let scene = ChannelHarness.connected(.v311, ChannelHarness.settings { $0.maximumUnansweredMessages = 1 }) { $0.keepAlive = 10 }
+    let scene = ChannelHarness.connected(.v311, ChannelHarness.settings { $0.maximumUnansweredMessages = 1 }) {
+      $0.keepAlive = 10
+    }
     #expect(scene.receive(publish(.v311, "a", qos: .atLeastOnce, id: 1)).actions.count == 1)
     #expect(scene.deadline == nil)
     #expect(scene.wait(milliseconds: 60_000) == .nothing)
@@ -123,9 +134,12 @@ import Testing
   @Test("When the server ends a connection, clients with 5.0 receive the reason and another server's address")
   func ended() {
     let reference = wire(0xe0, 11, 0x9d, 9, 0x1c, 0, 6, "b:1883")
-    #expect(ChannelHarness.connected(.v5).end(.serverMoved, "drained", serverReference: "b:1883") == ChannelResponse(reference, "close"))
+    #expect(
+      ChannelHarness.connected(.v5).end(.serverMoved, "drained", serverReference: "b:1883")
+        == ChannelResponse(reference, "close"))
     let talking = ChannelHarness.connected(.v5) { $0.properties.requestProblemInformation = nil }
-    #expect(talking.end(.sessionTakenOver, "new") == ChannelResponse(wire(0xe0, 8, 0x8e, 6, 0x1f, 0, 3, "new"), "close"))
+    #expect(
+      talking.end(.sessionTakenOver, "new") == ChannelResponse(wire(0xe0, 8, 0x8e, 6, 0x1f, 0, 3, "new"), "close"))
     #expect(withWill(.v311).end(.serverShuttingDown, "drained") == ChannelResponse([], "will w in 0", "close"))
     // DISCONNECT does not allow this code.
     #expect(ChannelHarness.connected(.v5).end(.packetIdentifierInUse) == ChannelResponse([0xe0, 1, 0x80], "close"))
@@ -160,7 +174,9 @@ import Testing
     let scene = ChannelHarness.connected(version, ChannelHarness.settings { $0.maximumPacketSize = 50 })
     #expect(scene.receive(publish(version, "a", String(repeating: "x", count: 44))).actions.count == 1)
     let large = publish(version, "a", String(repeating: "x", count: 45), qos: .atLeastOnce, id: 1)
-    guard version != .v5 else { return #expect(scene.receive(Array(large.prefix(2))) == violationResponse(version, 0x95)) }
+    guard version != .v5 else {
+      return #expect(scene.receive(Array(large.prefix(2))) == violationResponse(version, 0x95))
+    }
     // Before 5.0, clients do not know the limit and would send the message again forever.
     for piece in 1...large.count {
       #expect(scene.receive(Array(large.prefix(piece))) == .nothing || piece == large.count)

@@ -133,7 +133,9 @@ final class ChannelHarness {
     return collectResponse()
   }
 
-  private func render(_ topic: String, _ payload: String, _ properties: MQTTProperties) -> (MQTTPublishRendering, [UInt8]) {
+  private func render(_ topic: String, _ payload: String, _ properties: MQTTProperties) -> (
+    MQTTPublishRendering, [UInt8]
+  ) {
     var encoded = ByteBuffer()
     properties.append(into: &encoded)
     var buffer = ByteBuffer()
@@ -143,8 +145,9 @@ final class ChannelHarness {
   }
 
   @discardableResult func deliver(
-    _ topic: String, _ payload: String = "m", qos: MQTTQoS = .atMostOnce, token: UInt64 = 0, properties: MQTTProperties = MQTTProperties(),
-    expecting outcome: MQTTDeliveryOutcome = .sent, _ change: (inout MQTTDelivery) -> Void = { _ in }
+    _ topic: String, _ payload: String = "m", qos: MQTTQoS = .atMostOnce, token: UInt64 = 0,
+    properties: MQTTProperties = MQTTProperties(), expecting outcome: MQTTDeliveryOutcome = .sent,
+    _ change: (inout MQTTDelivery) -> Void = { _ in }
   ) -> ChannelResponse {
     let (rendering, bytes) = render(topic, payload, properties)
     var delivery = MQTTDelivery(qos, token: token)
@@ -158,7 +161,8 @@ final class ChannelHarness {
     _ topic: String, _ payload: String = "m", token: UInt64, expecting outcome: MQTTDeliveryOutcome = .sent
   ) -> ChannelResponse {
     let (rendering, bytes) = render(topic, payload, MQTTProperties())
-    let got = channel.redeliver(MQTTDelivery(.atLeastOnce, token: token), rendering, of: bytes.span.bytes, into: &output)
+    let got = channel.redeliver(
+      MQTTDelivery(.atLeastOnce, token: token), rendering, of: bytes.span.bytes, into: &output)
     precondition(got == outcome, "delivered again: \(got)")
     return collectResponse()
   }
@@ -228,12 +232,14 @@ final class ChannelHarness {
 
 /// A PUBLISH packet from a client.
 func publish(
-  _ version: MQTTVersion, _ topic: String, _ payload: String = "m", qos: MQTTQoS = .atMostOnce, id: UInt16 = 0, dup: Bool = false,
-  retain: Bool = false, alias: UInt16 = 0, _ properties: MQTTProperties = MQTTProperties()
+  _ version: MQTTVersion, _ topic: String, _ payload: String = "m", qos: MQTTQoS = .atMostOnce, id: UInt16 = 0,
+  dup: Bool = false, retain: Bool = false, alias: UInt16 = 0, _ properties: MQTTProperties = MQTTProperties()
 ) -> [UInt8] {
   var properties = properties
   if alias != 0 { properties.topicAlias = alias }
-  return written(MQTTPublishHead(qos: qos, isDuplicate: dup, isRetained: retain, packetIdentifier: id), version, topic, payload, properties)
+  return written(
+    MQTTPublishHead(qos: qos, isDuplicate: dup, isRetained: retain, packetIdentifier: id), version, topic, payload,
+    properties)
 }
 
 /// PUBACK, PUBREC, PUBREL or PUBCOMP, with four bytes, or with five if there is a reason code.
@@ -248,7 +254,8 @@ func ack(_ step: MQTTDeliveryAck.Step, _ id: UInt16, _ code: UInt8? = nil) -> [U
   return [first, code == nil ? 2 : 3, UInt8(id >> 8), UInt8(id & 0xff)] + (code.map { [$0] } ?? [])
 }
 
-func subscribe(_ version: MQTTVersion, _ id: UInt16, _ filters: (String, UInt8)..., identifier: UInt8? = nil) -> [UInt8] {
+func subscribe(_ version: MQTTVersion, _ id: UInt16, _ filters: (String, UInt8)..., identifier: UInt8? = nil) -> [UInt8]
+{
   var body = [UInt8(id >> 8), UInt8(id & 0xff)]
   if version == .v5 { body += identifier.map { [2, 0x0b, $0] } ?? [0] }
   for (filter, options) in filters { body += field(Array(filter.utf8)) + [options] }
@@ -256,7 +263,8 @@ func subscribe(_ version: MQTTVersion, _ id: UInt16, _ filters: (String, UInt8).
 }
 
 func unsubscribe(_ version: MQTTVersion, _ id: UInt16, _ filters: String...) -> [UInt8] {
-  packet(0xa2, [UInt8(id >> 8), UInt8(id & 0xff)] + (version == .v5 ? [0] : []) + filters.flatMap { field(Array($0.utf8)) })
+  packet(
+    0xa2, [UInt8(id >> 8), UInt8(id & 0xff)] + (version == .v5 ? [0] : []) + filters.flatMap { field(Array($0.utf8)) })
 }
 
 /// The response to a protocol violation. In 5.0 it contains the reason; in earlier versions, the connection is only

@@ -11,7 +11,8 @@ import Testing
   func subscribeBehindMessages(qos: MQTTQoS) {
     let scene = ChannelHarness.connected(.v311)
     let messages =
-      publish(.v311, "a", "1", qos: qos, id: qos == .atMostOnce ? 0 : 1) + publish(.v311, "a", "2", qos: qos, id: qos == .atMostOnce ? 0 : 2)
+      publish(.v311, "a", "1", qos: qos, id: qos == .atMostOnce ? 0 : 1)
+      + publish(.v311, "a", "2", qos: qos, id: qos == .atMostOnce ? 0 : 2)
     #expect(scene.receive(messages + subscribe(.v311, 3, ("a", 0)) + unsubscribe(.v311, 4, "b")).actions.count == 2)
     #expect(scene.published().actions == [])
     #expect(scene.published().actions == ["subscribe a 0", "unsubscribe b"])
@@ -20,7 +21,9 @@ import Testing
   @Test("A message waits until the earlier SUBSCRIBE has a result")
   func messageBehindSubscribe() {
     let scene = ChannelHarness.connected(.v5)
-    let packets = subscribe(.v5, 1, ("a", 0)) + publish(.v5, "a", "1") + publish(.v5, "a", "2") + subscribe(.v5, 2, ("b", 0)) + publish(.v5, "b", "3")
+    let packets =
+      subscribe(.v5, 1, ("a", 0)) + publish(.v5, "a", "1") + publish(.v5, "a", "2") + subscribe(.v5, 2, ("b", 0))
+      + publish(.v5, "b", "3")
     #expect(scene.receive(packets).actions == ["subscribe a 0"])
     #expect(scene.subscribed(.success).actions == ["publish a 1 qos 0", "publish a 2 qos 0"])
     #expect(scene.published().actions == [])
@@ -33,7 +36,9 @@ import Testing
     let scene = ChannelHarness.connected(.v5)
     #expect(scene.receive((0..<100).flatMap { publish(.v5, "a", qos: .atLeastOnce, id: $0 + 1) }).actions.count == 100)
     let subscriber = ChannelHarness.connected(.v5)
-    #expect(subscriber.receive(subscribe(.v5, 1, ("a", 0)) + unsubscribe(.v5, 2, "a") + subscribe(.v5, 3, ("a", 0))).actions.count == 3)
+    #expect(
+      subscriber.receive(subscribe(.v5, 1, ("a", 0)) + unsubscribe(.v5, 2, "a") + subscribe(.v5, 3, ("a", 0))).actions
+        .count == 3)
   }
 
   @Test("Pings and acknowledgements are processed while other packets wait")
@@ -59,7 +64,9 @@ import Testing
     #expect(scene.receive(publish(.v5, "c")).actions == ["publish c m qos 0"])
   }
 
-  @Test("When a connection ends, waiting messages are published before the will; waiting subscriptions are dropped", arguments: MQTTVersion.allCases)
+  @Test(
+    "When a connection ends, waiting messages are published before the will; waiting subscriptions are dropped",
+    arguments: MQTTVersion.allCases)
   func ending(version: MQTTVersion) {
     let will = MQTTWill(topic: Bytes("w"), payload: Bytes())
     for isOrderly in [true, false] {

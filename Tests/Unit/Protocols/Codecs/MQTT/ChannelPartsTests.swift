@@ -30,7 +30,9 @@ import Testing
       #expect(set.count == model.count)
       if step % 100 == 0 {
         #expect(set.sorted == model.sorted())
-        for identifier in stride(from: UInt16(1), to: 700, by: 7) { #expect(set.contains(identifier) == model.contains(identifier)) }
+        for identifier in stride(from: UInt16(1), to: 700, by: 7) {
+          #expect(set.contains(identifier) == model.contains(identifier))
+        }
       }
     }
   }

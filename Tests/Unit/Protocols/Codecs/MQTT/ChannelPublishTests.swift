@@ -4,7 +4,8 @@ import Testing
 
 /// Messages from clients.
 @Suite struct ChannelPublishTests {
-  @Test("[MQTT-4.3.2-4] QoS 1 is acknowledged after the message is published, not before", arguments: MQTTVersion.allCases)
+  @Test(
+    "[MQTT-4.3.2-4] QoS 1 is acknowledged after the message is published, not before", arguments: MQTTVersion.allCases)
   func atLeastOnce(version: MQTTVersion) {
     let scene = ChannelHarness.connected(version)
     #expect(
@@ -13,7 +14,9 @@ import Testing
     #expect(scene.receive([]) == .nothing)
     #expect(scene.published() == ChannelResponse([0x40, 2, 1, 2]))
     // The packet identifier can be used again.
-    #expect(scene.receive(publish(version, "a", qos: .atLeastOnce, id: 0x0102, dup: true)) == ChannelResponse([], "publish a m qos 1 id 258 dup"))
+    #expect(
+      scene.receive(publish(version, "a", qos: .atLeastOnce, id: 0x0102, dup: true))
+        == ChannelResponse([], "publish a m qos 1 id 258 dup"))
   }
 
   @Test("QoS 0 is not acknowledged, but counts as unanswered until there is a result", arguments: MQTTVersion.allCases)
@@ -30,16 +33,20 @@ import Testing
   @Test("[MQTT-4.3.3-8], [MQTT-4.3.3-11] QoS 2 messages from clients have four steps", arguments: MQTTVersion.allCases)
   func exactlyOnce(version: MQTTVersion) {
     let scene = ChannelHarness.connected(version)
-    #expect(scene.receive(publish(version, "a", qos: .exactlyOnce, id: 7)) == ChannelResponse([], "publish a m qos 2 id 7"))
+    #expect(
+      scene.receive(publish(version, "a", qos: .exactlyOnce, id: 7)) == ChannelResponse([], "publish a m qos 2 id 7"))
     #expect(scene.published() == ChannelResponse([0x50, 2, 0, 7]))
     #expect(scene.session.unreleased == [7])
     #expect(scene.receive(ack(.release, 7)) == ChannelResponse([0x70, 2, 0, 7], "release 7"))
     #expect(scene.session.unreleased == [])
     // [MQTT-4.3.3-12].
-    #expect(scene.receive(publish(version, "a", qos: .exactlyOnce, id: 7)) == ChannelResponse([], "publish a m qos 2 id 7"))
+    #expect(
+      scene.receive(publish(version, "a", qos: .exactlyOnce, id: 7)) == ChannelResponse([], "publish a m qos 2 id 7"))
   }
 
-  @Test("[MQTT-4.3.3-10] A repeated QoS 2 message is acknowledged again, but published only once", arguments: MQTTVersion.allCases, [true, false])
+  @Test(
+    "[MQTT-4.3.3-10] A repeated QoS 2 message is acknowledged again, but published only once",
+    arguments: MQTTVersion.allCases, [true, false])
   func exactlyOnceAgain(version: MQTTVersion, dup: Bool) {
     let scene = ChannelHarness.connected(version)
     let message = publish(version, "a", qos: .exactlyOnce, id: 7)
@@ -52,7 +59,8 @@ import Testing
 
   @Test("An unknown PUBREL is answered with PUBCOMP, which contains 0x92 in 5.0")
   func unknownRelease() {
-    #expect(ChannelHarness.connected(.v5).receive(ack(.release, 9)) == ChannelResponse([0x70, 3, 0, 9, 0x92], "release 9"))
+    #expect(
+      ChannelHarness.connected(.v5).receive(ack(.release, 9)) == ChannelResponse([0x70, 3, 0, 9, 0x92], "release 9"))
     #expect(ChannelHarness.connected(.v311).receive(ack(.release, 9)) == ChannelResponse([0x70, 2, 0, 9], "release 9"))
     // A message cannot be released before PUBREC.
     let scene = ChannelHarness.connected(.v5)
@@ -62,7 +70,9 @@ import Testing
     #expect(scene.published() == ChannelResponse([0x50, 2, 0, 9]))
   }
 
-  @Test("[MQTT-4.6.0-2], [MQTT-4.6.0-3] Acknowledgements are sent in the order of the messages", arguments: MQTTVersion.allCases)
+  @Test(
+    "[MQTT-4.6.0-2], [MQTT-4.6.0-3] Acknowledgements are sent in the order of the messages",
+    arguments: MQTTVersion.allCases)
   func order(version: MQTTVersion) {
     let scene = ChannelHarness.connected(version)
     let messages =
@@ -96,18 +106,23 @@ import Testing
     #expect(scene.counters[.implementationSpecificError] == 1)
   }
 
-  @Test("[MQTT-3.3.5-2 of 3.1.1] Before 5.0, a message that can never be accepted is acknowledged and dropped", arguments: [MQTTVersion.v31, .v311])
+  @Test(
+    "[MQTT-3.3.5-2 of 3.1.1] Before 5.0, a message that can never be accepted is acknowledged and dropped",
+    arguments: [MQTTVersion.v31, .v311])
   func droppedBefore5(version: MQTTVersion) {
     let scene = ChannelHarness.connected(version)
     _ = scene.receive(publish(version, "a", qos: .atLeastOnce, id: 1) + publish(version, "a", qos: .exactlyOnce, id: 2))
     #expect(scene.published(.refused(.notAuthorized, "no"), after: 1) == ChannelResponse([], "dropped 135 no"))
-    #expect(scene.published(.refused(.quotaExceeded, "full")) == ChannelResponse([0x40, 2, 0, 1, 0x50, 2, 0, 2], "dropped 151 full"))
+    #expect(
+      scene.published(.refused(.quotaExceeded, "full"))
+        == ChannelResponse([0x40, 2, 0, 1, 0x50, 2, 0, 2], "dropped 151 full"))
     #expect(scene.receive(ack(.release, 2)) == ChannelResponse([0x70, 2, 0, 2], "release 2"))
     #expect(scene.counters.messagesDropped == 2 && scene.counters[.notAuthorized] == 1)
   }
 
   @Test(
-    "[MQTT-3.3.5-2 of 3.1.1] Before 5.0, a temporary refusal closes the connection without an acknowledgement", arguments: [MQTTVersion.v31, .v311])
+    "[MQTT-3.3.5-2 of 3.1.1] Before 5.0, a temporary refusal closes the connection without an acknowledgement",
+    arguments: [MQTTVersion.v31, .v311])
   func refusedBefore5(version: MQTTVersion) {
     for outcome in [MQTTPublishOutcome.refusedTemporarily(.quotaExceeded, "no"), .retryLater] {
       let scene = ChannelHarness.connected(version)
@@ -121,7 +136,9 @@ import Testing
     }
   }
 
-  @Test("[MQTT-3.3.4-7] Exceeding the receive maximum ends the connection with 0x93", arguments: [MQTTQoS.atLeastOnce, .exactlyOnce])
+  @Test(
+    "[MQTT-3.3.4-7] Exceeding the receive maximum ends the connection with 0x93",
+    arguments: [MQTTQoS.atLeastOnce, .exactlyOnce])
   func receiveMaximum(qos: MQTTQoS) {
     let settings = ChannelHarness.settings { $0.receiveMaximum = 2 }
     let scene = ChannelHarness.connected(.v5, settings)
@@ -151,18 +168,23 @@ import Testing
     #expect(scene.receive(publish(.v5, "a", qos: .exactlyOnce, id: 2)) == violationResponse(.v5, 0x93))
   }
 
-  @Test("Above the limit for unanswered bytes, the channel is paused until there are results", arguments: MQTTVersion.allCases)
+  @Test(
+    "Above the limit for unanswered bytes, the channel is paused until there are results",
+    arguments: MQTTVersion.allCases)
   func unansweredBytes(version: MQTTVersion) {
     let scene = ChannelHarness.connected(version, ChannelHarness.settings { $0.maximumUnansweredBytes = 100 })
     let long = String(repeating: "x", count: 60)
-    #expect(scene.receive((1...3).flatMap { publish(version, "a", long, qos: .atLeastOnce, id: $0) }).actions.count == 2)
+    #expect(
+      scene.receive((1...3).flatMap { publish(version, "a", long, qos: .atLeastOnce, id: $0) }).actions.count == 2)
     #expect(scene.isPaused)
     #expect(scene.published() == ChannelResponse([0x40, 2, 0, 1]))
     #expect(!scene.isPaused)
     #expect(scene.receive([]).actions.count == 1)
   }
 
-  @Test("[MQTT-3.3.2-2] A wildcard in a topic ends the connection with 0x90", arguments: MQTTVersion.allCases, ["a/+", "#", "a#b"])
+  @Test(
+    "[MQTT-3.3.2-2] A wildcard in a topic ends the connection with 0x90", arguments: MQTTVersion.allCases,
+    ["a/+", "#", "a#b"])
   func wildcard(version: MQTTVersion, topic: String) {
     for qos in MQTTQoS.allCases {
       #expect(
@@ -181,7 +203,9 @@ import Testing
       #expect(scene.counters[.topicNameInvalid] == 2)
       #expect(scene.receive(publish(.v5, topic)) == violationResponse(.v5, 0x90))
       let old = ChannelHarness.connected(.v311)
-      let packets = publish(.v311, topic) + publish(.v311, topic, qos: .atLeastOnce, id: 1) + publish(.v311, topic, qos: .exactlyOnce, id: 2)
+      let packets =
+        publish(.v311, topic) + publish(.v311, topic, qos: .atLeastOnce, id: 1)
+        + publish(.v311, topic, qos: .exactlyOnce, id: 2)
       let said = old.receive(packets + ack(.release, 2))
       #expect(said.bytes == [0x40, 2, 0, 1, 0x50, 2, 0, 2, 0x70, 2, 0, 2])
       #expect(said.actions.filter { $0.hasPrefix("dropped 144") }.count == 3 && old.publishes.isEmpty)
@@ -202,14 +226,18 @@ import Testing
   func aliases() {
     let scene = ChannelHarness.connected(.v5, ChannelHarness.settings { $0.topicAliasMaximum = 2 })
     #expect(
-      scene.receive(publish(.v5, "a", alias: 2) + publish(.v5, "", "n", alias: 2)) == ChannelResponse([], "publish a m qos 0", "publish a n qos 0"))
+      scene.receive(publish(.v5, "a", alias: 2) + publish(.v5, "", "n", alias: 2))
+        == ChannelResponse([], "publish a m qos 0", "publish a n qos 0"))
     #expect(
       scene.receive(publish(.v5, "b", qos: .atLeastOnce, id: 1, alias: 2) + publish(.v5, "", alias: 2))
         == ChannelResponse([], "publish b m qos 1 id 1", "publish b m qos 0"))
     // A repeated message can define an alias too.
     #expect(
-      scene.receive(publish(.v5, "c", qos: .exactlyOnce, id: 2) + publish(.v5, "c", qos: .exactlyOnce, id: 2, alias: 1) + publish(.v5, "", alias: 1))
-        .actions.last == "publish c m qos 0")
+      scene.receive(
+        publish(.v5, "c", qos: .exactlyOnce, id: 2) + publish(.v5, "c", qos: .exactlyOnce, id: 2, alias: 1)
+          + publish(.v5, "", alias: 1)
+      )
+      .actions.last == "publish c m qos 0")
     #expect(scene.receive(publish(.v5, "a", alias: 3)) == violationResponse(.v5, 0x94))
   }
 
@@ -220,7 +248,9 @@ import Testing
     #expect(
       ChannelHarness.connected(.v5, settings).receive(publish(.v5, "a", alias: 2) + publish(.v5, "", alias: 1))
         == violationResponse(.v5, 0x82, then: "publish a m qos 0"))
-    #expect(ChannelHarness.connected(.v5, settings).receive(wire(0x30, 7, 0, 1, "a", 3, 0x23, 0, 0)) == violationResponse(.v5, 0x94))
+    #expect(
+      ChannelHarness.connected(.v5, settings).receive(wire(0x30, 7, 0, 1, "a", 3, 0x23, 0, 0))
+        == violationResponse(.v5, 0x94))
     #expect(ChannelHarness.connected(.v5).receive(publish(.v5, "a", alias: 1)) == violationResponse(.v5, 0x94))
   }
 
@@ -234,12 +264,16 @@ import Testing
     }
     if version == .v5 {
       #expect(
-        ChannelHarness.connected(version, settings).receive(publish(version, "a", qos: .atLeastOnce, id: 1)) == violationResponse(version, 0x9b))
-      #expect(ChannelHarness.connected(version, settings).receive(publish(version, "a", retain: true)) == violationResponse(version, 0x9a))
+        ChannelHarness.connected(version, settings).receive(publish(version, "a", qos: .atLeastOnce, id: 1))
+          == violationResponse(version, 0x9b))
+      #expect(
+        ChannelHarness.connected(version, settings).receive(publish(version, "a", retain: true))
+          == violationResponse(version, 0x9a))
     } else {
       let said = ChannelHarness.connected(version, settings).receive(
         publish(version, "a", qos: .atLeastOnce, id: 1) + publish(version, "a", retain: true))
-      #expect(said.bytes == [0x40, 2, 0, 1] && said.actions.count == 2 && said.actions.allSatisfy { $0.hasPrefix("dropped") })
+      #expect(
+        said.bytes == [0x40, 2, 0, 1] && said.actions.count == 2 && said.actions.allSatisfy { $0.hasPrefix("dropped") })
     }
     #expect(ChannelHarness.connected(version, settings).receive(publish(version, "a")).actions == ["publish a m qos 0"])
   }
@@ -257,7 +291,9 @@ import Testing
   @Test("[MQTT-2.2.1-3] A packet identifier that is in use is refused with 0x91; before 5.0, it ends the connection")
   func identifierInUse() {
     let scene = ChannelHarness.connected(.v5)
-    #expect(scene.receive(publish(.v5, "a", qos: .atLeastOnce, id: 1) + publish(.v5, "b", qos: .atLeastOnce, id: 1)).actions.count == 1)
+    #expect(
+      scene.receive(publish(.v5, "a", qos: .atLeastOnce, id: 1) + publish(.v5, "b", qos: .atLeastOnce, id: 1)).actions
+        .count == 1)
     #expect(scene.published() == ChannelResponse([0x40, 2, 0, 1, 0x40, 3, 0, 1, 0x91]))
     _ = scene.receive(publish(.v5, "a", qos: .exactlyOnce, id: 2))
     _ = scene.published()
@@ -271,25 +307,35 @@ import Testing
     #expect(old.receive(publish(.v311, "a", qos: .atLeastOnce, id: 2)) == violationResponse(.v311, 0x91))
   }
 
-  @Test("Before 5.0, a QoS 1 message that is repeated before its acknowledgement is published once", arguments: [MQTTVersion.v31, .v311])
+  @Test(
+    "Before 5.0, a QoS 1 message that is repeated before its acknowledgement is published once",
+    arguments: [MQTTVersion.v31, .v311])
   func sentAgain(version: MQTTVersion) {
     let scene = ChannelHarness.connected(version)
     let message = publish(version, "a", qos: .atLeastOnce, id: 1)
-    #expect(scene.receive(message + publish(version, "a", qos: .atLeastOnce, id: 1, dup: true)) == ChannelResponse([], "publish a m qos 1 id 1"))
+    #expect(
+      scene.receive(message + publish(version, "a", qos: .atLeastOnce, id: 1, dup: true))
+        == ChannelResponse([], "publish a m qos 1 id 1"))
     #expect(scene.published() == ChannelResponse([0x40, 2, 0, 1]))
   }
 
   @Test("A publish request contains copies of all properties")
   func properties() throws {
     let scene = ChannelHarness.connected(.v5, ChannelHarness.settings { $0.topicAliasMaximum = 1 })
-    _ = scene.receive(publish(.v5, "t", alias: 1) + publish(.v5, "", "hi", qos: .atLeastOnce, id: 1, alias: 1, PublishTests.properties))
+    _ = scene.receive(
+      publish(.v5, "t", alias: 1) + publish(.v5, "", "hi", qos: .atLeastOnce, id: 1, alias: 1, PublishTests.properties))
     let request = try #require(scene.publishes.last)
     #expect(request.topic.text == "t" && request.payload.text == "hi")
     #expect(request.isPayloadText && request.messageExpiry == 60)
-    #expect(request.contentType?.text == "t/p" && request.responseTopic?.text == "r" && request.correlationData?.array == [0, 9])
-    #expect(request.userProperties == [MQTTUserProperty(Bytes("k"), Bytes("1")), MQTTUserProperty(Bytes("k"), Bytes("2"))])
+    #expect(
+      request.contentType?.text == "t/p" && request.responseTopic?.text == "r"
+        && request.correlationData?.array == [0, 9])
+    #expect(
+      request.userProperties == [MQTTUserProperty(Bytes("k"), Bytes("1")), MQTTUserProperty(Bytes("k"), Bytes("2"))])
     let plain = try #require(scene.publishes.first)
-    #expect(plain.contentType == nil && plain.responseTopic == nil && plain.correlationData == nil && plain.messageExpiry == nil)
+    #expect(
+      plain.contentType == nil && plain.responseTopic == nil && plain.correlationData == nil
+        && plain.messageExpiry == nil)
     #expect(plain.userProperties.isEmpty && !plain.isPayloadText && plain.packetIdentifier == 0)
   }
 

@@ -45,7 +45,9 @@ import Testing
     #expect(ended == 360)
   }
 
-  private func runConnection(_ chance: inout RandomPacketGenerator, _ version: MQTTVersion, _ session: MQTTSessionState?) throws -> MQTTSessionState {
+  private func runConnection(
+    _ chance: inout RandomPacketGenerator, _ version: MQTTVersion, _ session: MQTTSessionState?
+  ) throws -> MQTTSessionState {
     let settings = ChannelHarness.settings {
       $0.receiveMaximum = 4
       $0.maximumInFlight = 3
@@ -99,7 +101,9 @@ import Testing
       let session = scene.session
       #expect(Set(session.inFlight.map(\.packetIdentifier)).count == session.inFlight.count)
     }
-    if !scene.isClosed { actions += chance.flag() ? scene.loseConnection().actions : scene.wait(milliseconds: 60_000).actions }
+    if !scene.isClosed {
+      actions += chance.flag() ? scene.loseConnection().actions : scene.wait(milliseconds: 60_000).actions
+    }
     // The keep-alive does not expire while the channel is paused.
     if !scene.isClosed { actions += scene.end(.serverShuttingDown).actions }
     #expect(actions.filter { $0.hasPrefix("will") }.count == 1)

@@ -4,7 +4,9 @@ import Testing
 
 /// Resuming a session on another connection.
 @Suite struct ChannelResumeTests {
-  private func inFlight(_ id: UInt16, _ token: UInt64, _ qos: MQTTQoS, received: Bool = false) -> MQTTSessionState.InFlight {
+  private func inFlight(_ id: UInt16, _ token: UInt64, _ qos: MQTTQoS, received: Bool = false)
+    -> MQTTSessionState.InFlight
+  {
     MQTTSessionState.InFlight(packetIdentifier: id, token: token, qos: qos, isReceived: received)
   }
 
@@ -20,20 +22,26 @@ import Testing
     return session
   }()
 
-  @Test("[MQTT-4.4.0-1], [MQTT-4.6.0-1], [MQTT-3.3.1-1] Unacknowledged messages are repeated in order with DUP set", arguments: MQTTVersion.allCases)
+  @Test(
+    "[MQTT-4.4.0-1], [MQTT-4.6.0-1], [MQTT-3.3.1-1] Unacknowledged messages are repeated in order with DUP set",
+    arguments: MQTTVersion.allCases)
   func resends(version: MQTTVersion) {
     let scene = ChannelHarness.connected(version, session: fourMessages)
     let hello: [UInt8] = version == .v5 ? [0x20, 3, 1, 0, 0] : [0x20, 2, version == .v31 ? 0 : 1, 0]
     #expect(
-      scene.connectResponse == ChannelResponse(hello + [0x62, 2, 0, 6], "resend 50 qos 1 id 5", "resend 70 qos 2 id 7", "resend 90 qos 1 id 9"))
+      scene.connectResponse
+        == ChannelResponse(
+          hello + [0x62, 2, 0, 6], "resend 50 qos 1 id 5", "resend 70 qos 2 id 7", "resend 90 qos 1 id 9"))
     // New messages have to wait for the old ones.
     #expect(scene.window == 0)
     #expect(
       scene.redeliver("a", token: 50)
-        == ChannelResponse(written(MQTTPublishHead(qos: .atLeastOnce, isDuplicate: true, packetIdentifier: 5), version, "a", "m")))
+        == ChannelResponse(
+          written(MQTTPublishHead(qos: .atLeastOnce, isDuplicate: true, packetIdentifier: 5), version, "a", "m")))
     #expect(
       scene.redeliver("b", token: 70)
-        == ChannelResponse(written(MQTTPublishHead(qos: .exactlyOnce, isDuplicate: true, packetIdentifier: 7), version, "b", "m")))
+        == ChannelResponse(
+          written(MQTTPublishHead(qos: .exactlyOnce, isDuplicate: true, packetIdentifier: 7), version, "b", "m")))
     #expect(scene.window == 0)
     #expect(scene.redeliver("c", token: 90).bytes.first == 0x3a)
     #expect(scene.window == 1020)
@@ -74,7 +82,9 @@ import Testing
   @Test("A message that the client acknowledges in the meantime is not sent again")
   func acknowledgedMeanwhile() {
     let scene = ChannelHarness.connected(.v5, session: fourMessages)
-    #expect(scene.receive(ack(.acknowledged, 5) + ack(.received, 7)) == ChannelResponse([0x62, 2, 0, 7], "acknowledged 50", "received 70"))
+    #expect(
+      scene.receive(ack(.acknowledged, 5) + ack(.received, 7))
+        == ChannelResponse([0x62, 2, 0, 7], "acknowledged 50", "received 70"))
     #expect(scene.redeliver("a", token: 50) == .nothing)
     #expect(scene.redeliver("b", token: 70) == .nothing)
     #expect(scene.redeliver("c", token: 90).bytes.count == 9)
@@ -88,7 +98,8 @@ import Testing
       $0.properties.maximumPacketSize = 10
     }
     #expect(scene.abandon(50) == ChannelResponse([], "resend 70 qos 2 id 7"))
-    #expect(scene.redeliver("a", "too large", token: 70, expecting: .tooLarge) == ChannelResponse([], "resend 90 qos 1 id 9"))
+    #expect(
+      scene.redeliver("a", "too large", token: 70, expecting: .tooLarge) == ChannelResponse([], "resend 90 qos 1 id 9"))
     #expect(scene.abandon(90) == .nothing)
     #expect(scene.session.inFlight == [inFlight(6, 60, .exactlyOnce, received: true)])
     #expect(scene.window == 1)
@@ -99,7 +110,8 @@ import Testing
   func many() {
     var session = MQTTSessionState()
     session.inFlight = (1...2000).map { inFlight(UInt16($0), UInt64($0), $0 % 3 == 0 ? .exactlyOnce : .atLeastOnce) }
-    let scene = ChannelHarness.connected(.v311, ChannelHarness.settings { $0.maximumInFlight = 0xffff }, session: session)
+    let scene = ChannelHarness.connected(
+      .v311, ChannelHarness.settings { $0.maximumInFlight = 0xffff }, session: session)
     #expect(scene.connectResponse.actions.count == 2000)
     var sent = 0
     for token in UInt64(1)...2000 {

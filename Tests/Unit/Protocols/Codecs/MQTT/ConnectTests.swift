@@ -45,9 +45,10 @@ import Testing
     PacketExample(
       .server, .v5, .connect(full5),
       wire(
-        0x10, 49, 0, 4, "MQTT", 5, 0xf4, 1, 2, 8, 0x11, 0xff, 0xff, 0xff, 0xff, 0x21, 0, 20, 0, 2, "id", 5, 0x18, 0, 0, 0, 5, 0, 3, "w/t",
-        0, 2, 0, 0xff, 0, 5, "üser", 0, 2, 0xff, 0)),
-    PacketExample(.server, .v5, .connect(passwordAlone), wire(0x10, 16, 0, 4, "MQTT", 5, 0x42, 0, 0, 0, 0, 0, 0, 1, "p")),
+        0x10, 49, 0, 4, "MQTT", 5, 0xf4, 1, 2, 8, 0x11, 0xff, 0xff, 0xff, 0xff, 0x21, 0, 20, 0, 2, "id", 5, 0x18, 0, 0,
+        0, 5, 0, 3, "w/t", 0, 2, 0, 0xff, 0, 5, "üser", 0, 2, 0xff, 0)),
+    PacketExample(
+      .server, .v5, .connect(passwordAlone), wire(0x10, 16, 0, 4, "MQTT", 5, 0x42, 0, 0, 0, 0, 0, 0, 1, "p")),
     PacketExample(.server, .v31, .connect(old), wire(0x10, 19, 0, 6, "MQIsdp", 3, 0x82, 0, 60, 0, 2, "id", 0, 1, "u")),
   ]
 
@@ -75,8 +76,12 @@ import Testing
 
   @Test("An unsupported version is refused in the closest supported version [MQTT-3.1.2-2]")
   func versions() {
-    func connect(_ name: String, _ level: UInt8) -> [UInt8] { packet(0x10, text(name), Wire(bytes: [level]), 2, 0, 0, 0, 0) }
-    for (level, nearest) in [(UInt8(0), MQTTVersion.v311), (3, .v311), (6, .v5), (0x7f, .v5), (0x83, .v311), (0xff, .v311)] {
+    func connect(_ name: String, _ level: UInt8) -> [UInt8] {
+      packet(0x10, text(name), Wire(bytes: [level]), 2, 0, 0, 0, 0)
+    }
+    for (level, nearest) in [
+      (UInt8(0), MQTTVersion.v311), (3, .v311), (6, .v5), (0x7f, .v5), (0x83, .v311), (0xff, .v311),
+    ] {
       let refused = refusal(connect("MQTT", level))
       #expect(refused.failure == .unsupportedVersion, "level \(level)")
       #expect(refused.version == nearest, "level \(level)")
@@ -96,7 +101,8 @@ import Testing
   /// A CONNECT with these flags and all fields that they require.
   private func connect(_ version: MQTTVersion, flags: UInt8) -> [UInt8] {
     let properties: [UInt8] = version == .v5 ? [0] : []
-    var body = field(Array("\(version.protocolName)".utf8)) + [version.rawValue, flags, 0, 0] + properties + [0, 1, 0x63]
+    var body =
+      field(Array("\(version.protocolName)".utf8)) + [version.rawValue, flags, 0, 0] + properties + [0, 1, 0x63]
     if flags & 0x04 != 0 { body += properties + [0, 1, 0x77, 0, 0] }
     if flags & 0x80 != 0 { body += [0, 1, 0x75] }
     if flags & 0x40 != 0 { body += [0, 1, 0x70] }
@@ -112,7 +118,9 @@ import Testing
       let isPasswordAlone = flags & 0xc0 == 0x40
       for version in MQTTVersion.allCases {
         let expected: MQTTDecodeError? =
-          if flags & 1 != 0 { .connectReservedFlag } else if !hasWill, hasWillFlags { .willFlagsWithoutWill } else if hasWill, isQoSThree {
+          if flags & 1 != 0 { .connectReservedFlag } else if !hasWill, hasWillFlags {
+            .willFlagsWithoutWill
+          } else if hasWill, isQoSThree {
             .willQoSThree
           } else if isPasswordAlone, version != .v5 { .passwordWithoutUserName } else { nil }
         let refused = refusal(connect(version, flags: flags))
@@ -125,7 +133,10 @@ import Testing
   @Test("In 3.1, user name and password can be missing even if their flags are set")
   func announced() {
     var expected = MQTTConnect(.v31, clientIdentifier: Bytes("c"))
-    #expect(receive([packet(0x10, text("MQIsdp"), 3, 0xc2, 0, 0, text("c"))], MQTTDecoder(serverWith: .standard)) == [.packet(.connect(expected))])
+    #expect(
+      receive([packet(0x10, text("MQIsdp"), 3, 0xc2, 0, 0, text("c"))], MQTTDecoder(serverWith: .standard)) == [
+        .packet(.connect(expected))
+      ])
     expected.userName = Bytes("u")
     #expect(
       receive([packet(0x10, text("MQIsdp"), 3, 0xc2, 0, 0, text("c"), text("u"))], MQTTDecoder(serverWith: .standard))
@@ -160,7 +171,8 @@ import Testing
     let data = wire(0x16, 0, 1, 7)
     let method = wire(0x15, 0, 1, "M")
     func connect(_ properties: [UInt8]) -> [UInt8] {
-      packet(0x10, Wire(bytes: field(Array("MQTT".utf8)) + [5, 2, 0, 0, UInt8(properties.count)] + properties + [0, 0]))
+      packet(
+        0x10, Wire(bytes: field(Array("MQTT".utf8)) + [5, 2, 0, 0, UInt8(properties.count)] + properties + [0, 0]))
     }
     #expect(refusal(connect(data)).failure == .authenticationDataWithoutMethod)
     #expect(refusal(connect(data + method)).failure == nil)

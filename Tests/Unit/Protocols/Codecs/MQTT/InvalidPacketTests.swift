@@ -10,7 +10,8 @@ struct InvalidPacket: Sendable, CustomStringConvertible {
   let bytes: [UInt8]
   let failure: MQTTDecodeError
 
-  init(_ description: String, _ role: MQTTRole, _ versions: [MQTTVersion], _ bytes: [UInt8], _ failure: MQTTDecodeError) {
+  init(_ description: String, _ role: MQTTRole, _ versions: [MQTTVersion], _ bytes: [UInt8], _ failure: MQTTDecodeError)
+  {
     self.description = description
     self.role = role
     self.versions = versions
@@ -42,22 +43,29 @@ struct InvalidPacket: Sendable, CustomStringConvertible {
     InvalidPacket("a long UNSUBACK", .client, old, [0xb0, 3], .trailingBytes),
     InvalidPacket("a DISCONNECT with a reason", .server, old, [0xe0, 1], .trailingBytes),
     InvalidPacket("a length of five bytes", .server, every, [0x30, 0x80, 0x80, 0x80, 0x80], .lengthTooLong),
-    InvalidPacket("a length that is not in its shortest form", .server, [.v5], [0xc0, 0x80, 0x00], .variableIntegerNotMinimal),
     InvalidPacket(
-      "a property length that is not in its shortest form", .server, [.v5], [0x30, 5, 0, 1, 0x61, 0x80, 0x00], .variableIntegerNotMinimal),
-    InvalidPacket("a property length of five bytes", .server, [.v5], packet(0x30, 0, 1, 0x61, 0x80, 0x80, 0x80, 0x80, 0x00), .lengthTooLong),
+      "a length that is not in its shortest form", .server, [.v5], [0xc0, 0x80, 0x00], .variableIntegerNotMinimal),
+    InvalidPacket(
+      "a property length that is not in its shortest form", .server, [.v5], [0x30, 5, 0, 1, 0x61, 0x80, 0x00],
+      .variableIntegerNotMinimal),
+    InvalidPacket(
+      "a property length of five bytes", .server, [.v5], packet(0x30, 0, 1, 0x61, 0x80, 0x80, 0x80, 0x80, 0x00),
+      .lengthTooLong),
     InvalidPacket("properties that extend beyond the packet", .server, [.v5], packet(0x30, 0, 1, 0x61, 1), .truncated),
     InvalidPacket("properties without a length", .server, [.v5], packet(0x30, 0, 1, 0x61), .truncated),
   ]
 
   static let identifiers: [InvalidPacket] = [
-    InvalidPacket("PUBLISH with identifier 0", .server, every, packet(0x32, 0, 1, 0x61, 0, 0, 0), .packetIdentifierZero),
+    InvalidPacket(
+      "PUBLISH with identifier 0", .server, every, packet(0x32, 0, 1, 0x61, 0, 0, 0), .packetIdentifierZero),
     InvalidPacket("PUBACK with identifier 0", .server, every, [0x40, 2, 0, 0], .packetIdentifierZero),
     InvalidPacket("PUBREC with identifier 0", .client, every, [0x50, 2, 0, 0], .packetIdentifierZero),
     InvalidPacket("PUBREL with identifier 0", .server, every, [0x62, 2, 0, 0], .packetIdentifierZero),
     InvalidPacket("PUBCOMP with identifier 0", .client, every, [0x70, 2, 0, 0], .packetIdentifierZero),
-    InvalidPacket("SUBSCRIBE with identifier 0", .server, every, packet(0x82, 0, 0, 0, 0, 1, 0x61, 0), .packetIdentifierZero),
-    InvalidPacket("UNSUBSCRIBE with identifier 0", .server, every, packet(0xa2, 0, 0, 0, 0, 1, 0x61), .packetIdentifierZero),
+    InvalidPacket(
+      "SUBSCRIBE with identifier 0", .server, every, packet(0x82, 0, 0, 0, 0, 1, 0x61, 0), .packetIdentifierZero),
+    InvalidPacket(
+      "UNSUBSCRIBE with identifier 0", .server, every, packet(0xa2, 0, 0, 0, 0, 1, 0x61), .packetIdentifierZero),
     InvalidPacket("SUBACK with identifier 0", .client, every, packet(0x90, 0, 0, 0), .packetIdentifierZero),
     InvalidPacket("UNSUBACK with identifier 0", .client, every, packet(0xb0, 0, 0), .packetIdentifierZero),
   ]
@@ -65,7 +73,8 @@ struct InvalidPacket: Sendable, CustomStringConvertible {
   static let texts: [InvalidPacket] = [
     ("a lone continuation", [0x80], MQTTDecodeError.textNotUTF8), ("an overlong encoding", [0xc1, 0xa1], .textNotUTF8),
     ("an overlong null", [0xc0, 0x80], .textNotUTF8), ("a surrogate", [0xed, 0xa0, 0x80], .textNotUTF8),
-    ("a truncated character", [0x61, 0xe2, 0x82], .textNotUTF8), ("beyond U+10FFFF", [0xf4, 0x90, 0x80, 0x80], .textNotUTF8),
+    ("a truncated character", [0x61, 0xe2, 0x82], .textNotUTF8),
+    ("beyond U+10FFFF", [0xf4, 0x90, 0x80, 0x80], .textNotUTF8),
     ("a null", [0x61, 0x00, 0x61], .textHasNull), ("a null among others", [0xc3, 0xbc, 0x00], .textHasNull),
   ].flatMap { name, bytes, failure in
     [
@@ -90,10 +99,16 @@ struct InvalidPacket: Sendable, CustomStringConvertible {
     InvalidPacket("UNSUBACK without reason codes", .client, [.v5], packet(0xb0, 0, 1, 0), .nothingAcknowledged),
     InvalidPacket("a subscription without options", .server, old, packet(0x82, 0, 1, text("a")), .truncated),
     InvalidPacket("a subscription of QoS 3", .server, old, packet(0x82, 0, 1, text("a"), 3), .subscriptionQoSThree),
-    InvalidPacket("a subscription of QoS 3", .server, [.v5], packet(0x82, 0, 1, 0, text("a"), 3), .subscriptionQoSThree),
-    InvalidPacket("a subscription with options of 5.0", .server, old, packet(0x82, 0, 1, text("a"), 4), .subscriptionReservedBits),
-    InvalidPacket("a subscription with reserved bits", .server, [.v5], packet(0x82, 0, 1, 0, text("a"), 0x40), .subscriptionReservedBits),
-    InvalidPacket("a subscription with reserved bits", .server, [.v5], packet(0x82, 0, 1, 0, text("a"), 0x80), .subscriptionReservedBits),
+    InvalidPacket(
+      "a subscription of QoS 3", .server, [.v5], packet(0x82, 0, 1, 0, text("a"), 3), .subscriptionQoSThree),
+    InvalidPacket(
+      "a subscription with options of 5.0", .server, old, packet(0x82, 0, 1, text("a"), 4), .subscriptionReservedBits),
+    InvalidPacket(
+      "a subscription with reserved bits", .server, [.v5], packet(0x82, 0, 1, 0, text("a"), 0x40),
+      .subscriptionReservedBits),
+    InvalidPacket(
+      "a subscription with reserved bits", .server, [.v5], packet(0x82, 0, 1, 0, text("a"), 0x80),
+      .subscriptionReservedBits),
     InvalidPacket("retain handling 3", .server, [.v5], packet(0x82, 0, 1, 0, text("a"), 0x30), .retainHandlingThree),
     InvalidPacket("reserved flags of CONNACK", .client, [.v311], [0x20, 2, 2, 0], .connectAckReservedFlags),
     InvalidPacket("reserved flags of CONNACK", .client, [.v5], [0x20, 3, 0x80, 0, 0], .connectAckReservedFlags),
@@ -101,10 +116,15 @@ struct InvalidPacket: Sendable, CustomStringConvertible {
     InvalidPacket("a refusal with Session Present", .client, [.v5], [0x20, 3, 1, 0x87, 0], .sessionPresentInRefusal),
     InvalidPacket("CONNACK of one byte", .client, every, [0x20, 1, 0], .truncated),
     InvalidPacket("CONNACK without properties", .client, [.v5], [0x20, 2, 0, 0], .truncated),
-    InvalidPacket("PUBACK with extra bytes after its properties", .server, [.v5], [0x40, 5, 0, 1, 0, 0, 0], .trailingBytes),
-    InvalidPacket("DISCONNECT with extra bytes after its properties", .server, [.v5], [0xe0, 3, 0, 0, 0], .trailingBytes),
-    InvalidPacket("CONNACK with extra bytes after its properties", .client, [.v5], [0x20, 4, 0, 0, 0, 0], .trailingBytes),
-    InvalidPacket("AUTH with extra bytes after its properties", .server, [.v5], wire(0xf0, 7, 0x18, 4, 0x15, 0, 1, "M", 0), .trailingBytes),
+    InvalidPacket(
+      "PUBACK with extra bytes after its properties", .server, [.v5], [0x40, 5, 0, 1, 0, 0, 0], .trailingBytes),
+    InvalidPacket(
+      "DISCONNECT with extra bytes after its properties", .server, [.v5], [0xe0, 3, 0, 0, 0], .trailingBytes),
+    InvalidPacket(
+      "CONNACK with extra bytes after its properties", .client, [.v5], [0x20, 4, 0, 0, 0, 0], .trailingBytes),
+    InvalidPacket(
+      "AUTH with extra bytes after its properties", .server, [.v5], wire(0xf0, 7, 0x18, 4, 0x15, 0, 1, "M", 0),
+      .trailingBytes),
   ]
 
   static let codes: [InvalidPacket] = [
@@ -127,7 +147,9 @@ struct InvalidPacket: Sendable, CustomStringConvertible {
       for flags: UInt8 in 0...15 where flags != right {
         for version in InvalidPacketTests.strict where version == .v5 || type != .authentication {
           for role in [MQTTRole.server, .client] {
-            #expect(received([type.rawValue << 4 | flags], by: role, version) == [.failed(.reservedFlags)], "\(type) \(flags) \(version)")
+            #expect(
+              received([type.rawValue << 4 | flags], by: role, version) == [.failed(.reservedFlags)],
+              "\(type) \(flags) \(version)")
           }
         }
       }
@@ -144,7 +166,8 @@ struct InvalidPacket: Sendable, CustomStringConvertible {
     for version in MQTTVersion.allCases {
       for type in MQTTPacketType.allCases where version == .v5 || type != .authentication {
         let first = [type.rawValue << 4 | ([.publishRelease, .subscribe, .unsubscribe].contains(type) ? 2 : 0)]
-        #expect((received(first, by: .server, version) == [.failed(.wrongDirection)]) == toClient.contains(type), "\(type)")
+        #expect(
+          (received(first, by: .server, version) == [.failed(.wrongDirection)]) == toClient.contains(type), "\(type)")
         let isForServer = toServer.contains(type) || (type == .disconnect && version != .v5)
         #expect((received(first, by: .client, version) == [.failed(.wrongDirection)]) == isForServer, "\(type)")
       }
@@ -164,22 +187,29 @@ struct InvalidPacket: Sendable, CustomStringConvertible {
     let failures: Set<UInt8> = [0x80, 0x83, 0x87, 0x90, 0x91, 0x97, 0x99]
     let table: [(MQTTRole, Set<UInt8>, (UInt8) -> [UInt8])] = [
       (
-        .client, [0, 0x80, 0x81, 0x82, 0x83, 0x84, 0x85, 0x86, 0x87, 0x88, 0x89, 0x8a, 0x8c, 0x90, 0x95, 0x97, 0x99, 0x9a, 0x9b, 0x9c, 0x9d, 0x9f],
+        .client,
+        [
+          0, 0x80, 0x81, 0x82, 0x83, 0x84, 0x85, 0x86, 0x87, 0x88, 0x89, 0x8a, 0x8c, 0x90, 0x95, 0x97, 0x99, 0x9a, 0x9b,
+          0x9c, 0x9d, 0x9f,
+        ],
         { [0x20, 3, 0, $0, 0] }
       ),
-      (.server, failures.union([0, 0x10]), { [0x40, 3, 0, 1, $0] }), (.server, failures.union([0, 0x10]), { [0x50, 3, 0, 1, $0] }),
+      (.server, failures.union([0, 0x10]), { [0x40, 3, 0, 1, $0] }),
+      (.server, failures.union([0, 0x10]), { [0x50, 3, 0, 1, $0] }),
       (.server, [0, 0x92], { [0x62, 3, 0, 1, $0] }), (.server, [0, 0x92], { [0x70, 3, 0, 1, $0] }),
       (.client, [0, 1, 2, 0x80, 0x83, 0x87, 0x8f, 0x91, 0x97, 0x9e, 0xa1, 0xa2], { [0x90, 4, 0, 1, 0, $0] }),
       (.client, [0, 0x11, 0x80, 0x83, 0x87, 0x8f, 0x91], { [0xb0, 4, 0, 1, 0, $0] }),
       (
-        .client, Set([0, 4, 0x80, 0x81, 0x82, 0x83, 0x87, 0x89, 0x8b, 0x8d, 0x8e, 0x8f, 0x90]).union(0x93...0xa2), { [0xe0, 1, $0] }
+        .client, Set([0, 4, 0x80, 0x81, 0x82, 0x83, 0x87, 0x89, 0x8b, 0x8d, 0x8e, 0x8f, 0x90]).union(0x93...0xa2),
+        { [0xe0, 1, $0] }
       ),
       (.server, [0, 0x18, 0x19], { wire(0xf0, 6) + [$0] + wire(4, 0x15, 0, 1, "M") }),
     ]
     for (role, allowed, bytes) in table {
       for code in UInt8.min...UInt8.max {
         let outcomes = received(bytes(code), by: role, .v5)
-        #expect((outcomes == [.failed(.reasonCodeNotAllowed)]) == !allowed.contains(code), "\(bytes(code)): \(outcomes)")
+        #expect(
+          (outcomes == [.failed(.reasonCodeNotAllowed)]) == !allowed.contains(code), "\(bytes(code)): \(outcomes)")
       }
     }
   }
@@ -189,7 +219,8 @@ struct InvalidPacket: Sendable, CustomStringConvertible {
     var sentences: Set<String> = []
     for failure in MQTTDecodeError.allCases {
       let answer = failure.reasonCode
-      #expect(answer.isFailure && (answer.isAllowed(in: .disconnect) || answer == .unsupportedProtocolVersion), "\(failure)")
+      #expect(
+        answer.isFailure && (answer.isAllowed(in: .disconnect) || answer == .unsupportedProtocolVersion), "\(failure)")
       #expect(answer == .topicAliasInvalid || answer.isAllowed(in: .connectAck), "\(failure)")
       sentences.insert("\(failure.explanation)")
       #expect("\(failure.explanation)".hasSuffix("."))

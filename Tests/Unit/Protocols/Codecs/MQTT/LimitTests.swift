@@ -22,16 +22,23 @@ import Testing
     #expect(MQTTDecodeError.packetTooLarge.reasonCode == .packetTooLarge)
   }
 
-  @Test("Before 5.0, a message that is too large is skipped, and the following packets are decoded", arguments: [MQTTVersion.v31, .v311])
+  @Test(
+    "Before 5.0, a message that is too large is skipped, and the following packets are decoded",
+    arguments: [MQTTVersion.v31, .v311])
   func passedOver(version: MQTTVersion) {
     let limits = MQTTLimits(maximumPacketSize: 20)
     let ping: [UInt8] = [0xc0, 0]
     func message(_ flags: UInt8, _ identifier: [UInt8]) -> [UInt8] {
       packet(0x30 | flags, text("a"), Wire(bytes: identifier + [UInt8](repeating: 7, count: 300)))
     }
-    #expect(serverReceives(message(0, []) + ping, version, limits) == [.tooLarge(.atMostOnce, 0), .packet(.pingRequest)])
-    #expect(serverReceives(message(2, [1, 2]) + ping, version, limits) == [.tooLarge(.atLeastOnce, 0x102), .packet(.pingRequest)])
-    #expect(serverReceives(message(4, [0, 3]) + ping, version, limits) == [.tooLarge(.exactlyOnce, 3), .packet(.pingRequest)])
+    #expect(
+      serverReceives(message(0, []) + ping, version, limits) == [.tooLarge(.atMostOnce, 0), .packet(.pingRequest)])
+    #expect(
+      serverReceives(message(2, [1, 2]) + ping, version, limits) == [
+        .tooLarge(.atLeastOnce, 0x102), .packet(.pingRequest),
+      ])
+    #expect(
+      serverReceives(message(4, [0, 3]) + ping, version, limits) == [.tooLarge(.exactlyOnce, 3), .packet(.pingRequest)])
     #expect(serverReceives(message(2, [0, 0]), version, limits) == [.failed(.packetIdentifierZero)])
     #expect(serverReceives([0x32, 0x80, 1, 0, 127], version, limits) == [.failed(.truncated)])
   }
@@ -46,11 +53,19 @@ import Testing
   func connectSize() {
     let size = connectPacket(.v5).count
     #expect(isAccepted(receive([connectPacket(.v5)], MQTTDecoder(serverWith: MQTTLimits(connectSize: size)))))
-    #expect(receive([connectPacket(.v5).prefix(2) + []], MQTTDecoder(serverWith: MQTTLimits(connectSize: size - 1))) == [.failed(.packetTooLarge)])
     #expect(
-      receive([connectPacket(.v5).prefix(2) + []], MQTTDecoder(serverWith: MQTTLimits(maximumPacketSize: size - 1))) == [.failed(.packetTooLarge)])
+      receive([connectPacket(.v5).prefix(2) + []], MQTTDecoder(serverWith: MQTTLimits(connectSize: size - 1))) == [
+        .failed(.packetTooLarge)
+      ])
+    #expect(
+      receive([connectPacket(.v5).prefix(2) + []], MQTTDecoder(serverWith: MQTTLimits(maximumPacketSize: size - 1)))
+        == [.failed(.packetTooLarge)])
     // This limit does not apply to later packets.
-    #expect(isAccepted(serverReceives(packet(0x30, text("a"), Wire(bytes: [UInt8](repeating: 1, count: 100))), .v311, MQTTLimits(connectSize: size))))
+    #expect(
+      isAccepted(
+        serverReceives(
+          packet(0x30, text("a"), Wire(bytes: [UInt8](repeating: 1, count: 100))), .v311, MQTTLimits(connectSize: size))
+      ))
   }
 
   @Test("The numbers of filters and reason codes in a packet are limited")
@@ -59,24 +74,36 @@ import Testing
     let pair = wire(0, 1, "a", 0)
     let filter = wire(0, 1, "a")
     #expect(isAccepted(serverReceives(packet(0x82, [0, 1] + pair + pair + pair), .v311, limits)))
-    #expect(serverReceives(packet(0x82, [0, 1] + pair + pair + pair + pair), .v311, limits) == [.failed(.tooManyFilters)])
+    #expect(
+      serverReceives(packet(0x82, [0, 1] + pair + pair + pair + pair), .v311, limits) == [.failed(.tooManyFilters)])
     #expect(isAccepted(serverReceives(packet(0xa2, [0, 1, 0] + filter + filter + filter), .v5, limits)))
-    #expect(serverReceives(packet(0xa2, [0, 1, 0] + filter + filter + filter + filter), .v5, limits) == [.failed(.tooManyFilters)])
+    #expect(
+      serverReceives(packet(0xa2, [0, 1, 0] + filter + filter + filter + filter), .v5, limits) == [
+        .failed(.tooManyFilters)
+      ])
     #expect(isAccepted(clientReceives([0x90, 5, 0, 1, 0, 0, 0], .v311, limits)))
     #expect(clientReceives([0x90, 6, 0, 1, 0, 0, 0, 0], .v311, limits) == [.failed(.tooManyFilters)])
     #expect(clientReceives([0xb0, 7, 0, 1, 0, 0, 0, 0, 0], .v5, limits) == [.failed(.tooManyFilters)])
     #expect(isAccepted(clientReceives(wire(0x30, 10, 0, 1, "a", 6, 0x0b, 1, 0x0b, 2, 0x0b, 3), .v5, limits)))
-    #expect(clientReceives(wire(0x30, 12, 0, 1, "a", 8, 0x0b, 1, 0x0b, 2, 0x0b, 3, 0x0b, 4), .v5, limits) == [.failed(.tooManyFilters)])
+    #expect(
+      clientReceives(wire(0x30, 12, 0, 1, "a", 8, 0x0b, 1, 0x0b, 2, 0x0b, 3, 0x0b, 4), .v5, limits) == [
+        .failed(.tooManyFilters)
+      ])
     #expect(MQTTDecodeError.tooManyFilters.reasonCode == .quotaExceeded)
   }
 
-  @Test("The number of user properties in a packet is limited. Those of a message are counted by the server, which refuses only the message")
+  @Test(
+    "The number of user properties in a packet is limited. Those of a message are counted by the server, which refuses only the message"
+  )
   func userProperties() {
     let limits = MQTTLimits(userProperties: 2)
     let property = wire(0x26, 0, 0, 0, 0)
     for (first, before, after) in [(UInt8(0x40), wire(0, 1, 0), []), (0x82, [0, 1], wire(0, 1, "a", 0))] {
       #expect(isAccepted(serverReceives(packet(first, before + [10] + property + property + after), .v5, limits)))
-      #expect(serverReceives(packet(first, before + [15] + property + property + property + after), .v5, limits) == [.failed(.tooManyUserProperties)])
+      #expect(
+        serverReceives(packet(first, before + [15] + property + property + property + after), .v5, limits) == [
+          .failed(.tooManyUserProperties)
+        ])
     }
     #expect(isAccepted(serverReceives(packet(0x30, wire(0, 1, "a", 15) + property + property + property), .v5, limits)))
     #expect(MQTTDecodeError.tooManyUserProperties.reasonCode == .quotaExceeded)
@@ -117,7 +144,9 @@ import Testing
     for packet in [MQTTDeliveryAck.Step.acknowledged, .received, .release, .complete].map({
       MQTTDeliveryAck($0, 1, .success, properties: PacketTests.reason)
     }) {
-      #expect(written(.deliveryAck(packet.fitted(to: 4, .v5)), .v5) == written(.deliveryAck(MQTTDeliveryAck(packet.step, 1)), .v5))
+      #expect(
+        written(.deliveryAck(packet.fitted(to: 4, .v5)), .v5)
+          == written(.deliveryAck(MQTTDeliveryAck(packet.step, 1)), .v5))
     }
   }
 }

@@ -59,7 +59,8 @@ struct Message: Equatable {
       preconditionFailure("the decoder must reject invalid properties: \(error)")
     }
     precondition(userProperties.count == publish.userPropertyCount, "wrong number of user properties")
-    precondition(subscriptionIdentifiers.count == publish.subscriptionIdentifierCount, "wrong number of subscription identifiers")
+    precondition(
+      subscriptionIdentifiers.count == publish.subscriptionIdentifierCount, "wrong number of subscription identifiers")
   }
 }
 
@@ -73,7 +74,9 @@ func receive(_ pieces: [[UInt8]], _ decoder: MQTTDecoder) -> [Outcome] {
     precondition(offset >= 0 && offset <= shown.byteCount, "the decoder consumed more bytes than it was given")
     switch step {
     case .needMore(let least):
-      precondition(least > 0 && (offset == 0 || decoder.isSkipping), "the decoder must request more bytes, and consume bytes only with a result")
+      precondition(
+        least > 0 && (offset == 0 || decoder.isSkipping),
+        "the decoder must request more bytes, and consume bytes only with a result")
       return offset == 0 ? .needMore : .consumed(offset)
     case .tooLarge(let qos, let identifier): outcomes.append(.tooLarge(qos, identifier))
     case .packet(.publish(let publish)): outcomes.append(.publish(Message(publish, in: shown)))
@@ -91,7 +94,9 @@ func receive(_ pieces: [[UInt8]], _ decoder: MQTTDecoder) -> [Outcome] {
 /// Decodes bytes as a server that has already received a CONNECT of `version`.
 func serverReceives(_ bytes: [UInt8], _ version: MQTTVersion, _ limits: MQTTLimits = .standard) -> [Outcome] {
   let outcomes = receive([connectPacket(version) + bytes], MQTTDecoder(serverWith: limits))
-  precondition(outcomes.first == .packet(.connect(MQTTConnect(version, clientIdentifier: Bytes("c")))), "CONNECT was rejected: \(outcomes)")
+  precondition(
+    outcomes.first == .packet(.connect(MQTTConnect(version, clientIdentifier: Bytes("c")))),
+    "CONNECT was rejected: \(outcomes)")
   return Array(outcomes.dropFirst())
 }
 
@@ -100,7 +105,9 @@ func clientReceives(_ bytes: [UInt8], _ version: MQTTVersion, _ limits: MQTTLimi
 }
 
 /// Decodes bytes as `role`, within a connection.
-func received(_ bytes: [UInt8], by role: MQTTRole, _ version: MQTTVersion, _ limits: MQTTLimits = .standard) -> [Outcome] {
+func received(_ bytes: [UInt8], by role: MQTTRole, _ version: MQTTVersion, _ limits: MQTTLimits = .standard)
+  -> [Outcome]
+{
   role == .server ? serverReceives(bytes, version, limits) : clientReceives(bytes, version, limits)
 }
 
@@ -133,7 +140,9 @@ func variable(_ value: Int) -> [UInt8] {
   return bytes
 }
 
-func text(_ text: String) -> Wire { Wire(bytes: [UInt8(text.utf8.count >> 8), UInt8(text.utf8.count & 0xff)] + Array(text.utf8)) }
+func text(_ text: String) -> Wire {
+  Wire(bytes: [UInt8(text.utf8.count >> 8), UInt8(text.utf8.count & 0xff)] + Array(text.utf8))
+}
 
 func field(_ bytes: [UInt8]) -> [UInt8] { [UInt8(bytes.count >> 8), UInt8(bytes.count & 0xff)] + bytes }
 
@@ -158,7 +167,8 @@ func written(_ packet: MQTTPacket, _ version: MQTTVersion) -> [UInt8] {
 
 /// Returns an encoded message.
 func written(
-  _ head: MQTTPublishHead, _ version: MQTTVersion, _ topic: String, _ payload: String, _ properties: MQTTProperties = MQTTProperties()
+  _ head: MQTTPublishHead, _ version: MQTTVersion, _ topic: String, _ payload: String,
+  _ properties: MQTTProperties = MQTTProperties()
 ) -> [UInt8] {
   written { head.append(version, topic: Bytes(topic), payload: Bytes(payload), properties: properties, into: &$0) }
 }

@@ -31,7 +31,8 @@ struct PacketExample: Sendable, CustomStringConvertible {
   static let reasonBytes = wire(12, 0x1f, 0, 2, "no", 0x26, 0, 1, "a", 0, 1, "b")
 
   static let steps: [(MQTTDeliveryAck.Step, UInt8, MQTTReasonCode)] = [
-    (.acknowledged, 0x40, .noMatchingSubscribers), (.received, 0x50, .quotaExceeded), (.release, 0x62, .packetIdentifierNotFound),
+    (.acknowledged, 0x40, .noMatchingSubscribers), (.received, 0x50, .quotaExceeded),
+    (.release, 0x62, .packetIdentifierNotFound),
     (.complete, 0x70, .packetIdentifierNotFound),
   ]
 
@@ -69,19 +70,24 @@ struct PacketExample: Sendable, CustomStringConvertible {
     [
       PacketExample(
         .server, version,
-        .subscribe(MQTTSubscribe(10, [MQTTSubscription(Bytes("a/+"), .atLeastOnce), MQTTSubscription(Bytes("#"), .exactlyOnce)])),
+        .subscribe(
+          MQTTSubscribe(10, [MQTTSubscription(Bytes("a/+"), .atLeastOnce), MQTTSubscription(Bytes("#"), .exactlyOnce)])),
         wire(0x82, 12, 0, 10, 0, 3, "a/+", 1, 0, 1, "#", 2)),
       PacketExample(
-        .client, version, .subscribeAck(MQTTSubscribeAck(10, [.success, .grantedQoS1, .grantedQoS2, .unspecifiedError])),
+        .client, version,
+        .subscribeAck(MQTTSubscribeAck(10, [.success, .grantedQoS1, .grantedQoS2, .unspecifiedError])),
         wire(0x90, 6, 0, 10, 0, 1, 2, 0x80)),
-      PacketExample(.server, version, .unsubscribe(MQTTUnsubscribe(11, [Bytes("a/+"), Bytes("#")])), wire(0xa2, 10, 0, 11, 0, 3, "a/+", 0, 1, "#")),
+      PacketExample(
+        .server, version, .unsubscribe(MQTTUnsubscribe(11, [Bytes("a/+"), Bytes("#")])),
+        wire(0xa2, 10, 0, 11, 0, 3, "a/+", 0, 1, "#")),
       PacketExample(.client, version, .unsubscribeAck(MQTTUnsubscribeAck(11, [])), wire(0xb0, 2, 0, 11)),
     ]
   }
 
   static let subscribing5: [PacketExample] = [
     PacketExample(
-      .server, .v5, .subscribe(MQTTSubscribe(10, [MQTTSubscription(Bytes("a/+"), .atLeastOnce)])), wire(0x82, 9, 0, 10, 0, 0, 3, "a/+", 1)),
+      .server, .v5, .subscribe(MQTTSubscribe(10, [MQTTSubscription(Bytes("a/+"), .atLeastOnce)])),
+      wire(0x82, 9, 0, 10, 0, 0, 3, "a/+", 1)),
     PacketExample(
       .server, .v5, .subscribe(MQTTSubscribe(10, [subscription], properties: identified)),
       wire(0x82, 21, 0, 10, 5, 0x0b, 0xff, 0xff, 0xff, 0x7f, 0, 10, "$share/g/#", 0b0010_1110)),
@@ -89,30 +95,39 @@ struct PacketExample: Sendable, CustomStringConvertible {
       .client, .v5, .subscribeAck(MQTTSubscribeAck(10, [.success, .grantedQoS2, .wildcardSubscriptionsNotSupported])),
       wire(0x90, 6, 0, 10, 0, 0, 2, 0xa2)),
     PacketExample(
-      .client, .v5, .subscribeAck(MQTTSubscribeAck(10, [.notAuthorized], properties: reason)), [0x90, 16, 0, 10] + reasonBytes + [0x87]),
+      .client, .v5, .subscribeAck(MQTTSubscribeAck(10, [.notAuthorized], properties: reason)),
+      [0x90, 16, 0, 10] + reasonBytes + [0x87]),
     PacketExample(
-      .server, .v5, .unsubscribe(MQTTUnsubscribe(11, [Bytes("a"), Bytes("")])), wire(0xa2, 8, 0, 11, 0, 0, 1, "a", 0, 0)),
+      .server, .v5, .unsubscribe(MQTTUnsubscribe(11, [Bytes("a"), Bytes("")])), wire(0xa2, 8, 0, 11, 0, 0, 1, "a", 0, 0)
+    ),
     PacketExample(
-      .client, .v5, .unsubscribeAck(MQTTUnsubscribeAck(11, [.success, .noSubscriptionExisted])), wire(0xb0, 5, 0, 11, 0, 0, 0x11)),
+      .client, .v5, .unsubscribeAck(MQTTUnsubscribeAck(11, [.success, .noSubscriptionExisted])),
+      wire(0xb0, 5, 0, 11, 0, 0, 0x11)),
     PacketExample(
-      .client, .v5, .unsubscribeAck(MQTTUnsubscribeAck(11, [.success], properties: reason)), [0xb0, 16, 0, 11] + reasonBytes + [0]),
+      .client, .v5, .unsubscribeAck(MQTTUnsubscribeAck(11, [.success], properties: reason)),
+      [0xb0, 16, 0, 11] + reasonBytes + [0]),
   ]
 
   static let connectionWide: [PacketExample] =
     MQTTVersion.allCases.flatMap { version in
       [
-        PacketExample(.server, version, .pingRequest, [0xc0, 0]), PacketExample(.client, version, .pingResponse, [0xd0, 0]),
+        PacketExample(.server, version, .pingRequest, [0xc0, 0]),
+        PacketExample(.client, version, .pingResponse, [0xd0, 0]),
         PacketExample(.server, version, .disconnect(MQTTDisconnect()), [0xe0, 0]),
       ]
     } + [
       PacketExample(.client, .v5, .disconnect(MQTTDisconnect(.sessionTakenOver)), [0xe0, 1, 0x8e]),
       PacketExample(.server, .v5, .disconnect(MQTTDisconnect(.disconnectWithWill)), [0xe0, 1, 0x04]),
-      PacketExample(.client, .v5, .disconnect(MQTTDisconnect(.serverMoved, properties: reason)), [0xe0, 14, 0x9d] + reasonBytes),
-      PacketExample(.server, .v5, .disconnect(MQTTDisconnect(.success, properties: reason)), [0xe0, 14, 0] + reasonBytes),
+      PacketExample(
+        .client, .v5, .disconnect(MQTTDisconnect(.serverMoved, properties: reason)), [0xe0, 14, 0x9d] + reasonBytes),
+      PacketExample(
+        .server, .v5, .disconnect(MQTTDisconnect(.success, properties: reason)), [0xe0, 14, 0] + reasonBytes),
       PacketExample(.client, .v5, .authentication(MQTTAuthentication(.success)), [0xf0, 0]),
     ]
 
-  static let authentications: [PacketExample] = [(MQTTRole.server, MQTTReasonCode.continueAuthentication), (.client, .reauthenticate)].map {
+  static let authentications: [PacketExample] = [
+    (MQTTRole.server, MQTTReasonCode.continueAuthentication), (.client, .reauthenticate),
+  ].map {
     var properties = MQTTProperties()
     properties.authenticationMethod = Bytes("M")
     properties.authenticationData = Bytes([0, 0xff])
@@ -135,7 +150,8 @@ struct PacketExample: Sendable, CustomStringConvertible {
       PacketExample(.client, .v311, .connectAck(MQTTConnectAck(.success, isSessionPresent: true)), [0x20, 2, 1, 0]),
       PacketExample(.client, .v5, .connectAck(MQTTConnectAck(.success)), [0x20, 3, 0, 0, 0]),
       PacketExample(.client, .v5, .connectAck(MQTTConnectAck(.success, isSessionPresent: true)), [0x20, 3, 1, 0, 0]),
-      PacketExample(.client, .v5, .connectAck(MQTTConnectAck(.banned, properties: reason)), [0x20, 15, 0, 0x8a] + reasonBytes),
+      PacketExample(
+        .client, .v5, .connectAck(MQTTConnectAck(.banned, properties: reason)), [0x20, 15, 0, 0x8a] + reasonBytes),
     ]
 
   static let all = acks + subscribing + subscribing5 + connectionWide + authentications + connectAcks
@@ -170,7 +186,9 @@ struct PacketExample: Sendable, CustomStringConvertible {
     let refused = MQTTSubscribeAck(1, [.notAuthorized, .grantedQoS1, .quotaExceeded], properties: PacketTests.reason)
     #expect(written(.subscribeAck(refused), .v311) == [0x90, 5, 0, 1, 0x80, 1, 0x80])
     #expect(written(.unsubscribeAck(MQTTUnsubscribeAck(1, [.success])), .v311) == [0xb0, 2, 0, 1])
-    #expect(written(.subscribe(MQTTSubscribe(1, [PacketTests.subscription])), .v311) == wire(0x82, 15, 0, 1, 0, 10, "$share/g/#", 2))
+    #expect(
+      written(.subscribe(MQTTSubscribe(1, [PacketTests.subscription])), .v311)
+        == wire(0x82, 15, 0, 1, 0, 10, "$share/g/#", 2))
     #expect(written(.disconnect(MQTTDisconnect(.serverMoved)), .v311) == [0xe0, 0])
   }
 
@@ -179,7 +197,9 @@ struct PacketExample: Sendable, CustomStringConvertible {
     #expect(written(.connectAck(MQTTConnectAck(.malformedPacket)), .v311).isEmpty)
     #expect(written(.connectAck(MQTTConnectAck(.serverBusy)), .v311) == [0x20, 2, 0, 3])
     #expect(written(.connectAck(MQTTConnectAck(.banned)), .v31) == [0x20, 2, 0, 5])
-    for code in MQTTReasonCode.allCases where !code.isAllowed(in: .connectAck) { #expect(code.connectReturnCode == nil, "\(code)") }
+    for code in MQTTReasonCode.allCases where !code.isAllowed(in: .connectAck) {
+      #expect(code.connectReturnCode == nil, "\(code)")
+    }
   }
 
   @Test("The options of a subscription can be encoded and decoded")
@@ -198,8 +218,11 @@ struct PacketExample: Sendable, CustomStringConvertible {
   func repeatedIn31() {
     #expect(serverReceives([0x6a, 2, 0, 1], .v31) == [.packet(.deliveryAck(MQTTDeliveryAck(.release, 1)))])
     #expect(
-      serverReceives(packet(0x8a, 0, 1, text("a"), 0), .v31) == [.packet(.subscribe(MQTTSubscribe(1, [MQTTSubscription(Bytes("a"), .atMostOnce)])))])
-    #expect(serverReceives(packet(0xaa, 0, 1, text("a")), .v31) == [.packet(.unsubscribe(MQTTUnsubscribe(1, [Bytes("a")])))])
+      serverReceives(packet(0x8a, 0, 1, text("a"), 0), .v31) == [
+        .packet(.subscribe(MQTTSubscribe(1, [MQTTSubscription(Bytes("a"), .atMostOnce)])))
+      ])
+    #expect(
+      serverReceives(packet(0xaa, 0, 1, text("a")), .v31) == [.packet(.unsubscribe(MQTTUnsubscribe(1, [Bytes("a")])))])
     #expect(serverReceives([0x6a, 2, 0, 1], .v311) == [.failed(.reservedFlags)])
   }
 }

@@ -21,18 +21,42 @@ import Testing
     PacketWithProperties(name: "will", location: .will, role: .server) {
       packet(0x10, field(Array("MQTT".utf8)) + [5, 6, 0, 0, 0, 0, 0] + withLength($0) + [0, 1, 0x77, 0, 0])
     },
-    PacketWithProperties(name: "CONNACK", location: .connectAck, role: .client) { packet(0x20, [0, 0] + withLength($0)) },
-    PacketWithProperties(name: "PUBLISH", location: .publish, role: .client) { packet(0x30, [0, 1, 0x61] + withLength($0)) },
-    PacketWithProperties(name: "PUBACK", location: .publishAck, role: .server) { packet(0x40, [0, 1, 0] + withLength($0)) },
-    PacketWithProperties(name: "PUBREC", location: .publishReceived, role: .client) { packet(0x50, [0, 1, 0] + withLength($0)) },
-    PacketWithProperties(name: "PUBREL", location: .publishRelease, role: .server) { packet(0x62, [0, 1, 0] + withLength($0)) },
-    PacketWithProperties(name: "PUBCOMP", location: .publishComplete, role: .client) { packet(0x70, [0, 1, 0] + withLength($0)) },
-    PacketWithProperties(name: "SUBSCRIBE", location: .subscribe, role: .server) { packet(0x82, [0, 1] + withLength($0) + [0, 1, 0x61, 0]) },
-    PacketWithProperties(name: "SUBACK", location: .subscribeAck, role: .client) { packet(0x90, [0, 1] + withLength($0) + [0]) },
-    PacketWithProperties(name: "UNSUBSCRIBE", location: .unsubscribe, role: .server) { packet(0xa2, [0, 1] + withLength($0) + [0, 1, 0x61]) },
-    PacketWithProperties(name: "UNSUBACK", location: .unsubscribeAck, role: .client) { packet(0xb0, [0, 1] + withLength($0) + [0]) },
-    PacketWithProperties(name: "DISCONNECT", location: .disconnect, role: .server) { packet(0xe0, [0] + withLength($0)) },
-    PacketWithProperties(name: "AUTH", location: .authentication, role: .server) { packet(0xf0, [0x18] + withLength($0)) },
+    PacketWithProperties(name: "CONNACK", location: .connectAck, role: .client) {
+      packet(0x20, [0, 0] + withLength($0))
+    },
+    PacketWithProperties(name: "PUBLISH", location: .publish, role: .client) {
+      packet(0x30, [0, 1, 0x61] + withLength($0))
+    },
+    PacketWithProperties(name: "PUBACK", location: .publishAck, role: .server) {
+      packet(0x40, [0, 1, 0] + withLength($0))
+    },
+    PacketWithProperties(name: "PUBREC", location: .publishReceived, role: .client) {
+      packet(0x50, [0, 1, 0] + withLength($0))
+    },
+    PacketWithProperties(name: "PUBREL", location: .publishRelease, role: .server) {
+      packet(0x62, [0, 1, 0] + withLength($0))
+    },
+    PacketWithProperties(name: "PUBCOMP", location: .publishComplete, role: .client) {
+      packet(0x70, [0, 1, 0] + withLength($0))
+    },
+    PacketWithProperties(name: "SUBSCRIBE", location: .subscribe, role: .server) {
+      packet(0x82, [0, 1] + withLength($0) + [0, 1, 0x61, 0])
+    },
+    PacketWithProperties(name: "SUBACK", location: .subscribeAck, role: .client) {
+      packet(0x90, [0, 1] + withLength($0) + [0])
+    },
+    PacketWithProperties(name: "UNSUBSCRIBE", location: .unsubscribe, role: .server) {
+      packet(0xa2, [0, 1] + withLength($0) + [0, 1, 0x61])
+    },
+    PacketWithProperties(name: "UNSUBACK", location: .unsubscribeAck, role: .client) {
+      packet(0xb0, [0, 1] + withLength($0) + [0])
+    },
+    PacketWithProperties(name: "DISCONNECT", location: .disconnect, role: .server) {
+      packet(0xe0, [0] + withLength($0))
+    },
+    PacketWithProperties(name: "AUTH", location: .authentication, role: .server) {
+      packet(0xf0, [0x18] + withLength($0))
+    },
   ]
 
   /// All properties as bytes, with the packets that allow them. Copied by hand from table 2-4 of the specification.
@@ -76,7 +100,9 @@ import Testing
     let isMethod = properties.starts(with: [21])
     let needsMethod = packetType.name == "AUTH" || (packetType.name == "CONNECT" && properties.starts(with: [22]))
     let bytes = packetType.around(properties + (needsMethod && !isMethod ? method : []))
-    if packetType.name == "CONNECT" || packetType.name == "will" { return receive([bytes], MQTTDecoder(serverWith: .standard)).first }
+    if packetType.name == "CONNECT" || packetType.name == "will" {
+      return receive([bytes], MQTTDecoder(serverWith: .standard)).first
+    }
     return received(bytes, by: packetType.role, .v5).first
   }
 
@@ -103,7 +129,9 @@ import Testing
       if case .publish = outcome { continue }
       let found = properties(outcome, in: packetType)
       #expect(found?.first(identifier) == value, "\(identifier) in \(packetType): \(String(describing: outcome))")
-      #expect(found.map { found in written { found.append(into: &$0) } }?.starts(with: bytes) == true, "\(identifier) in \(packetType)")
+      #expect(
+        found.map { found in written { found.append(into: &$0) } }?.starts(with: bytes) == true,
+        "\(identifier) in \(packetType)")
     }
     #expect(MQTTDecodeError.propertyNotAllowed.reasonCode == .malformedPacket)
   }
@@ -112,8 +140,11 @@ import Testing
   func once(packetType: PacketWithProperties) {
     for (identifier, bytes, _, allowed) in PropertyTests.table where allowed.contains(packetType.name) {
       let outcome = outcome(bytes + bytes, in: packetType)
-      let mayRepeat = identifier == .userProperty || (identifier == .subscriptionIdentifier && packetType.name == "PUBLISH")
-      #expect((outcome == .failed(.repeatedProperty)) == !mayRepeat, "\(identifier) in \(packetType): \(String(describing: outcome))")
+      let mayRepeat =
+        identifier == .userProperty || (identifier == .subscriptionIdentifier && packetType.name == "PUBLISH")
+      #expect(
+        (outcome == .failed(.repeatedProperty)) == !mayRepeat,
+        "\(identifier) in \(packetType): \(String(describing: outcome))")
     }
     #expect(MQTTDecodeError.repeatedProperty.reasonCode == .protocolError)
   }
@@ -139,16 +170,21 @@ import Testing
   }
 
   static let badValues: [(String, [UInt8], MQTTDecodeError)] = [
-    ("PUBLISH", [1, 2], .propertyOutOfRange), ("will", [1, 0xff], .propertyOutOfRange), ("CONNECT", [23, 2], .propertyOutOfRange),
-    ("CONNECT", [25, 2], .propertyOutOfRange), ("CONNACK", [36, 2], .propertyOutOfRange), ("CONNACK", [37, 2], .propertyOutOfRange),
-    ("CONNACK", [40, 2], .propertyOutOfRange), ("CONNACK", [41, 2], .propertyOutOfRange), ("CONNACK", [42, 2], .propertyOutOfRange),
+    ("PUBLISH", [1, 2], .propertyOutOfRange), ("will", [1, 0xff], .propertyOutOfRange),
+    ("CONNECT", [23, 2], .propertyOutOfRange),
+    ("CONNECT", [25, 2], .propertyOutOfRange), ("CONNACK", [36, 2], .propertyOutOfRange),
+    ("CONNACK", [37, 2], .propertyOutOfRange),
+    ("CONNACK", [40, 2], .propertyOutOfRange), ("CONNACK", [41, 2], .propertyOutOfRange),
+    ("CONNACK", [42, 2], .propertyOutOfRange),
     ("CONNECT", [33, 0, 0], .propertyOutOfRange), ("CONNACK", [33, 0, 0], .propertyOutOfRange),
     ("CONNECT", [39, 0, 0, 0, 0], .propertyOutOfRange), ("CONNACK", [39, 0, 0, 0, 0], .propertyOutOfRange),
     ("SUBSCRIBE", [11, 0], .propertyOutOfRange), ("PUBLISH", [11, 0], .propertyOutOfRange),
-    ("SUBSCRIBE", [11, 0x80, 0x80, 0x80, 0x80, 1], .lengthTooLong), ("SUBSCRIBE", [11, 0x81, 0], .variableIntegerNotMinimal),
+    ("SUBSCRIBE", [11, 0x80, 0x80, 0x80, 0x80, 1], .lengthTooLong),
+    ("SUBSCRIBE", [11, 0x81, 0], .variableIntegerNotMinimal),
     ("PUBLISH", [35, 0, 0], .topicAliasZero), ("PUBLISH", wire(8, 0, 3, "a/+"), .responseTopicInvalid),
     ("will", wire(8, 0, 1, "#"), .responseTopicInvalid), ("PUBLISH", [8, 0, 0], .responseTopicInvalid),
-    ("PUBLISH", [3, 0, 1, 0xff], .textNotUTF8), ("PUBACK", [31, 0, 1, 0], .textHasNull), ("CONNACK", [18, 0, 2, 0xc0, 0x80], .textNotUTF8),
+    ("PUBLISH", [3, 0, 1, 0xff], .textNotUTF8), ("PUBACK", [31, 0, 1, 0], .textHasNull),
+    ("CONNACK", [18, 0, 2, 0xc0, 0x80], .textNotUTF8),
     ("UNSUBACK", [38, 0, 1, 0, 0, 0], .textHasNull), ("UNSUBACK", [38, 0, 0, 0, 3, 0xed, 0xa0, 0x80], .textNotUTF8),
   ]
 
@@ -175,20 +211,24 @@ import Testing
   @Test("Properties can be read and changed by name")
   func names() {
     var properties = MQTTProperties()
-    #expect(properties.receiveMaximum == nil && properties.isPayloadText == nil && properties.reasonString == nil && properties.maximumQoS == nil)
+    #expect(
+      properties.receiveMaximum == nil && properties.isPayloadText == nil && properties.reasonString == nil
+        && properties.maximumQoS == nil)
     properties.receiveMaximum = 7
     properties.maximumQoS = .atLeastOnce
     properties.retainAvailable = false
     properties.serverReference = Bytes("s")
     properties.appendUserProperty(Bytes("a"), Bytes("1"))
     properties.appendUserProperty(Bytes("a"), Bytes("2"))
-    #expect(properties.receiveMaximum == 7 && properties.maximumQoS == .atLeastOnce && properties.retainAvailable == false)
+    #expect(
+      properties.receiveMaximum == 7 && properties.maximumQoS == .atLeastOnce && properties.retainAvailable == false)
     #expect(properties.serverReference == Bytes("s"))
     #expect(properties.userProperty("a") == Bytes("1"))
     #expect(properties.userProperty("b") == nil)
     properties.receiveMaximum = 8
     #expect(
-      written { properties.append(into: &$0) } == wire(33, 0, 8, 36, 1, 37, 0, 28, 0, 1, "s", 38, 0, 1, "a", 0, 1, "1", 38, 0, 1, "a", 0, 1, "2"))
+      written { properties.append(into: &$0) }
+        == wire(33, 0, 8, 36, 1, 37, 0, 28, 0, 1, "s", 38, 0, 1, "a", 0, 1, "1", 38, 0, 1, "a", 0, 1, "2"))
     properties.maximumQoS = .exactlyOnce
     properties.receiveMaximum = nil
     #expect(properties.maximumQoS == nil && properties.receiveMaximum == nil && properties.list.count == 4)

@@ -16,7 +16,8 @@ import Testing
     return properties
   }()
   static let propertyBytes = wire(
-    0x01, 1, 0x02, 0, 0, 0, 60, 0x03, 0, 3, "t/p", 0x08, 0, 1, "r", 0x09, 0, 2, 0, 9, 0x26, 0, 1, "k", 0, 1, "1", 0x26, 0, 1, "k", 0, 1, "2")
+    0x01, 1, 0x02, 0, 0, 0, 60, 0x03, 0, 3, "t/p", 0x08, 0, 1, "r", 0x09, 0, 2, 0, 9, 0x26, 0, 1, "k", 0, 1, "1", 0x26,
+    0, 1, "k", 0, 1, "2")
 
   static let rich: Message = {
     var message = Message("a/b", "hi")
@@ -29,14 +30,17 @@ import Testing
     return message
   }()
 
-  @Test("3.1 and 3.1.1: PUBLISH has exactly these bytes for every QoS", arguments: [MQTTVersion.v31, .v311], [MQTTRole.server, .client])
+  @Test(
+    "3.1 and 3.1.1: PUBLISH has exactly these bytes for every QoS", arguments: [MQTTVersion.v31, .v311],
+    [MQTTRole.server, .client])
   func old(version: MQTTVersion, role: MQTTRole) {
     #expect(written(MQTTPublishHead(), version, "a/b", "hi") == wire(0x30, 7, 0, 3, "a/b", "hi"))
     #expect(received(wire(0x30, 7, 0, 3, "a/b", "hi"), by: role, version) == [.publish(Message("a/b", "hi"))])
     var message = Message("a/b", "", qos: .atLeastOnce, id: 0x0102)
     message.isRetained = true
     #expect(
-      written(MQTTPublishHead(qos: .atLeastOnce, isRetained: true, packetIdentifier: 0x0102), version, "a/b", "") == wire(0x33, 7, 0, 3, "a/b", 1, 2))
+      written(MQTTPublishHead(qos: .atLeastOnce, isRetained: true, packetIdentifier: 0x0102), version, "a/b", "")
+        == wire(0x33, 7, 0, 3, "a/b", 1, 2))
     #expect(received(wire(0x33, 7, 0, 3, "a/b", 1, 2), by: role, version) == [.publish(message)])
     message = Message("a/b", "x", qos: .exactlyOnce, id: 0xffff)
     message.isDuplicate = true
@@ -45,7 +49,8 @@ import Testing
         == wire(0x3c, 8, 0, 3, "a/b", 0xff, 0xff, "x"))
     #expect(received(wire(0x3c, 8, 0, 3, "a/b", 0xff, 0xff, "x"), by: role, version) == [.publish(message)])
     // Properties are omitted.
-    #expect(written(MQTTPublishHead(), version, "a/b", "hi", PublishTests.properties) == wire(0x30, 7, 0, 3, "a/b", "hi"))
+    #expect(
+      written(MQTTPublishHead(), version, "a/b", "hi", PublishTests.properties) == wire(0x30, 7, 0, 3, "a/b", "hi"))
   }
 
   @Test("5.0: PUBLISH has exactly these bytes, with and without properties", arguments: [MQTTRole.server, .client])
@@ -95,7 +100,8 @@ import Testing
     #expect(found.properties == 12..<12)
     #expect(found.payload == 12..<14)
     #expect(written { found.append(.v5, from: input.span.bytes, into: &$0) } == publish)
-    #expect(written { found.append(.v311, from: input.span.bytes, into: &$0) } == wire(0x32, 9, 0, 3, "a/b", 0, 5, "hi"))
+    #expect(
+      written { found.append(.v311, from: input.span.bytes, into: &$0) } == wire(0x32, 9, 0, 3, "a/b", 0, 5, "hi"))
   }
 
   static func heads(_ version: MQTTVersion) -> [MQTTPublishHead] {
@@ -144,7 +150,8 @@ import Testing
       let bytes = written { rendering.append(head, of: whole.span.bytes, into: &$0) } + whole[rendering.rest]
       #expect(bytes.isSame(as: written(head, version, "a/b", payload, shared)), "\(head)")
       #expect(rendering.encodedSize(head) == bytes.count)
-      let size = head.encodedSize(version, topicSize: 3, sharedPropertySize: shared.encodedSize, payloadSize: payload.utf8.count)
+      let size = head.encodedSize(
+        version, topicSize: 3, sharedPropertySize: shared.encodedSize, payloadSize: payload.utf8.count)
       #expect(size == bytes.count, "the size must include properties only in 5.0")
       #expect(head.isPlain == bytes.isSame(as: whole), "\(head)")
     }

@@ -21,7 +21,9 @@ struct RandomPacketGenerator {
   }
 
   /// Returns random properties that are allowed in `location`. Sometimes their length needs two bytes.
-  mutating func properties(_ location: MQTTPropertyLocations, but excluded: Set<MQTTPropertyIdentifier> = []) -> MQTTProperties {
+  mutating func properties(_ location: MQTTPropertyLocations, but excluded: Set<MQTTPropertyIdentifier> = [])
+    -> MQTTProperties
+  {
     var properties = MQTTProperties()
     for identifier in MQTTPropertyIdentifier.allCases
     where identifier.allowedLocations.contains(location) && !excluded.contains(identifier) && below(3) == 0 {
@@ -31,9 +33,12 @@ struct RandomPacketGenerator {
       case .two: properties.set(identifier, .number(UInt32(self.identifier())))
       case .four: properties.set(identifier, .number(UInt32(1 + below(0xffff_ffff))))
       case .variable: properties.set(identifier, .number(UInt32(1 + below(268_435_455))))
-      case .text: properties.set(identifier, .bytes(Bytes(identifier == .responseTopic ? "r" + text(upTo: most) : text(upTo: most))))
+      case .text:
+        properties.set(
+          identifier, .bytes(Bytes(identifier == .responseTopic ? "r" + text(upTo: most) : text(upTo: most))))
       case .binary: properties.set(identifier, .bytes(Bytes(bytes(upTo: most))))
-      case .pair: for _ in 0..<1 + below(3) { properties.appendUserProperty(Bytes(text(upTo: most)), Bytes(text(upTo: most))) }
+      case .pair:
+        for _ in 0..<1 + below(3) { properties.appendUserProperty(Bytes(text(upTo: most)), Bytes(text(upTo: most))) }
       }
     }
     return properties
@@ -43,7 +48,10 @@ struct RandomPacketGenerator {
     let codes = MQTTReasonCode.allCases.filter { code in
       guard code.isAllowed(in: type) else { return false }
       if version == .v5 { return true }
-      if type == .connectAck { return code.connectReturnCode != nil && code != .serverBusy && code != .banned && code != .badAuthenticationMethod }
+      if type == .connectAck {
+        return code.connectReturnCode != nil && code != .serverBusy && code != .banned
+          && code != .badAuthenticationMethod
+      }
       return !code.isFailure || code == .unspecifiedError
     }
     return codes[below(codes.count)]
@@ -59,23 +67,37 @@ struct RandomPacketGenerator {
     case 1:
       let reason = code(.connectAck, version)
       let isPresent = reason == .success && version != .v31 && flag()
-      return (.connectAck(MQTTConnectAck(reason, isSessionPresent: isPresent, properties: only5(properties(.connectAck)))), version, .client)
+      return (
+        .connectAck(MQTTConnectAck(reason, isSessionPresent: isPresent, properties: only5(properties(.connectAck)))),
+        version, .client
+      )
     case 2, 3:
       let step = MQTTDeliveryAck.Step.allCases[below(4)]
       let reason = version == .v5 ? code(step.type) : .success
       return (
-        .deliveryAck(MQTTDeliveryAck(step, identifier(), reason, properties: only5(properties(MQTTPropertyLocations(step.type))))), version, role
+        .deliveryAck(
+          MQTTDeliveryAck(step, identifier(), reason, properties: only5(properties(MQTTPropertyLocations(step.type))))),
+        version, role
       )
     case 4: return (.subscribe(subscribe(version)), version, .server)
     case 5:
       let codes = (0...below(5)).map { _ in code(.subscribeAck, version) }
-      return (.subscribeAck(MQTTSubscribeAck(identifier(), codes, properties: only5(properties(.subscribeAck)))), version, .client)
+      return (
+        .subscribeAck(MQTTSubscribeAck(identifier(), codes, properties: only5(properties(.subscribeAck)))), version,
+        .client
+      )
     case 6:
       let filters = (0...below(5)).map { _ in Bytes(text()) }
-      return (.unsubscribe(MQTTUnsubscribe(identifier(), filters, properties: only5(properties(.unsubscribe)))), version, .server)
+      return (
+        .unsubscribe(MQTTUnsubscribe(identifier(), filters, properties: only5(properties(.unsubscribe)))), version,
+        .server
+      )
     case 7:
       let codes = version == .v5 ? (0...below(5)).map { _ in code(.unsubscribeAck) } : []
-      return (.unsubscribeAck(MQTTUnsubscribeAck(identifier(), codes, properties: only5(properties(.unsubscribeAck)))), version, .client)
+      return (
+        .unsubscribeAck(MQTTUnsubscribeAck(identifier(), codes, properties: only5(properties(.unsubscribeAck)))),
+        version, .client
+      )
     case 8:
       guard version == .v5 else { return (.disconnect(MQTTDisconnect()), version, .server) }
       let properties = properties(.disconnect, but: role == .client ? [.sessionExpiry] : [])
@@ -117,14 +139,16 @@ struct RandomPacketGenerator {
       }
       return subscription
     }
-    return MQTTSubscribe(identifier(), subscriptions, properties: version == .v5 ? properties(.subscribe) : MQTTProperties())
+    return MQTTSubscribe(
+      identifier(), subscriptions, properties: version == .v5 ? properties(.subscribe) : MQTTProperties())
   }
 
   /// Returns a message from a server: its head, the expected result, and the properties that all subscribers share.
   mutating func message(_ version: MQTTVersion) -> (MQTTPublishHead, Message, MQTTProperties) {
     let qos = qos()
     var head = MQTTPublishHead(
-      qos: qos, isDuplicate: qos != .atMostOnce && flag(), isRetained: flag(), packetIdentifier: qos == .atMostOnce ? 0 : identifier())
+      qos: qos, isDuplicate: qos != .atMostOnce && flag(), isRetained: flag(),
+      packetIdentifier: qos == .atMostOnce ? 0 : identifier())
     var message = Message("t" + text(), "", qos: qos, id: head.packetIdentifier)
     message.isDuplicate = head.isDuplicate
     message.isRetained = head.isRetained

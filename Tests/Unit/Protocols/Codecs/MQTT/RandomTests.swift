@@ -14,9 +14,12 @@ import Testing
     for round in 0..<1500 {
       let (packet, version, role) = chance.packet()
       let bytes = written(packet, version)
-      #expect(packet.owned?.encodedSize(version) ?? bytes.count == bytes.count, "seed \(seed) round \(round): \(packet)")
+      #expect(
+        packet.owned?.encodedSize(version) ?? bytes.count == bytes.count, "seed \(seed) round \(round): \(packet)")
       let outcomes: [Outcome] =
-        if case .connect = packet { receive([bytes], MQTTDecoder(serverWith: .standard)) } else { received(bytes, by: role, version) }
+        if case .connect = packet { receive([bytes], MQTTDecoder(serverWith: .standard)) } else {
+          received(bytes, by: role, version)
+        }
       #expect(outcomes == [.packet(packet)], "seed \(seed) round \(round): \(packet) as \(bytes)")
     }
   }
@@ -28,17 +31,23 @@ import Testing
     for round in 0..<1500 {
       let version = chance.version()
       let (head, message, properties) = chance.message(version)
-      let bytes = written { head.append(version, topic: Bytes(message.topic), payload: Bytes(message.payload), properties: properties, into: &$0) }
+      let bytes = written {
+        head.append(
+          version, topic: Bytes(message.topic), payload: Bytes(message.payload), properties: properties, into: &$0)
+      }
       var expected = message
       if head.omitsTopic { expected.topic = "" }
       #expect(clientReceives(bytes, version) == [.publish(expected)], "seed \(seed) round \(round): \(bytes)")
       let size = head.encodedSize(
-        version, topicSize: message.topic.utf8.count, sharedPropertySize: properties.encodedSize, payloadSize: message.payload.count)
+        version, topicSize: message.topic.utf8.count, sharedPropertySize: properties.encodedSize,
+        payloadSize: message.payload.count)
       #expect(size == bytes.count, "seed \(seed) round \(round)")
     }
   }
 
-  @Test("Truncated or damaged packets never crash the decoder, and the result does not depend on how they are split", arguments: seeds)
+  @Test(
+    "Truncated or damaged packets never crash the decoder, and the result does not depend on how they are split",
+    arguments: seeds)
   func damage(seed: UInt64) {
     print("seed \(seed)")
     var chance = RandomPacketGenerator(seed: seed)
@@ -51,7 +60,8 @@ import Testing
       let decoder = role == .server ? MQTTDecoder(serverWith: .standard) : MQTTDecoder(client: version)
       let whole = receive([input], decoder)
       let cut = chance.below(input.count + 1)
-      #expect(receive([Array(input[..<cut]), Array(input[cut...])], decoder) == whole, "seed \(seed): \(input) cut at \(cut)")
+      #expect(
+        receive([Array(input[..<cut]), Array(input[cut...])], decoder) == whole, "seed \(seed): \(input) cut at \(cut)")
     }
   }
 
@@ -62,7 +72,9 @@ import Testing
     var refused = 0
     for _ in 0..<3000 {
       let bytes = chance.bytes(upTo: 40)
-      if case .failed? = received(bytes, by: chance.below(2) == 0 ? .server : .client, chance.version()).last { refused += 1 }
+      if case .failed? = received(bytes, by: chance.below(2) == 0 ? .server : .client, chance.version()).last {
+        refused += 1
+      }
     }
     #expect(refused > 1000)
   }

@@ -7,7 +7,9 @@ import Testing
   private static let seeds: [UInt64] = [0x7365_7373, 4, 99]
   private typealias Subscription = MQTTSessionState.Subscription
 
-  private static func encoded(_ subscriptions: [Subscription]) -> [UInt8] { written { MQTTSessionState.encode(subscriptions, into: &$0) } }
+  private static func encoded(_ subscriptions: [Subscription]) -> [UInt8] {
+    written { MQTTSessionState.encode(subscriptions, into: &$0) }
+  }
   private static func encoded(_ progress: MQTTSessionProgress) -> [UInt8] { written { progress.encode(into: &$0) } }
 
   private static func subscriptions(_ bytes: [UInt8]) throws(MQTTSessionDecodeError) -> [Subscription] {
@@ -18,7 +20,8 @@ import Testing
     try MQTTSessionProgress(decoding: bytes.span.bytes)
   }
 
-  private static func decodeError<Value>(_ body: () throws(MQTTSessionDecodeError) -> Value) -> MQTTSessionDecodeError? {
+  private static func decodeError<Value>(_ body: () throws(MQTTSessionDecodeError) -> Value) -> MQTTSessionDecodeError?
+  {
     do {
       _ = try body()
       return nil
@@ -35,7 +38,9 @@ import Testing
     }
   }
 
-  private static func token(_ chance: inout RandomPacketGenerator) -> UInt64 { UInt64(chance.identifier()) << 40 | UInt64(chance.identifier()) }
+  private static func token(_ chance: inout RandomPacketGenerator) -> UInt64 {
+    UInt64(chance.identifier()) << 40 | UInt64(chance.identifier())
+  }
 
   private static func progress(_ chance: inout RandomPacketGenerator) -> MQTTSessionProgress {
     var progress = MQTTSessionProgress()
@@ -49,7 +54,8 @@ import Testing
       let qos: MQTTQoS = chance.flag() ? .atLeastOnce : .exactlyOnce
       progress.inFlight.append(
         MQTTSessionState.InFlight(
-          packetIdentifier: identifier, token: token(&chance), qos: qos, isReceived: qos == .exactlyOnce && chance.flag()))
+          packetIdentifier: identifier, token: token(&chance), qos: qos,
+          isReceived: qos == .exactlyOnce && chance.flag()))
     }
     for _ in 0..<chance.below(3) { progress.backlog.append(token(&chance)) }
     for _ in 0..<chance.below(3) {
@@ -60,13 +66,15 @@ import Testing
           shard: shard, start: began, offset: began + token(&chance), valuesAfter: chance.flag() ? began / 2 : nil)
       }
       progress.cursors.append(
-        MQTTSessionProgress.SubscriptionCursor(subscriptions: (0..<chance.below(4)).map { _ in chance.below(300) }, shardCursors: shardCursors))
+        MQTTSessionProgress.SubscriptionCursor(
+          subscriptions: (0..<chance.below(4)).map { _ in chance.below(300) }, shardCursors: shardCursors))
     }
     for _ in 0..<chance.below(3) {
       let skipped = chance.flag() ? UInt64(chance.identifier()) : nil
       progress.gaps.append(
         MQTTSessionProgress.Gap(
-          reason: UInt8(chance.below(3)), shard: UInt16(chance.below(256)), from: token(&chance), to: token(&chance), skipped: skipped))
+          reason: UInt8(chance.below(3)), shard: UInt16(chance.below(256)), from: token(&chance), to: token(&chance),
+          skipped: skipped))
     }
     return progress
   }
@@ -90,7 +98,8 @@ import Testing
     let shardCursor = MQTTSessionProgress.ShardCursor(shard: 3, start: 128, offset: 129, valuesAfter: 5)
     progress.cursors = [MQTTSessionProgress.SubscriptionCursor(subscriptions: [0], shardCursors: [shardCursor])]
     let more = wire(
-      1, 2, 1, 0xac, 2, 1, 5, 0, 1, 0xab, 2, 1, 4, 0, 3, 8, 0, 0, 0, 0, 0, 0, 0, 1, 6, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0, 1, 7, 0x80, 1, 1, 5)
+      1, 2, 1, 0xac, 2, 1, 5, 0, 1, 0xab, 2, 1, 4, 0, 3, 8, 0, 0, 0, 0, 0, 0, 0, 1, 6, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0, 1,
+      7, 0x80, 1, 1, 5)
     #expect(SessionStateTests.encoded(progress) == more)
     #expect(try SessionStateTests.progress(more) == progress)
     progress.gaps = [MQTTSessionProgress.Gap(reason: 1, shard: 2, from: 130, to: 4, skipped: 9)]
@@ -112,14 +121,24 @@ import Testing
       #expect(try SessionStateTests.progress(second) == progress, "seed \(seed)")
       for count in 0..<first.count {
         #expect(
-          SessionStateTests.decodeError { () throws(MQTTSessionDecodeError) in try SessionStateTests.subscriptions(Array(first[..<count])) } != nil)
+          SessionStateTests.decodeError { () throws(MQTTSessionDecodeError) in
+            try SessionStateTests.subscriptions(Array(first[..<count]))
+          } != nil)
       }
       for count in 0..<second.count {
-        #expect(SessionStateTests.decodeError { () throws(MQTTSessionDecodeError) in try SessionStateTests.progress(Array(second[..<count])) } != nil)
+        #expect(
+          SessionStateTests.decodeError { () throws(MQTTSessionDecodeError) in
+            try SessionStateTests.progress(Array(second[..<count]))
+          } != nil)
       }
       #expect(
-        SessionStateTests.decodeError { () throws(MQTTSessionDecodeError) in try SessionStateTests.subscriptions(first + [0]) } == .trailingBytes)
-      #expect(SessionStateTests.decodeError { () throws(MQTTSessionDecodeError) in try SessionStateTests.progress(second + [0]) } == .trailingBytes)
+        SessionStateTests.decodeError { () throws(MQTTSessionDecodeError) in
+          try SessionStateTests.subscriptions(first + [0])
+        } == .trailingBytes)
+      #expect(
+        SessionStateTests.decodeError { () throws(MQTTSessionDecodeError) in
+          try SessionStateTests.progress(second + [0])
+        } == .trailingBytes)
     }
   }
 

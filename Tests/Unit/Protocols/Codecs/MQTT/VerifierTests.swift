@@ -13,9 +13,12 @@ import Testing
     }
   }
 
-  @Test("The result does not depend on how a client's packets are split, even if they are damaged", arguments: MQTTVersion.allCases)
+  @Test(
+    "The result does not depend on how a client's packets are split, even if they are damaged",
+    arguments: MQTTVersion.allCases)
   func toServer(version: MQTTVersion) throws {
-    let message = written(MQTTPublishHead(qos: .atLeastOnce, packetIdentifier: 3), version, "a/ü", "payload", PublishTests.properties)
+    let message = written(
+      MQTTPublishHead(qos: .atLeastOnce, packetIdentifier: 3), version, "a/ü", "payload", PublishTests.properties)
     let specimens = VerifierTests.conversation(.server, version)
     let connect = try #require(ConnectTests.examples.first { $0.version == version })
     let bytes = connect.bytes + message + specimens.flatMap(\.bytes) + [0xe0, 0]
@@ -26,7 +29,9 @@ import Testing
     #expect(outcomes.last == .packet(.disconnect(MQTTDisconnect())))
   }
 
-  @Test("The result does not depend on how a server's packets are split, even if they are damaged", arguments: MQTTVersion.allCases)
+  @Test(
+    "The result does not depend on how a server's packets are split, even if they are damaged",
+    arguments: MQTTVersion.allCases)
   func toClient(version: MQTTVersion) throws {
     var head = MQTTPublishHead(qos: .exactlyOnce, isDuplicate: true, packetIdentifier: 3)
     if version == .v5 {
@@ -49,7 +54,9 @@ import Testing
         if offence.role == .client {
           try CodecVerifier.verify(offence.bytes) { receive($0, MQTTDecoder(client: version)) }
         } else {
-          try CodecVerifier.verify(connectPacket(version) + offence.bytes) { receive($0, MQTTDecoder(serverWith: .standard)) }
+          try CodecVerifier.verify(connectPacket(version) + offence.bytes) {
+            receive($0, MQTTDecoder(serverWith: .standard))
+          }
         }
       }
     }

@@ -7,7 +7,9 @@ import Testing
   @Test("The examples in the HTML standard are decoded as described there")
   func examples() {
     #expect(
-      read("data: This is the first message.\n\ndata: This is the second message, it\ndata: has two lines.\n\ndata: This is the third message.\n\n")
+      read(
+        "data: This is the first message.\n\ndata: This is the second message, it\ndata: has two lines.\n\ndata: This is the third message.\n\n"
+      )
         == [
           .message("This is the first message."), .message("This is the second message, it\nhas two lines."),
           .message("This is the third message."),
@@ -18,7 +20,9 @@ import Testing
         .event(id: "", type: "add", data: "113411"),
       ])
     #expect(read("data: YHOO\ndata: +2\ndata: 10\n\n") == [.message("YHOO\n+2\n10")])
-    let ids = read([Array(": test stream\n\ndata: first event\nid: 1\n\ndata:second event\nid\n\ndata:  third event\n\n".utf8)])
+    let ids = read([
+      Array(": test stream\n\ndata: first event\nid: 1\n\ndata:second event\nid\n\ndata:  third event\n\n".utf8)
+    ])
     #expect(ids.outcomes == [.message("first event", id: "1"), .message("second event"), .message(" third event")])
     #expect(ids.lastEventID == "")
     // No empty line follows the last block, so it is not dispatched.
@@ -29,7 +33,10 @@ import Testing
   @Test("Lines can end with CR LF, LF or CR, also mixed in one stream")
   func lineEnds() {
     for end in ["\n", "\r", "\r\n"] {
-      #expect(read("id: 1\(end)data: a\(end)data: b\(end)\(end)data: c\(end)\(end)") == [.message("a\nb", id: "1"), .message("c", id: "1")])
+      #expect(
+        read("id: 1\(end)data: a\(end)data: b\(end)\(end)data: c\(end)\(end)") == [
+          .message("a\nb", id: "1"), .message("c", id: "1"),
+        ])
     }
     #expect(read("data: a\r\ndata: b\rdata: c\n\r\n") == [.message("a\nb\nc")])
     #expect(read("data: a\r\r\ndata: b\n\n") == [.message("a"), .message("b")])
@@ -78,7 +85,10 @@ import Testing
 
   @Test("Comments, unknown fields and field names in the wrong case are ignored")
   func ignored() {
-    #expect(read(":\n: comment\n:data: x\nother: x\nData: x\n data: x\ndata : x\ndata: kept\nidx: 4\n\n") == [.message("kept")])
+    #expect(
+      read(":\n: comment\n:data: x\nother: x\nData: x\n data: x\ndata : x\ndata: kept\nidx: 4\n\n") == [
+        .message("kept")
+      ])
   }
 
   @Test("One space after the colon is removed; other whitespace is kept")
@@ -106,7 +116,9 @@ import Testing
       outcomes == [
         .retry(100), .event(id: "7", type: "größe", data: "a\n"), .message("b", id: "7"), .message("c", id: "x"),
       ])
-    try CodecVerifier.verify(Array("id: 1\ndata: a\n\n".utf8), followedBy: Array("id: 2\ndata: b\n\n".utf8)) { read($0).outcomes }
+    try CodecVerifier.verify(Array("id: 1\ndata: a\n\n".utf8), followedBy: Array("id: 2\ndata: b\n\n".utf8)) {
+      read($0).outcomes
+    }
   }
 
   @Test("The decoder returns what the encoder was given, with every line break as LF")

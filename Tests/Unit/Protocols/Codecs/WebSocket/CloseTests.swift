@@ -5,13 +5,16 @@ import WebSocket
 @Suite struct CloseTests {
   @Test(
     "Valid close codes are accepted",
-    arguments: [1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 1012, 1013, 1014, 3000, 3999, 4000, 4999] as [UInt16])
+    arguments: [1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 1012, 1013, 1014, 3000, 3999, 4000, 4999]
+      as [UInt16])
   func allowed(code: UInt16) {
     #expect(receive(closeFrame(code)) == [.close(code, "")])
     #expect(receive(closeFrame(code, Array("bye €".utf8)).map { [$0] }) == [.close(code, "bye €")])
   }
 
-  @Test("Reserved close codes are rejected", arguments: [0, 1, 999, 1004, 1005, 1006, 1015, 1016, 1100, 2000, 2999, 5000, 65535] as [UInt16])
+  @Test(
+    "Reserved close codes are rejected",
+    arguments: [0, 1, 999, 1004, 1005, 1006, 1015, 1016, 1100, 2000, 2999, 5000, 65535] as [UInt16])
   func refused(code: UInt16) {
     #expect(receive(closeFrame(code)) == [.failed(.closeCodeNotAllowed)])
     #expect(WebSocketError.closeCodeNotAllowed.code == .protocolError)
@@ -28,7 +31,8 @@ import WebSocket
     let longest = [UInt8](repeating: 0x61, count: 123)
     #expect(receive(closeFrame(1000, longest)) == [.close(1000, longest)])
     #expect(receive([0x88, 0x80 | 126, 0, 126, 0, 0, 0, 0]) == [.failed(.controlFrameTooLong)])
-    #expect(receive(closeFrame(1000, [0xce, 0xba, 0xe1, 0xbd, 0xb9, 0xed, 0xa0, 0x80])) == [.failed(.closeReasonNotUTF8)])
+    #expect(
+      receive(closeFrame(1000, [0xce, 0xba, 0xe1, 0xbd, 0xb9, 0xed, 0xa0, 0x80])) == [.failed(.closeReasonNotUTF8)])
     #expect(receive(closeFrame(1000, [0xe2, 0x82])) == [.failed(.closeReasonNotUTF8)])
     #expect(WebSocketError.closeReasonNotUTF8.code.rawValue == 1007)
   }

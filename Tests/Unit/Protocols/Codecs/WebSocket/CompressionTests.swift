@@ -50,7 +50,10 @@ import WebSocket
         let wire = compressed(payload, deflater)
         #expect(wire.last == 0x00 || count > 0)
         #expect(receive(message(.binary, wire), .compressing) == [.binary(payload)])
-        #expect(receive(serverFrame(.binary, wire, compressed: true), ReceiverSettings(role: .client, compression: true)) == [.binary(payload)])
+        #expect(
+          receive(serverFrame(.binary, wire, compressed: true), ReceiverSettings(role: .client, compression: true)) == [
+            .binary(payload)
+          ])
       }
     }
     #expect(compressed([UInt8](repeating: 0x61, count: 10_000), deflater).count < 100)
@@ -66,7 +69,9 @@ import WebSocket
 
   @Test("Compressed and uncompressed messages can alternate, and a compressed message can be empty")
   func alternating() {
-    let bytes = message(.text, compressed(Array("one".utf8))) + frame(.text, "two") + message(.binary, []) + message(.text, [0x00])
+    let bytes =
+      message(.text, compressed(Array("one".utf8))) + frame(.text, "two") + message(.binary, [])
+      + message(.text, [0x00])
     #expect(receive(bytes, .compressing) == [.text("one"), .text("two"), .binary(""), .text("")])
   }
 
@@ -104,7 +109,9 @@ import WebSocket
   @Test("The size limit applies exactly to the decompressed message")
   func limit() {
     let setting = ReceiverSettings(compression: true, limit: 1000)
-    for payload in [[UInt8](repeating: 0x61, count: 1000), (0..<1000).map { UInt8(truncatingIfNeeded: $0 &* 167 ^ $0 >> 3) }] {
+    for payload in [
+      [UInt8](repeating: 0x61, count: 1000), (0..<1000).map { UInt8(truncatingIfNeeded: $0 &* 167 ^ $0 >> 3) },
+    ] {
       #expect(receive(message(.binary, compressed(payload)), setting) == [.binary(payload)])
       #expect(receive(message(.binary, compressed(payload + [0])), setting) == [.failed(.messageTooBig)])
     }
@@ -132,7 +139,10 @@ import WebSocket
     let inflater = Inflater()
     var first = WebSocketReceiver(role: .server, allowsCompression: true)
     var second = WebSocketReceiver(role: .server, allowsCompression: true)
-    let wires = [message(.text, compressed(Array("first first first".utf8))), message(.text, compressed(Array("second second".utf8)))]
+    let wires = [
+      message(.text, compressed(Array("first first first".utf8))),
+      message(.text, compressed(Array("second second".utf8))),
+    ]
     var texts: [String] = []
     func feed(_ receiver: inout WebSocketReceiver, _ bytes: ArraySlice<UInt8>) {
       var bytes = Array(bytes)

@@ -25,7 +25,8 @@ import WebSocket
     }
   }
 
-  @Test("Frames can be read back with any mask", arguments: [0, 1, 0xff, 0xdead_beef, 0xffff_ffff, 0x8000_0000] as [UInt32])
+  @Test(
+    "Frames can be read back with any mask", arguments: [0, 1, 0xff, 0xdead_beef, 0xffff_ffff, 0x8000_0000] as [UInt32])
   func anyMask(key: UInt32) {
     for count in [0, 3, 125, 126, 1000] {
       let bytes = frame(.binary, sample(count), mask: WebSocketMask(littleEndian: key))

@@ -22,7 +22,9 @@ import WebSocket
     #expect(frame(.text, "Hello") == [0x81] + masked)
   }
 
-  @Test("Payloads are decoded at the limits of each header size", arguments: [0, 1, 7, 8, 125, 126, 127, 128, 65535, 65536, 65537])
+  @Test(
+    "Payloads are decoded at the limits of each header size",
+    arguments: [0, 1, 7, 8, 125, 126, 127, 128, 65535, 65536, 65537])
   func lengths(count: Int) {
     let payload = sample(count)
     for whole in [[frame(.binary, payload)], frame(.binary, payload).chunks(997)] {
@@ -75,7 +77,8 @@ import WebSocket
     #expect(receive([0x82, 0x80 | 126, 0, 125]) == [.failed(.lengthNotMinimal)])
     #expect(receive([0x82, 0x80 | 127, 0, 0, 0, 0, 0, 0, 0xff, 0xff]) == [.failed(.lengthNotMinimal)])
     #expect(receive([0x82, 0x80 | 127, 0x80, 0, 0, 0, 0, 0, 0, 0]) == [.failed(.lengthOutOfRange)])
-    #expect(receive([0x82, 0x80 | 127, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]) == [.failed(.lengthOutOfRange)])
+    #expect(
+      receive([0x82, 0x80 | 127, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]) == [.failed(.lengthOutOfRange)])
     #expect(receive([0x82, 0x80 | 127, 0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]) == [.failed(.messageTooBig)])
   }
 
@@ -92,7 +95,8 @@ import WebSocket
     let empty = frame(.text, "", final: false)
     let middle = frame(.continuation, "", final: false)
     #expect(receive(empty + middle + frame(.continuation, "")) == [.text("")])
-    #expect(receive(empty + frame(.continuation, "middle", final: false) + frame(.continuation, "")) == [.text("middle")])
+    #expect(
+      receive(empty + frame(.continuation, "middle", final: false) + frame(.continuation, "")) == [.text("middle")])
     #expect(receive(empty + middle + frame(.continuation, "end") + frame(.text, "")) == [.text("end"), .text("")])
     #expect(receive(frame(.binary, "")) == [.binary("")])
   }
@@ -141,7 +145,9 @@ import WebSocket
     var bytes = frame(.binary, sample(500)) + frame(.binary, sample(300), final: false)
     bytes.withUnsafeMutableBytes { input in
       var offset = 0
-      guard case .message(let message) = receiver.next(input, &offset) else { return #expect(Bool(false), "no message") }
+      guard case .message(let message) = receiver.next(input, &offset) else {
+        return #expect(Bool(false), "no message")
+      }
       #expect(message.bytes.baseAddress == UnsafeRawPointer(input.baseAddress! + 8))
       #expect(receiver.heldBytes == 0)
       guard case .needMore = receiver.next(input, &offset) else { return #expect(Bool(false), "unexpected message") }
@@ -151,7 +157,9 @@ import WebSocket
     var rest = frame(.continuation, sample(3))
     rest.withUnsafeMutableBytes { input in
       var offset = 0
-      guard case .message(let message) = receiver.next(input, &offset) else { return #expect(Bool(false), "no message") }
+      guard case .message(let message) = receiver.next(input, &offset) else {
+        return #expect(Bool(false), "no message")
+      }
       #expect(message.bytes.count == 303)
       guard case .needMore = receiver.next(input, &offset) else { return #expect(Bool(false), "unexpected message") }
       #expect(receiver.heldBytes == 0)

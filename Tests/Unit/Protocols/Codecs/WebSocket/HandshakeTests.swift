@@ -20,7 +20,9 @@ import WebSocket
     return handshake
   }
 
-  private func response(_ more: [(String, String)], without: String = "") throws(WebSocketHandshakeError) -> WebSocketHandshakeResponse {
+  private func response(_ more: [(String, String)], without: String = "") throws(WebSocketHandshakeError)
+    -> WebSocketHandshakeResponse
+  {
     try handshake(HandshakeTests.plain.filter { $0.0 != without } + more).makeResponse()
   }
 
@@ -58,7 +60,8 @@ import WebSocket
     for key in ["", "short", "dGhlIHNhbXBsZSBub25jZQ=", "dGhlIHNhbXBsZSBub25jZQAA", "dGhlIHNhbXBsZSBub25 ZQ=="] {
       expect(.keyInvalid, without: "Sec-WebSocket-Key", [("Sec-WebSocket-Key", key)])
     }
-    #expect(WebSocketHandshakeError.versionUnsupported.status == 426 && WebSocketHandshakeError.keyInvalid.status == 400)
+    #expect(
+      WebSocketHandshakeError.versionUnsupported.status == 426 && WebSocketHandshakeError.keyInvalid.status == 400)
   }
 
   @Test("The first subprotocol in the client's list that the server supports is selected")

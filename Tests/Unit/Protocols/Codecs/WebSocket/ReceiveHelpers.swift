@@ -74,7 +74,9 @@ func receive(_ pieces: [[UInt8]], _ setting: ReceiverSettings = ReceiverSettings
   return outcomes
 }
 
-func receive(_ bytes: [UInt8], _ setting: ReceiverSettings = ReceiverSettings()) -> [Outcome] { receive([bytes], setting) }
+func receive(_ bytes: [UInt8], _ setting: ReceiverSettings = ReceiverSettings()) -> [Outcome] {
+  receive([bytes], setting)
+}
 
 /// Returns how many bytes, read one at a time, a connection accepts before it fails. Returns nil if it does not fail.
 func failurePosition(_ bytes: [UInt8], _ setting: ReceiverSettings = ReceiverSettings()) -> Int? {

@@ -18,7 +18,8 @@ import WebSocket
   func compressed() throws {
     let hello: [UInt8] = [0xf2, 0x48, 0xcd, 0xc9, 0xc9, 0x07, 0x00]
     let bytes =
-      frame(.text, Array(hello[..<3]), final: false, compressed: true) + frame(.pong, "") + frame(.continuation, Array(hello[3...]))
+      frame(.text, Array(hello[..<3]), final: false, compressed: true) + frame(.pong, "")
+      + frame(.continuation, Array(hello[3...]))
       + frame(.binary, hello, compressed: true)
     let outcomes = try CodecVerifier.verify(bytes) { receive($0, .compressing) }
     #expect(outcomes == [.pong(""), .text("Hello"), .binary("Hello")])
@@ -26,7 +27,8 @@ import WebSocket
 
   @Test("A client's result does not depend on how server frames are split")
   func client() throws {
-    let bytes = serverFrame(.text, Array("€".utf8), final: false) + serverFrame(.continuation, sample(3).map { $0 & 0x7f })
+    let bytes =
+      serverFrame(.text, Array("€".utf8), final: false) + serverFrame(.continuation, sample(3).map { $0 & 0x7f })
     try CodecVerifier.verify(bytes) { receive($0, .client) }
     try CodecVerifier.verify(bytes, followedBy: serverFrame(.ping, [])) { receive($0, .client) }
   }
