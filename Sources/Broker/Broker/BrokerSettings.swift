@@ -3,7 +3,7 @@ public import FeatureKit
 public import Feeds
 package import GroupLogs
 public import Journal
-internal import Replica
+package import Replica
 
 /// The settings for all shards of a node.
 public struct BrokerSettings: Sendable {
