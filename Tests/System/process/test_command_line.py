@@ -36,7 +36,7 @@ class UsageTests(unittest.TestCase):
         """The help lists commands and the options of `tidings serve` under headings"""
         for arguments, heading, entry in [
             (["--help"], "Publish and subscribe", "tidings sub "), (["--help"], "Operate a cluster", "tidings drain "),
-            (["serve", "--help"], "Options", "--help "), (["serve", "--help"], "Storage", "--retention "), (["serve", "--help"], "Cluster", "--join "),
+            (["serve", "--help"], "Options", "--help "), (["serve", "--help"], "Storage", "--data "), (["serve", "--help"], "Cluster", "--join "),
         ]:
             groups = [group for group in run(*arguments)[1].split("\n\n") if re.search(f"^ +(-h, )?{entry}", group, re.MULTILINE)]
             self.assertEqual([group.splitlines()[0] for group in groups], [f"{heading}:"])

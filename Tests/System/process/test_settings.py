@@ -177,9 +177,11 @@ class TestRunningCluster:
             apply(edge, {"max-message": "20MiB"})
             assert client.call("PUBLISH", "large", b"x" * (17 << 20)) == 0
 
-    def test_a_small_largest_message_does_not_lock_the_settings(self, edge):
-        apply(edge, {"max-message": "1KiB"})
-        apply(edge, {"unstored": [f"{number}/{'x' * 50}" for number in range(30)]})
+    def test_an_older_mqtt_client_loses_no_message_within_a_raised_limit(self, edge):
+        with wire.Client(edge.mqtt, "old", wire.V311, timeout=20) as device:
+            apply(edge, {"max-message": "4MiB"})
+            device.publish("raised", "x" * (2 << 20), 1)
+        assert len(read(edge, "raised")) == 1
 
     def test_open_connections_stop_and_resume_storing(self, edge):
         with Wire(edge.port, 20) as http, contextlib.closing(WebSocket(edge.port)) as socket, wire.Client(edge.mqtt, timeout=20) as device:
@@ -253,7 +255,7 @@ def test_brokers_with_different_first_values_form_no_cluster():
     try:
         for broker in cluster.brokers:
             broker.start(wait=False)
-        until(lambda: any("broker-2" in line and "settings" in line for line in first.whole_log().splitlines()), 30, "the reason in the log")
+        until(lambda: "must be the same on all brokers" in first.whole_log() + second.whole_log(), 30, "the reason in the log")
         assert first.status()["cluster"]["id"] is None
         assert post(first, OTHERS)[0] == 503
         restart(second, *first.options)
@@ -326,6 +328,26 @@ def test_a_standalone_node_obeys_the_options_that_have_changed():
         node.publish("large", "x" * 8000)
         apply(node, {})
         assert settings(node) == alone
+
+
+def test_removing_an_overruled_option_keeps_the_setting():
+    with Node("--shards", "1", "--retention", "2d") as node:
+        apply(node, {"retention": "365d"})
+        restart(node)
+        assert settings(node)["retention"] == "365d"
+
+
+def test_a_lost_file_brings_no_older_settings_back(tmp_path):
+    with Node("--shards", "1", data=str(tmp_path)) as node:
+        apply(node, {"retention": "1h"})
+        node.terminate()
+        restart(node, "--retention", "365d")
+        node.publish("kept", "x")
+        node.terminate()
+        (tmp_path / "settings").unlink()
+        node.start()
+        # Unlike GET, a dry run asks the log.
+        assert post(node, {"retention": "365d"}, "dry-run=true")[1]["changes"] == []
 
 
 @pytest.mark.parametrize("is_broker", [False, True])
