@@ -1,11 +1,11 @@
 public import Core
 public import Disks
-public import Feeds
 internal import FeatureKit
+public import Feeds
 internal import Hosting
 internal import Journal
 public import Placement
-internal import Raft
+public import Raft
 public import Replica
 
 /// Runs the shards of one reactor: passes requests and completions to their replicas, and carries out the output of the
@@ -15,12 +15,12 @@ public import Replica
 /// mailbox ──▶ receive ──▶ replicas ──▶ finishTurn ──▶ journal thread, read thread, edges
 /// ```
 ///
-/// It must only be used on its reactor's thread. Call `open`, then `receive`, `continueReads` and `finishTurn` in every turn and `tick`
-/// regularly. To stop, call `close` and continue with turns and ticks until `isClosed`.
+/// It must only be used on its reactor's thread. Call `open`, then `receive`, `continueReads` and `finishTurn` in every
+/// turn and `tick` regularly. To stop, call `close` and continue with turns and ticks until `isClosed`.
 public final class BrokerReactor {
   private let shards: [ShardID]
   let store: BrokerStore
-  let settings: BrokerSettings
+  private(set) var settings: BrokerSettings
   let postToSelf: @Sendable (BrokerMessage) -> Void
   private let postToEdge: (EdgeReactorID, [ShardReply]) -> Void
   private let postToPeer: (NodeID, ShardID, ReplicaMessage) -> Void
@@ -106,15 +106,23 @@ public final class BrokerReactor {
   /// Opens all shards, one after another. Reactors do this in parallel. Must be called before the first message.
   public func open(at now: Instant) throws(BrokerError) {
     settings.observer?.started(self)
+    store.journals.setAwaited(settings.cluster.waitsForDisk)
     for id in shards {
       register(try HostedShard(opening: id, isNewHere: false, in: store, settings, seed: seed, at: now, into: &output))
     }
+  }
+
+  public func use(_ cluster: ClusterSettings) {
+    settings.cluster = cluster
+    store.journals.setAwaited(cluster.waitsForDisk)
+    for shard in hosted { shard.replica.learn(cluster) }
   }
 
   func register(_ shard: HostedShard) {
     journals.attach(shard.directory, as: shard.id.index)
     shard.replica.limitReads(to: readAllowance)
     shard.replica.memory = smallestMemory
+    shard.replica.learn(settings.cluster)
     hosted.append(shard)
     while shardsByNumber.count <= shard.id.index { shardsByNumber.append(nil) }
     shardsByNumber[shard.id.index] = shard
@@ -164,7 +172,8 @@ public final class BrokerReactor {
     return DiskSpace(level: space.level, freeBytes: hasUsedShare ? 0 : space.freeBytes - pending)
   }
 
-  /// Keeps space for the growth of all snapshots, and for the largest one a second time, because it is written before the old one is deleted.
+  /// Keeps space for the growth of all snapshots, and for the largest one a second time, because it is written before
+  /// the old one is deleted.
   private func reserveSpaceForSnapshots() {
     guard !hosted.isEmpty else { return }
     let sizes = hosted.map { $0.replica.snapshotSizes }
@@ -189,7 +198,8 @@ public final class BrokerReactor {
   /// While this is true, the next turn should follow at once.
   public var hasQueuedReads: Bool { !readingShards.isEmpty }
 
-  /// Call this once in every turn. The reads that wait get one allowance, and those that arrive until the next call get another.
+  /// Call this once in every turn. The reads that wait get one allowance, and those that arrive until the next call get
+  /// another.
   public func continueReads(at now: Instant, wall: WallTime) {
     readAllowance.renew()
     while !readingShards.isEmpty, !readAllowance.isUsedUp {
@@ -235,7 +245,8 @@ public final class BrokerReactor {
     for index in first..<first + hosted.count {
       let shard = hosted[index % hosted.count]
       let allowance = MaintenanceAllowance(
-        mayBeginSnapshot: !isEncoding, mayTrim: shard.id.index % Self.ticksPerTrim == trimTurn, mayErase: erasing == nil || erasing == shard.id)
+        mayBeginSnapshot: !isEncoding, mayTrim: shard.id.index % Self.ticksPerTrim == trimTurn,
+        mayErase: erasing == nil || erasing == shard.id)
       shard.replica.allow(allowance)
       shard.replica.diskSpace = space
       shard.replica.isTimeUsable = isTimeUsable
@@ -244,16 +255,22 @@ public final class BrokerReactor {
       shard.countTick()
       shard.replica.tick(at: now, wall: wall, into: &output)
       if shard.replica.isErasing { erasing = shard.id }
-      if !isEncoding, shard.replica.isEncodingSnapshot { (isEncoding, lastSnapshot) = (true, (shard.id, now)) }
+      if !isEncoding, shard.replica.isEncodingSnapshot {
+        isEncoding = true
+        lastSnapshot = (shard.id, now)
+      }
       collectOutput(of: shard)
     }
-    if let shard = checkPace.advance(hosted, loops: store.directory.reserve.userCount, at: now, into: &output) { collectOutput(of: shard) }
+    if let shard = checkPace.advance(hosted, loops: store.directory.reserve.userCount, at: now, into: &output) {
+      collectOutput(of: shard)
+    }
   }
 
   /// While this is true, call `continueSnapshot` about every millisecond.
   public var isEncodingSnapshot: Bool { hosted.contains { $0.replica.isEncodingSnapshot } }
 
-  /// Encodes a small part of a large snapshot, so that messages wait only briefly. After a long turn, the part is larger.
+  /// Encodes a small part of a large snapshot, so that messages wait only briefly. After a long turn, the part is
+  /// larger.
   public func continueSnapshot(at now: Instant) {
     let elapsed = now - exchange(&lastSnapshot.continuedAt, with: now)
     let bytes = min(Int(elapsed.nanoseconds) / Self.nanosecondsPerSnapshotByte, Self.largestSnapshotPart)
@@ -333,9 +350,13 @@ public final class BrokerReactor {
   }
 
   private func submitReads(of shard: HostedShard) {
-    let (post, id, directory) = (postToSelf, shard.id, shard.directory)
+    let post = postToSelf
+    let id = shard.id
+    let directory = shard.directory
     for read in shard.reads {
-      store.reader.perform { post(.readCompleted(id, read.ticket, directory.read(read.plan).map { CheckedRead($0, of: read.plan) })) }
+      store.reader.perform {
+        post(.readCompleted(id, read.ticket, directory.read(read.plan).map { CheckedRead($0, of: read.plan) }))
+      }
     }
     shard.readsInProgress += shard.reads.count
     shard.reads.clear()

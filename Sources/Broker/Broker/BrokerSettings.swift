@@ -1,23 +1,20 @@
 public import Core
-public import Disks
 public import FeatureKit
 public import Feeds
 package import GroupLogs
 public import Journal
-public import Replica
+internal import Replica
 
 /// The settings for all shards of a node.
 public struct BrokerSettings: Sendable {
-  public var retention = Retention(ageMilliseconds: 24 * 3600 * 1000, bytes: 1 << 30)
-  /// By the number of the shard: what applies instead of `retention` if it belongs to a pool.
-  public var poolLimits: [(retention: Retention, bytesPerOwner: Int?)?] = []
-  public var topicTimeToLive: [TopicTimeToLive] = []
+  /// The newest that the node knows.
+  public var cluster = ClusterSettings()
+  public var shardMap = ShardMap(1)
   /// The share of each shard in this broker's memory.
   public var memory = ShardMemory.largest
   public var features: [any ShardFeature.Type] = []
   /// See `ReadAllowance`. This is one to three milliseconds.
   package var readStepsPerTurn = 1 << 14
-  public var durability = Durability.fsync
   package var groupLog = GroupLogSettings()
   public var journal = JournalSettings()
   /// Changes the sizes and times of replicas that no option sets.
@@ -28,14 +25,15 @@ public struct BrokerSettings: Sendable {
   public var ownEdge = EdgeReactorID(0)
 
   public var isClustered = false
-  /// The voters with which a shard of this data directory was created, until they are stored with the shard. A replica without any takes its members
-  /// from its disk, or waits for its leader.
+  /// The voters with which a shard of this data directory was created, until they are stored with the shard. A replica
+  /// without any takes its members from its disk, or waits for its leader.
   public var firstVoters: @Sendable (ShardID) -> [NodeID] = { _ in [] }
 
   public init() {}
 }
 
-/// Sees what the replicas of a node do, and changes nothing. The simulator checks the guarantees with it. It is called on their event loops.
+/// Sees what the replicas of a node do, and changes nothing. The simulator checks the guarantees with it. It is called
+/// on their event loops.
 package protocol BrokerObserver: AnyObject, Sendable {
   func started(_ broker: BrokerReactor)
   func received(_ request: ShardRequest, for shard: ShardID)

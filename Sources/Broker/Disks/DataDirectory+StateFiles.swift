@@ -13,13 +13,16 @@ extension DataDirectory {
     case incarnation = "life"
     /// The number of brokers in the cluster, as far as this one knew.
     case brokerCount = "brokers"
+    /// The newest settings of the cluster that this node knows.
+    case settings
   }
 
   /// Where the shards of a directory take their members from.
   public enum ShardOrigin: String, Sendable {
     /// The node has always been standalone, so it is the only member of every shard.
     case standalone = "standalone\n"
-    /// The node was standalone or restored. Its shards have their members on disk, but it has not met the brokers that it expects yet.
+    /// The node was standalone or restored. Its shards have their members on disk, but it has not met the brokers that
+    /// it expects yet.
     case growing = "growing\n"
     /// Each shard has its members on disk, or gets them from its leader.
     case cluster = "cluster\n"

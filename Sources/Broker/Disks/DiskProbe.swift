@@ -5,7 +5,8 @@ internal import Synchronization
 
 /// The thread that opens, writes, syncs and reads a small file once a second.
 ///
-/// The journal cannot tell how the disk is: an idle broker writes nothing, and the time of a busy one's round depends on its work.
+/// The journal cannot tell how the disk is: an idle broker writes nothing, and the time of a busy one's round depends
+/// on its work.
 public final class DiskProbe: Sendable {
   public struct Findings: Sendable {
     /// The number of tries that have ended. It stands still while the disk hangs.
@@ -23,13 +24,11 @@ public final class DiskProbe: Sendable {
   private static let fileSize = 512
 
   private let directory: DirectoryHandle
-  private let durability: Durability
   private let queue: WorkQueue<Never>
   private let latest = Mutex(Findings())
 
-  public init(in directory: DataDirectory, durability: Durability, on machine: any Machine) throws(SystemError) {
+  public init(in directory: DataDirectory, on machine: any Machine) throws(SystemError) {
     self.directory = directory.root
-    self.durability = durability
     queue = WorkQueue(for: machine.makeThread(named: "disk-probe"))
     try queue.thread.start { [self] in
       // A simulated disk takes its time between two steps, so a try ends in the step after it.
@@ -58,7 +57,9 @@ public final class DiskProbe: Sendable {
     do throws(DiskError) {
       let file = try directory.entries.open(Self.fileName, .createIfMissing)
       try file.write(Bytes([UInt8](repeating: 0, count: Self.fileSize)), at: 0)
-      if durability == .fsync { try file.sync(withMetadata: false) }
+      try file.sync(withMetadata: false)
+      // A disk can be slow for reads only.
+      file.dropCache(at: 0, count: Self.fileSize)
       var buffer = ByteBuffer(capacity: Self.fileSize)
       try file.read(at: 0, count: Self.fileSize, into: &buffer)
       return nil

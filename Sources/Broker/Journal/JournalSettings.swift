@@ -4,13 +4,15 @@ public import Core
 public struct JournalSettings: Sendable {
   /// The maximum size of a segment. Only a single append that is larger exceeds it.
   public var segmentBytes = 64 << 20
-  /// The space that is reserved when a segment starts. Each extension doubles it, so that an idle shard uses little space.
+  /// The space that is reserved when a segment starts. Each extension doubles it, so that an idle shard uses little
+  /// space.
   public var firstReserveBytes = 1 << 20
   /// The maximum space that is reserved at a time.
   public var largestReserveBytes = 16 << 20
   /// The approximate number of bytes between two points of the sparse index.
   public var indexSpacingBytes = 64 << 10
-  /// The number of new bytes after which the index of the active segment is saved. It limits how much an opening must read.
+  /// The number of new bytes after which the index of the active segment is saved. It limits how much an opening must
+  /// read.
   public var indexSaveBytes = 8 << 20
   /// The time without appends after which the durable offset is saved.
   public var idleMarkDelay = TimeSpan.milliseconds(100)
@@ -20,8 +22,6 @@ public struct JournalSettings: Sendable {
   public var spaceRetryInterval = TimeSpan.seconds(1)
   /// The number of bytes that opening and replay read at a time.
   public var scanBytes = 1 << 20
-  /// Whether the disk syncs writes. If it does not, the saved files must not claim that anything was durable.
-  public var claimsDurability = true
   /// Whether a directory without a log can be a new one. If not, a missing log counts as lost.
   public var allowsNewLog = true
 
@@ -37,6 +37,10 @@ public struct Retention: Hashable, Sendable {
   public init(ageMilliseconds: Int64, bytes: Int) {
     self.ageMilliseconds = ageMilliseconds
     self.bytes = bytes
+  }
+
+  public init(_ limits: ClusterSettings.Limits) {
+    self.init(ageMilliseconds: limits.age.map { Int64($0.milliseconds) } ?? .max, bytes: limits.bytes ?? .max)
   }
 
   /// Segments are closed at this fraction of the retention time or size.

@@ -4,18 +4,17 @@ internal import Journal
 internal import Raft
 internal import Shard
 
-/// Turns the records that a leader receives into entries of its log: asks the gate about each, and gives it its offset and its time.
+/// Turns the records that a leader receives into entries of its log: asks the gate about each, and gives it its offset
+/// and its time.
 struct PublishAdmission {
   var gate: PublishGate
   var order = BatchOrder()
   var writers = LargestWriters()
-  private let timesToLive: [TopicTimeToLive]
   /// The newest time stamp. Later ones are never lower.
   private var newestStamp: WallTime
 
   init(_ settings: ReplicaSettings, time: WallTime) {
-    gate = PublishGate(bytesPerOwner: settings.bytesPerOwner)
-    timesToLive = settings.topicTimeToLive
+    gate = PublishGate(bytesPerOwner: settings.cluster.limits(ofPool: settings.pool).bytesPerUser)
     newestStamp = time
   }
 
@@ -27,19 +26,26 @@ struct PublishAdmission {
 
   /// Decides on every record. The accepted ones are copied to `records` and stamped. Returns their number.
   mutating func admit(
-    _ batch: PublishBatch, to store: ReplicaStore, term: Term, wall: WallTime, into records: inout ByteBuffer, _ results: inout [PublishResult]
+    _ batch: PublishBatch, to store: ReplicaStore, term: Term, wall: WallTime, into records: inout ByteBuffer,
+    _ results: inout [PublishResult]
   ) -> Int {
-    let (next, stamped) = (store.log.next, stamp(wall))
-    let (entries, target) = (batch.entries, records.reserve(batch.records.count))
+    let next = store.log.next
+    let stamped = stamp(wall)
+    let entries = batch.entries
+    let target = records.reserve(batch.records.count)
+    let timesToLive = store.cluster.timesToLive
     var offset = next
     let kept = batch.records.withUnsafeBytes { memory -> Int in
       guard let base = memory.baseAddress else { return 0 }
       var from = 0
       var to = 0
       // The records before `from` that share the decision about the last record of their request.
-      var (parts, partBytes) = (0, 0)
+      var parts = 0
+      var partBytes = 0
       for (index, entry) in entries.enumerated() {
-        precondition(entry.length >= RecordLayout.headerSize && entry.length <= memory.count - from, "the lengths in the batch are wrong")
+        precondition(
+          entry.length >= RecordLayout.headerSize && entry.length <= memory.count - from,
+          "the lengths in the batch are wrong")
         let record = RecordView(trusting: base + from)
         precondition(record.length == entry.length, "the lengths in the batch are wrong")
         from += entry.length
@@ -50,7 +56,10 @@ struct PublishAdmission {
         }
         let last = Offset(offset.value + UInt64(parts))
         let outcome: PublishResult.Outcome
-        switch gate.admit(record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead, at: last, time: stamped, over: &store.state) {
+        switch gate.admit(
+          record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead, at: last, time: stamped,
+          over: &store.state)
+        {
         case .accept(var previous):
           let length = partBytes + entry.length
           writers.add(length, by: record.owner)
@@ -59,7 +68,8 @@ struct PublishAdmission {
             if !timesToLive.isEmpty { timesToLive.limitTimeToLive(ofRecordAt: target + to) }
             RecordStamp(offset: offset, previous: previous, time: stamped, term: term).stamp(target + to)
             to += RecordView(trusting: target + to).length
-            (previous, offset) = (offset, offset.next)
+            previous = offset
+            offset = offset.next
           }
           outcome = .accepted(last, stamped)
         case .duplicate(let use):
@@ -88,7 +98,8 @@ struct PublishAdmission {
           results.append(PublishResult(ticket: entries[part].ticket, outcome: outcome))
         }
         if entry.wantsAnswer { results.append(PublishResult(ticket: entry.ticket, outcome: outcome)) }
-        (parts, partBytes) = (0, 0)
+        parts = 0
+        partBytes = 0
       }
       precondition(from == memory.count, "the lengths in the batch are wrong")
       return to

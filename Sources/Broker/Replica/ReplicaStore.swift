@@ -3,7 +3,8 @@ internal import Journal
 internal import Raft
 internal import Shard
 
-/// The data of one replica: its log on the disk and in memory, the state after the committed entries, and the snapshots of that state.
+/// The data of one replica: its log on the disk and in memory, the state after the committed entries, and the snapshots
+/// of that state.
 ///
 /// The parts of a replica share it. It knows nothing about roles, requests or other replicas.
 final class ReplicaStore {
@@ -14,10 +15,14 @@ final class ReplicaStore {
   var state: ShardState
   var snapshots: SnapshotScheduler
   var tail: RecentTail
+  /// The newest settings that this replica knows, from its node or from its log.
+  var cluster: ClusterSettings
+  private let pool: Int?
   /// Uncommitted appends, oldest first.
   private(set) var queue = Queue<PendingAppend>()
   private(set) var pendingBytes = 0
-  /// The newest message that was applied since the shard was opened. Before the first one, this is the end of the log at the start.
+  /// The newest message that was applied since the shard was opened. Before the first one, this is the end of the log
+  /// at the start.
   var newestMessage: Offset
   var counters = ReplicaCounters()
   private var lastTicket: UInt64 = 0
@@ -28,9 +33,12 @@ final class ReplicaStore {
     self.log = log
     self.state = state
     self.tail = tail
+    cluster = settings.cluster
+    pool = settings.pool
     newestMessage = state.applied
   }
 
+  var retention: Retention { Retention(cluster.limits(ofPool: pool)) }
   var committed: Offset { state.applied }
   var beforeFirst: Offset { Offset(log.first.value - 1) }
   var lastAppended: Offset { Offset(log.next.value - 1) }
@@ -84,7 +92,9 @@ final class ReplicaStore {
       pendingBytes -= item.cost
       guard !item.bytes.isEmpty, item.first < cut else { continue }
       let kept = item.bytes.slice(0..<item.byteIndex(of: cut))
-      enqueue(PendingAppend(first: item.first, last: Offset(cut.value - 1), bytes: kept, cost: item.cost, pendingReplies: .noReply))
+      enqueue(
+        PendingAppend(
+          first: item.first, last: Offset(cut.value - 1), bytes: kept, cost: item.cost, pendingReplies: .noReply))
       break
     }
     return waiting
@@ -106,14 +116,15 @@ final class ReplicaStore {
   /// The append that contains an entry, if it is in memory.
   func batch(holding offset: Offset) -> Bytes? {
     if let batch = tail.batch(holding: offset) { return batch }
-    for index in 0..<queue.count where !queue[index].bytes.isEmpty && queue[index].first <= offset && offset <= queue[index].last {
+    for index in 0..<queue.count
+    where !queue[index].bytes.isEmpty && queue[index].first <= offset && offset <= queue[index].last {
       return queue[index].bytes
     }
     return nil
   }
 
-  /// Whether there is a message or a command at or after `offset`, as far as memory reaches. The log of an idle shard contains only entries of
-  /// consensus itself, which can be lost.
+  /// Whether there is a message or a command at or after `offset`, as far as memory reaches. The log of an idle shard
+  /// contains only entries of consensus itself, which can be lost.
   func hasUniqueData(from offset: Offset) -> Bool {
     var next = offset
     while next <= lastAppended {

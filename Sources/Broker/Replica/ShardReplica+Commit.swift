@@ -8,7 +8,8 @@ internal import Shard
 extension ShardReplica {
   /// Commits everything up to `offset`: applies it to the state, answers the waiting requests, and pushes to the feeds.
   func commit(upTo offset: Offset, into output: inout ReplicaOutput) {
-    var (moved, hasCommands) = (false, false)
+    var moved = false
+    var hasCommands = false
     while !store.queue.isEmpty, store.queue[0].last <= offset {
       moved = true
       let appended = store.dequeue()
@@ -19,6 +20,7 @@ extension ShardReplica {
     guard moved else { return }
     admission.gate.discardApplied(upTo: committed)
     answers.flush(into: &output)
+    if hasCommands { learnSettingsOfLog(into: &output) }
     if hasCommands, isServing { featureHost.announce(.applied) }
     feeds.push(settings.shard, upTo: committed, counting: &counters, into: &output)
   }
@@ -55,7 +57,7 @@ extension ShardReplica {
           continue
         }
         do throws(ShardStateError) {
-          try store.state.apply(entry, countsOwner: settings.bytesPerOwner != nil, outcomes: &answers.outcomes)
+          try store.state.apply(entry, countsOwner: admission.gate.bytesPerOwner != nil, outcomes: &answers.outcomes)
         } catch { return error }
         let end = at + entry.length
         if entry.kind == .record { store.newestMessage = entry.offset }

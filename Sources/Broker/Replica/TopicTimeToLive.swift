@@ -1,17 +1,5 @@
-public import Core
+internal import Core
 internal import Feeds
-
-/// How long messages on some topics are delivered.
-/// Unlike a retention rule, it needs no shards of its own, so it can be added at any time.
-public struct TopicTimeToLive: Hashable, Sendable {
-  public var filter: Filter
-  public var milliseconds: UInt32
-
-  public init(_ filter: Filter, milliseconds: UInt32) {
-    self.filter = filter
-    self.milliseconds = milliseconds
-  }
-}
 
 extension [TopicTimeToLive] {
   /// Whether a topic whose newest record is from `time` has reached the end of its time to live.
@@ -21,7 +9,8 @@ extension [TopicTimeToLive] {
 
   /// Shortens the time to live of a record that has no stamp yet. The first filter that matches decides.
   ///
-  /// Current values are kept. So are records with a change: their feature gives them a life span, and they must be complete until then.
+  /// Current values are kept. So are records with a change: their feature gives them a life span, and they must be
+  /// complete until then.
   func limitTimeToLive(ofRecordAt start: UnsafeMutableRawPointer) {
     let record = RecordView(trusting: start)
     guard record.flags.isDisjoint(with: [.retain, .clear, .noMessage]), !TopicChange.isIn(record),

@@ -5,7 +5,7 @@ public import Feeds
 extension ShardCommand: Coded {
   public static let blanks: [Self] = [
     .forgetTopics(before: .zero), .eraseDeleted(upTo: .zero, bytes: 0), .removeOwned(.blank), .feature(.blank, .blank),
-    .limitMemory(.blank),
+    .limitMemory(.blank), .useSettings(.blank),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -15,6 +15,7 @@ extension ShardCommand: Coded {
     case .removeOwned(let selection): c.kind(2, .removeOwned(c.value(selection)))
     case .feature(let tag, let command): c.kind(3, .feature(c.value(tag), c.value(command)))
     case .limitMemory(let memory): c.kind(4, .limitMemory(c.value(memory)))
+    case .useSettings(let settings): c.kind(5, .useSettings(c.value(settings)))
     }
   }
 }
@@ -31,10 +32,12 @@ extension ShardCommand {
     guard bytes.count >= headerSize else { throw ShardStateError(.truncated) }
     let count = Int(bytes[1]) | Int(bytes[2]) << 8
     guard count <= maximumPerEntry else { throw .malformedCommand("too many commands in one entry: \(count)") }
-    var (commands, position) = ([ShardCommand](), headerSize)
+    var commands = [ShardCommand]()
+    var position = headerSize
     do throws(CodingError) {
       for _ in 0..<count {
-        let (command, length) = try Coder.decodeFirst(Self.self, from: UnsafeRawBufferPointer(rebasing: bytes[position...]))
+        let (command, length) = try Coder.decodeFirst(
+          Self.self, from: UnsafeRawBufferPointer(rebasing: bytes[position...]))
         commands.append(command)
         position += length
       }
@@ -48,20 +51,26 @@ extension ShardCommand {
     switch self {
     case .feature(let tag, let command):
       guard let index = tables.index(of: tag) else { throw .unknownFeature(tag) }
-      do throws(CodingError) { return .feature(tag, try tables[index].decode(command: command)) } catch { throw ShardStateError(error) }
-    case .forgetTopics, .eraseDeleted, .removeOwned, .limitMemory: return self
+      do throws(CodingError) { return .feature(tag, try tables[index].decode(command: command)) } catch {
+        throw ShardStateError(error)
+      }
+    case .forgetTopics, .eraseDeleted, .removeOwned, .limitMemory, .useSettings: return self
     }
   }
 }
 
 extension ShardStateError {
   fileprivate init(_ error: CodingError) {
-    if case .unknownKind(let kind) = error { self = .unknownCommand(kind) } else { self = .malformedCommand("\(error)") }
+    if case .unknownKind(let kind) = error {
+      self = .unknownCommand(kind)
+    } else {
+      self = .malformedCommand("\(error)")
+    }
   }
 }
 
-/// The body of an entry that a leader is about to append. It contains only commands that every replica can decode, and is small enough to be
-/// replicated.
+/// The body of an entry that a leader is about to append. It contains only commands that every replica can decode, and
+/// is small enough to be replicated.
 public struct CommandEntry: ~Copyable {
   /// An entry accepts no more commands when it has this size.
   public static let fullBytes = 256 << 10
@@ -76,7 +85,8 @@ public struct CommandEntry: ~Copyable {
 
   public var isFull: Bool { count == ShardCommand.maximumPerEntry || body.count >= Self.fullBytes }
 
-  /// Adds the command, or returns why it cannot be stored. It is decoded again, so that a mistake in a feature's format cannot stop a shard.
+  /// Adds the command, or returns why it cannot be stored. It is decoded again, so that a mistake in a feature's format
+  /// cannot stop a shard.
   public mutating func add(_ command: ShardCommand, for tables: FeatureTables) -> ShardError? {
     do {
       let bytes = try command.encoded()

@@ -8,7 +8,9 @@ extension PlanningState {
   /// because they do not protect any data yet.
   mutating func assignCurrentReplicas() {
     for shard in shards.indices {
-      for voter in shards[shard].voters where !brokers[voter].isLost && !brokers[voter].isLeaving { assign(shard, to: voter) }
+      for voter in shards[shard].voters where !brokers[voter].isLost && !brokers[voter].isLeaving {
+        assign(shard, to: voter)
+      }
       for learner in shards[shard].learners where brokers[learner].keepsLearners && !brokers[learner].isLeaving {
         assign(shard, to: learner)
       }
@@ -21,7 +23,9 @@ extension PlanningState {
     for shard in shards.indices {
       while targets[shard].count > policy.replicas {
         var worst = targets[shard][0]
-        for candidate in targets[shard].dropFirst() where isWorse(candidate, than: worst, in: shard) { worst = candidate }
+        for candidate in targets[shard].dropFirst() where isWorse(candidate, than: worst, in: shard) {
+          worst = candidate
+        }
         unassign(shard, from: worst)
       }
     }
@@ -29,10 +33,12 @@ extension PlanningState {
 
   private func isWorse(_ a: Int, than b: Int, in shard: Int) -> Bool {
     if isLive(a) != isLive(b) { return !isLive(a) }
-    let (sharingA, sharingB) = (rackConflicts(shard, a), rackConflicts(shard, b))
+    let sharingA = rackConflicts(shard, a)
+    let sharingB = rackConflicts(shard, b)
     if sharingA != sharingB { return sharingA > sharingB }
     if replicaCounts[a] != replicaCounts[b] { return replicaCounts[a] > replicaCounts[b] }
-    let (votesA, votesB) = (shards[shard].voters.contains(a), shards[shard].voters.contains(b))
+    let votesA = shards[shard].voters.contains(a)
+    let votesB = shards[shard].voters.contains(b)
     if votesA != votesB { return !votesA }
     if (a == shards[shard].leader) != (b == shards[shard].leader) { return b == shards[shard].leader }
     return a > b
@@ -43,11 +49,14 @@ extension PlanningState {
   mutating func assignMissingReplicas() -> Bool {
     let incomplete = shards.indices.filter { targets[$0].count < policy.replicas }
     let ordered = incomplete.sorted { a, b in
-      let (liveA, liveB) = (targets[a].count(where: isLive), targets[b].count(where: isLive))
+      let liveA = targets[a].count(where: isLive)
+      let liveB = targets[b].count(where: isLive)
       return liveA != liveB ? liveA < liveB : a < b
     }
     for shard in ordered {
-      while targets[shard].count < policy.replicas, let receiver = bestBroker(for: shard) { assign(shard, to: receiver) }
+      while targets[shard].count < policy.replicas, let receiver = bestBroker(for: shard) {
+        assign(shard, to: receiver)
+      }
     }
     return incomplete.isEmpty && brokers.indices.allSatisfy { isLive($0) || replicaCounts[$0] == 0 }
   }
@@ -59,7 +68,8 @@ extension PlanningState {
         best = candidate
         continue
       }
-      let (sharingA, sharingB) = (rackConflicts(shard, candidate), rackConflicts(shard, current))
+      let sharingA = rackConflicts(shard, candidate)
+      let sharingB = rackConflicts(shard, current)
       if sharingA != sharingB {
         if sharingA < sharingB { best = candidate }
       } else if (replicaCounts[candidate], loads[candidate]) < (replicaCounts[current], loads[current]) {
@@ -105,7 +115,9 @@ extension PlanningState {
   /// Moves a replica from a broker to one that has at least two fewer. The largest difference comes first, then the
   /// shard with the lowest load, and preferably one that the broker does not lead.
   private func balancingMove() -> Move? {
-    let sources = brokers.indices.filter { brokers[$0].acceptsReplicas }.sorted { (-replicaCounts[$0], $0) < (-replicaCounts[$1], $1) }
+    let sources = brokers.indices.filter { brokers[$0].acceptsReplicas }.sorted {
+      (-replicaCounts[$0], $0) < (-replicaCounts[$1], $1)
+    }
     let receivers = sources.sorted { (replicaCounts[$0], loads[$0], $0) < (replicaCounts[$1], loads[$1], $1) }
     for from in sources {
       for to in receivers {
@@ -115,7 +127,8 @@ extension PlanningState {
             && rackConflicts(shard, to, without: from) <= rackConflicts(shard, from)
         }
         let lightest = movable.min { a, b in
-          let (leadsA, leadsB) = (shards[a].leader == from ? 1 : 0, shards[b].leader == from ? 1 : 0)
+          let leadsA = shards[a].leader == from ? 1 : 0
+          let leadsB = shards[b].leader == from ? 1 : 0
           return (leadsA, shards[a].load, a) < (leadsB, shards[b].load, b)
         }
         if let lightest { return Move(shard: lightest, from: from, to: to) }

@@ -1,8 +1,7 @@
 public import Core
 public import Feeds
 public import Placement
-internal import Raft
-public import Replica
+public import Raft
 
 /// All messages that nodes send to each other over a link.
 public enum NodeMessage: Sendable {
@@ -17,7 +16,8 @@ public enum NodeMessage: Sendable {
   case replica(ShardID, ReplicaMessage)
   /// The heartbeats and heartbeat replies of all shards between two nodes.
   case heartbeats([ShardHeartbeat])
-  /// For the replica of a shard. If the request contains an `EdgeReactorID`, it identifies a reactor of the sending node.
+  /// For the replica of a shard. If the request contains an `EdgeReactorID`, it identifies a reactor of the sending
+  /// node.
   case request(ShardID, ShardRequest)
   /// For a reactor of the node that sent the request.
   case reply(edge: EdgeReactorID, ShardReply)
@@ -31,6 +31,8 @@ public enum NodeMessage: Sendable {
   /// Changes a node's replica of a shard.
   case order(ShardID, PlacementOrder)
   indirect case question(QuestionMessage)
+  /// The sender has learned newer settings than its hello had.
+  indirect case settings(ClusterSettings)
 
   public var kind: WireKind {
     switch self {
@@ -49,19 +51,22 @@ public enum NodeMessage: Sendable {
     case .statusReply: .statusReply
     case .order: .order
     case .question: .question
+    case .settings: .settings
     }
   }
 
-  /// The lane of this message. Order is kept only within a lane, so messages that must stay in order always have the same lane.
+  /// The lane of this message. Order is kept only within a lane, so messages that must stay in order always have the
+  /// same lane.
   public var lane: WireLane {
     switch self {
-    case .hello, .disconnect, .ping, .pong, .heartbeats, .formation, .order, .gossipRequest, .gossipReply: .urgent
+    case .hello, .disconnect, .ping, .pong, .heartbeats, .formation, .order, .gossipRequest, .gossipReply, .settings:
+      .urgent
     case .replica(_, .raft(let message, _)):
       switch message {
       case .append: .live
       case .snapshotChunk: .bulk
-      case .preVote, .preVoteReply, .vote, .voteReply, .appendReply, .appendRejection, .snapshotReply, .heartbeat, .heartbeatReply,
-        .timeoutNow:
+      case .preVote, .preVoteReply, .vote, .voteReply, .appendReply, .appendRejection, .snapshotReply, .heartbeat,
+        .heartbeatReply, .timeoutNow:
         .urgent
       }
     case .replica(_, .repair): .urgent
@@ -85,10 +90,18 @@ public enum NodeMessage: Sendable {
   public var withoutPage: NodeMessage {
     switch self {
     case .reply(let edge, .read(let answer)):
-      .reply(edge: edge, .read(ReadReply(shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.tooManyReads) })))
+      .reply(
+        edge: edge,
+        .read(
+          ReadReply(
+            shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.tooManyReads) }))
+      )
     case .reply(let edge, .history(let answer)):
       .reply(
-        edge: edge, .history(HistoryReply(shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.tooManyReads) }))
+        edge: edge,
+        .history(
+          HistoryReply(
+            shard: answer.shard, ticket: answer.ticket, result: answer.result.flatMap { _ in .failure(.tooManyReads) }))
       )
     default: self
     }
@@ -97,7 +110,8 @@ public enum NodeMessage: Sendable {
   /// Whether it contains unstored messages. A link that is busy drops them, so that they cannot displace anything else.
   public var isUnstored: Bool {
     switch self {
-    case .request(_, let request): if case .unstored(let records) = request.operation { !records.isEmpty } else { false }
+    case .request(_, let request):
+      if case .unstored(let records) = request.operation { !records.isEmpty } else { false }
     case .reply(_, .unstored): true
     default: false
     }
@@ -108,7 +122,9 @@ public enum NodeMessage: Sendable {
     switch self {
     case .replica(let shard, _), .request(let shard, _), .order(let shard, _): shard
     case .reply(_, let reply): reply.shard
-    case .hello, .disconnect, .ping, .pong, .heartbeats, .gossipRequest, .gossipReply, .formation, .statusRequest, .statusReply, .question: nil
+    case .hello, .disconnect, .ping, .pong, .heartbeats, .gossipRequest, .gossipReply, .formation, .statusRequest,
+      .statusReply, .question, .settings:
+      nil
     }
   }
 }

@@ -60,7 +60,8 @@ public struct WireFrame: Hashable, Sendable {
   }
 }
 
-/// The priority of a message on a link. Urgent messages never wait behind large ones. Messages within a lane stay in order.
+/// The priority of a message on a link. Urgent messages never wait behind large ones. Messages within a lane stay in
+/// order.
 public enum WireLane: UInt8, Hashable, Sendable, CaseIterable {
   /// Heartbeats, votes, acknowledgements, and messages about the link itself.
   case urgent = 0
@@ -86,4 +87,5 @@ public enum WireKind: UInt8, Hashable, Sendable, CaseIterable {
   case statusReply = 13
   case order = 14
   case question = 15
+  case settings = 16
 }

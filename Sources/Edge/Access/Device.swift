@@ -19,7 +19,10 @@ public struct Device: NamedRow, Coded {
   private var revision: UInt32 = 0
 
   public init(name: Bytes, secret: DeviceSecret, grants: Bytes, created: WallTime) {
-    (self.name, self.secret, self.grants, self.created) = (name, secret, grants, created)
+    self.name = name
+    self.secret = secret
+    self.grants = grants
+    self.created = created
   }
 
   /// Such a name fits into a path, a topic level and the header `Authorization` unchanged.
@@ -32,7 +35,9 @@ public struct Device: NamedRow, Coded {
   /// The old secret remains valid during `grace`.
   public mutating func rotate(to new: DeviceSecret, grace: TimeSpan, at time: WallTime) {
     previous = grace > .zero ? (secret, WallTime(milliseconds: time.milliseconds &+ Int64(grace.milliseconds))) : nil
-    (secret, rotated, revision) = (new, time, revision &+ 1)
+    secret = new
+    rotated = time
+    revision &+= 1
   }
 
   /// Who a client is that has sent a secret with this `DeviceSecret.key`; nil if it is the wrong one.
@@ -41,11 +46,13 @@ public struct Device: NamedRow, Coded {
     if key == secret.key {
       identity.issuedAt = rotated ?? created
     } else if let previous, key == previous.secret.key {
-      (identity.issuedAt, identity.expiresAt) = (created, previous.expires)
+      identity.issuedAt = created
+      identity.expiresAt = previous.expires
     } else {
       return nil
     }
-    (identity.key, identity.revision) = (key, revision)
+    identity.key = key
+    identity.revision = revision
     identity.grants = parsedGrants
     return identity
   }
@@ -53,38 +60,49 @@ public struct Device: NamedRow, Coded {
   /// Whether `identity(proving:)` would return this identity again. That is much faster to find out.
   func isUnchanged(for identity: Identity) -> Bool { identity.revision == revision && identity.key == secret.key }
 
-  /// The node that stored the text has parsed it. An older node may not know one of its grants, and then allows none of them.
+  /// The node that stored the text has parsed it. An older node may not know one of its grants, and then allows none of
+  /// them.
   var parsedGrants: [Grant] { (try? AccessFile.grants(parsing: grants.text)) ?? [] }
 
   public func coded(by c: Coder) -> Self {
     var device = Device(
-      name: c.text(name, atMost: Self.maximumNameLength), secret: c.value(secret), grants: c.text(grants, atMost: Self.maximumGrantsLength),
-      created: c.value(created))
-    (device.rotated, device.revision) = (c.optional(rotated), c.number(revision))
-    device.previous = c.optional(previous, blank: (secret: .blank, expires: .blank)) { (secret: c.value($0.secret), expires: c.value($0.expires)) }
+      name: c.text(name, atMost: Self.maximumNameLength), secret: c.value(secret),
+      grants: c.text(grants, atMost: Self.maximumGrantsLength), created: c.value(created))
+    device.rotated = c.optional(rotated)
+    device.revision = c.number(revision)
+    device.previous = c.optional(previous, blank: (secret: .blank, expires: .blank)) {
+      (secret: c.value($0.secret), expires: c.value($0.expires))
+    }
     return device
   }
 }
 
 /// The stored form of a device's secret: the first half of its SHA-256.
 ///
-/// A secret has 128 random bits, so nobody can guess it, however fast a guess is. It needs neither a slow hash nor a salt, and does not wait at the
-/// `PasswordGate`.
+/// A secret has 128 random bits, so nobody can guess it, however fast a guess is. It needs neither a slow hash nor a
+/// salt, and does not wait at the `PasswordGate`.
 public struct DeviceSecret: Hashable, Coded {
   public static let blanks = [DeviceSecret(high: 0, low: 0)]
   static let prefix = "tds_"
   private static let digits = 32
-  static let wrongForm = "The password of the device is not a secret, which is '\(prefix)' and \(digits) hexadecimal digits in lower case."
+  static let wrongForm =
+    "The password of the device is not a secret, which is '\(prefix)' and \(digits) hexadecimal digits in lower case."
 
   private let high: UInt64
   private let low: UInt64
 
-  private init(high: UInt64, low: UInt64) { (self.high, self.low) = (high, low) }
+  private init(high: UInt64, low: UInt64) {
+    self.high = high
+    self.low = low
+  }
 
   public init(of text: Bytes) {
     var digest = [UInt64](repeating: 0, count: 4)
     let isDone = digest.withUnsafeMutableBytes { result in
-      text.withUnsafeBytes { EVP_Digest($0.baseAddress, $0.count, result.baseAddress?.assumingMemoryBound(to: UInt8.self), nil, EVP_sha256(), nil) }
+      text.withUnsafeBytes {
+        EVP_Digest(
+          $0.baseAddress, $0.count, result.baseAddress?.assumingMemoryBound(to: UInt8.self), nil, EVP_sha256(), nil)
+      }
     }
     precondition(isDone == 1, "OpenSSL does not support SHA-256")
     self.init(high: UInt64(bigEndian: digest[0]), low: UInt64(bigEndian: digest[1]))
@@ -100,7 +118,8 @@ public struct DeviceSecret: Hashable, Coded {
   public static func isSecret(_ password: Bytes) -> Bool {
     password.count == prefix.utf8.count + digits
       && password.withUnsafeBytes { bytes in
-        bytes.starts(with: prefix.utf8) && bytes.suffix(digits).allSatisfy { (0x30...0x39).contains($0) || (0x61...0x66).contains($0) }
+        bytes.starts(with: prefix.utf8)
+          && bytes.suffix(digits).allSatisfy { (0x30...0x39).contains($0) || (0x61...0x66).contains($0) }
       }
   }
 

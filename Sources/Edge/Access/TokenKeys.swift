@@ -2,8 +2,8 @@ internal import COpenSSL
 public import Core
 internal import JSON
 
-/// The keys with which tokens are verified. The kind of a key decides the algorithm, whatever a token says: otherwise, somebody could use a
-/// public key as a secret.
+/// The keys with which tokens are verified. The kind of a key decides the algorithm, whatever a token says: otherwise,
+/// somebody could use a public key as a secret.
 public struct TokenKeys: Sendable {
   public static let maximumKeys = 100
 
@@ -31,8 +31,12 @@ public struct TokenKeys: Sendable {
   /// Keys for other purposes or with other algorithms are left out, because providers publish them in the same set.
   private static func keySet(_ text: Bytes) throws(TokenError) -> [TokenKey] {
     let document: JSONValue
-    do throws(JSONError) { document = try JSONValue(parsing: text.bytes) } catch { throw TokenError("it is not JSON: \(error.description)") }
-    guard let entries = document["keys"]?.array else { throw TokenError("it is not a key set: there is no list 'keys'") }
+    do throws(JSONError) { document = try JSONValue(parsing: text.bytes) } catch {
+      throw TokenError("it is not JSON: \(error.description)")
+    }
+    guard let entries = document["keys"]?.array else {
+      throw TokenError("it is not a key set: there is no list 'keys'")
+    }
     guard entries.count <= maximumKeys else { throw TokenError("it has more than \(maximumKeys) keys") }
     return entries.compactMap { entry in
       guard entry["use"]?.string ?? "sig" == "sig" else { return nil }
@@ -43,13 +47,16 @@ public struct TokenKeys: Sendable {
       switch (entry["kty"]?.string, entry["crv"]?.string) {
       case ("RSA", _):
         guard let modulus = bytes("n"), let exponent = bytes("e") else { return nil }
-        (algorithm, structure) = (.rs256, PublicKeyInfo.rsa(modulus: modulus, exponent: exponent))
+        algorithm = .rs256
+        structure = PublicKeyInfo.rsa(modulus: modulus, exponent: exponent)
       case ("EC", "P-256"):
         guard let x = bytes("x"), let y = bytes("y"), x.count == 32, y.count == 32 else { return nil }
-        (algorithm, structure) = (.es256, PublicKeyInfo.ellipticCurve(x: x, y: y))
+        algorithm = .es256
+        structure = PublicKeyInfo.ellipticCurve(x: x, y: y)
       case ("OKP", "Ed25519"):
         guard let x = bytes("x"), x.count == 32 else { return nil }
-        (algorithm, structure) = (.edDSA, PublicKeyInfo.ed25519(x))
+        algorithm = .edDSA
+        structure = PublicKeyInfo.ed25519(x)
       default: return nil
       }
       guard entry["alg"]?.string ?? algorithm.rawValue == algorithm.rawValue else { return nil }
@@ -63,7 +70,9 @@ public struct TokenKeys: Sendable {
     var keys: [TokenKey] = []
     while let key = PEM_read_bio_PUBKEY(file, nil, nil, nil) {
       guard let found = TokenKey(owning: key) else {
-        throw TokenError("key \(keys.count + 1) has an unsupported type or is too short; use RSA with 2,048 bits or more, P-256 or Ed25519")
+        throw TokenError(
+          "key \(keys.count + 1) has an unsupported type or is too short; use RSA with 2,048 bits or more, P-256 or Ed25519"
+        )
       }
       keys.append(found)
     }
@@ -90,9 +99,13 @@ final class TokenKey: @unchecked Sendable {
   init(secret: Bytes) throws(TokenError) {
     guard secret.count >= TokenKey.minimumSecretBytes else {
       throw TokenError(
-        "the secret has \(secret.count) bytes; it needs at least \(TokenKey.minimumSecretBytes), such as the output of 'openssl rand -hex 32'")
+        "the secret has \(secret.count) bytes; it needs at least \(TokenKey.minimumSecretBytes), such as the output of 'openssl rand -hex 32'"
+      )
     }
-    (algorithm, identifier, self.secret, key) = (.hs256, nil, secret, nil)
+    algorithm = .hs256
+    identifier = nil
+    self.secret = secret
+    key = nil
     fingerprint = TokenKey.digest(secret.withUnsafeBytes { Array($0) })
   }
 
@@ -109,7 +122,10 @@ final class TokenKey: @unchecked Sendable {
       EVP_PKEY_free(key)
       return nil
     }
-    (self.algorithm, self.identifier, secret, self.key) = (algorithm, identifier, Bytes(), key)
+    self.algorithm = algorithm
+    self.identifier = identifier
+    secret = Bytes()
+    self.key = key
     var encoded: UnsafeMutablePointer<UInt8>?
     let count = i2d_PUBKEY(key, &encoded)
     precondition(count > 0, "OpenSSL has no memory for a key")
@@ -158,7 +174,8 @@ final class TokenKey: @unchecked Sendable {
     }
     let digest = algorithm == .edDSA ? nil : EVP_sha256()
     return EVP_DigestVerifyInit(context, nil, digest, nil, key) == 1
-      && EVP_DigestVerify(context, encoded, encoded.count, text.baseAddress?.assumingMemoryBound(to: UInt8.self), text.count) == 1
+      && EVP_DigestVerify(
+        context, encoded, encoded.count, text.baseAddress?.assumingMemoryBound(to: UInt8.self), text.count) == 1
   }
 
   /// Signs with a secret or a private key.
@@ -183,7 +200,9 @@ final class TokenKey: @unchecked Sendable {
   private static func code(for text: UnsafeRawBufferPointer, _ secret: Bytes) -> [UInt8] {
     var code = [UInt8](repeating: 0, count: 32)
     var count: UInt32 = 0
-    HMAC(EVP_sha256(), secret.readPointer, Int32(secret.count), text.baseAddress?.assumingMemoryBound(to: UInt8.self), text.count, &code, &count)
+    HMAC(
+      EVP_sha256(), secret.readPointer, Int32(secret.count), text.baseAddress?.assumingMemoryBound(to: UInt8.self),
+      text.count, &code, &count)
     return code
   }
 }

@@ -5,15 +5,16 @@ public import EdgeKit
 public import Feeds
 internal import Reading
 
-/// The clients of one event loop. It passes on what happens to their sockets, the replies of the shards, and the timers, and ends each turn.
+/// The clients of one event loop. It passes on what happens to their sockets, the replies of the shards, and the
+/// timers, and ends each turn.
 ///
 /// ```
 ///   socketReady ─▶ Connection ─▶ ClientProtocol ─▶ publishing, reading, … ─ flushRequests ─▶ shards
 ///   flushOutput ◀─ Connection ◀─ ClientProtocol ◀─ publishing, reading, … ◀─── receive ◀──── shards
 /// ```
 ///
-/// The node calls `socketReady`, `timerFired` and `receive`, and `flushRequests` and `flushOutput` at the end of a turn. Everything here runs on
-/// that one thread.
+/// The node calls `socketReady`, `timerFired` and `receive`, and `flushRequests` and `flushOutput` at the end of a
+/// turn. Everything here runs on that one thread.
 public final class EdgeReactor: EdgeState {
   /// The kinds of poll tokens and timers that belong to the edge.
   public static let connectionKind: UInt8 = 1
@@ -29,7 +30,7 @@ public final class EdgeReactor: EdgeState {
   unowned(unsafe) let nodeServices: any NodeServices
 
   /// Whether publishes need a closer look, because there are unstored topics or an observer.
-  private(set) var examinesPublishes: Bool
+  private(set) var examinesPublishes = false
   let publishing: PublishingService
   let fanout: Fanout
   // Set at the end of `init`. They are not `lazy`, which would cost a call for each use.
@@ -41,6 +42,8 @@ public final class EdgeReactor: EdgeState {
   private(set) var registry: Registry!
 
   var connectionBudget: ConnectionBudget
+  /// The slot that `closeStranger` has examined last.
+  var strangerSearchSlot = 0
   var connections = SlotTable<Connection>()
   /// One for each transport.
   private(set) var transports: [Transport] = []
@@ -71,17 +74,17 @@ public final class EdgeReactor: EdgeState {
   static let readsPerTurn = 8
 
   public init(
-    edge: EdgeReactorID, settings: EdgeSettings, plugins: [any Plugin], host: any EdgeHost & SocketHost, nodeServices: any NodeServices,
-    shards: any ShardTransport
+    edge: EdgeReactorID, settings: EdgeSettings, plugins: [any Plugin], host: any EdgeHost & SocketHost,
+    nodeServices: any NodeServices, shards: any ShardTransport
   ) {
     self.host = host
     sockets = EdgeSockets(host)
     connectionBudget = ConnectionBudget(limit: settings.maximumConnections, host: host)
     turns = InputTurns(host: host, limit: settings.inputTime)
     self.shards = shards
-    examinesPublishes = !settings.unstoredTopics.isEmpty
     self.nodeServices = nodeServices
-    fanout = Fanout(host: host, sockets: sockets, cluster: settings.cluster, shardMap: settings.shardMap, limits: settings.fanout)
+    fanout = Fanout(
+      host: host, sockets: sockets, cluster: settings.cluster, shardMap: settings.shardMap, limits: settings.fanout)
     publishing = PublishingService(shardMap: settings.shardMap, key: EdgeKey(edge: host.randomNumber()))
     super.init(id: edge, settings: settings, node: nodeServices)
     memory = MemoryBudgets(self)
@@ -106,6 +109,12 @@ public final class EdgeReactor: EdgeState {
   /// While the node's time may be ahead, only the times of the messages decide what has expired.
   public func setTimeUsable(_ isUsable: Bool) { fanout.isNodeTimeUsable = isUsable }
 
+  public func use(_ new: ClusterSettings) {
+    clusterSettings = new
+    examinesPublishes = observer != nil || !new.unstored.isEmpty
+    for notify in registry.settingsChanged { notify() }
+  }
+
   /// Call this every second, and soon after the status of the cluster has changed.
   public func statusChanged() { for notify in registry.statusChanged { notify() } }
 
@@ -116,23 +125,28 @@ public final class EdgeReactor: EdgeState {
 
   public override func setObserver(_ observer: (any ClientObserver)?) {
     super.setObserver(observer)
-    examinesPublishes = observer != nil || !settings.unstoredTopics.isEmpty
+    examinesPublishes = observer != nil || !clusterSettings.unstored.isEmpty
     fanout.observer = observer
   }
 
   // MARK: Access
 
-  /// Call this after each change of `settings.access`. Connected clients lose what they no longer may, a few in each turn.
+  /// Call this after each change of `settings.access`. Connected clients lose what they no longer may, a few in each
+  /// turn.
   public func accessChanged() { access.applyChanges() }
 
   /// The result of `NodeServices.check`.
-  public func credentialsChecked(_ number: UInt32, _ result: CredentialResult) { access.credentialsChecked(number, result) }
+  public func credentialsChecked(_ number: UInt32, _ result: CredentialResult) {
+    access.credentialsChecked(number, result)
+  }
 
   /// A password that waited may be tried now.
   public func beginTurn(_ turn: PasswordGate.Turn) { access.beginTurn(turn) }
 
   /// A client has sent a new token for an event stream, which may belong to another event loop.
-  public func replaceToken(ofStream number: UInt64, by token: Bytes) { access.replaceToken(ofStream: number, by: token) }
+  public func replaceToken(ofStream number: UInt64, by token: Bytes) {
+    access.replaceToken(ofStream: number, by: token)
+  }
 
   // MARK: Events
 
@@ -185,7 +199,8 @@ public final class EdgeReactor: EdgeState {
   }
 
   private func route(_ results: [PublishResult], of shard: ShardID) {
-    let (publishing, now) = (publishing, now)
+    let publishing = publishing
+    let now = now
     reading.catchUpBudget.noteLiveMessage(at: now)
     var index = 0
     while index < results.count {
@@ -237,7 +252,9 @@ public final class EdgeReactor: EdgeState {
     }
     registry.requests.flush()
     if publishing.hasUnstored { publishing.unstored.flush { shards.send(.publish($1, from: id), to: $0) } }
-    if publishing.hasMessages, publishWaitEnd == nil { publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) } }
+    if publishing.hasMessages, publishWaitEnd == nil {
+      publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) }
+    }
     reading.flushFeeds()
     hasLateRequests = false
   }
@@ -309,12 +326,15 @@ extension EdgeReactor: EdgeCommands {
   public func client(inSlot slot: Int) -> Client? { connections[slot: slot] }
   public func makeSweep() -> Sweep { Sweep(0..<connections.slotCount, used: connections.count) }
 
-  public func publish(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket) { publishing.enqueue(encoded: record, ticket) }
+  public func publish(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket) {
+    publishing.enqueue(encoded: record, ticket)
+  }
   public func hasRoom(for bytes: Int, in shard: ShardID) -> Bool { publishing.hasRoom(for: bytes, in: shard) }
 
   public func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool) {
     guard !settings.isForming else { return }
-    NewMessage.with(topic: Bytes(topic), type: Bytes(type), contentType: Bytes("application/json"), payload: json) { message in
+    NewMessage.with(topic: Bytes(topic), type: Bytes(type), contentType: Bytes("application/json"), payload: json) {
+      message in
       message.draft.flags = isStored ? [.text, .json] : [.text, .json, .unstored]
       if isStored {
         publishing.enqueue(&message, hasOwner: false, owner: .implicit, .none)

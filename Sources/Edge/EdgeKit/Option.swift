@@ -1,6 +1,7 @@
 public import Core
 
-/// One option of `tidings serve`. Its flag, its environment variable, its key in the configuration file and its help are all derived from this.
+/// One option of `tidings serve`. Its flag, its environment variable, its key in the configuration file and its help
+/// are all derived from this.
 public struct Option: Sendable {
   /// The type of the value. It also determines which JSON5 types are accepted in the file.
   public enum Kind: Sendable, Equatable {
@@ -21,24 +22,30 @@ public struct Option: Sendable {
   /// As the help text shows it.
   public let defaultText: String
   public let help: String
+  /// Whether clients notice if two nodes have different values. The status reports that.
+  public let mustAgree: Bool
   /// Returns how to correct a value that its kind allows, but its plug-in does not.
   public let check: @Sendable (String) -> String?
 
   public init(
     _ name: String, _ placeholder: String, _ kind: Kind, default defaultText: String, _ help: String,
-    check: @escaping @Sendable (String) -> String? = { _ in nil }
+    mustAgree: Bool = false, check: @escaping @Sendable (String) -> String? = { _ in nil }
   ) {
     self.check = check
-    (self.name, self.placeholder, self.kind, self.defaultText, self.help) = (name, placeholder, kind, defaultText, help)
+    self.mustAgree = mustAgree
+    self.name = name
+    self.placeholder = placeholder
+    self.kind = kind
+    self.defaultText = defaultText
+    self.help = help
   }
 }
 
-/// What the operator has set for the plug-ins. The node has parsed each value and checked its range. An option that is not set is nil.
+/// What the operator has set for the plug-ins. The node has parsed each value and checked its range. An option that is
+/// not set is nil.
 public struct OptionValues: Sendable {
   package var values: [String: any Sendable] = [:]
   package var openListeners: [ListenerProtocol] = []
-  /// The value of `--max-message`.
-  public package(set) var maximumMessage = 0
 
   package init() {}
 
@@ -56,7 +63,9 @@ public struct OptionValues: Sendable {
 
   private func value<Value>(_ option: Option) -> Value? {
     guard let stored = values[option.name] else { return nil }
-    guard let value = stored as? Value else { preconditionFailure("--\(option.name) is of the kind \(option.kind), which is no \(Value.self)") }
+    guard let value = stored as? Value else {
+      preconditionFailure("--\(option.name) is of the kind \(option.kind), which is no \(Value.self)")
+    }
     return value
   }
 }

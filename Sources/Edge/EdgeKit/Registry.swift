@@ -4,30 +4,34 @@ public import Feeds
 
 /// A protocol, or the part of a feature that runs in the edge. One value serves all event loops of a node.
 public protocol Plugin: Sendable {
-  /// The protocols for which the node offers addresses. `install` says what serves their clients, see `Registry.listeners`.
+  /// The protocols for which the node offers addresses. `install` says what serves their clients, see
+  /// `Registry.listeners`.
   static var listeners: [ListenerProtocol] { get }
-  /// Its options of `tidings serve`, apart from the addresses. It reads them from the `OptionValues` with which it is created.
+  /// Its options of `tidings serve`, apart from the addresses. It reads them from the `OptionValues` with which it is
+  /// created.
   static var options: [Option] { get }
-  /// What is risky about its settings, for `tidings check-config`.
-  var warnings: [(problem: String, hint: String)] { get }
-  /// Creates what the plug-in needs on one event loop. The plug-ins that precede it in the node's list are installed already.
+  /// Creates what the plug-in needs on one event loop. The plug-ins that precede it in the node's list are installed
+  /// already.
   func install(in registry: Registry)
 }
 
 extension Plugin {
   public static var listeners: [ListenerProtocol] { [] }
   public static var options: [Option] { [] }
-  public var warnings: [(problem: String, hint: String)] { [] }
 }
 
-/// What the plug-ins of one event loop offer, and what they do in its turns. The edge runs it in the order of registration, and knows none of them.
+/// What the plug-ins of one event loop offer, and what they do in its turns. The edge runs it in the order of
+/// registration, and knows none of them.
 public final class Registry {
   /// Work that collects during a turn.
   public struct Batch {
     package let isDue: () -> Bool
     package let flush: () -> Void
 
-    public init(isDue: @escaping () -> Bool, flush: @escaping () -> Void) { (self.isDue, self.flush) = (isDue, flush) }
+    public init(isDue: @escaping () -> Bool, flush: @escaping () -> Void) {
+      self.isDue = isDue
+      self.flush = flush
+    }
   }
 
   public struct Listener {
@@ -36,7 +40,8 @@ public final class Registry {
 
     /// `refusal` is what a client is told if the node has reached its connection limit.
     public init(makeSession: @escaping () -> any ClientProtocol, refusal: @escaping () -> Bytes = { Bytes() }) {
-      (self.makeSession, self.refusal) = (makeSession, refusal)
+      self.makeSession = makeSession
+      self.refusal = refusal
     }
   }
 
@@ -49,8 +54,11 @@ public final class Registry {
   public var everySecond: [() -> Void] = []
   /// Called every second, and soon after the status of the cluster has changed.
   public var statusChanged: [() -> Void] = []
+  /// Called when `EdgeState.clusterSettings` have changed.
+  public var settingsChanged: [() -> Void] = []
   public var reports: [(inout PluginReport) -> Void] = []
-  /// Get what a feature sends to its service, and the results of tickets that the service owns. They return false if it is not valid.
+  /// Get what a feature sends to its service, and the results of tickets that the service owns. They return false if it
+  /// is not valid.
   public var receive: [Ticket.Owner: (ShardReply) -> Bool] = [:]
   /// Whether a plug-in calls `NodeControl.share`. Until it does, clients that sign in wait.
   public var providesStoredAccess = false
@@ -79,7 +87,9 @@ public final class Registry {
   }
 
   public func service<Service: AnyObject>(_ type: Service.Type = Service.self) -> Service {
-    guard let service = services.lazy.compactMap({ $0 as? Service }).first else { preconditionFailure("install the plug-in of \(type) first") }
+    guard let service = services.lazy.compactMap({ $0 as? Service }).first else {
+      preconditionFailure("install the plug-in of \(type) first")
+    }
     return service
   }
 
@@ -110,7 +120,8 @@ public struct ListenerProtocol: Hashable, Sendable {
   /// The names of the options for its plain and its encrypted address.
   public let option: String
   public let tlsOption: String
-  /// Without its option, the node listens on this port of the loopback address, unless the port is taken. With nil, it does not listen then.
+  /// Without its option, the node listens on this port of the loopback address, unless the port is taken. With nil, it
+  /// does not listen then.
   public let defaultPort: UInt16?
   /// The names with which clients choose it on an encrypted connection (ALPN, RFC 7301). The first is preferred.
   public let applicationProtocols: [String]
@@ -123,8 +134,13 @@ public struct ListenerProtocol: Hashable, Sendable {
     _ title: String, option: String, tlsOption: String, defaultPort: UInt16? = nil, applicationProtocols: [String],
     servesHealthChecks: Bool = false, busyResponse: String = ""
   ) {
-    (self.title, self.option, self.tlsOption, self.defaultPort) = (title, option, tlsOption, defaultPort)
-    (self.applicationProtocols, self.servesHealthChecks, self.busyResponse) = (applicationProtocols, servesHealthChecks, busyResponse)
+    self.title = title
+    self.option = option
+    self.tlsOption = tlsOption
+    self.defaultPort = defaultPort
+    self.applicationProtocols = applicationProtocols
+    self.servesHealthChecks = servesHealthChecks
+    self.busyResponse = busyResponse
   }
 
   public static func == (one: Self, other: Self) -> Bool { one.option == other.option }
@@ -144,7 +160,10 @@ public final class Transport {
   /// The time from the acceptance of a message by its shard's leader until it was written.
   package var latency = LatencyHistogram()
 
-  package init(_ name: String, index: Int) { (self.name, self.index) = (name, index) }
+  package init(_ name: String, index: Int) {
+    self.name = name
+    self.index = index
+  }
 }
 
 /// A feature that keeps something for clients, for topics that they need a grant for.

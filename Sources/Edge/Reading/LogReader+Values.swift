@@ -5,16 +5,19 @@ internal import Feeds
 extension LogReader {
   /// The position up to which current values were delivered; nil if none remain.
   public final var valuesPosition: Position? {
-    cursors.first?.shardCursors.lazy.compactMap { cursor in cursor.values.map { Position(cursor.shard, $0.after) } }.first
+    cursors.first?.shardCursors.lazy.compactMap { cursor in cursor.values.map { Position(cursor.shard, $0.after) } }
+      .first
   }
 
   final func receiveValues(_ page: ReadReply.Page, _ cursorIndex: Int, _ shardIndex: Int, _ client: any ReaderClient) {
     let cursor = cursors[cursorIndex].shardCursors[shardIndex]
     if let start = cursor.start { resolve(start, page, cursorIndex, shardIndex) }
     var values = cursor.values ?? PendingValues(after: .zero)
-    (values.pieces, values.hasMore) = (page.pieces, page.hasMoreValues)
+    values.pieces = page.pieces
+    values.hasMore = page.hasMoreValues
     cursors[cursorIndex].shardCursors[shardIndex].values = page.pieces.isEmpty ? nil : values
-    cursors[cursorIndex].shardCursors[shardIndex].isAtEnd = cursors[cursorIndex].shardCursors[shardIndex].offset == page.committed
+    cursors[cursorIndex].shardCursors[shardIndex].isAtEnd =
+      cursors[cursorIndex].shardCursors[shardIndex].offset == page.committed
     client.continueReading()
   }
 

@@ -1,6 +1,7 @@
 public import Core
 
-/// Messages that wait for one client, oldest first. A replaceable message leaves the queue when the next one of its topic is appended.
+/// Messages that wait for one client, oldest first. A replaceable message leaves the queue when the next one of its
+/// topic is appended.
 public struct MessageQueue {
   public struct Message {
     /// One whole record.
@@ -13,7 +14,11 @@ public struct MessageQueue {
     public let isReplaceable: Bool
 
     public init(_ record: Bytes, _ shard: ShardID, offset: Offset, number: UInt64 = 0, isReplaceable: Bool) {
-      (self.record, self.shard, self.offset, self.number, self.isReplaceable) = (record, shard, offset, number, isReplaceable)
+      self.record = record
+      self.shard = shard
+      self.offset = offset
+      self.number = number
+      self.isReplaceable = isReplaceable
     }
 
     public func withRecord<Result>(_ body: (RecordView) -> Result) -> Result {
@@ -23,7 +28,9 @@ public struct MessageQueue {
     /// What it takes in a queue.
     public var memory: Int { record.count + MessageQueue.overhead }
 
-    fileprivate var topic: Bytes { record.slice(RecordLayout.headerSize..<RecordLayout.headerSize + withRecord(\.topic.count)) }
+    fileprivate var topic: Bytes {
+      record.slice(RecordLayout.headerSize..<RecordLayout.headerSize + withRecord(\.topic.count))
+    }
   }
 
   /// What a message takes in the tables, besides its record.

@@ -21,10 +21,16 @@ final class InspectionFeature: ShardFeature {
 
   static let requirement = ShardRequirement.leading
   static let gauges = [
-    FeatureGauge("tidings_consumer_lag_messages", "The most messages that wait for one consumer of the shard; only on the leader."),
-    FeatureGauge("tidings_consumer_lag_seconds", "The age of the oldest message that waits for a consumer of the shard; only on the leader."),
-    FeatureGauge("tidings_group_lag_messages", "The most messages in the shard that wait for one group; only on the leader."),
-    FeatureGauge("tidings_group_lag_seconds", "The age of the oldest message in the shard that waits for a group; only on the leader."),
+    FeatureGauge(
+      "tidings_consumer_lag_messages", "The most messages that wait for one consumer of the shard; only on the leader."),
+    FeatureGauge(
+      "tidings_consumer_lag_seconds",
+      "The age of the oldest message that waits for a consumer of the shard; only on the leader."),
+    FeatureGauge(
+      "tidings_group_lag_messages", "The most messages in the shard that wait for one group; only on the leader."),
+    FeatureGauge(
+      "tidings_group_lag_seconds",
+      "The age of the oldest message in the shard that waits for a group; only on the leader."),
   ]
 
   /// Rows that were deleted remain here until the next round.
@@ -59,8 +65,13 @@ final class InspectionFeature: ShardFeature {
 
   func handle(_ event: ShardEvent, _ shard: Shard) {
     switch event {
-    case .steppedDown: (consumerLags, groupLags, round, nextRoundAt) = ([:], [:], nil, .zero)
-    case .maintenance: if shard.now >= round.map({ $0.continued + InspectionLimits.roundTimeout }) ?? nextRoundAt { beginRound(shard) }
+    case .steppedDown:
+      consumerLags = [:]
+      groupLags = [:]
+      round = nil
+      nextRoundAt = .zero
+    case .maintenance:
+      if shard.now >= round.map({ $0.continued + InspectionLimits.roundTimeout }) ?? nextRoundAt { beginRound(shard) }
     case .leads, .edgeLost, .applied, .turnEnded, .tick: break
     }
   }
@@ -69,7 +80,9 @@ final class InspectionFeature: ShardFeature {
 
   func measure(_ shard: Shard) -> [FeatureGauge: Int] {
     forgetDeleted(shard)
-    let largest = [Array(consumerLags.values), Array(groupLags.values)].flatMap { [$0.map(\.messages).max(), $0.map(\.seconds).max()] }
+    let largest = [Array(consumerLags.values), Array(groupLags.values)].flatMap {
+      [$0.map(\.messages).max(), $0.map(\.seconds).max()]
+    }
     return Dictionary(uniqueKeysWithValues: zip(Self.gauges, largest.map { Int(clamping: $0 ?? 0) }))
   }
 
@@ -93,7 +106,8 @@ final class InspectionFeature: ShardFeature {
   private func listGroups(_ query: LagQuery, _ shard: Shard) -> [MeasuredGroup] {
     let feature = shard.contents.feature(GroupFeature.self)
     return shard.groups.all.filter { query.contains($0.group.name) }.prefix(GroupLimits.perShard).map {
-      MeasuredGroup(name: $0.group, members: feature?.members(of: $0.group) ?? 0, updated: $0.updated, lag: groupLags[$0.group])
+      MeasuredGroup(
+        name: $0.group, members: feature?.members(of: $0.group) ?? 0, updated: $0.updated, lag: groupLags[$0.group])
     }
   }
 
@@ -101,8 +115,10 @@ final class InspectionFeature: ShardFeature {
 
   private func beginRound(_ shard: Shard) {
     forgetDeleted(shard)
-    (round, nextRoundAt) = (nil, shard.now + InspectionLimits.shortestRest)
-    let (consumers, groups) = (shard.consumers.rows.values.map(\.name).sorted(), shard.groups.all.map(\.group))
+    round = nil
+    nextRoundAt = shard.now + InspectionLimits.shortestRest
+    let consumers = shard.consumers.rows.values.map(\.name).sorted()
+    let groups = shard.groups.all.map(\.group)
     guard !consumers.isEmpty || !groups.isEmpty else { return }
     round = Round(consumers: consumers, groups: groups, began: shard.now, continued: shard.now)
     shard.push(InspectionAnswer.roundIsDue, to: nil)
@@ -111,16 +127,20 @@ final class InspectionFeature: ShardFeature {
   private func continueRound(_ shard: Shard) -> InspectionAnswer {
     guard let began = round?.began else { return .done }
     round?.continued = shard.now
-    while let name = round?.consumers.popLast() { if let consumer = shard.consumers[name] { return .consumer(consumer) } }
+    while let name = round?.consumers.popLast() {
+      if let consumer = shard.consumers[name] { return .consumer(consumer) }
+    }
     if let name = round?.groups.popLast() { return .group(name) }
     // A round that has waited for an election must not stop the measurements for long.
     let rest = TimeSpan.milliseconds((shard.now - began).milliseconds * InspectionLimits.restFactor)
-    (round, nextRoundAt) = (nil, shard.now + min(max(rest, InspectionLimits.shortestRest), InspectionLimits.longestRest))
+    round = nil
+    nextRoundAt = shard.now + min(max(rest, InspectionLimits.shortestRest), InspectionLimits.longestRest)
     return .done
   }
 
   private func forgetDeleted(_ shard: Shard) {
-    let (consumers, groups) = (shard.consumers, shard.groups)
+    let consumers = shard.consumers
+    let groups = shard.groups
     for name in consumerLags.keys.filter({ consumers[$0] == nil }) { consumerLags[name] = nil }
     for name in groupLags.keys.filter({ groups[$0] == nil }) { groupLags[name] = nil }
   }

@@ -37,11 +37,13 @@ struct ListCopy<Row: ListedRow> {
         state = .loading(loaded, after: next, version: first ?? version)
         return .none
       }
-      (rows, state) = (loaded, .following(first ?? version))
+      rows = loaded
+      state = .following(first ?? version)
       return .restricted
     case (.following, .changes(let stored, let removed, let version)):
       state = .following(version)
-      let restricts = Row.isRestriction ? !stored.isEmpty : !removed.isEmpty || stored.contains { rows?[$0.name] != nil }
+      let restricts =
+        Row.isRestriction ? !stored.isEmpty : !removed.isEmpty || stored.contains { rows?[$0.name] != nil }
       for row in stored { rows?.store(row) }
       for name in removed { rows?.remove(name) }
       return restricts ? .restricted : stored.isEmpty && removed.isEmpty ? .none : .changed

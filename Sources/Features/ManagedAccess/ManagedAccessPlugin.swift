@@ -31,19 +31,27 @@ private final class ListFollower<Row: ListedRow> {
   private var copy = ListCopy<Row>()
 
   init(_ registry: Registry, updating field: WritableKeyPath<StoredAccess, SortedRows<Row>?>, of lists: NodeLists) {
-    (edge, self.lists, self.field) = (registry.edge, lists, field)
+    edge = registry.edge
+    self.lists = lists
+    self.field = field
     let timer = registry.addTimer { [unowned self] in ask() }
     registry.receive[.feature(Row.feature)] = { [unowned self] reply in
       guard let answer = FeatureAnswer<ListAnswer<Row>>(reply) else { return false }
       // The node continues with the rows that it has. The status says why the shard does not answer.
-      if case .success(let answer) = answer.result { apply(answer) } else { edge.schedule(timer, after: ListLimits.retryDelay) }
+      if case .success(let answer) = answer.result {
+        apply(answer)
+      } else {
+        edge.schedule(timer, after: ListLimits.retryDelay)
+      }
       return true
     }
     edge.schedule(timer, after: .zero)
   }
 
   private func ask() {
-    edge.ask(ListLimits.shard, Ticket(.feature(Row.feature), edge.requestNumbers.next()), .feature(FeatureRequest(copy.nextRequest, .repeated)))
+    edge.ask(
+      ListLimits.shard, Ticket(.feature(Row.feature), edge.requestNumbers.next()),
+      .feature(FeatureRequest(copy.nextRequest, .repeated)))
   }
 
   private func apply(_ answer: ListAnswer<Row>) {

@@ -36,10 +36,14 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
   }
 
   private var byGroup: [ObjectIdentifier: MQTTSharedMembership] = [:]
+  /// The keys of `byGroup`. A group has only one filter.
+  private var byFilter: [Bytes: ObjectIdentifier] = [:]
+  public private(set) var filterBytes = 0
   /// Deliveries that the client has not acknowledged, by token.
   private var deliveries: [UInt64: Delivery] = [:]
 
-  /// The QoS 2 deliveries that the stored session does not contain yet, oldest first. The save in progress contains the first `beingSaved` of them.
+  /// The QoS 2 deliveries that the stored session does not contain yet, oldest first. The save in progress contains the
+  /// first `beingSaved` of them.
   private var unsaved: [UInt64] = []
   private var beingSaved = 0
   /// Unanswered claims for saved messages. Until they are answered, the client receives nothing.
@@ -51,7 +55,6 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
   public init() {}
 
   public var count: Int { byGroup.count }
-  public var filterBytes: Int { byGroup.values.reduce(0) { $0 + $1.filter.count } }
   public var isEmpty: Bool { byGroup.isEmpty && deliveries.isEmpty }
   public var isUnused: Bool { isEmpty && unsaved.isEmpty && pendingClaims == 0 }
   public var groups: [SharedGroup] { byGroup.values.map(\.group) }
@@ -63,29 +66,38 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
     let isConfirmed = byGroup[ObjectIdentifier(membership.group)]?.isConfirmed == true
     byGroup[ObjectIdentifier(membership.group)] = membership
     byGroup[ObjectIdentifier(membership.group)]?.isConfirmed = isConfirmed
+    if byFilter.updateValue(ObjectIdentifier(membership.group), forKey: membership.filter) == nil {
+      filterBytes += membership.filter.count
+    }
   }
 
   /// The client has received a SUBACK for these filters.
   public mutating func confirm(_ filters: [Bytes]) {
-    for (key, membership) in byGroup where filters.contains(membership.filter) { byGroup[key]?.isConfirmed = true }
+    for filter in filters {
+      if let key = byFilter[filter] { byGroup[key]?.isConfirmed = true }
+    }
   }
 
   /// What is stored with the session, in a fixed order.
   public var saved: [MQTTSessionState.Subscription] {
-    byGroup.values.filter(\.isConfirmed).sorted { $0.filter.text < $1.filter.text }.map {
+    byGroup.values.filter(\.isConfirmed).sorted { $0.filter.precedes($1.filter) }.map {
       MQTTSessionState.Subscription($0.subscription, identifier: $0.identifier ?? 0)
     }
   }
 
-  public func contains(_ filter: Bytes) -> Bool { byGroup.values.contains { $0.filter == filter } }
+  public func contains(_ filter: Bytes) -> Bool { byFilter[filter] != nil }
 
   public mutating func remove(_ filter: Bytes) -> SharedGroup? {
-    guard let (key, membership) = byGroup.first(where: { $0.value.filter == filter }) else { return nil }
-    byGroup[key] = nil
-    return membership.group
+    guard let key = byFilter[filter], let group = byGroup[key]?.group else { return nil }
+    remove(group)
+    return group
   }
 
-  public mutating func remove(_ group: SharedGroup) { byGroup[ObjectIdentifier(group)] = nil }
+  public mutating func remove(_ group: SharedGroup) {
+    guard let membership = byGroup.removeValue(forKey: ObjectIdentifier(group)) else { return }
+    byFilter[membership.filter] = nil
+    filterBytes -= membership.filter.count
+  }
 
   /// Records a delivery. With `isKept` the session completes it, once it is saved.
   public mutating func track(_ holding: Delivery, token: UInt64, isKept: Bool) {
@@ -93,7 +105,9 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
     if isKept { unsaved.append(token) }
   }
 
-  public mutating func complete(_ token: UInt64) -> Delivery? { deliveries.isEmpty ? nil : deliveries.removeValue(forKey: token) }
+  public mutating func complete(_ token: UInt64) -> Delivery? {
+    deliveries.isEmpty ? nil : deliveries.removeValue(forKey: token)
+  }
 
   public mutating func beginSave() { beingSaved = unsaved.count }
 
@@ -108,7 +122,8 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
     return unsaved.prefix(count).compactMap { deliveries.removeValue(forKey: $0) }
   }
 
-  /// Everything, newest first. If the messages are put back one by one at the front of the queue, they are in order again.
+  /// Everything, newest first. If the messages are put back one by one at the front of the queue, they are in order
+  /// again.
   public mutating func removeAll() -> (groups: [SharedGroup], holdings: [Delivery]) {
     defer { self = MQTTSharedSubscriptions() }
     return (groups, deliveries.sorted { $0.key > $1.key }.map(\.value))
@@ -119,7 +134,8 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
     var claims: [(group: SharedGroup, shardIndex: Int, offsets: [Offset])] = []
     for holding in holdings {
       if let index = claims.firstIndex(where: {
-        $0.group === holding.group && $0.shardIndex == holding.message.shardIndex && $0.offsets.count < GroupLimits.offsets
+        $0.group === holding.group && $0.shardIndex == holding.message.shardIndex
+          && $0.offsets.count < GroupLimits.offsets
       }) {
         claims[index].offsets.append(holding.message.offset)
       } else {

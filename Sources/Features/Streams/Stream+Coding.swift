@@ -16,8 +16,8 @@ extension StreamProperties: Coded {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      contentType: c.field(contentType), timeToLive: c.optional(timeToLive, blank: 0, c.number), expiresAt: c.optional(expiresAt),
-      origin: c.optional(origin))
+      contentType: c.field(contentType), timeToLive: c.optional(timeToLive, blank: 0, c.number),
+      expiresAt: c.optional(expiresAt), origin: c.optional(origin))
   }
 }
 
@@ -26,7 +26,8 @@ extension StreamOrigin: Coded {
 
   public func coded(by c: Coder) -> Self {
     var origin = Self(source: c.field(source), position: c.position(position), subOffset: c.number(subOffset))
-    (origin.inheritedCount, origin.inheritedEnd) = (c.number(inheritedCount), c.position(inheritedEnd))
+    origin.inheritedCount = c.number(inheritedCount)
+    origin.inheritedEnd = c.position(inheritedEnd)
     return origin
   }
 }
@@ -36,13 +37,18 @@ extension StoredStream: Coded {
 
   public func coded(by c: Coder) -> Self {
     var new = DurableStream()
-    (new.properties, new.owner) = (c.optional(stream.properties), c.field(stream.owner))
-    (new.lastChange, new.renewed) = (c.value(stream.lastChange), c.value(stream.renewed))
+    new.properties = c.optional(stream.properties)
+    new.owner = c.field(stream.owner)
+    new.lastChange = c.value(stream.lastChange)
+    new.renewed = c.value(stream.renewed)
     new.sequence = c.optional(stream.sequence, blank: Bytes(), c.field)
-    (new.closedBy, new.newestBeforeClose) = (c.optional(stream.closedBy), c.optional(stream.newestBeforeClose))
+    new.closedBy = c.optional(stream.closedBy)
+    new.newestBeforeClose = c.optional(stream.newestBeforeClose)
     new.forks = c.forks(stream.forks)
     // Only the leader limits their number.
-    let producers = c.list(stream.producers.sorted { $0.key.precedes($1.key) }, atMost: .max, blank: (key: .blank, value: .blank)) {
+    let producers = c.list(
+      stream.producers.sorted { $0.key.precedes($1.key) }, atMost: .max, blank: (key: .blank, value: .blank)
+    ) {
       (key: c.value($0.key), value: c.value($0.value))
     }
     for (key, progress) in producers { new.producers[key] = progress }
@@ -55,13 +61,17 @@ extension DurableStream.ProducerKey: Coded {
 
   func coded(by c: Coder) -> Self { Self(owner: c.field(owner), name: c.field(name)) }
 
-  fileprivate func precedes(_ other: Self) -> Bool { owner == other.owner ? name.precedes(other.name) : owner.precedes(other.owner) }
+  fileprivate func precedes(_ other: Self) -> Bool {
+    owner == other.owner ? name.precedes(other.name) : owner.precedes(other.owner)
+  }
 }
 
 extension DurableStream.ProducerProgress: Coded {
   static let blanks = [Self(epoch: 0, sequence: 0, lastWrite: .blank)]
 
-  func coded(by c: Coder) -> Self { Self(epoch: c.number(epoch), sequence: c.number(sequence), lastWrite: c.value(lastWrite)) }
+  func coded(by c: Coder) -> Self {
+    Self(epoch: c.number(epoch), sequence: c.number(sequence), lastWrite: c.value(lastWrite))
+  }
 }
 
 extension Coder {
@@ -69,7 +79,8 @@ extension Coder {
   fileprivate func field(_ value: Bytes) -> Bytes { bytes(value, atMost: Int(UInt16.max)) }
 
   fileprivate func position(_ position: StreamPosition) -> StreamPosition {
-    StreamPosition(part: number(position.part, atMost: StreamLimits.forkDepth), offset: Offset(number(position.offset.value)))
+    StreamPosition(
+      part: number(position.part, atMost: StreamLimits.forkDepth), offset: Offset(number(position.offset.value)))
   }
 
   fileprivate func forks(_ topics: [Bytes]) -> [Bytes] {

@@ -38,14 +38,21 @@ public final class SubscriberCountFeature: ShardFeature {
   /// The size of all questions that wait, for whatever reason.
   private var waitingBytes = 0
 
-  public init(shard: ShardID, settlingTime: TimeSpan) { (longestSettlingTime, isSettled) = (settlingTime, settlingTime == .zero) }
+  public init(shard: ShardID, settlingTime: TimeSpan) {
+    longestSettlingTime = settlingTime
+    isSettled = settlingTime == .zero
+  }
 
   public func handle(_ operation: CountOperation, from requester: Requester, _ shard: ShardContext<NoTable>) {
     if case .report(let report) = operation {
-      return reply(to: requester, .success(.receipt(isAccepted: table.apply(report, from: requester.edge, at: shard.listeningTime))), shard)
+      return reply(
+        to: requester,
+        .success(.receipt(isAccepted: table.apply(report, from: requester.edge, at: shard.listeningTime))), shard)
     }
     let question = Question(operation: operation, requester: requester)
-    guard case .count(let questions) = operation, questions.awaitsCommit, waitingBytes + question.size <= CountLimits.waitingBytes else {
+    guard case .count(let questions) = operation, questions.awaitsCommit,
+      waitingBytes + question.size <= CountLimits.waitingBytes
+    else {
       return begin(question, shard)
     }
     waitingBytes += question.size
@@ -54,9 +61,12 @@ public final class SubscriberCountFeature: ShardFeature {
   }
 
   private func begin(_ question: Question, _ shard: ShardContext<NoTable>) {
-    var (question, steps) = (question, 0)
+    var question = question
+    var steps = 0
     if isSettled, answer(&question, steps: &steps, shard) { return }
-    guard waitingBytes + question.size <= CountLimits.waitingBytes else { return reply(to: question.requester, .failure(.overloaded), shard) }
+    guard waitingBytes + question.size <= CountLimits.waitingBytes else {
+      return reply(to: question.requester, .failure(.overloaded), shard)
+    }
     waitingBytes += question.size
     waiting.append(question)
   }
@@ -74,7 +84,9 @@ public final class SubscriberCountFeature: ShardFeature {
 
   public func handle(_ event: ShardEvent, _ shard: ShardContext<NoTable>) {
     switch event {
-    case .leads: (leadsSince, isSettled) = (shard.now, longestSettlingTime == .zero)
+    case .leads:
+      leadsSince = shard.now
+      isSettled = longestSettlingTime == .zero
     case .steppedDown(let error):
       for question in exchange(&uncommitted, with: []) { waiting.append(question) }
       while !waiting.isEmpty {
@@ -113,7 +125,8 @@ public final class SubscriberCountFeature: ShardFeature {
     switch question.operation {
     case .report: preconditionFailure("reports do not wait")
     case .totals: reply(to: question.requester, .success(table.totals), shard)
-    case .list(let listing): reply(to: question.requester, .success(table.page(of: listing, term: shard.term, steps: &steps)), shard)
+    case .list(let listing):
+      reply(to: question.requester, .success(table.page(of: listing, term: shard.term, steps: &steps)), shard)
     case .count(let questions):
       let mostSteps = steps + CountLimits.stepsPerRequest
       while let count = questions.read(at: &question.position, { table.count($0, withPatterns: $1, steps: &steps) }) {
@@ -126,7 +139,8 @@ public final class SubscriberCountFeature: ShardFeature {
     return true
   }
 
-  private func reply(to requester: Requester, _ result: Result<CountAnswer, ShardError>, _ shard: ShardContext<NoTable>) {
+  private func reply(to requester: Requester, _ result: Result<CountAnswer, ShardError>, _ shard: ShardContext<NoTable>)
+  {
     shard.reply(to: requester, result)
   }
 }

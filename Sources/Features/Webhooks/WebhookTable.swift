@@ -13,19 +13,23 @@ public struct WebhookTable: RowTable {
   public init() {}
 
   /// A router can send a command twice. The revision shows whether it has had its effect.
-  public mutating func apply(_ command: WebhookOperation, at offset: Offset, time: WallTime) -> Result<WebhookAnswer, ShardError> {
+  public mutating func apply(_ command: WebhookOperation, at offset: Offset, time: WallTime) -> Result<
+    WebhookAnswer, ShardError
+  > {
     switch command {
     case .list, .show: return .failure(.invalid("a question is not a command"))
     case .create(var new):
       if let old = rows[new.name] { return old.revision == new.revision ? find(new.name) : .failure(.webhookExists) }
-      (new.created, new.updated) = (time, time)
+      new.created = time
+      new.updated = time
       return rows.insert(new).map { WebhookAnswer(webhooks: [$0]) }
     case .change(let new, let revision, let moves):
       guard let old = rows[new.name], old.revision != new.revision else { return find(new.name) }
       guard old.revision == revision else { return .failure(.webhookChanged) }
       rows.update(new.name) { $0.change(to: new, moves: moves, at: time) }
       return find(new.name)
-    case .delete(let name): return rows.remove(name).map { .success(WebhookAnswer(webhooks: [$0])) } ?? .failure(.noSuchWebhook)
+    case .delete(let name):
+      return rows.remove(name).map { .success(WebhookAnswer(webhooks: [$0])) } ?? .failure(.noSuchWebhook)
     case .save(let name, let revision, _, let progress):
       guard rows[name]?.revision == revision else { return .failure(.webhookChanged) }
       rows.update(name) { $0.progress = progress }
@@ -50,6 +54,10 @@ extension Webhook: Row {
     progress.cursor = Cursor(cluster: start.cluster, positions: start.positions.map { kept[$0.shard] ?? $0 })
     progress.failures = 0
     if moves { progress.waitingSince = nil }
-    (url, filters, secret, revision, updated) = (new.url, new.filters, new.secret, new.revision, time)
+    url = new.url
+    filters = new.filters
+    secret = new.secret
+    revision = new.revision
+    updated = time
   }
 }

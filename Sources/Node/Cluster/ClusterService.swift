@@ -7,23 +7,26 @@ internal import Gossip
 internal import Hosting
 internal import Links
 internal import Placement
+internal import Raft
 internal import Replica
 internal import Wire
 
-/// The part of a node that connects it to its cluster. It keeps links to the brokers that gossip finds, and passes what arrives to the reactors
-/// and to the services for joining, membership, placement and time.
+/// The part of a node that connects it to its cluster. It keeps links to the brokers that gossip finds, and passes what
+/// arrives to the reactors and to the services for joining, membership, placement and time.
 ///
 /// ```
 ///   gossip ─▶ live brokers ─▶ links ─▶ routers of all reactors
 ///   links: replica messages ─▶ shards    requests ─▶ shards ─▶ answers    replies ─▶ routers
 /// ```
 ///
-/// It runs on the first reactor. The others reach it through mailbox messages. On a standalone node, it has no port and finds no other members.
+/// It runs on the first reactor. The others reach it through mailbox messages. On a standalone node, it has no port and
+/// finds no other members.
 final class ClusterService: LinkHost, GossipHost {
   let peers: Peers
   let membership: MembershipService
   let timekeeper: Timekeeper
   let fitness: FitnessService
+  let settings: SettingsService
   private let plan: NodePlan
   private let joining: JoinService
   private let placement: PlacementService
@@ -41,6 +44,7 @@ final class ClusterService: LinkHost, GossipHost {
     timekeeper = Timekeeper(peers, membership)
     joining = JoinService(peers)
     fitness = FitnessService(peers)
+    settings = SettingsService(peers)
     placement = PlacementService(peers, membership)
     peers.port = plan.clusterPlan.port.map { ClusterPort($0, of: plan, loop: loop, host: self) }
   }
@@ -68,6 +72,7 @@ final class ClusterService: LinkHost, GossipHost {
     membership.tick()
     peers.tick()
     fitness.tick()
+    settings.saveIfDue()
   }
 
   /// Runs once a second.
@@ -89,7 +94,9 @@ final class ClusterService: LinkHost, GossipHost {
   func announceLeadership(of shard: ShardID) {
     let notice = ShardReply.newLeader(plan.node, of: shard)
     peers.postToAll(.brokerReplies([notice], from: plan.node))
-    for link in port?.acceptedLinks ?? [] { port?.links.answer(.reply(edge: EdgeReactorID(0), notice), on: link.connection) }
+    for link in port?.acceptedLinks ?? [] {
+      port?.links.answer(.reply(edge: EdgeReactorID(0), notice), on: link.connection)
+    }
   }
 
   // MARK: Links
@@ -99,6 +106,7 @@ final class ClusterService: LinkHost, GossipHost {
       "linked", dialled ? "Connected to \(hello.name)." : "\(hello.name) has connected to this node.",
       ["node": LogValue(hello.node), "name": LogValue(hello.name)])
     if plan.hasCluster, hello.cluster == plan.cluster { timekeeper.linked(hello) }
+    settings.linked(hello, dialled: dialled, connection: connection)
     if !dialled { port?.acceptedLinks.append((hello.node, connection)) }
     guard dialled, hello.roles.contains(.broker) else { return }
     guard plan.hasCluster else { return joining.linked(to: hello) }
@@ -110,6 +118,7 @@ final class ClusterService: LinkHost, GossipHost {
 
   func unlinked(_ node: NodeID, dialled: Bool, connection: ConnectionID) {
     timekeeper.unlinked(node)
+    settings.unlinked(connection)
     if dialled {
       peers.postToAll(.brokerLink(node, isUp: false))
       plan.sharedState.statusChanged()
@@ -131,27 +140,35 @@ final class ClusterService: LinkHost, GossipHost {
     case .reply(let edge, let reply):
       guard peer.dialled, Int(edge.value) < plan.reactors, isValid(reply.shard) else { return }
       let reactors = reply.isNewLeader(peer.node) ? 0..<plan.reactors : Int(edge.value)..<Int(edge.value) + 1
-      for reactor in reactors { peers.post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), reactor) }
+      for reactor in reactors {
+        peers.post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), reactor)
+      }
     case .formation(let message): joining.received(message, from: peer.node)
     case .statusRequest(let ticket, _):
-      for page in peers.pages(for: ticket) { port?.links.offer(.statusReply(ticket: ticket, page), bytes: page.count, on: peer.connection) }
+      for page in peers.pages(for: ticket) {
+        port?.links.offer(.statusReply(ticket: ticket, page), bytes: page.count, on: peer.connection)
+      }
     case .statusReply(let ticket, let bytes): peers.receive(reports: bytes, ticket: ticket, from: peer.node)
     case .order(let shard, let order):
       guard isValid(shard), plan.hasShards, peer.roles.contains(.broker) else { return }
       peers.post(.broker(.order(shard, order)), plan.owner(of: shard))
+    case .settings(let new): settings.received(new)
     case .question(let message): peers.route(message)
     case .hello, .disconnect, .ping, .pong, .gossipRequest, .gossipReply: break
     }
   }
 
-  /// Decodes the reply of a feature here, where its sender is known. An answer that stays encoded counts as an unknown outcome, and a push as lost.
+  /// Decodes the reply of a feature here, where its sender is known. An answer that stays encoded counts as an unknown
+  /// outcome, and a push as lost.
   private func decoded(_ reply: ShardReply, from node: NodeID) -> ShardReply {
-    guard case .feature(var part) = reply, let feature = plan.broker.features.first(where: { $0.tag == part.feature }) else { return reply }
+    guard case .feature(var part) = reply, let feature = plan.broker.features.first(where: { $0.tag == part.feature })
+    else { return reply }
     do throws(CodingError) {
       part.content = try feature.decode(part.content)
     } catch {
       plan.log.warning(
-        "link", "This node cannot read a reply of \(plan.sharedState.name(of: node)): \(error). Check that both run compatible releases.",
+        "link",
+        "This node cannot read a reply of \(plan.sharedState.name(of: node)): \(error). Check that both run compatible releases.",
         ["feature": LogValue("\(feature)")])
     }
     return .feature(part)
@@ -172,7 +189,8 @@ final class ClusterService: LinkHost, GossipHost {
     case .foreignGossip where plan.missingBrokers != nil:
       plan.sharedState.failed(
         "This data directory was restored or standalone, so it begins a new cluster, but a node of another cluster runs at \(fact.address?.description ?? "")."
-          + " Nothing was changed. Stop all nodes of that cluster first. To add this broker to it, start it with an empty directory.")
+          + " Nothing was changed. Stop all nodes of that cluster first. To add this broker to it, start it with an empty directory."
+      )
     default: plan.log.warning("link", fact.text, ["peer": peer])
     }
   }
@@ -189,8 +207,8 @@ final class ClusterService: LinkHost, GossipHost {
         plan.log.info(
           "node-joined", "\(member.profile.name) is up.",
           [
-            "node": LogValue(member.id), "name": LogValue(member.profile.name), "role": LogValue("\(member.profile.role)"),
-            "address": LogValue("\(member.address)"),
+            "node": LogValue(member.id), "name": LogValue(member.profile.name),
+            "role": LogValue("\(member.profile.role)"), "address": LogValue("\(member.address)"),
           ])
       }
       if member.profile.role.ownsShards, member.status.isLive { link(to: member) }
@@ -224,11 +242,14 @@ final class ClusterService: LinkHost, GossipHost {
 
   private func logFields(of node: NodeID) -> KeyValuePairs<String, LogValue> {
     let profile = members.first { $0.id == node }?.profile
-    return ["node": LogValue(node), "name": LogValue(profile?.name ?? ""), "role": LogValue(profile.map { "\($0.role)" } ?? "")]
+    return [
+      "node": LogValue(node), "name": LogValue(profile?.name ?? ""),
+      "role": LogValue(profile.map { "\($0.role)" } ?? ""),
+    ]
   }
 
-  /// If several members have the same address, only the one that started last is still there. A connection attempt for an
-  /// older one would replace its link, because that node would see the same peer connect again.
+  /// If several members have the same address, only the one that started last is still there. A connection attempt for
+  /// an older one would replace its link, because that node would see the same peer connect again.
   private func link(to member: Member) {
     let rivals = members.filter { $0.id != member.id && $0.address == member.address }
     guard rivals.allSatisfy({ !$0.status.isLive || $0.profile.boot < member.profile.boot }) else { return }
@@ -239,7 +260,9 @@ final class ClusterService: LinkHost, GossipHost {
   /// If the clock at this address was set back, the successor has seemed to be the older one until now.
   private func linkToSuccessor(of node: NodeID) {
     let address = members.first { $0.id == node }?.address
-    for member in members where member.address == address && member.status.isLive && member.profile.role.ownsShards { link(to: member) }
+    for member in members where member.address == address && member.status.isLive && member.profile.role.ownsShards {
+      link(to: member)
+    }
   }
 
   func gossipNeedsSeeds() { port?.resolveJoinAddresses() }

@@ -23,11 +23,16 @@ extension NodeConfiguration {
   /// In the order in which the node binds them. The optional ones are last, so that they take no port from another one.
   var clientAddresses: [ClientAddress] {
     var chosen = pluginAddresses
-    (chosen[ListenerProtocol.http.option], chosen[ListenerProtocol.http.tlsOption]) = (http, https)
+    chosen[ListenerProtocol.http.option] = http
+    chosen[ListenerProtocol.http.tlsOption] = https
     var addresses: [ClientAddress] = []
     for listener in listenerProtocols {
-      addresses += chosen[listener.option, default: []].map { ClientAddress(speaks: listener, isEncrypted: false, endpoint: $0) }
-      addresses += chosen[listener.tlsOption, default: []].map { ClientAddress(speaks: listener, isEncrypted: true, endpoint: $0) }
+      addresses += chosen[listener.option, default: []].map {
+        ClientAddress(speaks: listener, isEncrypted: false, endpoint: $0)
+      }
+      addresses += chosen[listener.tlsOption, default: []].map {
+        ClientAddress(speaks: listener, isEncrypted: true, endpoint: $0)
+      }
     }
     for listener in listenerProtocols where chosen[listener.option] == nil {
       guard let endpoint = listener.defaultEndpoint else { continue }

@@ -16,7 +16,11 @@ public struct BenchReport: Sendable {
       func percentile(_ share: Double) -> Double { Double(histogram.percentile(share) ?? 0) }
       count = histogram.total
       mean = Double(histogram.sum) / Double(max(1, count))
-      (p50, p90, p99, p999, maximum) = (percentile(0.5), percentile(0.9), percentile(0.99), percentile(0.999), percentile(1))
+      p50 = percentile(0.5)
+      p90 = percentile(0.9)
+      p99 = percentile(0.99)
+      p999 = percentile(0.999)
+      maximum = percentile(1)
     }
   }
 
@@ -71,8 +75,12 @@ public struct BenchReport: Sendable {
   public var deliveriesPerSecond: Double { seconds > 0 ? Double(delivered) / seconds : 0 }
   public var publishesPerSecond: Double { seconds > 0 ? Double(acknowledged) / seconds : 0 }
   public var serverSeconds: Double { serverUserSeconds + serverSystemSeconds }
-  public var serverMicrosecondsPerDelivery: Double? { microsecondsPer(delivered, serverSeconds, known: hasServerMetrics) }
-  public var serverMicrosecondsPerPublish: Double? { microsecondsPer(published, serverSeconds, known: hasServerMetrics) }
+  public var serverMicrosecondsPerDelivery: Double? {
+    microsecondsPer(delivered, serverSeconds, known: hasServerMetrics)
+  }
+  public var serverMicrosecondsPerPublish: Double? {
+    microsecondsPer(published, serverSeconds, known: hasServerMetrics)
+  }
   public var generatorMicrosecondsPerDelivery: Double? { microsecondsPer(delivered, generatorSeconds, known: true) }
   public var bytesPerConnection: Double? {
     hasServerMetrics && connected > 0 ? Double(residentBytesOpen - residentBytesBefore) / Double(connected) : nil
@@ -80,7 +88,8 @@ public struct BenchReport: Sendable {
 
   /// If other processes use more than this share of the machine, the results are not reliable.
   public static let noisyShare = 0.03
-  /// The share of the machine that other processes used; nil if the server was not measured, because it would count as one of them.
+  /// The share of the machine that other processes used; nil if the server was not measured, because it would count as
+  /// one of them.
   public var foreignShare: Double? {
     hasServerMetrics && wallSeconds > 0 ? max(0, foreignSeconds) / wallSeconds / Double(processors) : nil
   }

@@ -22,7 +22,9 @@ struct PresenceParameters {
   mutating func apply(_ name: String, _ value: String) -> Problem? {
     switch name {
     case "topic", "topics":
-      guard filters.count < RequestLimits.filters else { return Problem(.badRequest, "A query can have at most \(RequestLimits.filters) filters.") }
+      guard filters.count < RequestLimits.filters else {
+        return Problem(.badRequest, "A query can have at most \(RequestLimits.filters) filters.")
+      }
       do throws(TopicError) {
         let filter = try Filter(value)
         if !filters.contains(filter) { filters.append(filter) }
@@ -36,7 +38,9 @@ struct PresenceParameters {
       }
       limit = count
     case "after":
-      guard let id = PresenceOptions.parseID(value) else { return Problem(.badRequest, PresenceOptions.idRule("after")) }
+      guard let id = PresenceOptions.parseID(value) else {
+        return Problem(.badRequest, PresenceOptions.idRule("after"))
+      }
       after = id
     case "access_token", "_": break
     default: return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
@@ -46,8 +50,12 @@ struct PresenceParameters {
 
   /// Returns what is wrong with the combination of parameters.
   var problem: Problem? {
-    if filters.isEmpty { return Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.") }
-    if after != nil, topic == nil { return Problem(.badRequest, "after requires a single topic=TOPIC without wildcards.") }
+    if filters.isEmpty {
+      return Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.")
+    }
+    if after != nil, topic == nil {
+      return Problem(.badRequest, "after requires a single topic=TOPIC without wildcards.")
+    }
     return nil
   }
 }
@@ -78,12 +86,14 @@ enum PresenceQuery {
     var parameters = PresenceParameters()
     try request.parameters { parameters.apply($0, $1) }
     if let problem = parameters.problem { throw problem }
-    let (client, shardMap) = (request.client, request.edge.settings.shardMap)
+    let client = request.client
+    let shardMap = request.edge.settings.shardMap
     for filter in parameters.filters where !client.allows(.subscribe, filter.bytes) {
       throw client.accessProblem("You may not subscribe to '\(filter)' or see its members.", topic: filter.bytes)
     }
     let shards = shardMap.shards(of: parameters.filters)
-    var (all, remaining) = (PresenceList(topics: [], count: 0), shards.count)
+    var all = PresenceList(topics: [], count: 0)
+    var remaining = shards.count
     for shard in shards {
       let query = PresenceListRequest(
         filters: shardMap.filters(parameters.filters, in: shard), limit: parameters.limit, after: parameters.after,
@@ -95,7 +105,8 @@ enum PresenceQuery {
         case .success(.list(let list)):
           all.topics += list.topics
           all.count += list.count
-          (all.isTruncated, all.isPartial) = (all.isTruncated || list.isTruncated, all.isPartial || list.isPartial)
+          all.isTruncated = all.isTruncated || list.isTruncated
+          all.isPartial = all.isPartial || list.isPartial
           remaining -= 1
           if remaining == 0 { respond(with: all, parameters, request) }
         }

@@ -42,6 +42,7 @@ extension HTTPSession: ClientProtocol {
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
     lastInput = edge.now
+    decoder.limitNextBody(to: edge.clusterSettings.maximumMessage)
     if !hasReceivedInput, input.count >= 4 {
       hasReceivedInput = true
       let isHTTP2 = client.applicationProtocol.map { $0 == "h2" } ?? input.starts(with: "PRI ".utf8)
@@ -111,7 +112,8 @@ extension HTTPSession: ClientProtocol {
 
   /// Whether the connection is between two requests.
   func isIdle(_ client: Client) -> Bool {
-    pendingResponses.isEmpty && deferredRequest == nil && client.output.isEmpty && !decoder.isInsideMessage(pending: client.undecodedBytes)
+    pendingResponses.isEmpty && deferredRequest == nil && client.output.isEmpty
+      && !decoder.isInsideMessage(pending: client.undecodedBytes)
   }
 
   // MARK: Timeouts
@@ -147,7 +149,9 @@ extension HTTPSession: ClientProtocol {
     if pendingResponses.isEmpty, deferredRequest == nil, client.output.isEmpty, idle >= http.settings.idleTimeout {
       client.close()
     } else {
-      client.setTimer(after: max(TimeSpan.seconds(1), TimeSpan(nanoseconds: http.settings.idleTimeout.nanoseconds - idle.nanoseconds)))
+      client.setTimer(
+        after: max(TimeSpan.seconds(1), TimeSpan(nanoseconds: http.settings.idleTimeout.nanoseconds - idle.nanoseconds))
+      )
     }
   }
 }

@@ -41,7 +41,8 @@ enum MQTTSubscriptionTable {
 
     /// The last subscription moves to its position.
     fileprivate func remove(at position: Int) {
-      let (removed, last) = (all[position], all.removeLast())
+      let removed = all[position]
+      let last = all.removeLast()
       trie.remove(removed.filter, UInt32(position))
       totals.add(removed, times: -1)
       guard position < all.count else { return }
@@ -94,7 +95,8 @@ enum MQTTSubscriptionTable {
 
   @inline(__always) func forEach(matching topic: UnsafeRawBufferPointer, _ body: (Subscription) -> Void) {
     switch self {
-    case .few(let list): list.withElements { for subscription in $0 where subscription.filter.matches(topic) { body(subscription) } }
+    case .few(let list):
+      list.withElements { for subscription in $0 where subscription.filter.matches(topic) { body(subscription) } }
     case .many(let index):
       index.matched.clear()
       index.trie.match(topic, into: &index.matched)

@@ -1,7 +1,7 @@
 internal import Core
 
-/// A user or a device that an administrator revokes by a request. A node that starts later never admits it, and a node that refuses it ends its
-/// connections.
+/// A user or a device that an administrator revokes by a request. A node that starts later never admits it, and a node
+/// that refuses it ends its connections.
 final class SimulatedOutcast {
   enum Way: CaseIterable {
     case user, token, deletedDevice, rotatedDevice
@@ -17,7 +17,10 @@ final class SimulatedOutcast {
     private var received = ""
     var isOpen: Bool { socket != nil }
 
-    fileprivate init(_ description: String, _ process: SimulatedProcess?) { (self.description, self.process) = (description, process) }
+    fileprivate init(_ description: String, _ process: SimulatedProcess?) {
+      self.description = description
+      self.process = process
+    }
 
     func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) {
       received += bytes.text
@@ -27,7 +30,8 @@ final class SimulatedOutcast {
     func connectionEnded(_ cluster: SimulatedCluster) { socket.take()?.close() }
   }
 
-  /// Only an administrator may ask this, and no shard is needed to refuse it: `403` means that the client has signed in.
+  /// Only an administrator may ask this, and no shard is needed to refuse it: `403` means that the client has signed
+  /// in.
   static let probe = "/v1/owned?kind=keys"
   /// Far more than the node needs, because the network can lose the end of the connection several times.
   private static let endingTime = TimeSpan.seconds(10)
@@ -41,14 +45,18 @@ final class SimulatedOutcast {
   private(set) var lastEarlierProcess: Int?
 
   init(_ name: String, _ way: Way, at node: SimulatedMachine, _ cluster: SimulatedCluster) {
-    (self.name, self.way) = (name, way)
+    self.name = name
+    self.way = way
     guard way == .deletedDevice || way == .rotatedDevice else {
       password = SimulatedUsers.token(of: name)
       return
     }
-    cluster.request("POST", "/v1/devices", body: "{\"names\":[\"\(name)\"]}", to: node) { [self] response throws(CheckError) in
+    cluster.request("POST", "/v1/devices", body: "{\"names\":[\"\(name)\"]}", to: node) {
+      [self] response throws(CheckError) in
       guard let response else { return }
-      guard [201, 503, 507].contains(response.status) else { throw CheckError("creating \(name) is answered with \(response.body.text)") }
+      guard [201, 503, 507].contains(response.status) else {
+        throw CheckError("creating \(name) is answered with \(response.body.text)")
+      }
       guard let items = try ReceivedJSON.members(of: response.body)["items"] else { return }
       password = try ReceivedJSON.members(of: ReceivedJSON.elements(of: items)[0])["secret"]
     }
@@ -88,7 +96,8 @@ final class SimulatedOutcast {
   /// Tries to sign in after the revocation. `done` gets the status.
   func knock(at node: SimulatedMachine, _ cluster: SimulatedCluster, done: @escaping (Int?) -> Void = { _ in }) {
     guard let process = node.process, let lastEarlierProcess else { return done(nil) }
-    let (admitted, restores) = (visits.filter { $0.process === process && $0.isAdmitted }, cluster.report.restores)
+    let admitted = visits.filter { $0.process === process && $0.isAdmitted }
+    let restores = cluster.report.restores
     cluster.request("GET", Self.probe, headers: [authorization], to: node) { [self] response throws(CheckError) in
       defer { done(response?.status) }
       guard restores == cluster.report.restores else { return }
@@ -97,7 +106,8 @@ final class SimulatedOutcast {
       }
       guard response?.status == 401 else { return }
       cluster.after(Self.endingTime) { [refusedAt = cluster.now] in
-        guard node.process === process, process.pausedUntil <= refusedAt, let visit = admitted.first(where: \.isOpen) else { return }
+        guard node.process === process, process.pausedUntil <= refusedAt, let visit = admitted.first(where: \.isOpen)
+        else { return }
         throw CheckError("the connection of \(visit.description) continues, although the node refuses its credentials")
       }
     }
@@ -119,12 +129,18 @@ final class SimulatedOutcasts {
 
   func performNextAction(_ cluster: SimulatedCluster) {
     // The restored directories are older than the revocations.
-    if exchange(&restores, with: cluster.report.restores) != restores { for outcast in exchange(&outcasts, with: []) { outcast.leave(cluster) } }
+    if exchange(&restores, with: cluster.report.restores) != restores {
+      for outcast in exchange(&outcasts, with: []) { outcast.leave(cluster) }
+    }
     guard !cluster.isHealing else { return }
     cluster.after(.milliseconds(random.below(1000))) { self.performNextAction(cluster) }
     guard let node = cluster.randomEdge else { return }
-    if let outcast = outcasts.isEmpty ? nil : outcasts[random.below(outcasts.count)] { outcast.knock(at: node, cluster) }
-    guard let newest = outcasts.last, newest.password != nil, newest.lastEarlierProcess == nil else { return addOutcast(at: node, cluster) }
+    if let outcast = outcasts.isEmpty ? nil : outcasts[random.below(outcasts.count)] {
+      outcast.knock(at: node, cluster)
+    }
+    guard let newest = outcasts.last, newest.password != nil, newest.lastEarlierProcess == nil else {
+      return addOutcast(at: node, cluster)
+    }
     if newest.visits.count < 3 {
       newest.visit(node, speaking: random.below(2) == 0 ? .http : .redis, cluster)
     } else {
@@ -136,7 +152,8 @@ final class SimulatedOutcasts {
     guard outcasts.isEmpty || random.below(4) == 0 else { return }
     if outcasts.count == Self.remembered { outcasts.removeFirst().leave(cluster) }
     count += 1
-    outcasts.append(SimulatedOutcast("outcast-\(count)", SimulatedOutcast.Way.allCases[random.below(4)], at: node, cluster))
+    outcasts.append(
+      SimulatedOutcast("outcast-\(count)", SimulatedOutcast.Way.allCases[random.below(4)], at: node, cluster))
   }
 
   /// Checks that all nodes of a cluster that has recovered refuse the outcasts, and have ended their connections.
@@ -152,7 +169,9 @@ final class SimulatedOutcasts {
           try cluster.wait(until: "a request ends") { status != nil }
           let isConnected = outcast.visits.contains { $0.process === node.process && $0.isAdmitted && $0.isOpen }
           if status == 401, !isConnected { break }
-          guard cluster.now < deadline else { throw CheckError("\(node.name) does not keep out \(outcast.name), which was revoked") }
+          guard cluster.now < deadline else {
+            throw CheckError("\(node.name) does not keep out \(outcast.name), which was revoked")
+          }
           try cluster.wait(.milliseconds(500))
         }
       }

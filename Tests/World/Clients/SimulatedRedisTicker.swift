@@ -11,8 +11,11 @@ final class SimulatedRedisTicker: SimulatedClient {
 
   let description = "the Redis ticker"
   let stalledUntil = Instant.zero
-  let listeners = [SimulatedRedisListener(["SUBSCRIBE"] + channels), SimulatedRedisListener(["PSUBSCRIBE", "n/redis/*"])]
-  /// Set it if no node hears from a leader later than a message needs for three hops. Otherwise only the messages of one shard keep their order.
+  let listeners = [
+    SimulatedRedisListener(["SUBSCRIBE"] + channels), SimulatedRedisListener(["PSUBSCRIBE", "n/redis/*"]),
+  ]
+  /// Set it if no node hears from a leader later than a message needs for three hops. Otherwise only the messages of
+  /// one shard keep their order.
   var isNetworkEven = false
   var isStopped = false
   private(set) var sent: [(connection: Int, shard: Int, term: Term?)] = []
@@ -25,13 +28,16 @@ final class SimulatedRedisTicker: SimulatedClient {
     cluster.after(.milliseconds(cluster.clientRandom.below(1000))) { self.performNextAction(cluster) }
     for listener in listeners { listener.connect(to: self, cluster) }
     guard unanswered < 20 else { return }
-    publish(to: (0...cluster.clientRandom.below(8)).map { _ in cluster.clientRandom.below(Self.channels.count) }, cluster)
+    publish(
+      to: (0...cluster.clientRandom.below(8)).map { _ in cluster.clientRandom.below(Self.channels.count) }, cluster)
   }
 
   func connect(to node: SimulatedMachine, _ cluster: SimulatedCluster) {
     socket?.close()
     let socket = cluster.connect(self, to: node, speaking: .redis)
-    (self.socket, connections, unanswered) = (socket, connections + 1, 1)
+    self.socket = socket
+    connections += 1
+    unanswered = 1
     cluster.send(Bytes("AUTH \(SimulatedUsers.applicationToken)\r\n"), through: socket)
   }
 
@@ -56,15 +62,20 @@ final class SimulatedRedisTicker: SimulatedClient {
     connectionEnded(cluster)
   }
 
-  func connectionEnded(_ cluster: SimulatedCluster) { (socket, unanswered) = (nil, 0) }
+  func connectionEnded(_ cluster: SimulatedCluster) {
+    socket = nil
+    unanswered = 0
+  }
 
   /// Whether a message may arrive after one that was sent later.
   fileprivate func mayFollow(_ number: Int, later: Int, _ cluster: SimulatedCluster) -> Bool {
-    let (message, other) = (sent[number], sent[later])
+    let message = sent[number]
+    let other = sent[later]
     guard message.connection == other.connection else { return true }
     guard !isNetworkEven else { return false }
     // A broker that leads for a second time can push a message that was on its way since the first time.
-    return message.shard != other.shard || message.term == nil || message.term != cluster.leader(of: message.shard)?.status.raft.term
+    return message.shard != other.shard || message.term == nil
+      || message.term != cluster.leader(of: message.shard)?.status.raft.term
   }
 }
 
@@ -79,13 +90,20 @@ final class SimulatedRedisListener: SimulatedClient {
   private var socket: SimulatedSocket?
   private var input: [UInt8] = []
 
-  init(_ command: [String]) { (self.command, description) = (command, "the Redis client with \(command[0])") }
+  init(_ command: [String]) {
+    self.command = command
+    description = "the Redis client with \(command[0])"
+  }
 
   fileprivate func connect(to ticker: SimulatedRedisTicker, _ cluster: SimulatedCluster) {
     guard socket == nil, let node = cluster.randomEdge else { return }
     let socket = cluster.connect(self, to: node, speaking: .redis)
-    (self.ticker, self.socket, input, received) = (ticker, socket, [], [])
-    cluster.send(Bytes("AUTH \(SimulatedUsers.applicationToken)\r\n\(command.joined(separator: " "))\r\n"), through: socket)
+    self.ticker = ticker
+    self.socket = socket
+    input = []
+    received = []
+    cluster.send(
+      Bytes("AUTH \(SimulatedUsers.applicationToken)\r\n\(command.joined(separator: " "))\r\n"), through: socket)
   }
 
   func connectionEnded(_ cluster: SimulatedCluster) { socket = nil }
@@ -97,7 +115,9 @@ final class SimulatedRedisListener: SimulatedClient {
       input = Array(rest)
       if words[0].hasPrefix("-") { socket.take()?.close() }
       guard words[0].hasSuffix("message"), let number = Int(words[words.count - 1].dropFirst()) else { continue }
-      if let other = received.suffix(100).first(where: { $0 == number || $0 > number && !ticker.mayFollow(number, later: $0, cluster) }) {
+      if let other = received.suffix(100).first(where: {
+        $0 == number || $0 > number && !ticker.mayFollow(number, later: $0, cluster)
+      }) {
         throw CheckError("\(description) received the unstored message \(number) after message \(other)")
       }
       received.append(number)

@@ -5,12 +5,14 @@ internal import EdgeKit
 internal import Feeds
 internal import Hosting
 internal import Links
+internal import MQTT
 internal import MQTTServer
 internal import Node
 internal import Replica
 internal import Sealing
 
-/// The process of a node, and the only `Host` that this node knows. All its threads run on the simulator's thread, so nothing is really shared.
+/// The process of a node, and the only `Host` that this node knows. All its threads run on the simulator's thread, so
+/// nothing is really shared.
 final class SimulatedProcess: @unchecked Sendable {
   /// How often the main thread looks at its node.
   private static let stepInterval = TimeSpan.milliseconds(50)
@@ -43,7 +45,8 @@ final class SimulatedProcess: @unchecked Sendable {
     checker = BrokerChecker(of: self)
   }
 
-  /// False as soon as the process is killed, even within a step of one of its threads. The world ignores what it does after that.
+  /// False as soon as the process is killed, even within a step of one of its threads. The world ignores what it does
+  /// after that.
   var isAlive: Bool { !hasEnded && !computer.disk.isOff }
   var isPaused: Bool { pausedUntil > cluster.now }
 
@@ -52,14 +55,18 @@ final class SimulatedProcess: @unchecked Sendable {
     let arguments = try Arguments(reading: words, for: ServeOption.command)
     // Brokers with different memory make their leaders change the limit in the log.
     var configuration = try NodeConfiguration.load(
-      arguments, environment: [:], hostName: computer.name, processors: computer.loops, memory: (1 + computer.loops) << 30, on: self)
+      arguments, environment: [:], hostName: computer.name, processors: computer.loops,
+      memory: (1 + computer.loops) << 30, on: self)
     configuration.adjustPlugin = { plugin in
       guard var mqtt = plugin as? MQTTPlugin else { return plugin }
       mqtt.settings.idleSaveInterval = .seconds(20)
+      mqtt.settings.channel.receiveMaximum = 32
       return mqtt
     }
+    if let bytes = cluster.plan.sizes.logBytes { configuration.settings.retention.bytes = bytes }
     if cluster.plan.sizes.limitsReads {
-      (configuration.router.reads.pages, configuration.router.reads.lists) = (16, 4)
+      configuration.router.reads.pages = 16
+      configuration.router.reads.lists = 4
       configuration.links.pageBytes = cluster.plan.sizes.page
     }
     configuration.adjustEdge = { [sizes = cluster.plan.sizes] in sizes.adjust(&$0) }
@@ -98,7 +105,12 @@ final class SimulatedProcess: @unchecked Sendable {
     hasEnded = true
     for (_, socket) in sockets.sorted(by: { $0.key < $1.key }) { socket.processEnded() }
     for thread in threads { thread.end() }
-    (sockets, listeners, datagrams, threads, node, checker) = ([:], [], nil, [], nil, nil)
+    sockets = [:]
+    listeners = []
+    datagrams = nil
+    threads = []
+    node = nil
+    checker = nil
   }
 }
 
@@ -110,7 +122,9 @@ extension SimulatedProcess: Host, LogOutput, Connections {
   var certificates: (any Certificates)? { nil }
 
   func connections(for configuration: NodeConfiguration, secret: ClusterSecret) -> any Connections { self }
-  func clientSockets(on loop: any LoopControl, counts: ClientCounts) -> any ClientSockets { SimulatedConnections(of: self, on: loop) }
+  func clientSockets(on loop: any LoopControl, counts: ClientCounts) -> any ClientSockets {
+    SimulatedConnections(of: self, on: loop)
+  }
   func linkNetwork(on loop: any LoopControl) -> any LinkNetwork { SimulatedConnections(of: self, on: loop) }
 
   func webServer(at url: String) throws(UsageError) -> any WebServer {
@@ -147,7 +161,9 @@ extension SimulatedProcess: Machine {
   /// One name stands for all brokers, as a headless service does in Kubernetes.
   func resolve(_ address: Address) throws(SystemError) -> [SocketAddress] {
     if address.host == SimulationPlan.brokersName { return cluster.brokers.map { $0.address(.cluster) } }
-    guard var found = SocketAddress(numericHost: address.host) else { throw .unresolved(address.host, reason: "the name is unknown") }
+    guard var found = SocketAddress(numericHost: address.host) else {
+      throw .unresolved(address.host, reason: "the name is unknown")
+    }
     found.port = address.port
     return [found]
   }

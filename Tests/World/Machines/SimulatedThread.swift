@@ -1,8 +1,9 @@
 internal import Core
 internal import Hosting
 
-/// A thread of a node. Each of its steps is an event of the simulation, after a random delay, so the threads of a node interleave differently in
-/// each run. A step takes no time; a thread that uses the disk waits for it before the step, and any thread waits for its syncs after it.
+/// A thread of a node. Each of its steps is an event of the simulation, after a random delay, so the threads of a node
+/// interleave differently in each run. A step takes no time; a thread that uses the disk waits for it before the step,
+/// and any thread waits for its syncs after it.
 final class SimulatedThread: Poller, @unchecked Sendable {
   let name: String
   private let process: SimulatedProcess
@@ -42,7 +43,10 @@ final class SimulatedThread: Poller, @unchecked Sendable {
 
   func join() { while begin != nil || step != nil { runStep() } }
 
-  func end() { (begin, step) = (nil, nil) }
+  func end() {
+    begin = nil
+    step = nil
+  }
 
   func watch(_ descriptor: FileDescriptor, _ token: PollToken, _ interest: Interest) {
     process.sockets[descriptor.rawValue]?.watch(by: Watcher(thread: self, token: token))

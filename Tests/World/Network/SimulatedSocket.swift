@@ -12,7 +12,8 @@ protocol SimulatedClient: AnyObject {
   func connectionEnded(_ cluster: SimulatedCluster) throws(CheckError)
 }
 
-/// One end of a TCP connection, at a node or at a client. Bytes arrive in order and in pieces. A partition holds them back.
+/// One end of a TCP connection, at a node or at a client. Bytes arrive in order and in pieces. A partition holds them
+/// back.
 final class SimulatedSocket: Watchable {
   private enum Packet {
     case open(SocketAddress)
@@ -62,15 +63,18 @@ final class SimulatedSocket: Watchable {
   }
 
   /// Connects a node or a client. An address without a machine never answers.
-  static func connect(from process: SimulatedProcess?, _ client: (any SimulatedClient)?, to address: SocketAddress, _ cluster: SimulatedCluster)
-    -> SimulatedSocket
-  {
+  static func connect(
+    from process: SimulatedProcess?, _ client: (any SimulatedClient)?, to address: SocketAddress,
+    _ cluster: SimulatedCluster
+  ) -> SimulatedSocket {
     let near = SimulatedSocket(on: process?.computer, to: address, cluster)
     near.client = client
     if let process { near.adopt(by: process) }
     guard let target = cluster.machine(at: address) else { return near }
     let far = SimulatedSocket(on: target, to: process?.computer.address ?? .v4(127, 0, 0, 1, port: 50_000), cluster)
-    (near.peer, far.peer, far.isConnected) = (far, near, true)
+    near.peer = far
+    far.peer = near
+    far.isConnected = true
     near.capacity = (client == nil ? [4000, 64 << 10, 1 << 20] : [600, 4000, 64 << 10])[cluster.random.below(3)]
     if client == nil { far.capacity = near.capacity }
     near.transmit(.open(address))
@@ -106,12 +110,18 @@ final class SimulatedSocket: Watchable {
     // A node that waits for room sends nothing that could be refused, except for the probes of its kernel.
     if client != nil, !isSilent, isPeerBlocked, let peer { cluster.after(.seconds(1)) { peer.receive(.reset) } }
     process?.sockets[descriptor.rawValue] = nil
-    (isOpen, watcher, client) = (false, nil, nil)
+    isOpen = false
+    watcher = nil
+    client = nil
     // Neither end needs the other any longer.
-    if let other = peer, !other.isOpen { (peer, other.peer) = (nil, nil) }
+    if let other = peer, !other.isOpen {
+      peer = nil
+      other.peer = nil
+    }
   }
 
-  /// This end disappears without a word. The other one learns of it after `delay`, or when it sends something to a machine that runs again.
+  /// This end disappears without a word. The other one learns of it after `delay`, or when it sends something to a
+  /// machine that runs again.
   func vanish(noticedAfter delay: TimeSpan?) {
     guard isOpen else { return }
     isSilent = true
@@ -120,14 +130,17 @@ final class SimulatedSocket: Watchable {
   }
 
   func processEnded() {
-    (process, watcher) = (nil, nil)
+    process = nil
+    watcher = nil
     guard machine?.hasPower == false else { return close(discardsOutput: cluster.random.below(2) == 0) }
     // A client has heartbeats. A node has its own.
     vanish(noticedAfter: peer?.machine == nil ? .milliseconds(1000 + cluster.random.below(5000)) : nil)
   }
 
   /// Something on the way, such as a firewall, resets the connection.
-  func cut() { for end in [self, peer] { cluster.after(.milliseconds(cluster.random.below(500))) { end?.receive(.reset) } } }
+  func cut() {
+    for end in [self, peer] { cluster.after(.milliseconds(cluster.random.below(500))) { end?.receive(.reset) } }
+  }
 
   var isLink: Bool { machine != nil && peer?.machine != nil }
 
@@ -149,7 +162,10 @@ final class SimulatedSocket: Watchable {
   // MARK: Receiving
 
   private func deliver(from sender: SimulatedSocket) {
-    if sender.isSilent { (packets, heldCount) = (Queue(), 0) }
+    if sender.isSilent {
+      packets = Queue()
+      heldCount = 0
+    }
     guard heldCount > 0 else { return }
     if let machine, !machine.hasPower || sender.machine.map({ cluster.network.isBlocked($0, machine) }) == true {
       return cluster.after(Self.retransmission) { self.deliver(from: sender) }
@@ -203,14 +219,17 @@ final class SimulatedSocket: Watchable {
 
   private func scheduleRead(after delay: TimeSpan) {
     guard let client, !exchange(&isReadScheduled, with: true) else { return }
-    cluster.at(max(cluster.now + delay, min(client.stalledUntil, cluster.now + .seconds(1)))) { try self.letClientRead() }
+    cluster.at(max(cluster.now + delay, min(client.stalledUntil, cluster.now + .seconds(1)))) {
+      try self.letClientRead()
+    }
   }
 
   private func letClientRead() throws(CheckError) {
     isReadScheduled = false
     guard let client else { return }
     guard client.stalledUntil <= cluster.now else { return scheduleRead(after: .zero) }
-    guard translator?.isBroken != true, var bytes = read(atMost: cluster.random.below(3) == 0 ? 1 + cluster.random.below(input.count + 1) : .max)
+    guard translator?.isBroken != true,
+      var bytes = read(atMost: cluster.random.below(3) == 0 ? 1 + cluster.random.below(input.count + 1) : .max)
     else {
       close()
       return try client.connectionEnded(cluster)
@@ -220,20 +239,25 @@ final class SimulatedSocket: Watchable {
       cluster.sendInPieces(Bytes(exchange(&translator.output, with: [])), through: self)
     }
     if !bytes.isEmpty { try client.receive(bytes, cluster) }
-    if !input.isEmpty || hasPeerFinished || translator?.isBroken == true { scheduleRead(after: .milliseconds(cluster.random.below(5))) }
+    if !input.isEmpty || hasPeerFinished || translator?.isBroken == true {
+      scheduleRead(after: .milliseconds(cluster.random.below(5)))
+    }
   }
 }
 
 /// The client's end.
 extension SimulatedCluster {
-  func connect(_ client: any SimulatedClient, to machine: SimulatedMachine, speaking port: SimulatedPort = .http) -> SimulatedSocket {
+  func connect(_ client: any SimulatedClient, to machine: SimulatedMachine, speaking port: SimulatedPort = .http)
+    -> SimulatedSocket
+  {
     SimulatedSocket.connect(from: nil, client, to: machine.address(port), self)
   }
 
-  /// Sends bytes to the node. Each HTTP request must be sent in one call, because some connections translate it to HTTP/2.
+  /// Sends bytes to the node. Each HTTP request must be sent in one call, because some connections translate it to
+  /// HTTP/2.
   func send(_ bytes: Bytes, through socket: SimulatedSocket) {
-    if !exchange(&socket.hasSent, with: true), socket.peerAddress.port == SimulatedPort.http.rawValue, clientRandom.below(100) < plan.http2Percent,
-      HTTP2Translator.supports(bytes)
+    if !exchange(&socket.hasSent, with: true), socket.peerAddress.port == SimulatedPort.http.rawValue,
+      clientRandom.below(100) < plan.http2Percent, HTTP2Translator.supports(bytes)
     {
       socket.translator = HTTP2Translator(window: [300, 4000, 65535][clientRandom.below(3)])
       report.http2Connections += 1
@@ -256,5 +280,7 @@ extension SimulatedCluster {
   func close(_ socket: SimulatedSocket) { socket.close() }
 
   /// The connection breaks. The node detects this up to 8 s later, when the client may have reconnected.
-  func breakConnection(_ socket: SimulatedSocket) { socket.vanish(noticedAfter: .milliseconds([20, 1000, 8000][clientRandom.below(3)])) }
+  func breakConnection(_ socket: SimulatedSocket) {
+    socket.vanish(noticedAfter: .milliseconds([20, 1000, 8000][clientRandom.below(3)]))
+  }
 }

@@ -1,7 +1,8 @@
 internal import Core
 internal import Feeds
 
-/// Reports the subscriptions of one event loop to the leader of one shard. Only one report is on its way at a time, so none overtakes another.
+/// Reports the subscriptions of one event loop to the leader of one shard. Only one report is on its way at a time, so
+/// none overtakes another.
 struct CountReporter {
   typealias Confirmation = (ShardError?) -> Void
 
@@ -23,7 +24,8 @@ struct CountReporter {
   private var waiting = Queue<(changeCount: Int, then: Confirmation)>()
   /// Whether the next report must begin the complete state.
   private var mustBegin = true
-  /// While the complete state is being reported: the entries below this index are still missing. A removal only moves the last entry down.
+  /// While the complete state is being reported: the entries below this index are still missing. A removal only moves
+  /// the last entry down.
   private var unreported: Int?
   private var isHeartbeatDue = false
   /// The report on its way, and what the leader knows once it has accepted it.
@@ -35,14 +37,18 @@ struct CountReporter {
 
   /// Whether the leader should know anything from this event loop, or may still know something.
   var isActive: Bool { !entries.isEmpty || confirmedCount < changeCount }
-  var hasReport: Bool { pending == nil && !isPaused && isActive && (mustBegin || unreported != nil || !changed.isEmpty || isHeartbeatDue) }
+  var hasReport: Bool {
+    pending == nil && !isPaused && isActive && (mustBegin || unreported != nil || !changed.isEmpty || isHeartbeatDue)
+  }
 
   func isWaiting(for ticket: Ticket) -> Bool { pending?.ticket == ticket }
 
   mutating func change(_ subscription: CountedSubscription, by difference: Int) {
     // Without heartbeats, the leader has forgotten this event loop, or soon will.
     if !isActive { restart() }
-    let index = subscription.name.withUnsafeBytes { entries.insert($0, scope: subscription.scope, default: Entry(subscription: subscription)).index }
+    let index = subscription.name.withUnsafeBytes {
+      entries.insert($0, scope: subscription.scope, default: Entry(subscription: subscription)).index
+    }
     entries[at: index].count = UInt32(clamping: Int(entries[at: index].count) + difference)
     guard !entries[at: index].isChanged else { return }
     entries[at: index].isChanged = true
@@ -61,14 +67,18 @@ struct CountReporter {
   mutating func scheduleHeartbeat() { isHeartbeatDue = true }
 
   /// The leader has lost the subscriptions, or there is another one.
-  mutating func restart() { (mustBegin, pending) = (true, nil) }
+  mutating func restart() {
+    mustBegin = true
+    pending = nil
+  }
 
   /// Call it only if `hasReport`.
   mutating func makeReport(_ ticket: Ticket) -> CountReport {
     sequence += 1
     var report = CountReport(source: source, sequence: sequence, begins: mustBegin)
     if mustBegin { unreported = entries.count }
-    (mustBegin, isHeartbeatDue) = (false, false)
+    mustBegin = false
+    isHeartbeatDue = false
     var bytes = 0
     func append(_ entry: Entry) {
       report.entries.append((entry.subscription, entry.count))
@@ -78,7 +88,9 @@ struct CountReporter {
     while !changed.isEmpty, report.entries.count < CountLimits.messageNames / 2, bytes < CountLimits.messageBytes / 2 {
       let subscription = changed.removeFirst()
       subscription.name.withUnsafeBytes { name in
-        guard let index = entries.index(of: name, scope: subscription.scope) else { preconditionFailure("a changed entry stays") }
+        guard let index = entries.index(of: name, scope: subscription.scope) else {
+          preconditionFailure("a changed entry stays")
+        }
         entries[at: index].isChanged = false
         append(entries[at: index])
         if entries[at: index].count == 0 { entries.remove(name, scope: subscription.scope) }
@@ -89,7 +101,8 @@ struct CountReporter {
         index -= 1
         append(entries[at: index])
       }
-      (unreported, report.completes) = (index > 0 ? index : nil, index == 0)
+      unreported = index > 0 ? index : nil
+      report.completes = index == 0
     }
     pending = (ticket, unreported == nil ? changeCount - changed.count : confirmedCount)
     return report
@@ -99,7 +112,9 @@ struct CountReporter {
   mutating func handle(_ result: Result<CountAnswer, ShardError>) -> (due: [Confirmation], error: ShardError?) {
     var failure: ShardError?
     switch result {
-    case .success(.receipt(isAccepted: true)): (confirmedCount, pending) = (pending?.confirmedCount ?? confirmedCount, nil)
+    case .success(.receipt(isAccepted: true)):
+      confirmedCount = pending?.confirmedCount ?? confirmedCount
+      pending = nil
     case .success(.receipt(isAccepted: false)): restart()
     case .success: failure = .unknownOutcome
     case .failure(let error): failure = error
@@ -109,7 +124,9 @@ struct CountReporter {
       isPaused = true
     }
     var due: [Confirmation] = []
-    while let first = waiting.first, failure != nil || first.changeCount <= confirmedCount { due.append(waiting.removeFirst().then) }
+    while let first = waiting.first, failure != nil || first.changeCount <= confirmedCount {
+      due.append(waiting.removeFirst().then)
+    }
     return (due, failure)
   }
 }

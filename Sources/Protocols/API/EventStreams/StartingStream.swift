@@ -5,8 +5,8 @@ internal import HTTPServer
 
 /// An event stream whose response has not begun, because its topics may be closed.
 ///
-/// An `EventSource` reconnects when its stream ends, whatever the reason. Only the status 204 tells it that nothing follows. So the node finds out
-/// first whether there is anything to send.
+/// An `EventSource` reconnects when its stream ends, whatever the reason. Only the status 204 tells it that nothing
+/// follows. So the node finds out first whether there is anything to send.
 final class StartingStream: RequestProtocol {
   /// After this time, the response begins without an answer of the shards.
   private static let longestWait = TimeSpan.milliseconds(500)
@@ -17,7 +17,10 @@ final class StartingStream: RequestProtocol {
   private let began: () -> Void
 
   init(_ request: Request, _ stream: EventStreamProtocol, began: @escaping () -> Void) {
-    (self.request, profile, self.stream, self.began) = (request, ClientProfile(request.client.session.profile.transport), stream, began)
+    self.request = request
+    profile = ClientProfile(request.client.session.profile.transport)
+    self.stream = stream
+    self.began = began
   }
 
   func wait() {

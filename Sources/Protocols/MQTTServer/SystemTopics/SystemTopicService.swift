@@ -26,10 +26,12 @@ final class SystemTopicService {
 
   func requestValues() {
     edge.node.summary { [self] summary in
-      let (settings, clients) = (edge.settings, mqtt.clients)
+      let settings = edge.settings
+      let clients = mqtt.clients
       publish(
         SysTopicValues(
-          version: settings.version, node: settings.nodeName, clients: clients.current, maximumClients: clients.highest, summary: summary))
+          version: settings.version, node: settings.nodeName, clients: clients.current, maximumClients: clients.highest,
+          summary: summary))
     }
   }
 

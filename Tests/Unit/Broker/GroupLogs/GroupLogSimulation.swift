@@ -59,7 +59,7 @@ final class GroupLogSimulation {
 
   /// Writes for `count` rounds, or until the power cut. An orderly end leaves the log empty.
   func write(rounds count: Int, endsOrderly: Bool = false) {
-    var commits = GroupCommit(syncs: true, files: virtualDisk, settings: Self.settings)
+    var commits = GroupCommit(files: virtualDisk, settings: Self.settings)
     for (number, shard) in Self.shards.enumerated() {
       let disk = PowerLossDisk.ShardDisk(virtualDisk: virtualDisk, shard: shard)
       commits.attach(ShardWriter(disk: disk, shard: shard, key: JournalKey(group: 0, journal: number)))
@@ -170,7 +170,8 @@ final class GroupLogSimulation {
       virtualDisk.cutPower()
     }
     if let problem = replay() { return problem }
-    for (place, model) in models.sorted(by: { "\($0.key)" < "\($1.key)" }) where !model.allows(virtualDisk.contents(place)) {
+    for (place, model) in models.sorted(by: { "\($0.key)" < "\($1.key)" })
+    where !model.allows(virtualDisk.contents(place)) {
       return "\(place) does not hold what it must: \(model.describe(virtualDisk.contents(place)))"
     }
     readDisk()

@@ -45,7 +45,8 @@ extension Connection {
   /// Whether the client may still receive everything that it has subscribed to.
   var usesOnlyAllowedTopics: Bool {
     let filters = subscriptionSet?.filters ?? audience?.filters ?? (reader ?? waitingPoll)?.filters ?? []
-    return filters.allSatisfy { allows(.subscribe, $0.bytes) } && edge.registry.attachments.allSatisfy { $0.forbiddenTopics(of: self).isEmpty }
+    return filters.allSatisfy { allows(.subscribe, $0.bytes) }
+      && edge.registry.attachments.allSatisfy { $0.forbiddenTopics(of: self).isEmpty }
   }
 
   /// Tells the client that it has lost these filters, and ends what features may no longer keep for it.
@@ -70,7 +71,9 @@ extension Connection {
     reader.dropPages()
     reader.cursors.remove(lost)
     guard !reader.cursors.isEmpty else { return false }
-    (reader.hasAnnouncedStart, reader.hasOutput, reader.storedCursor) = (old.hasAnnouncedStart, old.hasOutput, old.storedCursor)
+    reader.hasAnnouncedStart = old.hasAnnouncedStart
+    reader.hasOutput = old.hasOutput
+    reader.storedCursor = old.storedCursor
     edge.reading.release(old, of: self)
     edge.reading.start(reader, on: self, format: format)
     reportRevoked(lost)

@@ -29,7 +29,8 @@ final class OwnFilters {
   var all: some Collection<Filter> { holders.keys }
 }
 
-/// A client that changes many subscriptions has an audience of its own. Finding a shared one would take time for each filter, at each change.
+/// A client that changes many subscriptions has an audience of its own. Finding a shared one would take time for each
+/// filter, at each change.
 extension Fanout {
   /// Adds the filters of one subscription.
   func add(_ filters: [Filter], to audience: Audience) {
@@ -65,7 +66,8 @@ extension Fanout {
   func finishChange(of audience: Audience, _ format: EventFormat) {
     guard let own = audience.own else { return }
     audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
-    (audience.format, audience.parkedOffsets) = (format, nil)
+    audience.format = format
+    audience.parkedOffsets = nil
     let shards = own.shardCounts.indices.filter { own.shardCounts[$0] > 0 }.map { ShardID($0) }
     if shards != audience.shards { setShards(of: audience, to: shards) }
   }

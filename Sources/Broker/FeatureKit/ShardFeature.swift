@@ -1,0 +1,130 @@
+public import Core
+public import Feeds
+
+/// A feature in one replica of one shard. The object contains what only the leader knows, in memory. What all replicas
+/// know is in its `Table`.
+public protocol ShardFeature: AnyObject, SendableMetatype {
+  associatedtype Operation: FeatureValue
+  /// What `ShardContext.reply` and `ShardContext.push` send.
+  associatedtype Answer: FeatureValue
+  associatedtype Push: FeatureValue = Answer
+  associatedtype Table: FeatureTable = NoTable
+
+  /// A replica that does not meet it refuses all requests to the feature, and the edge sends them to the leader.
+  static var requirement: ShardRequirement { get }
+  /// The metrics for which `measure` returns values.
+  static var gauges: [FeatureGauge] { get }
+
+  /// After `settlingTime`, a new leader has heard from all edges.
+  init(shard: ShardID, settlingTime: TimeSpan)
+
+  /// Handles a request, which must get exactly one answer, now or later.
+  func handle(_ operation: Operation, from requester: Requester, _ shard: ShardContext<Table>)
+  func handle(_ event: ShardEvent, _ shard: ShardContext<Table>)
+  /// Asked after each tick. An idle feature gets its next tick after a request, a removal, or any event but
+  /// `maintenance`.
+  func isIdle(_ shard: ShardContext<Table>) -> Bool
+  /// An administrator has removed entries from the table.
+  func removed(_ removal: Table.Removal, _ shard: ShardContext<Table>)
+  func measure(_ shard: ShardContext<Table>) -> [FeatureGauge: Int]
+}
+
+/// What a replica must be able to do.
+public enum ShardRequirement: Sendable {
+  case leading
+  /// No other replica can have a newer table.
+  case upToDate
+  /// It leads, and its log accepts entries.
+  case appending
+}
+
+/// Apart from `steppedDown` and `edgeLost`, only a leader receives events.
+public enum ShardEvent {
+  case leads
+  /// Requests that still wait for the feature get this error.
+  case steppedDown(ShardError)
+  case edgeLost(EdgeReactorID)
+  /// Commands of any feature were applied.
+  case applied
+  /// There are no more requests for now. Only after `ShardContext.observeTurns`.
+  case turnEnded
+  /// Every 50 to 100 ms, unless the feature is idle.
+  case tick
+  /// About once a second, while the disk accepts entries.
+  case maintenance
+}
+
+/// Who receives the reply to a request.
+public struct Requester: Sendable {
+  public let edge: EdgeReactorID
+  public let ticket: Ticket
+  public let payer: Payer
+
+  public init(edge: EdgeReactorID, ticket: Ticket, payer: Payer = .node) {
+    self.edge = edge
+    self.ticket = ticket
+    self.payer = payer
+  }
+}
+
+/// A metric that each shard reports.
+public struct FeatureGauge: Hashable, Sendable {
+  public let name: String
+  public let help: String
+
+  public init(_ name: String, _ help: String) {
+    self.name = name
+    self.help = help
+  }
+}
+
+extension FeatureTables {
+  /// The empty tables of these features.
+  public init(of features: [any ShardFeature.Type]) { self.init(features.map { $0.tableType }) }
+}
+
+extension ShardFeature {
+  public static var tag: FeatureTag { Operation.feature }
+
+  public func removed(_ removal: Table.Removal, _ shard: ShardContext<Table>) {}
+
+  public func isIdle(_ shard: ShardContext<Table>) -> Bool { false }
+
+  /// Decodes the content of a reply that has crossed a link.
+  public static func decode(_ content: FeatureReply.Content) throws(CodingError) -> FeatureReply.Content {
+    switch content {
+    case .answer(let ticket, .success(let message)):
+      .answer(ticket, .success(.value(try message.decode(as: Answer.self))))
+    case .push(let message, let pieces): .push(.value(try message.decode(as: Push.self)), pieces: pieces)
+    case .answer(_, .failure), .ended: content
+    }
+  }
+
+  // For the replica, which does not know the types.
+
+  fileprivate static var tableType: any FeatureTable.Type { Table.self }
+
+  package func receive(_ message: FeatureMessage, from requester: Requester, on host: any FeatureHost)
+    throws(CodingError)
+  {
+    handle(try message.decode(as: Operation.self), from: requester, context(host))
+  }
+
+  package func receive(_ event: ShardEvent, on host: any FeatureHost) { handle(event, context(host)) }
+
+  /// Returns whether the feature needs the next tick.
+  package func tick(on host: any FeatureHost) -> Bool {
+    let shard = context(host)
+    handle(.tick, shard)
+    return !isIdle(shard)
+  }
+
+  package func receive(removal: Any, on host: any FeatureHost) {
+    guard let removal = removal as? Table.Removal else { preconditionFailure("the removal is from another table") }
+    removed(removal, context(host))
+  }
+
+  package func measure(on host: any FeatureHost) -> [FeatureGauge: Int] { measure(context(host)) }
+
+  private func context(_ host: any FeatureHost) -> ShardContext<Table> { ShardContext(feature: Self.tag, host: host) }
+}

@@ -1,0 +1,2135 @@
+// Tidings client for browsers and Node.js: publish, and subscribe to topics without gaps or duplicates.
+//
+//   import { connect } from "/tidings.js";
+//   const client = connect();                            // the server that this page was loaded from
+//   const orders = client.subscribe("orders/+", (event) => console.log(event.topic, event.data));
+//   await client.publish("orders/42", { cups: 2 });
+//   orders.unsubscribe();
+//   for await (const { data } of client.events("runs/7", { since: "earliest" })) console.log(data);
+//   const room = client.presence("room/1", (room, { joined, left }) => console.log(room.count, [...room.members.keys()]));
+//
+// How it works: a subscription consists of filters, a handler and a cursor, which contains the offset up to which the
+// handler has received everything, for each shard. A client uses a single stream for all its subscriptions, over the
+// best available transport (WebSocket, then Server-Sent Events, then long-polling). The stream starts at the lowest of
+// their cursors. Each subscription skips messages that it has already received, by their position. After a disconnect,
+// a change of transport or a repeated message, each handler therefore still receives each message once and in order.
+// An open WebSocket stays when subscriptions come and go: a new one polls for its older messages, and then joins the stream.
+// On the other transports, a stream with more topics than one request can have consists of several parts.
+
+const TRANSPORTS = ["websocket", "sse", "longpoll"];
+const OPENING = 8_000; // ms to wait for the first message of a transport before trying the next one
+const LISTENING = 28_000; // ms between checks of a stream; the server sends a heartbeat every 25 s
+const SETTLING = { first: 60_000, most: 600_000 }; // ms on a fallback transport before a better one is tried again
+const BACKOFF = { first: 500, most: 15_000 }; // maximum ms between attempts; it doubles, and the actual delay is random
+const WAITING = 25; // s that a long-poll waits, which is less than the timeout of common proxies
+const ASKING = 5; // s that a long-poll waits if presence has to be queried after each one
+const RETRYING = 60_000; // ms for which a publish or a request for history is repeated
+const RENEWING = 30_000; // ms before its expiry at which a token is replaced
+const BUFFERING = 1_000; // events that wait for a slow `for await` loop, or for the older messages of their subscription
+const CHANGING = 100; // unanswered requests to subscribe or unsubscribe; the node closes a WebSocket on which 256 wait
+const MOST_FILTERS = 1_024; // of one request
+const MOST_ROOMS = 256; // whose presence one request can have
+const GRANTING = 16; // calls of the function `grant` that run at the same time
+const ADMITTING = 1_000; // ms without a further grant after which new subscriptions no longer wait for the others
+const LONGEST_GRANT = 86_400; // s that a node accepts a grant
+const UNUSED_GRANTS = 1_000; // that the client keeps for topics that it has only read or published to
+const FEW = 8; // grants that fit into a header; suspects that are examined one by one
+// The HTTP status for WebSocket error codes. All others count as 400.
+const STATUS = { unauthorized: 401, forbidden: 403, "grant-refused": 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, "memory-full": 507, "user-full": 507, unavailable: 503 };
+const CLOSED = "tidings.closed"; // the type of the notice that no message follows on a topic
+const LEASE = 20_000; // ms after which the node ends the topic of a relay that has disappeared
+const RELAYING = 1_000; // pieces that a relay reads before the earlier ones are stored
+const JOINING = 8_192; // characters of text that a relay joins into one message
+const JOINED = ["text", "reasoning"]; // the types whose consecutive pieces are one text
+const FIRST_EVENT = "first-event"; // a property of the end of a complete run: the type of the message with which it has begun
+const LONGEST_REASON = 500; // characters, so that the message that closes a topic is never too large
+const STARTING = 5_000; // ms after which a run that is not stored counts as expired
+const CHECKING = 30_000; // ms between the checks that a run is still stored
+const LONGEST_TIMER = 2 ** 31 - 1; // ms; `setTimeout` fires immediately for more
+const NOT_A_NODE = "answers, but it is not a Tidings node";
+const LONGEST_URL = 1_800; // characters; longer requests use POST
+
+/**
+ * Creates a client for the server at `url`, by default the one that this page was loaded from. See `Client` for the
+ * options.
+ */
+export function connect(url, options) {
+  return new Client(url, options);
+}
+
+/**
+ * Returns whether `filter` matches `topic`. `+` matches one level, `#` at the end all remaining levels. A wildcard at
+ * the first level does not match topics that begin with `$`.
+ */
+export function matches(filter, topic) {
+  const wanted = filter.split("/");
+  const levels = topic.split("/");
+  if (topic.startsWith("$") && (wanted[0] === "+" || wanted[0] === "#")) return false;
+  for (const [index, level] of wanted.entries()) {
+    if (level === "#") return true;
+    if (index >= levels.length || (level !== "+" && level !== levels[index])) return false;
+  }
+  return wanted.length === levels.length;
+}
+
+/** The base of all errors of this module. Each has a `name` of its own, because minifiers rename classes. */
+export class TidingsError extends Error { name = "TidingsError"; }
+
+/** The node or the token is not available now. A later attempt can succeed. */
+export class UnavailableError extends TidingsError { name = "UnavailableError"; }
+
+/** `events` has waited too long for the next event. */
+export class TimeoutError extends TidingsError { name = "TimeoutError"; }
+
+/** A source throws this to tell the readers why its run has failed. Of other errors they only learn the name, because a message can hold secrets. */
+export class RunError extends Error { name = "RunError"; }
+
+/** A part of a run. The usual types are "text", "reasoning", "tool-call" and "tool-result". */
+export class Piece {
+  constructor(type, data) {
+    if (["started", "stopped", "failed"].includes(type)) throw new TypeError(`The type '${type}' begins or ends a run. Throw a RunError to fail, or choose another type.`);
+    this.type = type;
+    this.data = data;
+  }
+}
+
+/** The server rejected a request, and would reject it again. `problem` contains the reason. */
+export class Refused extends TidingsError {
+  name = "Refused";
+
+  constructor(problem) {
+    super(problem.detail ?? problem.title ?? `rejected with status ${problem.status}`);
+    this.problem = problem;
+  }
+}
+
+export class AddressError extends Refused { name = "AddressError"; }
+export class AuthenticationError extends Refused { name = "AuthenticationError"; }
+export class ForbiddenError extends Refused { name = "ForbiddenError"; }
+export class InvalidRequestError extends Refused { name = "InvalidRequestError"; }
+export class PositionGoneError extends Refused { name = "PositionGoneError"; }
+export class TopicClosedError extends Refused { name = "TopicClosedError"; }
+
+/**
+ * The offsets in all shards, written as `v1~CLUSTER~SHARD.OFFSET~…`. Offsets have 64 bits, which is more than a
+ * JavaScript number can represent.
+ */
+export class Cursor {
+  constructor(text) {
+    const [version, cluster, ...places] = text.split("~");
+    if (version !== "v1" || !cluster) throw new TypeError(`not a valid cursor: ${text}`);
+    this.cluster = cluster;
+    const pairs = places.flatMap((place) => (place.includes(".") ? [place.split(".")] : Cursor.#unpack(place)));
+    this.places = new Map(pairs.map(([shard, offset]) => [Number(shard), BigInt(offset)]));
+  }
+
+  toString() {
+    const places = [...this.places].sort(([a], [b]) => a - b);
+    const plain = places.map(([shard, offset]) => `~${shard}.${offset}`).join("");
+    const packed = places.length >= 5 ? this.#pack(places[0][0], places.at(-1)[0]) : plain;
+    return `v1~${this.cluster}${packed.length < plain.length ? packed : plain}`;
+  }
+
+  // Many offsets are one part: `FIRST-WIDTH`, then WIDTH digits for each shard. They are its offset plus one, or 0 if it is missing.
+  static #digits = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+
+  static #unpack(part) {
+    const [, first, width, digits] = /^(\d+)-([1-9])([\w-]+)$/.exec(part) ?? [];
+    if (!digits || digits.length % width) throw new TypeError(`not a valid part of a cursor: ${part}`);
+    return digits.match(new RegExp(`.{${width}}`, "g"))
+      .map((number, index) => [Number(first) + index, [...number].reduce((sum, digit) => sum * 64n + BigInt(Cursor.#digits.indexOf(digit)), 0n) - 1n])
+      .filter(([, offset]) => offset >= 0n);
+  }
+
+  #pack(first, last) {
+    const numbers = [];
+    for (let shard = first; shard <= last; shard++) {
+      let text = "";
+      for (let rest = (this.places.get(shard) ?? -1n) + 1n; rest > 0n; rest /= 64n) text = Cursor.#digits[rest % 64n] + text;
+      numbers.push(text);
+    }
+    const width = Math.max(...numbers.map((number) => number.length));
+    return `~${first}-${width}${numbers.map((number) => number.padStart(width, "A")).join("")}`;
+  }
+
+  /** Returns whether everything in the shard up to `offset` has been received. A missing shard contains no matching topics. */
+  has(shard, offset) {
+    const known = this.places.get(shard);
+    return known === undefined || known >= offset;
+  }
+
+  advance(shard, offset) {
+    if (!this.has(shard, offset)) this.places.set(shard, offset);
+  }
+
+  /** Returns the lowest offset in each shard that any of these cursors contains. */
+  static smallest(cursors) {
+    const smallest = new Cursor(cursors[0].toString());
+    for (const [shard, offset] of cursors.flatMap((cursor) => [...cursor.places])) {
+      if (!(smallest.places.get(shard) <= offset)) smallest.places.set(shard, offset);
+    }
+    return smallest;
+  }
+}
+
+/** Filters, a handler, and the cursor up to which the handler has received everything. */
+class Subscription {
+  received = null; // known when the server has sent the start cursor
+  wire = null; // the subscription ID on the WebSocket; several subscriptions can share one
+  joining = null; // `{target, events, isClosed}` while it catches up with an open WebSocket
+  latest = null; // the position of the last message, until a notice about it follows
+  closing = null; // the latest notice that a topic is closed
+  #closed = new Set(); // topics without further messages
+  #saving = false;
+
+  constructor(client, filters, handler, options) {
+    Object.assign(this, { client, filters, handler, options });
+    const stored = options.storage && globalThis.localStorage?.getItem(options.storage);
+    const cursor = stored || options.cursor;
+    const { since, last, retained } = options;
+    // The first of these options that is set. Without any, the subscription starts with new messages.
+    this.start = cursor ? { cursor } : retained ? { retained } : last !== undefined ? { last } : since ? { since } : {};
+  }
+
+  /** The current cursor. Pass it as `cursor` to resume from here, on any page, any node and any transport. */
+  get cursor() {
+    return this.received?.toString() ?? this.start.cursor ?? null;
+  }
+
+  get beginsNow() {
+    return Object.keys(this.start).length === 0;
+  }
+
+  unsubscribe() {
+    this.client.forget(this);
+  }
+
+  wants(topic) {
+    return this.filters.some((filter) => matches(filter, topic));
+  }
+
+  moveTo(cursor) {
+    this.received = cursor;
+    this.keep();
+  }
+
+  /** Handles an event of the client's stream, which contains each shard in order. */
+  receive(event, position) {
+    if (!this.joining) return this.accept(event, position);
+    const { target, events } = this.joining;
+    if (!target || !this.wants(event.topic)) return;
+    // The log has what does not fit, so the polls continue up to there.
+    if (events.length >= BUFFERING) for (const [, dropped] of events.splice(0)) if (dropped) target.advance(...dropped);
+    events.push([event, position]);
+  }
+
+  /** The polls have reached the WebSocket, so the events that have waited follow. */
+  finishJoining() {
+    const { events, isClosed } = this.joining;
+    this.joining = null;
+    for (const [event, position] of events) {
+      this.accept(event, position);
+      // The handler may unsubscribe, and then continue from the cursor.
+      if (!this.client.subscriptions.has(this)) return;
+    }
+    if (isClosed) this.endAll();
+  }
+
+  /** Calls the handler if the event matches and is new. An unstored message has no position, and moves no cursor. */
+  accept(event, position) {
+    if (!this.received) return;
+    if (position) {
+      // The notice that a topic is closed has the position of the last message.
+      const isNotice = event.type === CLOSED && this.latest === event.position;
+      if (this.received.has(...position) && !isNotice) return;
+      this.received.advance(...position);
+      this.latest = event.type === CLOSED ? null : event.position;
+      this.keep();
+    }
+    if (this.wants(event.topic)) this.notify(event);
+  }
+
+  notify(event) {
+    if (event.type === CLOSED) {
+      this.closing = event;
+      return this.#end(event.topic);
+    }
+    try {
+      this.handler(event, this);
+    } catch (error) {
+      // An error in one handler must not interrupt the stream for the others.
+      globalThis.reportError ? reportError(error) : console.error(error);
+    }
+  }
+
+  /** Whether all topics are closed, so that nothing follows. */
+  get ended() {
+    return this.filters.every((filter) => this.#closed.has(filter));
+  }
+
+  /** No message follows on this topic. The subscription ends with its last topic. */
+  #end(topic) {
+    if (this.filters.includes(topic)) this.#closed.add(topic);
+    if (this.ended) this.client.remove(this);
+    try {
+      this.options.onClose?.(topic, this);
+    } catch (error) {
+      globalThis.reportError ? reportError(error) : console.error(error);
+    }
+    if (this.ended) this.client.finish();
+  }
+
+  /** The server says that nothing follows, for example because the subscription has begun after the end. */
+  endAll() {
+    for (const filter of this.filters) if (!this.#closed.has(filter)) this.#end(filter);
+  }
+
+  /** Stores the cursor once per received frame, before any other code of the page runs. */
+  keep() {
+    if (!this.options.storage || this.#saving) return;
+    this.#saving = true;
+    queueMicrotask(() => {
+      this.#saving = false;
+      globalThis.localStorage?.setItem(this.options.storage, this.cursor);
+    });
+  }
+}
+
+/** The members of one topic. `members` contains them by ID, as far as the server lists them; `count` is always the total. */
+class Room {
+  members = new Map();
+  count = 0;
+  wire = null; // the ID of the latest request on the WebSocket
+  awaitsGrant = false; // and is no part of a stream meanwhile
+  #isPartial = false;
+
+  constructor(client, topic, handler, options) {
+    Object.assign(this, { client, topic, handler, options, isEntered: options.enter ?? false });
+  }
+
+  /** Enters the topic as the client's `member`. */
+  enter() {
+    this.isEntered = true;
+    this.client.changed(this);
+  }
+
+  leave() {
+    this.isEntered = false;
+    this.client.changed(this);
+  }
+
+  /** Leaves the topic and stops the notifications. */
+  close() {
+    this.client.closeRoom(this);
+  }
+
+  /** Applies a full list, or changes: members in `joined` are new or have new data. */
+  take({ count, members, partial, truncated, joined = members, left = [] }) {
+    // While a node or a leader is new, the list is partial: those who are missing may still be reconnecting. A complete list follows.
+    if (members && !partial) {
+      const ids = new Set(members.map(({ id }) => id));
+      // The list does not say whether those after its end are still there.
+      if (truncated) for (const id of this.members.keys()) if (!ids.has(id) && id > members.at(-1).id) this.members.delete(id);
+      left = [...this.members.values()].filter(({ id }) => !ids.has(id));
+    }
+    joined = joined.filter(({ id, data }) => !this.members.has(id) || JSON.stringify(this.members.get(id).data) !== JSON.stringify(data));
+    for (const { id } of left) this.members.delete(id);
+    for (const member of joined) this.members.set(member.id, member);
+    if (members) this.#isPartial = partial;
+    this.count = this.#isPartial ? Math.max(count, this.members.size) : count;
+    try {
+      this.handler?.(this, { joined, left });
+    } catch (error) {
+      globalThis.reportError ? reportError(error) : console.error(error);
+    }
+  }
+}
+
+/** The client's token, which is empty if it has none. Requests that need a new token at the same time share one. */
+class Token {
+  current = "";
+  #renewAt = 0;
+  #pending = null;
+
+  constructor(source, onChange) {
+    Object.assign(this, { source, onChange });
+  }
+
+  async get() {
+    if (!this.#pending && Date.now() < this.#renewAt) return this.current;
+    // While the application does not answer, the old token may still be valid.
+    return this.renew().catch((error) => this.current || Promise.reject(error));
+  }
+
+  async renew() {
+    this.#pending ??= this.#load().finally(() => (this.#pending = null));
+    return this.#pending.catch((cause) => {
+      throw Object.assign(new UnavailableError(`The function 'token' has failed: ${cause?.message ?? cause}`, { cause }), { outcome: "refused" });
+    });
+  }
+
+  /** Returns a newer token than the refused one. Another request may have fetched it already. */
+  replace(refused) {
+    return this.current === refused ? this.renew() : this.current;
+  }
+
+  async #load() {
+    const { source } = this;
+    const token = typeof source === "function" ? await abortable(source(), AbortSignal.timeout(OPENING)) : source;
+    this.current = String(token ?? "").trim();
+    const left = claimsOf(this.current).exp * 1000 - Date.now();
+    // If the expiry is unknown or this clock is wrong, the node's refusal causes the renewal.
+    this.#renewAt = left > 0 ? Date.now() + Math.max(left / 2, left - RENEWING) : Infinity;
+    this.onChange();
+    return this.current;
+  }
+}
+
+/** The grants for single topics, which `source(topic)` gets from the application. It returns nothing for a topic without one. */
+class Grants {
+  changes = 0;
+  #known = new Map(); // by topic, `{token, staleAt, dueAt}`; the token is empty if there is no grant
+  #loading = new Map(); // promises by topic
+  #lanes = Array(GRANTING).fill(Promise.resolve());
+  #calls = 0;
+  #room = UNUSED_GRANTS;
+
+  constructor(source, topicsInUse) {
+    Object.assign(this, { source, topicsInUse });
+  }
+
+  token(topic) {
+    return this.#known.get(topic)?.token;
+  }
+
+  tokens(topics) {
+    return [...new Set(topics)].map((topic) => this.token(topic)).filter(Boolean);
+  }
+
+  /** When the first of these grants must be renewed. */
+  dueAt(topics) {
+    return topics.reduce((first, topic) => Math.min(first, this.#known.get(topic)?.dueAt ?? Infinity), Infinity);
+  }
+
+  /** The topics about which the application must be asked. A filter with wildcards has no grant. */
+  missing(filters, limit = "dueAt") {
+    return this.source ? filters.filter((filter) => !/[+#]/.test(filter) && !(Date.now() < this.#known.get(filter)?.[limit])) : [];
+  }
+
+  /** Asks about these topics, and returns whether a grant has changed. Requests for the same topic share one call. */
+  async load(topics) {
+    const [before, errors] = [this.changes, []];
+    const withoutGrant = new Set();
+    await Promise.all(topics.map((topic) => {
+      if (!this.#loading.has(topic)) {
+        const lane = this.#calls++ % GRANTING;
+        // If the application is down, it would take minutes to learn that for each topic.
+        const call = this.#lanes[lane].then(() => (errors.length < GRANTING ? this.#ask(topic) : Promise.reject(errors[0])));
+        this.#loading.set(topic, call.finally(() => this.#loading.delete(topic)));
+        this.#lanes[lane] = call.catch(() => {});
+      }
+      return this.#loading.get(topic).catch((error) => {
+        errors.push(error);
+        withoutGrant.add(topic);
+      });
+    }));
+    const [cause] = errors;
+    if (errors.length === 0) return this.changes !== before;
+    throw Object.assign(new UnavailableError(`The function 'grant' has failed: ${cause?.message ?? cause}`, { cause }), { outcome: "refused", withoutGrant });
+  }
+
+  forget(topics) {
+    for (const topic of topics) this.#known.delete(topic);
+  }
+
+  /** Asks again after a refusal. */
+  async replace(filters) {
+    const topics = this.missing(filters, "never");
+    const before = topics.map((topic) => this.token(topic));
+    await this.load(topics);
+    return topics.some((topic, index) => this.token(topic) !== before[index]);
+  }
+
+  async #ask(topic) {
+    const { source } = this;
+    const token = String((await abortable(source(topic), AbortSignal.timeout(OPENING))) ?? "").trim();
+    if (!/^[\w.-]*$/.test(token)) throw new TypeError("it must return a token, or null");
+    // The clock of this device may be wrong, so only the length of the grant's life counts.
+    const { iat, exp } = claimsOf(token);
+    const life = token ? 1000 * Math.max(1, Math.min(LONGEST_GRANT, exp - iat || LONGEST_GRANT)) : Infinity;
+    if (this.#known.size >= this.#room) this.#forgetUnused();
+    if (token !== (this.token(topic) ?? "")) this.changes += 1;
+    this.#known.set(topic, { token, staleAt: Date.now() + life * 0.5, dueAt: Date.now() + life * 0.75 });
+  }
+
+  #forgetUnused() {
+    const used = new Set(this.topicsInUse());
+    // The newest ones may be for requests that are about to be sent.
+    for (const topic of [...this.#known.keys()].filter((each) => !used.has(each)).slice(0, -UNUSED_GRANTS / 2)) this.#known.delete(topic);
+    this.#room = this.#known.size + UNUSED_GRANTS / 2;
+  }
+}
+
+/** The state of one connection: whether it was established, when it last received something, and how it ends. */
+class Stream {
+  opened = false;
+  delay = null; // ms to wait before reconnecting, if the server has sent a delay
+  replaced = false; // closed by the client in order to open a different stream
+  suspects = null; // the subscriptions of a refused request, if these are not all
+  renewalAt = Infinity; // of the grants
+  keepsGrants = true; // after a refusal, which does not say whose grant is to blame
+  parts = new Set(); // its requests, unless it is a WebSocket
+  changing = Promise.resolve(); // the latest change of the parts
+  #abort = new AbortController();
+  #timers = [];
+  #quiet = 0; // checks since the last received data
+
+  constructor(index, transport) {
+    Object.assign(this, { index, transport });
+    this.#awaitOpening();
+    this.after(LISTENING, () => this.#look());
+  }
+
+  /** Many subscriptions can need long to find their starts, so only the time without any answer counts. */
+  #awaitOpening() {
+    this.isStarting = false;
+    this.after(OPENING, () => this.opened || (this.isStarting ? this.#awaitOpening() : this.end("the server did not respond")));
+  }
+
+  /** This counts checks instead of time: after a page was suspended, the elapsed time says nothing about the server. */
+  #look() {
+    if (this.#quiet > 1) return this.end("the server stopped responding");
+    if (this.#quiet > 0) this.ping?.();
+    this.#quiet += 1;
+    this.after(LISTENING, () => this.#look());
+  }
+
+  get signal() {
+    return this.#abort.signal;
+  }
+
+
+  after(milliseconds, action) {
+    this.#timers.push(setTimeout(action, milliseconds));
+    return this.#timers.at(-1);
+  }
+
+  hear() {
+    this.#quiet = 0;
+  }
+
+  end(reason) {
+    this.#timers.forEach(clearTimeout);
+    this.#abort.abort(reason instanceof Error ? reason : new UnavailableError(reason));
+    for (const part of this.parts) part.end(this.signal.reason);
+  }
+}
+
+/** One event stream or one series of long-polls, and the subscriptions and rooms that use it. */
+class Part extends Stream {
+  constructor(users) {
+    super();
+    this.users = users;
+    this.rooms = users.filter((each) => each instanceof Room);
+  }
+}
+
+/**
+ * Options: `transports` selects the transports and their order. `onStatus({state, transport, node, cluster, retryIn,
+ * error})` reports the state: connecting, connected, waiting or closed. `onError(error, subscription)` reports requests
+ * that the server rejects. `member: {id, data}` is the member that this client enters topics as; without `id`, it has
+ * the name of its user. `token` is the token to sign in with, or a function that returns one; it is called again before
+ * the token expires and after a refusal. `grant(topic)` returns the user's grant for one topic, or null; it is called
+ * when the client first uses the topic, and again like `token`. `retryFor` is the time in ms for which a publish is repeated. With `newest`,
+ * the client gets only the newest message of each topic while it is behind; its subscriptions share one stream, so this
+ * applies to all of them. `WebSocket` replaces the global class of that name.
+ */
+class Client {
+  subscriptions = new Set();
+  rooms = new Map();
+  status = { state: "closed" };
+  #stream = null;
+  #socket = null; // open, and the welcome message has arrived
+  #running = false;
+  #changed = false;
+  #failures = 0;
+  #wake = null; // ends the delay between two attempts
+  #isAway = false; // the page is in the back/forward cache
+  #lesser = { index: 0, until: 0, settling: SETTLING.first };
+  #token;
+  #grants;
+  #waiting = new Map(); // new subscriptions, and whether they have their grants
+  #admission = null; // the timer after which those that have them start
+  #socketGrants = new Map(); // what was sent on the WebSocket, by topic, as `{token, id, error}`
+  #wires = new Map(); // the subscriptions of the WebSocket by ID, as `{filters, successor}`
+  #changes = []; // requests to subscribe or unsubscribe that wait for their turn
+  #unanswered = new Set(); // the IDs of those that were sent
+  #socketToken = ""; // the token that was last sent on the WebSocket
+  #published = new Map(); // publishes without a result on the WebSocket, by reference
+  #counter = 0;
+  #hasReachedNode = false;
+
+  constructor(url = globalThis.location?.href, options = {}) {
+    this.base = baseOf(url);
+    this.options = options;
+    this.WebSocket = options.WebSocket ?? globalThis.WebSocket;
+    this.transports = options.transports ?? TRANSPORTS.filter((name) => name !== "websocket" || this.WebSocket);
+    this.#token = new Token(options.token, () => this.#sendToken());
+    this.#grants = new Grants(options.grant, () => [...this.#topics, ...[...this.#waiting.keys()].flatMap(({ filters }) => filters)]);
+  }
+
+  /** Listens only while the client runs, so that an unused client holds no resources. */
+  #watchPage(signal) {
+    this.#isAway = false;
+    globalThis.addEventListener?.("online", () => this.#wake?.(), { signal });
+    // The browser can keep a page that the user has left, and show it again later. Meanwhile it does not receive
+    // messages and is not present.
+    globalThis.addEventListener?.("pagehide", ({ persisted }) => {
+      this.#isAway = persisted;
+      if (persisted) this.#stream?.end("away");
+    }, { signal });
+    globalThis.addEventListener?.("pageshow", ({ persisted }) => {
+      this.#isAway = false;
+      if (persisted) this.#wake?.();
+    }, { signal });
+  }
+
+  /**
+   * Subscribes to one filter, or to an array of filters. The options determine the start: `cursor`, `since`
+   * ("earliest", "5m" or a time), `last` (the number of messages per topic) or `retained` (the current values first).
+   * By default it starts with new messages. `storage` is a localStorage key under which the cursor is stored between
+   * visits. `onGap(gap, subscription)` reports messages that have been permanently removed. `onClose(topic, subscription)`
+   * reports that a topic is closed. If all are, `subscription.ended` is true, and nothing follows. `onError(error,
+   * subscription)` reports that the server has refused the subscription; by default, the client's `onError` does.
+   * `signal` unsubscribes when it is aborted.
+   */
+  subscribe(filters, handler, options = {}) {
+    const subscription = new Subscription(this, [filters].flat(), handler, options);
+    if (options.signal?.aborted) return subscription;
+    subscription.detach = onAbort(options.signal, () => subscription.unsubscribe());
+    this.#admit(subscription);
+    return subscription;
+  }
+
+  /**
+   * Returns the events of a subscription for `for await`. The loop ends when all topics are closed, and fails if the
+   * server refuses the subscription, `signal` is aborted, or no event arrives for `timeout` ms.
+   * The other options are the same as for `subscribe`.
+   */
+  async *events(filters, { signal, timeout = Infinity, ...options } = {}) {
+    const waiting = [];
+    let wake = () => {};
+    let failure, timer;
+    let isPaused = false;
+    const fail = (error) => ((failure = error), wake());
+    const subscribe = (start) => this.subscribe(filters, (event, each) => {
+      waiting.push(event);
+      wake();
+      // The log keeps the rest for a slow loop. There is no cursor before the first response is complete.
+      if (waiting.length < BUFFERING || !each.received) return;
+      isPaused = true;
+      each.unsubscribe();
+    }, { ...options, ...start, signal, onClose: (topic, each) => (options.onClose?.(topic, each), wake()), onError: fail });
+    let subscription = subscribe();
+    const detach = onAbort(signal, () => wake());
+    try {
+      for (;;) {
+        signal?.throwIfAborted();
+        if (waiting.length > 0) yield waiting.shift();
+        else if (failure) throw failure;
+        else if (subscription.ended) return;
+        else if (isPaused) [subscription, isPaused] = [subscribe({ cursor: subscription.cursor }), false];
+        else {
+          if (timeout <= LONGEST_TIMER) timer = setTimeout(() => fail(new TimeoutError(`No message has arrived on '${filters}' for ${timeout} ms.`)), timeout);
+          await new Promise((resolve) => (wake = resolve));
+          clearTimeout(timer);
+        }
+      }
+    } finally {
+      detach();
+      subscription.unsubscribe();
+    }
+  }
+
+  /**
+   * Reads a run from its beginning, and yields `{state, text, pieces, reason}` after each message. The last value has the
+   * ending: "complete", "stopped", "failed" or "expired". A run that is not stored after `startWithin` ms has expired.
+   * `signal` and `timeout` are the same as for `events`.
+   */
+  async *readRun(topic, { startWithin = STARTING, signal, timeout } = {}) {
+    const control = new AbortController();
+    const detach = onAbort(signal, () => control.abort(signal.reason));
+    const expired = Symbol("expired");
+    this.#whileStored(topic, startWithin, control.signal).then(() => control.abort(expired), (error) => control.abort(error));
+    let run = null;
+    let hasStarted = false;
+    let needsStart = false;
+    const onClose = (_, { closing }) => (needsStart = closing?.properties?.[FIRST_EVENT] === "started");
+    try {
+      for await (const event of this.events(topic, { since: "earliest", timeout, signal: control.signal, onClose, onGap: () => control.abort(expired) })) {
+        hasStarted ||= event.type === "started";
+        run = withEvent(run ?? NO_RUN, event);
+        yield run;
+        if (run.state !== "running") return;
+      }
+      // A relay begins with a message, so a topic that is closed and empty has lost them.
+      if (!run || (needsStart && !hasStarted)) throw expired;
+      yield { ...run, state: "complete" };
+    } catch (error) {
+      if (error !== expired) throw error;
+      yield { ...(run ?? NO_RUN), state: "expired", reason: "The run has expired, was deleted, or has never started." };
+    } finally {
+      detach();
+      control.abort();
+    }
+  }
+
+  /** Returns when the topic is found not to be stored. */
+  async #whileStored(topic, firstDelay, signal) {
+    for (let delay = firstDelay; ; delay = CHECKING) {
+      await pause(Math.min(delay, LONGEST_TIMER), signal);
+      const { events, isBehind } = await this.#retry((each) => this.#get("v1/history", { topic, limit: 1 }, "events", each), signal, Infinity);
+      if (events.length === 0 && !isBehind) return;
+    }
+  }
+
+  /**
+   * Returns the newest `limit` events of a topic, or those before the event at the position `before`, oldest first.
+   * There are fewer only at the beginning of what is stored. If that event has been removed, it throws `PositionGoneError`.
+   */
+  async history(topic, { before, limit = 50, signal } = {}) {
+    const found = [];
+    // A response can end before the limit: it has a maximum size, and the end of a topic counts as a message.
+    while (found.length < limit) {
+      const parameters = { topic, limit: limit - found.length, ...(before !== undefined && { before }) };
+      const page = await this.#retry((each) => this.#get("v1/history", parameters, "events", each), signal).catch((error) => {
+        // Retention has passed between two responses.
+        if (error instanceof PositionGoneError && found.length > 0) return { events: [] };
+        throw error;
+      });
+      found.push(...page.events.filter(({ type }) => type !== CLOSED).map(readable));
+      if (!page.before) break;
+      before = page.before;
+    }
+    return found.reverse();
+  }
+
+  /** Returns the JSON of a response that has this field. With `isBehind`, its shard has no leader, and may lack the newest messages. */
+  async #get(path, parameters, field, signal) {
+    const url = new URL(path, this.base);
+    url.search = Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
+    const response = await this.#fetch(url, { signal, cache: "no-store" }, [parameters.topic]);
+    return { ...(await this.#read(response, field)), isBehind: response.headers.has("Tidings-Behind") };
+  }
+
+  /** Repeats a read that can succeed later, for `retryFor` ms. Each attempt gets a signal that limits its time. */
+  async #retry(read, signal, retryFor = this.options.retryFor ?? RETRYING) {
+    const deadline = Date.now() + retryFor;
+    for (let attempt = 0; ; attempt += 1) {
+      signal?.throwIfAborted();
+      const control = new AbortController();
+      const timer = setTimeout(() => control.abort(new Error("no response in time")), LISTENING);
+      const detach = onAbort(signal, () => control.abort());
+      let error;
+      try {
+        return await read(control.signal);
+      } catch (problem) {
+        signal?.throwIfAborted();
+        error = this.#typed(problem);
+      } finally {
+        clearTimeout(timer);
+        detach();
+      }
+      if (error instanceof Refused || Date.now() >= deadline) throw error;
+      await pause(error.delay ?? backoff(attempt), signal);
+    }
+  }
+
+  /** Subscriptions that are created or ended together are handled together. */
+  #scheduleChanges() {
+    if (this.#changed) return;
+    this.#changed = true;
+    queueMicrotask(() => {
+      this.#changed = false;
+      if (this.#socket) return this.#changeSocket();
+      if (this.#isSpread) return this.#changeParts(this.#stream);
+      if (![...this.subscriptions].some((subscription) => !subscription.received)) return;
+      // A WebSocket that is opening takes the new subscriptions when it is open.
+      if (this.#stream?.transport === "websocket" && !this.#stream.signal.aborted) return;
+      // The filters of the other transports are part of their request.
+      if (this.#running) this.#replace();
+      else this.#run();
+    });
+  }
+
+  /** Returns whether the subscription was active. */
+  remove(subscription) {
+    subscription.detach?.();
+    if (this.#waiting.delete(subscription)) this.finish();
+    if (this.#socket || this.#isSpread) this.#scheduleChanges();
+    return this.subscriptions.delete(subscription);
+  }
+
+  forget(subscription) {
+    if (!this.remove(subscription)) return;
+    if (this.#socket || this.#isSpread) this.finish();
+    else this.#replace();
+  }
+
+  /** A subscription or a room has ended. Without any, the client needs no connection, unless the same task opens the next one. */
+  finish() {
+    queueMicrotask(() => this.#isIdle && this.#waiting.size === 0 && this.#replace());
+  }
+
+  close() {
+    for (const room of this.rooms.values()) this.#leaveOnSocket(room);
+    for (const each of [...this.subscriptions, ...this.#waiting.keys(), ...this.rooms.values()]) each.detach();
+    this.#waiting.clear();
+    this.subscriptions.clear();
+    this.rooms.clear();
+    this.#replace();
+  }
+
+  /**
+   * Watches the members of a topic. `handler(room, {joined, left})` receives the full list first, then each change.
+   * With `enter` the client's `member` also enters the topic, and is present while the client is connected.
+   * `signal` and `onError` are the same as for `subscribe`.
+   */
+  presence(topic, handler, options = {}) {
+    const room = new Room(this, topic, handler, options);
+    if (options.signal?.aborted) return room;
+    if (this.rooms.has(topic)) throw new TypeError(`the presence of '${topic}' is already watched`);
+    this.rooms.set(topic, room);
+    room.detach = onAbort(options.signal, () => room.close());
+    this.changed(room);
+    return room;
+  }
+
+  /** Changes the data of the client's member in all topics. */
+  describe(data) {
+    this.options.member = { ...this.options.member, data };
+    if (!this.#socket) return this.#replace();
+    for (const room of this.rooms.values()) if (room.isEntered) this.#enterOnSocket(room);
+  }
+
+  /** Applies a change of a room's state. */
+  changed(room) {
+    if (this.rooms.get(room.topic) !== room) return;
+    if (!this.#running) return void this.#run();
+    if (this.#socket) return this.#enterOnSocket(room);
+    this.#replace();
+  }
+
+  closeRoom(room) {
+    if (this.rooms.get(room.topic) !== room) return;
+    this.rooms.delete(room.topic);
+    room.detach();
+    if (!this.#socket) return this.#replace();
+    this.#leaveOnSocket(room);
+    this.#send({ op: "presence", topic: room.topic, events: false });
+    this.finish();
+  }
+
+  /** Without this, the node would wait for the member to return. */
+  #leaveOnSocket({ topic, isOnSocket }) {
+    if (this.#socket && isOnSocket) this.#send({ op: "presence", topic, leave: true });
+  }
+
+  #enterOnSocket(room, id = this.#name("r")) {
+    room.wire = id;
+    if (this.#grants.missing([room.topic]).length > 0) {
+      const isWanted = () => this.#socket && this.rooms.get(room.topic) === room && room.wire === id;
+      return void this.#awaitGrants([room.topic], isWanted).then(() => isWanted() && this.#enterOnSocket(room, id));
+    }
+    this.#sendGrants([room.topic]);
+    const { topic, isEntered, isOnSocket } = room;
+    room.isOnSocket = isEntered;
+    const entering = isEntered ? { member: this.options.member ?? {} } : isOnSocket ? { leave: true } : {};
+    this.#send({ op: "presence", id, topic, ...entering, events: true });
+  }
+
+  get isMember() {
+    return [...this.rooms.values()].some((room) => room.isEntered);
+  }
+
+  get #isIdle() {
+    return this.subscriptions.size === 0 && this.rooms.size === 0;
+  }
+
+  /** The presence parameters of a stream. Long-polls receive no notifications; they query the members instead. */
+  #roomWishes(rooms, isStream) {
+    const entered = rooms.filter((room) => room.isEntered).map((room) => room.topic);
+    const { id, data } = this.options.member ?? {};
+    return {
+      ...(isStream && rooms.length > 0 ? { presence: rooms.map((room) => room.topic) } : {}),
+      ...(entered.length > 0 ? { enter: entered, ...(id === undefined ? {} : { member: id }), ...(data === undefined ? {} : { memberData: data }) } : {}),
+    };
+  }
+
+  /**
+   * The filters and parameters of a stream. A stream needs at least one filter, so without subscriptions it uses the
+   * topics of the rooms.
+   */
+  streamQuestion(part, isStream) {
+    const { filters, cursor } = this.union(part);
+    const question = { ...(cursor ? { cursor } : {}), ...this.#roomWishes(part.rooms, isStream) };
+    return [filters.length > 0 ? filters : part.rooms.map((room) => room.topic), question];
+  }
+
+  /** Handles a presence message of a stream or WebSocket. */
+  takePresence(message) {
+    const room = this.rooms.get(message.topic);
+    if (!room || message.events === false) return;
+    if (message.code) return this.#refuseRoom(room, refusal(message));
+    room.take(message);
+  }
+
+  #refuseRoom(room, error) {
+    if (this.rooms.get(room.topic) !== room) return;
+    // A client that cannot enter a full topic still receives its members.
+    if (error.problem?.code !== "presence-full") this.closeRoom(room);
+    room.isEntered = room.isOnSocket = false;
+    this.#report(room, error);
+  }
+
+  /** Queries the members, for transports without notifications. */
+  async askRooms(part) {
+    await Promise.all(part.rooms.map(async (room) => {
+      const state = await this.#askRoom(room, part);
+      if (this.rooms.get(room.topic) === room) room.take(state);
+    }));
+  }
+
+  #askRoom({ topic }, { signal }) {
+    return this.#get("v1/presence", { limit: 1000, topic }, "count", signal);
+  }
+
+  // -- Connecting and reconnecting
+
+  async #run() {
+    this.#running = true;
+    const running = new AbortController();
+    this.#watchPage(running.signal);
+    while (!this.#isIdle) {
+      // A grant that cannot be renewed may still be valid. If not, its refusal reports the failure.
+      if (this.options.grant) await this.#grants.load(this.#grants.missing(this.#topics)).catch(() => {});
+      if (this.#isIdle) break;
+      let { stream, error } = await this.#follow();
+      if (stream.replaced) continue;
+      if (error instanceof Refused) {
+        error = await this.#refuseSome(stream, error);
+        if (!error || this.#isIdle) continue;
+      }
+      if (error?.withoutGrant && this.#setAside(error.withoutGrant)) continue;
+      this.#failures = stream.opened ? 0 : this.#failures + 1;
+      // Others see a member leave that is away for 10 s, so its delays grow more slowly.
+      const wait = stream.delay ?? error?.delay ?? backoff(this.isMember ? this.#failures / 4 : this.#failures);
+      let timer;
+      await new Promise((resolve) => {
+        this.#wake = resolve;
+        if (!this.#isAway) timer = setTimeout(resolve, wait);
+        this.#tell({ state: "waiting", transport: undefined, retryIn: Math.round(wait), error });
+      });
+      // Node.js does not exit while a timer runs.
+      clearTimeout(timer);
+    }
+    running.abort();
+    this.#running = false;
+    this.#tell({ state: "closed", transport: undefined, retryIn: undefined });
+  }
+
+  /** Subscribes over the first transport that works, until the connection ends. Returns the reason if it is known. */
+  async #follow() {
+    let error;
+    const began = Date.now();
+    const from = began < this.#lesser.until ? this.#lesser.index : 0;
+    for (const [index, transport] of this.transports.entries()) {
+      // After one better transport has hung, the one that has worked follows. A longer absence would end the client's presence.
+      if (index < from || (index < this.#lesser.index && Date.now() - began >= OPENING / 2)) continue;
+      const stream = (this.#stream = new Stream(index, transport));
+      this.#tell({ state: "connecting", transport, retryIn: undefined, error });
+      error = undefined;
+      try {
+        await TRANSPORT[transport](this, stream);
+      } catch (problem) {
+        error = this.#typed(problem);
+      }
+      stream.end("over");
+      if (stream.opened || stream.replaced || error instanceof Refused) break;
+    }
+    return { stream: this.#stream, error };
+  }
+
+  // -- Used by the transports
+
+  /** The first data of a transport has arrived, so the transport works. */
+  opened(stream, facts = {}) {
+    stream.hear();
+    if (stream.opened) return;
+    stream.opened = this.#hasReachedNode = true;
+    this.#planRenewal(this.#topics);
+    this.#tell({ state: "connected", transport: stream.transport, error: undefined, ...facts });
+    if (stream.index === 0) {
+      this.#lesser = { index: 0, until: 0, settling: SETTLING.first };
+      return;
+    }
+    // The better transport was blocked, or the server was just starting. It is tried again, in increasing intervals.
+    const settling = this.#lesser.settling;
+    this.#lesser = { index: stream.index, until: Date.now() + settling, settling: Math.min(SETTLING.most, settling * 2) };
+    stream.after(settling, () => this.#replace());
+  }
+
+  /** Reads the start of every subscription that has none. */
+  async begin(stream, without = () => false) {
+    const waiting = [...this.subscriptions].filter((subscription) => !subscription.received && !without(subscription));
+    await Promise.all(waiting.map(async (subscription) => {
+      await this.#begin(subscription, stream);
+      stream.hear();
+      stream.isStarting ||= waiting.length > FEW;
+    }));
+    if (this.#isIdle) this.#replace();
+  }
+
+  /** Reads the older messages or current values with which a subscription starts, and the cursor after them. */
+  async #begin(subscription, stream) {
+    let question = subscription.start;
+    // More current values follow while there is no plain cursor.
+    while (!subscription.received && this.subscriptions.has(subscription)) question = { cursor: await this.#poll(subscription, question, stream) };
+  }
+
+  /** Delivers one response to one subscription, and returns its cursor. */
+  async #poll(subscription, question, stream) {
+    let answer;
+    try {
+      answer = await this.ask(subscription.filters, question, { signal: stream.signal });
+    } catch (error) {
+      if (!(error instanceof Refused)) throw error;
+      return this.#refuse(subscription, error);
+    }
+    stream.signal.throwIfAborted();
+    if (!this.subscriptions.has(subscription)) return undefined;
+    if (answer.gap) subscription.options.onGap?.(answer.gap, subscription);
+    for (const event of answer.events) subscription.notify(readable(event));
+    if (!answer.cursor.includes("~values~")) subscription.moveTo(new Cursor(answer.cursor));
+    if (answer.closed) subscription.endAll();
+    return answer.cursor;
+  }
+
+  /** The subscriptions of a part, or all. A handler can end one while they are visited. */
+  *#subscriptionsOf(part) {
+    for (const each of part?.users ?? this.subscriptions) if (this.subscriptions.has(each)) yield each;
+  }
+
+  /** The filters and the lowest cursor of the subscriptions that have started. */
+  union(part) {
+    const started = [...this.#subscriptionsOf(part)].filter((subscription) => subscription.received && !subscription.joining);
+    return {
+      started,
+      filters: [...new Set(started.flatMap((subscription) => subscription.filters))],
+      cursor: started.length > 0 ? Cursor.smallest(started.map((subscription) => subscription.received)).toString() : null,
+    };
+  }
+
+  /** Delivers an event to each subscription that matches and has not received it. */
+  deliver(event, part) {
+    const position = event.stored === false ? null : parsePosition(event.position);
+    const message = readable(event);
+    for (const subscription of this.#subscriptionsOf(part)) subscription.receive(message, position);
+  }
+
+  /** The stream has reached `cursor`, so all its subscriptions have as well, even if no message matched. */
+  reached(cursor, part) {
+    const { places } = new Cursor(cursor);
+    for (const subscription of this.#subscriptionsOf(part)) {
+      if (!subscription.received || subscription.joining) continue;
+      for (const [shard, offset] of places) subscription.received.advance(shard, offset);
+      subscription.keep();
+    }
+  }
+
+  /**
+   * Part of the log is no longer available. Subscriptions before that part, or beyond the end of the log, continue
+   * after it.
+   */
+  skip(gap, part) {
+    const to = new Cursor(gap.to);
+    const from = new Cursor(gap.from);
+    for (const subscription of this.#subscriptionsOf(part)) {
+      const { received, joining } = subscription;
+      // Its own polls report the gap, if that concerns it.
+      for (const place of joining?.target ? to.places : []) joining.target.advance(...place);
+      if (!received || joining) continue;
+      let isHit = false;
+      if (received.cluster !== to.cluster) {
+        subscription.received = new Cursor(gap.to);
+        isHit = true;
+      } else {
+        for (const [shard, offset] of to.places) {
+          if (from.places.get(shard) === offset || !received.places.has(shard)) continue;
+          const isBeyond = gap.reason === "future" && received.places.get(shard) > offset;
+          if (!isBeyond && received.has(shard, offset)) continue;
+          received.places.set(shard, offset);
+          isHit = true;
+        }
+      }
+      if (!isHit) continue;
+      subscription.options.onGap?.(gap, subscription);
+      subscription.keep();
+    }
+  }
+
+  /** Sends a poll, or with `wait` a long-poll. */
+  async ask(filters, question, stream) {
+    const response = await this.request(filters, question, "application/json", stream);
+    if (response.status === 204) return { events: [], cursor: response.headers.get("Tidings-Cursor") };
+    return this.#read(response, "cursor");
+  }
+
+  /** Returns the JSON of a response. Without this field, it is not from a node: many web servers answer all paths with a page. */
+  async #read(response, field) {
+    const answer = await response.json().catch(() => null);
+    if (answer?.[field] === undefined) throw this.#wrongAddress(NOT_A_NODE);
+    this.#hasReachedNode = true;
+    return answer;
+  }
+
+  /** Once a node has answered, a wrong answer is more likely from a proxy that has no node at the moment. */
+  #wrongAddress(reason, status) {
+    const detail = `${this.base.origin} ${reason}. Check the address.`;
+    return this.#hasReachedNode ? new UnavailableError(detail) : new AddressError({ status, detail });
+  }
+
+  /** The parameters that every subscription of this client has. */
+  get #common() {
+    return this.options.newest ? { newest: true } : {};
+  }
+
+  async request(filters, parameters, accept, stream) {
+    const question = { ...parameters, ...this.#common };
+    const headers = { Accept: accept };
+    const { memberData, ...plain } = question;
+    const pairs = [...filters.map((filter) => ["topic", filter]), ...Object.entries(plain)]
+      .flatMap(([name, value]) => [value].flat().map((each) => [name, each]));
+    if (memberData !== undefined) pairs.push(["memberData", JSON.stringify(memberData)]);
+    const url = new URL("v1/events", this.base);
+    // URLSearchParams would encode a space as '+', which is a wildcard in filters.
+    url.search = pairs.map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
+    const init = { headers, signal: stream.signal, cache: "no-store" };
+    const topics = [...filters, ...(question.presence ?? []), ...(question.enter ?? [])];
+    if (url.href.length > LONGEST_URL || (this.options.grant && topics.length > FEW)) {
+      url.search = "";
+      Object.assign(init, { method: "POST", json: { topics: filters, ...question } });
+      headers["Content-Type"] = "application/json";
+    }
+    // If a stream is refused, `#refuseSome` finds out which of its grants must be replaced.
+    return this.#fetch(url, init, topics, !stream.keepsGrants);
+  }
+
+  // -- The parts of a stream
+
+  /** Runs `follow(part)` for as many parts as the topics need. The stream ends with the first that ends by itself. */
+  async spread(stream, follow) {
+    await this.begin(stream);
+    stream.signal.throwIfAborted();
+    await new Promise((resolve, reject) => {
+      onAbort(stream.signal, () => reject(stream.signal.reason));
+      stream.addPart = (part) => {
+        stream.parts.add(part);
+        follow(part).then(() => part.replaced || resolve(), (error) => {
+          if (part.replaced) return;
+          stream.suspects ??= part.users;
+          reject(error);
+        });
+      };
+      this.#arrange(stream);
+    });
+  }
+
+  /** Data has arrived. The transport works when all parts do. */
+  heard(part, stream) {
+    part.hear();
+    part.opened = true;
+    if ([...stream.parts].every(({ opened }) => opened)) this.opened(stream);
+  }
+
+  /** Whether there are parts that can stay when a subscription comes or goes. */
+  get #isSpread() {
+    return this.#stream?.opened && this.#stream.parts.size > 1 && !this.#stream.signal.aborted;
+  }
+
+  #changeParts(stream) {
+    stream.changing = stream.changing.then(async () => {
+      const fresh = [...this.subscriptions].filter(({ received }) => !received);
+      await Promise.all(fresh.map((each) => this.#persist((attempt) => this.#begin(each, attempt), stream)));
+      if (stream.signal.aborted) return;
+      this.#arrange(stream);
+      this.#planRenewal(this.#topics);
+    });
+  }
+
+  /** Gives each room and each subscription that has started a part, and replaces the parts that have lost one. */
+  #arrange(stream) {
+    const drop = (part) => {
+      stream.parts.delete(part);
+      part.replaced = true;
+      part.end("replaced");
+    };
+    const unplaced = new Set([...this.union().started, ...this.#readyRooms]);
+    for (const part of stream.parts) {
+      if (part.users.every((each) => unplaced.has(each))) part.users.forEach((each) => unplaced.delete(each));
+      else drop(part);
+    }
+    let groups = divide(unplaced);
+    // Browsers have few connections, so a part with enough room is replaced as well.
+    for (const part of stream.parts) {
+      const merged = divide([...part.users, ...groups.flat()]);
+      if (merged.length > groups.length) continue;
+      groups = merged;
+      drop(part);
+    }
+    for (const users of groups) stream.addPart(new Part(users));
+  }
+
+  // -- Signing in
+
+  /** Returns a successful response. After a refusal it tries once more with a new token and new grants, which may allow more. */
+  async #fetch(url, { json, ...init }, topics = [], replacesGrants = true) {
+    const send = async (token) => {
+      const grants = this.#grants.tokens(topics);
+      const headers = { ...init.headers, ...(token && { Authorization: `Bearer ${token}` }) };
+      if (!json && grants.length > 0) headers["Tidings-Grant"] = grants.join(",");
+      const body = json ? JSON.stringify({ ...json, ...(grants.length > 0 && { grants }) }) : init.body;
+      // The error of `fetch` would show the token.
+      if (/[^ -~]/.test(token)) throw new AuthenticationError({ detail: "The token contains a line break or another character that a header cannot have." });
+      return exchange(url, { ...init, headers, body }).catch((error) => {
+        // All routes that this module uses exist on every node.
+        if ([404, 405].includes(error.problem?.status)) throw this.#wrongAddress(NOT_A_NODE, error.problem.status);
+        // Only Node.js says why TLS has failed.
+        if (/CERT|UNABLE_TO_VERIFY|WRONG_VERSION/.test(error.cause?.code)) throw this.#wrongAddress(`has no TLS certificate that is trusted (${error.cause.code})`);
+        throw error;
+      });
+    };
+    const missing = this.#grants.missing(topics);
+    // As with the token, the old grants may still be valid while the application does not answer.
+    if (missing.length > 0) await abortable(this.#grants.load(missing).catch((error) => missing.every((topic) => this.#grants.token(topic)) || Promise.reject(error)), init.signal);
+    const token = await abortable(this.#token.get(), init.signal);
+    try {
+      return await send(token);
+    } catch (error) {
+      if (!isAboutAccess(error)) throw error;
+      const renewed = await abortable(this.#token.replace(token), init.signal);
+      const hasNewGrants = replacesGrants && (await abortable(this.#grants.replace(topics), init.signal));
+      if (renewed === token && !hasNewGrants) throw error;
+      return send(renewed);
+    }
+  }
+
+  /** Returns the token for a new connection. */
+  token(stream) {
+    return abortable(this.#token.get(), stream.signal);
+  }
+
+  /** Keeps the WebSocket signed in with the newest token. The node applies it before the operations that follow. */
+  #sendToken() {
+    const token = this.#token.current;
+    if (!this.#socket || token === this.#socketToken) return;
+    this.#socketToken = token;
+    // Only a new connection can be without a user again.
+    if (token) this.#send({ op: "auth", token });
+    else this.#replace();
+  }
+
+  // -- Grants
+
+  /** The topics and filters that the stream needs. */
+  get #topics() {
+    return [...[...this.subscriptions].flatMap(({ filters }) => filters), ...this.rooms.keys()];
+  }
+
+  /** Starts a subscription when it has its grants. Until then it is no part of the stream, which therefore need not wait for it. */
+  async #admit(subscription) {
+    if (this.#grants.missing(subscription.filters).length === 0) {
+      this.subscriptions.add(subscription);
+      return this.#scheduleChanges();
+    }
+    this.#waiting.set(subscription, false);
+    await this.#awaitGrants(subscription.filters, () => this.#waiting.has(subscription));
+    if (!this.#waiting.has(subscription)) return;
+    this.#waiting.set(subscription, true);
+    clearTimeout(this.#admission);
+    // Without a WebSocket, each start needs a new stream, so subscriptions that were opened together start together.
+    if (this.#socket || [...this.#waiting.values()].every(Boolean)) this.#startAdmitted();
+    else this.#admission = setTimeout(() => this.#startAdmitted(), ADMITTING);
+  }
+
+  #startAdmitted() {
+    for (const [subscription, isReady] of this.#waiting) if (isReady && this.#waiting.delete(subscription)) this.subscriptions.add(subscription);
+    this.#scheduleChanges();
+  }
+
+  get #readyRooms() {
+    return [...this.rooms.values()].filter(({ awaitsGrant }) => !awaitsGrant);
+  }
+
+  /** Lets the subscriptions and rooms of these topics wait for their grants outside the stream. Returns whether that frees others. */
+  #setAside(topics) {
+    const subscriptions = [...this.subscriptions].filter(({ filters }) => filters.some((filter) => topics.has(filter)));
+    const rooms = this.#readyRooms.filter(({ topic }) => topics.has(topic));
+    const count = subscriptions.length + rooms.length;
+    if (count === 0 || count === this.subscriptions.size + this.#readyRooms.length) return false;
+    this.#grants.forget(topics);
+    for (const subscription of subscriptions) {
+      this.subscriptions.delete(subscription);
+      if (subscription.received) subscription.start = { cursor: subscription.cursor };
+      subscription.received = null;
+      this.#admit(subscription);
+    }
+    for (const room of rooms) {
+      room.awaitsGrant = true;
+      this.#awaitGrants([room.topic], () => this.rooms.get(room.topic) === room).then(() => {
+        room.awaitsGrant = false;
+        this.changed(room);
+      });
+    }
+    return true;
+  }
+
+  /** Asks the application until it has answered, or nobody needs the answer. The status has the error meanwhile. */
+  async #awaitGrants(filters, isWanted) {
+    for (let attempt = 0; isWanted(); attempt += 1) {
+      try {
+        return await this.#grants.load(this.#grants.missing(filters));
+      } catch (error) {
+        this.#tell({ error });
+        await pause(backoff(attempt));
+      }
+    }
+  }
+
+  /** Gives the WebSocket the grants that it does not have. The node applies them before the operations that follow. */
+  #sendGrants(topics) {
+    for (const topic of topics) {
+      const token = this.#grants.token(topic);
+      if (!token || this.#socketGrants.get(topic)?.token === token) continue;
+      const id = this.#name("g");
+      this.#socketGrants.set(topic, { token, id });
+      this.#send({ op: "grant", id, token });
+    }
+    this.#planRenewal(topics);
+  }
+
+  #planRenewal(topics) {
+    const [stream, at] = [this.#stream, this.#grants.dueAt(topics)];
+    if (at >= stream.renewalAt || stream.signal.aborted) return;
+    stream.renewalAt = at;
+    stream.after(Math.max(BACKOFF.first, at - Date.now()), () => stream.renewalAt === at && this.#renewGrants(stream));
+  }
+
+  /** Also renews the grants that are due a little later, because an event stream needs a new request for them. */
+  async #renewGrants(stream) {
+    const before = this.#grants.changes;
+    await this.#grants.load(this.#grants.missing(this.#topics, "staleAt")).catch((error) => (this.#tell({ error }), pause(backoff(3), stream.signal)));
+    if (stream.signal.aborted) return;
+    stream.renewalAt = Infinity;
+    if (this.#socket) this.#sendGrants(this.#topics);
+    else if (stream.transport === "sse" && this.#grants.changes !== before) this.#replace();
+    else this.#planRenewal(this.#topics);
+  }
+
+  /** The node has ended these topics. Their subscriptions and rooms ask for them again, which ends those that are still refused. */
+  #revoked({ topics }, stream) {
+    const lost = new Set(topics);
+    const affected = [...this.subscriptions].filter(({ filters }) => filters.some((filter) => lost.has(filter)));
+    // In the middle of a change, it is unknown what the node has ended.
+    const isChanging = affected.some(({ received, joining, wire }) => !received || joining || this.#wires.get(wire)?.successor);
+    if (!this.#socket || isChanging) return this.#replace();
+    for (const topic of lost) this.#socketGrants.delete(topic);
+    for (const [id, wire] of this.#wires) {
+      wire.filters = wire.filters.filter((filter) => !lost.has(filter));
+      if (wire.filters.length === 0 && !this.#unanswered.has(`subscribe ${id}`)) this.#wires.delete(id);
+    }
+    for (const subscription of affected) {
+      subscription.wire = null;
+      this.#join(subscription, stream);
+    }
+    for (const room of this.rooms.values()) {
+      if (!lost.has(room.topic)) continue;
+      room.isOnSocket = false;
+      this.#enterOnSocket(room);
+    }
+    this.#scheduleChanges();
+  }
+
+  // -- WebSocket
+
+  adopt(socket, token) {
+    this.#socket = socket;
+    this.#socketToken = token;
+    this.#sendToken();
+    // One request has no room for more. The others catch up one by one.
+    let count = 0;
+    for (const each of this.subscriptions) if (each.received && (count += each.filters.length) > MOST_FILTERS) this.#join(each, this.#stream);
+    const { started, filters, cursor } = this.union();
+    if (started.length > 0) {
+      // All existing subscriptions share one: a connection reads each shard once, and a second subscription would be
+      // read separately.
+      const id = this.#openWire(filters, { cursor });
+      for (const subscription of started) subscription.wire = id;
+    }
+    this.#changeSocket();
+    for (const room of this.rooms.values()) {
+      room.isOnSocket = false;
+      this.#enterOnSocket(room);
+    }
+  }
+
+  /** Brings the subscriptions of the WebSocket into line with those of the client. */
+  #changeSocket() {
+    const needed = new Map([...this.#wires.keys()].map((id) => [id, new Set()]));
+    for (const subscription of this.subscriptions) {
+      if (subscription.wire) subscription.filters.forEach((filter) => needed.get(subscription.wire)?.add(filter));
+      else if (subscription.joining) continue;
+      else if (subscription.beginsNow) subscription.wire = this.#openWire(subscription.filters);
+      else this.#join(subscription, this.#stream);
+    }
+    const successors = new Set([...this.#wires.values()].map(({ successor }) => successor));
+    for (const [id, filters] of needed) {
+      const wire = this.#wires.get(id);
+      if (wire.successor || successors.has(id)) continue;
+      if (filters.size === 0) this.#closeWire(id);
+      // The node confirms the successor when this one has caught up, and sends a message that matches both only once.
+      else if (filters.size < new Set(wire.filters).size) wire.successor = this.#openWire([...filters]);
+    }
+  }
+
+  /**
+   * Starts a subscription in the past, without disturbing the others. The WebSocket cannot send its older messages,
+   * because it leaves out those that it has sent for another subscription. So polls read up to `target`, where the
+   * WebSocket begins, and the events of the WebSocket wait for them.
+   */
+  async #join(subscription, stream) {
+    subscription.joining = { target: null, events: [], isClosed: false };
+    await this.#persist((attempt) => this.#begin(subscription, attempt), stream);
+    if (!stream.signal.aborted && this.subscriptions.has(subscription)) subscription.wire = this.#openWire(subscription.filters);
+  }
+
+  async #catchUp(subscription, target, stream) {
+    subscription.joining.target = target;
+    const isBehind = () => [...target.places].some(([shard, offset]) => !subscription.received.has(shard, offset));
+    while (!stream.signal.aborted && this.subscriptions.has(subscription)) {
+      if (!isBehind()) return subscription.finishJoining();
+      const before = subscription.cursor;
+      await this.#persist((attempt) => this.#poll(subscription, { cursor: before }, attempt), stream);
+      // A node that has lost its leader can be behind the WebSocket.
+      if (subscription.cursor === before) await pause(BACKOFF.first, stream.signal);
+    }
+  }
+
+  /** Repeats a request until it succeeds or the stream ends. The next stream then continues the work. */
+  async #persist(request, stream) {
+    try {
+      await this.#retry((signal) => request({ signal }), stream.signal, Infinity);
+    } catch (error) {
+      stream.end(error);
+    }
+  }
+
+  #openWire(filters, start = {}, id = this.#name("s")) {
+    this.#sendGrants(filters);
+    this.#wires.set(id, { filters, successor: null });
+    this.#change({ op: "subscribe", id, topics: filters, ...start, ...this.#common });
+    return id;
+  }
+
+  #closeWire(id) {
+    if (this.#wires.delete(id)) this.#change({ op: "unsubscribe", id });
+  }
+
+  /** Sends a request, or the next ones after an answer, as far as the node has room for them. */
+  #change(...requests) {
+    this.#changes.push(...requests);
+    while (this.#changes.length > 0 && this.#unanswered.size < CHANGING) {
+      const request = this.#changes.shift();
+      this.#unanswered.add(`${request.op} ${request.id}`);
+      this.#send(request);
+    }
+  }
+
+  #changeAnswered(id) {
+    if (this.#unanswered.delete(`subscribe ${id}`) || this.#unanswered.delete(`unsubscribe ${id}`)) this.#change();
+  }
+
+  #predecessor(id) {
+    return [...this.#wires].find(([, { successor }]) => successor === id)?.[0];
+  }
+
+  #subscribed({ id, cursor }, stream) {
+    for (const subscription of this.#senders(id)) {
+      if (subscription.joining) this.#catchUp(subscription, new Cursor(cursor), stream);
+      else if (!subscription.received) subscription.moveTo(new Cursor(cursor));
+    }
+    const predecessor = this.#predecessor(id);
+    if (!predecessor) return;
+    for (const subscription of this.#senders(predecessor)) subscription.wire = id;
+    this.#closeWire(predecessor);
+    this.#scheduleChanges();
+  }
+
+  /** The node has ended a subscription of the WebSocket, because all its topics are closed. */
+  #closed({ id }) {
+    this.#wires.delete(id);
+    for (const subscription of this.#senders(id)) {
+      if (subscription.joining) subscription.joining.isClosed = true;
+      else subscription.endAll();
+    }
+  }
+
+  /** The WebSocket has closed. Publishes without a result are repeated in another way. */
+  abandon(socket) {
+    if (this.#socket !== socket) return;
+    this.#socket = null;
+    this.#wires.clear();
+    this.#socketGrants.clear();
+    this.#changes = [];
+    this.#unanswered.clear();
+    for (const subscription of this.subscriptions) subscription.wire = subscription.joining = null;
+    for (const { reject } of this.#published.values()) reject(new Error("the connection closed"));
+    this.#published.clear();
+  }
+
+  receive(message, stream) {
+    if (["subscribed", "unsubscribed", "error"].includes(message.op)) this.#changeAnswered(message.id);
+    switch (message.op) {
+      case "event": return this.deliver(message);
+      case "subscribed": return this.#subscribed(message, stream);
+      case "closed": return this.#closed(message);
+      case "gap": return this.skip(message);
+      case "presence": return this.takePresence(message);
+      case "cursor": return this.reached(message.cursor);
+      case "drain": return void (stream.delay = message.reconnectAfter);
+      // The application may issue tokens that expire within a minute. Each of them is announced at once.
+      case "auth-expires": return stream.after(Math.min(RENEWING, (Date.parse(message.at) - Date.now()) / 2), () => this.#renew(message, stream));
+      case "revoked": return this.#revoked(message, stream);
+      case "published": return this.#answered(message.ref)?.resolve(message);
+      case "error": return message.ref ? this.#answered(message.ref)?.reject(refusal(message)) : this.#handleError(message, stream);
+    }
+  }
+
+  /** The subscriptions, or the room, that a request on the WebSocket was sent for. */
+  #senders(id) {
+    return [...this.subscriptions, ...this.rooms.values()].filter((each) => each.wire === id);
+  }
+
+  #handleError(message, stream) {
+    const error = refusal(message);
+    // The operation that needs the grant is refused next, but only this error says why.
+    if (message.id?.startsWith("g")) return void this.#socketGrants.forEach((sent) => sent.id === message.id && (sent.error = error));
+    const senders = this.#senders(message.id);
+    const [first] = senders;
+    // The node has no room for both. A new connection needs only the successor.
+    if (this.#predecessor(message.id)) return this.#replace();
+    this.#wires.delete(message.id);
+    if (!first) return;
+    if (first instanceof Subscription && ((first.received && !first.joining) || !(error instanceof Refused))) {
+      // The stream must end now, because its other events would move the cursors of these subscriptions.
+      stream.suspects = senders;
+      stream.end(error);
+    } else if (error instanceof ForbiddenError && !message.id.endsWith("-again")) this.#repeat(message.id, stream);
+    else this.#refuse(first, (first.filters ?? [first.topic]).map((topic) => this.#socketGrants.get(topic)?.error).find((each) => each instanceof Refused) ?? error);
+  }
+
+  /** Repeats a forbidden request once with a new token and new grants. The connection stays, so the client does not leave other rooms. */
+  async #repeat(id, stream, attempt = 0) {
+    try {
+      // A token that is already on its way may be older than the permission.
+      await this.#token.get();
+      await this.#token.renew();
+      const topics = this.#senders(id).flatMap((each) => each.filters ?? each.topic);
+      await this.#grants.replace(topics);
+      for (const topic of topics) this.#socketGrants.delete(topic);
+    } catch {
+      if (!stream.signal.aborted) stream.after(backoff(attempt), () => this.#repeat(id, stream, attempt + 1));
+      return;
+    }
+    const [sender] = this.#senders(id);
+    if (!sender || stream.signal.aborted) return;
+    if (sender instanceof Room) this.#enterOnSocket(sender, `${id}-again`);
+    else sender.wire = this.#openWire(sender.filters, {}, `${id}-again`);
+  }
+
+  /** Sends a new token before the current one expires, so the connection can stay. */
+  async #renew({ stream: number }, { signal }) {
+    if (typeof this.options.token !== "function") return;
+    try {
+      await this.#token.renew();
+      // The response sets a cookie, which must not outlive this client.
+      if (number) await this.#fetch(new URL(`v1/session?stream=${number}`, this.base), { method: "POST", signal, credentials: "omit" });
+    } catch {
+      // The node closes the connection when the token expires, and the client signs in again.
+    }
+  }
+
+  #answered(reference) {
+    const waiting = this.#published.get(reference);
+    this.#published.delete(reference);
+    return waiting;
+  }
+
+  // -- Publishing
+
+  /**
+   * Publishes `data`: text, bytes, or any other value as JSON. Options: `type`, `retain`, `ttl` ("30s"), `contentType`,
+   * `key`, `close` (this is the topic's last message; without data, it only closes the topic), `lease` (the topic fails
+   * after this many ms without a message or a renewal; without data, it only renews). Returns `{position,
+   * duplicate}` when the message is stored on disk. Until then it is repeated with the same key, so there are no
+   * duplicates. If it fails, the error has an `outcome`: "refused" if the message was certainly not stored, otherwise
+   * "unknown". After `signal` is aborted, the message may be stored or not. With `stored: false`, it only reaches
+   * those who are subscribed now, and has no position. Subscribers on every transport get `properties` (an object of
+   * strings, such as `traceparent`), `responseTopic` and `correlationData` (text or bytes).
+   */
+  async publish(topic, data, options = {}) {
+    const { type, retain, ttl, contentType, close, lease, stored, properties, responseTopic, correlationData, key = randomKey(), signal } = options;
+    signal?.throwIfAborted();
+    const message = { topic, type, retain, ttl, key, close, stored, ...((close || lease) && data === undefined ? {} : encoded(data, contentType)) };
+    if (lease !== undefined) message.lease = `${Math.ceil(lease)}ms`;
+    Object.assign(message, { properties, responseTopic });
+    if (isBytes(correlationData)) message.correlationData_base64 = toBase64(correlationData);
+    else message.correlationData = correlationData;
+    JSON.stringify(message); // Data that cannot be encoded must fail now, and not look like a failure of the network.
+    const attempts = new AbortController();
+    const timer = setTimeout(() => attempts.abort(new Error("no response in time")), Math.min(this.options.retryFor ?? RETRYING, LONGEST_TIMER));
+    const detach = onAbort(signal, () => attempts.abort());
+    let outcome = "refused";
+    let error;
+    try {
+      for (let attempt = 0; !attempts.signal.aborted; attempt += 1) {
+        try {
+          return await abortable(this.#publishOnce(message, attempt, attempts.signal), attempts.signal);
+        } catch (problem) {
+          error = this.#typed(problem);
+          if (error instanceof Refused) break;
+          // If the connection breaks, it is unknown whether the message was stored.
+          if (error.outcome !== "refused") outcome = "unknown";
+          await pause(error.delay ?? backoff(attempt), attempts.signal);
+        }
+      }
+    } finally {
+      clearTimeout(timer);
+      detach();
+    }
+    signal?.throwIfAborted();
+    throw Object.assign(error, { outcome, key });
+  }
+
+  /**
+   * Publishes everything that `source` yields, while it does, and then closes the topic. `source` is an iterable, or a
+   * function that gets an `AbortSignal` and returns one. It yields text, or a `Piece` with another type. Text of one type
+   * that arrives together becomes one message. If somebody calls `stop(topic)`, on any node, the signal is aborted and the
+   * last message has the type "stopped". If the source fails, it has the type "failed" and a reason (see `RunError`), and
+   * the error is thrown. Aborting `signal` is the same as `stop`.
+   * If this process disappears, the node writes "failed" after `lease` ms. Returns `{messages, stopped}`.
+   */
+  async relay(topic, source, { ttl, contentType, lease = LEASE, signal } = {}) {
+    const control = new AbortController();
+    const stopped = new Promise((resolve) => control.signal.addEventListener("abort", () => resolve({ done: true })));
+    // A request to stop that came before this call counts as well.
+    const requests = this.subscribe(`${topic}/stop`, () => control.abort(), { since: "earliest" });
+    const detach = onAbort(signal, () => control.abort());
+    // Readers cannot see a lease. Without a message, a model that thinks would look like a run that has expired.
+    const pieces = [{ type: "started", data: "" }];
+    let messages = 0;
+    let storing = null;
+    let problem;
+    let isClosing = false;
+    // A renewal that arrives after the end is refused, which is no failure.
+    const endRenewals = this.#keepLease(topic, lease, (error) => isClosing || ((problem ??= error), control.abort()));
+    const store = async () => {
+      try {
+        while (pieces.length > 0) {
+          const { type, data } = nextMessage(pieces);
+          // Plain text has no event type, so that `EventSource` passes it to `onmessage`.
+          await this.publish(topic, data, type === "text" ? { ttl, contentType } : { ttl, type });
+          if (type !== "started") messages += 1;
+        }
+      } catch (error) {
+        problem = error;
+      } finally {
+        storing = null;
+      }
+    };
+    storing = store();
+    try {
+      const iterable = typeof source === "function" ? await source(control.signal) : source;
+      const steps = (iterable[Symbol.asyncIterator] ?? iterable[Symbol.iterator]).call(iterable);
+      for (;;) {
+        const { done, value } = await Promise.race([stopped, steps.next()]);
+        if (done || problem) break;
+        const piece = value instanceof Piece ? value : new Piece("text", value);
+        // Models send empty text between their words. The result of a tool counts even if it is empty.
+        if (JOINED.includes(piece.type) && (piece.data ?? "") === "") continue;
+        pieces.push(piece);
+        storing ??= store();
+        if (pieces.length >= RELAYING) await storing;
+      }
+      // The source may still wait for its next piece, so nobody waits for its end.
+      if (control.signal.aborted || problem) Promise.resolve(steps.return?.()).catch(() => {});
+    } catch (error) {
+      // After a request to stop, it is normal that the source fails.
+      if (!control.signal.aborted) problem = error;
+    }
+    requests.unsubscribe();
+    detach();
+    await storing;
+    isClosing = true;
+    const ending = problem ? "failed" : control.signal.aborted ? "stopped" : undefined;
+    const fields = ending ? { type: ending, ttl } : { properties: { [FIRST_EVENT]: "started" } };
+    await this.publish(topic, ending && (problem ? reasonOf(problem) : ""), { ...fields, close: true }).catch((error) => (problem ??= error));
+    // Only now, so that a complete text does not fail while its end is retried.
+    endRenewals();
+    if (problem) throw problem;
+    return { messages, stopped: ending === "stopped" };
+  }
+
+  /** Renews a lease until the returned function is called. No renewal waits for an earlier one, whose node may hang. */
+  #keepLease(topic, lease, onRefusal) {
+    const control = new AbortController();
+    const renew = () => this.publish(topic, undefined, { lease, signal: control.signal }).catch((error) => {
+      if (error instanceof Refused) onRefusal(error);
+    });
+    const timer = setInterval(renew, lease / 4);
+    renew();
+    return () => (clearInterval(timer), control.abort());
+  }
+
+  /** Asks the producer of a topic to stop. */
+  stop(topic, { signal } = {}) {
+    return this.publish(`${topic}/stop`, "", { signal });
+  }
+
+  async #publishOnce(message, attempt, signal) {
+    if (this.#grants.missing([message.topic]).length > 0) await this.#grants.load([message.topic]);
+    try {
+      // It takes longer than a lease to notice that the node of a WebSocket hangs.
+      const isRenewal = message.lease && !message.datacontenttype;
+      // A message that is too large closes the WebSocket, and would close each new one. A request gets the reason.
+      if (this.#socket && attempt === 0 && !isRenewal) return await this.#publishOnSocket(message);
+    } catch (error) {
+      // The request below renews the token if it is refused too.
+      if (!isAboutAccess(error) || (typeof this.options.token !== "function" && !this.options.grant)) throw error;
+    }
+    signal.throwIfAborted();
+    return this.#publishByRequest(message, signal);
+  }
+
+  #publishOnSocket(message) {
+    return new Promise((resolve, reject) => {
+      const ref = this.#name("p");
+      this.#published.set(ref, { resolve, reject });
+      this.#sendGrants([message.topic]);
+      this.#send({ op: "publish", ref, ...message });
+    });
+  }
+
+  async #publishByRequest(message, signal) {
+    const init = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify([message]), signal };
+    const send = async () => (await this.#read(await this.#fetch(new URL("v1/publish", this.base), init, [message.topic]), "results")).results[0];
+    const token = await this.#token.get();
+    let result = await send();
+    // The refusal of one message is part of a successful response.
+    if (result.error && isAboutAccess(refusal(result.error))) {
+      const hasNewGrant = await this.#grants.replace([message.topic]);
+      if ((await this.#token.replace(token)) !== token || hasNewGrant) result = await send();
+    }
+    if (result.error) throw refusal(result.error);
+    return result;
+  }
+
+  #send(message) {
+    this.#socket.send(JSON.stringify(message));
+  }
+
+  #name(prefix) {
+    return `${prefix}${(this.#counter += 1)}`;
+  }
+
+  // -- Closing and status
+
+  /** Closes the stream and opens a new one, over a better transport or for the current subscriptions. */
+  #replace() {
+    if (this.#stream) this.#stream.replaced = true;
+    this.#stream?.end("replaced");
+    this.#wake?.();
+  }
+
+  /** Ends a subscription or a room. */
+  #refuse(refused, error) {
+    if (refused instanceof Room) return this.#refuseRoom(refused, error);
+    if (!this.remove(refused)) return;
+    this.#report(refused, error);
+    this.finish();
+  }
+
+  #report(refused, error) {
+    const onError = refused.options.onError ?? this.options.onError;
+    try {
+      if (onError) onError(error, refused);
+      else console.error(`tidings: ${refused.filters ?? refused.topic}: ${error.message}`);
+    } catch (thrown) {
+      globalThis.reportError ? reportError(thrown) : console.error(thrown);
+    }
+  }
+
+  /**
+   * One request for several subscriptions and rooms was refused. Finds out which of them are to blame, and refuses only
+   * these. Returns a problem if the client should wait and try again.
+   */
+  async #refuseSome(stream, error) {
+    const suspects = stream.suspects ?? [...this.subscriptions, ...this.#readyRooms];
+    // This stream only limits the time of the requests, and lets `close` end them.
+    const probe = (this.#stream = new Stream());
+    const grantChanges = this.#grants.changes;
+    const problems = await this.#examine(suspects, probe);
+    probe.end("over");
+    if (probe.replaced) return undefined;
+    for (const [index, problem] of problems.entries()) if (problem instanceof Refused) this.#refuse(suspects[index], problem);
+    if (problems.some((problem) => problem instanceof Refused)) return undefined;
+    const temporary = problems.find((problem) => problem !== null);
+    if (temporary) return this.#typed(temporary);
+    if (this.#grants.changes !== grantChanges) return undefined;
+    // Each may be read alone. So a room cannot be entered, or they are too many together, or the new token allows more.
+    const watched = stream.transport === "websocket" ? [] : suspects.filter((each) => each instanceof Room);
+    const rooms = watched.length > MOST_ROOMS ? watched.slice(MOST_ROOMS) : watched.filter((room) => room.isEntered);
+    const culprits = rooms.length > 0 || isAboutAccess(error) ? rooms : suspects;
+    for (const each of culprits) this.#refuse(each, error);
+    return culprits.length > 0 ? undefined : error;
+  }
+
+  /** Returns the problem of each subscription or room, or null. A request for one of them renews the token and its grants if it is refused. */
+  async #examine(suspects, { signal }, isWhole = true) {
+    const problemOf = (request) => request.then(() => null, (problem) => problem);
+    if (suspects.length <= FEW) {
+      return Promise.all(suspects.map((each) => problemOf(each instanceof Room ? this.#askRoom(each, { signal }) : this.ask(each.filters, { limit: 1 }, { signal }))));
+    }
+    // Usually one of many is to blame, and halving finds it with few requests.
+    const halves = [suspects.slice(0, suspects.length >> 1), suspects.slice(suspects.length >> 1)];
+    const topicsOf = (some) => some.flatMap((each) => each.filters ?? each.topic);
+    const problems = await Promise.all(halves.map((half) => problemOf(this.ask(topicsOf(half), { limit: 1 }, { signal, keepsGrants: true }))));
+    // If both are refused, probably all grants are, because the user has signed out everywhere.
+    const failure = isWhole && problems.every(isAboutAccess) && (await problemOf(abortable(this.#grants.replace(topicsOf(suspects)), signal)));
+    if (failure) return suspects.map(() => failure);
+    const results = halves.map((half, index) => (problems[index] instanceof Refused ? this.#examine(half, { signal }, false) : half.map(() => problems[index])));
+    return (await Promise.all(results)).flat();
+  }
+
+  /** Explains a failure of the network. Browsers do not say if the reason is the page's origin. */
+  #typed(cause) {
+    if (cause instanceof TidingsError) return cause;
+    const advice = `Check the address${globalThis.document ? ", and that --origins allows this page" : ""}.`;
+    return new UnavailableError(`Cannot reach a node at ${this.base.origin}: ${cause.cause?.message || cause.message}. ${advice}`, { cause });
+  }
+
+  #tell(news) {
+    this.status = { ...this.status, ...news };
+    this.options.onStatus?.(this.status);
+  }
+}
+
+// -- Transports. Each one runs until its connection ends, and throws if it could not connect.
+
+const TRANSPORT = {
+  async websocket(client, stream) {
+    // Subscriptions that start with new messages receive their cursor over the WebSocket. All others need it first.
+    await client.begin(stream, (subscription) => subscription.beginsNow);
+    stream.signal.throwIfAborted();
+    const token = await client.token(stream);
+    stream.signal.throwIfAborted();
+    const url = new URL("v1/ws", client.base);
+    url.protocol = url.protocol.replace("http", "ws");
+    const socket = new client.WebSocket(url, "tidings.v1");
+    stream.ping = () => socket.send('{"op":"ping"}');
+    try {
+      await new Promise((resolve, reject) => {
+        stream.signal.addEventListener("abort", () => reject(stream.signal.reason));
+        socket.onclose = ({ code, reason }) => reject(new Error(reason || `the connection was closed (${code})`));
+        socket.onerror = ({ message }) => reject(new Error(message || "the WebSocket has failed"));
+        let welcome;
+        let pingedAt = Date.now();
+        socket.onmessage = ({ data }) => {
+          if (stream.signal.aborted) return;
+          stream.hear();
+          const message = JSON.parse(data);
+          // On a slow link, the node's ping waits behind the messages, so its answer would be too late for a member.
+          if (message.op === "event" && Date.now() - pingedAt > welcome.heartbeat / 2) {
+            pingedAt = Date.now();
+            if (client.isMember) stream.ping();
+          }
+          if (stream.opened) return client.receive(message, stream);
+          if (message.op === "error") return reject(refusal(message));
+          if (message.op === "welcome") welcome = message;
+          // The token goes into a message: browsers cannot set headers here, and send no cookie to other sites.
+          if (message.op === "welcome" && token) return socket.send(JSON.stringify({ op: "auth", token }));
+          if (message.op !== (token ? "authenticated" : "welcome")) return;
+          client.opened(stream, { node: welcome.node, cluster: welcome.cluster });
+          client.adopt(socket, token);
+        };
+      });
+    } finally {
+      stream.end("over");
+      client.abandon(socket);
+      socket.close();
+    }
+  },
+
+  sse: (client, stream) => client.spread(stream, async (part) => {
+    // The node ends the response of a member regularly. The next request shows that the client is still there.
+    for (let renewal; ; ) {
+      let continues = false;
+      const [filters, question] = client.streamQuestion(part, true);
+      // EventSource receives only event types that are known in advance, and does not return the body of an error.
+      const response = await client.request(filters, { ...question, format: "json" }, "text/event-stream", part);
+      clearTimeout(renewal);
+      if (response.status === 204) return client.union(part).started.forEach((subscription) => subscription.endAll());
+      for await (const { event, data, id, retry } of serverSentEvents(response.body, part.signal, () => client.heard(part, stream))) {
+        if (part.signal.aborted) return;
+        if (retry) stream.delay = retry;
+        if (event === "tidings.gap") client.skip(JSON.parse(data), part);
+        else if (event === "tidings.reconnect") continues = true;
+        else if (event === "tidings.presence") client.takePresence(JSON.parse(data));
+        else if (event === "tidings.revoked" || event === "tidings.auth-expires") client.receive({ ...JSON.parse(data), op: event.split(".")[1] }, part);
+        else if (data) client.deliver(JSON.parse(data), part);
+        if (id) client.reached(id, part);
+      }
+      if (!continues) return;
+      stream.delay = null;
+      renewal = part.after(OPENING / 2, () => part.end("the server did not respond"));
+    }
+  }),
+
+  longpoll: (client, stream) => client.spread(stream, async (part) => {
+    const [filters, { cursor: start, ...options }] = client.streamQuestion(part, false);
+    let cursor = start;
+    // The first request does not wait, to find out quickly whether responses arrive.
+    for (let wait = 0; ; wait = part.rooms.length > 0 ? ASKING : WAITING) {
+      const answer = await client.ask(filters, { ...(cursor ? { cursor } : {}), wait, ...(wait > 0 ? options : {}) }, part);
+      client.heard(part, stream);
+      await client.askRooms(part);
+      if (answer.gap) client.skip(answer.gap, part);
+      for (const event of answer.events) client.deliver(event, part);
+      cursor = answer.cursor ?? cursor;
+      client.reached(cursor, part);
+      if (answer.closed) client.union(part).started.forEach((subscription) => subscription.endAll());
+    }
+  }),
+};
+
+/** Divides subscriptions and rooms into groups whose topics fit into one request. */
+function divide(users) {
+  const groups = [];
+  let topics = new Set();
+  for (const user of users) {
+    const own = user.filters ?? [user.topic];
+    for (const topic of own) topics.add(topic);
+    if (groups.length === 0 || topics.size > MOST_FILTERS) {
+      groups.push([]);
+      topics = new Set(own);
+    }
+    groups.at(-1).push(user);
+  }
+  return groups;
+}
+
+/** Decodes the events of a response body. `heard` is called for all received data, including comments. */
+async function* serverSentEvents(body, signal, heard) {
+  const reader = body.getReader();
+  const detach = onAbort(signal, () => reader.cancel().catch(() => {}));
+  const decoder = new TextDecoder();
+  let rest = "";
+  let event = {};
+  for (;;) {
+    const { value, done } = await reader.read();
+    signal.throwIfAborted();
+    if (done) return detach();
+    heard();
+    const lines = (rest + decoder.decode(value, { stream: true })).split("\n");
+    rest = lines.pop();
+    for (const line of lines) {
+      const [, field, text] = /^([^:\r]*):? ?(.*?)\r?$/s.exec(line);
+      if (line === "" || line === "\r") {
+        yield event;
+        event = {};
+      } else if (field === "data") {
+        event.data = event.data === undefined ? text : `${event.data}\n${text}`;
+      } else if (field === "retry") {
+        event.retry = Number(text);
+      } else if (field) {
+        event[field] = text;
+      }
+    }
+  }
+}
+
+// -- Runs
+
+const NO_RUN = { state: "running", text: "", pieces: [] };
+
+const isText = ({ type, data }) => JOINED.includes(type) && typeof data === "string";
+
+/** Removes the first piece, and the text that continues it. */
+function nextMessage(pieces) {
+  const first = { ...pieces.shift() };
+  const continues = (next) => next?.type === first.type && isText(next) && first.data.length + next.data.length <= JOINING;
+  while (isText(first) && continues(pieces[0])) first.data += pieces.shift().data;
+  return first;
+}
+
+function reasonOf(error) {
+  // The limit must not divide a character.
+  if (error instanceof RunError && error.message) return [...error.message].slice(0, LONGEST_REASON).join("");
+  return `The producer has failed (${error.name ?? "Error"}).`;
+}
+
+/** Returns the run after this event. */
+function withEvent(run, { type, data }) {
+  if (type === "stopped") return { ...run, state: type };
+  // The node writes no reason when a lease runs out.
+  if (type === "failed") return { ...run, state: type, reason: (typeof data === "string" ? data : JSON.stringify(data)) || "The producer has disappeared." };
+  const piece = { type: type ?? (typeof data === "string" ? "text" : "data"), data };
+  if (type === "started" || piece.type.startsWith("tidings.") || (isText(piece) && data === "")) return run;
+  const text = piece.type === "text" && isText(piece) ? run.text + data : run.text;
+  const last = run.pieces.at(-1);
+  if (last?.type !== piece.type || !isText(last) || !isText(piece)) return { ...run, text, pieces: [...run.pieces, piece] };
+  return { ...run, text, pieces: [...run.pieces.slice(0, -1), { type: piece.type, data: last.data + data }] };
+}
+
+// -- Helpers
+
+/** Returns the root of a node's address. The error does not repeat the address, which may contain a password. */
+function baseOf(url) {
+  try {
+    // The address of a page can contain a password, which the browser then sends by itself.
+    const base = new URL("/", url === globalThis.location?.href ? location.origin : url);
+    if (/^https?:$/.test(base.protocol) && !base.username && !base.password) return base;
+  } catch {
+    // The error below says more.
+  }
+  throw new AddressError({ detail: "The address is not valid. Write it like http://127.0.0.1:8080, and pass credentials in the option 'token'." });
+}
+
+/** Returns the shard and the offset of a position, `SHARD.OFFSET`. */
+function parsePosition(text) {
+  const [shard, offset] = text.split(".");
+  return [Number(shard), BigInt(offset)];
+}
+
+/** Converts an event for handlers: `data` is a value parsed from JSON, text, or a Uint8Array. */
+function readable({ op, data_base64: data, correlationData_base64: correlationData, ...event }) {
+  if (data !== undefined) event.data = fromBase64(data);
+  if (correlationData !== undefined) event.correlationData = fromBase64(correlationData);
+  return event;
+}
+
+function isBytes(value) {
+  return value instanceof ArrayBuffer || ArrayBuffer.isView(value);
+}
+
+function fromBase64(text) {
+  return Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
+}
+
+function toBase64(value) {
+  const bytes = new Uint8Array(value.buffer ?? value, value.byteOffset, value.byteLength);
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
+}
+
+/**
+ * Encodes `data`. Everything except bytes and plain text becomes JSON. Text that already is JSON is sent as bytes, so
+ * that it stays unchanged.
+ */
+function encoded(data, contentType) {
+  if (typeof data === "string" && !/^application\/(.*\+)?json\b/.test(contentType ?? "")) {
+    return { data, datacontenttype: contentType ?? "text/plain; charset=utf-8" };
+  }
+  if (!isBytes(data) && typeof data !== "string") return { data: data ?? null, datacontenttype: contentType ?? "application/json" };
+  const bytes = typeof data === "string" ? new TextEncoder().encode(data) : data;
+  return { data_base64: toBase64(bytes), datacontenttype: contentType ?? "application/octet-stream" };
+}
+
+/** A random delay (full jitter), so that clients that disconnect together do not reconnect together. */
+function backoff(attempt) {
+  return Math.random() * Math.min(BACKOFF.most, BACKOFF.first * 2 ** attempt);
+}
+
+function randomKey() {
+  // Node.js 18 has no global `crypto`. A key must be unique, but need not be secret.
+  const bytes = globalThis.crypto?.getRandomValues(new Uint8Array(16)) ?? Uint8Array.from({ length: 16 }, () => Math.random() * 256);
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+/** Returns the claims of a JWT. Any other token has none. */
+function claimsOf(token) {
+  try {
+    return JSON.parse(atob(token.split(".")[1].replaceAll("-", "+").replaceAll("_", "/"))) ?? {};
+  } catch {
+    return {};
+  }
+}
+
+/** Calls `action` when the optional `signal` is aborted, or now if it already is. Returns a function that cancels this. */
+function onAbort(signal, action) {
+  if (signal?.aborted) action();
+  else signal?.addEventListener("abort", action);
+  return () => signal?.removeEventListener("abort", action);
+}
+
+/** Waits for `promise`, but fails as soon as `signal` is aborted. */
+function abortable(promise, signal) {
+  return new Promise((resolve, reject) => {
+    const detach = onAbort(signal, () => reject(signal.reason));
+    Promise.resolve(promise).then(resolve, reject).finally(detach);
+  });
+}
+
+/** Waits until the time has passed or `signal` is aborted. */
+function pause(milliseconds, signal) {
+  let timer;
+  return abortable(new Promise((resolve) => (timer = setTimeout(resolve, milliseconds))), signal).catch(() => clearTimeout(timer));
+}
+
+/**
+ * Returns a successful response, which is complete unless it is an event stream. This works around two faults of `fetch`
+ * in Node.js 18: it never removes its listener from a signal, and it can miss the abort after a garbage collection.
+ */
+function exchange(url, { signal, ...init }) {
+  const control = new AbortController();
+  const detach = onAbort(signal, () => control.abort());
+  const result = fetch(url, { ...init, signal: control.signal }).then(checked).then(async (response) => {
+    if (signal.aborted) return response.body?.cancel();
+    const isReady = response.status === 204 || init.headers.Accept === "text/event-stream";
+    return isReady ? response : new Response(await response.arrayBuffer(), response);
+  });
+  return abortable(result, signal).finally(detach);
+}
+
+/** Returns a successful response. Throws `Refused` for permanent errors, and another error if a retry can succeed. */
+async function checked(response) {
+  if (response.ok) return response;
+  const problem = await response.json().catch(() => ({ title: response.statusText }));
+  const error = refusal({ status: response.status, ...problem });
+  const seconds = Number(response.headers.get("Retry-After"));
+  if (seconds > 0) error.delay = seconds * 1000 * (1 + Math.random());
+  throw error;
+}
+
+/** Converts an HTTP problem or a WebSocket error. */
+function refusal(problem) {
+  const status = problem.status ?? STATUS[problem.code] ?? 400;
+  const isFinal = status >= 400 && status < 500 && ![408, 425, 429].includes(status);
+  const isClosed = problem.code === "topic-closed" || status === 409;
+  const Kind = isClosed ? TopicClosedError : { 401: AuthenticationError, 403: ForbiddenError, 410: PositionGoneError }[status] ?? InvalidRequestError;
+  const error = isFinal ? new Kind(problem) : new UnavailableError(problem.detail || problem.title || `status ${status}`);
+  return Object.assign(error, { outcome: problem.outcome });
+}
+
+function isAboutAccess(error) {
+  return error instanceof AuthenticationError || error instanceof ForbiddenError;
+}

@@ -1,0 +1,134 @@
+public import Core
+
+/// Encodes frames (RFC 6455, section 5), with lengths in the shortest form.
+public enum WebSocketEncoder {
+  /// The maximum size of the reason in a close frame, in bytes.
+  public static let largestCloseReason = FrameLayout.largestControlPayload - 2
+
+  /// The size of the header of a server frame with a payload of this size.
+  @inlinable public static func headerSize(payloadCount: Int) -> Int {
+    payloadCount < 126 ? 2 : payloadCount <= 0xffff ? 4 : 10
+  }
+
+  /// Appends the header of a server frame. Exactly `payloadCount` bytes of payload must follow on the wire.
+  public static func append(
+    header opcode: WebSocketOpcode, payloadCount: Int, isFinal: Bool = true, isCompressed: Bool = false,
+    into buffer: inout ByteBuffer
+  ) {
+    let size = headerSize(payloadCount: payloadCount)
+    write(opcode, payloadCount, isFinal, isCompressed, mask: 0, to: buffer.reserve(size))
+    buffer.advance(size)
+  }
+
+  /// Appends a server frame.
+  public static func append(
+    _ opcode: WebSocketOpcode, _ payload: UnsafeRawBufferPointer, isFinal: Bool = true, isCompressed: Bool = false,
+    into buffer: inout ByteBuffer
+  ) {
+    append(header: opcode, payloadCount: payload.count, isFinal: isFinal, isCompressed: isCompressed, into: &buffer)
+    buffer.append(payload)
+  }
+
+  /// Appends a server frame whose payload `body` writes directly into the buffer.
+  ///
+  /// `sizeHint` is the expected payload size. If the actual size needs a longer or shorter header, the payload is moved
+  /// by a few bytes.
+  @inlinable public static func append(
+    _ opcode: WebSocketOpcode, sizeHint: Int, isCompressed: Bool = false, into buffer: inout ByteBuffer,
+    body: (inout ByteBuffer) -> Void
+  ) {
+    let estimatedSize = headerSize(payloadCount: sizeHint)
+    let start = buffer.count
+    _ = buffer.reserve(estimatedSize + sizeHint)
+    buffer.advance(estimatedSize)
+    body(&buffer)
+    writeReservedHeader(opcode, isCompressed, headerAt: start, estimatedSize, &buffer)
+  }
+
+  @usableFromInline static func writeReservedHeader(
+    _ opcode: WebSocketOpcode, _ isCompressed: Bool, headerAt start: Int, _ estimatedSize: Int,
+    _ buffer: inout ByteBuffer
+  ) {
+    let count = buffer.count - start - estimatedSize
+    precondition(count >= 0, "the body must not remove existing bytes from the buffer")
+    let size = headerSize(payloadCount: count)
+    if size > estimatedSize { _ = buffer.reserve(size - estimatedSize) }
+    buffer.withUnsafeMutableBytes { bytes in
+      let header = bytes.baseAddress.unsafelyUnwrapped + start
+      if size != estimatedSize { (header + size).copyMemory(from: header + estimatedSize, byteCount: count) }
+      write(opcode, count, true, isCompressed, mask: 0, to: header)
+    }
+    if size > estimatedSize {
+      buffer.advance(size - estimatedSize)
+    } else {
+      buffer.truncate(to: buffer.count - (estimatedSize - size))
+    }
+  }
+
+  /// Appends a client frame, masked with `mask`.
+  public static func append(
+    masked opcode: WebSocketOpcode, _ payload: UnsafeRawBufferPointer, mask: WebSocketMask, isFinal: Bool = true,
+    isCompressed: Bool = false, into buffer: inout ByteBuffer
+  ) {
+    let size = headerSize(payloadCount: payload.count) + 4
+    let start = buffer.reserve(size + payload.count)
+    write(opcode, payload.count, isFinal, isCompressed, mask: FrameLayout.maskBit, to: start)
+    start.storeBytes(of: mask.littleEndian.littleEndian, toByteOffset: size - 4, as: UInt32.self)
+    let body = UnsafeMutableRawBufferPointer(start: start + size, count: payload.count)
+    body.copyMemory(from: payload)
+    var mask = mask
+    mask.apply(to: body)
+    buffer.advance(size + payload.count)
+  }
+
+  /// Appends the payload of a close frame. A reason that is too long is truncated between two characters.
+  public static func append(
+    closePayload code: WebSocketCloseCode, reason: UnsafeRawBufferPointer, into buffer: inout ByteBuffer
+  ) {
+    precondition(code.mayBeSent, "this code is not allowed in a close frame")
+    var end = min(reason.count, largestCloseReason)
+    if end < reason.count { while end > 0, reason[end] & 0xc0 == 0x80 { end -= 1 } }
+    buffer.append(bigEndian: code.rawValue)
+    buffer.append(UnsafeRawBufferPointer(rebasing: reason[..<end]))
+  }
+
+  /// Appends a server's close frame.
+  public static func append(
+    close code: WebSocketCloseCode, reason: UnsafeRawBufferPointer, into buffer: inout ByteBuffer
+  ) {
+    append(.close, sizeHint: 0, into: &buffer) { append(closePayload: code, reason: reason, into: &$0) }
+  }
+
+  /// Appends a server's close frame.
+  public static func append(
+    close code: WebSocketCloseCode, reason: StaticString = "", into buffer: inout ByteBuffer
+  ) {
+    let text = UnsafeRawBufferPointer(start: reason.utf8Start, count: reason.utf8CodeUnitCount)
+    append(close: code, reason: text, into: &buffer)
+  }
+
+  /// Appends the server's reply to a close frame. It repeats the peer's code, and is empty if the peer sent none.
+  public static func append(closeReply code: WebSocketCloseCode?, into buffer: inout ByteBuffer) {
+    if let code { append(close: code, into: &buffer) } else { append(header: .close, payloadCount: 0, into: &buffer) }
+  }
+
+  private static func write(
+    _ opcode: WebSocketOpcode, _ payloadCount: Int, _ isFinal: Bool, _ isCompressed: Bool, mask: UInt8,
+    to start: UnsafeMutableRawPointer
+  ) {
+    precondition(
+      !opcode.isControl || payloadCount <= FrameLayout.largestControlPayload, "a control frame has at most 125 bytes")
+    let first = opcode.rawValue | (isFinal ? FrameLayout.finalBit : 0) | (isCompressed ? FrameLayout.compressedBit : 0)
+    start.storeBytes(of: first, as: UInt8.self)
+    switch headerSize(payloadCount: payloadCount) {
+    case 2:
+      start.storeBytes(of: UInt8(payloadCount) | mask, toByteOffset: 1, as: UInt8.self)
+    case 4:
+      start.storeBytes(of: UInt8(FrameLayout.twoByteLength) | mask, toByteOffset: 1, as: UInt8.self)
+      start.storeBytes(of: UInt16(payloadCount).bigEndian, toByteOffset: 2, as: UInt16.self)
+    default:
+      start.storeBytes(of: UInt8(FrameLayout.eightByteLength) | mask, toByteOffset: 1, as: UInt8.self)
+      start.storeBytes(of: UInt64(payloadCount).bigEndian, toByteOffset: 2, as: UInt64.self)
+    }
+  }
+}
