@@ -3,6 +3,7 @@
 import concurrent.futures
 import contextlib
 import json
+import pathlib
 import secrets
 import subprocess
 import threading
@@ -224,6 +225,22 @@ def test_a_change_that_deletes_says_how_much_and_asks():
 
         assert command(edge, "set", "topic-retention", "chat/#=1s", "--yes").returncode == 0
         until(lambda: not read(edge, "chat/1"), 30, "the new limit of the rule")
+
+
+def test_followers_of_an_idle_shard_delete_what_expires_after_a_change():
+    def has_message(broker):
+        try:
+            return any(b"soon gone" in file.read_bytes() for file in pathlib.Path(broker.data).glob("*/**/*") if file.is_file())
+        except FileNotFoundError:
+            return True
+
+    with Cluster(edges=0, shards=1) as cluster:
+        leader = cluster.leader_of(0)
+        leader.publish("first", "x")
+        assert post(leader, {"retention": "4s"}, "confirm=true")[0] == 200
+        until(lambda: leader.publish("idle", "soon gone") and not read(leader, "first"), 30, "the first message to expire")
+        until(lambda: not read(leader, "idle"), 30, "all messages to expire")
+        until(lambda: not any(map(has_message, cluster.brokers)), 30, "all replicas to delete them")
 
 
 def test_wrong_flags_are_reported_and_never_obeyed():
