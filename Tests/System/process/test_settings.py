@@ -358,8 +358,9 @@ def test_a_lost_file_brings_no_older_settings_back(tmp_path):
     with Node("--shards", "1", data=str(tmp_path)) as node:
         apply(node, {"retention": "1h"})
         node.terminate()
-        restart(node, "--retention", "365d")
-        node.publish("kept", "x")
+        restart(node, "--retention", "365d", "--topic-ttl", "brief=1s")
+        node.publish("brief", "x")
+        until(lambda: not node.json("/v1/topics?topic=brief")["topics"], 30, "the shard's maintenance, which also logs the settings")
         node.terminate()
         (tmp_path / "settings").unlink()
         node.start()
