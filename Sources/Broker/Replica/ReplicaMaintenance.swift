@@ -134,13 +134,13 @@ final class ReplicaMaintenance {
 
   /// As the leader: whether an idle shard needs an empty entry, once per retention time. The last messages are after
   /// the older of the two snapshots and would never expire. The empty entry makes the next snapshot possible.
-  func needsEmptyEntry(at wall: WallTime) -> Bool {
+  /// It also moves the time by which followers delete, so they need it even if the leader has nothing left.
+  func needsEmptyEntry(at wall: WallTime, hasFollowers: Bool) -> Bool {
     guard store.queue.isEmpty, store.snapshots.isIdle, store.snapshots.entriesSince == 0, store.committed > .zero else {
       return false
     }
-    guard store.log.first <= store.snapshots.lastOffset, store.snapshots.olderOffset < store.snapshots.lastOffset else {
-      return false
-    }
+    let last = store.snapshots.lastOffset
+    guard hasFollowers || (store.log.first <= last && store.snapshots.olderOffset < last) else { return false }
     return wall.milliseconds - store.state.time.milliseconds >= store.retention.ageMilliseconds
   }
 

@@ -63,7 +63,7 @@ extension ShardReplica {
       appendCommands(wall: wall, into: &output)
     }
     tellFollowersSettings(wall: wall, into: &output)
-    if maintenance.needsEmptyEntry(at: wall) {
+    if maintenance.needsEmptyEntry(at: wall, hasFollowers: !isOnlyReplica) {
       appendNonMessage(.noOp, body: ByteBuffer(), [], wall: wall, into: &output)
     }
     deleteExpiredTopics(wall: wall)

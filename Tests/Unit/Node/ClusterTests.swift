@@ -115,11 +115,9 @@ import Testing
     #expect(reports.fresh(at: later).count == 1)
   }
 
-  @Test("A node joins only a cluster with numbers that a broker can be started with")
-  func possibleClusters() {
-    let found = [3, 0, 10].map {
-      ClusterDescription(cluster: ClusterID(1), shards: ShardMap(16), replicas: $0).isPossible
-    }
+  @Test("A node accepts only settings with which a broker can be started")
+  func possibleSettings() {
+    let found = [3, 0, 10].map { (try? ClusterSettings(decoding: ClusterSettings(replicas: $0).encoded())) != nil }
     #expect(found == [true, false, false])
   }
 
