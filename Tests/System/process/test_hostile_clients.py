@@ -14,7 +14,7 @@ import tempfile
 import time
 import unittest
 
-from harness import frames
+from harness import frames, http2
 from harness.access import create_token
 from harness.mqtt import wire
 from harness.node import Node, free_port, until
@@ -40,13 +40,13 @@ def overlapping_filters(last_level):
 class HostileTestCase(unittest.TestCase):
     """A node with one event loop, on which eve attacks, and ann has a connection that publishes and subscribes."""
 
-    def start(self, *options, rules=""):
+    def start(self, *options, rules="", shards=1):
         folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         (folder / "secret").write_bytes(SECRET)
         (folder / "rules").write_text("user ann publish ann/#\nuser ann subscribe ann/#\nuser eve publish eve/#\nuser eve subscribe eve/#\n" + rules)
         self.mqtt = free_port()
         self.node = self.enterContext(Node(
-            "--reactors", "1", "--shards", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--access", str(folder / "rules"),
+            "--reactors", "1", "--shards", str(shards), "--mqtt", f"127.0.0.1:{self.mqtt}", "--access", str(folder / "rules"),
             "--jwt-secret-file", str(folder / "secret"), *options))
         self.ann = self.connect("ann", WebSocket)
         self.ann.subscribe("ann/#")
@@ -216,6 +216,19 @@ class TimeTests(HostileTestCase):
             codes = client.subscribe(*[(f"$share/{number}-{index}/eve/" + "x" * 500, 1) for index in range(1000)])[0]
             self.assertEqual(codes.count(0x97), 900 if number == 0 else 1000)
         self.assertLess(self.node.written_bytes() - before, 3 * MiB)
+
+    def test_many_groups_of_one_client(self):
+        """A shared subscription does not take longer because its client has many others"""
+        self.start("--memory", "4GiB", shards=16)
+        client = wire.Client(self.mqtt, user="eve", password=create_token(SECRET, "eve", 600), timeout=60)
+        self.addCleanup(client.socket.close)
+        filters = [f"$share/a/eve/{number:03}" for number in range(1000)]
+        self.assertEqual(set(client.subscribe(*[(each, 1) for each in filters])[0]), {1})
+        before = self.node.processor_time()
+        for _ in range(30):
+            self.assertEqual(set(client.unsubscribe(*[each.replace("/a/", "/b/") for each in filters])), {0x11})
+        self.assertLess(self.node.processor_time() - before, 0.75)
+        self.assertEqual([list(client.unsubscribe(filters[0])) for _ in range(2)], [[0], [0x11]])
 
     def test_closing_with_many_filters(self):
         """The filters of a connection that closes are removed in steps"""
@@ -387,6 +400,29 @@ class OperatorTests(HostileTestCase):
             waiting = self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=30))
             waiting.sendall(b"GET /readyz/cluster?wait=60 HTTP/1.1\r\nHost: localhost\r\n\r\n")
         self.assertEqual(self.node.get("/readyz/cluster", timeout=30)[0], 200)
+
+    def test_full_of_strangers(self):
+        """Strangers that have taken all connections keep out no user, and no user loses a connection"""
+        self.start("--max-connections", "50")
+        reader, stranger = http2.Connection(self.node.port), http2.Connection(self.node.port)
+        self.addCleanup(reader.socket.close)
+        self.addCleanup(stranger.socket.close)
+        events = reader.request("/v1/events?topic=ann/1", accept="text/event-stream", authorization=bearer("ann")["Authorization"])
+        reader.until(lambda: b"id:" in reader.bodies.get(events, b""))
+
+        def assert_served(text):
+            self.node.publish("ann/1", text, bearer("ann"))
+            self.assertEqual(self.ann.message("event")["data"], text)
+            reader.until(lambda: reader.is_closed or text.encode() in reader.bodies[events])
+            self.assertFalse(reader.is_closed)
+
+        for stream in range(1, 180, 2):
+            stranger.state.send_headers(stream, [(":method", "POST"), (":scheme", "http"), (":authority", "localhost"), (":path", "/v1/topics/a")])
+        stranger.body(stranger.request("/healthz"))
+        assert_served("beside streams")
+        for _ in range(200):
+            self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=30))
+        assert_served("beside sockets")
 
 
 if __name__ == "__main__":
