@@ -178,7 +178,7 @@ class Run:
 
     def play(self, sequence, new):
         protocol = PROTOCOLS[sequence["protocol"]]
-        self.cost.asks_for_copies = any(field in str(sequence) for field in ("Stream-Forked-From", "Tidings-Split"))
+        self.cost.asks_for_copies = any(field in str(sequence) for field in ("Stream-Forked-From", "Tidings-Split", "POST /v1/streams/"))
         scripts = encode(sequence, token("eve") if sequence["role"] == "user" else None, new)
         # This resets the highest resident memory.
         pathlib.Path(f"/proc/{self.node.process.pid}/clear_refs").write_text("5")
