@@ -172,12 +172,6 @@ class TestRunningCluster:
                 over_websocket(2000)
         assert [len(event["data"]) for event in read(edge, "sized")] == [1, large, large, large]
 
-    def test_redis_follows_a_largest_message_above_its_own(self, edge):
-        with RedisConnection(edge.redis) as client:
-            assert client.call("PING") == b"+PONG"
-            apply(edge, {"max-message": "20MiB"})
-            assert client.call("PUBLISH", "large", b"x" * (17 << 20)) == 0
-
     def test_an_older_mqtt_client_loses_no_message_within_a_raised_limit(self, edge):
         with wire.Client(edge.mqtt, "old", wire.V311, timeout=20) as device:
             apply(edge, {"max-message": "4MiB"})
@@ -243,6 +237,14 @@ def test_followers_of_an_idle_shard_delete_what_expires_after_a_change():
         until(lambda: not any(map(has_message, cluster.brokers)), 30, "all replicas to delete them")
 
 
+def test_redis_follows_a_largest_message_above_its_own():
+    port = free_port()
+    with Node("--redis", f"127.0.0.1:{port}", "--shards", "1") as node, RedisConnection(port) as client:
+        assert client.call("PING") == b"+PONG"
+        apply(node, {"max-message": "20MiB"})
+        assert client.call("PUBLISH", "large", b"x" * (17 << 20)) == 0
+
+
 def test_wrong_flags_are_reported_and_never_obeyed():
     """A follower runs with a small retention and then leads. It has all messages."""
     with Cluster(edges=1, shards=1, options=("--drain-window", "0s"), edge_options=("--unstored", "#", "--max-message", "1KiB")) as cluster:
@@ -260,7 +262,8 @@ def test_wrong_flags_are_reported_and_never_obeyed():
         for other in cluster.brokers:
             if other is not wrong:
                 succeed("drain", other.name, "--url", edge.url)
-        assert (cluster.leader_of(0), len(read(wrong, "bulk"))) == (wrong, 60)
+        until(lambda: cluster.leader_of(0) is wrong, 30, "the hand-over")
+        assert len(read(wrong, "bulk")) == 60
         restart(wrong, *right)
         until(lambda: wrong.name not in str(differences(edge)), 30, "the difference to end")
 
