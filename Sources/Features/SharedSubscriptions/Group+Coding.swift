@@ -33,7 +33,7 @@ public struct GroupRequest: FeatureValue {
 
   public var effect: FeatureEffect {
     switch operation {
-    case .release: .reads
+    case .release, .confirm: .reads
     case .join, .claim, .extendExpiry, .reset: .writes
     case .leave, .acknowledge, .finish, .delete: .releases
     }
@@ -98,7 +98,7 @@ extension GroupOperation: Coded {
   public static let blanks: [Self] = [
     .join(.blank), .leave(opening: 0, isPermanent: false), .acknowledge([]), .release(opening: 0, []),
     .claim(session: 0, []),
-    .extendExpiry(seconds: 0), .finish([]), .delete, .reset(.zero),
+    .extendExpiry(seconds: 0), .finish([]), .delete, .reset(.zero), .confirm(bytes: 0),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -113,6 +113,7 @@ extension GroupOperation: Coded {
     case .finish(let offsets): c.kind(6, .finish(c.offsets(offsets)))
     case .delete: c.kind(7, .delete)
     case .reset(let offset): c.kind(8, .reset(c.value(offset)))
+    case .confirm(let bytes): c.kind(9, .confirm(bytes: c.number(bytes)))
     }
   }
 }

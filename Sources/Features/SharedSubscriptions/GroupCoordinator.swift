@@ -6,6 +6,7 @@ internal import Feeds
 struct GroupCoordinator {
   struct Entry {
     let group: GroupName
+    let owner: Owner
     var assignments = GroupAssignments()
     /// The group exists in the state, and the assignments start at its cursor.
     var isStarted = false
@@ -15,12 +16,18 @@ struct GroupCoordinator {
     var readAhead = Queue<Bytes>()
     var readAheadUpTo = Offset.zero
     var readAheadRound = 0
+    /// The size of the last page. The next one counts as much while it is read.
+    var lastPageBytes = 0
     /// Sent with the next push.
     var gap: ReadGap?
     /// Requests whose acknowledgements are not in the log yet.
     var acknowledging: [Requester] = []
     /// Requests that end the group, each with its answer if the group turns out to have members.
     var leaving: [(requester: Requester, refusal: ShardError?)] = []
+
+    var heldBytes: Int {
+      assignments.edges.reduce(reading == nil && readAhead.isEmpty ? 0 : lastPageBytes) { $0 + $1.bytes }
+    }
 
     var isEmpty: Bool {
       !isStarted && assignments.edges.isEmpty && assignments.acknowledged.isEmpty && acknowledging.isEmpty
@@ -43,6 +50,9 @@ struct GroupCoordinator {
   private(set) var leadingSince = Instant.zero
   /// Since when the groups without members have been empty. For lookups only.
   private var emptySince: [GroupName: Instant] = [:]
+  private var memory = GroupMemory(.largest)
+  /// A turn begins after the group that was served last, so that all get their part of the memory and of the links.
+  var lastServed = -1
 
   var members: Int { entries.reduce(0) { $0 + $1.assignments.members } }
 
@@ -62,7 +72,7 @@ struct GroupCoordinator {
 
   mutating func entry(_ group: GroupName) -> Int {
     if let index = byName[group] { return index }
-    entries.append(Entry(group: group))
+    entries.append(Entry(group: group, owner: Owner(of: group.name)))
     byName[group] = entries.count - 1
     return entries.count - 1
   }
@@ -97,6 +107,20 @@ struct GroupCoordinator {
     for index in entries.indices { entries[index].assignments.remove(edge) }
   }
 
+  /// Counts what the groups hold, and returns the index of the group to serve first.
+  mutating func beginTurn(with limit: ShardMemory) -> Int {
+    let before = exchange(&memory, with: GroupMemory(limit))
+    for index in entries.indices {
+      let owner = entries[index].owner
+      // The page can be read again when a member accepts messages.
+      if !entries[index].readAhead.isEmpty, !entries[index].assignments.canAssign, before.isScarce(for: owner) {
+        entries[index].readAhead = Queue()
+      }
+      memory.add(entries[index].heldBytes, for: owner)
+    }
+    return lastServed + 1
+  }
+
   /// Returns the number of the read for the next page of a group, or nil if the group needs none now.
   mutating func beginRead(_ index: Int, committed: Offset) -> UInt64? {
     let entry = entries[index]
@@ -105,6 +129,9 @@ struct GroupCoordinator {
     else {
       return nil
     }
+    guard !memory.isScarce(for: entry.owner) || entry.heldBytes == 0 else { return nil }
+    guard memory.hasRoom(for: entry.owner) else { return nil }
+    memory.add(entry.lastPageBytes, for: entry.owner)
     lastRead += 1
     entries[index].reading = (lastRead, entry.assignments.round)
     return lastRead
@@ -115,11 +142,16 @@ struct GroupCoordinator {
     guard let index = byName[name], let reading = entries[index].reading, reading.number == number
     else { return nil }
     entries[index].reading = nil
+    memory.add(-entries[index].lastPageBytes, for: entries[index].owner)
     return reading.round == entries[index].assignments.round ? index : nil
   }
 
-  /// Stores a page that was read.
+  /// Stores a page that was read. If the pages of other groups were larger than expected, it is read again later.
   mutating func store(_ page: LogPage, _ index: Int) {
+    let bytes = page.pieces.reduce(0) { $0 + $1.count }
+    entries[index].lastPageBytes = bytes
+    guard bytes == 0 || memory.hasRoom(for: entries[index].owner) else { return }
+    memory.add(bytes, for: entries[index].owner)
     if let skipped = page.skippedUpTo, entries[index].assignments.skipExpired(upTo: skipped), let gap = page.gap {
       entries[index].addGap(gap)
     }

@@ -19,6 +19,7 @@ public final class GroupFeature: ShardFeature {
   static let longestSettlingTime = TimeSpan.seconds(4)
 
   private var groups = GroupCoordinator()
+  private var windows = PushWindows()
   private let settlingTime: TimeSpan
   /// They wait until a new leader knows the members.
   private var resets: [(name: GroupName, cursor: Offset, requester: Requester)] = []
@@ -34,9 +35,12 @@ public final class GroupFeature: ShardFeature {
     case .steppedDown(let reason):
       endMemberships(of: groups.end(), reason, shard)
       for reset in exchange(&resets, with: []) { answer(reset.requester, reason, shard) }
-    case .edgeLost(let edge): groups.removeEdge(edge)
+    case .edgeLost(let edge):
+      groups.removeEdge(edge)
+      windows.confirmed(.max, by: edge)
     case .turnEnded: distribute(shard)
     case .tick:
+      windows.tick()
       runResets(shard)
       tick(shard)
     case .maintenance: maintain(shard)
@@ -123,6 +127,9 @@ public final class GroupFeature: ShardFeature {
       if case .finish(let offsets) = request.operation { return finish(offsets, index, progress, requester, shard) }
       groups[index].leaving.append((requester, .groupHasMembers))
       finishLeaving(index, shard)
+    case .confirm(let bytes):
+      windows.confirmed(Int(bytes), by: requester.edge)
+      answer(requester, nil, shard)
     case .reset(let cursor):
       guard shard.meets(.upToDate) else { return answer(requester, .electing, shard) }
       resets.append((name, cursor, requester))
@@ -194,7 +201,9 @@ public final class GroupFeature: ShardFeature {
     guard hasSettled(shard) else { return }
     let table = shard.table
     let committed = shard.log.committed
-    for index in groups.entries.indices {
+    let first = groups.beginTurn(with: shard.memory)
+    for step in groups.entries.indices {
+      let index = (first + step) % groups.entries.count
       sendAssigned(index, table, shard)
       readNextPage(index, committed: committed, shard)
     }
@@ -215,6 +224,7 @@ public final class GroupFeature: ShardFeature {
 
   private func sendAssigned(_ index: Int, _ table: GroupTable, _ shard: Shard) {
     guard groups[index].isStarted, let progress = table[groups[index].group] else { return }
+    guard groups[index].assignments.edges.allSatisfy({ !$0.hasCredit || windows.isOpen(to: $0.edge) }) else { return }
     var given = groups[index].assignMessages { progress.isDone($0) }
     var gap = groups[index].gap
     if gap != nil, given.isEmpty, let holder = groups[index].assignments.edges.first(where: { $0.members > 0 }) {
@@ -227,6 +237,8 @@ public final class GroupFeature: ShardFeature {
       }
       let push = GroupPush(group: progress.group, opening: opening, pieces: pieces, gap: gap)
       gap = nil
+      groups.lastServed = index
+      windows.pushed(pieces.reduce(0) { $0 + $1.count }, to: edge)
       shard.push(push, pieces: pieces, to: edge)
     }
   }

@@ -30,6 +30,8 @@ public enum GroupOperation: Sendable {
   case finish([Offset])
   case delete
   case reset(Offset)
+  /// Pushes of this size have arrived, for any groups. See `PushWindows`.
+  case confirm(bytes: UInt32)
 }
 
 /// The members of a group at one edge.

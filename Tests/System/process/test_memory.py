@@ -71,6 +71,46 @@ class AccessTestCase(unittest.TestCase):
         return "--mqtt", f"127.0.0.1:{self.mqtt}", "--access", str(folder / "rules"), "--jwt-secret-file", str(folder / "secret")
 
 
+class GroupTests(AccessTestCase):
+    """Each group has its own copy of a message."""
+
+    GROUPS = [(f"$share/g{number}/eve/#", 1) for number in range(25)]
+
+    def test_groups_that_acknowledge_nothing(self):
+        """A reader with many groups and a large backlog neither fills the node nor stops the groups of others"""
+        with ConfinedNode(512 * MiB, "--reactors", "1", *self.options("anyone subscribe eve/#\n")) as node:
+            with wire.Client(self.mqtt, "absent", clean=False, session_expiry=3600, timeout=60) as absent:
+                absent.subscribe(*self.GROUPS)
+            worker = wire.Client(self.mqtt, user="ann", password=create_token(SECRET, "ann", 600), timeout=60)
+            self.enterContext(worker.socket)
+            worker.subscribe(("$share/workers/ann/#", 0))
+            for number in range(120):
+                node.publish(f"eve/{number}", b"x" * 1_000_000, bearer("eve"))
+            for group in self.GROUPS:
+                reader = wire.Client(self.mqtt, timeout=60, receive_buffer=4096)
+                self.enterContext(reader.socket)
+                reader.subscribe(group)
+                node.publish("ann/job", "work", bearer("ann"))
+                self.assertEqual(worker.message().payload, b"work")
+            print(f"peak: {node.peak_memory() // MiB} MiB")
+            self.assertLess(node.peak_memory(), 250 * MiB)
+
+    def test_large_messages_for_many_groups(self):
+        """All groups get their messages, and the link to their edge stays open"""
+        cluster = Cluster(brokers=1, edges=1, shards=4, options=("--reactors", "1"))
+        (port,) = cluster.serve_mqtt()
+        with cluster:
+            edge = cluster.edges[0]
+            worker = wire.Client(port, timeout=60)
+            self.enterContext(worker.socket)
+            worker.subscribe(*[(f"$share/g{number}/eve/#", 0) for number in range(100)])
+            links = edge.whole_log().count("linked")
+            edge.publish("eve/large", b"x" * 1_000_000)
+            for _ in range(100):
+                self.assertEqual(len(worker.message().payload), 1_000_000)
+            self.assertEqual(edge.whole_log().count("linked"), links)
+
+
 class HostileUserTests(AccessTestCase):
     LIMIT = 512 * MiB
 

@@ -61,6 +61,7 @@ public final class GroupService {
   fileprivate var scheduled: [SharedGroup] = []
   private var pendingRequests: [Ticket: PendingRequest] = [:]
   private var lastRequest: UInt32 = 0
+  private var unconfirmedBytes: [ShardID: Int] = [:]
 
   init(_ edge: EdgeContext) { self.edge = edge }
 
@@ -220,6 +221,7 @@ public final class GroupService {
     case .push(let push):
       let group = group(push.group)
       group.receive(push, from: reply.shard)
+      confirm(push, of: group, from: reply.shard)
       edge.counters.pushes += 1
       schedule(group)
     case .ended:
@@ -230,6 +232,14 @@ public final class GroupService {
       }
     }
     return true
+  }
+
+  private func confirm(_ push: GroupPush, of group: SharedGroup, from shard: ShardID) {
+    let bytes = push.pieces.reduce(unconfirmedBytes[shard] ?? 0) { $0 + $1.count }
+    unconfirmedBytes[shard] = bytes
+    guard bytes >= PushWindows.receiptBytes, let shardIndex = group.shardIndex(of: shard) else { return }
+    unconfirmedBytes[shard] = nil
+    send(.confirm(bytes: UInt32(clamping: bytes)), group, shardIndex)
   }
 
   private func complete(_ request: PendingRequest, _ refusal: ShardError?) {

@@ -313,7 +313,7 @@ public final class SharedGroup {
       }
       memberships[shardIndex].confirmedExpiry = max(memberships[shardIndex].confirmedExpiry, seconds)
       return isLive ? .live : .nothing
-    case .claim, .finish, .delete, .reset: break
+    case .claim, .finish, .delete, .reset, .confirm: break
     case .leave(let opening, _):
       // The leave is repeated, unless there are members again.
       if refusal != nil, opening == memberships[shardIndex].reportedOpening, members.isEmpty {
