@@ -222,6 +222,8 @@ struct BrokerScenarios {
     scenario { cluster in
       let broker = cluster.brokers[2]
       cluster.kill(broker)
+      // The new broker must get a replica before its probe has found that the disk fails.
+      try cluster.wait(.seconds(10))
       cluster.replaceDisk(of: broker, atNewAddress: false)
       cluster.start(broker)
       try cluster.wait(until: broker, logs: "The node accepts clients")
