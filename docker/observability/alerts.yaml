@@ -242,3 +242,11 @@ groups:
         annotations:
           summary: "Different versions have been running for an hour: finish the upgrade"
           description: This is normal only during a rolling upgrade.
+
+      - alert: TidingsNodesDiffer
+        expr: max by (job) (tidings_cluster_differences) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Nodes have differed in their configuration for 30 minutes: see which with `tidings status`, and make them equal"
+          description: Access rules, keys, options or versions differ, or a node ignores an option that contradicts the settings. This is normal only during a rolling change.

@@ -77,6 +77,9 @@ ALERTS = {
         {f'tidings_certificate_expiry_timestamp_seconds{{{NODE},names="a.example"}}': "2000000x9"}),
     "TidingsStrangers": (8, {f"tidings_link_refusals_total{{{NODE}}}": "0+5x20"}, {f"tidings_link_refusals_total{{{NODE}}}": "0 1x20"}),
     "TidingsRestarts": (20, {f"tidings_uptime_seconds{{{NODE}}}": "9 1 9 1 9 1 9x20"}, {f"tidings_uptime_seconds{{{NODE}}}": "9 1+60x30"}),
+    "TidingsNodesDiffer": (
+        35, {f"tidings_cluster_differences{{{NODE}}}": "1x50", 'tidings_cluster_differences{job="tidings",instance="b"}': "2x50"},
+        {f"tidings_cluster_differences{{{NODE}}}": "0x15 1x35"}),
     "TidingsVersionsDiffer": (
         70, {f'tidings_build_info{{{NODE},version="1"}}': "1x90", 'tidings_build_info{job="tidings",instance="b",version="2"}': "1x90"},
         {f'tidings_build_info{{{NODE},version="1"}}': "1x90", 'tidings_build_info{job="tidings",instance="b",version="1"}': "1x90"}),
