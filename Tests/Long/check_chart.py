@@ -27,6 +27,12 @@ MISTAKES = {
     "backup.to": {"backup": {"schedule": "@daily"}},
     "serviceMonitor.enabled": {"prometheusRule": {"enabled": True}},
     "no alert 'Misspelt'": EVERYTHING | {"prometheusRule": {"enabled": True, "without": ["Misspelt"]}},
+    "set settings.retention": {"brokers": {"options": {"retention": "7d"}}},
+    "set settings.max-message": {"extraEnv": [{"name": "TIDINGS_MAX_MESSAGE", "value": "2MiB"}]},
+    "configuration file": {"options": {"config": "/etc/tidings.json5"}},
+    "retension": {"settings": {"retension": "7d"}},
+    "lower settings.replicas": {"settings": {"replicas": 5}},
+    "confirmDeletion": {"confirmDeletion": True},
     "sets the option 'auth' itself": {"extraEnv": [{"name": "TIDINGS_AUTH", "value": "none"}]}}
 
 
@@ -46,7 +52,7 @@ def only(objects, kind):
 
 
 def pods(objects):
-    specifications = [each["spec"].get("jobTemplate", each)["spec"] for each in objects]
+    specifications = [each["spec"].get("jobTemplate", each)["spec"] for each in objects if "spec" in each]
     return [each["template"] for each in specifications if "template" in each]
 
 
@@ -80,7 +86,7 @@ def check_network(objects, peers):
 
 
 def check_extras(objects):
-    assert len(pods(objects)) == 5
+    assert len(pods(objects)) == 7
     for pod in pods(objects):
         for container in pod["spec"]["containers"]:
             assert PROXY in container["env"] and MOUNT in container["volumeMounts"], container["name"]
@@ -97,6 +103,15 @@ def check_alerts(objects):
     run_on_file(yaml.dump(rules), "promtool", "check", "rules")
 
 
+def check_settings():
+    """Other settings restart no pod, and a new cluster starts with them."""
+    before, after = render({}), render({"brokers": {"replicas": 5}, "settings": {"replicas": 5, "max-message": 2000000, "unstored": "a/#,b/+", "retention": None}})
+    for kind in ("StatefulSet", "Deployment"):
+        assert only(before, kind)["template"] == only(after, kind)["template"], kind
+    [first] = [each["data"] for each in after if each["kind"] == "ConfigMap"]
+    assert first == {"TIDINGS_BOOTSTRAP_EXPECT": "5", "TIDINGS_REPLICAS": "5", "TIDINGS_MAX_MESSAGE": "2000000", "TIDINGS_UNSTORED": "a/#,b/+"}, first
+
+
 def main():
     run("helm", "lint", "--strict", CHART)
     for values, peers in (({}, None), (EVERYTHING | {"access": {"enabled": False}}, [APPLICATION]), (EVERYTHING, [APPLICATION])):
@@ -106,6 +121,7 @@ def main():
         check_network(objects, peers)
     check_extras(objects)
     check_alerts(objects)
+    check_settings()
     for advice, values in MISTAKES.items():
         done = helm(values)
         assert done.returncode != 0 and advice in done.stderr, f"{values}: {done.stderr}"

@@ -25,7 +25,14 @@ tls:
   # Whether the authority in its key ca.crt identifies clients by their certificates.
   clientCertificates: false
 
-# Options of 'tidings serve' for all nodes, without their dashes. Example: {origins: "https://app.example.com"}
+# The settings of the cluster: retention, topic-retention, topic-ttl, unstored, max-message, replicas, replace-after and durability.
+# Every upgrade applies them, without a restart. One that is left out gets its default. Example: {retention: "7d,500MiB", replicas: 5}
+settings: {}
+# An upgrade whose settings would delete messages fails, and its Job prints a code. Set that here to accept this one change.
+confirmDeletion: ""
+
+# Other options of 'tidings serve' for all nodes, without their dashes. A change restarts the nodes, one at a time.
+# Example: {origins: "https://app.example.com"}
 options: {}
 
 # More variables, volumes and mounts, as in a pod's specification. Nodes and the chart's Jobs get them.
@@ -35,7 +42,7 @@ extraVolumeMounts: []
 
 brokers:
   replicas: 3
-  # Options for brokers only. Example: {shards: 32, retention: "7d,500MiB"}
+  # Options for brokers only. Example: {shards: 32}
   options: {}
   # 'required' never puts two brokers on one machine. 'preferred' does so if there are too few machines.
   spread: required

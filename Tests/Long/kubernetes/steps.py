@@ -25,6 +25,7 @@ FOLDER = ROOT / ".build" / "kubernetes" / "page"  # where the commands of the pa
 TOPICS = [f"news/load/{number}" for number in range(8)]
 RATE = 5  # messages per second and topic
 STEP_TIMEOUT = 600  # seconds
+UPGRADE = "helm upgrade tidings cluster/chart -n tidings --reuse-values"
 STEPS = {}
 
 
@@ -85,6 +86,11 @@ def pods(component):
     return {pod["metadata"]["name"]: pod for pod in get(f"pods -l app.kubernetes.io/component={component}")["items"]}
 
 
+def processes():
+    """Returns a value for each node that changes when it restarts."""
+    return {pod["status"]["containerStatuses"][0]["containerID"] for pod in (pods("broker") | pods("edge")).values()}
+
+
 class Service:
     """The Service for clients, with the methods of a node that the harness needs."""
 
@@ -104,13 +110,24 @@ class Service:
     def brokers(self):
         return {node["name"]: node["id"] for node in self.status()["nodes"] if node["role"] == "broker" and node["state"] == "alive"}
 
-    def await_balance(self, count):
+    def settings(self):
+        return self.json("/v1/settings", self.credentials)
+
+    def await_agreement(self):
+        def agrees():
+            status = self.status()
+            versions = {node["settings"] for node in status["nodes"] if node["state"] == "alive"}
+            return versions == {self.settings()["version"]} and not status["cluster"]["differences"]
+        until(agrees, "all nodes to have the same settings and options")
+
+    def await_balance(self, count, replicas=3):
         def is_balanced():
             counts = replica_counts(self)
             return (
-                set(counts) == {f"tidings-broker-{number}" for number in range(count)} and sum(counts.values()) == 48
+                set(counts) == {f"tidings-broker-{number}" for number in range(count)} and sum(counts.values()) == 16 * replicas
                 and max(counts.values()) - min(counts.values()) <= 1 and self.status()["cluster"]["state"] == "healthy")
         until(is_balanced, f"{count} brokers to share all replicas")
+        self.await_agreement()
 
 
 class SignedInConnection(http.client.HTTPConnection):
@@ -173,6 +190,7 @@ def install(follow_page):
     service = Service()
     assert service.request("POST", "/v1/topics/news/a", "anonymous")[0] == 401
     assert service.get("/v1/cluster")[0] == 401
+    service.await_agreement()
 
 
 @step("Change the rules", load=False)
@@ -190,14 +208,27 @@ def values(follow_page):
 
 
 @step("Mistakes change nothing")
-def mistakes(follow_page, _):
+def mistakes(follow_page, service):
     def generations():
         return [each["metadata"]["generation"] for each in get("statefulset,deployment")["items"]]
-    before = generations()
+    before = generations(), service.settings(), get("configmap tidings-settings")
     output = follow_page()
-    for reason in ("'replica' not allowed", "each shard has 3 replicas", "--retention", "The brokers cannot start with these values"):
+    for reason in ("'replica' not allowed", "each shard has 3 replicas", "TIDINGS_RETENTION", "The brokers cannot start with these values", "has not accepted the settings"):
         assert reason in output, output
-    assert generations() == before
+    assert (generations(), service.settings(), get("configmap tidings-settings")) == before
+
+
+@step("Change settings")
+def settings(follow_page, service):
+    def publish_large():
+        return service.request("POST", "/v1/topics/news/large", "x" * 100_000, service.credentials)[0]
+    before = processes()
+    shell(f"{UPGRADE} --set settings.max-message=64KiB")
+    assert publish_large() == 413
+    follow_page()
+    assert publish_large() == 200 and service.settings()["settings"]["retention"].startswith("7d")
+    service.await_agreement()
+    assert processes() == before, "a node has restarted"
 
 
 @step("Scale edges")
@@ -231,6 +262,23 @@ def old_volume(follow_page, service):
     follow_page()
     until(lambda: len(pods("broker")) == 3, "the pod to end")
     service.await_balance(3)
+
+
+@step("More replicas")
+def more_replicas(follow_page, service):
+    before = processes()
+    follow_page()
+    service.await_balance(5, replicas=5)
+    assert before < processes(), "a node has restarted"
+
+
+@step("Fewer replicas")
+def fewer_replicas(follow_page, service):
+    before = processes()
+    follow_page()
+    until(lambda: len(pods("broker")) == 3, "two pods to end")
+    service.await_balance(3)
+    assert processes() < before, "a node has restarted"
 
 
 @step("Upgrade")
@@ -333,6 +381,11 @@ def outside(follow_page):
     assert answer(443, f"GET /v1/events?topic=news/hello&since=earliest HTTP/1.1\r\nHost: {name}\r\n\r\n".encode()).startswith(b"HTTP/1.1 200")
     assert answer(8883, b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x3c\x00\x01a") == b"\x20\x02\x00\x00"
     assert answer(6380, b"PING\r\n") == b"+PONG\r\n"
+    shell(f"{UPGRADE} --set settings.max-message=3MiB")
+    tidings = "kubectl -n tidings exec tidings-broker-0 -c tidings -- tidings"
+    token = shell(f"{tidings} token --secret-file /run/secrets/access/token-secret --user test --admin").strip()
+    assert "3MiB" in shell(f"{tidings} settings --token {token}")
+    until(lambda: not json.loads(shell(f"{tidings} status --json --token {token}"))["cluster"]["differences"], "all nodes to agree")
 
 
 @step("Uninstall", load=False)
@@ -342,9 +395,32 @@ def uninstall(follow_page):
     until(lambda: not get("pods")["items"], "all pods to end")
     shell("helm install tidings cluster/chart -n tidings -f my-values.yaml --set access.enabled=false --wait")
     assert shell("kubectl -n tidings exec deploy/tidings-edge -- tidings sub news/hello --since earliest -n 1 2>/dev/null") == "It works\n"
-    shell("helm upgrade tidings cluster/chart -n tidings --reuse-values --set brokers.replicas=4 --wait")
+    first = shell("kubectl -n tidings exec deploy/tidings-edge -- tidings settings --json")
+    assert json.loads(first)["settings"]["max-message"] == "1MiB", "the settings in the old volumes have remained"
+    shell(f"{UPGRADE} --set brokers.replicas=4,settings.replicas=4 --wait")
     shell("helm rollback tidings -n tidings --wait")
+    assert json.loads(shell("kubectl -n tidings exec deploy/tidings-edge -- tidings settings --json"))["settings"] == json.loads(first)["settings"]
     assert "tidings-broker-3" not in shell("kubectl -n tidings exec deploy/tidings-edge -- tidings status").partition("SHARD")[2]
+
+
+@step("Settings that delete messages", load=False)
+def deletion(follow_page):
+    """This is the last step, because the others read their first message again. It uses the cluster that `uninstall` leaves."""
+    def version():
+        return json.loads(shell(f"{tidings} settings --json"))["version"]
+
+    def publish_old_message():
+        shell(f"{tidings} pub news/old message")
+        time.sleep(10)  # the retention on the page
+
+    tidings = "kubectl -n tidings exec deploy/tidings-edge -- tidings"
+    before = version()
+    publish_old_message()
+    assert "These settings delete messages" in follow_page() and version() == before + 1
+    # The code is still in the values, but accepts no other change.
+    shell(f"{UPGRADE} --set settings.retention=1h")
+    publish_old_message()
+    assert "These settings delete messages" in shell(f"! {UPGRADE} --set settings.retention=10s") and version() == before + 2
 
 
 def save_logs():

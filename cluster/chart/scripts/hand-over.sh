@@ -9,7 +9,7 @@ done
 if [ -z "$status" ]; then
   # An upgrade that repairs a stopped cluster must be possible, unless it removes a broker.
   getent hosts "$BROKERS-$COUNT.$BROKERS" >/dev/null || exit 0
-  echo "No remaining broker answers, so $BROKERS-$COUNT cannot hand over its replicas. Repair the cluster before you scale it down. Nothing was changed."
+  echo "No remaining broker answers, so $BROKERS-$COUNT cannot hand over its replicas. Repair the cluster before you scale it down. No node was changed."
   exit 1
 fi
 

@@ -25,7 +25,7 @@ app.kubernetes.io/version: {{ (first .).Chart.AppVersion | quote }}
 {{- $_ := set $options $name (ternary $value (toString (int64 $value)) (kindIs "string" $value)) }}
 {{- end }}
 {{- end }}
-{{- /* The Job that removes brokers connects to them by name. */}}
+{{- /* Jobs connect to brokers by name. */}}
 {{- if and (eq (last .) "broker") $options.hosts }}
 {{- $_ := set $options "hosts" (printf "%s,*.%s-broker" $options.hosts (include "tidings.name" (first .))) }}
 {{- end }}
@@ -43,8 +43,33 @@ app.kubernetes.io/version: {{ (first .).Chart.AppVersion | quote }}
 size={{ .Values.brokers.storage.size }},className={{ .Values.brokers.storage.className }}
 {{- end }}
 
+{{/* The settings of the cluster, as JSON with texts. */}}
+{{- define "tidings.settings" -}}
+{{- $settings := dict "replicas" "3" }}
+{{- range $name, $value := .Values.settings }}
+{{- if not (kindIs "invalid" $value) }}
+{{- $_ := set $settings $name (ternary $value (toString (int64 $value)) (kindIs "string" $value)) }}
+{{- end }}
+{{- end }}
+{{- toRawJson $settings }}
+{{- end }}
+
 {{- define "tidings.replicasPerShard" -}}
-{{ (include "tidings.options" (list . "broker") | fromYaml).replicas | default 3 }}
+{{ (include "tidings.settings" . | fromJson).replicas }}
+{{- end }}
+
+{{/* The variables with which brokers form a cluster, as YAML. Further brokers join the cluster that the first ones form. */}}
+{{- define "tidings.firstSettings" -}}
+TIDINGS_BOOTSTRAP_EXPECT: {{ include "tidings.replicasPerShard" . | quote }}
+{{- range $name, $value := include "tidings.settings" . | fromJson }}
+TIDINGS_{{ upper $name | replace "-" "_" }}: {{ quote $value }}
+{{- end }}
+{{- end }}
+
+{{/* For Jobs. The Service for clients can require TLS. */}}
+{{- define "tidings.brokerURLs" -}}
+{{- $brokers := printf "%s-broker" (include "tidings.name" .) }}
+{{- range until (int .Values.brokers.replicas) }}http://{{ $brokers }}-{{ . }}.{{ $brokers }}:8080 {{ end }}
 {{- end }}
 
 {{/* The files that nodes read from Secrets, as YAML: for each volume its Secret, and the variable for each key. */}}
@@ -86,8 +111,6 @@ tls:
 - {name: TIDINGS_DATA, value: /var/lib/tidings}
 {{- /* Kubernetes copies this label from the machine to the pod, since version 1.35. Without it, the variable is empty and has no effect. */}}
 - {name: TIDINGS_RACK, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
-{{- /* Not the number of brokers: scaling would then restart all of them. The others join the cluster that the first ones form. */}}
-- {name: TIDINGS_BOOTSTRAP_EXPECT, value: "{{ include "tidings.replicasPerShard" $ }}"}
 - {name: TIDINGS_MQTT, value: "off"}
 - {name: TIDINGS_REDIS, value: "off"}
 {{- else if $.Values.tls.secret }}

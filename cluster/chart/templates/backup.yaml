@@ -31,8 +31,7 @@ spec:
               command: [sh, -c, {{ print (.Files.Get "scripts/sign-in.sh") (.Files.Get "scripts/backup.sh") | toJson }}, backup]
               env:
                 - {name: TO, value: {{ quote .Values.backup.to }}}
-                # Not the Service for clients, which can require TLS.
-                - {name: URLS, value: "{{ range until (int .Values.brokers.replicas) }}http://{{ $name }}-broker-{{ . }}.{{ $name }}-broker:8080 {{ end }}"}
+                - {name: URLS, value: {{ include "tidings.brokerURLs" . | quote }}}
                 {{- include "tidings.signIn" . | trim | nindent 16 }}
                 {{- include "tidings.items" .Values.extraEnv | trim | nindent 16 }}
               envFrom:

@@ -29,6 +29,8 @@ spec:
     matchLabels: {{- include "tidings.selector" $brokers | nindent 6 }}
   template:
     {{- include "tidings.node" $brokers | nindent 4 }}
+          envFrom:
+            - configMapRef: {name: {{ include "tidings.name" . }}-settings}
           # A new pod is ready only when every shard has all its replicas again. So a rollout or a node drain takes the next broker
           # only when that is safe. Copying can take long, and a restart would not help, so the probe practically never gives up.
           startupProbe: {httpGet: {path: "/readyz/cluster?wait=5", port: http}, periodSeconds: 2, timeoutSeconds: 15, failureThreshold: 1000000}
@@ -48,7 +50,7 @@ spec:
         - name: restore
           {{- include "tidings.container" $brokers | nindent 10 }}
           command: [sh, -c, {{ .Files.Get "scripts/restore.sh" | toJson }}, restore, {{ quote .Values.restore.from }}]
-          {{- with pick (include "tidings.options" $brokers | fromYaml) "shards" "shard-by" "topic-retention" }}
+          {{- with pick (merge (include "tidings.options" $brokers | fromYaml) (include "tidings.settings" . | fromJson)) "shards" "shard-by" "topic-retention" }}
           args:
             {{- range $name, $value := . }}
             - {{ printf "--%s=%s" $name $value | quote }}

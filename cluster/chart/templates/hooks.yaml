@@ -2,7 +2,7 @@
 {{- $hook := list . "hook" }}
 {{- $brokers := list . "broker" }}
 {{- $resources := "{requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 256Mi}}" -}}
-# Helm changes nothing unless these Jobs succeed.
+# Helm changes nothing unless the Jobs that run before it succeed.
 # Brokers leave in a hook, because preStop cannot tell scaling from a restart, and the grace period would limit the copying.
 apiVersion: batch/v1
 kind: Job
@@ -37,6 +37,11 @@ spec:
           args: {{ include "tidings.arguments" $nodes | fromYamlArray | toJson }}
           env:
             {{- include "tidings.environment" $nodes | nindent 12 }}
+            {{- if eq $role "broker" }}
+            {{- range $variable, $value := include "tidings.firstSettings" $ | fromYaml }}
+            - {name: {{ $variable }}, value: {{ quote $value }}}
+            {{- end }}
+            {{- end }}
             - name: SECRETS
               value: >-
                 {{- range $volume, $source := include "tidings.secretsOf" $nodes | fromYaml }}
@@ -46,15 +51,23 @@ spec:
                 {{- end }}
           resources: {{ $resources }}
         {{- end }}
+{{- $settings := include "tidings.settings" . }}
+{{- $apply := dict "URLS" (include "tidings.brokerURLs" .) "SETTINGS" $settings "DIGEST" (sha256sum $settings | trunc 8) "CONFIRMED" .Values.confirmDeletion }}
+{{- $leave := dict "BROKERS" (printf "%s-broker" $name) "COUNT" .Values.brokers.replicas }}
+{{- $before := "pre-upgrade,pre-rollback" }}
+{{- range $index, $job := list
+  (dict "name" "settings" "script" "settings" "events" $before "env" (merge (dict "STAGE" "before") $apply))
+  (dict "name" "hand-over" "script" "hand-over" "events" $before "env" $leave)
+  (dict "name" "finish" "script" "settings" "events" "post-install,post-upgrade,post-rollback" "env" (merge (dict "STAGE" "after") $apply)) }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-hand-over
+  name: {{ $name }}-{{ $job.name }}
   labels: {{- include "tidings.labels" $hook | nindent 4 }}
   annotations:
-    helm.sh/hook: pre-upgrade,pre-rollback
-    helm.sh/hook-weight: "1"
+    helm.sh/hook: {{ $job.events }}
+    helm.sh/hook-weight: "{{ add1 $index }}"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
@@ -69,12 +82,14 @@ spec:
         - {name: data, emptyDir: {}}
         {{- include "tidings.volumes" $brokers | trim | nindent 8 }}
       containers:
-        - name: hand-over
+        - name: {{ $job.name }}
           {{- include "tidings.container" $brokers | nindent 10 }}
-          command: [sh, -c, {{ print (.Files.Get "scripts/sign-in.sh") (.Files.Get "scripts/hand-over.sh") | toJson }}, helm]
+          command: [sh, -c, {{ print ($.Files.Get "scripts/sign-in.sh") ($.Files.Get (printf "scripts/%s.sh" $job.script)) | toJson }}, helm]
           env:
-            - {name: BROKERS, value: {{ $name }}-broker}
-            - {name: COUNT, value: "{{ .Values.brokers.replicas }}"}
-            {{- include "tidings.signIn" . | trim | nindent 12 }}
-            {{- include "tidings.items" .Values.extraEnv | trim | nindent 12 }}
+            {{- range $variable, $value := $job.env }}
+            - {name: {{ $variable }}, value: {{ default "" $value | quote }}}
+            {{- end }}
+            {{- include "tidings.signIn" $ | trim | nindent 12 }}
+            {{- include "tidings.items" $.Values.extraEnv | trim | nindent 12 }}
           resources: {{ $resources }}
+{{- end }}

@@ -10,7 +10,7 @@
 {{- end }}
 {{- $perShard := include "tidings.replicasPerShard" . | int }}
 {{- if lt (int .Values.brokers.replicas) $perShard }}
-{{- fail (printf "brokers.replicas is %d, but each shard has %d replicas. Use more brokers, or set brokers.options.replicas when you create the cluster." (int .Values.brokers.replicas) $perShard) }}
+{{- fail (printf "brokers.replicas is %d, but each shard has %d replicas. Use more brokers, or lower settings.replicas." (int .Values.brokers.replicas) $perShard) }}
 {{- end }}
 {{- if and .Release.IsInstall .Values.restore.from }}
 {{- if not .Values.restore.secret }}
@@ -47,6 +47,12 @@
 {{- end }}
 {{- end }}
 {{- range $option := $given }}
+{{- if has $option (splitList " " "retention topic-retention topic-ttl unstored max-message replicas replace-after durability") }}
+{{- fail (printf "'%s' is a setting of the cluster. Remove it from the options and extraEnv, and set settings.%s." $option $option) }}
+{{- end }}
+{{- if eq $option "config" }}
+{{- fail "The chart cannot see the settings in a configuration file, and would undo them. Move the file's content to settings and options." }}
+{{- end }}
 {{- if has $option (splitList " " "role node http https mqtt mqtts redis redis-tls cluster advertise join bootstrap-expect data drain-window auth access jwt-secret-file password-file cluster-secret-file certificate key client-ca") }}
 {{- fail (printf "The chart sets the option '%s' itself. Remove it from the options and extraEnv; values.yaml describes the values to use instead." $option) }}
 {{- end }}
