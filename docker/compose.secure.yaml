@@ -19,6 +19,8 @@ services:
   broker-1: *node
   broker-2: *node
   broker-3: *node
+  broker-4: *node
+  broker-5: *node
   edge: *node
   balancer:
     environment:

@@ -3,6 +3,9 @@
 #
 #     docker compose up -d
 #
+# settings.json5 has the settings of the cluster. After you change them, or the nodes in this file, run ./upgrade instead of `up`, which
+# would restart all nodes at once.
+#
 # Everyone who can reach the load balancer has access. compose.secure.yaml adds TLS and access rules.
 
 x-tidings: &tidings
@@ -33,6 +36,7 @@ x-broker: &broker
     <<: *environment
     TIDINGS_ROLE: broker
     TIDINGS_BOOTSTRAP_EXPECT: "3"
+    TIDINGS_CONFIG: /secrets/settings.json5 # The first settings of a new cluster.
   networks:
     default:
       aliases: [broker]
@@ -40,7 +44,7 @@ x-broker: &broker
     setup: { condition: service_completed_successfully }
 
 services:
-  # Creates the secrets that are missing, and exits.
+  # Creates the secrets that are missing, checks and copies the settings, and exits.
   setup:
     <<: *tidings
     user: root
@@ -50,7 +54,7 @@ services:
     command: [sh, /setup]
     working_dir: /secrets
     healthcheck: { disable: true }
-    volumes: ["./setup:/setup:ro", "secrets:/secrets"]
+    volumes: ["./setup:/setup:ro", "./settings.json5:/settings.json5:ro", "secrets:/secrets"]
 
   broker-1:
     <<: *broker
@@ -64,6 +68,17 @@ services:
     <<: *broker
     hostname: broker-3
     volumes: ["broker-3:/var/lib/tidings", "secrets:/secrets:ro"]
+  # Only with COMPOSE_PROFILES=five-brokers in .env.
+  broker-4:
+    <<: *broker
+    profiles: [five-brokers]
+    hostname: broker-4
+    volumes: ["broker-4:/var/lib/tidings", "secrets:/secrets:ro"]
+  broker-5:
+    <<: *broker
+    profiles: [five-brokers]
+    hostname: broker-5
+    volumes: ["broker-5:/var/lib/tidings", "secrets:/secrets:ro"]
 
   edge:
     <<: *node
@@ -119,4 +134,6 @@ volumes:
   broker-1:
   broker-2:
   broker-3:
+  broker-4:
+  broker-5:
   secrets:

@@ -1,7 +1,7 @@
 #!/usr/bin/python3 -B
-"""Runs the Compose commands of README.md and docs/install/docker.md. Then scales, upgrades and breaks a Compose cluster under load.
+"""Runs the Compose commands of README.md and docs/install/docker.md. Then scales, configures, upgrades and breaks a Compose cluster under load.
 
-usage: Tests/Long/check_compose.py RELEASE IMAGE [readme | page | scale | upgrade]…
+usage: Tests/Long/check_compose.py RELEASE IMAGE [readme | page | scale | settings | upgrade]…
 
 RELEASE is a folder that cluster/release has written. IMAGE is the image of another build, with another version. The check needs Docker,
 Compose, Caddy 2.11, curl, mosquitto-clients and python3-websockets. It uses its own project name and free ports, and leaves only images behind.
@@ -166,6 +166,11 @@ def check_http3(page, ports):
     log("a client publishes, subscribes and resumes over HTTP/3, and the edges see its address")
 
 
+def check_agreement(page):
+    until(lambda: not json.loads(page.output_of("docker compose run --rm -T cli status --json 2>/dev/null"))["cluster"]["differences"], 60, "all nodes to agree")
+    log("five brokers and the edges of the secured cluster do not differ")
+
+
 def check_page(release, other):
     ports = {written: str(free_port()) for written in ("8080", "1883", "7379", "8443", "8883", "7380", "443")}
     prometheus = Port()
@@ -186,6 +191,7 @@ def check_page(release, other):
         # Each check follows the block that contains its text.
         checks = {
             "cli passwd": lambda: check_addresses(page, ports),
+            "COMPOSE_PROFILES": lambda: check_agreement(page),
             "caddy/env": lambda: check_http3(page, ports),
             "observability": lambda: check_monitoring(page, prometheus)}
         for block in page.blocks:
@@ -221,9 +227,28 @@ class Containers:
     def up(self, edges):
         self.compose("up", "-d", "--scale", f"edge={edges}")
         until(lambda: sorted(node["role"] for node in self.nodes()) == ["broker"] * 3 + ["edge"] * edges, 120, "a healthy cluster")
+        self.await_agreement()
 
-    def upgrade(self, image):
-        return subprocess.run([self.folder / "upgrade", image], env=self.variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    def settings(self):
+        return self.balancer.json("/v1/settings")
+
+    def await_agreement(self):
+        def agrees():
+            return {node["settings"] for node in self.nodes()} == {self.settings()["version"]} and not self.balancer.json("/v1/cluster")["cluster"]["differences"]
+        until(agrees, 60, "all nodes to have the same settings and options")
+
+    def processes(self):
+        """Returns a value for each running container that changes when it restarts."""
+        running = run("docker", "ps", "--quiet", "--filter", f"label=com.docker.compose.project={PROJECT}").split()
+        return set(run("docker", "inspect", "--format", "{{.Id}}@{{.State.StartedAt}}", *running).split())
+
+    def edit(self, name, old, new):
+        text = (self.folder / name).read_text()
+        assert text.count(old) == 1, f"{name} does not contain '{old}' once"
+        (self.folder / name).write_text(text.replace(old, new))
+
+    def upgrade(self, *words):
+        return subprocess.run([self.folder / "upgrade", *words], env=self.variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
 @contextlib.contextmanager
@@ -283,7 +308,7 @@ def check_bad_images(containers, own):
 
 
 @contextlib.contextmanager
-def under_load(release, edges):
+def under_load(release, edges, afterwards=lambda containers: None):
     """Yields a cluster and its workload. At the end, every subscriber must have every message once."""
     with release_copy(release) as folder:
         containers = Containers(folder / "tidings-compose", unpack(folder))
@@ -302,6 +327,7 @@ def under_load(release, edges):
         print(report, flush=True)
         assert report.is_good and not report.unknown, json.dumps(report.problems[:10])
         log("no message was lost or duplicated")
+        afterwards(containers)
 
 
 def add_unready_edge(containers):
@@ -349,8 +375,90 @@ def check_upgrades(release, other):
         upgrade(containers, workload, own, 3)
 
 
+def apply(containers, *words):
+    done = containers.upgrade(*words)
+    assert done.returncode == 0, done.stdout
+    containers.await_agreement()
+
+
+def check_refusal(containers, name, old, new, reason):
+    before = containers.settings(), containers.processes()
+    containers.edit(name, old, new)
+    done = containers.upgrade()
+    assert done.returncode == 1 and reason in done.stdout and (containers.settings(), containers.processes()) == before, done.stdout
+    containers.edit(name, new, old)
+
+
+def check_mistakes(containers):
+    for mistake in (
+            ("settings.json5", "24h,1GiB", "soon", "soon"),
+            ("settings.json5", "retention:", "retension:", "retension"),
+            ("settings.json5", "replicas: 3", "replicas: 5", "need 5 brokers"),
+            ("settings.json5", '"1MiB"', '"2MiB", "topic-retention": "chat/#=365d"', "has not accepted settings.json5"),
+            ("compose.yaml", "TIDINGS_DRAIN_WINDOW: 15s", "TIDINGS_RETENTION: 7d", "Move it"),
+            ("compose.yaml", 'EXPECT: "3"', "EXPECT: many", "configuration of broker-1")):
+        check_refusal(containers, *mistake)
+
+
+def change_limits(containers):
+    def publish_large():
+        return containers.balancer.request("POST", "/v1/topics/large", "x" * 100_000)[0]
+
+    assert publish_large() == 200
+    containers.edit("settings.json5", "24h,1GiB", "7d,1GiB")
+    containers.edit("settings.json5", "1MiB", "64KiB")
+    apply(containers)
+    assert publish_large() == 413 and containers.settings()["settings"]["retention"] == "7d,1GiB"
+
+
+def change_replicas(containers, old, new):
+    containers.variables["COMPOSE_PROFILES"] = "five-brokers" if new == 5 else ""
+    containers.edit("settings.json5", f"replicas: {old}", f"replicas: {new}")
+    apply(containers)
+    assert {len(shard["replicas"]) for shard in containers.balancer.json("/v1/cluster")["shards"]} == {new}
+
+
+def change_option(containers):
+    def is_on():
+        return containers.balancer.request("POST", "/v1/echo", "hello")[0] == 200
+
+    before = containers.processes()
+    assert not is_on()
+    containers.edit("compose.yaml", "TIDINGS_AUTH: none", 'TIDINGS_AUTH: none\n    TIDINGS_DIAGNOSTICS: "on"')
+    apply(containers)
+    after = containers.processes()
+    assert is_on() and len(after) == len(before) and len(before & after) == 1, "only the load balancer may remain"
+    containers.up(2)
+    assert containers.processes() == after, "the next 'up' has replaced containers"
+
+
+def check_deletion(containers):
+    shorter = ("settings.json5", "7d,1GiB", "1m,1GiB")
+    check_refusal(containers, *shorter, "--yes")
+    containers.edit(*shorter)
+    apply(containers, "--yes")
+    assert containers.settings()["settings"]["retention"] == "1m,1GiB"
+    log("a retention that deletes messages needs --yes")
+
+
+def check_settings(release, _):
+    with under_load(release, 2, afterwards=check_deletion) as (containers, workload):
+        balancer, before = containers.balancer, containers.processes()
+        with no_request_fails(balancer, workload, "mistakes"):
+            check_mistakes(containers)
+        with no_request_fails(balancer, workload, "other retention and max-message"):
+            change_limits(containers)
+        # The second round adds brokers under the names of those that have left.
+        for old, new in ((3, 5), (5, 3)) * 2:
+            with no_request_fails(balancer, workload, f"{new} brokers and replicas"):
+                change_replicas(containers, old, new)
+        assert containers.processes() == before, "a node has restarted"
+        with no_request_fails(balancer, workload, "another option of all nodes"):
+            change_option(containers)
+
+
 def main():
-    checks = {"readme": check_readme, "page": check_page, "scale": check_scaling, "upgrade": check_upgrades}
+    checks = {"readme": check_readme, "page": check_page, "scale": check_scaling, "settings": check_settings, "upgrade": check_upgrades}
     if len(sys.argv) < 3 or not pathlib.Path(sys.argv[1], "SHA256SUMS").exists() or not set(sys.argv[3:]) <= set(checks):
         sys.exit(__doc__.strip())
     for name in sys.argv[3:] or checks:

@@ -12,7 +12,7 @@ from .program import ROOT, UNIT, ReleaseError, run, write
 CLIENTS = ROOT / "Sources/Clients"
 DEBIAN = ROOT / "cluster/packages/debian"
 COMPOSE_FILES = [
-    ".env", "compose*.yaml", "setup", "upgrade", "balancer/Dockerfile", "balancer/*.cfg", "balancer/*.lua", "balancer/start",
+    ".env", "compose*.yaml", "settings.json5", "setup", "upgrade", "balancer/Dockerfile", "balancer/*.cfg", "balancer/*.lua", "balancer/start",
     "caddy/Caddyfile", "caddy/env", "observability/**/*", "secure/env", "secure/rules"]
 
 

@@ -13,7 +13,7 @@ import jsonschema
 import yaml
 
 from harness.cluster import Cluster
-from harness.node import BINARY, ROOT, Node, free_port
+from harness.node import BINARY, ROOT, Node, free_port, until
 
 DOCKER = ROOT / "docker"
 UNIT = ROOT / "docs" / "systemd" / "tidings.service"
@@ -47,6 +47,8 @@ class DeploymentTests(unittest.TestCase):
         environment = {"TIDINGS_ADVERTISE": "10.0.0.1:7400"} | environment | {"TIDINGS_DATA": str(self.folder / "data")}
         if "TIDINGS_CLUSTER_SECRET_FILE" in environment:
             environment["TIDINGS_CLUSTER_SECRET_FILE"] = str(self.secret)
+        if "TIDINGS_CONFIG" in environment:
+            environment["TIDINGS_CONFIG"] = str(DOCKER / "settings.json5")
         plain = {name: value for name, value in os.environ.items() if not name.startswith("TIDINGS_")}
         done = subprocess.run([BINARY, "check-config", "--json", *words], env=plain | environment, capture_output=True, text=True, timeout=20)
         found = json.loads(done.stdout)
@@ -142,6 +144,36 @@ class DeploymentTests(unittest.TestCase):
         with Node() as node:
             for path in probes:
                 self.assertEqual(node.get(path, timeout=30)[0], 200, path)
+
+    def test_names_of_settings(self):
+        """The chart and Compose know all settings, so that none can be given as an option that has no effect"""
+        with Node("--shards", "1") as node:
+            names = set(node.json("/v1/settings")["settings"])
+        self.assertEqual(set(json.loads((CHART / "values.schema.json").read_text())["properties"]["settings"]["properties"]), names)
+        self.assertEqual(set(re.search(r'"(retention .*?)"', (CHART / "templates" / "validation.yaml").read_text())[1].split()), names)
+        self.assertEqual(set(re.search(r"TIDINGS_\((.*?)\)", (DOCKER / "upgrade").read_text())[1].lower().replace("_", "-").split("|")), names)
+
+    def test_chart_applies_settings(self):
+        """Before an upgrade, the chart applies all settings but more replicas, and deletes messages only with the code for that change"""
+        def apply(urls, retention, confirmed=""):
+            variables = {
+                "PATH": f"{BINARY.parent}:{os.defpath}", "STAGE": "before", "URLS": urls, "DIGEST": "abc", "CONFIRMED": confirmed,
+                "SETTINGS": f'{{"replicas":"5","retention":"{retention}"}}'}
+            return subprocess.run(["sh", CHART / "scripts" / "settings.sh"], env=variables, capture_output=True, text=True, timeout=60)
+
+        down = f"http://127.0.0.1:{free_port()}"
+        self.assertEqual(apply(down, "7d").returncode, 0)
+        with Node("--shards", "1") as node:
+            node.publish("old", "message")
+            self.assertEqual(apply(f"{down} {node.url}", "7d").returncode, 0)
+            until(lambda: json.loads(node.request("POST", "/v1/settings?dry-run=true", '{"retention":"1s"}')[2])["deletes"], 20, "the message to age")
+            for confirmed in ("", "v1-abc", "v2-def"):
+                done = apply(node.url, "1s", confirmed)
+                self.assertEqual(done.returncode, 1)
+                self.assertIn("confirmDeletion=v2-abc", done.stdout)
+            self.assertEqual(apply(node.url, "soon").returncode, 1)
+            self.assertEqual(apply(node.url, "1s", "v2-abc").returncode, 0)
+            self.assertEqual(node.json("/v1/settings")["version"], 3)
 
     def test_chart_backs_up(self):
         """The chart's backup signs in, skips a broker that is down, and fails if all are"""
