@@ -965,7 +965,8 @@ class Client {
   /** The first data of a transport has arrived, so the transport works. */
   opened(stream, facts = {}) {
     stream.hear();
-    if (stream.opened) return;
+    // An answer that had arrived completely is still delivered after its request was aborted.
+    if (stream.opened || stream.signal.aborted) return;
     stream.opened = this.#hasReachedNode = true;
     this.#planRenewal(this.#topics);
     this.#tell({ state: "connected", transport: stream.transport, error: undefined, ...facts });

@@ -135,6 +135,21 @@ class JoiningTests(unittest.TestCase):
           room.take({ count: 2, members: [{ id: "b" }], truncated: true });
           return [left, [...room.members.keys()]];"""), [[{"id": "a"}], ["b"]])
 
+    def test_late_answer(self):
+        """JavaScript: an answer that arrives while the client closes does not make its status `connected`"""
+        self.assertEqual(self.js.run("""
+          const polling = connect(client.base.href, { transports: ["longpoll"] });
+          const turn = () => new Promise((resolve) => setImmediate(resolve));
+          const answer = await new Promise((asked) => {
+            polling.ask = () => new Promise(asked);
+            polling.presence("late");
+          });
+          polling.close();
+          await turn();
+          answer({ events: [] });
+          await turn();
+          return polling.status.state;"""), "closed")
+
     def test_many(self):
         """JavaScript: 600 subscriptions that are opened and closed at once do not make the node close the WebSocket"""
         self.js.run("globalThis.all = Array.from({ length: 600 }, (_, number) => follow(`room${number}`, `many/${number}`))")
