@@ -1,5 +1,5 @@
-// with: Tests/Unit/Cluster/Wire/MessageSource.swift Tests/Unit/Cluster/Wire/MessageSource+Groups.swift
-// Tests/Unit/Cluster/Wire/MessageSource+Sessions.swift max_len: 2048
+// with: Tests/Unit/Cluster/Wire/MessageSource.swift Tests/Unit/Cluster/Wire/MessageSource+Groups.swift Tests/Unit/Cluster/Wire/MessageSource+Sessions.swift
+// max_len: 2048
 import Consumers
 import Core
 import Feeds

@@ -1,5 +1,5 @@
-// with: Tests/Long/fuzz/requests/FuzzedNode.swift Tests/Long/fuzz/requests/Script.swift
-// Tests/Long/fuzz/requests/Examples.swift max_len: 4096
+// with: Tests/Long/fuzz/requests/FuzzedNode.swift Tests/Long/fuzz/requests/Script.swift Tests/Long/fuzz/requests/Examples.swift
+// max_len: 4096
 import Core
 
 // An input is a script: a sequence of requests in all protocols, with pauses and restarts. It runs on a real edge with
