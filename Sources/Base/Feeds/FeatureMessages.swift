@@ -82,14 +82,15 @@ public struct FeatureRequest: Sendable {
     case repeated
     /// Like `repeated`, and it does not overtake the unstored messages of its own turn or of earlier ones.
     case afterUnstored
-    /// Like `repeated`, and the leader that accepts it remembers the edge. When that leader is lost, the edge receives
-    /// `ended`.
-    case attaching
+    /// Through the `Attachment`. If that ends before the answer, the request is repeated in the next one.
+    case attached
   }
 
   public var feature: FeatureTag
   public var message: FeatureMessage
   public var routing: Routing
+  /// The router sets it for `Routing.attached`.
+  public var stamp: Attachment.Stamp?
   public var isBulk: Bool
 
   public init<Value: FeatureValue>(_ value: Value, _ routing: Routing) {
@@ -100,7 +101,8 @@ public struct FeatureRequest: Sendable {
   }
 
   /// A request that has arrived from another node.
-  public init(feature: FeatureTag, message: FeatureMessage, isBulk: Bool = false) {
+  public init(feature: FeatureTag, message: FeatureMessage, isBulk: Bool = false, stamp: Attachment.Stamp? = nil) {
+    self.stamp = stamp
     self.feature = feature
     self.message = message
     routing = .forClient
@@ -115,16 +117,19 @@ public struct FeatureReply: Sendable {
     /// A message without a request. Each piece contains complete records of the log, in order. Links check them and do
     /// not copy them.
     case push(FeatureMessage, pieces: [Bytes])
-    /// The leader no longer remembers the edge, see `FeatureRequest.Routing.attaching`.
-    case ended(ShardError)
   }
 
   public var shard: ShardID
   public var feature: FeatureTag
   public var content: Content
+  /// For a push to an attached edge, and for the end of its attachment.
+  public var stamp: Attachment.Stamp?
   public var isBulk: Bool
 
-  public init(shard: ShardID, feature: FeatureTag, _ content: Content, isBulk: Bool = false) {
+  public init(
+    shard: ShardID, feature: FeatureTag, _ content: Content, isBulk: Bool = false, stamp: Attachment.Stamp? = nil
+  ) {
+    self.stamp = stamp
     self.isBulk = isBulk
     self.shard = shard
     self.feature = feature
@@ -166,10 +171,10 @@ extension ShardReply {
         isBulk: isBulk))
   }
 
-  public static func push<Value: FeatureValue>(_ value: Value, pieces: [Bytes] = [], from shard: ShardID) -> ShardReply
-  {
-    .feature(
-      FeatureReply(shard: shard, feature: Value.feature, .push(.value(value), pieces: pieces), isBulk: value.isBulk))
+  public static func push<Value: FeatureValue>(
+    _ value: Value, pieces: [Bytes] = [], from shard: ShardID, stamp: Attachment.Stamp? = nil
+  ) -> ShardReply {
+    .feature(FeatureReply(shard: shard, feature: Value.feature, .push(.value(value), pieces: pieces), stamp: stamp))
   }
 
   /// Nil unless this is a valid push of that type. The node has logged an invalid one when it arrived.
@@ -179,4 +184,8 @@ extension ShardReply {
     else { return nil }
     return (try? message.decode(as: type)).map { ($0, pieces) }
   }
+}
+
+extension Result where Failure == ShardError {
+  public var refusal: ShardError? { if case .failure(let refusal) = self { refusal } else { nil } }
 }

@@ -14,7 +14,8 @@ extension ShardRequest {
     case .interest: return .feedEnded(shard, refusal)
     case .owned: return .owned(OwnedReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .feature(let request):
-      return .feature(FeatureReply(shard: shard, feature: request.feature, .answer(ticket, .failure(refusal))))
+      return .feature(
+        FeatureReply(shard: shard, feature: request.feature, .answer(ticket, .failure(refusal)), stamp: request.stamp))
     }
   }
 }

@@ -48,7 +48,6 @@ final class HostedShard {
     replicaSettings.members = Membership(voters: isNewHere ? [] : settings.firstVoters(id))
     replicaSettings.isClustered = settings.isClustered
     replicaSettings.features = settings.features
-    if !settings.isClustered { replicaSettings.settlingTime = .zero }
     replicaSettings.reportsCommits = settings.observer != nil
     settings.adjustReplica(&replicaSettings)
     var journal = settings.journal

@@ -45,15 +45,17 @@ public struct ShardContext<Table: FeatureTable> {
     host.send(.answer(FeatureAnswer(shard: id, ticket: requester.ticket, result: result)), to: requester.edge)
   }
 
-  /// Without an edge, the push goes to one on the leader's node.
-  public func push(_ value: some FeatureValue, pieces: [Bytes] = [], to edge: EdgeReactorID?) {
-    host.send(.push(value, pieces: pieces, from: id), to: edge)
+  public func push(_ value: some FeatureValue, pieces: [Bytes] = [], to edge: EdgeIdentity) {
+    host.push(value, pieces: pieces, to: edge)
   }
 
-  /// Tells an edge that the leader no longer remembers it.
-  public func detach(_ edge: EdgeReactorID, _ reason: ShardError) {
-    host.send(.feature(FeatureReply(shard: id, feature: feature, .ended(reason))), to: edge)
-  }
+  /// Gives work to an edge of the leader's own node. That needs no attachment.
+  public func pushToOwnNode(_ value: some FeatureValue) { host.send(.push(value, from: id), to: nil) }
+
+  public func contact(with edge: EdgeIdentity) -> EdgeContact { host.contact(with: edge, for: feature) }
+
+  /// Whether `EdgeEvent.settled` has come.
+  public var isSettled: Bool { host.isSettled(feature) }
 
   // MARK: The log
 
@@ -158,6 +160,9 @@ package protocol FeatureHost: ShardContents {
 
   func refusal(unless requirement: ShardRequirement) -> ShardError?
   func observeTurns(_ isOn: Bool, for feature: FeatureTag)
+  func contact(with edge: EdgeIdentity, for feature: FeatureTag) -> EdgeContact
+  func isSettled(_ feature: FeatureTag) -> Bool
+  func push(_ value: some FeatureValue, pieces: [Bytes], to edge: EdgeIdentity)
   func send(_ reply: ShardReply, to edge: EdgeReactorID?)
   func propose(
     _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose,

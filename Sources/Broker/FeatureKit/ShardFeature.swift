@@ -15,12 +15,15 @@ public protocol ShardFeature: AnyObject, SendableMetatype {
   /// The metrics for which `measure` returns values.
   static var gauges: [FeatureGauge] { get }
 
-  /// After `settlingTime`, a new leader has heard from all edges.
-  init(shard: ShardID, settlingTime: TimeSpan)
+  /// How long an edge may be absent until it is lost. A feature that has none gets no `EdgeEvent`.
+  static var grace: TimeSpan? { get }
+
+  init()
 
   /// Handles a request, which must get exactly one answer, now or later.
   func handle(_ operation: Operation, from requester: Requester, _ shard: ShardContext<Table>)
   func handle(_ event: ShardEvent, _ shard: ShardContext<Table>)
+  func handle(_ event: EdgeEvent, _ shard: ShardContext<Table>)
   /// Asked after each tick. An idle feature gets its next tick after a request, a removal, or any event but
   /// `maintenance`.
   func isIdle(_ shard: ShardContext<Table>) -> Bool
@@ -38,12 +41,11 @@ public enum ShardRequirement: Sendable {
   case appending
 }
 
-/// Apart from `steppedDown` and `edgeLost`, only a leader receives events.
+/// Apart from `steppedDown`, only a leader receives events.
 public enum ShardEvent {
   case leads
   /// Requests that still wait for the feature get this error.
   case steppedDown(ShardError)
-  case edgeLost(EdgeReactorID)
   /// Commands of any feature were applied.
   case applied
   /// There are no more requests for now. Only after `ShardContext.observeTurns`.
@@ -54,11 +56,38 @@ public enum ShardEvent {
   case maintenance
 }
 
+/// What a leader learns about edges through their `Attachment`.
+public enum EdgeEvent {
+  /// The edge may have missed pushes, and now reports everything that it holds.
+  case attached(EdgeIdentity)
+  /// The edge no longer holds what it has not reported since `attached`.
+  case reported(EdgeIdentity)
+  /// The edge was absent for the feature's `grace`. If it returns, it is `attached` again.
+  case lost(EdgeIdentity)
+  /// Each edge of the earlier leaders has reported, or is lost.
+  case settled
+}
+
+public enum EdgeContact {
+  case ready
+  /// It receives pushes, but is still reporting, or has enough records on their way.
+  case busy
+  /// It has no attachment, so it misses pushes.
+  case absent
+  case lost
+}
+
+extension ShardError {
+  public static let notAttached = invalid("the request must come through an attachment")
+}
+
 /// Who receives the reply to a request.
 public struct Requester: Sendable {
   public let edge: EdgeReactorID
   public let ticket: Ticket
   public let payer: Payer
+  /// Nil unless the request has come through an `Attachment`.
+  public package(set) var identity: EdgeIdentity?
 
   public init(edge: EdgeReactorID, ticket: Ticket, payer: Payer = .node) {
     self.edge = edge
@@ -80,11 +109,15 @@ public struct FeatureGauge: Hashable, Sendable {
 
 extension FeatureTables {
   /// The empty tables of these features.
-  public init(of features: [any ShardFeature.Type]) { self.init(features.map { $0.tableType }) }
+  public init(of features: [any ShardFeature.Type]) { self.init(features.map { $0.tableType } + [EdgeRoster.self]) }
 }
 
 extension ShardFeature {
   public static var tag: FeatureTag { Operation.feature }
+
+  public static var grace: TimeSpan? { nil }
+
+  public func handle(_ event: EdgeEvent, _ shard: ShardContext<Table>) {}
 
   public func removed(_ removal: Table.Removal, _ shard: ShardContext<Table>) {}
 
@@ -96,7 +129,7 @@ extension ShardFeature {
     case .answer(let ticket, .success(let message)):
       .answer(ticket, .success(.value(try message.decode(as: Answer.self))))
     case .push(let message, let pieces): .push(.value(try message.decode(as: Push.self)), pieces: pieces)
-    case .answer(_, .failure), .ended: content
+    case .answer(_, .failure): content
     }
   }
 
@@ -110,6 +143,7 @@ extension ShardFeature {
     handle(try message.decode(as: Operation.self), from: requester, context(host))
   }
 
+  package func receive(_ event: EdgeEvent, on host: any FeatureHost) { handle(event, context(host)) }
   package func receive(_ event: ShardEvent, on host: any FeatureHost) { handle(event, context(host)) }
 
   /// Returns whether the feature needs the next tick.

@@ -8,6 +8,8 @@ internal import Shard
 /// feature is never called from within its own request for a read.
 struct FeatureSet {
   let all: [(tag: FeatureTag, requirement: ShardRequirement, feature: any ShardFeature)]
+  /// The features that remember edges.
+  let graces: [(tag: FeatureTag, grace: TimeSpan)]
   /// The features that receive `turnEnded`.
   var turnObservers: [FeatureTag] = []
   /// For each feature, whether it receives the next tick.
@@ -21,13 +23,13 @@ struct FeatureSet {
   var time: WallTime
 
   init(_ settings: ReplicaSettings, time: WallTime) {
-    all = settings.features.map {
-      ($0.tag, $0.requirement, $0.init(shard: settings.shard, settlingTime: settings.settlingTime))
-    }
+    all = settings.features.map { ($0.tag, $0.requirement, $0.init()) }
+    graces = settings.features.compactMap { feature in feature.grace.map { (feature.tag, $0) } }
     needsTick = all.map { _ in true }
     self.time = time
     precondition(
-      Set(all.map(\.tag) + [.keys, SettingsRequest.feature]).count == all.count + 2, "two features have the same tag")
+      Set(all.map(\.tag) + [.keys, .attachment, SettingsRequest.feature]).count == all.count + 3,
+      "two features have the same tag")
   }
 
   mutating func wakeAll() { for index in needsTick.indices { needsTick[index] = true } }
@@ -137,6 +139,9 @@ struct ReplicaFeatureHost: FeatureHost {
   // MARK: From the replica to the features
 
   func handle(_ request: FeatureRequest, from requester: Requester) {
+    if let stamp = request.stamp, !admit(request, stamp, from: requester.edge) { return }
+    var requester = requester
+    requester.identity = request.stamp?.edge
     var problem = ShardError.invalid("this broker does not have feature \(request.feature.value)")
     if let index = replica.features.all.firstIndex(where: { $0.tag == request.feature }) {
       let (_, requirement, feature) = replica.features.all[index]

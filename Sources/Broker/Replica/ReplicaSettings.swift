@@ -72,8 +72,6 @@ public struct ReplicaSettings: Sendable {
 
   /// All replicas of a shard must have the same features.
   public var features: [any ShardFeature.Type] = []
-  /// After this time, a new leader has heard from all edges. Zero if there are no other nodes.
-  public var settlingTime = TimeSpan.seconds(5)
   /// The time between two requests of a damaged replica to be repaired.
   public var repairRequestInterval = TimeSpan.seconds(1)
 

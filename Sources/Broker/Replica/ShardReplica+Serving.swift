@@ -44,7 +44,7 @@ extension ShardReplica {
     admission.stamp(group.lastTime)
     leaseWatch = LeaseWatch()
     if !isOnlyReplica { feeds.completeAt = clock + FeedTable.openingTime }
-    featureHost.announce(.leads)
+    featureHost.awaitEdges()
     output.facts.append(.becameLeader(term: group.term))
   }
 
@@ -53,6 +53,7 @@ extension ShardReplica {
     guard isServing else { return }
     isServing = false
     featureHost.announce(.steppedDown(readRefusal))
+    featureHost.detachAll(readRefusal)
     admission.gate.reset()
     refuseWaiting(readRefusal, into: &output)
     // When its feed has ended, a router no longer believes the refusals of this broker.

@@ -38,6 +38,7 @@ public final class ShardReplica {
   /// Whether a command with settings is not applied yet.
   var hasProposedSettings = false
   var features: FeatureSet
+  var attachments = Attachments()
   var leaseWatch = LeaseWatch()
   let reader: ReplicaReader
   let transfers: ReplicaTransfers
@@ -184,6 +185,7 @@ public final class ShardReplica {
     feeds.pushProgress(settings.shard, upTo: committed, into: &output)
     reader.tick(at: now)
     if isServing {
+      featureHost.tickAttachments()
       if features.needsTick.contains(true) { featureHost.tick() }
       appendCommands(wall: wall, into: &output)
     }
@@ -210,7 +212,7 @@ public final class ShardReplica {
     feeds.remove(edge)
     admission.order.remove(edge)
     leaseWatch.edgeLost(at: clock)
-    featureHost.announce(.edgeLost(edge))
+    featureHost.linkClosed(edge)
   }
 
   private func push(unstored records: Bytes, from edge: EdgeReactorID, into output: inout ReplicaOutput) {

@@ -76,7 +76,8 @@ private struct ReplyHead: Coded {
         6,
         .feature(
           FeatureReply(
-            shard: .blank, feature: c.value(reply.feature), c.value(reply.content), isBulk: c.flag(reply.isBulk))))
+            shard: .blank, feature: c.value(reply.feature), c.value(reply.content), isBulk: c.flag(reply.isBulk),
+            stamp: c.optional(reply.stamp))))
     case .unstoredAnswer(_, let refusal): return c.kind(7, .unstoredAnswer(.blank, c.optional(refusal)))
     case .published, .push, .unstored: preconditionFailure("the hot path has its own encoder")
     }
@@ -150,14 +151,13 @@ extension ReadReply.Page: Coded {
 
 /// Without its pieces.
 extension FeatureReply.Content: Coded {
-  public static let blanks: [Self] = [.answer(.none, .success(.blank)), .push(.blank, pieces: []), .ended(.blank)]
+  public static let blanks: [Self] = [.answer(.none, .success(.blank)), .push(.blank, pieces: [])]
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .answer(let ticket, let result):
       c.kind(0, .answer(Ticket(c.number(ticket.value)), c.result(result, blank: .blank, c.value)))
     case .push(let message, let pieces): c.kind(1, .push(c.value(message), pieces: pieces))
-    case .ended(let refusal): c.kind(2, .ended(c.value(refusal)))
     }
   }
 }

@@ -74,7 +74,8 @@ extension ShardRequest.Operation: Coded {
         4,
         .feature(
           FeatureRequest(
-            feature: c.value(request.feature), message: c.value(request.message), isBulk: c.flag(request.isBulk))))
+            feature: c.value(request.feature), message: c.value(request.message), isBulk: c.flag(request.isBulk),
+            stamp: c.optional(request.stamp))))
     case .publish, .unstored: preconditionFailure("records have their own encoder")
     }
   }

@@ -189,6 +189,7 @@ public final class EdgeReactor: EdgeState {
     case .newLeader, .unstoredAnswer: break
     case .history(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .owned(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
+    case .feature(let signal) where signal.feature == .attachment: registry.leaders.receive(signal)
     case .feature(let message):
       if case .answer(let ticket, _) = message.content, ticket == .none || ticket.owner.connectionSlot != nil {
         connection(of: ticket)?.answer(ticket.number, with: reply)
@@ -197,6 +198,8 @@ public final class EdgeReactor: EdgeState {
       }
     }
   }
+
+  public var identity: EdgeIdentity { registry.leaders.identity }
 
   private func route(_ results: [PublishResult], of shard: ShardID) {
     let publishing = publishing
@@ -251,6 +254,7 @@ public final class EdgeReactor: EdgeState {
       reading.advanceReaders()
     }
     registry.requests.flush()
+    registry.leaders.finishReports()
     if publishing.hasUnstored { publishing.unstored.flush { shards.send(.publish($1, from: id), to: $0) } }
     if publishing.hasMessages, publishWaitEnd == nil {
       publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) }

@@ -46,6 +46,7 @@ public final class Registry {
   }
 
   public unowned(unsafe) let edge: EdgeContext
+  public let leaders: Leaders
   public var listeners: [ListenerProtocol: Listener] = [:]
   /// Requests to the shards. They are sent before the publishes of the turn.
   public var requests: [Batch] = []
@@ -78,7 +79,10 @@ public final class Registry {
 
   package static var timerKind: UInt8 { 9 }
 
-  package init(_ edge: EdgeContext) { self.edge = edge }
+  package init(_ edge: EdgeContext) {
+    self.edge = edge
+    leaders = Leaders(edge)
+  }
 
   /// Keeps an object for as long as the edge exists, and offers it to later plug-ins.
   @discardableResult public func add<Service: AnyObject>(_ service: Service) -> Service {

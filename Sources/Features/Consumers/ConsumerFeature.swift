@@ -14,7 +14,7 @@ public final class ConsumerFeature: ShardFeature {
   /// acknowledgements by many subscribers need only one small entry. For lookups only.
   private var mergeable: [String: (proposal: Proposal, cursor: Cursor, reset: Bool)] = [:]
 
-  public init(shard: ShardID, settlingTime: TimeSpan) {}
+  public init() {}
 
   public func handle(_ operation: ConsumerOperation, from requester: Requester, _ shard: ShardContext<ConsumerTable>) {
     let reply: ShardContext<ConsumerTable>.Completion = { shard.reply(to: requester, $0) }
@@ -47,7 +47,7 @@ public final class ConsumerFeature: ShardFeature {
   public func handle(_ event: ShardEvent, _ shard: ShardContext<ConsumerTable>) {
     switch event {
     case .tick, .steppedDown: mergeable = [:]
-    case .leads, .edgeLost, .applied, .turnEnded, .maintenance: break
+    case .leads, .applied, .turnEnded, .maintenance: break
     }
   }
 

@@ -39,7 +39,7 @@ final class InspectionFeature: ShardFeature {
   private var round: Round?
   private var nextRoundAt = Instant.zero
 
-  init(shard: ShardID, settlingTime: TimeSpan) {}
+  init() {}
 
   func handle(_ request: InspectionRequest, from requester: Requester, _ shard: Shard) {
     func answer(_ answer: InspectionAnswer) { shard.reply(to: requester, .success(answer)) }
@@ -72,7 +72,7 @@ final class InspectionFeature: ShardFeature {
       nextRoundAt = .zero
     case .maintenance:
       if shard.now >= round.map({ $0.continued + InspectionLimits.roundTimeout }) ?? nextRoundAt { beginRound(shard) }
-    case .leads, .edgeLost, .applied, .turnEnded, .tick: break
+    case .leads, .applied, .turnEnded, .tick: break
     }
   }
 
@@ -121,7 +121,7 @@ final class InspectionFeature: ShardFeature {
     let groups = shard.groups.all.map(\.group)
     guard !consumers.isEmpty || !groups.isEmpty else { return }
     round = Round(consumers: consumers, groups: groups, began: shard.now, continued: shard.now)
-    shard.push(InspectionAnswer.roundIsDue, to: nil)
+    shard.pushToOwnNode(InspectionAnswer.roundIsDue)
   }
 
   private func continueRound(_ shard: Shard) -> InspectionAnswer {

@@ -14,7 +14,7 @@ public final class ListFeature<Row: ListedRow>: ShardFeature {
   /// The nodes that have the newest version.
   private var waiting: [(requester: Requester, version: ListVersion, until: Instant)] = []
 
-  public init(shard: ShardID, settlingTime: TimeSpan) {}
+  public init() {}
 
   public func handle(_ operation: ListOperation<Row>, from requester: Requester, _ shard: ShardContext<ListTable<Row>>)
   {
@@ -37,7 +37,6 @@ public final class ListFeature<Row: ListedRow>: ShardFeature {
       for node in exchange(&waiting, with: []) {
         shard.reply(to: node.requester, Result<Answer, ShardError>.failure(error))
       }
-    case .edgeLost(let edge): waiting.removeAll { $0.requester.edge == edge }
     case .leads, .turnEnded, .maintenance: break
     }
   }

@@ -15,7 +15,7 @@ extension ShardRequest.Operation {
 
 extension PresenceOperation: FeatureValue {
   public static let feature = FeatureTag.presence
-  public static let blanks: [Self] = [.announce(.blank), .query(.blank)]
+  public static let blanks: [Self] = [.report(.blank), .query(.blank)]
 
   public var isBulk: Bool { if case .query = self { true } else { false } }
 
@@ -23,7 +23,7 @@ extension PresenceOperation: FeatureValue {
 
   public func coded(by c: Coder) -> Self {
     switch self {
-    case .announce(let announcement): c.kind(0, .announce(c.value(announcement)))
+    case .report(let report): c.kind(0, .report(c.value(report)))
     case .query(let request): c.kind(1, .query(c.value(request)))
     }
   }
@@ -31,31 +31,15 @@ extension PresenceOperation: FeatureValue {
 
 extension PresenceAnswer: FeatureValue {
   public static let feature = FeatureTag.presence
-  public static let blanks: [Self] = [.receipt(.blank), .list(.blank)]
+  public static let blanks: [Self] = [.reported(refused: []), .list(.blank)]
 
-  /// A receipt must stay in order with the pushes that it counts.
   public var isBulk: Bool { if case .list = self { true } else { false } }
 
   public func coded(by c: Coder) -> Self {
     switch self {
-    case .receipt(let receipt): c.kind(0, .receipt(c.value(receipt)))
+    case .reported(let refused): c.kind(0, .reported(refused: c.elements(refused)))
     case .list(let list): c.kind(1, .list(c.value(list)))
     }
-  }
-}
-
-extension PresencePush: FeatureValue {
-  public static let feature = FeatureTag.presence
-  public static let blanks = [Self(shard: .blank, table: 0, number: 0, changes: [])]
-
-  /// Nil unless the reply is a valid push about presence.
-  public init?(_ reply: ShardReply) {
-    guard let push = reply.pushed(as: Self.self)?.value, push.shard == reply.shard else { return nil }
-    self = push
-  }
-
-  public func coded(by c: Coder) -> Self {
-    Self(shard: c.value(shard), table: c.number(table), number: c.number(number), changes: c.elements(changes))
   }
 }
 
@@ -70,18 +54,23 @@ extension PresenceMember: Coded {
 }
 
 extension PresenceEntry: Coded {
-  public static let blanks = [Self(topic: .blank, member: .blank)]
-
-  public func coded(by c: Coder) -> Self { Self(topic: c.value(topic), member: c.value(member), owner: c.value(owner)) }
-}
-
-extension PresenceAnnouncement: Coded {
-  public static let blanks = [Self(source: 0, sequence: 0)]
+  public static let blanks = [Self(topic: .blank, id: Bytes())]
 
   public func coded(by c: Coder) -> Self {
     Self(
-      source: c.number(source), sequence: c.number(sequence), begins: c.flag(begins), completes: c.flag(completes),
-      entries: c.elements(entries), watch: c.elements(watch), unwatch: c.elements(unwatch))
+      topic: c.value(topic), id: c.id(id), data: c.text(data, atMost: PresenceLimits.dataBytes), since: c.value(since),
+      owner: c.value(owner))
+  }
+}
+
+extension PresenceRow {
+  public static let blanks: [Self] = [.member(.blank), .watch(.blank)]
+
+  public func coded(by c: Coder) -> Self {
+    switch self {
+    case .member(let entry): c.kind(0, .member(c.value(entry)))
+    case .watch(let topic): c.kind(1, .watch(c.value(topic)))
+    }
   }
 }
 
@@ -92,16 +81,6 @@ extension PresenceListRequest: Coded {
     Self(
       filters: c.elements(filters), limit: c.number(limit, atMost: PresenceLimits.elements),
       after: c.optional(after, blank: Bytes(), c.id), wantsCountOnly: c.flag(wantsCountOnly))
-  }
-}
-
-extension PresenceReceipt: Coded {
-  public static let blanks = [Self(table: 0, sequence: 0, pushes: 0)]
-
-  public func coded(by c: Coder) -> Self {
-    Self(
-      table: c.number(table), sequence: c.number(sequence), pushes: c.number(pushes), wantsWhole: c.flag(wantsWhole),
-      refused: c.elements(refused))
   }
 }
 
@@ -128,7 +107,8 @@ extension PresenceList.Entry: Coded {
   }
 }
 
-extension PresenceChange: Coded {
+extension PresenceChange: FeatureValue {
+  public static let feature = FeatureTag.presence
   public static let blanks = [Self(topic: .blank)]
 
   public func coded(by c: Coder) -> Self {

@@ -52,16 +52,8 @@ public struct PresenceMirror {
   }
 
   /// Applies a push of the leader and returns what to report to clients.
-  public mutating func apply(_ push: PresencePush) -> [Update] {
-    var updates: [Update] = []
-    for change in push.changes {
-      guard lists[change.topic] != nil, let update = apply(change) else { continue }
-      updates.append(update)
-    }
-    return updates
-  }
-
-  private mutating func apply(_ change: PresenceChange) -> Update? {
+  public mutating func apply(_ change: PresenceChange) -> Update? {
+    guard lists[change.topic] != nil else { return nil }
     var update = Update(topic: change.topic, count: 0)
     if change.begins {
       lists[change.topic]!.stateNumber &+= 1

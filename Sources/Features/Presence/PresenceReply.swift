@@ -1,34 +1,12 @@
 public import Core
 public import Feeds
 
-/// A leader's reply to a presence announcement or query.
+/// A leader's reply to a presence report or query.
 public typealias PresenceReply = FeatureAnswer<PresenceAnswer>
 
 public enum PresenceAnswer: Sendable, Hashable {
-  case receipt(PresenceReceipt)
+  case reported(refused: [PresenceRejection])
   case list(PresenceList)
-}
-
-/// The result of an announcement.
-public struct PresenceReceipt: Sendable, Hashable {
-  /// Identifies the leader's table. A later leader has a higher number.
-  public var table: UInt64
-  public var sequence: UInt64
-  /// How many pushes this edge had been sent before.
-  public var pushes: UInt64
-  /// The table does not know the previous announcement. The edge must announce its complete state.
-  public var wantsWhole: Bool
-  public var refused: [PresenceRejection]
-
-  public init(
-    table: UInt64, sequence: UInt64, pushes: UInt64, wantsWhole: Bool = false, refused: [PresenceRejection] = []
-  ) {
-    self.table = table
-    self.sequence = sequence
-    self.pushes = pushes
-    self.wantsWhole = wantsWhole
-    self.refused = refused
-  }
 }
 
 /// A member that was refused, and the reason.
@@ -70,7 +48,7 @@ public struct PresenceList: Sendable, Hashable {
   public var count: Int
   /// There are more topics or members than are listed.
   public var isTruncated: Bool
-  /// The leader is new, and some edges may not have announced their members yet.
+  /// The leader is new, and some edges may not have reported their members yet.
   public var isPartial: Bool
 
   public init(topics: [Entry], count: Int, isTruncated: Bool = false, isPartial: Bool = false) {
@@ -81,23 +59,7 @@ public struct PresenceList: Sendable, Hashable {
   }
 }
 
-/// What a leader sends to an edge about the topics that the edge watches.
-public struct PresencePush: Sendable {
-  public var shard: ShardID
-  public var table: UInt64
-  /// Starts at 1 for each edge.
-  public var number: UInt64
-  public var changes: [PresenceChange]
-
-  public init(shard: ShardID, table: UInt64, number: UInt64, changes: [PresenceChange]) {
-    self.shard = shard
-    self.table = table
-    self.number = number
-    self.changes = changes
-  }
-}
-
-/// Members that joined and left one topic. The changes from one that begins to one that completes contain the topic's
+/// Members that joined and left a topic that an edge watches. The changes from one that begins to one that completes contain the topic's
 /// complete state.
 public struct PresenceChange: Sendable, Hashable {
   public var topic: Topic

@@ -1,9 +1,9 @@
 public import Core
 public import Feeds
 
-/// An edge's announcement or query about presence, for the leader of a shard.
+/// An edge's report or query about presence, for the leader of a shard.
 public enum PresenceOperation: Sendable {
-  case announce(PresenceAnnouncement)
+  case report(Report<PresenceRow>)
   case query(PresenceListRequest)
 }
 
@@ -13,7 +13,6 @@ public struct PresenceMember: Sendable, Hashable {
   /// JSON on one line, or empty.
   public var data: Bytes
   public var since: WallTime
-  /// In a change, 0 means that the member has left.
   public var connections: Int
 
   public init(id: Bytes, data: Bytes, since: WallTime, connections: Int) {
@@ -26,44 +25,34 @@ public struct PresenceMember: Sendable, Hashable {
 
 /// One member on one topic, at one edge.
 public struct PresenceEntry: Sendable, Hashable {
-  public var topic: Topic
-  public var member: PresenceMember
+  var topic: Topic
+  var id: Bytes
+  var data = Bytes()
+  var since = WallTime.blank
   /// A new member counts towards the quota of this owner.
-  public var owner: Owner
+  var owner = Owner.implicit
 
-  public init(topic: Topic, member: PresenceMember, owner: Owner = .implicit) {
-    self.owner = owner
-    self.topic = topic
-    self.member = member
-  }
+  /// No topic contains a zero.
+  var key: Bytes { Bytes(joining: [topic.bytes, Bytes("\0"), id]) }
 }
 
-/// The members at one edge. An announcement contains the changes since the last one. The announcements from one that
-/// begins to one that completes contain the complete state. An edge has only one announcement in progress.
-public struct PresenceAnnouncement: Sendable, Hashable {
-  /// Identifies the edge's reactor since its start. No other reactor has the same number.
-  public var source: UInt64
-  /// One higher than in the previous announcement.
-  public var sequence: UInt64
-  public var begins: Bool
-  public var completes: Bool
-  public var entries: [PresenceEntry]
-  /// Topics whose changes the edge wants to receive, and those that it no longer wants.
-  public var watch: [Topic]
-  public var unwatch: [Topic]
+/// What the clients of an edge hold.
+public enum PresenceRow: ReportedRow, Hashable {
+  /// Its count is the number of the member's connections.
+  case member(PresenceEntry)
+  /// Each time it is reported, the edge receives all members of the topic, and then their changes.
+  case watch(Topic)
 
-  public init(
-    source: UInt64, sequence: UInt64, begins: Bool = false, completes: Bool = false, entries: [PresenceEntry] = [],
-    watch: [Topic] = [], unwatch: [Topic] = []
-  ) {
-    self.source = source
-    self.sequence = sequence
-    self.begins = begins
-    self.completes = completes
-    self.entries = entries
-    self.watch = watch
-    self.unwatch = unwatch
+  public var key: Bytes {
+    switch self {
+    case .member(let entry): entry.key
+    case .watch(let topic): topic.bytes
+    }
   }
+
+  public var kind: UInt32 { member == nil ? 1 : 0 }
+  public var byteCount: Int { key.count + (member?.data.count ?? 0) }
+  var member: PresenceEntry? { if case .member(let entry) = self { entry } else { nil } }
 }
 
 /// Requests the members that are present on some topics.

@@ -3,28 +3,21 @@ internal import Core
 extension PresenceTable {
   /// Lists members. The counts are maintained continuously, so counting a topic costs the same for any number of
   /// members.
-  public func query(_ request: PresenceListRequest) -> PresenceList {
-    var found: [Int] = []
-    for filter in request.filters where !filter.hasWildcard {
-      if let place = topicIndex(of: Topic(trusting: filter.bytes)), topics[place]!.members.count > 0 {
-        found.append(place)
-      }
-    }
+  func query(_ request: PresenceListRequest) -> PresenceList {
+    var found = request.filters.compactMap { topic($0.bytes) }
     let wild = request.filters.filter(\.hasWildcard)
     if !wild.isEmpty {
-      for place in topics.indices {
-        guard let topic = topics[place], !topic.members.isEmpty else { continue }
-        if topic.name.bytes.withUnsafeBytes({ name in wild.contains { $0.matches(name) } }) { found.append(place) }
+      for index in 0..<topics.count where topics.withKey(at: index, { name in wild.contains { $0.matches(name) } }) {
+        found.append(topics[at: index])
       }
     }
-    found.sort { topics[$0]!.name.bytes.precedes(topics[$1]!.name.bytes) }
+    found.sort { $0.name.bytes.precedes($1.name.bytes) }
     var list = PresenceList(topics: [], count: 0, isPartial: !isSettled)
     let most = request.wantsCountOnly ? min(request.limit, PresenceLimits.listedTopics) : PresenceLimits.listedTopics
     var room = min(request.limit, PresenceLimits.listed)
-    var previous = -1
-    for place in found where place != previous {
-      previous = place
-      let topic = topics[place]!
+    var previous: PresenceTopic?
+    for topic in found where topic !== previous && !topic.members.isEmpty {
+      previous = topic
       list.count += topic.members.count
       guard list.topics.count < most else {
         list.isTruncated = true

@@ -1,368 +1,130 @@
-public import Core
-public import Feeds
+internal import Core
+internal import FeatureKit
+internal import Feeds
 
-/// The members that are present on the topics of one shard, as reported by the edges.
+/// The members that are present on the topics of one shard. A member is present while at least one edge reports it.
 ///
-/// ```
-///   edge ─ announcement ─▶ ┌──────────────────────────────┐ ─ receipt ─▶ edge
-///                          │ topic  ─▶ members ─▶ reports │
-///   edge ─ query ────────▶ │ source ─▶ last heartbeat     │ ─ list ────▶ edge
-///                          └──────────────────────────────┘ ─ pushes ──▶ edges that watch
-/// ```
-///
-/// A source is one reactor of one edge.
-///
-/// - The table exists only in memory, on the leader of the shard. A new leader starts with an empty table, and the
-///   edges send everything again.
-/// - Each announcement is applied once and in order: each source numbers its announcements. If one is missing, the
-///   receipt requests a full sync.
-/// - A member is present while at least one source reports it. The members of a silent source stay for a grace
-///   period; if the source or its clients return within it, no change is reported.
-/// - Until the table has settled, it reports no member as left: a missing member may not have been announced yet.
-///
-/// It runs on the reactor of the shard's replica.
-public struct PresenceTable {
-  struct Source {
-    let number: UInt64
-    var edge: EdgeReactorID
-    var sequence: UInt64
-    var lastHeartbeat: Instant
-    var syncNumber: UInt32 = 0
-    var memberCount = 0
-    /// How many of the members the current full sync has confirmed.
-    var confirmedCount = 0
-    var watched: [Int] = []
-    var lastPush: UInt64 = 0
-    /// Returned again if the last announcement is repeated.
-    var lastReceipt: PresenceReceipt
-  }
-
-  let shard: ShardID
-  let settings: PresenceSettings
-  /// Increases with each new leader of the shard. 0 means that this replica does not lead.
-  public private(set) var number: UInt64 = 0
-  public private(set) var isSettled = false
-  private var settlesAt = Instant.zero
-  var topics = StableIndexArray<PresenceTopic>()
-  /// Only for lookup. Its order is not deterministic.
-  private var topicIndices: [Topic: Int] = [:]
-  var sources = StableIndexArray<Source>()
-  private var sourceIndices: [UInt64: Int] = [:]
+/// Until the leader has heard from all edges, the table tells nobody that a member has left: another edge may still
+/// report it.
+struct PresenceTable {
+  private var reports = ReportedTable<PresenceEntry>()
+  private var watches = ReportedTable<Topic>()
+  private(set) var topics = ByteKeyTable<PresenceTopic>()
+  private(set) var isSettled = false
   /// Topics with changes that their watchers have not received yet.
-  private var changedTopics: [Int] = []
+  private var changedTopics: [PresenceTopic] = []
+  /// Edges that need all members of a topic.
+  private var pendingStates: [(edge: EdgeIdentity, topic: Topic)] = []
   /// A member of two topics counts twice.
-  public var memberCount: Int { quota.total.count }
-  public var byteCount: Int { quota.total.bytes }
-  private var quota: Quota
-  public private(set) var rejected: UInt64 = 0
+  var quota = Quota(count: PresenceLimits.shardMembers, bytes: PresenceLimits.shardBytes, entryBytes: 256)
+  var topicMembers = PresenceLimits.topicMembers
 
-  public init(shard: ShardID, settings: PresenceSettings = PresenceSettings()) {
-    self.shard = shard
-    self.settings = settings
-    quota = Quota(count: settings.shardMembers, bytes: settings.shardBytes, entryBytes: 256)
-  }
+  var hasPushes: Bool { !changedTopics.isEmpty || !pendingStates.isEmpty }
 
-  mutating func limit(to memory: ShardMemory) { quota.memory = memory.presence }
+  func topic(_ name: Bytes) -> PresenceTopic? { name.withUnsafeBytes { topics[$0] } }
 
-  public var sourceCount: Int { sourceIndices.count }
+  // MARK: Reports
 
-  /// Starts an empty table when the replica becomes leader.
-  public mutating func begin(_ number: UInt64, at now: Instant) {
-    self = PresenceTable(shard: shard, settings: settings)
-    self.number = number
-    // The node of an earlier leader may have had members, whose clients are reconnecting. That includes a standalone
-    // node that has restarted.
-    settlesAt = now + (number > 1 ? PresenceLimits.grace : settings.settlingTime)
-    isSettled = settlesAt == now
-  }
-
-  /// Clears the table when the replica stops leading.
-  public mutating func end() { self = PresenceTable(shard: shard, settings: settings) }
-
-  // MARK: Announcements
-
-  /// Applies an announcement of an edge. States that the edge requested follow with the next `drainPushes`, after the
-  /// receipt.
-  public mutating func apply(_ announcement: PresenceAnnouncement, from edge: EdgeReactorID, at now: Instant)
-    -> PresenceReceipt
-  {
-    let sequence = announcement.sequence
-    guard
-      let sourceIndex = sourceIndices[announcement.source]
-        ?? (announcement.begins ? addSource(announcement, edge, now) : nil)
-    else {
-      return PresenceReceipt(table: number, sequence: sequence, pushes: 0, wantsWhole: true)
-    }
-    sources[sourceIndex]!.edge = edge
-    sources[sourceIndex]!.lastHeartbeat = now
-    let last = sources[sourceIndex]!.sequence
-    if sequence == last { return sources[sourceIndex]!.lastReceipt }
-    // A delayed, older announcement. No edge waits for its receipt.
-    if sequence < last { return PresenceReceipt(table: number, sequence: sequence, pushes: 0) }
-    // A source may only continue a sequence that this table has seen. After a change of leader it must start with a
-    // full sync.
-    guard announcement.begins || sequence == last + 1 else {
-      return PresenceReceipt(table: number, sequence: sequence, pushes: 0, wantsWhole: true)
-    }
-    sources[sourceIndex]!.sequence = sequence
-    if announcement.begins { beginFullSync(sourceIndex) }
-    var refused: [PresenceRejection] = []
-    for entry in announcement.entries {
-      if let rejection = apply(entry, sourceIndex) { refused.append(rejection) }
-    }
-    rejected += UInt64(refused.count)
-    for topic in announcement.unwatch { unwatch(topic, sourceIndex) }
-    var states: [Int] = []
-    for topic in announcement.watch { states.append(watch(topic, sourceIndex)) }
-    if announcement.completes {
-      endFullSync(sourceIndex)
-      states = sources[sourceIndex]!.watched
-    }
-    let receipt = PresenceReceipt(
-      table: number, sequence: sequence, pushes: sources[sourceIndex]!.lastPush, refused: refused)
-    sources[sourceIndex]!.lastReceipt = receipt
-    for topic in states { pendingStates.append((sourceIndex, topic)) }
-    return receipt
-  }
-
-  /// Full states to send, as pairs of source and topic.
-  private var pendingStates: [(Int, Int)] = []
-
-  private mutating func addSource(_ announcement: PresenceAnnouncement, _ edge: EdgeReactorID, _ now: Instant) -> Int {
-    let receipt = PresenceReceipt(table: number, sequence: 0, pushes: 0)
-    // Sequences start at 1. An announcement with 0 counts as a repetition, and changes nothing.
-    let before = max(announcement.sequence, 1) - 1
-    let source = Source(
-      number: announcement.source, edge: edge, sequence: before, lastHeartbeat: now, lastReceipt: receipt)
-    let sourceIndex = sources.insert(source)
-    sourceIndices[announcement.source] = sourceIndex
-    return sourceIndex
-  }
-
-  private mutating func beginFullSync(_ sourceIndex: Int) {
-    sources[sourceIndex]!.syncNumber &+= 1
-    sources[sourceIndex]!.confirmedCount = 0
-    let watched = sources[sourceIndex]!.watched
-    sources[sourceIndex]!.watched = []
-    for topic in watched {
-      topics[topic]!.watchers.removeAll { $0 == sourceIndex }
-      removeTopicIfIdle(topic)
-    }
-  }
-
-  private mutating func apply(_ entry: PresenceEntry, _ source: Int) -> PresenceRejection? {
-    let id = entry.member.id
-    guard entry.member.connections > 0 else {
-      if let topic = topicIndices[entry.topic], let memberIndex = topics[topic]!.index(of: id) {
-        removeReport(memberIndex, of: topic, by: source)
+  mutating func apply(_ report: Report<PresenceRow>, of edge: EdgeIdentity) -> [PresenceRejection] {
+    report.rows.compactMap { row, count in
+      switch row {
+      case .member(let entry):
+        return set(entry, count: count, by: edge).map {
+          PresenceRejection(topic: entry.topic, id: entry.id, reason: $0)
+        }
+      case .watch(let topic):
+        watches.set(topic.bytes, to: topic, count: count, by: edge)
+        if count > 0 { pendingStates.append((edge, topic)) }
+        return nil
       }
-      return nil
     }
-    let known = topicIndices[entry.topic].flatMap { topic in topics[topic]!.index(of: id).map { (topic, $0) } }
-    if let (topic, memberIndex) = known {
-      update(memberIndex, of: topic, entry.member, source)
-      return nil
-    }
-    let amount = Quota.Amount(count: 1, bytes: id.count + entry.member.data.count)
-    guard quota.allows(amount, for: entry.owner) else {
-      return PresenceRejection(topic: entry.topic, id: id, reason: .shardFull)
-    }
-    if let topic = topicIndices[entry.topic], !topics[topic]!.hasRoom(for: entry.owner, capacity: settings.topicMembers)
-    {
-      return PresenceRejection(topic: entry.topic, id: id, reason: .topicFull)
-    }
-    let topic = findOrAddTopic(entry.topic)
-    let memberIndex = topics[topic]!.insertionIndex(of: id)
-    let syncNumber = sources[source]!.syncNumber
-    let report = PresenceTopic.Report(
-      source: source, connections: entry.member.connections, data: entry.member.data, syncNumber: syncNumber)
-    topics[topic]!.members.insert(
-      PresenceTopic.Member(
-        id: id, data: entry.member.data, since: entry.member.since, reports: [report], owner: entry.owner),
-      at: memberIndex)
-    sources[source]!.memberCount += 1
-    sources[source]!.confirmedCount += 1
-    quota.add(amount, for: entry.owner)
-    markChanged(topic, id)
+  }
+
+  mutating func handle(_ event: EdgeEvent) {
+    watches.handle(event)
+    for entry in reports.handle(event) { merge(entry, hasNewData: false) }
+    guard case .settled = event else { return }
+    isSettled = true
+    pendingStates = (0..<watches.count).flatMap { watches[at: $0] }.map { ($0.edge, $0.value) }
+  }
+
+  private mutating func set(_ entry: PresenceEntry, count: UInt32, by edge: EdgeIdentity) -> PresenceRejection.Reason? {
+    let key = entry.key
+    let before = reports[key]
+    if before.isEmpty, count > 0, let refusal = add(entry) { return refusal }
+    // A repeated report must not overwrite newer data from another edge. Nor must a client that renews its stream
+    // through another edge, while its earlier report still exists.
+    let earlier = before.first { $0.edge == edge }.map { [$0] } ?? before
+    reports.set(key, to: entry, count: count, by: edge)
+    merge(entry, hasNewData: count > 0 && !earlier.contains { $0.value.data == entry.data })
     return nil
   }
 
-  private mutating func update(_ memberIndex: Int, of topic: Int, _ member: PresenceMember, _ source: Int) {
-    let syncNumber = sources[source]!.syncNumber
-    let hasNewData: Bool
-    if let index = topics[topic]!.members[memberIndex].reports.firstIndex(where: { $0.source == source }) {
-      let before = topics[topic]!.members[memberIndex].reports[index]
-      // A repeated report must not overwrite newer data from another edge.
-      hasNewData = before.data != member.data
-      if before.syncNumber != syncNumber { sources[source]!.confirmedCount += 1 }
-      topics[topic]!.members[memberIndex].reports[index].connections = member.connections
-      topics[topic]!.members[memberIndex].reports[index].data = member.data
-      topics[topic]!.members[memberIndex].reports[index].syncNumber = syncNumber
-    } else {
-      // Nor must a client that renews its stream through another edge. Its earlier report still exists.
-      hasNewData = !topics[topic]!.members[memberIndex].reports.contains { $0.data == member.data }
-      topics[topic]!.members[memberIndex].reports.append(
-        PresenceTopic.Report(source: source, connections: member.connections, data: member.data, syncNumber: syncNumber)
-      )
-      sources[source]!.memberCount += 1
-      sources[source]!.confirmedCount += 1
-    }
-    if member.since < topics[topic]!.members[memberIndex].since {
-      topics[topic]!.members[memberIndex].since = member.since
-    }
-    if hasNewData { setData(member.data, of: memberIndex, in: topic) }
+  private mutating func add(_ entry: PresenceEntry) -> PresenceRejection.Reason? {
+    let summary = PresenceMember(id: entry.id, data: entry.data, since: entry.since, connections: 0)
+    let member = PresenceTopic.Member(summary: summary, owner: entry.owner)
+    let amount = Quota.Amount(count: 1, bytes: member.byteCount)
+    let topic = topic(entry.topic.bytes) ?? PresenceTopic(name: entry.topic)
+    guard quota.allows(amount, for: entry.owner) else { return .shardFull }
+    guard topic.hasRoom(for: entry.owner, capacity: topicMembers) else { return .topicFull }
+    entry.topic.bytes.withUnsafeBytes { _ = topics.insert($0, default: topic) }
+    topic.members.insert(member, at: topic.insertionIndex(of: entry.id))
+    quota.add(amount, for: entry.owner)
+    markChanged(entry.id, of: topic)
+    return nil
   }
 
-  private mutating func setData(_ data: Bytes, of memberIndex: Int, in topic: Int) {
-    guard topics[topic]!.members[memberIndex].data != data else { return }
-    let change = Quota.Amount(bytes: data.count - topics[topic]!.members[memberIndex].data.count)
-    let owner = topics[topic]!.members[memberIndex].owner
+  /// Updates a member after one of its reports has changed.
+  private mutating func merge(_ entry: PresenceEntry, hasNewData: Bool) {
+    guard let topic = topic(entry.topic.bytes), let index = topic.index(of: entry.id) else { return }
+    let member = topic.members[index]
+    let remaining = reports[entry.key]
+    guard let newest = remaining.last?.value else {
+      topic.members.remove(at: index)
+      quota.remove(Quota.Amount(count: 1, bytes: member.byteCount), for: member.owner)
+      markChanged(entry.id, of: topic)
+      return removeIfIdle(topic)
+    }
+    // A message between nodes has 32 bits for the number.
+    topic.members[index].summary.connections = Int(UInt32(clamping: remaining.reduce(0) { $0 + Int($1.count) }))
+    topic.members[index].summary.since = min(member.summary.since, newest.since)
+    // The data must not outlast the connections that have set it.
+    let data = member.summary.data
+    guard newest.data != data, hasNewData || !remaining.contains(where: { $0.value.data == data }) else { return }
+    let growth = Quota.Amount(bytes: newest.data.count - data.count)
     // The member stays present with its earlier data. A refusal would make only this edge forget it.
-    guard quota.allows(change, for: owner) else { return }
-    quota.add(change, for: owner)
-    topics[topic]!.members[memberIndex].data = data
-    markChanged(topic, topics[topic]!.members[memberIndex].id)
+    guard quota.allows(growth, for: member.owner) else { return }
+    quota.add(growth, for: member.owner)
+    topic.members[index].summary.data = newest.data
+    markChanged(entry.id, of: topic)
   }
 
-  private mutating func removeReport(_ memberIndex: Int, of topic: Int, by source: Int) {
-    guard let index = topics[topic]!.members[memberIndex].reports.firstIndex(where: { $0.source == source }) else {
-      return
-    }
-    let report = topics[topic]!.members[memberIndex].reports.remove(at: index)
-    sources[source]!.memberCount -= 1
-    if report.syncNumber == sources[source]!.syncNumber { sources[source]!.confirmedCount -= 1 }
-    if let last = topics[topic]!.members[memberIndex].reports.last {
-      // The data must not outlast the connections that have set it.
-      let remaining = topics[topic]!.members[memberIndex]
-      if !remaining.reports.contains(where: { $0.data == remaining.data }) {
-        setData(last.data, of: memberIndex, in: topic)
-      }
-      return
-    }
-    let member = topics[topic]!.members.remove(at: memberIndex)
-    quota.remove(Quota.Amount(count: 1, bytes: member.byteCount), for: member.owner)
-    markChanged(topic, member.id)
-    removeTopicIfIdle(topic)
+  private mutating func markChanged(_ id: Bytes, of topic: PresenceTopic) {
+    guard !watches[topic.name.bytes].isEmpty else { return }
+    if topic.changedMembers.isEmpty { changedTopics.append(topic) }
+    topic.changedMembers.append(id)
   }
 
-  /// Ends a full sync: removes the members that it did not contain.
-  private mutating func endFullSync(_ source: Int) {
-    guard sources[source]!.memberCount > sources[source]!.confirmedCount else { return }
-    let syncNumber = sources[source]!.syncNumber
-    removeReports(of: source) { $0.syncNumber != syncNumber }
-  }
-
-  private mutating func removeReports(of source: Int, where isOver: (PresenceTopic.Report) -> Bool) {
-    for topic in topics.indices {
-      guard var memberIndex = topics[topic]?.members.count else { continue }
-      while memberIndex > 0 {
-        memberIndex -= 1
-        if topics[topic]!.members[memberIndex].reports.contains(where: { $0.source == source && isOver($0) }) {
-          removeReport(memberIndex, of: topic, by: source)
-          if topics[topic] == nil { break }
-        }
-      }
-    }
-  }
-
-  // MARK: Watching
-
-  /// A source always receives the full state, even if it already watched: it may have stopped and restarted between two
-  /// announcements.
-  private mutating func watch(_ name: Topic, _ source: Int) -> Int {
-    let topic = findOrAddTopic(name)
-    guard !topics[topic]!.watchers.contains(source) else { return topic }
-    topics[topic]!.watchers.append(source)
-    sources[source]!.watched.append(topic)
-    return topic
-  }
-
-  private mutating func unwatch(_ name: Topic, _ source: Int) {
-    guard let topic = topicIndices[name] else { return }
-    topics[topic]!.watchers.removeAll { $0 == source }
-    sources[source]!.watched.removeAll { $0 == topic }
-    removeTopicIfIdle(topic)
-  }
-
-  private mutating func markChanged(_ topic: Int, _ id: Bytes) {
-    guard !topics[topic]!.watchers.isEmpty else { return }
-    if topics[topic]!.changedMembers.isEmpty { changedTopics.append(topic) }
-    topics[topic]!.changedMembers.append(id)
-  }
-
-  private mutating func findOrAddTopic(_ name: Topic) -> Int {
-    if let index = topicIndices[name] { return index }
-    let index = topics.insert(PresenceTopic(name: name))
-    topicIndices[name] = index
-    return index
-  }
-
-  private mutating func removeTopicIfIdle(_ topic: Int) {
-    guard let state = topics[topic], state.isIdle else { return }
-    topicIndices[state.name] = nil
-    topics.remove(at: topic)
-  }
-
-  // MARK: Time
-
-  /// Handles timeouts. Call it every 50 to 100 ms.
-  public mutating func tick(at now: Instant) {
-    guard number > 0 else { return }
-    for sourceIndex in sources.indices {
-      guard let source = sources[sourceIndex] else { continue }
-      if now - source.lastHeartbeat >= settings.heartbeatTimeout { removeSource(sourceIndex) }
-    }
-    if !isSettled, now >= settlesAt {
-      isSettled = true
-      for sourceIndex in sources.indices {
-        for topic in sources[sourceIndex]?.watched ?? [] { pendingStates.append((sourceIndex, topic)) }
-      }
-    }
-  }
-
-  private mutating func removeSource(_ sourceIndex: Int) {
-    guard let source = sources[sourceIndex] else { return }
-    if source.memberCount > 0 { removeReports(of: sourceIndex) { _ in true } }
-    for topic in source.watched {
-      topics[topic]!.watchers.removeAll { $0 == sourceIndex }
-      removeTopicIfIdle(topic)
-    }
-    pendingStates.removeAll { $0.0 == sourceIndex }
-    sourceIndices[source.number] = nil
-    sources.remove(at: sourceIndex)
+  private mutating func removeIfIdle(_ topic: PresenceTopic) {
+    if topic.isIdle { topic.name.bytes.withUnsafeBytes { _ = topics.remove($0) } }
   }
 
   // MARK: Pushes
 
-  /// Whether `drainPushes` has full states to send. Changes wait for the next tick.
-  public var hasPendingStates: Bool { !pendingStates.isEmpty }
-
-  /// Returns the pending full states and, with `changes`, the changes since the last call.
-  public mutating func drainPushes(changes: Bool) -> [PresenceDelivery] {
-    if pendingStates.isEmpty, changedTopics.isEmpty { return [] }
-    var builder = PresencePushBuilder(shard: shard, table: number)
-    for (source, topic) in pendingStates {
-      guard let state = topics[topic], state.watchers.contains(source) else { continue }
-      for change in state.fullState(isPartial: !isSettled) { builder.add(change, to: source) }
-    }
-    pendingStates.removeAll(keepingCapacity: true)
-    if changes {
-      for topic in changedTopics {
-        guard topics[topic]?.changedMembers.isEmpty == false else { continue }
-        let parts = topics[topic]!.drainChanges(isPartial: !isSettled)
-        for watcher in topics[topic]!.watchers { for part in parts { builder.add(part, to: watcher) } }
-        removeTopicIfIdle(topic)
-      }
-      changedTopics.removeAll(keepingCapacity: true)
-    }
-    return builder.build { source in
-      sources[source]!.lastPush += 1
-      return (sources[source]!.edge, sources[source]!.lastPush)
+  mutating func pushStates(_ push: (PresenceChange, EdgeIdentity) -> Void) {
+    for (edge, name) in exchange(&pendingStates, with: []) {
+      let topic = topic(name.bytes) ?? PresenceTopic(name: name)
+      for part in topic.fullState(isPartial: !isSettled) { push(part, edge) }
     }
   }
 
-  // MARK: Lookup
-
-  /// The index of a topic in `topics`.
-  func topicIndex(of topic: Topic) -> Int? { topicIndices[topic] }
+  mutating func pushChanges(_ push: (PresenceChange, EdgeIdentity) -> Void) {
+    pushStates(push)
+    for topic in exchange(&changedTopics, with: []) {
+      for part in topic.drainChanges(isPartial: !isSettled) {
+        for watcher in watches[topic.name.bytes] { push(part, watcher.edge) }
+      }
+      removeIfIdle(topic)
+    }
+  }
 }

@@ -1,44 +1,26 @@
 internal import Core
 internal import Feeds
 
-/// One topic of a presence table: its members, the edges that reported them, and the edges that watch it.
-struct PresenceTopic {
+/// The members of one topic, merged from the reports of all edges.
+final class PresenceTopic {
   struct Member {
-    let id: Bytes
-    var data: Bytes
-    var since: WallTime
-    var reports: [Report]
+    var summary: PresenceMember
     /// The first to enter under this ID.
     let owner: Owner
 
-    var summary: PresenceMember {
-      // A message between nodes has 32 bits for the number, and so has each report.
-      let connections = UInt32(clamping: reports.reduce(0) { $0 + $1.connections })
-      return PresenceMember(id: id, data: data, since: since, connections: Int(connections))
-    }
-
-    var byteCount: Int { id.count + data.count }
-  }
-
-  /// What one edge reported about a member.
-  struct Report {
-    let source: Int
-    var connections: Int
-    var data: Bytes
-    /// The last full sync of the source that contained the member.
-    var syncNumber: UInt32
+    var id: Bytes { summary.id }
+    var byteCount: Int { id.count + summary.data.count }
   }
 
   let name: Topic
   /// Sorted by ID.
   var members: [Member] = []
-  var watchers: [Int] = []
   /// IDs of the members that joined, left or changed since the watchers were last notified.
   var changedMembers: [Bytes] = []
 
   init(name: Topic) { self.name = name }
 
-  var isIdle: Bool { members.isEmpty && watchers.isEmpty && changedMembers.isEmpty }
+  var isIdle: Bool { members.isEmpty && changedMembers.isEmpty }
 
   func insertionIndex(of id: Bytes) -> Int { members.lowerBound { $0.id.precedes(id) } }
 
@@ -73,7 +55,7 @@ struct PresenceTopic {
 
   /// Returns the changes since the last call, in parts of a bounded size. While the table is incomplete, it omits
   /// members that left.
-  mutating func drainChanges(isPartial: Bool) -> [PresenceChange] {
+  func drainChanges(isPartial: Bool) -> [PresenceChange] {
     let ids = changedMembers.sorted { $0.precedes($1) }
     changedMembers.removeAll()
     var parts: [PresenceChange] = []

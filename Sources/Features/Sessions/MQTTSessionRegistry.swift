@@ -9,36 +9,28 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
     case save(Connection, UInt64)
     /// Repeated until it is answered. Otherwise the session would remain owned for as long as this node runs.
     case close(ShardID, SessionClosing)
-    case heartbeat(ShardID)
     case claim(ShardID)
     /// A due will is being published. The number is the one that the shard has given to the will.
     case will(ShardID, UInt64)
-    /// The shard removes a will that was published.
-    case removeWill
+    /// If it fails, the leader asks again, or stops waiting.
+    case answerToLeader
   }
 
   public struct ShardEntry {
     public var sessions = 0
-    /// The leader's term when the owner last sent its claims.
-    var term: UInt64?
-    /// When the leader last answered a heartbeat.
-    var answeredAt = Instant.zero
-    public var hasPendingHeartbeat = false
-    public var nextHeartbeat = Instant.zero
+    /// The edge must ask which sessions it still owns.
+    public var mustClaim = false
   }
 
   /// The time between two checks for pending work.
   public static var tickInterval: TimeSpan { .milliseconds(100) }
   /// How long to wait before a refused closing is sent again.
   static var closeRetryInterval: TimeSpan { .seconds(1) }
-  /// After this time without an answer, the leader may have removed the owner. It is less than the leader's timeout,
-  /// which starts a little earlier.
-  static var reclaimAfter: TimeSpan { TimeSpan(nanoseconds: SessionLimits.ownerTimeout.nanoseconds / 2) }
-  /// The maximum number of closings that wait to be sent again. Beyond it the oldest one is dropped, and its session
+  /// The maximum number of closings that wait to be sent again. Beyond it a closing is dropped, and its session
   /// remains owned until the client connects again or this node stops.
   static var maximumClosings: Int { 100_000 }
 
-  public let owner: SessionOwner
+  public let owner: EdgeIdentity
   private var pendingRequests: [Ticket: PendingRequest] = [:]
   private var lastRequest: UInt32 = 0
   public var shardEntries: [ShardEntry]
@@ -46,12 +38,13 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
   public private(set) var urgentSaves: [Connection] = []
   /// Connections whose sessions must be saved soon, without duplicates.
   public private(set) var deferredSaves: [Connection] = []
-  private var closings: [(at: Instant, shard: ShardID, closing: SessionClosing)] = []
+  /// By client.
+  private var closings = ByteKeyTable<[(at: Instant, shard: ShardID, closing: SessionClosing)]>()
   /// When to save the sessions in which only the cursors have changed.
   public var nextIdleSave = Instant.zero
   public var isTicking = false
 
-  public init(owner: SessionOwner, shards: Int) {
+  public init(owner: EdgeIdentity, shards: Int) {
     self.owner = owner
     shardEntries = [ShardEntry](repeating: ShardEntry(), count: shards)
   }
@@ -101,31 +94,21 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
   }
 
   public mutating func retryClosing(_ shard: ShardID, _ closing: SessionClosing, at now: Instant) {
-    if closings.count == MQTTSessionRegistry.maximumClosings { closings.removeFirst() }
-    closings.append((now + MQTTSessionRegistry.closeRetryInterval, shard, closing))
+    guard closings.count < Self.maximumClosings else { return }
+    let retry = (at: now + Self.closeRetryInterval, shard: shard, closing: closing)
+    closing.save.claim.client.withUnsafeBytes { closings[at: closings.insert($0, default: []).index].append(retry) }
   }
 
-  /// Removes and returns the closings that must be sent again now, oldest first.
+  /// Removes and returns the closings that must be sent again now.
   public mutating func removeDueClosings(at now: Instant) -> [(ShardID, SessionClosing)] {
-    let due = closings.prefix { $0.at <= now }
-    defer { closings.removeFirst(due.count) }
-    return due.map { ($0.shard, $0.closing) }
+    let due = (0..<closings.count).map { closings[at: $0][0] }.filter { $0.at <= now }
+    return due.flatMap { removeClosings(of: $0.closing.save.claim.client) }
   }
 
-  /// Records that a leader has answered a heartbeat. Returns whether this owner must ask which sessions it still owns.
-  /// A new leader may not have reported earlier takeovers, and after a long silence the leader may have removed the
-  /// owner.
-  public mutating func recordHeartbeatReply(_ shard: ShardID, _ term: UInt64, at now: Instant) -> Bool {
-    defer {
-      shardEntries[shard.index].term = term
-      shardEntries[shard.index].answeredAt = now
-    }
-    return shardEntries[shard.index].term != term
-      || now - shardEntries[shard.index].answeredAt > MQTTSessionRegistry.reclaimAfter
+  /// They must reach the leader before the client's next opening, which would otherwise publish its will.
+  public mutating func removeClosings(of client: Bytes) -> [(ShardID, SessionClosing)] {
+    client.withUnsafeBytes { closings.remove($0) }?.map { ($0.shard, $0.closing) } ?? []
   }
-
-  /// The owner asks again after the next heartbeat.
-  public mutating func recordRefusedClaim(_ shard: ShardID) { shardEntries[shard.index].term = nil }
 
   public var isActive: Bool { !closings.isEmpty || !deferredSaves.isEmpty || shardEntries.contains { $0.sessions > 0 } }
 }

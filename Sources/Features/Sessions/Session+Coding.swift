@@ -17,7 +17,7 @@ extension ShardError {
 }
 
 extension ShardRequest.Operation {
-  public static func session(_ operation: SessionOperation) -> Self { .feature(FeatureRequest(operation, .repeated)) }
+  public static func session(_ operation: SessionOperation) -> Self { .feature(FeatureRequest(operation, .attached)) }
   /// For a request that an administrator waits for.
   public static func sessionQuery(_ operation: SessionOperation) -> Self {
     .feature(FeatureRequest(operation, .forClient))
@@ -27,7 +27,7 @@ extension ShardRequest.Operation {
 extension SessionOperation: FeatureValue {
   public static let feature = FeatureTag.sessions
   public static let blanks: [Self] = [
-    .change(.blank), .heartbeat(.blank), .claim(.blank, []), .search(.blank), .find(Bytes()),
+    .change(.blank), .returned(.blank), .claim([]), .search(.blank), .find(Bytes()),
   ]
 
   public var effect: FeatureEffect {
@@ -35,15 +35,15 @@ extension SessionOperation: FeatureValue {
     case .change(.open(let opening)): opening.will == nil && opening.expiry == 0 ? .releases : .writes
     case .change(.save(let save)): save.subscriptions == nil ? .releases : .writes
     case .change: .releases
-    case .heartbeat, .claim, .search, .find: .reads
+    case .returned, .claim, .search, .find: .reads
     }
   }
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .change(let change): c.kind(0, .change(c.value(change)))
-    case .heartbeat(let owner): c.kind(1, .heartbeat(c.value(owner)))
-    case .claim(let owner, let claims): c.kind(2, .claim(c.value(owner), c.claims(claims)))
+    case .returned(let claim): c.kind(1, .returned(c.value(claim)))
+    case .claim(let claims): c.kind(2, .claim(c.claims(claims)))
     case .search(let search): c.kind(3, .search(c.value(search)))
     case .find(let client): c.kind(4, .find(c.client(client)))
     }
@@ -52,16 +52,15 @@ extension SessionOperation: FeatureValue {
 
 extension SessionAnswer: FeatureValue {
   public static let feature = FeatureTag.sessions
-  public static let blanks: [Self] = [.opened(.blank), .done, .heartbeat(term: 0), .lost([]), .found([], remaining: 0)]
+  public static let blanks: [Self] = [.opened(.blank), .done, .lost([]), .found([], remaining: 0)]
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .opened(let opened): c.kind(0, .opened(c.value(opened)))
     case .done: c.kind(1, .done)
-    case .heartbeat(let term): c.kind(2, .heartbeat(term: c.number(term)))
-    case .lost(let claims): c.kind(3, .lost(c.claims(claims)))
+    case .lost(let claims): c.kind(2, .lost(c.claims(claims)))
     case .found(let sessions, let remaining):
-      c.kind(4, .found(c.list(sessions, atMost: OwnedPage.maximumItems), remaining: c.number(remaining)))
+      c.kind(3, .found(c.list(sessions, atMost: OwnedPage.maximumItems), remaining: c.number(remaining)))
     }
   }
 }
@@ -103,12 +102,6 @@ extension SessionChange: Coded {
     case .closeByPatch(let closing): c.kind(7, .closeByPatch(c.value(closing)))
     }
   }
-}
-
-extension SessionOwner: Coded {
-  public static let blanks = [Self(high: 0, low: 0)]
-
-  public func coded(by c: Coder) -> Self { Self(high: c.number(high), low: c.number(low)) }
 }
 
 extension SessionClaim: Coded {

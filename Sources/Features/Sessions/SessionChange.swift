@@ -1,17 +1,5 @@
 public import Core
-internal import Feeds
-
-/// The owner of a session while its client is connected: one reactor of a running node. Its numbers are chosen at
-/// random at each start.
-public struct SessionOwner: Hashable, Sendable {
-  public var high: UInt64
-  public var low: UInt64
-
-  public init(high: UInt64, low: UInt64) {
-    self.high = high
-    self.low = low
-  }
-}
+public import Feeds
 
 /// Identifies one opening of a client's session. Each opening raises the epoch, and only the newest one can change the
 /// session.
@@ -54,7 +42,7 @@ public struct SessionWill: Hashable, Sendable {
 /// A client has connected. Its session now belongs to this owner, and no longer to the previous one.
 public struct SessionOpening: Hashable, Sendable {
   public var client: Bytes
-  public var owner: SessionOwner
+  public var owner: EdgeIdentity
   /// A random number for this opening, so that a repeated request has no further effect.
   public var nonce: UInt64
   /// The stored session is discarded first.
@@ -65,7 +53,7 @@ public struct SessionOpening: Hashable, Sendable {
   public var terms: SessionTerms
 
   public init(
-    client: Bytes, owner: SessionOwner, nonce: UInt64, isClean: Bool, expiry: UInt32, will: SessionWill?,
+    client: Bytes, owner: EdgeIdentity, nonce: UInt64, isClean: Bool, expiry: UInt32, will: SessionWill?,
     terms: SessionTerms = .blank
   ) {
     self.client = client
@@ -131,7 +119,7 @@ public enum SessionChange: Hashable, Sendable {
   case save(SessionSave)
   case close(SessionClosing)
   /// The owner was lost and has not closed its sessions.
-  case ownerLost(SessionOwner)
+  case ownerLost(EdgeIdentity)
   /// The session has expired, or its will is due.
   case expire(SessionClaim)
   /// A due will was published.

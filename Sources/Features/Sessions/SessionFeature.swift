@@ -9,6 +9,8 @@ public final class SessionFeature: ShardFeature {
   public typealias Push = SessionNotice
 
   public static let requirement = ShardRequirement.leading
+  /// Then the sessions of the edge are closed, and their wills are due.
+  public static let grace: TimeSpan? = .seconds(5)
   public static let stored = FeatureGauge("tidings_shard_sessions", "MQTT sessions stored in the shard.")
   public static let connected = FeatureGauge(
     "tidings_shard_sessions_connected", "Stored MQTT sessions with a connected client.")
@@ -17,21 +19,22 @@ public final class SessionFeature: ShardFeature {
   private var ownership = SessionOwnership()
   private var patches = SessionPatches()
 
-  public init(shard: ShardID, settlingTime: TimeSpan) {}
+  public init() {}
 
   public func handle(_ operation: SessionOperation, from requester: Requester, _ shard: Shard) {
     switch operation {
     case .change(let change):
-      if case .open(let opening) = change {
-        ownership.recordContact(opening.owner, from: requester.edge, at: shard.listeningTime)
-        if requestTakeover(for: opening, shard) { return ownership.addTakeover(opening, requester, at: shard.now) }
+      if case .open(let opening) = change, ownership.takeovers.count < SessionOwnership.maximumTakeovers,
+        requestTakeover(for: opening, shard)
+      {
+        return ownership.addTakeover(opening, requester, at: shard.listeningTime)
       }
       propose(change, for: requester, shard)
-    case .heartbeat(let owner):
-      ownership.recordContact(owner, from: requester.edge, at: shard.listeningTime)
-      reply(to: requester, .success(.heartbeat(term: shard.term)), shard)
-    case .claim(let owner, let claims):
-      ownership.recordContact(owner, from: requester.edge, at: shard.listeningTime)
+    case .returned(let claim):
+      ownership.markReturned(claim)
+      reply(to: requester, .success(.done), shard)
+    case .claim(let claims):
+      guard let owner = requester.identity else { return reply(to: requester, .failure(.notAttached), shard) }
       // The loss of this owner may be proposed and not applied yet.
       shard.afterProposals { [self] refusal in
         let table = shard.table
@@ -56,7 +59,14 @@ public final class SessionFeature: ShardFeature {
     case .tick:
       continueWaiting(shard)
       endDueSessions(shard)
-    case .edgeLost, .turnEnded, .maintenance: break
+    case .turnEnded, .maintenance: break
+    }
+  }
+
+  public func handle(_ event: EdgeEvent, _ shard: Shard) {
+    guard case .attached(let edge) = event else { return }
+    for waiting in ownership.takeovers where shard.table[waiting.opening.client]?.owner == edge {
+      _ = requestTakeover(for: waiting.opening, shard)
     }
   }
 
@@ -80,8 +90,12 @@ public final class SessionFeature: ShardFeature {
 
   private func propose(_ change: SessionChange, for requester: Requester, _ shard: Shard) {
     let patched = patches.patch(change, of: shard.table)
-    // A will that cannot be removed is published again and again.
-    let purpose: Proposal.Purpose = if case .removeWill = change { .removal } else { .client }
+    let purpose: Proposal.Purpose =
+      switch change {
+      // A will that cannot be removed is published again and again, or after a clean disconnect.
+      case .removeWill, .close: .removal
+      default: .client
+      }
     shard.propose(patched?.change ?? change, for: purpose) { [self] result in
       if let patched { patches.finished(patched.client) }
       guard case .success(.opened(let opened, let client, let ended, let holder)) = result else {
@@ -98,19 +112,18 @@ public final class SessionFeature: ShardFeature {
     }
   }
 
-  /// Asks the current owner to return the session, so that it resumes with its latest progress. Returns false if the
-  /// owner cannot be reached.
+  /// Asks the current owner to return the session, so that it resumes with its latest progress. Returns false if no
+  /// other edge owns it.
   private func requestTakeover(for opening: SessionOpening, _ shard: Shard) -> Bool {
-    guard let session = shard.table[opening.client], let owner = session.owner, owner != opening.owner,
-      ownership.edge(of: owner) != nil, ownership.takeovers.count < SessionOwnership.maximumTakeovers
+    guard let session = shard.table[opening.client], let owner = session.owner, owner != opening.owner
     else { return false }
     notifyTakeover(owner, of: SessionClaim(client: opening.client, epoch: session.epoch), shard)
     return true
   }
 
   /// Informs the previous owner that the client has connected elsewhere.
-  private func notifyTakeover(_ holder: SessionOwner, of lost: SessionClaim, _ shard: Shard) {
-    if let edge = ownership.edge(of: holder) { shard.push(SessionNotice.takenOver(shard.id, lost), to: edge) }
+  private func notifyTakeover(_ holder: EdgeIdentity, of lost: SessionClaim, _ shard: Shard) {
+    shard.push(SessionNotice.takenOver(shard.id, lost), to: holder)
   }
 
   /// Opens the sessions that were returned, or whose owners did not answer in time, and sends the wills and replies
@@ -118,7 +131,7 @@ public final class SessionFeature: ShardFeature {
   private func continueWaiting(_ shard: Shard) {
     let table = shard.table
     sendDueWills(of: table, shard)
-    for ready in ownership.removeReadyTakeovers(table, at: shard.now) {
+    for ready in ownership.removeReadyTakeovers(table, shard) {
       propose(.open(ready.opening), for: ready.requester, shard)
     }
     for held in ownership.removeReadyReplies(table, at: shard.now) {
@@ -132,16 +145,15 @@ public final class SessionFeature: ShardFeature {
     ownership.retainWills(table.dueWills.lazy.map(\.number))
     for will in table.dueWills.prefix(SessionOwnership.maximumWills)
     where ownership.shouldSendWill(will.number, at: shard.now) {
-      shard.push(SessionNotice.willDue(shard.id, number: will.number, record: will.record), to: nil)
+      shard.pushToOwnNode(SessionNotice.willDue(shard.id, number: will.number, record: will.record))
     }
   }
 
   /// Handles lost owners, expired sessions and delayed wills.
   private func endDueSessions(_ shard: Shard) {
     guard !ownership.isProposing, shard.table.count > 0, shard.meets(.appending) else { return }
-    var changes = ownership.timedOut(of: shard.table.owners.keys, at: shard.listeningTime).map {
-      SessionChange.ownerLost($0)
-    }
+    let lost = shard.table.owners.keys.filter { shard.contact(with: $0) == .lost }
+    var changes = lost.sorted { $0.value < $1.value }.map { SessionChange.ownerLost($0) }
     let time = shard.time
     let due = shard.search {
       $0.dueSessions(at: time, examining: SessionOwnership.sessionsPerTick, atMost: SessionOwnership.changesPerTick)

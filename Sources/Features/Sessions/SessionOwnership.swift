@@ -2,7 +2,7 @@ internal import Core
 internal import FeatureKit
 internal import Feeds
 
-/// What only the leader knows about sessions, in memory: the edge of each owner, and the time of its last contact.
+/// What only the leader knows about sessions, in memory: who waits for an owner or for a will.
 struct SessionOwnership {
   /// The time after which a due will is sent again, until it is known to be published.
   static let willRetryInterval = TimeSpan.seconds(5)
@@ -14,6 +14,9 @@ struct SessionOwnership {
 
   /// How long the current owner has to return a session before another one takes it over.
   static let takeoverTimeout = TimeSpan.milliseconds(500)
+  /// The same for an attached owner of a session with a will. Only the owner knows whether the client has disconnected
+  /// cleanly.
+  static let takeoverTimeoutWithWill = TimeSpan.seconds(4)
   /// How many clients can wait for this. Beyond it, sessions are taken over immediately.
   static let maximumTakeovers = 10_000
 
@@ -33,35 +36,42 @@ struct SessionOwnership {
   struct Takeover {
     var opening: SessionOpening
     var requester: Requester
-    var until: Instant
+    /// By `ShardContext.listeningTime`.
+    var since: Instant
+    /// The epoch that its owner has given up.
+    var returnedEpoch: UInt64?
   }
 
   private(set) var takeovers: [Takeover] = []
   private(set) var delayedReplies: [DelayedReply] = []
 
-  private struct OwnerContact {
-    var edge: EdgeReactorID?
-    var heardAt: Instant
-  }
-
-  private var contacts: [SessionOwner: OwnerContact] = [:]
   private var sentWills: [UInt64: Instant] = [:]
   /// Nothing is proposed again until the changes of the last search are applied.
   var isProposing = false
 
-  mutating func recordContact(_ owner: SessionOwner, from edge: EdgeReactorID, at now: Instant) {
-    contacts[owner] = OwnerContact(edge: edge, heardAt: now)
+  mutating func addTakeover(_ opening: SessionOpening, _ requester: Requester, at now: Instant) {
+    takeovers.append(Takeover(opening: opening, requester: requester, since: now))
   }
 
-  func edge(of owner: SessionOwner) -> EdgeReactorID? { contacts[owner]?.edge }
-
-  mutating func addTakeover(_ opening: SessionOpening, _ requester: Requester, at now: Instant) {
-    takeovers.append(Takeover(opening: opening, requester: requester, until: now + SessionOwnership.takeoverTimeout))
+  mutating func markReturned(_ claim: SessionClaim) {
+    for index in takeovers.indices where takeovers[index].opening.client == claim.client {
+      takeovers[index].returnedEpoch = claim.epoch
+    }
   }
 
   /// Removes and returns the takeovers that need not wait any longer, in the order of their arrival.
-  mutating func removeReadyTakeovers(_ sessions: SessionTable, at now: Instant) -> [Takeover] {
-    func isReady(_ one: Takeover) -> Bool { now >= one.until || sessions[one.opening.client]?.owner == nil }
+  mutating func removeReadyTakeovers(_ sessions: SessionTable, _ shard: SessionFeature.Shard) -> [Takeover] {
+    func isReady(_ one: Takeover) -> Bool {
+      guard let session = sessions[one.opening.client], let owner = session.owner, session.epoch != one.returnedEpoch
+      else { return true }
+      let timeout: TimeSpan =
+        switch shard.contact(with: owner) {
+        case .ready, .busy: session.will == nil ? Self.takeoverTimeout : Self.takeoverTimeoutWithWill
+        case .absent: Self.takeoverTimeout
+        case .lost: .zero
+        }
+      return shard.listeningTime - one.since >= timeout
+    }
     let ready = takeovers.filter(isReady)
     if !ready.isEmpty { takeovers.removeAll(where: isReady) }
     return ready
@@ -88,21 +98,6 @@ struct SessionOwnership {
   mutating func removeTakeovers() -> [Takeover] {
     defer { takeovers.removeAll() }
     return takeovers
-  }
-
-  /// The owners that have timed out. For an owner that this leader does not know yet, the time starts now.
-  mutating func timedOut(of owners: some Sequence<SessionOwner>, at now: Instant) -> [SessionOwner] {
-    var silent: [SessionOwner] = []
-    for owner in owners {
-      guard let holder = contacts[owner] else {
-        contacts[owner] = OwnerContact(edge: nil, heardAt: now)
-        continue
-      }
-      if now - holder.heardAt >= SessionLimits.ownerTimeout { silent.append(owner) }
-    }
-    // Owners without sessions are removed after their timeout.
-    if contacts.count > 1024 { contacts = contacts.filter { now - $0.value.heardAt < SessionLimits.ownerTimeout } }
-    return silent.sorted { ($0.high, $0.low) < ($1.high, $1.low) }
   }
 
   /// Whether a due will must be sent now.

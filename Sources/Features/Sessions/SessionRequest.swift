@@ -5,11 +5,10 @@ public import Feeds
 public enum SessionOperation: Sendable {
   /// Is written to the log, and answered when it is committed.
   case change(SessionChange)
-  /// A heartbeat. An owner that sends none for `SessionLimits.ownerTimeout` loses its sessions.
-  case heartbeat(SessionOwner)
-  /// Asks which of these sessions no longer belong to the owner. Sent to a new leader, because notices of the old one
-  /// may be missing.
-  case claim(SessionOwner, [SessionClaim])
+  /// The answer to `SessionNotice.takenOver`. If the owner had anything to close, that came before.
+  case returned(SessionClaim)
+  /// Asks which of these sessions no longer belong to the edge. Between two attachments, it may have missed notices.
+  case claim([SessionClaim])
   /// For administrators. Both are answered with `found`.
   case search(SessionSearch)
   case find(Bytes)
@@ -20,8 +19,6 @@ public typealias SessionReply = FeatureAnswer<SessionAnswer>
 public enum SessionAnswer: Sendable, Equatable {
   case opened(SessionOpened)
   case done
-  /// The leader's term. If it has changed, the owner sends its claims again.
-  case heartbeat(term: UInt64)
   /// The claimed sessions that no longer belong to the owner.
   case lost([SessionClaim])
   /// A search is complete when no sessions remain to be examined.
@@ -44,10 +41,6 @@ public enum SessionNotice: Sendable, Equatable {
 }
 
 public enum SessionLimits {
-  /// An owner without a heartbeat for this long is lost.
-  public static let ownerTimeout = TimeSpan.seconds(5)
-  /// The time between two heartbeats.
-  public static let heartbeatInterval = TimeSpan.seconds(1)
   /// The maximum number of sessions in one claim.
   public static let claimsPerRequest = 1000
 }

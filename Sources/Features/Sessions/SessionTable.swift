@@ -13,7 +13,7 @@ public struct SessionTable: FeatureTable {
 
   private var byClient = ByteKeyTable<StoredSession>()
   /// The number of sessions of each owner, which is the event loop that serves their clients.
-  public private(set) var owners: [SessionOwner: Int] = [:]
+  public private(set) var owners: [EdgeIdentity: Int] = [:]
   /// Wills that must be published, oldest first.
   public private(set) var dueWills: [DueWill] = []
   private var pendingWillsByClient: [Bytes: Int] = [:]
@@ -42,11 +42,11 @@ public struct SessionTable: FeatureTable {
   public enum Outcome: Equatable, Sendable {
     case done
     /// If the opening has replaced an earlier one, `ended` identifies the earlier one and `heldBy` is its owner.
-    case opened(SessionOpened, of: Bytes, ended: SessionClaim?, heldBy: SessionOwner?)
+    case opened(SessionOpened, of: Bytes, ended: SessionClaim?, heldBy: EdgeIdentity?)
   }
 
   /// The removed sessions whose clients were connected.
-  public typealias Removal = [(claim: SessionClaim, holder: SessionOwner)]
+  public typealias Removal = [(claim: SessionClaim, holder: EdgeIdentity)]
 
   public init() {}
 
@@ -82,7 +82,7 @@ public struct SessionTable: FeatureTable {
   }
 
   /// Whether `owner` still holds the session with the epoch of `claim`.
-  public func holds(_ claim: SessionClaim, _ owner: SessionOwner) -> Bool {
+  public func holds(_ claim: SessionClaim, _ owner: EdgeIdentity) -> Bool {
     guard let session = self[claim.client] else { return false }
     return session.epoch == claim.epoch && session.owner == owner
   }
@@ -194,7 +194,7 @@ public struct SessionTable: FeatureTable {
     return isSaved ? .success(.done) : .failure(.sessionLost)
   }
 
-  private mutating func disconnectAll(of owner: SessionOwner, at time: WallTime) {
+  private mutating func disconnectAll(of owner: EdgeIdentity, at time: WallTime) {
     guard owners[owner] != nil else { return }
     // In reverse order, because removing a session moves the last one to its index.
     for index in (0..<byClient.count).reversed() where byClient[at: index].owner == owner {
@@ -327,7 +327,7 @@ public struct SessionTable: FeatureTable {
     if index < byClient.count { updateNextDue(byClient[at: index]) }
   }
 
-  private mutating func decrementCount(of owner: SessionOwner) {
+  private mutating func decrementCount(of owner: EdgeIdentity) {
     guard let count = owners[owner] else { return }
     owners[owner] = count > 1 ? count - 1 : nil
   }

@@ -1,5 +1,5 @@
 public import Core
-internal import Feeds
+public import Feeds
 
 /// One MQTT session as its shard stores it, whether or not its client is connected.
 public struct StoredSession: Hashable, Sendable {
@@ -13,7 +13,7 @@ public struct StoredSession: Hashable, Sendable {
     set { saved.number = newValue }
   }
   /// Nil while the client is disconnected.
-  public internal(set) var owner: SessionOwner?
+  public internal(set) var owner: EdgeIdentity?
   /// Whether the last opening resumed an existing session, and whether the stored state of that session was exact.
   var wasPresent = false
   var wasExact = false

@@ -12,13 +12,15 @@ extension Ticket.Owner {
 extension ShardError {
   /// Another member of the group has received one of the messages.
   public static let claimedByOther = feature(.sharedSubscriptions, code: 1)
+  /// One of the messages is assigned to another edge, which may or may not deliver it.
+  public static let claimUndecided = feature(.sharedSubscriptions, code: 4)
   public static let noSuchGroup = feature(.sharedSubscriptions, code: 2)
   public static let groupHasMembers = feature(.sharedSubscriptions, code: 3)
 }
 
 extension ShardRequest.Operation {
   public static func group(
-    _ group: GroupName, _ operation: GroupOperation, routing: FeatureRequest.Routing = .attaching
+    _ group: GroupName, _ operation: GroupOperation, routing: FeatureRequest.Routing = .attached
   ) -> Self {
     .feature(FeatureRequest(GroupRequest(group: group, operation: operation), routing))
   }
@@ -33,7 +35,7 @@ public struct GroupRequest: FeatureValue {
 
   public var effect: FeatureEffect {
     switch operation {
-    case .release, .confirm: .reads
+    case .release: .reads
     case .join, .claim, .extendExpiry, .reset: .writes
     case .leave, .acknowledge, .finish, .delete: .releases
     }
@@ -50,39 +52,16 @@ public struct GroupAnswer: FeatureValue {
   public func coded(by c: Coder) -> Self { self }
 }
 
-extension GroupReply {
-  /// Nil unless the reply is a valid one about groups.
-  public init?(_ reply: ShardReply) {
-    if let answer = FeatureAnswer<GroupAnswer>(reply) {
-      self.init(shard: reply.shard, .answer(answer.ticket, answer.result.refusal))
-    } else if let (push, pieces) = reply.pushed(as: GroupPush.self) {
-      self.init(
-        shard: reply.shard,
-        .push(
-          GroupPush(group: push.group, opening: push.opening, pieces: pieces, gap: push.gap, finished: push.finished)))
-    } else if case .feature(let reply) = reply, reply.feature == .sharedSubscriptions,
-      case .ended(let reason) = reply.content
-    {
-      self.init(shard: reply.shard, .ended(reason))
-    } else {
-      return nil
-    }
-  }
-}
-
-extension Result where Failure == ShardError {
-  var refusal: ShardError? { if case .failure(let refusal) = self { refusal } else { nil } }
-}
-
-/// The pieces travel beside the message, see `FeatureReply`.
 extension GroupPush: FeatureValue {
   public static let feature = FeatureTag.sharedSubscriptions
-  public static let blanks = [Self(group: .blank, opening: 0, pieces: [])]
+  public static let blanks: [Self] = [.assigned(.blank, gap: nil), .finished(.blank, []), .ended(.blank)]
 
   public func coded(by c: Coder) -> Self {
-    Self(
-      group: c.value(group), opening: c.number(opening), pieces: pieces, gap: c.optional(gap),
-      finished: c.offsets(finished))
+    switch self {
+    case .assigned(let group, let gap): c.kind(0, .assigned(c.value(group), gap: c.optional(gap)))
+    case .finished(let group, let offsets): c.kind(1, .finished(c.value(group), c.offsets(offsets)))
+    case .ended(let group): c.kind(2, .ended(c.value(group)))
+    }
   }
 }
 
@@ -96,34 +75,33 @@ extension GroupName: Coded {
 
 extension GroupOperation: Coded {
   public static let blanks: [Self] = [
-    .join(.blank), .leave(opening: 0, isPermanent: false), .acknowledge([]), .release(opening: 0, []),
+    .join(.blank), .leave(isPermanent: false), .acknowledge([]), .release([]),
     .claim(session: 0, []),
-    .extendExpiry(seconds: 0), .finish([]), .delete, .reset(.zero), .confirm(bytes: 0),
+    .extendExpiry(seconds: 0), .finish([]), .delete, .reset(.zero),
   ]
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .join(let membership): c.kind(0, .join(c.value(membership)))
-    case .leave(let opening, let isPermanent):
-      c.kind(1, .leave(opening: c.number(opening), isPermanent: c.flag(isPermanent)))
+    case .leave(let isPermanent):
+      c.kind(1, .leave(isPermanent: c.flag(isPermanent)))
     case .acknowledge(let offsets): c.kind(2, .acknowledge(c.offsets(offsets)))
-    case .release(let opening, let offsets): c.kind(3, .release(opening: c.number(opening), c.offsets(offsets)))
+    case .release(let offsets): c.kind(3, .release(c.offsets(offsets)))
     case .claim(let session, let offsets): c.kind(4, .claim(session: c.number(session), c.offsets(offsets)))
     case .extendExpiry(let seconds): c.kind(5, .extendExpiry(seconds: c.number(seconds)))
     case .finish(let offsets): c.kind(6, .finish(c.offsets(offsets)))
     case .delete: c.kind(7, .delete)
     case .reset(let offset): c.kind(8, .reset(c.value(offset)))
-    case .confirm(let bytes): c.kind(9, .confirm(bytes: c.number(bytes)))
     }
   }
 }
 
 extension GroupMembership: Coded {
-  public static let blanks = [Self(opening: 0, members: 0, credit: 0)]
+  public static let blanks = [Self(members: 0, credit: 0)]
 
   public func coded(by c: Coder) -> Self {
     Self(
-      opening: c.number(opening), members: c.number(members, atMost: GroupLimits.members),
+      members: c.number(members, atMost: GroupLimits.members),
       credit: c.number(credit, atMost: GroupLimits.credit), holding: c.offsets(holding))
   }
 }

@@ -1,4 +1,5 @@
 internal import Core
+internal import FeatureKit
 internal import Feeds
 
 /// Which edge has which message of one group. Only the leader knows this, and stores it in memory.
@@ -15,24 +16,27 @@ internal import Feeds
 struct GroupAssignments {
   /// An edge, and the messages that are assigned to it.
   struct Edge {
-    let edge: EdgeReactorID
-    var opening: UInt64
+    let edge: EdgeIdentity
     var members: Int
     var credit: Int
+    /// The edge has attached again, and has not said yet which messages it still has.
+    var isOutdated = false
+    /// Whether pushes would reach it.
+    var isAttached = true
     var count = 0
     var bytes = 0
     /// Determines the next edge: the one with the highest value. It grows with the number of members, so that each
     /// member gets the same share.
     var turn = 0
 
-    var hasCredit: Bool { members > 0 && count < credit && bytes < GroupLimits.creditBytes }
+    var hasCredit: Bool { isAttached && members > 0 && count < credit && bytes < GroupLimits.creditBytes }
   }
 
   struct Pending {
     let offset: Offset
     var bytes: Int
     /// Nil if the message must be assigned again.
-    var edge: EdgeReactorID?
+    var edge: EdgeIdentity?
     /// Another edge had the message before, and one of its sessions may still have it.
     var wasReassigned = false
   }
@@ -55,7 +59,7 @@ struct GroupAssignments {
 
   /// What to do with a message that a scan has found.
   enum Decision: Equatable {
-    case assign(EdgeReactorID)
+    case assign(EdgeIdentity)
     /// The message is done or assigned.
     case skip
     /// No edge can accept the message now.
@@ -99,7 +103,7 @@ struct GroupAssignments {
     edges.contains(where: \.hasCredit) && (position < scanned || pending.count < GroupLimits.pending)
   }
 
-  func opening(of edge: EdgeReactorID) -> UInt64? { edges.first { $0.edge == edge }?.opening }
+  func contains(_ edge: EdgeIdentity) -> Bool { index(of: edge) != nil }
 
   // MARK: Edges
 
@@ -114,16 +118,15 @@ struct GroupAssignments {
     round += 1
   }
 
-  /// Adds an edge or updates it. With an unknown opening, the edge starts again, and the messages that it does not
-  /// report are assigned again.
-  mutating func join(_ edge: EdgeReactorID, _ membership: GroupMembership) {
+  /// Adds an edge or updates it. If it is outdated, the messages that it does not report are assigned again.
+  mutating func join(_ edge: EdgeIdentity, _ membership: GroupMembership) {
     let credit = min(max(0, membership.credit), GroupLimits.credit)
-    if let index = index(of: edge), edges[index].opening == membership.opening {
+    if let index = index(of: edge), !edges[index].isOutdated {
       edges[index].members = membership.members
       edges[index].credit = credit
       return
     }
-    var holder = Edge(edge: edge, opening: membership.opening, members: membership.members, credit: credit)
+    var holder = Edge(edge: edge, members: membership.members, credit: credit)
     if let index = index(of: edge) {
       holder.turn = edges[index].turn
       edges.remove(at: index)
@@ -135,23 +138,41 @@ struct GroupAssignments {
       holder.bytes += item.bytes
     }
     edges.append(holder)
+    removeIfDone(edges.count - 1)
   }
 
-  /// Returns false if the edge is not known with this opening.
-  mutating func leave(_ edge: EdgeReactorID, opening: UInt64) -> Bool {
-    guard let index = index(of: edge), edges[index].opening == opening else { return false }
+  mutating func leave(_ edge: EdgeIdentity) {
+    guard let index = index(of: edge) else { return }
     edges[index].members = 0
     removeIfDone(index)
+  }
+
+  mutating func handle(_ event: EdgeEvent) {
+    switch event {
+    case .attached(let edge): if let index = index(of: edge) { edges[index].isOutdated = true }
+    case .reported(let edge): if let index = index(of: edge), edges[index].isOutdated { remove(edge) }
+    case .lost(let edge): remove(edge)
+    case .settled: break
+    }
+  }
+
+  /// Returns whether messages can be assigned now. The group waits for a busy edge, so that its members get their share.
+  mutating func updateContacts(_ contact: (EdgeIdentity) -> EdgeContact) -> Bool {
+    for index in edges.indices {
+      let contact = contact(edges[index].edge)
+      edges[index].isAttached = contact == .ready || contact == .busy
+      if contact == .busy, edges[index].hasCredit { return false }
+    }
     return true
   }
 
-  mutating func remove(_ edge: EdgeReactorID) {
+  mutating func remove(_ edge: EdgeIdentity) {
     if let index = index(of: edge) { edges.remove(at: index) }
     unassign { $0.edge == edge }
   }
 
-  mutating func release(_ edge: EdgeReactorID, opening: UInt64, _ offsets: [Offset]) {
-    guard let index = index(of: edge), edges[index].opening == opening else { return }
+  mutating func release(_ edge: EdgeIdentity, _ offsets: [Offset]) {
+    guard let index = index(of: edge) else { return }
     let released = Set(offsets)
     unassign { $0.edge == edge && released.contains($0.offset) }
     recount(index)
@@ -160,7 +181,7 @@ struct GroupAssignments {
 
   /// Records that an edge has a message. If another edge has it too, nothing changes: the message is done when either
   /// of them acknowledges it.
-  private mutating func keepAssigned(_ offset: Offset, _ edge: EdgeReactorID) {
+  private mutating func keepAssigned(_ offset: Offset, _ edge: EdgeIdentity) {
     let index = pendingIndex(of: offset)
     if index < pending.count, pending[index].offset == offset {
       if pending[index].edge == nil { pending[index].edge = edge }
@@ -283,7 +304,7 @@ struct GroupAssignments {
   /// A message that no scan has found may have been assigned by an earlier leader. Each can add a range to the group's
   /// progress, so only a limited number is accepted. The others are delivered again.
   mutating func finish(_ offsets: [Offset], _ progress: GroupProgress, committed: Offset) -> [(
-    edge: EdgeReactorID, offsets: [Offset]
+    edge: EdgeIdentity, offsets: [Offset]
   )] {
     var holders = edges.map { (edge: $0.edge, offsets: [Offset]()) }
     for offset in offsets {
@@ -308,7 +329,7 @@ struct GroupAssignments {
   ///
   /// `owner` is the session that has the message according to the log. It decides, because this leader may not have
   /// seen that claim.
-  mutating func claim(_ offset: Offset, by session: UInt64, at edge: EdgeReactorID, owner: UInt64? = nil) -> ClaimResult
+  mutating func claim(_ offset: Offset, by session: UInt64, at edge: EdgeIdentity, owner: UInt64? = nil) -> ClaimResult
   {
     let index = pendingIndex(of: offset)
     if let owner {
@@ -364,7 +385,7 @@ struct GroupAssignments {
 
   // MARK: Helpers
 
-  private func index(of edge: EdgeReactorID) -> Int? { edges.firstIndex { $0.edge == edge } }
+  private func index(of edge: EdgeIdentity) -> Int? { edges.firstIndex { $0.edge == edge } }
   private func pendingIndex(of offset: Offset) -> Int { pending.lowerBound { $0.offset < offset } }
 
   private mutating func recount(_ index: Int) {

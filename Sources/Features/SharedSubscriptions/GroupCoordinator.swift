@@ -47,7 +47,6 @@ struct GroupCoordinator {
   /// For lookups only.
   private var byName: [GroupName: Int] = [:]
   private var lastRead: UInt64 = 0
-  private(set) var leadingSince = Instant.zero
   /// Since when the groups without members have been empty. For lookups only.
   private var emptySince: [GroupName: Instant] = [:]
   private var memory = GroupMemory(.largest)
@@ -56,16 +55,10 @@ struct GroupCoordinator {
 
   var members: Int { entries.reduce(0) { $0 + $1.assignments.members } }
 
-  mutating func begin(at now: Instant) {
-    entries.removeAll()
+  mutating func end() -> [Entry] {
     byName.removeAll()
     emptySince.removeAll()
-    leadingSince = now
-  }
-
-  mutating func end() -> [Entry] {
-    defer { begin(at: leadingSince) }
-    return entries
+    return exchange(&entries, with: [])
   }
 
   func index(of group: GroupName) -> Int? { byName[group] }
@@ -103,8 +96,8 @@ struct GroupCoordinator {
     _modify { yield &entries[index] }
   }
 
-  mutating func removeEdge(_ edge: EdgeReactorID) {
-    for index in entries.indices { entries[index].assignments.remove(edge) }
+  mutating func handle(_ event: EdgeEvent) {
+    for index in entries.indices { entries[index].assignments.handle(event) }
   }
 
   /// Counts what the groups hold, and returns the index of the group to serve first.
@@ -130,7 +123,7 @@ struct GroupCoordinator {
       return nil
     }
     guard !memory.isScarce(for: entry.owner) || entry.heldBytes == 0 else { return nil }
-    guard memory.hasRoom(for: entry.owner) else { return nil }
+    guard memory.hasRoom(for: entry.lastPageBytes, of: entry.owner) else { return nil }
     memory.add(entry.lastPageBytes, for: entry.owner)
     lastRead += 1
     entries[index].reading = (lastRead, entry.assignments.round)
@@ -150,7 +143,7 @@ struct GroupCoordinator {
   mutating func store(_ page: LogPage, _ index: Int) {
     let bytes = page.pieces.reduce(0) { $0 + $1.count }
     entries[index].lastPageBytes = bytes
-    guard bytes == 0 || memory.hasRoom(for: entries[index].owner) else { return }
+    guard bytes == 0 || memory.hasRoom(for: bytes, of: entries[index].owner) else { return }
     memory.add(bytes, for: entries[index].owner)
     if let skipped = page.skippedUpTo, entries[index].assignments.skipExpired(upTo: skipped), let gap = page.gap {
       entries[index].addGap(gap)
@@ -181,8 +174,8 @@ extension GroupCoordinator.Entry {
   }
 
   /// Assigns the records that were read, as far as the edges accept them. Returns the records for each edge.
-  mutating func assignMessages(isDone: (Offset) -> Bool) -> [(edge: EdgeReactorID, pieces: [Bytes])] {
-    var given: [(edge: EdgeReactorID, pieces: [Bytes])] = []
+  mutating func assignMessages(isDone: (Offset) -> Bool) -> [(edge: EdgeIdentity, pieces: [Bytes])] {
+    var given: [(edge: EdgeIdentity, pieces: [Bytes])] = []
     if readAheadRound != assignments.round { readAhead = Queue() }
     while let record = readAhead.first {
       let offset = record.withUnsafeBytes { RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).offset }

@@ -14,37 +14,29 @@ public final class GroupFeature: ShardFeature {
   public static let members = FeatureGauge(
     "tidings_group_members", "Members of groups of shared subscriptions; only on the leader.")
   public static let gauges = [stored, members]
-  /// After this time, a new leader knows which edges have which messages. An edge needs up to three seconds to notice
-  /// that the previous leader does not answer.
-  static let longestSettlingTime = TimeSpan.seconds(4)
+  /// Then other edges get its messages. An edge that is alive connects again sooner, so nothing is delivered twice.
+  public static let grace: TimeSpan? = .seconds(2)
 
   private var groups = GroupCoordinator()
-  private var windows = PushWindows()
-  private let settlingTime: TimeSpan
   /// They wait until a new leader knows the members.
   private var resets: [(name: GroupName, cursor: Offset, requester: Requester)] = []
 
-  public init(shard: ShardID, settlingTime: TimeSpan) {
-    self.settlingTime = min(settlingTime, Self.longestSettlingTime)
-  }
+  public init() {}
+
+  public func handle(_ event: EdgeEvent, _ shard: Shard) { groups.handle(event) }
 
   public func handle(_ event: ShardEvent, _ shard: Shard) {
     switch event {
-    case .leads: groups.begin(at: shard.now)
     // The edges join again at the next leader.
     case .steppedDown(let reason):
-      endMemberships(of: groups.end(), reason, shard)
+      for entry in groups.end() { answerWaiting(of: entry, reason, shard) }
       for reset in exchange(&resets, with: []) { answer(reset.requester, reason, shard) }
-    case .edgeLost(let edge):
-      groups.removeEdge(edge)
-      windows.confirmed(.max, by: edge)
     case .turnEnded: distribute(shard)
     case .tick:
-      windows.tick()
       runResets(shard)
       tick(shard)
     case .maintenance: maintain(shard)
-    case .applied: break
+    case .leads, .applied: break
     }
   }
 
@@ -54,9 +46,13 @@ public final class GroupFeature: ShardFeature {
 
   /// Edges with members of a removed group join again, which creates a new group.
   public func removed(_ names: [GroupName], _ shard: Shard) {
-    let ended = names.compactMap { name in groups.index(of: name).map { groups[$0] } }
-    for name in names { groups.remove(name) }
-    endMemberships(of: ended, .electing, shard)
+    for name in names {
+      if let index = groups.index(of: name) {
+        answerWaiting(of: groups[index], nil, shard)
+        for holder in groups[index].assignments.edges { shard.push(GroupPush.ended(name), to: holder.edge) }
+      }
+      groups.remove(name)
+    }
   }
 
   public func measure(_ shard: Shard) -> [FeatureGauge: Int] {
@@ -68,23 +64,12 @@ public final class GroupFeature: ShardFeature {
   public func handle(_ request: GroupRequest, from requester: Requester, _ shard: Shard) {
     let name = request.group
     shard.observeTurns(true)
-    switch request.operation {
-    case .join(let membership):
-      let index = groups.entry(name)
-      let isKnown =
-        groups[index].isStarted && groups[index].assignments.opening(of: requester.edge) == membership.opening
-      groups[index].assignments.join(requester.edge, membership)
-      // The acknowledgement of a worker can have reached this leader before the edge that has the message.
-      let finished = shard.table[name].map { membership.holding.filter($0.isDone) } ?? []
-      if !finished.isEmpty {
-        shard.push(GroupPush(group: name, opening: 0, pieces: [], finished: finished), to: requester.edge)
-      }
-      answerLeaving(index, shard)
-      if isKnown { return answer(requester, nil, shard) }
-      shard.propose(.open(name)) { [self] in finishJoining(name, requester, $0.refusal, shard) }
-    case .leave(let opening, let isPermanent):
+    switch (request.operation, requester.identity) {
+    case (.join, nil), (.leave, nil), (.release, nil), (.claim, nil): answer(requester, .notAttached, shard)
+    case (.join(let membership), let edge?): join(name, membership, at: edge, requester, shard)
+    case (.leave(let isPermanent), let edge?):
       if let index = groups.index(of: name) {
-        _ = groups[index].assignments.leave(requester.edge, opening: opening)
+        groups[index].assignments.leave(edge)
         if isPermanent || shard.table[name]?.expiry == 0 {
           groups[index].leaving.append((requester, nil))
           return finishLeaving(index, shard)
@@ -94,51 +79,71 @@ public final class GroupFeature: ShardFeature {
         return groups[groups.entry(name)].leaving.append((requester, nil))
       }
       answer(requester, nil, shard)
-    case .acknowledge(let offsets):
+    case (.acknowledge(let offsets), _):
       guard let index = groups.index(of: name) ?? (shard.table[name] == nil ? nil : groups.entry(name)) else {
         return answer(requester, nil, shard)
       }
       groups[index].assignments.acknowledge(offsets)
       groups[index].acknowledging.append(requester)
-    case .release(let opening, let offsets):
+    case (.release(let offsets), let edge?):
       if let index = groups.index(of: name) {
-        groups[index].assignments.release(requester.edge, opening: opening, offsets)
+        groups[index].assignments.release(edge, offsets)
       }
       answer(requester, nil, shard)
-    case .claim(let session, let offsets):
+    case (.claim(let session, let offsets), let edge?):
       // A group that does not exist has no other members.
       guard let progress = shard.table[name] else { return answer(requester, nil, shard) }
       let index = groups.entry(name)
       let claims = offsets.map {
-        groups[index].assignments.claim($0, by: session, at: requester.edge, owner: progress.owner(of: $0))
+        groups[index].assignments.claim($0, by: session, at: edge, owner: progress.owner(of: $0))
       }
       if claims.contains(.refused) { return answer(requester, .claimedByOther, shard) }
-      if claims.contains(.undecided) { return answer(requester, .unknownOutcome, shard) }
+      if claims.contains(.undecided) { return answer(requester, .claimUndecided, shard) }
       // The client receives the messages after this reply. The next leader must know this, however late it hears from
       // this edge.
       propose(.claim(name, session: session, offsets), for: .client, answering: [requester], shard)
       appendAcknowledgements(index, shard)
-    case .extendExpiry(let seconds):
+    case (.extendExpiry(let seconds), _):
       propose(.extendExpiry(name, seconds: seconds), for: .client, answering: [requester], shard)
-    case .finish, .delete:
+    case (.finish, _), (.delete, _):
       guard shard.meets(.upToDate) else { return answer(requester, .electing, shard) }
       guard let progress = shard.table[name] else { return answer(requester, .noSuchGroup, shard) }
       let index = groups.entry(name)
       if case .finish(let offsets) = request.operation { return finish(offsets, index, progress, requester, shard) }
       groups[index].leaving.append((requester, .groupHasMembers))
       finishLeaving(index, shard)
-    case .confirm(let bytes):
-      windows.confirmed(Int(bytes), by: requester.edge)
-      answer(requester, nil, shard)
-    case .reset(let cursor):
+    case (.reset(let cursor), _):
       guard shard.meets(.upToDate) else { return answer(requester, .electing, shard) }
       resets.append((name, cursor, requester))
       runResets(shard)
     }
   }
 
+  private func join(
+    _ name: GroupName, _ membership: GroupMembership, at edge: EdgeIdentity, _ requester: Requester, _ shard: Shard
+  ) {
+    let progress = shard.table[name]
+    // An edge without members only reports the messages that its clients still have.
+    guard membership.members > 0 || progress != nil else { return answer(requester, nil, shard) }
+    var membership = membership
+    // The acknowledgement of a worker can have reached this leader before the edge that has the message.
+    if let progress, membership.holding.contains(where: progress.isDone) {
+      shard.push(GroupPush.finished(name, membership.holding.filter(progress.isDone)), to: edge)
+      membership.holding.removeAll(where: progress.isDone)
+    }
+    let index = groups.entry(name)
+    let isKnown = groups[index].isStarted && groups[index].assignments.contains(edge)
+    groups[index].assignments.join(edge, membership)
+    if membership.members > 0 { answerLeaving(index, shard) }
+    if isKnown || membership.members == 0 { return answer(requester, nil, shard) }
+    shard.propose(.open(name)) { [self] result in
+      finishJoining(name, at: edge, isAccepted: result.refusal == nil, shard)
+      answer(requester, result.refusal, shard)
+    }
+  }
+
   private func runResets(_ shard: Shard) {
-    guard !resets.isEmpty, hasSettled(shard) else { return }
+    guard !resets.isEmpty, shard.isSettled else { return }
     for (name, cursor, requester) in exchange(&resets, with: []) {
       if let refusal = shard.table[name] == nil
         ? ShardError.noSuchGroup : members(of: name) > 0 ? .groupHasMembers : nil
@@ -160,7 +165,7 @@ public final class GroupFeature: ShardFeature {
     _ offsets: [Offset], _ index: Int, _ progress: GroupProgress, _ requester: Requester, _ shard: Shard
   ) {
     for (edge, finished) in groups[index].assignments.finish(offsets, progress, committed: shard.log.committed) {
-      shard.push(GroupPush(group: progress.group, opening: 0, pieces: [], finished: finished), to: edge)
+      shard.push(GroupPush.finished(progress.group, finished), to: edge)
     }
     groups[index].acknowledging.append(requester)
   }
@@ -178,27 +183,24 @@ public final class GroupFeature: ShardFeature {
   }
 
   /// The group exists in the table now, unless it was refused.
-  private func finishJoining(_ name: GroupName, _ requester: Requester, _ refusal: ShardError?, _ shard: Shard) {
+  private func finishJoining(_ name: GroupName, at edge: EdgeIdentity, isAccepted: Bool, _ shard: Shard) {
     if let index = groups.index(of: name) {
-      if let progress = shard.table[name], refusal == nil {
+      if let progress = shard.table[name], isAccepted {
         if !groups[index].isStarted { groups[index].begin(after: progress.cursor) }
       } else {
-        groups[index].assignments.remove(requester.edge)
+        groups[index].assignments.remove(edge)
         // The group was refused, so nothing is stored about it.
         if groups[index].isEmpty { groups.remove(name) }
       }
     }
-    answer(requester, refusal, shard)
   }
 
   // MARK: Assignment
 
-  private func hasSettled(_ shard: Shard) -> Bool { shard.now - groups.leadingSince >= settlingTime }
-
   /// Assigns committed messages to the edges, as far as they accept them.
   private func distribute(_ shard: Shard) {
     guard !groups.entries.isEmpty else { return shard.observeTurns(false) }
-    guard hasSettled(shard) else { return }
+    guard shard.isSettled else { return }
     let table = shard.table
     let committed = shard.log.committed
     let first = groups.beginTurn(with: shard.memory)
@@ -224,22 +226,18 @@ public final class GroupFeature: ShardFeature {
 
   private func sendAssigned(_ index: Int, _ table: GroupTable, _ shard: Shard) {
     guard groups[index].isStarted, let progress = table[groups[index].group] else { return }
-    guard groups[index].assignments.edges.allSatisfy({ !$0.hasCredit || windows.isOpen(to: $0.edge) }) else { return }
+    guard groups[index].assignments.updateContacts(shard.contact) else { return }
     var given = groups[index].assignMessages { progress.isDone($0) }
     var gap = groups[index].gap
-    if gap != nil, given.isEmpty, let holder = groups[index].assignments.edges.first(where: { $0.members > 0 }) {
+    if gap != nil, given.isEmpty,
+      let holder = groups[index].assignments.edges.first(where: { $0.members > 0 && $0.isAttached })
+    {
       given.append((holder.edge, []))
     }
     if !given.isEmpty { groups[index].gap = nil }
     for (edge, pieces) in given {
-      guard let opening = groups[index].assignments.opening(of: edge) else {
-        preconditionFailure("a message was assigned to an unknown edge")
-      }
-      let push = GroupPush(group: progress.group, opening: opening, pieces: pieces, gap: gap)
-      gap = nil
       groups.lastServed = index
-      windows.pushed(pieces.reduce(0) { $0 + $1.count }, to: edge)
-      shard.push(push, pieces: pieces, to: edge)
+      shard.push(GroupPush.assigned(progress.group, gap: gap.take()), pieces: pieces, to: edge)
     }
   }
 
@@ -276,7 +274,7 @@ public final class GroupFeature: ShardFeature {
   /// Ends a group that its last member has left permanently, as soon as it is known that there are no other members.
   private func finishLeaving(_ index: Int, _ shard: Shard) {
     if groups[index].assignments.members > 0 { return answerLeaving(index, shard) }
-    guard hasSettled(shard), shard.mayPropose else { return }
+    guard shard.isSettled, shard.mayPropose else { return }
     // Later acknowledgements belong to a group that no longer exists.
     propose(
       .close(groups[index].group), for: .upkeep,
@@ -292,7 +290,7 @@ public final class GroupFeature: ShardFeature {
 
   /// Writes the progress of quiet groups, so that it stays within the retention, and removes groups without sessions.
   private func maintain(_ shard: Shard) {
-    guard hasSettled(shard), shard.meets(.appending) else { return }
+    guard shard.isSettled, shard.meets(.appending) else { return }
     let wall = shard.time
     for entry in groups.entries where entry.isStarted && shard.mayPropose {
       guard let progress = shard.table[entry.group] else { continue }
@@ -323,15 +321,8 @@ public final class GroupFeature: ShardFeature {
     }
   }
 
-  private func endMemberships(of entries: [GroupCoordinator.Entry], _ reason: ShardError, _ shard: Shard) {
-    var notifiedEdges: [EdgeReactorID] = []
-    for entry in entries {
-      for requester in entry.acknowledging + entry.leaving.map(\.requester) { answer(requester, reason, shard) }
-      for holder in entry.assignments.edges where !notifiedEdges.contains(holder.edge) {
-        notifiedEdges.append(holder.edge)
-        shard.detach(holder.edge, reason)
-      }
-    }
+  private func answerWaiting(of entry: GroupCoordinator.Entry, _ refusal: ShardError?, _ shard: Shard) {
+    for requester in entry.acknowledging + entry.leaving.map(\.requester) { answer(requester, refusal, shard) }
   }
 }
 

@@ -23,8 +23,10 @@ struct GroupMemory {
   }
 
   /// Whether the owner can have another page. An owner with less than a page can also use a reserve.
-  func hasRoom(for owner: Owner) -> Bool {
+  func hasRoom(for bytes: Int, of owner: Owner) -> Bool {
     let own = held[owner] ?? 0
+    // A few large messages fill that reserve, so small ones have another.
+    if own + bytes <= GroupCoordinator.pageBytes, total < 2 * capacity { return true }
     guard own >= GroupCoordinator.pageBytes else { return total < capacity + capacity / 2 }
     return own < share(of: owner) && total < capacity
   }

@@ -36,6 +36,9 @@ public enum GroupLimits {
   /// Messages of one group and shard for which the log remembers the session that has received them. When there are
   /// more, a quarter is removed, the oldest messages first.
   public static let claims = 4096
+  /// Unanswered requests to join, from one edge to one shard. Thousands at once would make a long turn, so the others
+  /// wait, and their owners take turns.
+  static let joins = 32
   /// Offsets in one request.
   public static let offsets = 1024
   /// Members of a group that one edge reports. More are not counted.

@@ -3,7 +3,7 @@ public import Core
 /// A request of an edge to the leader of a shard, about the members of one group. Each request gets one reply.
 ///
 /// ```
-///  edge ── join(opening, members) ──▶ leader     ◀── push: messages that are now assigned to this edge
+///  edge ── join(members) ───────────▶ leader     ◀── push: messages that are now assigned to this edge
 ///       ── acknowledge(offsets) ────▶ log        the messages are permanently done
 ///       ── release(offsets) ────────▶            the messages are assigned to other members
 ///       ── claim(session, offsets) ─▶            a session will deliver these messages, unless another member has received them
@@ -17,9 +17,9 @@ public enum GroupOperation: Sendable {
   case join(GroupMembership)
   /// The edge has no members left. It can still acknowledge or release the messages that it has. The leave is permanent
   /// if the last member will not return. A group that all members have left permanently is removed.
-  case leave(opening: UInt64, isPermanent: Bool)
+  case leave(isPermanent: Bool)
   case acknowledge([Offset])
-  case release(opening: UInt64, [Offset])
+  case release([Offset])
   /// A stored session has these QoS 2 messages in flight and is about to send them to its client. Fails with
   /// `claimedByOther` if another member has received one of them since.
   case claim(session: UInt64, [Offset])
@@ -30,23 +30,17 @@ public enum GroupOperation: Sendable {
   case finish([Offset])
   case delete
   case reset(Offset)
-  /// Pushes of this size have arrived, for any groups. See `PushWindows`.
-  case confirm(bytes: UInt32)
 }
 
 /// The members of a group at one edge.
 public struct GroupMembership: Sendable, Equatable {
-  /// A new number each time the edge joins this shard. Pushes contain it, so that the edge can ignore those for an
-  /// earlier opening.
-  public var opening: UInt64
   public var members: Int
   /// How many messages may be assigned to this edge at the same time.
   public var credit: Int
-  /// Messages of an earlier opening that members still have. The leader must not assign them to others.
+  /// Messages that clients still have from an earlier attachment. The leader must not assign them to others.
   public var holding: [Offset]
 
-  public init(opening: UInt64, members: Int, credit: Int, holding: [Offset] = []) {
-    self.opening = opening
+  public init(members: Int, credit: Int, holding: [Offset] = []) {
     self.members = members
     self.credit = credit
     self.holding = holding

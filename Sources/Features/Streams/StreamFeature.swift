@@ -47,7 +47,7 @@ public final class StreamFeature: ShardFeature {
   /// The row that was examined last.
   private var searchIndex = 0
 
-  public init(shard: ShardID, settlingTime: TimeSpan) {}
+  public init() {}
 
   public func handle(_ lookup: StreamLookup, from requester: Requester, _ shard: ShardContext<StreamTable>) {
     let (head, start) = shard.topic(lookup.topic)

@@ -1,6 +1,6 @@
 internal import Core
 
-/// The bounds and times of subscriber counts. The number of channels needs no bound here: each is also a filter within
+/// The bounds of subscriber counts. The number of channels needs no bound here: each is also a filter within
 /// the budgets of its edge.
 enum CountLimits {
   /// The distinct patterns of one event loop, and the sum of their `Glob.cost`. A `Quota` divides both among users.
@@ -22,15 +22,4 @@ enum CountLimits {
   static let stepsPerTick = 4_000_000
   /// The size of the requests that may wait at a leader. Further ones are refused as `overloaded`.
   static let waitingBytes = 16 << 20
-
-  /// How long a new leader answers no question, so that the edges can report their subscriptions. They are told about
-  /// it at once.
-  static let settlingTime = TimeSpan.seconds(1)
-  /// How long the subscriptions of an edge still count after its link has closed. An edge that is alive connects again
-  /// sooner.
-  static let gracePeriod = TimeSpan.seconds(1)
-  /// An edge with subscriptions reports every second. A leader forgets one that has not reported for this long.
-  static let silenceTimeout = TimeSpan.seconds(10)
-  /// The pause after a report has failed.
-  static let retryDelay = TimeSpan.milliseconds(100)
 }

@@ -6,21 +6,21 @@ extension FeatureTag {
 }
 
 /// What is counted.
-public enum CountedSubscription: Sendable {
+public enum CountedSubscription: ReportedRow {
   case channel(Topic)
   /// The filter covers the topics of all channels that the pattern matches. A user needs a grant for it to use or to
   /// see the pattern.
   case pattern(Glob, within: Filter)
 
-  /// With `scope`, the key in a `ByteKeyTable`.
-  var name: Bytes {
+  public var key: Bytes {
     switch self {
     case .channel(let topic): topic.bytes
     case .pattern(let glob, _): glob.text
     }
   }
 
-  var scope: UInt32 { if case .pattern = self { 1 } else { 0 } }
+  public var byteCount: Int { key.count }
+  public var kind: UInt32 { if case .pattern = self { 1 } else { 0 } }
 
   var filter: Filter {
     switch self {
@@ -32,7 +32,7 @@ public enum CountedSubscription: Sendable {
 
 /// A request of an edge to the leader of a shard.
 public enum CountOperation: Sendable {
-  case report(CountReport)
+  case report(Report<CountedSubscription>)
   case count(CountQuestions)
   case list(CountListing)
   /// How many channels, shard channels and patterns have subscribers. The answer is these three `counts`.
@@ -40,25 +40,11 @@ public enum CountOperation: Sendable {
 }
 
 public enum CountAnswer: Sendable {
-  /// Unless the report is accepted, the leader lacks earlier ones, and needs everything again.
-  case receipt(isAccepted: Bool)
+  case reported
   /// One for each question.
   case counts([UInt32])
   /// Without `next`, the listing of this shard is complete.
   case page([CountedSubscription], next: CountListing?)
-}
-
-/// The subscriptions of one event loop that have changed. The reports from one that `begins` to one that `completes`
-/// contain all of them.
-public struct CountReport: Sendable {
-  /// No other event loop has this number, or has had it.
-  var source: UInt64
-  /// One higher than in the previous report.
-  var sequence: UInt64
-  var begins = false
-  var completes = false
-  /// The current numbers, not differences.
-  var entries: [(subscription: CountedSubscription, count: UInt32)] = []
 }
 
 /// Topics whose subscribers are to be counted, in one piece of memory: each has a flag whether patterns count too, a
@@ -123,13 +109,13 @@ extension CountOperation: FeatureValue {
 
 extension CountAnswer: FeatureValue {
   public static let feature = FeatureTag.subscriberCounts
-  public static let blanks: [Self] = [.receipt(isAccepted: false), .counts([]), .page([], next: nil)]
+  public static let blanks: [Self] = [.reported, .counts([]), .page([], next: nil)]
 
   public var isBulk: Bool { if case .page = self { true } else { false } }
 
   public func coded(by c: Coder) -> Self {
     switch self {
-    case .receipt(let isAccepted): c.kind(0, .receipt(isAccepted: c.flag(isAccepted)))
+    case .reported: c.kind(0, self)
     case .counts(let counts):
       c.kind(1, .counts(c.list(counts, atMost: CountLimits.messageNames, blank: 0) { c.number($0) }))
     case .page(let found, let next):
@@ -147,7 +133,7 @@ extension Glob: Coded {
   }
 }
 
-extension CountedSubscription: Coded {
+extension CountedSubscription {
   public static let blanks: [Self] = [.channel(.blank), .pattern(.blank, within: .blank)]
 
   public func coded(by c: Coder) -> Self {
@@ -155,18 +141,6 @@ extension CountedSubscription: Coded {
     case .channel(let topic): c.kind(0, .channel(c.value(topic)))
     case .pattern(let glob, let filter): c.kind(1, .pattern(c.value(glob), within: c.value(filter)))
     }
-  }
-}
-
-extension CountReport: Coded {
-  public static let blanks = [CountReport(source: 0, sequence: 0)]
-
-  public func coded(by c: Coder) -> Self {
-    Self(
-      source: c.number(source), sequence: c.number(sequence), begins: c.flag(begins), completes: c.flag(completes),
-      entries: c.list(entries, atMost: CountLimits.messageNames, blank: (.blank, 0)) {
-        (c.value($0.subscription), c.number($0.count))
-      })
   }
 }
 

@@ -8,6 +8,8 @@ public final class SubscriberCountFeature: ShardFeature {
 
   /// A leader that may have been replaced would miss the subscriptions that its successor has confirmed.
   public static let requirement = ShardRequirement.upToDate
+  /// Publishers of Redis wait for their counts, so it is short. An edge that is alive connects again sooner.
+  public static let grace: TimeSpan? = .seconds(1)
   public static let gauges: [FeatureGauge] = []
 
   /// A request for counts or for a page, and how far it has come.
@@ -27,27 +29,20 @@ public final class SubscriberCountFeature: ShardFeature {
     }
   }
 
-  private let longestSettlingTime: TimeSpan
   private var table = CountTable()
-  private var leadsSince = Instant.zero
-  /// Until then, a count could be too low.
-  private var isSettled: Bool
   private var waiting = Queue<Question>()
   /// The questions of this turn that wait for its messages.
   private var uncommitted: [Question] = []
   /// The size of all questions that wait, for whatever reason.
   private var waitingBytes = 0
 
-  public init(shard: ShardID, settlingTime: TimeSpan) {
-    longestSettlingTime = settlingTime
-    isSettled = settlingTime == .zero
-  }
+  public init() {}
 
   public func handle(_ operation: CountOperation, from requester: Requester, _ shard: ShardContext<NoTable>) {
     if case .report(let report) = operation {
-      return reply(
-        to: requester,
-        .success(.receipt(isAccepted: table.apply(report, from: requester.edge, at: shard.listeningTime))), shard)
+      guard let edge = requester.identity else { return reply(to: requester, .failure(.notAttached), shard) }
+      table.apply(report, of: edge)
+      return reply(to: requester, .success(.reported), shard)
     }
     let question = Question(operation: operation, requester: requester)
     guard case .count(let questions) = operation, questions.awaitsCommit,
@@ -63,7 +58,8 @@ public final class SubscriberCountFeature: ShardFeature {
   private func begin(_ question: Question, _ shard: ShardContext<NoTable>) {
     var question = question
     var steps = 0
-    if isSettled, answer(&question, steps: &steps, shard) { return }
+    // Until the leader has heard from all edges, a count could be too low.
+    if shard.isSettled, answer(&question, steps: &steps, shard) { return }
     guard waitingBytes + question.size <= CountLimits.waitingBytes else {
       return reply(to: question.requester, .failure(.overloaded), shard)
     }
@@ -84,9 +80,6 @@ public final class SubscriberCountFeature: ShardFeature {
 
   public func handle(_ event: ShardEvent, _ shard: ShardContext<NoTable>) {
     switch event {
-    case .leads:
-      leadsSince = shard.now
-      isSettled = longestSettlingTime == .zero
     case .steppedDown(let error):
       for question in exchange(&uncommitted, with: []) { waiting.append(question) }
       while !waiting.isEmpty {
@@ -94,20 +87,16 @@ public final class SubscriberCountFeature: ShardFeature {
         waitingBytes -= question.size
         reply(to: question.requester, .failure(error), shard)
       }
-      for edge in table.edges { shard.detach(edge, error) }
       table = CountTable()
-    case .edgeLost(let edge): table.edgeLost(edge, at: shard.listeningTime)
-    case .tick:
-      table.removeExpired(at: shard.listeningTime)
-      let age = shard.now - leadsSince
-      if age >= longestSettlingTime || (age >= CountLimits.settlingTime && table.isComplete) { isSettled = true }
-      if isSettled, !waiting.isEmpty, shard.meets(Self.requirement) { answerWaiting(shard) }
+    case .tick: if shard.isSettled, shard.meets(Self.requirement) { answerWaiting(shard) }
     case .turnEnded: awaitCommit(shard)
-    case .applied, .maintenance: break
+    case .leads, .applied, .maintenance: break
     }
   }
 
-  public func isIdle(_ shard: ShardContext<NoTable>) -> Bool { isSettled && table.isEmpty && waitingBytes == 0 }
+  public func handle(_ event: EdgeEvent, _ shard: ShardContext<NoTable>) { table.handle(event) }
+
+  public func isIdle(_ shard: ShardContext<NoTable>) -> Bool { waitingBytes == 0 }
 
   public func measure(_ shard: ShardContext<NoTable>) -> [FeatureGauge: Int] { [:] }
 

@@ -93,11 +93,6 @@ public struct WebhookAnswer: Sendable {
 
 /// Tells the edge on the leader's node what to run.
 public struct WebhookAssignment: Sendable {
-  /// The leader repeats it after this time.
-  static let interval = TimeSpan.seconds(1)
-  /// An edge stops its webhooks if it gets none for this time.
-  static let lifetime = TimeSpan.seconds(5)
-
   let term: UInt64
   let webhooks: [Webhook]
 }

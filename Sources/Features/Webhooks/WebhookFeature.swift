@@ -1,4 +1,4 @@
-public import Core
+internal import Core
 public import FeatureKit
 internal import Feeds
 
@@ -17,10 +17,10 @@ public final class WebhookFeature: ShardFeature {
     "On the leader of shard 0: the age of the oldest message that waits for a webhook.")
   public static let gauges = [stored, failing, lag]
 
-  /// When the edge was last told to run something; nil if it runs nothing.
-  private var assignedAt: Instant?
+  /// Whether the edge was told to run something.
+  private var hasAssigned = false
 
-  public init(shard: ShardID, settlingTime: TimeSpan) {}
+  public init() {}
 
   public func handle(_ operation: WebhookOperation, from requester: Requester, _ shard: ShardContext<WebhookTable>) {
     let reply: ShardContext<WebhookTable>.Completion = { shard.reply(to: requester, $0) }
@@ -35,27 +35,29 @@ public final class WebhookFeature: ShardFeature {
     case .create, .change: shard.propose(operation, then: replyAndAssign)
     case .delete: shard.propose(operation, for: .removal, then: replyAndAssign)
     case .save(_, _, let term, _):
-      if term == shard.term { shard.propose(operation, then: reply) } else { reply(.failure(.webhookChanged)) }
+      if term == shard.term { shard.propose(operation, then: replyAndAssign) } else { reply(.failure(.webhookChanged)) }
     }
   }
 
   public func handle(_ event: ShardEvent, _ shard: ShardContext<WebhookTable>) {
     switch event {
     case .leads: assign(shard.table.all, shard)
-    case .tick:
-      if assignedAt.map({ shard.now - $0 >= WebhookAssignment.interval }) ?? true { assign(shard.table.all, shard) }
     case .steppedDown: assign([], shard)
-    case .edgeLost, .applied, .turnEnded, .maintenance: break
+    case .tick, .applied, .turnEnded, .maintenance: break
     }
   }
 
   private func assign(_ webhooks: [Webhook], _ shard: ShardContext<WebhookTable>) {
-    guard !webhooks.isEmpty || assignedAt != nil else { return }
-    assignedAt = webhooks.isEmpty ? nil : shard.now
-    shard.push(WebhookAssignment(term: shard.term, webhooks: webhooks), to: nil)
+    guard !webhooks.isEmpty || hasAssigned else { return }
+    hasAssigned = !webhooks.isEmpty
+    shard.pushToOwnNode(WebhookAssignment(term: shard.term, webhooks: webhooks))
   }
 
-  public func isIdle(_ shard: ShardContext<WebhookTable>) -> Bool { assignedAt == nil }
+  public func removed(_ removal: WebhookTable.Removal, _ shard: ShardContext<WebhookTable>) {
+    if shard.meets(.leading) { assign(shard.table.all, shard) }
+  }
+
+  public func isIdle(_ shard: ShardContext<WebhookTable>) -> Bool { true }
 
   public func measure(_ shard: ShardContext<WebhookTable>) -> [FeatureGauge: Int] {
     let all = shard.meets(.leading) ? shard.table.rows.values.map(\.progress) : []

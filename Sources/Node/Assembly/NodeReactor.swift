@@ -87,7 +87,9 @@ final class NodeReactor: EventLoopApplication {
     var router = plan.configuration.router
     router.reads.pages = plan.configuration.memory.pages(
       routes: plan.shardCount * plan.configuration.reactors, atMost: router.reads.pages)
-    routing = EdgeRouting(shards: plan.shardCount, settings: router, seed: plan.seed &+ 77 &* UInt64(index)) {
+    routing = EdgeRouting(
+      of: edge.identity, shards: plan.shardCount, settings: router, seed: plan.seed &+ 77 &* UInt64(index)
+    ) {
       [unowned self] in
       send($0)
     }

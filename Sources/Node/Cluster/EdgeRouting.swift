@@ -7,8 +7,10 @@ final class EdgeRouting {
   private var output = RouterOutput()
   private let send: (RoutedSend) -> Void
 
-  init(shards: Int, settings: RouterSettings, seed: UInt64, send: @escaping (RoutedSend) -> Void) {
-    router = ShardRouter(shards: shards, settings: settings, seed: seed)
+  init(
+    of identity: EdgeIdentity, shards: Int, settings: RouterSettings, seed: UInt64, send: @escaping (RoutedSend) -> Void
+  ) {
+    router = ShardRouter(of: identity, shards: shards, settings: settings, seed: seed)
     self.send = send
   }
 

@@ -108,7 +108,7 @@ final class MQTTService {
     formats = [false, true].flatMap { isFramed in
       [MQTTVersion.v311, .v5].map { registry.addFormat(MQTTEventEncoder($0, isFramed: isFramed), of: transport) }
     }
-    sessions = MQTTSessionService(edge)
+    sessions = MQTTSessionService(registry)
     groups = SharedSubscriptionService(registry.service())
     systemTopics = SystemTopicService(at: edge.now)
     sessions.mqtt = self

@@ -28,7 +28,7 @@ struct SessionChecker {
     var epoch: UInt64
     var nonce: UInt64
     /// Nil while the client is disconnected.
-    var owner: SessionOwner?
+    var owner: EdgeIdentity?
     var expiry: UInt32
     var will: (message: UInt32, delay: UInt32)?
     /// Set if a draining edge has disconnected the client, which has at least `seconds` to reconnect.

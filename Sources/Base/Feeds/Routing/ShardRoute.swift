@@ -19,8 +19,7 @@ struct ShardRoute {
   var refusedBy: [NodeID] = []
   /// The broker at which the feed is open. Feed replies and pushes of other brokers are ignored.
   var feedBroker: NodeID?
-  /// The brokers at which features remember this edge.
-  var attachments: [(feature: FeatureTag, broker: NodeID)] = []
+  var attachment: RouteAttachment?
   /// Since when no leader is known.
   var leaderlessSince: Instant?
   /// Changes of filters that have not been sent.
@@ -35,25 +34,15 @@ struct ShardRoute {
 
   init(shard: ShardID) { self.shard = shard }
 
-  var isBusy: Bool { !publishes.isEmpty || !requests.isEmpty || !changes.isEmpty || unstored.isWaiting }
+  var isBusy: Bool {
+    !publishes.isEmpty || !requests.isEmpty || !changes.isEmpty || unstored.isWaiting || attachment?.hasSignal == true
+  }
   var hasUnsent: Bool {
     !changes.isEmpty || publishes.indices.contains { publishes[$0].sentTo == nil }
-      || requests.contains { $0.sentTo == nil } || unstored.isWaiting
+      || requests.contains { $0.sentTo == nil } || unstored.isWaiting || attachment?.hasSignal == true
   }
 
   func requestCount(of payer: Payer) -> Int { requests.count { $0.request.payer == payer } }
-
-  func broker(attachedTo feature: FeatureTag) -> NodeID? { attachments.first { $0.feature == feature }?.broker }
-
-  /// A leader remembers the edge as soon as it has the request, and can forget it again while the answer waits for the
-  /// log.
-  func mayBeAttached(_ feature: FeatureTag, at broker: NodeID) -> Bool {
-    if let known = self.broker(attachedTo: feature) { return known == broker }
-    return requests.contains { pending in
-      guard pending.openAttempts > 0, case .feature(let request) = pending.request.operation else { return false }
-      return request.feature == feature && request.routing == .attaching
-    }
-  }
 
   mutating func markLeaderless(at now: Instant) {
     if leaderlessSince == nil { leaderlessSince = now }
@@ -140,14 +129,15 @@ struct ShardRoute {
     dropAnswered()
     let hasLeader = leaderlessSince == nil
     requests.removeAll { pending in
-      guard now - pending.requestedAt >= timeout else { return false }
+      guard now - pending.requestedAt >= timeout, !pending.isSignal else { return false }
       let isBehindOthers = hasLeader && pending.hasWaited && pending.failure != .unknownOutcome
       refused.append(pending.request.refused(isBehindOthers ? .tooManyReads : pending.failure, by: shard))
       return true
     }
     for index in requests.indices
     where resends && requests[index].sentTo != nil && now - requests[index].sentAt >= settings.brokerTimeout {
-      requests[index].sentTo = nil
+      // An attachment notices by itself that a request is missing.
+      if !requests[index].isAttached { requests[index].sentTo = nil }
     }
     return refused
   }
@@ -160,7 +150,7 @@ struct ShardRoute {
     }
     dropAnswered()
     requests.removeAll { pending in
-      guard pending.sentTo == nil else { return false }
+      guard pending.sentTo == nil, !pending.isSignal else { return false }
       refused.append(pending.request.refused(pending.failure, by: shard))
       return true
     }
@@ -310,6 +300,10 @@ struct RoutedRequest {
   var openAttempts = 0
   /// Whether other reads have delayed it.
   var hasWaited = false
+
+  var isAttached: Bool { request.feature?.routing == .attached }
+  /// A signal waits here only to keep its place among the requests. It gets no answer.
+  var isSignal: Bool { request.ticket == .none && request.feature?.feature == .attachment }
 
   /// The answer if the router gives up. A client must not believe that a change has failed if it may have been stored.
   /// The edge repeats its own requests in any case.

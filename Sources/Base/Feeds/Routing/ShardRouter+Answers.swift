@@ -36,13 +36,13 @@ extension ShardRouter {
       handlePublishResults(results, shard.index, from: broker, at: now, into: &output)
     case .read(let answer):
       handleReply(
-        reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
+        reply, answer.shard.index, answer.ticket, answer.result.refusal, from: broker, at: now, into: &output)
     case .history(let answer):
       handleReply(
-        reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
+        reply, answer.shard.index, answer.ticket, answer.result.refusal, from: broker, at: now, into: &output)
     case .owned(let answer):
       handleReply(
-        reply, answer.shard.index, answer.ticket, refusal(of: answer.result), from: broker, at: now, into: &output)
+        reply, answer.shard.index, answer.ticket, answer.result.refusal, from: broker, at: now, into: &output)
     case .feature(let feature): handle(feature, reply, from: broker, at: now, into: &output)
     }
   }
@@ -52,23 +52,15 @@ extension ShardRouter {
   ) {
     let index = feature.shard.index
     switch feature.content {
-    case .answer(let ticket, let result):
-      let waiting = routes[index].requests.first { $0.request.ticket == ticket }?.request.operation
-      handleReply(reply, index, ticket, refusal(of: result), from: broker, at: now, into: &output)
-      if case .feature(let request) = waiting, request.routing == .attaching, case .success = result {
-        attach(request.feature, index, to: broker, into: &output)
-      }
-    // The feature recognises outdated ones.
-    case .push: output.replies.append(reply)
-    case .ended(let refusal):
-      guard routes[index].mayBeAttached(feature.feature, at: broker) else { return }
-      detach(feature.feature, index, refusal, into: &output)
+    case .answer(_, .failure(let refusal)) where feature.feature == .attachment:
+      guard routes[index].attachment?.contains(feature.stamp) == true else { return }
+      detach(index, into: &output)
       redirect(index, refusal, from: broker, at: now, into: &output)
+    case .answer(let ticket, let result):
+      handleReply(reply, index, ticket, result.refusal, from: broker, at: now, into: &output)
+    case .push where feature.stamp == nil: output.replies.append(reply)
+    case .push(_, let pieces): receivePush(feature, bytes: pieces.reduce(0) { $0 + $1.count }, into: &output)
     }
-  }
-
-  private func refusal<T>(of result: Result<T, ShardError>) -> ShardError? {
-    if case .failure(let refusal) = result { refusal } else { nil }
   }
 
   /// A broker whose journal has failed does not recover. If there is no other one to ask, the client learns the reason
@@ -121,7 +113,8 @@ extension ShardRouter {
     _ reply: ShardReply, _ index: Int, _ ticket: Ticket, _ refusal: ShardError?, from broker: NodeID, at now: Instant,
     into output: inout RouterOutput
   ) {
-    guard let position = routes[index].requests.firstIndex(where: { $0.request.ticket == ticket }) else {
+    guard let position = routes[index].requests.firstIndex(where: { $0.request.ticket == ticket && !$0.isSignal })
+    else {
       // No request waits for this reply.
       return
     }
@@ -129,6 +122,8 @@ extension ShardRouter {
       guard routes[index].requests[position].sentTo == broker else { return }
       routes[index].requests[position].sentTo = nil
       if refusal != .unknownOutcome { routes[index].requests[position].openAttempts -= 1 }
+      // Repeated alone, it would follow later requests.
+      if routes[index].requests[position].isAttached { detach(index, into: &output) }
       return redirect(index, refusal, from: broker, at: now, into: &output)
     }
     if refusal == .tooManyReads {
@@ -208,9 +203,7 @@ extension ShardRouter {
     counters.leaderChanges += 1
     counters.resent += UInt64(routes[index].requeueAll(except: leader))
     if let feedOn = routes[index].feedBroker, feedOn != leader { endFeed(index, .notLeader(leader), into: &output) }
-    for (feature, broker) in routes[index].attachments where broker != leader {
-      detach(feature, index, .notLeader(leader), into: &output)
-    }
+    detach(index, unlessAt: leader, into: &output)
     schedule(index)
   }
 
@@ -219,24 +212,6 @@ extension ShardRouter {
     routes[index].feedBroker = nil
     routes[index].changes.removeAll()
     output.replies.append(.feedEnded(ShardID(index), refusal))
-  }
-
-  /// Only the leader remembers the edge. If the broker that has accepted the request may not lead any more, the edge
-  /// starts again.
-  private mutating func attach(_ feature: FeatureTag, _ index: Int, to broker: NodeID, into output: inout RouterOutput)
-  {
-    let known = routes[index].broker(attachedTo: feature)
-    guard routes[index].leader == broker, known == nil || known == broker else {
-      return detach(feature, index, .notLeader(routes[index].leader), into: &output)
-    }
-    if known == nil { routes[index].attachments.append((feature, broker)) }
-  }
-
-  /// Tells the feature's service at the edge to start again. Its earlier requests are sent to the new leader before
-  /// that.
-  mutating func detach(_ feature: FeatureTag, _ index: Int, _ refusal: ShardError, into output: inout RouterOutput) {
-    routes[index].attachments.removeAll { $0.feature == feature }
-    output.replies.append(.feature(FeatureReply(shard: ShardID(index), feature: feature, .ended(refusal))))
   }
 }
 

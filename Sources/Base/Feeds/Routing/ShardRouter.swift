@@ -15,6 +15,8 @@ public import Core
 /// The router belongs to its edge's reactor and uses no clock and no socket.
 public struct ShardRouter: ~Copyable {
   let settings: RouterSettings
+  let identity: EdgeIdentity
+  private var nextHeartbeat = Instant.zero
   var routes: [ShardRoute]
   /// The connected brokers.
   var brokers: [NodeID] = []
@@ -25,7 +27,8 @@ public struct ShardRouter: ~Copyable {
   var scheduled: [Int] = []
   public internal(set) var counters = RouterCounters()
 
-  public init(shards: Int, settings: RouterSettings = RouterSettings(), seed: UInt64) {
+  public init(of identity: EdgeIdentity, shards: Int, settings: RouterSettings = RouterSettings(), seed: UInt64) {
+    self.identity = identity
     self.settings = settings
     routes = (0..<shards).map { ShardRoute(shard: ShardID($0)) }
     random = SeededGenerator(seed: seed)
@@ -67,9 +70,7 @@ public struct ShardRouter: ~Copyable {
       routes[index].requeueAll(from: broker)
       routes[index].unstored.distrust(broker)
       if routes[index].feedBroker == broker { endFeed(index, .notLeader(nil), into: &output) }
-      for (feature, known) in routes[index].attachments where known == broker {
-        detach(feature, index, .notLeader(nil), into: &output)
-      }
+      if routes[index].attachment?.broker == broker { detach(index, into: &output) }
       if routes[index].leader == broker { routes[index].leader = nil }
       schedule(index)
     }
@@ -96,6 +97,12 @@ public struct ShardRouter: ~Copyable {
     case .interest(let change):
       if change.restarts { routes[index].changes.removeAll() }
       routes[index].changes.append(request)
+    case .feature(let signal) where signal.feature == .attachment:
+      guard routes[index].attachment?.contains(signal.stamp) == true else { return }
+      routes[index].requests.append(RoutedRequest(request: request, requestedAt: now))
+    case .feature(let feature) where feature.routing == .attached && routes[index].attachment == nil:
+      routes[index].attachment = RouteAttachment(Attachment.Stamp(edge: identity), address: request.edge)
+      enqueue(request, index, at: now, into: &output)
     case .read, .history, .owned, .feature: enqueue(request, index, at: now, into: &output)
     }
   }
@@ -160,8 +167,8 @@ public struct ShardRouter: ~Copyable {
   /// Sends all requests that can be sent. Call this at the end of each turn.
   public mutating func flush(at now: Instant, into output: inout RouterOutput) {
     for index in scheduled {
-      routes[index].isScheduled = false
       flush(index, at: now, into: &output)
+      routes[index].isScheduled = false
     }
     scheduled.clear()
   }
@@ -190,6 +197,10 @@ public struct ShardRouter: ~Copyable {
       request.followsUnanswered = batch > 0
       output.sends.append(RoutedSend(to: leader, shard: shard, request: request))
     }
+    detach(index, unlessAt: leader, into: &output)
+    if let signal = routes[index].attachment?.takeSignal(for: leader) {
+      output.sends.append(RoutedSend(to: leader, shard: shard, request: signal))
+    }
     if !routes[index].requests.isEmpty { flushRequests(index, to: leader, at: now, into: &output) }
   }
 
@@ -200,6 +211,7 @@ public struct ShardRouter: ~Copyable {
       isPaced ? settings.reads.narrowed : settings.reads, requests: routes[index].requests.count)
     admission.admitsPagesOfReaders = !arePagesPaused
     routes[index].reads = .sent
+    var hasSentSignal = false
     for position in routes[index].requests.indices {
       guard admission.admit(routes[index].requests[position].request) else {
         routes[index].requests[position].hasWaited = true
@@ -208,12 +220,19 @@ public struct ShardRouter: ~Copyable {
       }
       guard routes[index].requests[position].sentTo == nil else { continue }
       if routes[index].unstored.isWaiting, routes[index].unstored.delays(routes[index].requests[position]) { continue }
+      var request = routes[index].requests[position].request
+      if routes[index].requests[position].isAttached {
+        guard routes[index].attachment?.isOpen == true, let stamp = routes[index].attachment?.nextRequest.advance()
+        else { continue }
+        request = request.stamped(stamp)
+        if routes[index].requests[position].isSignal { hasSentSignal = true }
+      }
       routes[index].requests[position].sentTo = leader
       routes[index].requests[position].sentAt = now
       routes[index].requests[position].openAttempts += 1
-      output.sends.append(
-        RoutedSend(to: leader, shard: ShardID(index), request: routes[index].requests[position].request))
+      output.sends.append(RoutedSend(to: leader, shard: ShardID(index), request: request))
     }
+    if hasSentSignal { routes[index].requests.removeAll { $0.isSignal } }
   }
 
   /// The broker to use: the leader if it is known and connected, or any other broker, which will name the leader.
@@ -233,6 +252,10 @@ public struct ShardRouter: ~Copyable {
 
   /// Handles timeouts. Call this every 20 to 100 ms.
   public mutating func tick(at now: Instant, into output: inout RouterOutput) {
+    if now >= nextHeartbeat {
+      nextHeartbeat = now + Attachment.heartbeatInterval
+      for index in routes.indices { routes[index].attachment?.isHeartbeatDue = true }
+    }
     for index in routes.indices where routes[index].isBusy {
       // A link loses nothing, so the only broker is just slow.
       for refused in routes[index].refuseExpired(at: now, resends: brokers.count > 1, settings) {

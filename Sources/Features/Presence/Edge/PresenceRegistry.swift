@@ -1,10 +1,13 @@
 internal import Core
+internal import EdgeKit
 internal import Feeds
 
 /// A member of a topic.
 struct PresenceMemberKey: Hashable {
   var topic: Topic
   var id: Bytes
+
+  var row: PresenceRow { .member(PresenceEntry(topic: topic, id: id)) }
 }
 
 /// The topics that a connection has entered or watches. Most connections have none.
@@ -25,6 +28,8 @@ final class ConnectionPresence {
 
   var memberships: [Membership] = []
   var watches: [Watch] = []
+  /// Whether full lists wait for the client's turn.
+  var hasScheduledLists = false
   /// When the node next checks that the client is still there, and when it last asked for a sign of life.
   var nextCheck: Instant?
   var probedAt: Instant?
@@ -34,17 +39,11 @@ final class ConnectionPresence {
 /// it.
 ///
 /// ```
-///   connections ─ enter, watch ─▶ ShardPresence.announcer ─ requests ──▶ leaders of the shards
-///        ▲                                                                  │
-///        └─ watchers, holders ◀── ShardPresence.mirror ◀── pushes, receipts ┘
+///   connections ─ enter, watch ─▶ reporters ─ reports ─▶ leaders of the shards
+///        ▲                                                 │
+///        └─ watchers ◀─────────── mirror ◀──── changes ────┘
 /// ```
 final class PresenceRegistry {
-  struct ShardPresence {
-    var announcer: PresenceAnnouncer
-    var mirror = PresenceMirror()
-    var watches = Quota(count: PresenceLimits.watchedTopics)
-  }
-
   private struct Watcher: Hashable {
     let topic: Topic
     let connection: SlotKey
@@ -59,9 +58,10 @@ final class PresenceRegistry {
 
   static let timerInterval = TimeSpan.milliseconds(100)
 
-  private let source: UInt64
-  /// By shard; nil if no client is present on its topics or watches them.
-  private(set) var shardStates: [ShardPresence?]
+  let reporters: Reporters<PresenceRow>
+  var mirror = PresenceMirror()
+  /// By shard.
+  private var watchQuotas: [Quota]
   private(set) var watchers: [Topic: [SlotKey]] = [:]
   /// The positions in `watchers`. With a search, a crowd that leaves would take quadratic time.
   private var watcherIndices: [Watcher: Int] = [:]
@@ -73,64 +73,49 @@ final class PresenceRegistry {
   /// When to look at `lingering`. A member is in it only once, however often its clients come and go.
   private var deadlines = PriorityQueue<Deadline>()
   private var membersWithDeadline: Set<PresenceMemberKey> = []
-  /// Shards that may need a request.
-  private var shardsToUpdate: [Int] = []
   /// Connections that must receive a full list.
   var connectionsToUpdate: [SlotKey] = []
 
   private let shardMap: ShardMap
 
-  init(shards: ShardMap, source: UInt64) {
-    shardMap = shards
-    self.source = source
-    shardStates = [ShardPresence?](repeating: nil, count: shards.count)
+  init(_ registry: Registry) {
+    shardMap = registry.edge.settings.shardMap
+    // A client that watches a topic again and again makes the leader send all its members each time.
+    reporters = Reporters(in: registry, spacing: Self.timerInterval, operation: PresenceOperation.report)
+    watchQuotas = Array(repeating: Quota(count: PresenceLimits.watchedTopics), count: shardMap.count)
   }
 
-  var hasRequests: Bool { !shardsToUpdate.isEmpty }
-  var isActive: Bool {
-    !deadlines.isEmpty || !connectionsToUpdate.isEmpty || shardStates.contains { $0?.announcer.isActive == true }
-  }
+  var isActive: Bool { !deadlines.isEmpty || !connectionsToUpdate.isEmpty }
 
-  private func shard(of topic: Topic) -> Int { shardMap.shard(of: topic.bytes).index }
-
-  /// Updates the presence of a topic's shard, which is created if necessary.
-  @discardableResult func update<Result>(_ topic: Topic, _ body: (inout ShardPresence) -> Result) -> Result {
-    let index = shard(of: topic)
-    if shardStates[index] == nil {
-      shardStates[index] = ShardPresence(announcer: PresenceAnnouncer(shard: ShardID(index), source: source))
-    }
-    scheduleUpdate(of: index)
-    return body(&shardStates[index]!)
-  }
-
-  func shardPresence(of topic: Topic) -> ShardPresence? { shardStates[shard(of: topic)] }
-
-  /// Passes a message of a shard's leader to the presence of that shard.
-  func receive<Result>(_ shard: ShardID, _ body: (inout ShardPresence) -> Result) -> Result? {
-    guard shardStates[shard.index] != nil else { return nil }
-    scheduleUpdate(of: shard.index)
-    return body(&shardStates[shard.index]!)
-  }
-
-  private func scheduleUpdate(of index: Int) { if !shardsToUpdate.contains(index) { shardsToUpdate.append(index) } }
+  private func shard(of topic: Topic) -> ShardID { shardMap.shard(of: topic.bytes) }
 
   // MARK: Members
 
   func enter(_ key: PresenceMemberKey, data: Bytes, _ connection: SlotKey, at time: WallTime, owner: Owner = .implicit)
   {
+    let isNew = holders[key] == nil && lingering[key] == nil
     holders[key, default: []].append(connection)
-    if lingering.removeValue(forKey: key) != nil {
-      // The new connection replaces the one that has ended. With the same data, the leader need not know.
-      update(key.topic) { $0.announcer.change(key.topic, key.id, data: data) }
-    } else {
-      update(key.topic) { $0.announcer.enter(key.topic, key.id, data: data, since: time, owner: owner) }
+    if isNew {
+      let entry = PresenceEntry(topic: key.topic, id: key.id, data: data, since: time, owner: owner)
+      return reporters[shard(of: key.topic)].change(.member(entry), by: 1)
     }
+    // The new connection replaces one that has ended.
+    change(key, data: data, connections: lingering.removeValue(forKey: key) == nil ? 1 : 0)
   }
+
+  func change(_ key: PresenceMemberKey, data: Bytes? = nil, connections: Int = 0) {
+    let shard = shard(of: key.topic)
+    guard var entry = reporters[shard][key.row]?.member, connections != 0 || data != entry.data else { return }
+    entry.data = data ?? entry.data
+    reporters[shard].change(.member(entry), by: connections)
+  }
+
+  func isConfirmed(_ key: PresenceMemberKey) -> Bool { reporters[shard(of: key.topic)].isConfirmed(key.row) }
 
   /// Removes a connection of a member. With `until`, the member stays present until then.
   func leave(_ key: PresenceMemberKey, _ connection: SlotKey, until: Instant?) {
     removeHolder(key, connection)
-    guard let until else { return update(key.topic) { $0.announcer.leave(key.topic, key.id) } }
+    guard let until else { return change(key, connections: -1) }
     endLingering(of: key)
     lingering[key] = until
     if membersWithDeadline.insert(key).inserted { deadlines.add(Deadline(time: until, key: key)) }
@@ -144,15 +129,16 @@ final class PresenceRegistry {
 
   /// Removes a member that the leader rejected, and returns its connections.
   func reject(_ key: PresenceMemberKey) -> [SlotKey] {
+    reporters[shard(of: key.topic)].remove(key.row)
     lingering[key] = nil
     return holders.removeValue(forKey: key) ?? []
   }
 
   private func endLingering(of key: PresenceMemberKey) {
-    if lingering.removeValue(forKey: key) != nil { update(key.topic) { $0.announcer.leave(key.topic, key.id) } }
+    if lingering.removeValue(forKey: key) != nil { change(key, connections: -1) }
   }
 
-  private func endLingering(at now: Instant) {
+  func endLingering(at now: Instant) {
     while let first = deadlines.first, first.time <= now {
       deadlines.removeFirst()
       if let until = lingering[first.key], until > now {
@@ -172,11 +158,9 @@ final class PresenceRegistry {
     watcherIndices[Watcher(topic: topic, connection: connection)] = index
     guard index == 0 else { return }
     firstWatchers[topic] = owner
-    update(topic) { shard in
-      shard.watches.add(Quota.Amount(count: 1), for: owner)
-      shard.announcer.watch(topic)
-      shard.mirror.watch(topic)
-    }
+    watchQuotas[shard(of: topic).index].add(Quota.Amount(count: 1), for: owner)
+    reporters[shard(of: topic)].change(.watch(topic), by: 1)
+    mirror.watch(topic)
   }
 
   func unwatch(_ topic: Topic, _ connection: SlotKey) {
@@ -189,35 +173,13 @@ final class PresenceRegistry {
     if index < keys.count { watcherIndices[Watcher(topic: topic, connection: keys[index])] = index }
     watchers[topic] = keys.isEmpty ? nil : keys
     guard keys.isEmpty, let owner = firstWatchers.removeValue(forKey: topic) else { return }
-    update(topic) { shard in
-      shard.watches.remove(Quota.Amount(count: 1), for: owner)
-      shard.announcer.unwatch(topic)
-      shard.mirror.unwatch(topic)
-    }
+    watchQuotas[shard(of: topic).index].remove(Quota.Amount(count: 1), for: owner)
+    reporters[shard(of: topic)].remove(.watch(topic))
+    mirror.unwatch(topic)
   }
 
   /// Whether this reactor can watch the topic without exceeding the owner's quota.
   func canWatch(_ topic: Topic, for owner: Owner) -> Bool {
-    watchers[topic] != nil || shardPresence(of: topic)?.watches.allows(Quota.Amount(count: 1), for: owner) != false
-  }
-
-  // MARK: Time
-
-  /// Returns the requests for the shards at the end of a turn.
-  func requests(at now: Instant, from edge: EdgeReactorID) -> [(ShardID, ShardRequest)] {
-    var requests: [(ShardID, ShardRequest)] = []
-    for index in shardsToUpdate {
-      if let request = shardStates[index]?.announcer.nextRequest(at: now, from: edge) {
-        requests.append((ShardID(index), request))
-      }
-    }
-    shardsToUpdate.removeAll(keepingCapacity: true)
-    return requests
-  }
-
-  /// Handles timeouts, and updates every shard on which clients are present.
-  func tick(at now: Instant) {
-    endLingering(at: now)
-    for index in shardStates.indices where shardStates[index]?.announcer.isActive == true { scheduleUpdate(of: index) }
+    watchers[topic] != nil || watchQuotas[shard(of: topic).index].allows(Quota.Amount(count: 1), for: owner)
   }
 }

@@ -10,11 +10,10 @@ public struct PresencePlugin: Plugin {
   public init() {}
 
   public func install(in registry: Registry) {
-    let service = registry.add(PresenceService(registry.edge))
+    let service = registry.add(PresenceService(registry))
     service.timer = registry.addTimer(service.timerFired)
     registry.attachments.append(service)
     registry.receive[.presence] = service.receive
-    registry.requests.append(Registry.Batch(isDue: { service.registry.hasRequests }, flush: service.flush))
   }
 }
 
@@ -32,15 +31,9 @@ public final class PresenceService: ClientAttachment {
   fileprivate var timer: TimerKey!
   private var isTimerScheduled = false
 
-  init(_ edge: EdgeContext) {
-    self.edge = edge
-    // No other event loop of any edge has this source, or has had it.
-    registry = PresenceRegistry(shards: edge.settings.shardMap, source: edge.randomNumber())
-  }
-
-  /// Sends the changes of this turn to the shards.
-  fileprivate func flush() {
-    for (shard, request) in registry.requests(at: edge.now, from: edge.id) { edge.ask(shard, request) }
+  init(_ plugins: Registry) {
+    edge = plugins.edge
+    registry = PresenceRegistry(plugins)
   }
 
   // MARK: Access
@@ -126,7 +119,7 @@ public final class PresenceService: ClientAttachment {
       let before = presence.memberships[index].id
       presence.memberships[index] = membership
       if before == id {
-        registry.update(topic) { $0.announcer.change(topic, id, data: data) }
+        registry.change(key, data: data)
       } else {
         registry.leave(PresenceMemberKey(topic: topic, id: before), client.key, until: nil)
         registry.enter(key, data: data, client.key, at: edge.wallTime, owner: client.owner)
@@ -225,8 +218,9 @@ public final class PresenceService: ClientAttachment {
   fileprivate func receive(_ message: ShardReply) -> Bool {
     if let reply = PresenceReply(message) {
       receive(reply)
-    } else if let push = PresencePush(message) {
-      receive(push)
+    } else if let change = message.pushed(as: PresenceChange.self)?.value {
+      if let update = registry.mirror.apply(change) { sendPresenceUpdate(update) }
+      scheduleTimer()
     } else {
       return false
     }
@@ -234,20 +228,16 @@ public final class PresenceService: ClientAttachment {
   }
 
   private func receive(_ reply: PresenceReply) {
-    guard let settled = registry.receive(reply.shard, { $0.announcer.handleReply(reply, at: edge.now) }) else { return }
-    for (topic, id) in settled.entered { confirmMember(PresenceMemberKey(topic: topic, id: id)) }
-    for rejection in settled.rejected { rejectMember(rejection) }
-  }
-
-  private func receive(_ push: PresencePush) {
-    let updates =
-      registry.receive(push.shard) { shard in shard.announcer.accepts(push) ? shard.mirror.apply(push) : [] } ?? []
-    for each in updates { sendPresenceUpdate(each) }
+    guard let rows = registry.reporters.receive(reply), case .success(.reported(let refused)) = reply.result else {
+      return
+    }
+    for rejection in refused { rejectMember(rejection) }
+    for case .member(let entry) in rows { confirmMember(PresenceMemberKey(topic: entry.topic, id: entry.id)) }
   }
 
   /// Notifies the clients that wait for it that they have entered, if the leader has confirmed the member.
   private func confirmMember(_ key: PresenceMemberKey) {
-    guard registry.shardPresence(of: key.topic)?.announcer.isConfirmed(key.topic, key.id) == true else { return }
+    guard registry.isConfirmed(key) else { return }
     for slot in registry.holders[key] ?? [] {
       guard let presence = clients[slot],
         let index = presence.memberships.firstIndex(where: {
@@ -295,7 +285,7 @@ public final class PresenceService: ClientAttachment {
           let index = presence.watches.firstIndex(where: { $0.topic == update.topic })
         else { continue }
         presence.watches[index].needsFullList = true
-        sendPresenceList(update.topic, client)
+        scheduleLists(of: presence, client)
       }
       return
     }
@@ -320,11 +310,22 @@ public final class PresenceService: ClientAttachment {
     }
   }
 
+  /// One push can make a list due for each client of a crowd, so each is rendered in the turn of its client.
+  private func scheduleLists(of presence: ConnectionPresence, _ client: Client) {
+    guard !exchange(&presence.hasScheduledLists, with: true) else { return }
+    client.runInTurn { [self, key = client.key] in
+      presence.hasScheduledLists = false
+      guard let client = edge.client(key) else { return }
+      for topic in presence.watches.filter(\.needsFullList).map(\.topic) { sendPresenceList(topic, client) }
+      scheduleTimer()
+    }
+  }
+
   /// Sends the full member list of a topic, if it is known and the connection accepts more output.
   private func sendPresenceList(_ topic: Topic, _ client: Client) {
     guard let presence = clients[client.key],
       let index = presence.watches.firstIndex(where: { $0.topic == topic && $0.needsFullList }),
-      let state = registry.shardPresence(of: topic)?.mirror.state(of: topic, atMost: PresenceLimits.listed)
+      let state = registry.mirror.state(of: topic, atMost: PresenceLimits.listed)
     else { return }
     guard client.output.pendingBytes <= edge.settings.reading.window else {
       registry.connectionsToUpdate.append(client.key)
@@ -352,12 +353,12 @@ public final class PresenceService: ClientAttachment {
   fileprivate func timerFired() {
     isTimerScheduled = false
     runDueChecks()
-    registry.tick(at: edge.now)
+    registry.endLingering(at: edge.now)
     let pendingConnections = registry.connectionsToUpdate
     registry.connectionsToUpdate.removeAll()
     for slot in pendingConnections {
       guard let client = edge.client(slot), let presence = clients[client.key] else { continue }
-      for topic in presence.watches.filter(\.needsFullList).map(\.topic) { sendPresenceList(topic, client) }
+      scheduleLists(of: presence, client)
     }
     scheduleTimer()
   }

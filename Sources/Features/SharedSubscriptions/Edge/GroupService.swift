@@ -10,6 +10,7 @@ public struct GroupPlugin: Plugin {
     let service = registry.add(GroupService(registry.edge))
     registry.requests.append(Registry.Batch(isDue: { !service.scheduled.isEmpty }, flush: service.flush))
     registry.receive[.groups] = service.receive
+    registry.leaders.services.append(service)
     registry.everySecond.append(service.runMaintenance)
   }
 }
@@ -43,7 +44,7 @@ public enum GroupEvent {
 
 /// The groups that have members at one event loop, whatever protocol they speak. It distributes their messages, and
 /// keeps the shards informed.
-public final class GroupService {
+public final class GroupService: AttachedService {
   private struct PendingRequest {
     let group: SharedGroup
     let shardIndex: Int
@@ -61,9 +62,13 @@ public final class GroupService {
   fileprivate var scheduled: [SharedGroup] = []
   private var pendingRequests: [Ticket: PendingRequest] = [:]
   private var lastRequest: UInt32 = 0
-  private var unconfirmedBytes: [ShardID: Int] = [:]
+  /// By shard: the number of unanswered requests to join, and the groups that wait to send one.
+  private var joins: [(count: Int, waiting: FairQueue<Owner, SharedGroup>)]
 
-  init(_ edge: EdgeContext) { self.edge = edge }
+  init(_ edge: EdgeContext) {
+    self.edge = edge
+    joins = Array(repeating: (0, FairQueue()), count: edge.settings.shardCount)
+  }
 
   // MARK: Members
 
@@ -162,8 +167,9 @@ public final class GroupService {
     return delivery != .refused
   }
 
-  /// The number of messages that all members together can have.
-  private func credit(of group: SharedGroup) -> Int {
+  /// The number of messages that all members together can have; nil if they accept none.
+  private func credit(of group: SharedGroup) -> Int? {
+    guard !group.isStalled else { return nil }
     var credit = 0
     for (_, member) in group.members where credit < GroupLimits.credit { credit += member.credit(in: group) }
     return credit
@@ -182,6 +188,28 @@ public final class GroupService {
     edge.ask(group.memberships[shardIndex].shard, ticket, .group(group.name, operation), paidBy: group.payer)
   }
 
+  private func sendOperations(of group: SharedGroup, _ shardIndex: Int, credit: Int?) {
+    let shard = group.memberships[shardIndex].shard.index
+    let wasWaiting = group.memberships[shardIndex].isWaitingToJoin
+    let mayJoin = joins[shard].count < GroupLimits.joins
+    for operation in group.nextOperations(for: shardIndex, credit: credit, mayJoin: mayJoin) {
+      if case .join = operation { joins[shard].count += 1 }
+      send(operation, group, shardIndex)
+    }
+    if group.memberships[shardIndex].isWaitingToJoin, !wasWaiting {
+      joins[shard].waiting.append(group, for: Owner(of: group.name.name))
+    }
+  }
+
+  private func finishJoin(at shard: ShardID) {
+    joins[shard.index].count -= 1
+    while joins[shard.index].count < GroupLimits.joins, let group = joins[shard.index].waiting.popFirst() {
+      guard let shardIndex = group.shardIndex(of: shard) else { preconditionFailure("it waits for another shard") }
+      group.memberships[shardIndex].isWaitingToJoin = false
+      sendOperations(of: group, shardIndex, credit: credit(of: group))
+    }
+  }
+
   fileprivate func flush() {
     guard !scheduled.isEmpty else { return }
     let groups = exchange(&scheduled, with: [])
@@ -190,13 +218,8 @@ public final class GroupService {
     for group in groups {
       if !group.waitingMembers.isEmpty, group.isLive { notifyWaitingMembers(of: group, .live) }
       distribute(group)
-      let credit = group.isStalled ? nil : credit(of: group)
-      for shardIndex in group.memberships.indices {
-        if group.memberships[shardIndex].opening == 0 {
-          group.memberships[shardIndex].opening = edge.randomNumber() | 1
-        }
-        for operation in group.nextOperations(for: shardIndex, credit: credit) { send(operation, group, shardIndex) }
-      }
+      let credit = credit(of: group)
+      for shardIndex in group.memberships.indices { sendOperations(of: group, shardIndex, credit: credit) }
       guard group.isFinished, byName[group.name] === group else { continue }
       byName[group.name] = nil
       let owner = Owner(of: group.name.name)
@@ -209,37 +232,48 @@ public final class GroupService {
   }
 
   fileprivate func receive(_ message: ShardReply) -> Bool {
-    guard let reply = GroupReply(message) else { return false }
-    switch reply.content {
-    case .answer(let ticket, let refusal):
-      if let request = pendingRequests.removeValue(forKey: ticket) { complete(request, refusal) }
-    case .push(let push) where !push.finished.isEmpty:
-      guard let group = byName[push.group] else { break }
-      for offset in push.finished { endLease(of: Position(reply.shard, offset), in: group, .finishedElsewhere) }
-      let finished = Set(push.finished)
-      group.queue = group.queue.filter { !finished.contains($0.offset) || group.shard(of: $0) != reply.shard }
-    case .push(let push):
-      let group = group(push.group)
-      group.receive(push, from: reply.shard)
-      confirm(push, of: group, from: reply.shard)
+    let shard = message.shard
+    if let answer = FeatureAnswer<GroupAnswer>(message) {
+      guard let request = pendingRequests.removeValue(forKey: answer.ticket) else { return true }
+      complete(request, answer.result.refusal)
+      if case .join = request.operation { finishJoin(at: shard) }
+      return true
+    }
+    guard let (push, pieces) = message.pushed(as: GroupPush.self) else { return false }
+    switch push {
+    case .assigned(let name, let gap):
+      let group = group(name)
+      group.receive(pieces, gap: gap, from: shard)
       edge.counters.pushes += 1
       schedule(group)
-    case .ended:
-      for group in all {
-        guard let shardIndex = group.shardIndex(of: reply.shard) else { continue }
-        group.handleLeaderChange(shardIndex, opening: edge.randomNumber())
-        schedule(group)
-      }
+    case .finished(let name, let offsets):
+      guard let group = byName[name] else { break }
+      for offset in offsets { endLease(of: Position(shard, offset), in: group, .finishedElsewhere) }
+      let finished = Set(offsets)
+      group.queue = group.queue.filter { !finished.contains($0.offset) || group.shard(of: $0) != shard }
+    case .ended(let name):
+      guard let group = byName[name], let shardIndex = group.shardIndex(of: shard) else { break }
+      group.detach(shardIndex)
+      group.reportAgain(shardIndex)
+      schedule(group)
     }
     return true
   }
 
-  private func confirm(_ push: GroupPush, of group: SharedGroup, from shard: ShardID) {
-    let bytes = push.pieces.reduce(unconfirmedBytes[shard] ?? 0) { $0 + $1.count }
-    unconfirmedBytes[shard] = bytes
-    guard bytes >= PushWindows.receiptBytes, let shardIndex = group.shardIndex(of: shard) else { return }
-    unconfirmedBytes[shard] = nil
-    send(.confirm(bytes: UInt32(clamping: bytes)), group, shardIndex)
+  public func detached(from shard: ShardID) {
+    for group in all { group.shardIndex(of: shard).map(group.detach) }
+  }
+
+  public func reportAgain(to shard: ShardID) {
+    for group in all {
+      guard let shardIndex = group.shardIndex(of: shard) else { continue }
+      group.reportAgain(shardIndex)
+      schedule(group)
+    }
+  }
+
+  public func isReporting(to shard: ShardID) -> Bool {
+    all.contains { group in group.memberships.contains { $0.shard == shard && $0.mustReport } }
   }
 
   private func complete(_ request: PendingRequest, _ refusal: ShardError?) {

@@ -14,21 +14,18 @@ public final class SharedGroup {
     public let shardIndex: Int
     public let offset: Offset
     public let record: Bytes
-    /// The opening of the membership to which the leader has assigned the message.
-    let opening: UInt64
   }
 
   /// This edge's membership in the group at one shard.
   struct ShardMembership {
     let shard: ShardID
-    /// A new number whenever the shard has another leader; 0 until the edge has chosen it.
-    var opening: UInt64 = 0
-    /// The opening of the last request to join. A leader that still knows this edge knows it by this number.
-    var reportedOpening: UInt64 = 0
     /// The leader has answered, and assigns messages to this edge.
     var isJoined = false
-    /// The numbers that the leader received last.
-    var reported: (members: Int, credit: Int) = (0, 0)
+    /// The numbers that the leader received last; nil if it is not known what the leader has.
+    var reported: (members: Int, credit: Int)? = (0, 0)
+    /// The leader must be told what is `held`, also if no member is left.
+    var mustReport = false
+    var isWaitingToJoin = false
     /// The expiry that the leader received last.
     var reportedExpiry: UInt32 = 0
     /// The expiry that the leader has confirmed.
@@ -37,47 +34,19 @@ public final class SharedGroup {
     var isRefused = false
     /// Messages that clients have received and not acknowledged.
     var held: Set<Offset> = []
+    /// Those that were held between two attachments. Another edge may have had them too.
+    var doubtful: Set<Offset> = []
     /// How many of them are leased to workers that have left. They must not use the credit of the members.
     var leasedToAbsent = 0
     /// To be sent to the leader.
     var acknowledged: [Offset] = []
     var released: [Offset] = []
-    /// Memberships that have ended and that the leader still assumes, with the messages that it has assigned to them.
-    var obsolete: [(opening: UInt64, offsets: [Offset])] = []
-    /// The held messages that each unanswered request to join has named. Repeated requests can overtake each other. If
-    /// the release of such a message came first, the message would stay assigned to this edge forever. If a later
-    /// opening came first, the earlier one would replace it.
-    var announced: [[Offset]] = []
     /// The number of unanswered requests.
     var pendingRequests = 0
 
-    var hasUnsent: Bool { !acknowledged.isEmpty || !released.isEmpty || !obsolete.isEmpty }
-    var isIdle: Bool { reported.members == 0 && held.isEmpty && !hasUnsent && pendingRequests == 0 }
-    var isOpeningNew: Bool { opening != reportedOpening }
-
-    /// Prepares the first request to join with a new opening, which returns all messages that are not held. Returns
-    /// false if it must wait.
-    mutating func beginOpening() -> Bool {
-      guard announced.isEmpty, !isRefused else { return false }
-      reportedOpening = opening
-      reported = (0, 0)
-      released = []
-      return true
-    }
-
-    /// Removes the releases that can be sent now.
-    mutating func takeReleases() -> [Offset] {
-      guard !released.isEmpty else { return [] }
-      let waiting = Set(announced.joined())
-      defer { released.removeAll { !waiting.contains($0) } }
-      return released.filter { !waiting.contains($0) }
-    }
-
-    mutating func joinAnswered(_ join: GroupMembership, isAccepted: Bool) {
-      if let index = announced.firstIndex(of: join.holding) { announced.remove(at: index) }
-      if isAccepted, join.opening != opening {
-        obsolete.append((join.opening, join.holding.filter { !held.contains($0) }))
-      }
+    var hasUnsent: Bool { !acknowledged.isEmpty || !released.isEmpty || reported == nil }
+    var isIdle: Bool {
+      reported?.members == 0 && held.isEmpty && !hasUnsent && pendingRequests == 0 && !isWaitingToJoin
     }
   }
 
@@ -149,32 +118,27 @@ public final class SharedGroup {
   }
 
   /// The shard's leader may not know this edge any more. It assigns the messages in the queue again.
-  func handleLeaderChange(_ index: Int, opening: UInt64) {
-    memberships[index].opening = opening
+  func detach(_ index: Int) {
     memberships[index].isJoined = false
+    memberships[index].doubtful = memberships[index].held
+    queue.removeAll { $0.shardIndex == index }
+  }
+
+  func reportAgain(_ index: Int) {
+    memberships[index].mustReport = true
+    memberships[index].isRefused = false
     // An administrator may have removed the group, and its expiry with it.
     memberships[index].reportedExpiry = 0
-    memberships[index].released += queue.filter { $0.shardIndex == index }.map(\.offset)
-    queue.removeAll { $0.shardIndex == index }
   }
 
   // MARK: Messages
 
-  /// Adds assigned messages to the queue.
-  ///
-  /// A request to join can reach a new leader after the membership has ended. This leader then assigns messages that no
-  /// one here would deliver, so they are returned.
-  func receive(_ push: GroupPush, from shard: ShardID) {
+  /// Adds assigned messages to the queue. If the last member has just left, they are returned.
+  func receive(_ pieces: [Bytes], gap: ReadGap?, from shard: ShardID) {
     guard let shardIndex = shardIndex(of: shard) else { return }
-    // Unlike the messages, the notice is not sent again.
-    if let gap = push.gap { gaps.append((shard, gap)) }
-    guard memberships[shardIndex].opening == push.opening else {
-      let offsets = push.pieces.flatMap { piece in piece.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) }
-      }
-      return memberships[shardIndex].obsolete.append((push.opening, offsets))
-    }
+    if let gap { gaps.append((shard, gap)) }
     let queued = Set(queue.lazy.filter { $0.shardIndex == shardIndex }.map(\.offset))
-    for piece in push.pieces {
+    for piece in pieces {
       var start = 0
       piece.withUnsafeBytes { memory in
         for record in RecordSequence(trusting: memory) {
@@ -182,7 +146,8 @@ public final class SharedGroup {
           // twice.
           if !memberships[shardIndex].held.contains(record.offset), !queued.contains(record.offset) {
             let whole = piece.slice(start..<start + record.length)
-            queue.append(Message(shardIndex: shardIndex, offset: record.offset, record: whole, opening: push.opening))
+            queue.append(Message(shardIndex: shardIndex, offset: record.offset, record: whole))
+            memberships[shardIndex].doubtful.remove(record.offset)
           }
           start += record.length
         }
@@ -217,7 +182,9 @@ public final class SharedGroup {
   /// lost since, another edge may have had the message too, and only the leader knows.
   public func requeue(_ message: Message) {
     let membership = memberships[message.shardIndex]
-    guard membership.isJoined, membership.opening == message.opening, !members.isEmpty else { return release(message) }
+    guard membership.isJoined, !membership.doubtful.contains(message.offset), !members.isEmpty else {
+      return release(message)
+    }
     memberships[message.shardIndex].held.remove(message.offset)
     queue.insert(message, at: 0)
   }
@@ -242,41 +209,37 @@ public final class SharedGroup {
   // MARK: Shards
 
   /// The operations to send to the shard's leader now, in this order. `credit` is how many messages the members accept
-  /// at once, or nil if none.
-  func nextOperations(for shardIndex: Int, credit: Int?) -> [GroupOperation] {
-    let credit = min(
-      credit.map { $0 + memberships[shardIndex].leasedToAbsent } ?? memberships[shardIndex].held.count,
-      GroupLimits.credit)
-    var operations = parts(of: memberships[shardIndex].acknowledged).map { GroupOperation.acknowledge($0) }
-    memberships[shardIndex].acknowledged.removeAll()
+  /// at once, or nil if none. Without `mayJoin`, a request to join stays for later, and sets `isWaitingToJoin`.
+  func nextOperations(for shardIndex: Int, credit: Int?, mayJoin: Bool = true) -> [GroupOperation] {
+    var membership = memberships[shardIndex]
+    defer { memberships[shardIndex] = membership }
+    let credit = min(credit.map { $0 + membership.leasedToAbsent } ?? membership.held.count, GroupLimits.credit)
     let members = min(self.members.count, GroupLimits.members)
-    if members > 0, memberships[shardIndex].isOpeningNew, !memberships[shardIndex].beginOpening() { return operations }
-    let opening = memberships[shardIndex].reportedOpening
-    if members > 0, !memberships[shardIndex].isRefused {
-      if memberships[shardIndex].reported != (members, credit) {
-        memberships[shardIndex].reported = (members, credit)
-        let holding = Array(memberships[shardIndex].held.sorted().prefix(GroupLimits.offsets))
-        memberships[shardIndex].announced.append(holding)
-        operations.append(.join(GroupMembership(opening: opening, members: members, credit: credit, holding: holding)))
+    var operations = parts(of: exchange(&membership.acknowledged, with: [])).map { GroupOperation.acknowledge($0) }
+    if members == 0, membership.held.isEmpty { membership.mustReport = false }
+    let isMember = members > 0 && !membership.isRefused
+    if membership.mustReport || (isMember && membership.reported ?? (0, 0) != (members, credit)) {
+      guard mayJoin else {
+        membership.isWaitingToJoin = true
+        return operations
       }
-      if expiry > memberships[shardIndex].reportedExpiry {
-        memberships[shardIndex].reportedExpiry = expiry
-        operations.append(.extendExpiry(seconds: expiry))
-      }
+      membership.mustReport = false
+      if members > 0 { membership.reported = (members, credit) }
+      let holding = Array(membership.held.sorted().prefix(GroupLimits.offsets))
+      operations.append(.join(GroupMembership(members: members, credit: credit, holding: holding)))
     }
-    operations += parts(of: memberships[shardIndex].takeReleases()).map { .release(opening: opening, $0) }
-    for (opening, offsets) in memberships[shardIndex].obsolete {
-      operations += parts(of: offsets).map { .release(opening: opening, $0) }
-      operations.append(.leave(opening: opening, isPermanent: false))
+    if isMember, expiry > membership.reportedExpiry {
+      membership.reportedExpiry = expiry
+      operations.append(.extendExpiry(seconds: expiry))
     }
-    memberships[shardIndex].obsolete.removeAll()
-    if members == 0, memberships[shardIndex].reported.members > 0 {
-      memberships[shardIndex].reported = (0, 0)
-      memberships[shardIndex].isJoined = false
+    operations += parts(of: exchange(&membership.released, with: [])).map { .release($0) }
+    if members == 0, membership.reported?.members != 0 {
+      membership.reported = (0, 0)
+      membership.isJoined = false
       // Without members, the group can end. The next member would then create one without an expiry.
-      memberships[shardIndex].reportedExpiry = 0
-      memberships[shardIndex].confirmedExpiry = 0
-      operations.append(.leave(opening: opening, isPermanent: hasLeftPermanently))
+      membership.reportedExpiry = 0
+      membership.confirmedExpiry = 0
+      operations.append(.leave(isPermanent: hasLeftPermanently))
     }
     return operations
   }
@@ -291,8 +254,7 @@ public final class SharedGroup {
   func handleReply(_ operation: GroupOperation, _ shardIndex: Int, _ refusal: ShardError?) -> Answer {
     switch operation {
     case .join(let membership):
-      memberships[shardIndex].joinAnswered(membership, isAccepted: refusal == nil)
-      guard membership.opening == memberships[shardIndex].opening, membership.members > 0 else { break }
+      guard membership.members > 0 else { break }
       guard refusal == nil else {
         memberships[shardIndex].isRefused = true
         return refusal == .quotaExceeded || refusal == .overloaded ? .full : .nothing
@@ -302,10 +264,7 @@ public final class SharedGroup {
     case .acknowledge(let offsets):
       // There was no leader for a long time. The acknowledgement is repeated until a leader receives it.
       if refusal != nil { memberships[shardIndex].acknowledged += offsets }
-    case .release(let opening, let offsets):
-      if refusal != nil, opening == memberships[shardIndex].reportedOpening {
-        memberships[shardIndex].released += offsets
-      }
+    case .release(let offsets): if refusal != nil { memberships[shardIndex].released += offsets }
     case .extendExpiry(let seconds):
       guard refusal == nil else {
         memberships[shardIndex].reportedExpiry = 0
@@ -313,12 +272,8 @@ public final class SharedGroup {
       }
       memberships[shardIndex].confirmedExpiry = max(memberships[shardIndex].confirmedExpiry, seconds)
       return isLive ? .live : .nothing
-    case .claim, .finish, .delete, .reset, .confirm: break
-    case .leave(let opening, _):
-      // The leave is repeated, unless there are members again.
-      if refusal != nil, opening == memberships[shardIndex].reportedOpening, members.isEmpty {
-        memberships[shardIndex].reported = (1, 0)
-      }
+    case .claim, .finish, .delete, .reset: break
+    case .leave: if refusal != nil { memberships[shardIndex].reported = nil }
     }
     return .nothing
   }
@@ -326,10 +281,10 @@ public final class SharedGroup {
   /// Releases messages that no member has accepted for a while, and repeats refused requests. Call this periodically.
   /// Returns true if there is something to send.
   func runMaintenance() -> Bool {
-    var hasOutput = members.isEmpty || memberships.contains { $0.hasUnsent || $0.isOpeningNew }
+    var hasOutput = members.isEmpty || memberships.contains(where: \.hasUnsent)
     for shardIndex in memberships.indices where memberships[shardIndex].isRefused {
       memberships[shardIndex].isRefused = false
-      memberships[shardIndex].reported = (0, 0)
+      memberships[shardIndex].reported = nil
       hasOutput = true
     }
     guard !queue.isEmpty else {

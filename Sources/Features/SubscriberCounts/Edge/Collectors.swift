@@ -80,7 +80,7 @@ final class NameCollector {
   }
 
   private func name(of subscription: CountedSubscription) -> Bytes? {
-    guard case .channel(let topic) = subscription else { return subscription.name }
+    guard case .channel(let topic) = subscription else { return subscription.key }
     return topic.bytes.withUnsafeBytes {
       ChannelName.withName(of: $0, sharded: listing.subject == .shardChannels) { Bytes(copying: $0) }
     }

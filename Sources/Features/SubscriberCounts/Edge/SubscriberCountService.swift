@@ -1,4 +1,3 @@
-internal import Clocks
 public import Core
 public import EdgeKit
 public import Feeds
@@ -8,10 +7,8 @@ public struct SubscriberCountPlugin: Plugin {
   public init() {}
 
   public func install(in registry: Registry) {
-    let service = registry.add(SubscriberCountService(registry.edge))
-    service.retryTimer = registry.addTimer(service.retry)
+    let service = registry.add(SubscriberCountService(registry))
     registry.receive[SubscriberCountService.ticketOwner] = service.receive
-    registry.everySecond.append(service.scheduleHeartbeats)
     registry.requests.append(Registry.Batch(isDue: { service.isDue }, flush: service.flush))
   }
 }
@@ -46,7 +43,6 @@ public final class SubscriberCountService {
 
   private final class ShardState {
     let id: ShardID
-    var reporter: CountReporter
     var isScheduled = false
     /// The questions of this turn. A publisher often repeats its topic, which then needs no further question.
     var questions = ByteBuffer()
@@ -56,17 +52,14 @@ public final class SubscriberCountService {
     var askers: [Asker] = []
     var unanswered = Queue<(number: UInt32, askers: [Asker])>()
 
-    init(_ id: ShardID, source: UInt64) {
-      self.id = id
-      reporter = CountReporter(source: source)
-    }
+    init(_ id: ShardID) { self.id = id }
   }
 
   fileprivate static let ticketOwner = Ticket.Owner.feature(.subscriberCounts)
 
   private unowned(unsafe) let edge: EdgeContext
-  /// Empty until the first use.
-  private var shards: [ShardState] = []
+  private let reporters: Reporters<CountedSubscription>
+  private lazy var shards = (0..<edge.settings.shardCount).map { ShardState(ShardID($0)) }
   private var scheduled: [ShardState] = []
   /// Results that needed no request.
   private var results: [() -> Void] = []
@@ -78,22 +71,17 @@ public final class SubscriberCountService {
   private var waitingListings: [Owner: [NameCollector]] = [:]
   /// The listings in progress, by the number of their request.
   private var listings: [UInt32: NameCollector] = [:]
-  fileprivate var retryTimer: TimerKey!
 
-  init(_ edge: EdgeContext) { self.edge = edge }
-
-  private func state(of shard: ShardID) -> ShardState {
-    if shards.isEmpty {
-      let source = edge.randomNumber()
-      shards = (0..<edge.settings.shardCount).map { ShardState(ShardID($0), source: source) }
-    }
-    return shards[shard.index]
+  init(_ registry: Registry) {
+    edge = registry.edge
+    reporters = Reporters(in: registry, operation: CountOperation.report)
   }
 
+  private func state(of shard: ShardID) -> ShardState { shards[shard.index] }
+
   /// A pattern can match the channels of every shard.
-  private func states(of subscription: CountedSubscription) -> [ShardState] {
-    if case .channel(let topic) = subscription { return [state(of: edge.shard(of: topic.bytes))] }
-    return (0..<edge.settings.shardCount).map { state(of: ShardID($0)) }
+  private func shards(of subscription: CountedSubscription) -> [ShardID] {
+    if case .channel(let topic) = subscription { [edge.shard(of: topic.bytes)] } else { shards.map(\.id) }
   }
 
   // MARK: Subscriptions
@@ -126,10 +114,7 @@ public final class SubscriberCountService {
   }
 
   private func change(_ subscription: CountedSubscription, by difference: Int) {
-    for shard in states(of: subscription) {
-      shard.reporter.change(subscription, by: difference)
-      schedule(shard)
-    }
+    for shard in shards(of: subscription) { reporters[shard].change(subscription, by: difference) }
   }
 
   /// Calls `then` once, when the counts of every node include all changes of these subscriptions so far.
@@ -143,8 +128,8 @@ public final class SubscriberCountService {
       if remaining == 0, !client.isClosed { then(failure) }
     }
     for subscription in subscriptions where seen.count < edge.settings.shardCount {
-      for shard in states(of: subscription)
-      where seen.insert(shard.id).inserted && shard.reporter.awaitConfirmation(confirmed) { remaining += 1 }
+      for shard in shards(of: subscription)
+      where seen.insert(shard).inserted && reporters.awaitConfirmation(from: shard, then: confirmed) { remaining += 1 }
     }
     if remaining > 1 { remaining -= 1 } else { results.append { confirmed(nil) } }
   }
@@ -281,12 +266,6 @@ public final class SubscriberCountService {
     if !results.isEmpty { for result in exchange(&results, with: []) { result() } }
     while let shard = scheduled.popLast() {
       shard.isScheduled = false
-      if shard.reporter.hasReport {
-        let ticket = Ticket(Self.ticketOwner, edge.requestNumbers.next())
-        edge.ask(
-          shard.id, ticket,
-          .feature(FeatureRequest(CountOperation.report(shard.reporter.makeReport(ticket)), .attaching)))
-      }
       if shard.questionCount > 0 { sendQuestions(to: shard) }
     }
   }
@@ -307,19 +286,10 @@ public final class SubscriberCountService {
   }
 
   fileprivate func receive(_ message: ShardReply) -> Bool {
-    guard case .feature(let reply) = message, reply.shard.index < edge.settings.shardCount else { return false }
-    let shard = state(of: reply.shard)
-    if case .ended = reply.content {
-      shard.reporter.restart()
-      schedule(shard)
-      return true
-    }
     guard let answer = FeatureAnswer<CountAnswer>(message) else { return false }
-    if shard.reporter.isWaiting(for: answer.ticket) {
-      let (due, error) = shard.reporter.handle(answer.result)
-      if error == nil { schedule(shard) } else { edge.schedule(retryTimer, after: CountLimits.retryDelay) }
-      for confirmed in due { confirmed(error) }
-    } else if let index = shard.unanswered.index(ofRequest: answer.ticket.number, { $0.number }) {
+    guard reporters.receive(answer) == nil else { return true }
+    let shard = state(of: answer.shard)
+    if let index = shard.unanswered.index(ofRequest: answer.ticket.number, { $0.number }) {
       deliver(answer.result, to: shard.unanswered.remove(at: index).askers)
     } else if let listing = listings.removeValue(forKey: answer.ticket.number) {
       handle(answer.result, for: listing)
@@ -348,20 +318,6 @@ public final class SubscriberCountService {
           asker.number, asker.question < counts.count ? .success(Int(counts[asker.question])) : .failure(failure),
           client)
       }
-    }
-  }
-
-  fileprivate func scheduleHeartbeats() {
-    for shard in shards where shard.reporter.isActive {
-      shard.reporter.scheduleHeartbeat()
-      schedule(shard)
-    }
-  }
-
-  fileprivate func retry() {
-    for shard in shards where shard.reporter.isPaused {
-      shard.reporter.isPaused = false
-      schedule(shard)
     }
   }
 }

@@ -8,7 +8,7 @@ public struct WebhookPlugin: Plugin {
   public func install(in registry: Registry) {
     let service = registry.add(WebhookService(registry))
     registry.receive[.feature(.webhooks)] = service.receive
-    registry.everySecond.append(service.checkAssignment)
+    registry.everySecond.append(service.saveProgress)
     registry.reports.append(service.report)
   }
 }
@@ -22,7 +22,7 @@ final class WebhookService {
   let transport: Transport
   var counters = (accepted: 0, failed: 0, gaps: 0)
   private var runners: [WebhookRunner] = []
-  private var assignedAt = Instant.zero
+  private var assignment = WebhookAssignment(term: 0, webhooks: [])
 
   init(_ registry: Registry) {
     edge = registry.edge
@@ -40,7 +40,12 @@ final class WebhookService {
     guard let assignment = reply.pushed(as: WebhookAssignment.self)?.value else {
       return FeatureAnswer<WebhookAnswer>(reply) != nil
     }
-    assignedAt = edge.now
+    self.assignment = assignment
+    updateRunners()
+    return true
+  }
+
+  private func updateRunners() {
     // A node that drains hands the shard to another broker, and waits until it has no clients.
     let webhooks = edge.isDraining ? [] : assignment.webhooks
     var former = Dictionary(runners.map { ($0.webhook.name, $0) }) { first, _ in first }
@@ -52,19 +57,16 @@ final class WebhookService {
       return runner
     }
     for runner in exchange(&runners, with: assigned) where former[runner.webhook.name] != nil { runner.stop() }
-    for (runner, stored) in zip(runners, webhooks) {
+  }
+
+  fileprivate func saveProgress() {
+    updateRunners()
+    for (runner, stored) in zip(runners, assignment.webhooks) {
       runner.closeUnusedPosters(at: edge.now)
       guard let progress = runner.progress(toReplace: stored.progress) else { continue }
       let save = WebhookOperation.save(name: stored.name, revision: stored.revision, term: assignment.term, progress)
       edge.ask(Webhook.shard, Ticket(.feature(.webhooks), edge.requestNumbers.next()), .webhook(save))
     }
-    return true
-  }
-
-  /// A replica that is closed or fails does not say that it no longer leads.
-  fileprivate func checkAssignment() {
-    guard !runners.isEmpty, edge.now - assignedAt > WebhookAssignment.lifetime else { return }
-    for runner in exchange(&runners, with: []) { runner.stop() }
   }
 
   fileprivate func report(into report: inout PluginReport) {

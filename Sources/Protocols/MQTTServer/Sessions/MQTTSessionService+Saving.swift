@@ -81,39 +81,43 @@ extension MQTTSessionService {
         // The timer has stopped if this was the last session.
         scheduleTimer()
       }
-    case .heartbeat(let shard): handleHeartbeatReply(shard, reply.result)
     case .claim(let shard):
-      guard case .success(.lost(let claims)) = reply.result else { return registry.recordRefusedClaim(shard) }
+      guard case .success(.lost(let claims)) = reply.result else { return reportAgain(to: shard) }
       for claim in claims { takeOver(claim.client, upTo: claim.epoch) }
     // The leader sends the will again until it has been forgotten.
-    case .will, .removeWill: break
+    case .will, .answerToLeader: break
     }
   }
 
   private func receive(_ notice: SessionNotice) {
     switch notice {
-    case .takenOver(_, let claim): takeOver(claim.client, upTo: claim.epoch)
+    case .takenOver(let shard, let claim):
+      takeOver(claim.client, upTo: claim.epoch)
+      request(shard, .returned(claim), for: .answerToLeader)
     case .willDue(let shard, let number, let record): publishWill(record, shard, number)
     }
   }
 
-  func handleHeartbeatReply(_ shard: ShardID, _ result: Result<SessionReply.Answer, ShardError>) {
-    registry.shardEntries[shard.index].hasPendingHeartbeat = false
-    guard case .success(.heartbeat(let term)) = result, registry.recordHeartbeatReply(shard, term, at: edge.now) else {
-      return
-    }
-    var claims: [SessionClaim] = []
+  func reportAgain(to shard: ShardID) { registry.shardEntries[shard.index].mustClaim = true }
+
+  /// One pass over the clients serves all shards, because a failed broker has led many of them.
+  private func sendClaims() {
+    let isDue = registry.shardEntries.map { $0.mustClaim && $0.sessions > 0 }
+    guard isDue.contains(true) else { return }
+    var claims = isDue.map { _ in [SessionClaim]() }
     var sweep = edge.makeSweep()
     for slot in sweep.removeAll() {
-      guard let session = edge.client(inSlot: slot)?.mqttSession, let persistence = session.persistence,
-        persistence.shard == shard, persistence.epoch > 0
+      guard let persistence = edge.client(inSlot: slot)?.mqttSession?.persistence, isDue[persistence.shard.index],
+        persistence.epoch > 0
       else { continue }
-      claims.append(persistence.claim)
+      claims[persistence.shard.index].append(persistence.claim)
     }
-    for start in stride(from: 0, to: claims.count, by: SessionLimits.claimsPerRequest) {
-      request(
-        shard, .claim(registry.owner, Array(claims[start...].prefix(SessionLimits.claimsPerRequest))),
-        for: .claim(shard))
+    for index in claims.indices where isDue[index] {
+      registry.shardEntries[index].mustClaim = false
+      for start in stride(from: 0, to: claims[index].count, by: SessionLimits.claimsPerRequest) {
+        let part = Array(claims[index][start...].prefix(SessionLimits.claimsPerRequest))
+        request(ShardID(index), .claim(part), for: .claim(ShardID(index)))
+      }
     }
   }
 
@@ -136,7 +140,7 @@ extension MQTTSessionService {
         let detail = "The sender of a will may no longer publish to its topic."
         let gone = ClientDescription(address: .unknown, transport: mqtt.transport.name)
         edge.record(Refusal(.forbidden, detail, topic: Bytes(copying: view.topic), client: gone))
-        return request(shard, .change(.removeWill(number)), for: .removeWill)
+        return request(shard, .change(.removeWill(number)), for: .answerToLeader)
       }
       edge.publish(encoded: bytes, registry.ticket(for: .will(shard, number)))
     }
@@ -146,7 +150,7 @@ extension MQTTSessionService {
     guard case .will(let shard, let number)? = registry.complete(result.ticket) else { return }
     // A will that its topic will never accept must go too: the wills of other clients wait behind it.
     if case .refused(let refusal) = result.outcome, !refusal.isRefusedByTopic { return }
-    request(shard, .change(.removeWill(number)), for: .removeWill)
+    request(shard, .change(.removeWill(number)), for: .answerToLeader)
   }
 
   // MARK: Time
@@ -161,7 +165,7 @@ extension MQTTSessionService {
   func timerFired() {
     registry.isTicking = false
     saveChanged()
-    sendHeartbeats()
+    sendClaims()
     for (shard, closing) in registry.removeDueClosings(at: edge.now) { close(shard, closing) }
     if edge.now >= registry.nextIdleSave, idleSaves.isFinished {
       registry.nextIdleSave = edge.now + mqtt.settings.idleSaveInterval
@@ -181,16 +185,6 @@ extension MQTTSessionService {
       if let client = edge.client(key), let session = client.mqttSession, let persistence = session.persistence {
         saveSession(session, client, persistence)
       }
-    }
-  }
-
-  func sendHeartbeats() {
-    for index in registry.shardEntries.indices {
-      let entry = registry.shardEntries[index]
-      guard entry.sessions > 0, !entry.hasPendingHeartbeat, edge.now >= entry.nextHeartbeat else { continue }
-      registry.shardEntries[index].hasPendingHeartbeat = true
-      registry.shardEntries[index].nextHeartbeat = edge.now + SessionLimits.heartbeatInterval
-      request(ShardID(index), .heartbeat(registry.owner), for: .heartbeat(ShardID(index)))
     }
   }
 }

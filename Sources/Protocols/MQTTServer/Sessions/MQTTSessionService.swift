@@ -13,7 +13,7 @@ internal import Sessions
 ///   CONNECT ─▶ openSession ─ open ─▶ shard of the client identifier ─ stored session ─▶ handleOpenResult ─▶ CONNACK, resume
 ///   end of the connection ─▶ leave ─ close, with the session's state ─▶ shard
 /// ```
-final class MQTTSessionService {
+final class MQTTSessionService: AttachedService {
   unowned(unsafe) var mqtt: MQTTService!
   var edge: EdgeContext { mqtt.edge }
   var registry: MQTTSessionRegistry<SlotKey>
@@ -23,9 +23,9 @@ final class MQTTSessionService {
   var idleSaves = Sweep()
   var timer: TimerKey!
 
-  init(_ edge: EdgeContext) {
-    registry = MQTTSessionRegistry(
-      owner: SessionOwner(high: edge.randomNumber(), low: edge.randomNumber()), shards: edge.settings.shardCount)
+  init(_ plugins: Registry) {
+    registry = MQTTSessionRegistry(owner: plugins.leaders.identity, shards: plugins.edge.settings.shardCount)
+    plugins.leaders.services.append(self)
   }
 
   // MARK: Opening
@@ -94,6 +94,7 @@ final class MQTTSessionService {
   /// Disconnects a client because another connection uses its client identifier ([MQTT-3.1.4-3]), or has done so since
   /// `epoch`.
   func takeOver(_ identifier: Bytes, upTo epoch: UInt64? = nil) {
+    for (shard, closing) in registry.removeClosings(of: identifier) { close(shard, closing) }
     let name = CompactBytes(identifier)
     guard let key = clients[name], let client = edge.client(key), let session = client.mqttSession else { return }
     if let epoch {

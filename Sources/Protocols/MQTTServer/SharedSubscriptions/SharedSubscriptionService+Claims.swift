@@ -68,9 +68,9 @@ extension SharedSubscriptionService {
     }
     switch refusal {
     case nil, .claimedByOther: applyResult(of: claim, refusal)
-    case .unknownOutcome where claim.isRedelivery: return postponedClaims.append(claim)
+    case .claimUndecided where claim.isRedelivery: return postponedClaims.append(claim)
     // The shard had lost this edge in the meantime and has given the messages to another member.
-    case .unknownOutcome: applyResult(of: claim, .claimedByOther)
+    case .claimUndecided: applyResult(of: claim, .claimedByOther)
     // The shard had no leader. The claim is repeated until one replies.
     case .some: return send(claim)
     }

@@ -61,7 +61,7 @@ final class CounterFeature: ShardFeature {
   static let requirement = ShardRequirement.leading
   static let gauges = [FeatureGauge("tidings_shard_counters", "Counters stored in the shard.")]
 
-  init(shard: ShardID, settlingTime: TimeSpan) {}
+  init() {}
 
   func handle(_ operation: Increment, from requester: Requester, _ shard: ShardContext<CounterTable>) {
     shard.propose(operation) { shard.reply(to: requester, $0) }

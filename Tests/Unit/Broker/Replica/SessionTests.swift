@@ -8,15 +8,15 @@ import Testing
 
 /// What the leader of a shard does for the shard's sessions.
 @Suite struct SessionTests {
-  private let one = SessionOwner(high: 1, low: 1)
-  private let two = SessionOwner(high: 2, low: 2)
+  private let one = EdgeIdentity(1)
+  private let two = EdgeIdentity(2)
 
   private func send(_ harness: Harness, _ operation: SessionOperation, edge: UInt32 = 1) {
     harness.receive(ShardRequest(edge: EdgeReactorID(edge), ticket: harness.ticket(), .session(operation)))
   }
 
   private func opening(
-    _ client: String, _ owner: SessionOwner, nonce: UInt64, expiry: UInt32 = 100, will: String? = nil
+    _ client: String, _ owner: EdgeIdentity, nonce: UInt64, expiry: UInt32 = 100, will: String? = nil
   ) -> SessionOperation {
     let will = will.map { SessionWill(record: Bytes($0), delay: 0) }
     return .change(

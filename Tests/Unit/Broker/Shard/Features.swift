@@ -63,7 +63,7 @@ func decoded(_ bytes: [UInt8]) throws -> [ShardCommand] {
 /// A `CommandOutcome` that can be compared.
 enum Outcome: Equatable {
   case consumer(Consumer)
-  case session(SessionOpened, of: Bytes, ended: SessionClaim?, heldBy: SessionOwner?)
+  case session(SessionOpened, of: Bytes, ended: SessionClaim?, heldBy: EdgeIdentity?)
   case done
   case refused(ShardError)
 

@@ -16,7 +16,7 @@ import Testing
   private struct Fixture {
     var state = ShardState(tables: .ofFeatures)
     var log = LogWriter()
-    let holder = SessionOwner(high: 1, low: 1)
+    let holder = EdgeIdentity(1)
 
     mutating func perform(_ command: ShardCommand) throws -> Outcome { try state.apply(log.command([command]))[0] }
 

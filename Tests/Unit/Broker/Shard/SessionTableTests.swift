@@ -13,8 +13,8 @@ import Testing
     var nonce: UInt64 = 0
     /// The first epoch of each client's session. The tests count epochs from 1.
     var firstEpochs: [String: UInt64] = [:]
-    let one = SessionOwner(high: 1, low: 1)
-    let two = SessionOwner(high: 2, low: 2)
+    let one = EdgeIdentity(1)
+    let two = EdgeIdentity(2)
 
     mutating func change(_ change: SessionChange) throws -> Outcome {
       try state.apply(log.command([.session(change)]))[0]
@@ -25,7 +25,7 @@ import Testing
     }
 
     mutating func open(
-      _ client: String, _ owner: SessionOwner? = nil, clean: Bool = false, expiry: UInt32 = 100, will: String? = nil,
+      _ client: String, _ owner: EdgeIdentity? = nil, clean: Bool = false, expiry: UInt32 = 100, will: String? = nil,
       delay: UInt32 = 0, nonce given: UInt64? = nil
     ) throws -> SessionOpened {
       nonce += 1
@@ -286,7 +286,7 @@ import Testing
   func coding() throws {
     let claim = SessionClaim(client: Bytes("ünder"), epoch: 7)
     let save = SessionSave(claim, number: 3, subscriptions: Bytes("s"), progress: nil)
-    let owner = SessionOwner(high: .max, low: 1)
+    let owner = EdgeIdentity(1)
     let changes: [SessionChange] = [
       .open(SessionOpening(client: Bytes("c"), owner: owner, nonce: 5, isClean: true, expiry: .max, will: nil)),
       .open(

@@ -46,7 +46,7 @@ private struct CommandSource {
   }
 
   mutating func sessionChange() -> SessionChange {
-    let owner = SessionOwner(high: 1, low: UInt64(random.below(2)))
+    let owner = EdgeIdentity(UInt64(random.below(2)))
     switch random.below(7) {
     case 0, 1:
       var will = ByteBuffer()

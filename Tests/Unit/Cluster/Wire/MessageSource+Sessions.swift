@@ -5,7 +5,7 @@ import Wire
 
 extension MessageSource {
   mutating func claim() -> SessionClaim { SessionClaim(client: id(), epoch: random.next()) }
-  mutating func owner() -> SessionOwner { SessionOwner(high: random.next(), low: random.next()) }
+  mutating func owner() -> EdgeIdentity { EdgeIdentity(random.next()) }
 
   mutating func sessionOperations() -> [SessionOperation] {
     let save = SessionSave(claim(), number: random.next(), subscriptions: blob(), progress: blob())

@@ -7,7 +7,7 @@ struct ModelSessions {
   struct Kept {
     var epoch: UInt64 = 0
     var identity: UInt64 = 0
-    var owner: SessionOwner?
+    var owner: EdgeIdentity?
     var subscriptions = Bytes()
     var progress = Bytes()
     var isExact = false

@@ -148,7 +148,7 @@ import Testing
   @Test("A busy session is in the list of deferred saves only once, and is not saved if nothing has changed")
   func queuedOnce() throws {
     let scene = Fixture()
-    var registry = MQTTSessionRegistry<Int>(owner: SessionOwner(high: 1, low: 2), shards: 1)
+    var registry = MQTTSessionRegistry<Int>(owner: EdgeIdentity(2), shards: 1)
     let persistence = scene.persistence
     let pause = TimeSpan.seconds(1)
     var bytes = ByteBuffer()

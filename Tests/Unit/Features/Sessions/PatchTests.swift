@@ -45,7 +45,7 @@ struct PatchTests {
     let client = Bytes("c")
     let time = WallTime(milliseconds: 0)
     let opening = SessionOpening(
-      client: client, owner: SessionOwner(high: 1, low: 1), nonce: 1, isClean: true, expiry: 100, will: nil)
+      client: client, owner: EdgeIdentity(1), nonce: 1, isClean: true, expiry: 100, will: nil)
     _ = table.apply(.open(opening), at: Offset(1), time: time)
     let claim = SessionClaim(client: client, epoch: 1)
     let filters = noise(5000)

@@ -1,0 +1,205 @@
+internal import Core
+internal import FeatureKit
+internal import Feeds
+
+/// What a leader knows about one edge. All times are those of the `ListeningClock`.
+final class AttachedEdge {
+  /// Nil while the edge has no attachment.
+  var address: EdgeReactorID?
+  var nextRequest: Attachment.Stamp
+  var nextPush: Attachment.Stamp
+  var unconfirmedBytes = 0
+  var hasReported = false
+  /// When its next heartbeat is due, or when its link has closed. The grace of each feature counts from here.
+  var missedAt: Instant
+  var lostFor: [FeatureTag] = []
+  /// It was attached to an earlier leader, and has not reported to this one.
+  var isAwaited = false
+  /// Whether it is in the `EdgeRoster`, or on its way there.
+  var isListed = false
+
+  init(_ identity: EdgeIdentity, missedAt: Instant) {
+    nextRequest = Attachment.Stamp(edge: identity)
+    nextPush = nextRequest
+    self.missedAt = missedAt
+  }
+
+  var identity: EdgeIdentity { nextRequest.edge }
+}
+
+/// The leader's ends of all attachments; see `Attachment`.
+struct Attachments {
+  var leadsSince = Instant.zero
+  /// The features that still wait for edges.
+  var unsettled: [FeatureTag] = []
+  private(set) var edges: [AttachedEdge] = []
+  private var byIdentity: [EdgeIdentity: AttachedEdge] = [:]
+
+  subscript(identity: EdgeIdentity) -> AttachedEdge? { byIdentity[identity] }
+
+  mutating func add(_ identity: EdgeIdentity, missedAt: Instant) -> AttachedEdge {
+    let edge = AttachedEdge(identity, missedAt: missedAt)
+    edges.append(edge)
+    byIdentity[identity] = edge
+    return edge
+  }
+
+  mutating func remove(_ edge: AttachedEdge) {
+    edges.removeAll { $0 === edge }
+    byIdentity[edge.identity] = nil
+  }
+}
+
+extension ReplicaFeatureHost {
+  // MARK: For features
+
+  func contact(with identity: EdgeIdentity, for feature: FeatureTag) -> EdgeContact {
+    guard let edge = replica.attachments[identity] else {
+      // An edge is missing in the roster if the disk was full when it attached.
+      let grace = replica.features.graces.first { $0.tag == feature }?.grace ?? .zero
+      return listeningTime - replica.attachments.leadsSince < grace ? .absent : .lost
+    }
+    guard edge.address != nil else { return edge.lostFor.contains(feature) ? .lost : .absent }
+    return edge.hasReported && edge.unconfirmedBytes < Attachment.windowBytes ? .ready : .busy
+  }
+
+  func isSettled(_ feature: FeatureTag) -> Bool {
+    replica.isServing && !replica.attachments.unsettled.contains(feature)
+  }
+
+  func push(_ value: some FeatureValue, pieces: [Bytes], to identity: EdgeIdentity) {
+    guard let edge = replica.attachments[identity], let address = edge.address else { return }
+    edge.unconfirmedBytes += pieces.reduce(0) { $0 + $1.count }
+    send(.push(value, pieces: pieces, from: shard, stamp: edge.nextPush.advance()), to: address)
+  }
+
+  // MARK: Requests
+
+  /// Returns whether the request is for a feature, and the next one of its attachment.
+  func admit(_ request: FeatureRequest, _ stamp: Attachment.Stamp, from address: EdgeReactorID) -> Bool {
+    let known = replica.attachments[stamp.edge]
+    known?.missedAt = listeningTime + Attachment.heartbeatInterval
+    // One that does not decode is refused like a request to an unknown feature.
+    let signal = request.feature == .attachment ? try? request.message.decode(as: Attachment.Signal.self) : nil
+    if signal == .attach, stamp.generation >= known?.nextRequest.generation ?? 0 {
+      attach(stamp, at: address)
+      return false
+    }
+    guard let edge = known, edge.address == address, stamp == edge.nextRequest else {
+      send(.detached(stamp, refusal(unless: .leading) ?? .electing, from: shard), to: address)
+      return false
+    }
+    _ = edge.nextRequest.advance()
+    switch signal {
+    case .heartbeat(let bytes):
+      edge.unconfirmedBytes = max(0, edge.unconfirmedBytes - Int(bytes))
+      push(Attachment.Signal.heartbeat(receivedBytes: 0), pieces: [], to: edge.identity)
+    case .reportBegins: announce(.attached(edge.identity))
+    case .reportEnds:
+      edge.hasReported = true
+      edge.isAwaited = false
+      announce(.reported(edge.identity))
+      settle()
+    case .attach, nil: return true
+    }
+    return false
+  }
+
+  private func attach(_ stamp: Attachment.Stamp, at address: EdgeReactorID) {
+    // A leader that would refuse the requests must not make the edge report everything, again and again.
+    if let refusal = refusal(unless: .upToDate) ?? replica.consensusRefusal(), refusal.isRetryable {
+      return send(.detached(stamp, refusal, from: shard), to: address)
+    }
+    let due = listeningTime + Attachment.heartbeatInterval
+    let edge = replica.attachments[stamp.edge] ?? replica.attachments.add(stamp.edge, missedAt: due)
+    edge.address = address
+    edge.nextPush = stamp
+    edge.nextRequest = stamp
+    _ = edge.nextRequest.advance()
+    edge.unconfirmedBytes = 0
+    edge.hasReported = false
+    edge.lostFor = []
+    func confirm() {
+      guard replica.attachments[stamp.edge]?.nextPush.generation == stamp.generation else { return }
+      push(Attachment.Signal.attach, pieces: [], to: stamp.edge)
+    }
+    if edge.isListed, tables[EdgeRoster.self].edges.contains(stamp.edge) { return confirm() }
+    // What this leader confirms to the edge, the next one must wait for. With a full disk, serving matters more.
+    list(edge, then: confirm)
+  }
+
+  private func list(_ edge: AttachedEdge, then: @escaping () -> Void = {}) {
+    edge.isListed = true
+    _ = propose(.value(EdgeRoster.Command.add(edge.identity)), of: .attachment, for: .client) { result in
+      edge.isListed = result.refusal == nil
+      then()
+    }
+  }
+
+  // MARK: Beginning and end
+
+  func awaitEdges() {
+    let now = listeningTime
+    replica.attachments.leadsSince = now
+    replica.attachments.unsettled = replica.features.graces.map(\.tag)
+    for identity in tables[EdgeRoster.self].edges {
+      let edge = replica.attachments.add(identity, missedAt: now)
+      edge.isAwaited = true
+      edge.isListed = true
+    }
+    announce(.leads)
+    settle()
+  }
+
+  func detachAll(_ reason: ShardError) {
+    for edge in exchange(&replica.attachments, with: Attachments()).edges { detach(edge, reason) }
+  }
+
+  private func detach(_ edge: AttachedEdge, _ reason: ShardError) {
+    if let address = edge.address.take() { send(.detached(edge.nextPush, reason, from: shard), to: address) }
+  }
+
+  func linkClosed(_ address: EdgeReactorID) {
+    for edge in replica.attachments.edges where edge.address == address {
+      edge.address = nil
+      edge.missedAt = min(edge.missedAt, listeningTime)
+    }
+  }
+
+  func tickAttachments() {
+    let now = listeningTime
+    for edge in replica.attachments.edges {
+      if !edge.isListed, mayPropose { list(edge) }
+      if now - edge.missedAt >= Attachment.timeout { detach(edge, .electing) }
+      guard edge.address == nil else { continue }
+      for (tag, grace) in replica.features.graces where now - edge.missedAt >= grace && !edge.lostFor.contains(tag) {
+        edge.lostFor.append(tag)
+        tell(tag, .lost(edge.identity))
+      }
+      guard edge.lostFor.count == replica.features.graces.count else { continue }
+      replica.attachments.remove(edge)
+      // If this is refused, the next leader waits for the edge once more, and removes it.
+      _ = propose(.value(EdgeRoster.Command.remove(edge.identity)), of: .attachment, for: .client) { _ in }
+    }
+    settle()
+  }
+
+  private func settle() {
+    guard !replica.attachments.unsettled.isEmpty else { return }
+    let overdue = listeningTime - (replica.attachments.leadsSince + Attachment.timeout)
+    for (tag, grace) in replica.features.graces where !isSettled(tag) {
+      let awaitsEdge = replica.attachments.edges.contains { $0.isAwaited && !$0.lostFor.contains(tag) }
+      // An edge that never finishes its report must not stop the feature.
+      guard !awaitsEdge || overdue >= grace else { continue }
+      replica.attachments.unsettled.removeAll { $0 == tag }
+      tell(tag, .settled)
+    }
+  }
+
+  private func announce(_ event: EdgeEvent) { for (tag, _) in replica.features.graces { tell(tag, event) } }
+
+  private func tell(_ feature: FeatureTag, _ event: EdgeEvent) {
+    replica.features.wakeAll()
+    replica.features[feature]?.receive(event, on: self)
+  }
+}

@@ -1,0 +1,92 @@
+internal import Clocks
+public import Core
+public import Feeds
+
+/// Runs a feature's `Reporter` for each shard: it sends the changes at the end of the turn, and everything again in
+/// each new attachment.
+public final class Reporters<Row: ReportedRow>: AttachedService {
+  /// With an error, the leader could not be reached. The changes still apply, and are reported later.
+  public typealias Confirmation = (ShardError?) -> Void
+
+  private struct ShardState {
+    var reporter = Reporter<Row>()
+    var ticket: Ticket?
+    var pausedUntil = Instant.zero
+    var isScheduled = false
+    var waiting = Queue<(changeCount: Int, then: Confirmation)>()
+  }
+
+  private static var retryDelay: TimeSpan { .milliseconds(100) }
+
+  private unowned(unsafe) let edge: EdgeContext
+  private let spacing: TimeSpan
+  private let makeRequest: (Report<Row>) -> FeatureRequest
+  private var shards: [ShardState]
+  private var scheduled: [ShardID] = []
+  private var paused: [ShardID] = []
+  private var timer: TimerKey!
+
+  /// After a report, changes collect for `spacing`.
+  public init(in registry: Registry, spacing: TimeSpan = .zero, operation: @escaping (Report<Row>) -> some FeatureValue)
+  {
+    edge = registry.edge
+    self.spacing = spacing
+    makeRequest = { FeatureRequest(operation($0), .attached) }
+    shards = Array(repeating: ShardState(), count: edge.settings.shardCount)
+    timer = registry.addTimer { [unowned self] in scheduled += exchange(&paused, with: []) }
+    registry.leaders.services.append(self)
+    registry.requests.append(Registry.Batch(isDue: { !self.scheduled.isEmpty }, flush: flush))
+  }
+
+  public subscript(shard: ShardID) -> Reporter<Row> {
+    _read { yield shards[shard.index].reporter }
+    _modify {
+      if !exchange(&shards[shard.index].isScheduled, with: true) { scheduled.append(shard) }
+      yield &shards[shard.index].reporter
+    }
+  }
+
+  /// Keeps `then` until the leader has all changes so far. Returns false if it has them already.
+  public func awaitConfirmation(from shard: ShardID, then: @escaping Confirmation) -> Bool {
+    let changeCount = self[shard].changeCount
+    guard self[shard].confirmedCount < changeCount else { return false }
+    shards[shard.index].waiting.append((changeCount, then))
+    return true
+  }
+
+  /// Returns the rows that the answer confirms, or nil if it is not the answer to a report.
+  public func receive(_ answer: FeatureAnswer<some FeatureValue>) -> [Row]? {
+    let index = answer.shard.index
+    guard shards[index].ticket == answer.ticket else { return nil }
+    let refusal = answer.result.refusal
+    let rows = self[answer.shard].finishReport(isAccepted: refusal == nil)
+    let pause = refusal != nil ? Self.retryDelay : isReporting(to: answer.shard) ? .zero : spacing
+    shards[index].ticket = nil
+    shards[index].pausedUntil = edge.now + pause
+    let finished = refusal == nil ? self[answer.shard].confirmedCount : .max
+    var due: [Confirmation] = []
+    while let first = shards[index].waiting.first, first.changeCount <= finished {
+      due.append(shards[index].waiting.removeFirst().then)
+    }
+    for confirmed in due { confirmed(refusal) }
+    return rows
+  }
+
+  public func reportAgain(to shard: ShardID) { self[shard].reportAgain() }
+  public func isReporting(to shard: ShardID) -> Bool { self[shard].isReportingAgain }
+
+  private func flush() {
+    while let shard = scheduled.popLast() {
+      guard edge.now >= shards[shard.index].pausedUntil else {
+        if paused.isEmpty { edge.schedule(timer, after: shards[shard.index].pausedUntil - edge.now) }
+        paused.append(shard)
+        continue
+      }
+      shards[shard.index].isScheduled = false
+      guard let request = shards[shard.index].reporter.nextReport().map(makeRequest) else { continue }
+      let ticket = Ticket(.feature(request.feature), edge.requestNumbers.next())
+      shards[shard.index].ticket = ticket
+      edge.ask(shard, ticket, .feature(request))
+    }
+  }
+}

@@ -1,0 +1,13 @@
+public import Core
+public import Feeds
+
+/// What a leader tells an edge about a group.
+public enum GroupPush: Sendable {
+  /// The records beside this push are assigned to the edge, until it acknowledges or releases them or is lost. It
+  /// delivers each of them to one member. The gap names earlier messages that have expired; only one edge gets it.
+  case assigned(GroupName, gap: ReadGap?)
+  /// Messages of this edge were acknowledged with `finish`.
+  case finished(GroupName, [Offset])
+  /// The group was removed or reset. An edge that has members joins again.
+  case ended(GroupName)
+}
