@@ -48,7 +48,7 @@ let modules: [Module] = [
     imports: ["Core", "Clocks", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
   Module(
     path: "Sources/Features/SubscriberCounts", kind: .plugin,
-    imports: ["Core", "Clocks", "Security", "Feeds", "EdgeKit", "FeatureKit"]),
+    imports: ["Core", "Security", "Feeds", "EdgeKit", "FeatureKit"]),
   Module(
     path: "Sources/Features/SharedSubscriptions", kind: .plugin,
     imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
@@ -286,7 +286,7 @@ let testTargets: [Target] =
     tests("Unit/Broker/GroupLogs", ["GroupLogs", "Journal"], isOptimised: true),
     tests("Unit/Cluster/Raft", ["Raft"], exclude: ["Scenarios"], isOptimised: true),
     tests("Unit/Broker/Shard", ["Shard", "Feeds"] + features),
-    tests("Unit/Features/Presence", ["Presence", "Feeds"]),
+    tests("Unit/Features/Presence", ["Presence", "Feeds", "FeatureKit"]),
     tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "Feeds", "Placement"] + features),
     tests("Unit/Cluster/Wire", ["Wire", "Feeds", "Journal", "Raft", "Replica", "Placement"] + features),
     tests("Scenarios", ["World"]),
@@ -301,7 +301,7 @@ let testTargets: [Target] =
         "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin",
         "Access", "Clocks", "HTTP", "JSON", "MQTT",
         "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting",
-        "Linux", "Consumers", "SharedSubscriptions", "Streams", "SubscriberCounts", "Inspection",
+        "Linux", "Consumers", "SharedSubscriptions", "Streams", "SubscriberCounts", "Inspection", "FeatureKit",
       ]),
     tests(
       "Unit/Node",

@@ -67,6 +67,26 @@ struct GroupScenarios {
     }
   }
 
+  @Test("A group pauses for less than a second when its leader hands over")
+  func groupAtTransfer() {
+    scenario { cluster in
+      let members = try cluster.edges.map { try ScriptedMQTTClient($0.name, at: $0, cluster).subscribe(Self.filter) }
+      try cluster.require(200, "GET", "/readyz/cluster")
+      let leader = try cluster.requireLeader(ofTopic: "h/0")
+      cluster.request("POST", "/v1/cluster/nodes/\(leader.name)/drain", to: cluster.edges[0])
+      for (number, job) in jobs(0..<60).enumerated() {
+        let began = cluster.now
+        try cluster.require(200, "POST", "/v1/topics/h/0", body: job)
+        try cluster.wait(until: "\(job) arrives") { members.flatMap(\.payloads).count > number }
+        #expect(cluster.now - began < .milliseconds(500))
+        try cluster.wait(.milliseconds(50))
+      }
+      #expect(try cluster.requireLeader(ofTopic: "h/0") !== leader)
+      #expect(members.flatMap(\.payloads).sorted() == jobs(0..<60))
+      cluster.request("POST", "/v1/cluster/nodes/\(leader.name)/resume", to: cluster.edges[0])
+    }
+  }
+
   @Test("A member receives messages if its leader steps down while it joins, and is elected again")
   func joinAcrossTerms() {
     scenario { cluster in

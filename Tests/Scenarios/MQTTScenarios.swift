@@ -97,6 +97,51 @@ struct MQTTScenarios {
     }
   }
 
+  @Test("A pause of the leader publishes no will", arguments: [true, false], [6, 100])
+  func sessionsOfPausedLeader(isStandalone: Bool, seconds: Int) {
+    scenario(with: { if isStandalone { $0.makeStandalone() } }) { cluster in
+      let node = cluster.edges.first ?? cluster.brokers[0]
+      let clients = try (0..<8).map {
+        try ScriptedMQTTClient("client-\($0)", at: node, willDelay: 0, cluster) { $0.keepAlive = 4 }
+      }
+      cluster.pause(try cluster.requireLeader(), for: .seconds(seconds))
+      for _ in 0..<seconds / 2 + 5 {
+        for client in clients { client.send(Bytes([0xc0, 0])) }
+        try cluster.wait(.seconds(2))
+      }
+      #expect(try cluster.stored("w/#") == [])
+      #expect(clients.allSatisfy { $0.isOpen })
+    }
+  }
+
+  @Test(
+    "A clean DISCONNECT publishes no will, also without a leader, and if the client returns to any edge at once",
+    arguments: ["kill", "pause", "kill all", "pause edge"])
+  func cleanDisconnects(fault: String) {
+    scenario { cluster in
+      for round in 0..<4 {
+        try cluster.require(200, "GET", "/readyz/cluster")
+        let names = (0..<6).map { "client-\(round)-\($0)" }
+        let clients = try names.map { try ScriptedMQTTClient($0, at: cluster.edges[0], willDelay: 0, cluster) }
+        let leader = try cluster.requireLeader()
+        let killed = ["kill": [leader], "kill all": cluster.brokers][fault] ?? []
+        for broker in killed { cluster.kill(broker) }
+        if fault == "pause" { cluster.pause(leader, for: .seconds(6)) }
+        if fault == "pause edge" { cluster.pause(cluster.edges[0], for: .milliseconds(1500)) }
+        for client in clients { client.send(MQTTDisconnect()) }
+        if fault == "kill all" { try cluster.wait(.milliseconds(9000 + 250 * round)) }
+        for broker in killed { cluster.start(broker) }
+        for (number, name) in names.enumerated() {
+          try cluster.retry(until: "\(name) is back") {
+            (try? ScriptedMQTTClient(name, at: cluster.edges[(round + number) % 2], cluster)) != nil
+          }
+        }
+      }
+      try cluster.wait(.seconds(8))
+      #expect(try cluster.stored("w/#") == [])
+    }
+  }
+
   @Test("A node that is stopped gives its clients time to reconnect before their wills are sent")
   func willsOfStoppedEdge() {
     scenario { cluster in

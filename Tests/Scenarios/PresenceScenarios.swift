@@ -36,14 +36,14 @@ struct PresenceScenarios {
     }
   }
 
-  @Test("A standalone node that was paused does not report its own members as left")
-  func membersOfPausedNode() {
+  @Test("A standalone node that was paused does not report its own members as left", arguments: [6, 12, 100])
+  func membersOfPausedNode(seconds: Int) {
     scenario(with: { $0.makeStandalone() }) { cluster in
       let node = cluster.machines[0]
       try cluster.enter("ann", at: node)
       let watcher = try cluster.watch(at: node, until: ["ann"])
-      cluster.pause(node, for: .seconds(12))
-      try cluster.wait(.seconds(20))
+      cluster.pause(node, for: .seconds(seconds))
+      try cluster.wait(.seconds(seconds + 12))
       #expect(try watcher.presence().left == [])
     }
   }
@@ -66,14 +66,15 @@ struct PresenceScenarios {
     }
   }
 
-  @Test("A new leader calls its list partial at first, and then reports only true changes")
+  @Test("A new leader calls its list partial until all edges have reported, and then reports only true changes")
   func presenceAtNewLeader() {
     scenario { cluster in
       let names = (0..<40).map { "member-\($0)" }
       let members = try names.enumerated().map { try cluster.enter($1, at: cluster.edges[$0 % 2]) }
       let watchers = try cluster.edges.map { try cluster.watch(at: $0, until: Set(names)) }
+      cluster.pause(cluster.edges[1], for: .seconds(6))
       cluster.kill(try cluster.requireLeader(ofTopic: "r/0"))
-      #expect(try cluster.require(200, "GET", "/v1/presence?topic=r/0").text.contains("\"partial\":true"))
+      #expect(try cluster.ask(cluster.edges[0], "GET", "/v1/presence?topic=r/0").text.contains("\"partial\":true"))
       members[0].send(WebSocketInput.frame(#"{"op":"presence","topic":"r/0","leave":true}"#))
       for node in cluster.running { #expect(try cluster.completeList(at: node) == Set(names[1...])) }
       try cluster.wait(.seconds(2))

@@ -1,4 +1,4 @@
-public import Core
+internal import Core
 public import FeatureKit
 internal import Feeds
 

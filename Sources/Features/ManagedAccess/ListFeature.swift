@@ -1,5 +1,5 @@
 internal import Access
-public import Core
+internal import Core
 public import FeatureKit
 internal import Feeds
 

@@ -101,7 +101,7 @@ enum PresenceQuery {
       client.ask(shard, .presence(.query(query))) { (result: Result<PresenceReply.Answer, ShardError>) in
         switch result {
         case .failure(let error): request.respond(Problem(error))
-        case .success(.receipt): request.respond(Problem(.unknownOutcome))
+        case .success(.reported): request.respond(Problem(.unknownOutcome))
         case .success(.list(let list)):
           all.topics += list.topics
           all.count += list.count

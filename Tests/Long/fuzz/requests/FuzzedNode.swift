@@ -62,6 +62,8 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   private var sockets: [Socket] = []
   private var events: [(PollToken, SocketEvents)] = []
   private var replies: [ShardReply] = []
+  private var router = ShardRouter(of: .blank, shards: 0, seed: 1)
+  private var routed = RouterOutput()
   private var counts: [ClientCount: Int] = [:]
   private var random = SeededGenerator(seed: 1)
   private var needsTurn = false
@@ -76,7 +78,6 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     (journal.segmentBytes, journal.firstReserveBytes, journal.largestReserveBytes) = (64 << 10, 4 << 10, 16 << 10)
     for (number, shard) in shards.enumerated() {
       var settings = ReplicaSettings(shard: ShardID(number), node: NodeID(1))
-      settings.settlingTime = .zero
       settings.features = [
         ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
         StreamFeature.self, inspectionFeature,
@@ -101,6 +102,9 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     ]
     edge = EdgeReactor(
       edge: EdgeReactorID(0), settings: settings, plugins: plugins, host: self, nodeServices: self, shards: self)
+    router = ShardRouter(of: edge.identity, shards: shards.count, seed: 1)
+    router.brokerConnected(NodeID(1))
+    routed = RouterOutput()
     settle()
     checkShards()
   }
@@ -172,9 +176,12 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
       while let timer = timers.popDue() { edge.timerFired(timer) }
       for (token, event) in exchange(&events, with: []) { edge.socketReady(of: token.slot, event) }
       edge.flushRequests()
+      router.tick(at: instant, into: &routed)
+      for send in exchange(&routed.sends, with: []) { deliver(send.request, to: send.shard) }
       for shard in shards { finishTurn(of: shard) }
       let hasReplies = !replies.isEmpty
-      for reply in exchange(&replies, with: []) { edge.receive(reply) }
+      for reply in exchange(&replies, with: []) { router.receive(reply, from: NodeID(1), at: instant, into: &routed) }
+      for reply in exchange(&routed.replies, with: []) { edge.receive(reply) }
       edge.deliverPushes()
       edge.flushOutput()
       if !needsTurn, !hasReplies, events.isEmpty, !edge.hasRequests { return }
@@ -211,6 +218,11 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   }
 
   func send(_ request: ShardRequest, to id: ShardID) {
+    router.submit(id, request, at: instant, into: &routed)
+    needsTurn = true
+  }
+
+  private func deliver(_ request: ShardRequest, to id: ShardID) {
     var request = request
     if case .publish(let batch) = request.operation { storedBytes += batch.records.count }
     if usesLinks, case .request(_, let arrived) = passLink(.request(id, request)) { request = arrived }

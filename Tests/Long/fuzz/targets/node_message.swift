@@ -67,7 +67,8 @@ private func read(_ bytes: [UInt8]) {
 private func read(_ message: FeatureMessage) {
   guard case .encoded(let bytes) = message else { return }
   let types: [any Coded.Type] = [
-    ConsumerOperation.self, Consumer.self, PresenceOperation.self, PresenceAnswer.self, PresencePush.self,
+    ConsumerOperation.self, Consumer.self, PresenceOperation.self, PresenceAnswer.self, PresenceChange.self,
+    Attachment.Signal.self,
     SessionOperation.self, SessionAnswer.self, SessionNotice.self, GroupRequest.self, GroupPush.self,
     CountOperation.self, CountAnswer.self, StreamLookup.self, StreamAnswer.self,
   ]

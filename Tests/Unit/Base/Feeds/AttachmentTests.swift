@@ -10,96 +10,99 @@ struct Ping: FeatureValue {
   func coded(by c: Coder) -> Ping { self }
 }
 
-@Suite("Routing of requests after which the leader remembers the edge") struct AttachmentTests {
-  private static let (a, b) = (NodeID(1), NodeID(2))
-  private static let shard = ShardID(0)
+private let a = NodeID(1)
+private let b = NodeID(2)
 
-  private func request(_ ticket: UInt64) -> ShardRequest {
-    ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(ticket), .feature(FeatureRequest(Ping(), .attaching)))
+private func stamp(_ generation: UInt64, _ number: UInt64 = 0) -> Feeds.Attachment.Stamp {
+  Feeds.Attachment.Stamp(edge: EdgeIdentity(1), generation: generation, number: number)
+}
+
+extension RouterFixture {
+  /// Attached to `a`, which has received the requests 1 and 2.
+  fileprivate static func attached() -> RouterFixture {
+    var fixture = RouterFixture(leader: a, [a, b])
+    fixture.ask(1)
+    fixture.ask(2)
+    #expect(fixture.sent(to: a) == ["0.0 attach"])
+    fixture.confirm(0, by: a)
+    #expect(fixture.sent(to: a) == ["0.1 1", "0.2 2"])
+    #expect(fixture.told() == ["attached"])
+    return fixture
   }
 
-  private func reply(_ content: FeatureReply.Content) -> ShardReply {
-    .feature(FeatureReply(shard: Self.shard, feature: Ping.feature, content))
+  fileprivate mutating func ask(_ ticket: UInt64) {
+    submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(ticket), .feature(FeatureRequest(Ping(), .attached))))
   }
 
-  private func tickets(_ sends: [RoutedSend], to broker: NodeID) -> [UInt64] {
-    sends.filter { $0.to == broker }.compactMap {
-      if case .feature = $0.request.operation { $0.request.ticket.value } else { nil }
+  fileprivate mutating func confirm(_ generation: UInt64, by broker: NodeID) {
+    receive(broker, .push(Feeds.Attachment.Signal.attach, from: ShardID(0), stamp: stamp(generation)))
+  }
+
+  fileprivate mutating func wait(_ span: TimeSpan) {
+    now = now + span
+    router.tick(at: now, into: &output)
+  }
+
+  /// Generation and number of each request, and its signal or ticket.
+  fileprivate mutating func sent(to broker: NodeID) -> [String] {
+    flush()
+    return removeSends().map { send in
+      #expect(send.to == broker)
+      let request = send.request.feature!
+      let signal = try? request.message.decode(as: Feeds.Attachment.Signal.self)
+      return
+        "\(request.stamp!.generation).\(request.stamp!.number) \(signal.map { "\($0)" } ?? "\(send.request.ticket.value)")"
     }
   }
 
-  /// The tickets of the answered requests, and 0 each time the edge must join again.
-  private func answers(_ replies: [ShardReply]) -> [UInt64] {
-    replies.compactMap { reply in
-      guard case .feature(let feature) = reply else { return nil }
-      return switch feature.content {
-      case .answer(let ticket, _): ticket.value
-      case .ended: 0
-      case .push: nil
-      }
+  fileprivate mutating func told() -> [String] {
+    takeReplies().map { reply in
+      if reply.pushed(as: Feeds.Attachment.Signal.self) != nil { return "attached" }
+      if reply.pushed(as: Ping.self) != nil { return "push" }
+      return FeatureAnswer<Ping>(reply) == nil ? "detached" : "answer"
     }
   }
+}
 
-  @Test(
-    "Unanswered requests go to the next leader in order, and the edge joins again if the old leader knew its members")
+@Suite("The attachment at the router") struct AttachmentTests {
+  @Test("Unanswered requests go to the next leader in order, and pushes of the old one are dropped")
   func moves() {
-    var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
-    fixture.submit(request(1))
-    fixture.flush()
-    #expect(tickets(fixture.removeSends(), to: Self.a) == [1])
-    // The first broker does not know any members yet, so there is nothing to join again.
-    fixture.receive(Self.a, reply(.answer(Ticket(1), .failure(.notLeader(Self.b)))))
-    fixture.flush()
-    #expect(tickets(fixture.removeSends(), to: Self.b) == [1] && answers(fixture.takeReplies()) == [])
-    fixture.receive(Self.b, reply(.answer(Ticket(1), .success(.value(Ping())))))
-    fixture.submit(request(2))
-    fixture.submit(request(3))
-    fixture.flush()
-    fixture.router.brokerDisconnected(Self.b, at: fixture.now, into: &fixture.output)
-    fixture.router.setLeader(Self.a, of: Self.shard, at: fixture.now, into: &fixture.output)
-    fixture.submit(request(4))
-    fixture.flush()
-    #expect(answers(fixture.takeReplies()) == [1, 0])
-    #expect(tickets(fixture.removeSends(), to: Self.a) == [2, 3, 4])
+    var fixture = RouterFixture.attached()
+    fixture.receive(b, .newLeader(b, of: ShardID(0)))
+    fixture.ask(3)
+    fixture.submit(ShardRequest(.reportEnds, stamp(0), from: EdgeReactorID(0)))
+    fixture.receive(a, .push(Ping(), from: ShardID(0), stamp: stamp(0, 1)))
+    #expect(fixture.sent(to: b) == ["1.0 attach"])
+    fixture.confirm(1, by: b)
+    fixture.submit(ShardRequest(.reportBegins, stamp(1), from: EdgeReactorID(0)))
+    fixture.receive(a, .detached(stamp(0), .notLeader(nil), from: ShardID(0)))
+    #expect(fixture.sent(to: b) == ["1.1 1", "1.2 2", "1.3 3", "1.4 reportBegins"])
+    #expect(fixture.told() == ["detached", "attached"])
   }
 
-  @Test("If a broker accepts a request that may not lead any more, the edge joins again at the next leader")
-  func lateAnswer() {
-    var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
-    fixture.submit(request(1))
-    fixture.flush()
-    fixture.router.setLeader(Self.b, of: Self.shard, at: fixture.now, into: &fixture.output)
-    // The new leader knows nothing of a member that the earlier one has accepted.
-    fixture.receive(Self.a, reply(.answer(Ticket(1), .success(.value(Ping())))))
-    #expect(answers(fixture.takeReplies()) == [1, 0])
-    fixture.receive(Self.a, reply(.answer(Ticket(1), .success(.value(Ping())))))
-    #expect(answers(fixture.takeReplies()) == [], "no request waits for this answer")
+  @Test("A missing or repeated push ends the attachment", arguments: [1, 3] as [UInt64])
+  func brokenOrder(next: UInt64) {
+    var fixture = RouterFixture.attached()
+    for number in [1, next] { fixture.receive(a, .push(Ping(), from: ShardID(0), stamp: stamp(0, number))) }
+    #expect(fixture.told() == ["push", "detached"])
+    #expect(fixture.sent(to: a) == ["1.0 attach"])
   }
 
-  @Test("If a leader forgets the edge before it has answered, the edge joins again")
-  func endsBeforeAnswer() {
-    var fixture = RouterFixture(leader: Self.a, [Self.a])
-    fixture.submit(request(1))
-    fixture.flush()
-    fixture.receive(Self.a, reply(.ended(.notLeader(nil))))
-    fixture.receive(Self.a, reply(.answer(Ticket(1), .success(.value(Ping())))))
-    #expect(answers(fixture.takeReplies()) == [0, 1])
+  @Test("A request that must be repeated does not follow later ones")
+  func refused() {
+    var fixture = RouterFixture.attached()
+    fixture.receive(a, .answer(FeatureAnswer<Ping>(shard: ShardID(0), ticket: Ticket(1), result: .failure(.electing))))
+    fixture.wait(.milliseconds(50))
+    fixture.confirm(1, by: a)
+    #expect(fixture.sent(to: a) == ["1.0 attach", "1.1 1", "1.2 2"])
   }
 
-  @Test("Only the broker that knows the members can end their membership")
-  func ends() {
-    var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
-    fixture.receive(Self.a, reply(.ended(.notLeader(Self.b))))
-    #expect(answers(fixture.takeReplies()) == [])
-    fixture.submit(request(1))
-    fixture.flush()
-    fixture.receive(Self.a, reply(.answer(Ticket(1), .success(.value(Ping())))))
-    fixture.receive(Self.b, reply(.ended(.notLeader(nil))))
-    #expect(answers(fixture.takeReplies()) == [1])
-    fixture.receive(Self.a, reply(.ended(.notLeader(Self.b))))
-    #expect(answers(fixture.takeReplies()) == [0])
-    fixture.submit(request(2))
-    fixture.flush()
-    #expect(tickets(fixture.removeSends(), to: Self.b) == [2])
+  @Test("A slow leader gets heartbeats and no request twice, and many records are confirmed at once")
+  func heartbeats() {
+    var fixture = RouterFixture.attached()
+    fixture.wait(.seconds(4))
+    let records = Bytes([UInt8](repeating: 0, count: 200_000))
+    fixture.receive(a, .push(Ping(), pieces: [records], from: ShardID(0), stamp: stamp(0, 1)))
+    #expect(fixture.sent(to: a) == ["0.3 heartbeat(receivedBytes: 0)", "0.4 heartbeat(receivedBytes: 200000)"])
   }
 }

@@ -1,5 +1,6 @@
 import Core
 import FeatureKit
+import FeatureKit
 import Feeds
 import Testing
 
@@ -7,9 +8,8 @@ import Testing
 @testable import Shard
 
 @Suite("Assignment of a group's messages") struct GroupAssignmentsTests {
-  private func join(_ opening: UInt64, _ members: Int = 1, credit: Int = 256, holding: [UInt64] = []) -> GroupMembership
-  {
-    GroupMembership(opening: opening, members: members, credit: credit, holding: holding.map { Offset($0) })
+  private func join(_ members: Int = 1, credit: Int = 256, holding: [UInt64] = []) -> GroupMembership {
+    GroupMembership(members: members, credit: credit, holding: holding.map { Offset($0) })
   }
 
   @Test(
@@ -17,14 +17,14 @@ import Testing
     arguments: [false, true])
   func lateClaim(byNewLeader: Bool) {
     var assignments = GroupAssignments()
-    let (message, first, second) = (Offset(5), EdgeReactorID(1), EdgeReactorID(2))
-    assignments.join(first, GroupMembership(opening: 1, members: 1, credit: 9, holding: [message]))
-    assignments.release(first, opening: 1, [message])
+    let (message, first, second) = (Offset(5), EdgeIdentity(1), EdgeIdentity(2))
+    assignments.join(first, GroupMembership(members: 1, credit: 9, holding: [message]))
+    assignments.release(first, [message])
     var owner: UInt64?
     if byNewLeader {
       owner = 20
     } else {
-      assignments.join(second, GroupMembership(opening: 2, members: 1, credit: 9, holding: [message]))
+      assignments.join(second, GroupMembership(members: 1, credit: 9, holding: [message]))
       #expect(assignments.claim(message, by: 20, at: second) == .granted)
     }
     #expect(assignments.claim(message, by: 10, at: first, owner: owner) == .refused)
@@ -34,9 +34,9 @@ import Testing
   @Test("Edges take turns, in proportion to the number of their members")
   func turns() {
     let leader = Leader()
-    leader.join(EdgeReactorID(1), join(1))
-    leader.join(EdgeReactorID(2), join(2))
-    leader.join(EdgeReactorID(3), join(3, 2))
+    leader.join(EdgeIdentity(1), join())
+    leader.join(EdgeIdentity(2), join())
+    leader.join(EdgeIdentity(3), join(2))
     let given = leader.assign(upTo: 40)
     #expect(given.mapValues(\.count) == [1: 10, 2: 10, 3: 20])
     #expect(zip(given[1]!, given[1]!.dropFirst()).allSatisfy { $1 - $0 <= 5 })
@@ -46,29 +46,29 @@ import Testing
   @Test("An edge receives messages up to its limits of number and size, and more after an acknowledgement")
   func credit() {
     let leader = Leader()
-    leader.join(EdgeReactorID(1), join(1, credit: 3))
+    leader.join(EdgeIdentity(1), join(credit: 3))
     #expect(leader.assign(upTo: 10) == [1: [1, 2, 3]])
     #expect(!leader.assignments.canAssign)
     leader.acknowledge([Offset(2)])
     #expect(leader.assign(upTo: 10) == [1: [4]])
-    leader.join(EdgeReactorID(2), join(2))
-    #expect(leader.offer(Offset(5), bytes: GroupLimits.creditBytes, isDone: false) == .assign(EdgeReactorID(2)))
+    leader.join(EdgeIdentity(2), join())
+    #expect(leader.offer(Offset(5), bytes: GroupLimits.creditBytes, isDone: false) == .assign(EdgeIdentity(2)))
     #expect(leader.offer(Offset(6), bytes: 1, isDone: false) == .wait)
     leader.acknowledge([Offset(5)])
-    #expect(leader.offer(Offset(6), bytes: 1, isDone: false) == .assign(EdgeReactorID(2)))
+    #expect(leader.offer(Offset(6), bytes: 1, isDone: false) == .assign(EdgeIdentity(2)))
     // An edge that accepts nothing now has no credit, but it still has members.
-    leader.join(EdgeReactorID(2), join(2, credit: 0))
+    leader.join(EdgeIdentity(2), join(credit: 0))
     #expect(!leader.assignments.canAssign && leader.assignments.members == 2)
   }
 
   @Test("The assigned messages of a group are limited, even if the edges would accept more")
   func pendingBound() {
     let leader = Leader()
-    for edge in 1...8 as ClosedRange<UInt32> { leader.join(EdgeReactorID(edge), join(UInt64(edge))) }
+    for edge in 1...8 as ClosedRange<UInt64> { leader.join(EdgeIdentity(edge), join()) }
     let given = leader.assign(upTo: 5000)
     #expect(given.values.reduce(0) { $0 + $1.count } == GroupLimits.pending)
     #expect(!leader.assignments.canAssign)
-    leader.remove(EdgeReactorID(1))
+    leader.remove(EdgeIdentity(1))
     #expect(leader.assignments.canAssign)
     #expect(leader.assign(upTo: 5000).values.reduce(0) { $0 + $1.count } == given[1]!.count)
   }
@@ -76,39 +76,38 @@ import Testing
   @Test("The messages of a lost edge go to the others first and in order, except for acknowledged ones")
   func lostEdge() {
     let leader = Leader()
-    leader.join(EdgeReactorID(1), join(1, credit: 3))
-    leader.join(EdgeReactorID(2), join(2))
+    leader.join(EdgeIdentity(1), join(credit: 3))
+    leader.join(EdgeIdentity(2), join())
     let first = leader.assign(upTo: 6)
     #expect(first == [1: [1, 3, 5], 2: [2, 4, 6]])
     leader.acknowledge([Offset(3)])
-    leader.remove(EdgeReactorID(1))
+    leader.remove(EdgeIdentity(1))
     #expect(leader.assign(upTo: 8) == [2: [1, 5, 7, 8]])
   }
 
-  @Test("Only released messages are assigned again, and a release of an earlier opening has no effect")
+  @Test("Only released messages are assigned again, and a release by another edge has no effect")
   func release() {
     let leader = Leader()
-    leader.join(EdgeReactorID(1), join(1))
+    leader.join(EdgeIdentity(1), join())
     #expect(leader.assign(upTo: 4) == [1: [1, 2, 3, 4]])
-    leader.release(EdgeReactorID(1), opening: 9, [Offset(2)])
+    leader.release(EdgeIdentity(9), [Offset(2)])
     #expect(leader.assign(upTo: 4).isEmpty)
-    leader.join(EdgeReactorID(2), join(2))
-    leader.release(EdgeReactorID(1), opening: 1, [Offset(2), Offset(3)])
-    #expect(!leader.leave(EdgeReactorID(1), opening: 9))
-    #expect(leader.leave(EdgeReactorID(1), opening: 1))
+    leader.join(EdgeIdentity(2), join())
+    leader.release(EdgeIdentity(1), [Offset(2), Offset(3)])
+    leader.leave(EdgeIdentity(1))
     #expect(leader.assign(upTo: 5) == [2: [2, 3, 5]])
     leader.acknowledge([Offset(1), Offset(4)])
-    #expect(leader.assignments.edges.map(\.edge) == [EdgeReactorID(2)])
+    #expect(leader.assignments.edges.map(\.edge) == [EdgeIdentity(2)])
   }
 
   @Test("An edge that joins again keeps the messages that it reports, and the others are assigned again")
   func rejoin() {
     let leader = Leader()
-    leader.join(EdgeReactorID(1), join(1))
+    leader.join(EdgeIdentity(1), join())
     #expect(leader.assign(upTo: 4) == [1: [1, 2, 3, 4]])
-    leader.join(EdgeReactorID(1), join(7, holding: [3]))
+    leader.join(EdgeIdentity(1), join(holding: [3]))
     #expect(leader.assign(upTo: 5) == [1: [1, 2, 4, 5]])
-    leader.join(EdgeReactorID(1), join(7, 3))
+    leader.join(EdgeIdentity(1), join(3))
     #expect(leader.assign(upTo: 5).isEmpty)
     #expect(leader.assignments.edges[0].count == 5 && leader.assignments.members == 3)
   }
@@ -117,12 +116,12 @@ import Testing
   func newLeader() {
     let leader = Leader()
     leader.acknowledge([Offset(12)])
-    leader.join(EdgeReactorID(1), join(1, holding: [4, 11, 15]))
+    leader.join(EdgeIdentity(1), join(holding: [4, 11, 15]))
     leader.begin(after: Offset(10))
     #expect(leader.assignments.pending.map(\.offset) == [Offset(11), Offset(15)])
     var given: [UInt64] = []
     for offset in 11...16 as ClosedRange<UInt64> {
-      if leader.offer(Offset(offset), bytes: 1, isDone: offset == 13) == .assign(EdgeReactorID(1)) {
+      if leader.offer(Offset(offset), bytes: 1, isDone: offset == 13) == .assign(EdgeIdentity(1)) {
         given.append(offset)
       }
     }
@@ -134,7 +133,7 @@ import Testing
   @Test("A finished message completes the range around it, up to the next unfinished message")
   func doneRanges() {
     let leader = Leader()
-    leader.join(EdgeReactorID(1), join(1))
+    leader.join(EdgeIdentity(1), join())
     _ = leader.assign(upTo: 50) { $0 % 10 == 5 }
     leader.acknowledge([Offset(25), Offset(35)])
     #expect(leader.removeDone(cursor: .zero) == [OffsetRange(first: Offset(16), last: Offset(44))])
@@ -149,11 +148,11 @@ import Testing
   @Test("A message that expires before it is assigned again is done, and the loss of unassigned messages is reported")
   func expired() {
     let leader = Leader()
-    leader.join(EdgeReactorID(1), join(1))
+    leader.join(EdgeIdentity(1), join())
     _ = leader.assign(upTo: 4)
-    leader.remove(EdgeReactorID(1))
-    leader.join(EdgeReactorID(2), join(2))
-    #expect(leader.offer(Offset(3), bytes: 1, isDone: false) == .assign(EdgeReactorID(2)))
+    leader.remove(EdgeIdentity(1))
+    leader.join(EdgeIdentity(2), join())
+    #expect(leader.offer(Offset(3), bytes: 1, isDone: false) == .assign(EdgeIdentity(2)))
     #expect(leader.removeDone(cursor: .zero) == [OffsetRange(first: Offset(1), last: Offset(2))])
     #expect(leader.skipExpired(upTo: Offset(4)))
     #expect(!leader.skipExpired(upTo: Offset(4)))
@@ -164,12 +163,12 @@ import Testing
   @Test("A session keeps its messages after the loss of its edge, unless another member has received them since")
   func claims() {
     let leader = Leader()
-    leader.join(EdgeReactorID(1), join(1))
+    leader.join(EdgeIdentity(1), join())
     #expect(leader.assign(upTo: 4) == [1: [1, 2, 3, 4]])
     // The loss of the edge is not known yet.
     #expect(leader.claim(4, by: 7) == .granted)
-    leader.remove(EdgeReactorID(1))
-    leader.join(EdgeReactorID(2), join(2))
+    leader.remove(EdgeIdentity(1))
+    leader.join(EdgeIdentity(2), join())
     #expect(leader.claim(1, by: 7) == .granted)
     #expect(leader.assign(upTo: 4) == [2: [2, 3]])
     #expect(leader.claim(2, by: 7) == .undecided)
@@ -185,22 +184,22 @@ import Testing
   @Test("A message that a session has claimed is done, even if its edge reports it later")
   func claimBeforeJoin() {
     var assignments = GroupAssignments()
-    #expect(assignments.claim(Offset(3), by: 7, at: EdgeReactorID(1)) == .granted)
-    assignments.join(EdgeReactorID(1), join(1, holding: [3]))
+    #expect(assignments.claim(Offset(3), by: 7, at: EdgeIdentity(1)) == .granted)
+    assignments.join(EdgeIdentity(1), join(holding: [3]))
     assignments.begin(after: Offset(2))
-    assignments.remove(EdgeReactorID(1))
-    assignments.join(EdgeReactorID(2), join(2))
+    assignments.remove(EdgeIdentity(1))
+    assignments.join(EdgeIdentity(2), join())
     #expect(assignments.offer(Offset(3), bytes: 1, isDone: true) == .skip)
-    #expect(assignments.offer(Offset(4), bytes: 1, isDone: false) == .assign(EdgeReactorID(2)))
+    #expect(assignments.offer(Offset(4), bytes: 1, isDone: false) == .assign(EdgeIdentity(2)))
   }
 
   @Test("A session gets its messages even if it resumes before its old edge reports them")
   func claimOvertakesHandOver() {
     let leader = Leader()
-    leader.join(EdgeReactorID(1), join(1))
+    leader.join(EdgeIdentity(1), join())
     #expect(leader.assign(upTo: 1) == [1: [1]])
-    leader.remove(EdgeReactorID(1))
-    leader.join(EdgeReactorID(2), join(2))
+    leader.remove(EdgeIdentity(1))
+    leader.join(EdgeIdentity(2), join())
     #expect(leader.assign(upTo: 1) == [2: [1]])
     #expect(leader.claim(1, by: 7, at: 3) == .undecided)
     #expect(leader.claim(1, by: 7, at: 2) == .granted)
@@ -217,11 +216,11 @@ import Testing
 private final class Leader {
   var assignments = GroupAssignments()
 
-  func join(_ edge: EdgeReactorID, _ membership: GroupMembership) { assignments.join(edge, membership) }
-  func leave(_ edge: EdgeReactorID, opening: UInt64) -> Bool { assignments.leave(edge, opening: opening) }
-  func remove(_ edge: EdgeReactorID) { assignments.remove(edge) }
-  func release(_ edge: EdgeReactorID, opening: UInt64, _ offsets: [Offset]) {
-    assignments.release(edge, opening: opening, offsets)
+  func join(_ edge: EdgeIdentity, _ membership: GroupMembership) { assignments.join(edge, membership) }
+  func leave(_ edge: EdgeIdentity) { assignments.leave(edge) }
+  func remove(_ edge: EdgeIdentity) { assignments.remove(edge) }
+  func release(_ edge: EdgeIdentity, _ offsets: [Offset]) {
+    assignments.release(edge, offsets)
   }
   func acknowledge(_ offsets: [Offset]) { assignments.acknowledge(offsets) }
   func begin(after cursor: Offset) { assignments.begin(after: cursor) }
@@ -229,14 +228,14 @@ private final class Leader {
     assignments.offer(offset, bytes: bytes, isDone: isDone)
   }
   func skipExpired(upTo offset: Offset) -> Bool { assignments.skipExpired(upTo: offset) }
-  func claim(_ offset: UInt64, by session: UInt64, at edge: UInt32 = 3) -> GroupAssignments.ClaimResult {
-    assignments.claim(Offset(offset), by: session, at: EdgeReactorID(edge))
+  func claim(_ offset: UInt64, by session: UInt64, at edge: UInt64 = 3) -> GroupAssignments.ClaimResult {
+    assignments.claim(Offset(offset), by: session, at: EdgeIdentity(edge))
   }
   func removeDone(cursor: Offset) -> [OffsetRange] { assignments.removeDone(cursor: cursor) }
 
   /// Assigns all messages that are available.
-  func assign(upTo end: UInt64, wanted: (UInt64) -> Bool = { _ in true }) -> [UInt32: [UInt64]] {
-    var given: [UInt32: [UInt64]] = [:]
+  func assign(upTo end: UInt64, wanted: (UInt64) -> Bool = { _ in true }) -> [UInt64: [UInt64]] {
+    var given: [UInt64: [UInt64]] = [:]
     for offset in assignments.position.value + 1..<end + 1 where wanted(offset) {
       switch offer(Offset(offset), bytes: 100, isDone: false) {
       case .assign(let edge): given[edge.value, default: []].append(offset)
@@ -252,7 +251,6 @@ private final class Leader {
 /// Random edges, leaders and log entries. The progress is stored in a table, as in a replica.
 private final class GroupStorm {
   struct Edge {
-    var opening: UInt64
     var holding: Set<UInt64> = []
     var isJoined = true
   }
@@ -262,11 +260,11 @@ private final class GroupStorm {
   let group = GroupName(name: Bytes("g"), filter: try! Filter("#"))
   var table = GroupTable()
   var assignments = GroupAssignments()
-  var edges: [UInt32: Edge] = [:]
+  var edges: [UInt64: Edge] = [:]
   var wanted: Set<UInt64> = []
   var done: Set<UInt64> = []
   var end: UInt64 = 0
-  var lastEdge: UInt32 = 0
+  var lastEdge: UInt64 = 0
   var given = 0
   /// The messages that sessions of lost edges have in progress, since the leader started.
   var left: Set<UInt64> = []
@@ -304,12 +302,12 @@ private final class GroupStorm {
       let gone = numbers[random.below(numbers.count)]
       left.formUnion(edges[gone]!.holding.filter { _ in random.below(2) == 0 })
       edges[gone] = nil
-      assignments.remove(EdgeReactorID(gone))
+      assignments.remove(EdgeIdentity(gone))
     case 5 where !numbers.isEmpty:
       let number = numbers[random.below(numbers.count)]
       let back = edges[number]!.holding.sorted().filter { _ in random.below(2) == 0 }
       edges[number]!.holding.subtract(back)
-      assignments.release(EdgeReactorID(number), opening: edges[number]!.opening, back.map { Offset($0) })
+      assignments.release(EdgeIdentity(number), back.map { Offset($0) })
     case 6 where !numbers.isEmpty, 7 where !numbers.isEmpty:
       let number = numbers[random.below(numbers.count)]
       acknowledge(number, edges[number]!.holding.sorted().filter { _ in random.below(3) > 0 })
@@ -317,7 +315,7 @@ private final class GroupStorm {
     case 11 where !left.isEmpty:
       let offset = left.sorted()[random.below(left.count)]
       left.remove(offset)
-      guard assignments.claim(Offset(offset), by: 1, at: EdgeReactorID(0)) == .granted else { return }
+      guard assignments.claim(Offset(offset), by: 1, at: EdgeIdentity(0)) == .granted else { return }
       #expect(!done.contains(offset), "seed \(seed): \(offset) belonged to another member")
       for (number, other) in edges {
         #expect(!other.holding.contains(offset), "seed \(seed): \(offset) is at \(number)")
@@ -326,7 +324,7 @@ private final class GroupStorm {
     case 9 where random.below(4) == 0: changeLeader()
     case 10 where !numbers.isEmpty:
       let number = numbers[random.below(numbers.count)]
-      edges[number]!.opening += 1 << 32
+      assignments.handle(.attached(EdgeIdentity(number)))
       join(number)
     default: giveOut()
     }
@@ -334,16 +332,16 @@ private final class GroupStorm {
 
   private func join() {
     lastEdge += 1
-    edges[lastEdge] = Edge(opening: UInt64(lastEdge))
+    edges[lastEdge] = Edge()
     join(lastEdge)
   }
 
-  private func join(_ number: UInt32) {
+  private func join(_ number: UInt64) {
     let edge = edges[number]!
     let membership = GroupMembership(
-      opening: edge.opening, members: 1 + random.below(3), credit: 1 + random.below(12),
+      members: 1 + random.below(3), credit: 1 + random.below(12),
       holding: edge.holding.sorted().map { Offset($0) })
-    assignments.join(EdgeReactorID(number), membership)
+    assignments.join(EdgeIdentity(number), membership)
   }
 
   private func giveOut() {
@@ -365,7 +363,7 @@ private final class GroupStorm {
     assignments.finishScan(at: Offset(end))
   }
 
-  private func acknowledge(_ number: UInt32, _ offsets: [UInt64]) {
+  private func acknowledge(_ number: UInt64, _ offsets: [UInt64]) {
     edges[number]!.holding.subtract(offsets)
     done.formUnion(offsets)
     assignments.acknowledge(offsets.map { Offset($0) })
@@ -392,7 +390,7 @@ private final class GroupStorm {
     if random.below(2) == 0 { assignments.begin(after: table[group]!.cursor) }
     assignments.acknowledge(unwritten)
     for number in edges.keys.sorted() {
-      edges[number]!.opening += 1 << 32
+      assignments.handle(.attached(EdgeIdentity(number)))
       join(number)
     }
     assignments.begin(after: table[group]!.cursor)

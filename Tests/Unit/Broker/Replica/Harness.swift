@@ -31,6 +31,7 @@ final class Harness {
   var replies: [AddressedReply] = []
   var facts: [ReplicaFact] = []
   var notices: [SessionNotice] = []
+  let edges = TestEdges()
   private var output = ReplicaOutput()
   private var lastTicket: UInt64 = 0
 
@@ -84,7 +85,7 @@ final class Harness {
   }
 
   func receive(_ request: ShardRequest) {
-    replica.receive(request, at: now, wall: wall, into: &output)
+    for each in edges.wrap(request, for: replica) { replica.receive(each, at: now, wall: wall, into: &output) }
     collect()
   }
 
@@ -96,6 +97,7 @@ final class Harness {
   func tick(after milliseconds: Int = 100) {
     now = now + .milliseconds(milliseconds)
     wall.milliseconds += Int64(milliseconds)
+    edges.heartbeats(for: replica).forEach(receive)
     replica.tick(at: now, wall: wall, into: &output)
     collect()
   }

@@ -11,6 +11,7 @@ import Testing
 final class ReplicaGroupHarness {
   final class Member {
     let node: NodeID
+    let edges = TestEdges()
     var disk = FaultyDisk()
     var replica: ShardReplica?
     var batches: [DiskBatch] = []
@@ -114,6 +115,7 @@ final class ReplicaGroupHarness {
     }
     for member in members where member.isUp {
       if !member.isStalled { serveDisk(member) }
+      for heartbeat in member.edges.heartbeats(for: member.replica!) { receive(heartbeat, at: member) }
       member.replica!.isTimeUsable = isTimeUsable
       member.replica!.tick(at: now, wall: wall, into: &member.output)
       member.replica!.endTurn(at: now, wall: wall, into: &member.output)
@@ -185,7 +187,9 @@ final class ReplicaGroupHarness {
   }
 
   func receive(_ request: ShardRequest, at member: Member) {
-    member.replica!.receive(request, at: now, wall: wall, into: &member.output)
+    for each in member.edges.wrap(request, for: member.replica!) {
+      member.replica!.receive(each, at: now, wall: wall, into: &member.output)
+    }
     collect(member)
   }
 
@@ -194,13 +198,13 @@ final class ReplicaGroupHarness {
     PresenceReply.Answer, ShardError
   >? {
     lastTicket += 1
-    let request = ShardRequest(edge: edge, ticket: Ticket(lastTicket), .presence(operation))
-    member.replica!.receive(request, at: now, wall: wall, into: &member.output)
-    collect(member)
+    let routing: FeatureRequest.Routing = if case .report = operation { .attached } else { .repeated }
+    let request = ShardRequest(edge: edge, ticket: Ticket(lastTicket), .feature(FeatureRequest(operation, routing)))
+    receive(request, at: member)
     for reply in member.replies.compactMap({ PresenceReply($0.reply) }) where reply.ticket == request.ticket {
       return reply.result
     }
-    return nil
+    return member.replies.detachments[edge.value].map { .failure($0) }
   }
 
   func outcome(of ticket: Ticket, at member: Member) -> PublishResult.Outcome? {

@@ -61,8 +61,9 @@ import Testing
         && !notices.isEmpty)
     try harness.reopen()
     harness.settle()
-    send(harness, .claim(one, [claim("c", 1)]))
-    send(harness, .claim(two, [claim("c", 2), claim("d", 1)]))
+    send(harness, .claim([claim("c", 1)]))
+    send(harness, .claim([claim("c", 2), claim("d", 1)]), edge: 2)
+    harness.settle()
     #expect(
       try harness.removeSessionReplies().map { try $0.result.get() } == [
         .lost([claim("c", 1)]), .lost([claim("d", 1)]),
@@ -135,26 +136,18 @@ import Testing
   func silence() throws {
     let harness = try Harness()
     send(harness, opening("a", one, nonce: 1, will: "a is gone"))
-    send(harness, opening("b", two, nonce: 2, will: "b is gone"))
+    send(harness, opening("b", two, nonce: 2, will: "b is gone"), edge: 2)
+    harness.edges.silent = [1]
     harness.settle()
-    for _ in 0..<8 {
-      send(harness, .heartbeat(two))
-      wait(harness, seconds: 1)
-    }
+    wait(harness, seconds: 8)
     #expect(harness.notices == [.willDue(Harness.shard, number: 1, record: Bytes("a is gone"))])
     #expect(harness.replica.state.sessions.owners == [two: 1])
     harness.notices.removeAll()
-    for _ in 0..<5 {
-      send(harness, .heartbeat(two))
-      wait(harness, seconds: 1)
-    }
+    wait(harness, seconds: 5)
     #expect(harness.notices == [.willDue(Harness.shard, number: 1, record: Bytes("a is gone"))])
     harness.notices.removeAll()
     send(harness, .change(.removeWill(1)))
-    for _ in 0..<12 {
-      send(harness, .heartbeat(two))
-      wait(harness, seconds: 1)
-    }
+    wait(harness, seconds: 12)
     #expect(harness.notices.isEmpty)
     send(harness, .change(.save(SessionSave(claim("a", 1), number: 1, subscriptions: nil, progress: nil))))
     harness.settle()
@@ -165,22 +158,28 @@ import Testing
   func lateReturn() throws {
     let harness = try Harness()
     send(harness, opening("a", one, nonce: 1))
+    harness.replica.removeEdge(EdgeReactorID(1))
     wait(harness, seconds: 4)
     for _ in 0..<12 { harness.tick() }
     #expect(harness.replica.state.sessions.owners == [one: 1])
-    send(harness, .claim(one, [claim("a", 1)]))
+    send(harness, .claim([claim("a", 1)]))
     harness.settle()
     #expect(harness.replica.state.sessions.owners == [:])
     #expect(harness.removeSessionReplies().last?.result == .success(.lost([claim("a", 1)])))
   }
 
-  @Test("An owner asks again which sessions it has if the question was refused")
-  func refusedClaim() {
-    var registry = MQTTSessionRegistry<Int>(owner: one, shards: 1)
-    func asks() -> Bool { registry.recordHeartbeatReply(ShardID(0), 1, at: .zero) }
-    #expect([asks(), asks()] == [true, false])
-    registry.recordRefusedClaim(ShardID(0))
-    #expect(asks())
+  @Test("A client that has disconnected cleanly can connect elsewhere before its slow edge has said so")
+  func lateClosing() throws {
+    let harness = try Harness()
+    send(harness, opening("c", one, nonce: 9, will: "offline"))
+    harness.settle()
+    send(harness, opening("c", two, nonce: 10), edge: 2)
+    wait(harness, seconds: 3)
+    let save = SessionSave(claim("c", 1), number: 1, subscriptions: nil, progress: nil)
+    send(harness, .change(.close(SessionClosing(save, expiry: 100, will: .discard))))
+    wait(harness, seconds: 1)
+    #expect(harness.notices == [])
+    #expect(harness.replica.state.sessions.owners == [two: 1])
   }
 
   @Test(
@@ -190,6 +189,7 @@ import Testing
     let harness = try Harness()
     send(harness, opening("c", one, nonce: 9))
     harness.settle()
+    harness.replica.removeEdge(EdgeReactorID(1))
     if isPaused {
       harness.tick(after: 12_000)
     } else {
@@ -212,7 +212,8 @@ import Testing
     harness.settle()
     wait(harness, seconds: 4)
     #expect(harness.replica.state.sessions.owners == [one: 1])
-    send(harness, .heartbeat(one))
+    send(harness, .claim([]))
+    harness.replica.removeEdge(EdgeReactorID(1))
     wait(harness, seconds: 4)
     #expect(harness.replica.state.sessions.owners == [one: 1])
     wait(harness, seconds: 2)

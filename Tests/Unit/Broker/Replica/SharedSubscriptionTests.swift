@@ -8,8 +8,16 @@ import Testing
 @testable import Replica
 @testable import Shard
 
-extension GroupReply {
-  fileprivate var push: GroupPush? { if case .push(let push) = content { push } else { nil } }
+extension AddressedReply {
+  fileprivate var push: (value: GroupPush, pieces: [Bytes])? { reply.pushed(as: GroupPush.self) }
+  fileprivate var gap: ReadGap? { if case .assigned(_, let gap) = push?.value { gap } else { nil } }
+  fileprivate var finished: [Offset]? { if case .finished(_, let offsets) = push?.value { offsets } else { nil } }
+}
+
+extension [AddressedReply] {
+  fileprivate func assigned(to edge: EdgeReactorID) -> [Seen] {
+    filter { $0.edge == edge }.flatMap { Seen.all($0.push?.pieces ?? []) }
+  }
 }
 
 extension Harness {
@@ -21,32 +29,23 @@ extension Harness {
     return request.ticket
   }
 
-  func join(_ opening: UInt64, credit: Int = 256, holding: [UInt64] = [], edge: UInt32 = 1) -> Ticket {
+  func join(credit: Int = 256, holding: [UInt64] = [], edge: UInt32 = 1) -> Ticket {
     share(
-      .join(GroupMembership(opening: opening, members: 1, credit: credit, holding: holding.map { Offset($0) })),
+      .join(GroupMembership(members: 1, credit: credit, holding: holding.map { Offset($0) })),
       edge: edge)
   }
 
   /// The reply to a request: nil if there is none, otherwise the error or a nested nil.
   func answer(_ ticket: Ticket) -> ShardError?? {
     for reply in replies {
-      if let group = GroupReply(reply.reply), case .answer(ticket, let refusal) = group.content { return refusal }
+      if let answer = FeatureAnswer<GroupAnswer>(reply.reply), answer.ticket == ticket { return answer.result.refusal }
     }
     return nil
   }
 
   func removeAssigned(edge: UInt32 = 1) -> [Seen] {
-    defer {
-      replies.removeAll {
-        if let reply = GroupReply($0.reply) { $0.edge == EdgeReactorID(edge) && reply.push != nil } else { false }
-      }
-    }
-    return replies.flatMap { reply -> [Seen] in
-      guard reply.edge == EdgeReactorID(edge), let group = GroupReply(reply.reply), let push = group.push else {
-        return []
-      }
-      return Seen.all(push.pieces)
-    }
+    defer { replies.removeAll { $0.edge.value == edge && $0.push != nil } }
+    return replies.assigned(to: EdgeReactorID(edge))
   }
 
   /// Runs several turns, until all committed messages are assigned.
@@ -60,13 +59,13 @@ extension Harness {
 @Suite("Shared subscriptions in replicas") struct SharedSubscriptionTests {
   @Test("A group starts when its first member joins, and each committed message goes to one of its edges")
   func gives() throws {
-    let harness = try Harness { $0.settlingTime = .zero }
+    let harness = try Harness()
     harness.publish([Draft("a/1", "before")])
     harness.settleTurns()
-    let first = harness.join(1)
+    let first = harness.join()
     #expect(harness.answer(first) == nil)
     harness.settleTurns()
-    let second = harness.join(2, edge: 2)
+    let second = harness.join(edge: 2)
     harness.settleTurns()
     #expect(harness.answer(first) == .some(nil) && harness.answer(second) == .some(nil))
     harness.publish((1...10).map { Draft($0 % 5 == 0 ? "b" : "a/\($0)", "\($0)") })
@@ -75,8 +74,8 @@ extension Harness {
     harness.settleTurns()
     let given = [harness.removeAssigned(), harness.removeAssigned(edge: 2)]
     #expect(given.map { $0.map(\.payload) } == [["1", "3", "6", "8"], ["2", "4", "7", "9"]])
-    // Joining again with the same opening has no effect.
-    _ = harness.join(1)
+    // Joining again has no effect.
+    _ = harness.join()
     harness.settleTurns()
     #expect(harness.removeAssigned().isEmpty)
     #expect(harness.replica.gauges[GroupFeature.stored] == 1 && harness.replica.gauges[GroupFeature.members] == 2)
@@ -84,8 +83,8 @@ extension Harness {
 
   @Test("Acknowledgements are written as one entry, confirmed when it is committed, and remain valid after a restart")
   func acknowledges() throws {
-    let harness = try Harness { $0.settlingTime = .zero }
-    _ = harness.join(1)
+    let harness = try Harness()
+    _ = harness.join()
     harness.settleTurns()
     harness.publish((1...8).map { Draft("a/x", "\($0)") })
     harness.settleTurns()
@@ -105,15 +104,15 @@ extension Harness {
     var random = SeededGenerator(seed: 1)
     try harness.restart(losing: &random)
     harness.settleTurns()
-    _ = harness.join(9, holding: [given[2].offset])
+    _ = harness.join(holding: [given[2].offset])
     harness.settleTurns()
     #expect(harness.removeAssigned().map(\.payload) == ["4", "6", "8"])
   }
 
   @Test("A session's claim is confirmed when it is committed, so a new leader assigns its messages to no one else")
   func claims() throws {
-    let harness = try Harness { $0.settlingTime = .zero }
-    _ = harness.join(1)
+    let harness = try Harness()
+    _ = harness.join()
     harness.settleTurns()
     harness.publish((1...3).map { Draft("a/x", "\($0)") })
     harness.settleTurns()
@@ -127,7 +126,8 @@ extension Harness {
     var random = SeededGenerator(seed: 1)
     try harness.restart(losing: &random)
     harness.settleTurns()
-    _ = harness.join(9, edge: 2)
+    _ = harness.join(edge: 2)
+    for _ in 0..<20 { harness.tick() }
     harness.settleTurns()
     #expect(harness.removeAssigned(edge: 2).map(\.payload) == ["1", "3"])
   }
@@ -137,14 +137,13 @@ extension Harness {
   )
   func catchesUp() throws {
     let harness = try Harness { settings in
-      settings.settlingTime = .zero
       settings.recentTailBytes = 2 << 10
       settings.readChunkBytes = 4 << 10
     }
-    _ = harness.join(1)
+    _ = harness.join()
     harness.share(.extendExpiry(seconds: 3600))
     harness.settleTurns()
-    harness.share(.leave(opening: 1, isPermanent: false))
+    harness.share(.leave(isPermanent: false))
     let payload = String(repeating: "p", count: 200)
     for number in 0..<1500 {
       harness.publish([Draft(number % 3 == 0 ? "b" : "a/\(number % 7)", "\(number) \(payload)")])
@@ -152,8 +151,8 @@ extension Harness {
     }
     harness.settleTurns()
     #expect(harness.removeAssigned().isEmpty)
-    _ = harness.join(2, credit: 40)
-    _ = harness.join(3, credit: 10, edge: 2)
+    _ = harness.join(credit: 40)
+    _ = harness.join(credit: 10, edge: 2)
     var all: [Int] = []
     for _ in 0..<200 {
       harness.settleTurns()
@@ -173,22 +172,21 @@ extension Harness {
 
   @Test("The messages of a lost edge go to another one, and so do released messages")
   func reassigns() throws {
-    let harness = try Harness { $0.settlingTime = .zero }
-    _ = harness.join(1)
+    let harness = try Harness()
+    _ = harness.join()
     harness.settleTurns()
     harness.publish((1...6).map { Draft("a/x", "\($0)") })
     harness.settleTurns()
     let given = harness.removeAssigned()
     _ = harness.acknowledge([given[1]])
-    _ = harness.join(2, edge: 2)
+    _ = harness.join(edge: 2)
     harness.settleTurns()
-    harness.share(.release(opening: 1, [Offset(given[4].offset)]))
-    harness.share(.release(opening: 7, [Offset(given[5].offset)]))
-    harness.share(.leave(opening: 1, isPermanent: false))
+    harness.share(.release([Offset(given[4].offset)]))
+    harness.share(.leave(isPermanent: false))
     harness.settleTurns()
     #expect(harness.removeAssigned(edge: 2).map(\.payload) == ["5"])
     harness.replica.removeEdge(EdgeReactorID(1))
-    harness.tick()
+    for _ in 0..<20 { harness.tick() }
     harness.settleTurns()
     #expect(harness.removeAssigned(edge: 2).map(\.payload) == ["1", "3", "4", "6"])
   }
@@ -197,14 +195,14 @@ extension Harness {
     "Any edge can acknowledge for a worker, but nothing that is not committed; only a group without members can be deleted"
   )
   func finishesElsewhere() throws {
-    let harness = try Harness { $0.settlingTime = .zero }
+    let harness = try Harness()
     func ask(_ operation: GroupOperation) -> ShardError?? {
       let ticket = harness.share(operation, edge: 2)
       harness.tick()
       harness.settleTurns()
       return harness.answer(ticket)
     }
-    _ = harness.join(1)
+    _ = harness.join()
     harness.settleTurns()
     harness.publish([Draft("a/1", "one"), Draft("a/1", "two")])
     harness.settleTurns()
@@ -212,10 +210,10 @@ extension Harness {
     let future = (1...20).map { Offset(given[1].value + $0) } + [Offset(.max)]
     #expect(ask(.finish([given[1]] + future)) == .some(nil))
     #expect(
-      harness.replies.filter { $0.edge == EdgeReactorID(1) }.compactMap { GroupReply($0.reply)?.push?.finished } == [
+      harness.replies.filter { $0.edge == EdgeReactorID(1) }.compactMap(\.finished) == [
         [given[1]]
       ])
-    harness.share(.release(opening: 1, given))
+    harness.share(.release(given))
     harness.publish([Draft("a/1", "three")])
     harness.settleTurns()
     let again = harness.removeAssigned().map { Offset($0.offset) }
@@ -223,34 +221,34 @@ extension Harness {
     #expect(ask(.delete) == .some(.groupHasMembers))
     harness.share(.extendExpiry(seconds: 90))
     harness.settleTurns()
-    harness.share(.leave(opening: 1, isPermanent: false))
+    harness.share(.leave(isPermanent: false))
     #expect(
       [ask(.delete), ask(.delete), ask(.finish(given))] == [.some(nil), .some(.noSuchGroup), .some(.noSuchGroup)])
   }
 
   @Test("A group ends when its last member leaves permanently, and not before")
   func ends() throws {
-    let harness = try Harness { $0.settlingTime = .zero }
-    _ = harness.join(1)
-    _ = harness.join(2, edge: 2)
+    let harness = try Harness()
+    _ = harness.join()
+    _ = harness.join(edge: 2)
     harness.settleTurns()
-    let first = harness.share(.leave(opening: 1, isPermanent: true))
+    let first = harness.share(.leave(isPermanent: true))
     harness.tick()
     harness.settleTurns()
     #expect(harness.answer(first) == .some(nil) && harness.replica.state.groups.count == 1)
-    let second = harness.share(.leave(opening: 2, isPermanent: true), edge: 2)
+    let second = harness.share(.leave(isPermanent: true), edge: 2)
     harness.tick()
     harness.settleTurns()
     #expect(harness.answer(second) == .some(nil) && harness.replica.state.groups.count == 0)
     harness.publish([Draft("a/x", "nobody's")])
     harness.settleTurns()
     // In the same turn as the end of the group: the new group starts from here.
-    _ = harness.join(3)
+    _ = harness.join()
     harness.settleTurns()
-    harness.share(.leave(opening: 3, isPermanent: true))
+    harness.share(.leave(isPermanent: true))
     harness.publish([Draft("a/x", "its last")])
     harness.tick()
-    _ = harness.join(4)
+    _ = harness.join()
     harness.settleTurns()
     harness.publish([Draft("a/x", "new")])
     harness.settleTurns()
@@ -261,7 +259,7 @@ extension Harness {
     "A group ends when its last session leaves, a minute after its last edge is lost, or when all stored sessions have expired"
   )
   func endsWithItsSessions() throws {
-    let harness = try Harness { $0.settlingTime = .zero }
+    let harness = try Harness()
     var groups: Int { harness.replica.state.groups.count }
     func pass(seconds: Int) {
       for _ in 0..<seconds {
@@ -269,23 +267,24 @@ extension Harness {
         harness.settleTurns()
       }
     }
-    _ = harness.join(1)
+    _ = harness.join()
     harness.settleTurns()
-    harness.share(.leave(opening: 1, isPermanent: false))
+    harness.share(.leave(isPermanent: false))
     harness.tick()
     harness.settleTurns()
     #expect(groups == 0)
-    _ = harness.join(2)
+    _ = harness.join()
     harness.settleTurns()
     harness.replica.removeEdge(EdgeReactorID(1))
+    for _ in 0..<20 { harness.tick() }
     pass(seconds: 50)
     #expect(groups == 1)
     pass(seconds: 15)
     #expect(groups == 0)
-    _ = harness.join(3)
+    _ = harness.join()
     harness.share(.extendExpiry(seconds: 90))
     harness.settleTurns()
-    harness.share(.leave(opening: 3, isPermanent: false))
+    harness.share(.leave(isPermanent: false))
     pass(seconds: 80)
     #expect(groups == 1)
     pass(seconds: 15)
@@ -294,10 +293,10 @@ extension Harness {
 
   @Test("A group beyond the limit is refused, and nothing is stored about it")
   func noRoom() throws {
-    let harness = try Harness { $0.settlingTime = .zero }
+    let harness = try Harness()
     for number in 0..<GroupLimits.perShard + 3 {
       let name = GroupName(name: Bytes("\(number)"), filter: Harness.group.filter)
-      let membership = GroupMembership(opening: 1, members: 1, credit: 1)
+      let membership = GroupMembership(members: 1, credit: 1)
       harness.receive(
         ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(UInt64(number + 1)), .group(name, .join(membership))))
       if number % 500 == 0 { harness.settleTurns() }
@@ -315,14 +314,13 @@ extension Harness {
   func idles() throws {
     for isMember in [true, false] {
       let harness = try Harness { settings in
-        settings.settlingTime = .zero
         settings.cluster.retention.age = nil
       }
-      _ = harness.join(1)
+      _ = harness.join()
       harness.settleTurns()
       harness.share(.extendExpiry(seconds: 3 * 24 * 3600))
       harness.settleTurns()
-      if !isMember { harness.share(.leave(opening: 1, isPermanent: false)) }
+      if !isMember { harness.share(.leave(isPermanent: false)) }
       for _ in 0..<9 {
         harness.tick(after: 24 * 3600 * 1000)
         harness.settleTurns()
@@ -335,14 +333,13 @@ extension Harness {
     "If retention deletes messages of a group without members, one of the members that return receives a gap notice")
   func gap() throws {
     let harness = try Harness { settings in
-      settings.settlingTime = .zero
       settings.cluster.retention = .init(age: .seconds(60), bytes: 20 << 10)
       settings.smallestSnapshotEveryBytes = 1 << 10
     }
-    _ = harness.join(1)
+    _ = harness.join()
     harness.share(.extendExpiry(seconds: 3600))
     harness.settleTurns()
-    harness.share(.leave(opening: 1, isPermanent: false))
+    harness.share(.leave(isPermanent: false))
     let payload = String(repeating: "p", count: 400)
     for number in 0..<400 {
       harness.publish([Draft("a/x", "\(number) \(payload)")])
@@ -355,12 +352,10 @@ extension Harness {
     }
     let first = harness.replica.first
     #expect(first > Offset(10))
-    _ = harness.join(2)
-    _ = harness.join(3, edge: 2)
+    _ = harness.join()
+    _ = harness.join(edge: 2)
     harness.settleTurns()
-    let gaps = harness.replies.compactMap { reply -> ReadGap? in
-      if let group = GroupReply(reply.reply) { group.push?.gap } else { nil }
-    }
+    let gaps = harness.replies.compactMap(\.gap)
     #expect(gaps.map(\.to) == [Offset(first.value - 1)] && gaps.map(\.reason) == [.expired])
     let given = harness.removeAssigned() + harness.removeAssigned(edge: 2)
     #expect(given.map(\.offset).min() == first.value)
@@ -369,11 +364,10 @@ extension Harness {
   @Test("A quiet group stays within the retention, and receives no gap notice if no matching message was deleted")
   func quiet() throws {
     let harness = try Harness { settings in
-      settings.settlingTime = .zero
       settings.cluster.retention = .init(age: .seconds(60), bytes: 20 << 10)
       settings.smallestSnapshotEveryBytes = 1 << 10
     }
-    _ = harness.join(1)
+    _ = harness.join()
     harness.settleTurns()
     let payload = String(repeating: "p", count: 400)
     for number in 0..<400 {
@@ -385,14 +379,11 @@ extension Harness {
     #expect(harness.replica.first > Offset(10))
     try harness.reopen()
     harness.settleTurns()
-    _ = harness.join(2)
+    _ = harness.join()
     harness.publish([Draft("a/x", "its own")])
     harness.settleTurns()
-    let pushes = harness.replies.compactMap { reply -> GroupPush? in
-      if let group = GroupReply(reply.reply) { group.push } else { nil }
-    }
-    #expect(pushes.compactMap(\.gap) == [])
-    #expect(pushes.flatMap { Seen.all($0.pieces) }.map(\.payload) == ["its own"])
+    #expect(harness.replies.compactMap(\.gap) == [])
+    #expect(harness.removeAssigned().map(\.payload) == ["its own"])
   }
 
   // MARK: Several replicas
@@ -402,14 +393,12 @@ extension Harness {
     let harness = try ReplicaGroupHarness(3)
     let old = try harness.elect()
     let other = try #require(harness.members.first { $0 !== old })
-    #expect(harness.share(.join(GroupMembership(opening: 1, members: 1, credit: 9)), at: other) == .notLeader(old.node))
-    // It leads, but it waits until all edges of an earlier leader would have joined.
-    harness.share(.join(GroupMembership(opening: 1, members: 1, credit: 9)), at: old)
-    harness.share(.join(GroupMembership(opening: 2, members: 1, credit: 9)), from: EdgeReactorID(2), at: old)
+    #expect(harness.share(.join(GroupMembership(members: 1, credit: 9)), at: other) == .notLeader(old.node))
+    harness.share(.join(GroupMembership(members: 1, credit: 9)), at: old)
+    harness.share(.join(GroupMembership(members: 1, credit: 9)), from: EdgeReactorID(2), at: old)
     harness.run(milliseconds: 100)
     for number in 0..<6 { _ = try harness.publishUntilAccepted("\(number)") }
-    #expect(harness.given(EdgeReactorID(1), by: old).isEmpty)
-    harness.run(milliseconds: 4100)
+    harness.run(milliseconds: 100)
     let (one, two) = (harness.given(EdgeReactorID(1), by: old), harness.given(EdgeReactorID(2), by: old))
     #expect((one + two).map(\.payload).sorted() == ["0", "1", "2", "3", "4", "5"] && one.count == 3)
     harness.share(.acknowledge([Offset(one[0].offset)]), at: old)
@@ -417,17 +406,13 @@ extension Harness {
     harness.run(milliseconds: 200)
     harness.cut = [old.node]
     harness.run { harness.leader != nil && !old.isServing }
-    #expect(
-      old.replies.filter { if let reply = GroupReply($0.reply), case .ended = reply.content { true } else { false } }
-        .map(\.edge) == [
-          EdgeReactorID(1), EdgeReactorID(2),
-        ])
+    #expect(old.replies.detachments.keys.sorted() == [1, 2])
     let new = try #require(harness.leader)
     // The first edge still exists and has one of its two messages. The second one is permanently lost. A third one
     // joins.
-    harness.share(.join(GroupMembership(opening: 11, members: 1, credit: 9, holding: [Offset(one[1].offset)])), at: new)
-    harness.share(.join(GroupMembership(opening: 12, members: 1, credit: 9)), from: EdgeReactorID(3), at: new)
-    harness.run(milliseconds: 3000)
+    harness.share(.join(GroupMembership(members: 1, credit: 9, holding: [Offset(one[1].offset)])), at: new)
+    harness.share(.join(GroupMembership(members: 1, credit: 9)), from: EdgeReactorID(3), at: new)
+    harness.run(milliseconds: 1000)
     #expect(harness.given(EdgeReactorID(1), by: new).isEmpty && harness.given(EdgeReactorID(3), by: new).isEmpty)
     harness.run(milliseconds: 1500)
     let again = harness.given(EdgeReactorID(1), by: new) + harness.given(EdgeReactorID(3), by: new)
@@ -446,16 +431,8 @@ extension ReplicaGroupHarness {
     let ticket = Ticket(random.next())
     let request = ShardRequest(edge: edge, ticket: ticket, .group(ReplicaGroupHarness.group, operation))
     receive(request, at: member)
-    for reply in member.replies.compactMap({ GroupReply($0.reply) }) {
-      if case .answer(ticket, let refusal) = reply.content { return refusal }
-    }
-    return nil
+    return member.replies.detachments[edge.value]
   }
 
-  func given(_ edge: EdgeReactorID, by member: Member) -> [Seen] {
-    member.replies.filter { $0.edge == edge }.flatMap { reply -> [Seen] in
-      if let group = GroupReply(reply.reply), case .push(let push) = group.content { return Seen.all(push.pieces) }
-      return []
-    }
-  }
+  func given(_ edge: EdgeReactorID, by member: Member) -> [Seen] { member.replies.assigned(to: edge) }
 }

@@ -1,4 +1,5 @@
 import Core
+import FeatureKit
 import Feeds
 import Testing
 
@@ -10,7 +11,7 @@ import Testing
     let harness: ReplicaGroupHarness
     var leader: ReplicaGroupHarness.Member
     /// The index is the number of the edge.
-    var reporters = (0..<2).map { CountReporter(source: $0) }
+    var reporters = (0..<2).map { _ in Reporter<CountedSubscription>() }
     private var lastTicket: UInt64 = 0
 
     init() throws {
@@ -22,7 +23,8 @@ import Testing
     func send(_ operation: CountOperation, from edge: Int = 9) -> Ticket {
       lastTicket += 1
       // As it would arrive over a link.
-      let request = FeatureRequest(feature: .subscriberCounts, message: .encoded(try! operation.encoded()))
+      var request = FeatureRequest(feature: .subscriberCounts, message: .encoded(try! operation.encoded()))
+      if case .report = operation { request.routing = .attached }
       harness.receive(
         ShardRequest(edge: EdgeReactorID(UInt32(edge)), ticket: Ticket(lastTicket), .feature(request)), at: leader)
       return Ticket(lastTicket)
@@ -34,8 +36,8 @@ import Testing
 
     func report(_ edge: Int, atMost most: Int = .max) {
       for _ in 0..<most {
-        guard reporters[edge].hasReport else { return }
-        _ = reporters[edge].handle(answer(send(.report(reporters[edge].makeReport(.none)), from: edge))!)
+        guard let report = reporters[edge].nextReport() else { return }
+        _ = reporters[edge].finishReport(isAccepted: answer(send(.report(report), from: edge))!.refusal == nil)
       }
     }
 
@@ -86,7 +88,7 @@ import Testing
   }
 
   @Test(
-    "The subscriptions of all edges add up. Those of a lost edge count for one more second, and those of a silent one for ten"
+    "The subscriptions of all edges add up. Those of a lost edge count for one more second, and those of a silent one for six"
   )
   func edges() throws {
     let cluster = try Cluster()
@@ -98,13 +100,13 @@ import Testing
     }
     #expect(cluster.counts("a%23b", "a%23", "b", "a%23%shard") == [6, 2, 0, 0])
     cluster.leader.replica!.removeEdge(EdgeReactorID(0))
+    cluster.leader.edges.silent = [1]
     var counts: [[UInt32]?] = []
-    for milliseconds in [900, 200, 8800, 200] {
+    for milliseconds in [900, 200, 4800, 200] {
       cluster.harness.run(milliseconds: milliseconds)
       counts.append(cluster.counts("a%23b"))
     }
-    // The next heartbeat finds out that the leader has forgotten the edge.
-    cluster.reporters[1].scheduleHeartbeat()
+    cluster.reporters[1].reportAgain()
     cluster.report(1)
     #expect(counts + [cluster.counts("a%23b")] == [[6], [3], [3], [0], [3]])
   }
@@ -116,28 +118,28 @@ import Testing
     for number in 0..<1500 { cluster.reporters[0].change(channel("t\(number)"), by: 1) }
     cluster.reporters[1].change(channel("t0"), by: 1)
     for edge in 0..<2 { cluster.report(edge) }
+    harness.run(milliseconds: 200)
     harness.cut = [first.node]
     cluster.leader = try harness.elect()
+    cluster.leader.edges.slow = [0]
     let ticket = cluster.ask(["t0", "t1499"])
     harness.run(milliseconds: 800)
     for edge in 0..<2 {
-      cluster.reporters[edge].restart()
+      cluster.reporters[edge].reportAgain()
       cluster.report(edge, atMost: 1)
     }
     harness.run(milliseconds: 1000)
     #expect(cluster.answer(ticket) == nil, "one edge has reported only a part")
     cluster.report(0)
+    harness.receive(cluster.leader.edges.signal(.reportEnds, of: 0), at: cluster.leader)
     harness.run(milliseconds: 100)
     #expect(cluster.counts(ticket) == [2, 1])
-    let detached = first.replies.filter {
-      if case .feature(let reply) = $0.reply, case .ended = reply.content { true } else { false }
-    }
-    #expect(detached.map(\.edge) == [EdgeReactorID(0), EdgeReactorID(1)])
+    #expect(first.replies.detachments.keys.sorted() == [0, 1])
   }
 
   @Test("Whichever reports are lost or repeated, a confirmed change is counted")
   func unreliableReports() throws {
-    var (random, table, reporter) = (SeededGenerator(seed: 1), CountTable(), CountReporter(source: 1))
+    var (random, table, reporter) = (SeededGenerator(seed: 1), CountTable(), Reporter<CountedSubscription>())
     var (expected, confirmations) = ([Int](repeating: 0, count: 1800), 0)
     let channels = expected.indices.map { channel("t\($0)") }
     for _ in 0..<12 {
@@ -147,25 +149,21 @@ import Testing
         expected[index] += difference
         reporter.change(channels[index], by: difference)
       }
-      var isConfirmed = false
-      _ = reporter.awaitConfirmation { _ in isConfirmed = true }
-      while !isConfirmed {
-        let report = reporter.makeReport(.none)
+      let edge = EdgeIdentity(1)
+      while let report = reporter.nextReport() {
         let fate = random.below(12)
-        if fate == 0 { table = CountTable() }
-        if fate == 1 { _ = table.apply(report, from: EdgeReactorID(0), at: .zero) }
-        guard fate != 2 else {
-          reporter.restart()
-          continue
+        if fate != 0 { table.apply(report, of: edge) }
+        if fate == 2 { table = CountTable() }
+        if fate == 2 || fate == 3 {
+          table.handle(.attached(edge))
+          reporter.reportAgain()
         }
-        for confirmed in reporter.handle(
-          .success(.receipt(isAccepted: table.apply(report, from: EdgeReactorID(0), at: .zero)))
-        ).due {
-          confirmed(nil)
-        }
+        _ = reporter.finishReport(isAccepted: fate > 1)
+        if !reporter.isReportingAgain { table.handle(.reported(edge)) }
       }
+      #expect(reporter.confirmedCount == reporter.changeCount)
       var steps = 0
-      if channels.map({ $0.name.withUnsafeBytes { table.count($0, withPatterns: false, steps: &steps) } }) == expected {
+      if channels.map({ $0.key.withUnsafeBytes { table.count($0, withPatterns: false, steps: &steps) } }) == expected {
         confirmations += 1
       }
     }

@@ -10,11 +10,11 @@ extension MessageSource {
     return [
       .join(
         GroupMembership(
-          opening: random.next(), members: random.below(GroupLimits.members + 1),
+          members: random.below(GroupLimits.members + 1),
           credit: random.below(GroupLimits.credit + 1), holding: offsets)),
-      .join(GroupMembership(opening: 1, members: 1, credit: 0)),
-      .leave(opening: random.next(), isPermanent: random.below(2) == 0), .acknowledge(offsets),
-      .release(opening: random.next(), offsets), .claim(session: random.next(), offsets),
+      .join(GroupMembership(members: 1, credit: 0)),
+      .leave(isPermanent: random.below(2) == 0), .acknowledge(offsets),
+      .release(offsets), .claim(session: random.next(), offsets),
       .extendExpiry(seconds: UInt32(random.below(1000))),
       .finish(offsets), .delete, .reset(Offset(UInt64(random.below(1000)))),
     ]
@@ -22,26 +22,14 @@ extension MessageSource {
 
   mutating func groupReplies() -> [ShardReply] {
     let gap = ReadGap(reason: .expired, from: Offset(2), to: offset(), skipped: random.next())
-    let contents: [GroupReply.Content] = [
-      .answer(ticket(), nil), .answer(ticket(), .overloaded), .answer(ticket(), .notLeader(node())),
-      .ended(.notLeader(nil)),
-      .push(GroupPush(group: group(), opening: random.next(), pieces: [records(2, from: 5), records(1, from: 12)])),
-      .push(GroupPush(group: group(), opening: 1, pieces: [], gap: gap)),
-      .push(GroupPush(group: group(), opening: 0, pieces: [], finished: [offset()])),
+    let stamp = Attachment.Stamp(edge: owner(), generation: random.next(), number: random.next())
+    let results: [Result<GroupAnswer, ShardError>] = [
+      .success(.blank), .failure(.overloaded), .failure(.notLeader(node())),
     ]
-    return contents.map { .group(GroupReply(shard: shard(), $0)) }
-  }
-}
-
-extension ShardReply {
-  static func group(_ reply: GroupReply) -> ShardReply {
-    switch reply.content {
-    case .answer(let ticket, let refusal):
-      .answer(
-        FeatureAnswer(
-          shard: reply.shard, ticket: ticket, result: refusal.map { .failure($0) } ?? .success(GroupAnswer.blank)))
-    case .push(let push): .push(push, pieces: push.pieces, from: reply.shard)
-    case .ended(let reason): .feature(FeatureReply(shard: reply.shard, feature: .sharedSubscriptions, .ended(reason)))
-    }
+    let pushes: [GroupPush] = [.assigned(group(), gap: gap), .finished(group(), [offset()]), .ended(group())]
+    let pieces = [records(2, from: 5), records(1, from: 12)]
+    return results.map { .answer(FeatureAnswer(shard: shard(), ticket: ticket(), result: $0)) }
+      + pushes.map { .push($0, from: shard(), stamp: stamp) }
+      + [.push(GroupPush.assigned(group(), gap: nil), pieces: pieces, from: shard(), stamp: stamp)]
   }
 }

@@ -22,8 +22,8 @@ extension MessageSource {
       .change(.close(SessionClosing(save, expiry: 9, will: .publish))),
       .change(.close(SessionClosing(save, expiry: 9, will: .discard))), .change(.ownerLost(owner())),
       .change(.expire(claim())),
-      .change(.removeWill(random.next())), .heartbeat(owner()), .claim(owner(), []),
-      .claim(owner(), [claim(), claim()]),
+      .change(.removeWill(random.next())), .returned(claim()), .claim([]),
+      .claim([claim(), claim()]),
       .search(SessionSearch(texts: [id()], isConnected: false, remaining: 9)), .find(id()),
     ]
   }
@@ -33,7 +33,7 @@ extension MessageSource {
     let answers: [Result<SessionReply.Answer, ShardError>] = [
       .success(.opened(SessionOpened(epoch: random.next(), identity: random.next(), kept: nil))),
       .success(.opened(SessionOpened(epoch: random.next(), identity: random.next(), kept: kept))), .success(.done),
-      .success(.heartbeat(term: random.next())), .success(.lost([])), .success(.lost([claim()])),
+      .success(.lost([])), .success(.lost([claim()])),
       .failure(.sessionLost),
       .success(.found([.blank], remaining: 7)),
     ]

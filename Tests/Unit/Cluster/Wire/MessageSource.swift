@@ -236,12 +236,9 @@ struct MessageSource {
   }
 
   mutating func presenceOperations() -> [PresenceOperation] {
-    var announcement = PresenceAnnouncement(source: random.next(), sequence: random.next(), begins: true)
-    announcement.entries = members().map { PresenceEntry(topic: Topic(trusting: Bytes("a/ü")), member: $0) }
-    announcement.watch = topics()
-    announcement.unwatch = topics()
+    let rows = PresenceRow.blanks + topics().map { .watch($0) }
     return [
-      .announce(announcement), .announce(PresenceAnnouncement(source: 1, sequence: 2, completes: true)),
+      .report(Report(rows.map { ($0, UInt32(random.below(9))) })),
       .query(PresenceListRequest(filters: filters(), limit: 100, after: id(), wantsCountOnly: true)),
       .query(PresenceListRequest(filters: filters(atLeast: 1), limit: 1)),
     ]
@@ -251,11 +248,9 @@ struct MessageSource {
     let denials = PresenceRejection.Reason.allCases.map {
       PresenceRejection(topic: Topic(trusting: Bytes("a")), id: Bytes("bob"), reason: $0)
     }
-    let receipt = PresenceReceipt(
-      table: random.next(), sequence: random.next(), pushes: random.next(), wantsWhole: true, refused: denials)
     let topics = topics().map { topic in PresenceList.Entry(topic: topic, count: random.below(99), members: members()) }
     let answers: [Result<PresenceReply.Answer, ShardError>] = [
-      .success(.receipt(receipt)), .success(.receipt(PresenceReceipt(table: 1, sequence: 2, pushes: 3))),
+      .success(.reported(refused: denials)),
       .success(.list(PresenceList(topics: topics, count: 1 << 20, isTruncated: true, isPartial: true))),
       .success(.list(PresenceList(topics: [], count: 0))), .failure(.electing),
     ]
@@ -264,15 +259,8 @@ struct MessageSource {
         topic: entry.topic, begins: true, completes: random.below(2) == 0, isPartial: true, joined: entry.members,
         left: [id()])
     }
-    return answers.map { .answer(PresenceReply(shard: shard(), ticket: ticket(), result: $0)) } + [
-      .push(
-        PresencePush(shard: ShardID(7), table: random.next(), number: random.next(), changes: changes), from: ShardID(7)
-      ),
-      .push(
-        PresencePush(
-          shard: ShardID(7), table: 1, number: 1, changes: [PresenceChange(topic: Topic(trusting: Bytes("a")))]),
-        from: ShardID(7)),
-    ]
+    return answers.map { .answer(PresenceReply(shard: shard(), ticket: ticket(), result: $0)) }
+      + changes.map { .push($0, from: shard()) }
   }
 
   mutating func refusals() -> [ShardError] {

@@ -55,18 +55,16 @@ struct NodeMessageTests {
     case .reply(_, .owned(let reply)):
       guard case .success(let page) = reply.result else { return "\(message)" }
       return "\(page.removed) \(page.hasMore) \(page.items.map { "\($0.id.array) \($0.consumer.hashValue)" })"
-    case .reply(let edge, let reply) where GroupReply(reply) != nil:
-      guard case .push(let push) = GroupReply(reply)!.content else { return "\(edge) \(GroupReply(reply)!)" }
-      return
-        "\(edge) \(fields(push.group)) \(push.opening) \(push.pieces.flatMap(\.array)) \(String(describing: push.gap))"
     case .reply(let edge, let reply):
-      guard case .feature = reply else { return "\(message)" }
+      guard case .feature(let feature) = reply else { return "\(message)" }
       let forms: [Any?] = [
-        ConsumerReply(reply), SessionReply(reply), PresenceReply(reply), PresencePush(reply), SessionNotice(reply),
+        ConsumerReply(reply), SessionReply(reply), PresenceReply(reply), reply.pushed(as: PresenceChange.self)?.value,
+        FeatureAnswer<GroupAnswer>(reply),
+        reply.pushed(as: GroupPush.self).map { ($0.value, $0.pieces.flatMap(\.array)) }, SessionNotice(reply),
         FeatureAnswer<StreamAnswer>(reply),
       ]
       #expect(forms.count { $0 != nil } == 1)
-      return "\(edge) \(fields(forms))"
+      return "\(edge) \(fields(forms)) \(fields(feature.stamp as Any))"
     default: return "\(message)"
     }
   }
@@ -228,7 +226,7 @@ struct NodeMessageTests {
       (.request(shard, read), .outOfBounds), (.heartbeats([vote]), .contradiction),
       (.statusRequest(ticket: 1, Bytes([UInt8](repeating: 0, count: WireLimits.status + 1))), .tooLong),
       (share(.acknowledge([]), longGroup), .tooLong), (share(.acknowledge(manyOffsets), group), .tooMany),
-      (share(.join(GroupMembership(opening: 1, members: 1, credit: GroupLimits.credit + 1)), group), .outOfBounds),
+      (share(.join(GroupMembership(members: 1, credit: GroupLimits.credit + 1)), group), .outOfBounds),
       (.replica(ShardID(WireLimits.shards), .repair(.request(incident: 1))), .outOfBounds),
     ]
     for (message, refusal) in cases {
@@ -295,8 +293,8 @@ struct NodeMessageTests {
         edge: EdgeReactorID(1),
         .push(FeedPush(shard: shard, pieces: [source.records(1, from: 6), row], upTo: Offset(9)))))
     #expect(decoded(back).failure == .contradiction)
-    let group = GroupPush(group: GroupName(name: Bytes("g"), filter: try Filter("#")), opening: 1, pieces: [row])
-    var given = try encoded(.reply(edge: EdgeReactorID(1), .group(GroupReply(shard: shard, .push(group)))))
+    let group = GroupPush.assigned(.blank, gap: nil)
+    var given = try encoded(.reply(edge: EdgeReactorID(1), .push(group, pieces: [row], from: shard)))
     given[given.count - 1] ^= 0x40
     #expect(decoded(given).failure == .damagedRecords)
     let batch = source.batch(2)

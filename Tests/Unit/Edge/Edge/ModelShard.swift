@@ -1,12 +1,13 @@
 import Consumers
 import Core
+import FeatureKit
 import Feeds
-import Presence
 import Sessions
 import SharedSubscriptions
 import Streams
 
 @testable import Inspection
+@testable import Presence
 @testable import SubscriberCounts
 
 /// A simple in-memory model of a shard: a log, the registered filters, and consumers.
@@ -32,7 +33,8 @@ final class ModelShard {
   var delaysSessionReplies = false
   private var delayedReplies: [ShardReply] = []
   private var interests: [Filter] = []
-  private(set) var presence: PresenceTable
+  private var presence = PresenceTable()
+  var presentMembers: Int { presence.quota.total.count }
   private var counts = CountTable()
   private var pushedUpTo = Offset.zero
   /// Replies and pushes for the edge, in order.
@@ -44,11 +46,8 @@ final class ModelShard {
 
   init(_ id: ShardID) {
     self.id = id
-    var settings = PresenceSettings()
-    settings.settlingTime = .zero
-    settings.topicMembers = 3
-    presence = PresenceTable(shard: id, settings: settings)
-    presence.begin(1, at: .zero)
+    presence.topicMembers = 3
+    presence.handle(.settled)
   }
 
   /// The filters of all reads together.
@@ -89,10 +88,10 @@ final class ModelShard {
     case .owned: outbox.append(.owned(OwnedReply(shard: id, ticket: ticket, result: .success(OwnedPage()))))
     case .feature:
       if let operation = request.operation(as: ConsumerOperation.self) { consumer(operation, ticket, at: wall) }
-      if let operation = request.operation(as: PresenceOperation.self) { handlePresence(operation, request, at: wall) }
+      if let operation = request.operation(as: PresenceOperation.self) { handlePresence(operation, request) }
       if let operation = request.operation(as: CountOperation.self) {
         let result: Result<CountAnswer, ShardError> =
-          refusal.map { .failure($0) } ?? .success(answer(operation, from: request.edge))
+          refusal.map { .failure($0) } ?? .success(answer(operation))
         outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: result)))
       }
       if let operation = request.operation(as: SessionOperation.self) {
@@ -101,7 +100,7 @@ final class ModelShard {
       }
       if let shared = request.operation(as: SharedSubscriptions.GroupRequest.self) {
         groupRequests.append(GroupRequest(ticket: ticket, group: shared.group, operation: shared.operation))
-        if repliesToGroups { sendGroupReply(.answer(ticket, refusal)) }
+        if repliesToGroups { answerGroup(ticket, refusal) }
       }
       if let inspection = request.operation(as: InspectionRequest.self) {
         outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: .success(answer(inspection)))))
@@ -145,13 +144,27 @@ final class ModelShard {
     return groupRequests
   }
 
-  func sendGroupReply(_ content: GroupReply.Content) { outbox.append(.group(GroupReply(shard: id, content))) }
+  func answerGroup(_ ticket: Ticket, _ refusal: ShardError?) {
+    let result: Result<GroupAnswer, ShardError> = refusal.map { .failure($0) } ?? .success(.blank)
+    outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: result)))
+  }
 
-  private func answer(_ operation: CountOperation, from edge: EdgeReactorID) -> CountAnswer {
+  func push(_ push: GroupPush, _ offsets: [Offset] = []) {
+    outbox.append(.push(push, pieces: offsets.map { log[Int($0.value) - 1] }, from: id))
+  }
+
+  /// Tells the edge what its router does after a change of leader.
+  func attachAgain() {
+    outbox += [.detached(.blank, .electing, from: id), .push(Attachment.Signal.attach, from: id, stamp: .blank)]
+  }
+
+  private func answer(_ operation: CountOperation) -> CountAnswer {
     var (position, steps, found) = (0, 0, [UInt32]())
     // Encoding checks the limits.
     switch try! CountOperation(decoding: operation.encoded()) {
-    case .report(let report): return .receipt(isAccepted: counts.apply(report, from: edge, at: .zero))
+    case .report(let report):
+      counts.apply(report, of: .blank)
+      return .reported
     case .totals: return counts.totals
     case .list(let listing): return counts.page(of: listing, term: 1, steps: &steps)
     case .count(let questions):
@@ -162,16 +175,15 @@ final class ModelShard {
     }
   }
 
-  private func handlePresence(_ operation: PresenceOperation, _ request: ShardRequest, at wall: WallTime) {
+  private func handlePresence(_ operation: PresenceOperation, _ request: ShardRequest) {
     let answer: PresenceReply.Answer
-    let now = Instant(nanoseconds: wall.milliseconds * 1_000_000)
     switch operation {
-    case .announce(let announcement): answer = .receipt(presence.apply(announcement, from: request.edge, at: now))
+    case .report(let report): answer = .reported(refused: presence.apply(report, of: .blank))
     case .query(let question): answer = .list(presence.query(question))
     }
     let result: Result<PresenceReply.Answer, ShardError> = refusal.map { .failure($0) } ?? .success(answer)
     outbox.append(.answer(PresenceReply(shard: id, ticket: request.ticket, result: result)))
-    outbox += presence.drainPushes(changes: true).map { .push($0.push, from: id) }
+    presence.pushChanges { change, _ in outbox.append(.push(change, from: id)) }
   }
 
   /// Reports the current offset to the edge if no recent message matched its filters, like a real shard does
@@ -359,18 +371,5 @@ extension Bytes {
 extension Filter {
   func matches(_ record: Bytes) -> Bool {
     record.withUnsafeBytes { matches(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).topic) }
-  }
-}
-
-extension ShardReply {
-  static func group(_ reply: GroupReply) -> ShardReply {
-    switch reply.content {
-    case .answer(let ticket, let refusal):
-      .answer(
-        FeatureAnswer(
-          shard: reply.shard, ticket: ticket, result: refusal.map { .failure($0) } ?? .success(GroupAnswer.blank)))
-    case .push(let push): .push(push, pieces: push.pieces, from: reply.shard)
-    case .ended(let reason): .feature(FeatureReply(shard: reply.shard, feature: .sharedSubscriptions, .ended(reason)))
-    }
   }
 }

@@ -206,9 +206,9 @@ struct PresenceTests {
     if accept == nil { client.sendFrame(#"{"op":"presence","topic":"r","member":{"id":"ann"}}"#) }
     harness.settle()
     harness.advance(by: .seconds(59))
-    #expect(harness.shard(of: "r").presence.memberCount == 1)
+    #expect(harness.shard(of: "r").presentMembers == 1)
     harness.advance(by: .seconds(2))
-    #expect(harness.shard(of: "r").presence.memberCount == 0)
+    #expect(harness.shard(of: "r").presentMembers == 0)
     switch transport {
     case "websocket": #expect(client.messages().last == "close 1008")
     case "sse": #expect(client.events().last?.type == "tidings.reconnect")
@@ -244,7 +244,7 @@ struct PresenceTests {
       answered = pings
     }
     #expect(answered == 6 && !ann.hasEnded && !other.hasEnded)
-    #expect(harness.shard(of: "r").presence.memberCount == 1)
+    #expect(harness.shard(of: "r").presentMembers == 1)
   }
 
   @Test("A rejected member is notified in the format of its transport, and does not enter later")
@@ -417,11 +417,11 @@ struct PresenceTests {
     let ann = try socket(harness)
     ann.sendFrame(#"{"op":"presence","topic":"r","member":{"id":"ann"}}"#)
     harness.settle()
-    #expect(harness.shard(of: "r").presence.memberCount == 1)
+    #expect(harness.shard(of: "r").presentMembers == 1)
     harness.edge.drain(over: .zero)
     harness.advance(by: .seconds(39))
-    #expect(harness.shard(of: "r").presence.memberCount == 1)
+    #expect(harness.shard(of: "r").presentMembers == 1)
     harness.advance(by: .seconds(3))
-    #expect(harness.shard(of: "r").presence.memberCount == 0)
+    #expect(harness.shard(of: "r").presentMembers == 0)
   }
 }

@@ -89,11 +89,10 @@ private struct Device {
   }
 
   /// Publishes messages to one topic, and pushes them to the edge for the group.
-  private func push(_ payloads: [String], of topic: String, _ opening: UInt64, _ harness: EdgeHarness) -> [Offset] {
+  private func push(_ payloads: [String], of topic: String, _ harness: EdgeHarness) -> [Offset] {
     let shard = harness.shard(of: topic)
     let offsets = payloads.map { harness.publish(topic, $0, settling: false).offset }
-    shard.sendGroupReply(
-      .push(GroupPush(group: group, opening: opening, pieces: offsets.map { shard.log[Int($0.value) - 1] })))
+    shard.push(.assigned(group, gap: nil), offsets)
     harness.settle()
     return offsets
   }
@@ -111,7 +110,7 @@ private struct Device {
       return
     }
     #expect(request.group == group && membership.members == 1 && membership.credit == 2)
-    harness.shards[1].sendGroupReply(.answer(request.ticket, nil))
+    harness.shards[1].answerGroup(request.ticket, nil)
     harness.shards[1].repliesToGroups = true
     harness.settle()
     #expect(device.receivePackets() == [[0x90, 5, 0, 1, 0, 1, 1]])
@@ -134,9 +133,9 @@ private struct Device {
     two.subscribe([(filter, 0)], harness)
     let shard = harness.shard(of: "a/x")
     let joined = joins(shard)
-    #expect(joined.map(\.members) == [1, 2] && Set(joined.map(\.opening)).count == 1 && joined[1].credit == 256)
+    #expect(joined.map(\.members) == [1, 2] && joined[1].credit == 256)
     (_, _) = (one.receivePackets(), two.receivePackets())
-    let offsets = push((1...8).map(String.init), of: "a/x", joined[0].opening, harness)
+    let offsets = push((1...8).map(String.init), of: "a/x", harness)
     let (first, second) = (one.messages(), two.messages())
     #expect(
       first.count == 2 && first.allSatisfy { $0.qos == 1 } && second.count == 6 && second.allSatisfy { $0.qos == 0 })
@@ -162,8 +161,8 @@ private struct Device {
     }
     (_, _) = (one.receivePackets(), two.receivePackets())
     let shard = harness.shard(of: "a/x")
-    let opening = try #require(joins(shard).first?.opening)
-    let offsets = push(["1", "2", "3", "4", "5"], of: "a/x", opening, harness)
+    #expect(!joins(shard).isEmpty)
+    let offsets = push(["1", "2", "3", "4", "5"], of: "a/x", harness)
     let (first, second) = (one.messages(), two.messages())
     #expect(first.count == 2 && second.count == 2)
     one.client.close()
@@ -178,15 +177,15 @@ private struct Device {
     var said = shard.drainGroupRequests().map { "\($0.operation)" }
     #expect(
       said == [
-        "\(GroupOperation.release(opening: opening, [offsets[4]]))",
-        "\(GroupOperation.leave(opening: opening, isPermanent: true))",
+        "\(GroupOperation.release([offsets[4]]))",
+        "\(GroupOperation.leave(isPermanent: true))",
       ])
     // It keeps the messages that it has received, and returns them when it disconnects.
     two.client.close()
     harness.settle()
     said = shard.drainGroupRequests().map { "\($0.operation)" }
     let had = first.map { offsets[Int($0.payload)! - 1] }
-    #expect(said == ["\(GroupOperation.release(opening: opening, had.reversed()))"])
+    #expect(said == ["\(GroupOperation.release(had.reversed()))"])
   }
 
   @Test(
@@ -197,8 +196,8 @@ private struct Device {
     one.subscribe([(filter, 2)], harness)
     _ = one.receivePackets()
     let shard = harness.shard(of: "a/x")
-    let opening = try #require(joins(shard).first?.opening)
-    let offsets = push(["1", "2", "3"], of: "a/x", opening, harness)
+    #expect(!joins(shard).isEmpty)
+    let offsets = push(["1", "2", "3"], of: "a/x", harness)
     let sent = one.messages()
     #expect(sent.map(\.qos) == [2, 2])
     one.acknowledge(sent[0], harness, with: 0x50)
@@ -211,19 +210,19 @@ private struct Device {
     let said = shard.drainGroupRequests().map { "\($0.operation)" }
     #expect(
       said == [
-        "\(GroupOperation.acknowledge([offsets[1]]))", "\(GroupOperation.release(opening: opening, [offsets[2]]))",
-        "\(GroupOperation.leave(opening: opening, isPermanent: false))",
+        "\(GroupOperation.acknowledge([offsets[1]]))", "\(GroupOperation.release([offsets[2]]))",
+        "\(GroupOperation.leave(isPermanent: false))",
       ])
   }
 
-  /// Connects a client with a persistent session, and adds it to the group with QoS 2. Returns the shard of `a/x` and
-  /// the edge's membership there.
-  private func persistentMember(_ harness: EdgeHarness) throws -> (client: Device, shard: ModelShard, opening: UInt64) {
+  /// Connects a client with a persistent session, and adds it to the group with QoS 2. Returns the shard of `a/x`.
+  private func persistentMember(_ harness: EdgeHarness) throws -> (client: Device, shard: ModelShard) {
     var client = try Device(harness, "one", isKept: true)
     client.subscribe([(filter, 2)], harness)
     _ = client.receivePackets()
     let shard = harness.shard(of: "a/x")
-    return (client, shard, try #require(joins(shard).first?.opening))
+    #expect(!joins(shard).isEmpty)
+    return (client, shard)
   }
 
   @Test(
@@ -231,14 +230,14 @@ private struct Device {
   )
   func exactlyOncePersistent() throws {
     let harness = try harness()
-    let (one, shard, opening) = try persistentMember(harness)
+    let (one, shard) = try persistentMember(harness)
     func groupRequests() -> [String] {
       shard.drainGroupRequests().map { "\($0.operation)" }.filter {
         !$0.hasPrefix("join") && !$0.hasPrefix("keep") && !$0.hasPrefix("claim")
       }
     }
     for shard in harness.shards { shard.delaysSessionReplies = true }
-    _ = push(["1", "2"], of: "a/x", opening, harness)
+    _ = push(["1", "2"], of: "a/x", harness)
     #expect(one.messages() == [] && groupRequests() == [])
     for shard in harness.shards {
       shard.delaysSessionReplies = false
@@ -250,7 +249,7 @@ private struct Device {
     #expect(groupRequests() == [])
     one.client.close()
     harness.settle()
-    #expect(groupRequests() == ["\(GroupOperation.leave(opening: opening, isPermanent: false))"])
+    #expect(groupRequests() == ["\(GroupOperation.leave(isPermanent: false))"])
   }
 
   @Test(
@@ -259,10 +258,10 @@ private struct Device {
   func exactlyOnceLost(comesBack: Bool) throws {
     for isLost in [true, false] {
       let harness = try harness()
-      let (one, shard, opening) = try persistentMember(harness)
+      let (one, shard) = try persistentMember(harness)
       // No save succeeds while the client is connected, if its session is to be closed later.
       for shard in harness.shards { shard.sessions.refusal = comesBack ? .noQuorum : .sessionLost }
-      let offsets = push(["1"], of: "a/x", opening, harness)
+      let offsets = push(["1"], of: "a/x", harness)
       #expect(one.messages() == [])
       one.client.close()
       harness.settle()
@@ -271,23 +270,23 @@ private struct Device {
       let requests = shard.drainGroupRequests().map { "\($0.operation)" }
       let isKept = comesBack && !isLost
       #expect(requests.contains { $0.hasPrefix("claim") && $0.hasSuffix("\(offsets))") } == isKept)
-      #expect(requests.contains("\(GroupOperation.release(opening: opening, offsets))") == !isKept)
+      #expect(requests.contains("\(GroupOperation.release(offsets))") == !isKept)
     }
   }
 
   @Test(
-    "Messages that a new leader assigns to a membership that has ended are returned, so that other nodes receive them")
+    "Messages that were on their way when the last member left are returned, so that other nodes receive them")
   func endedMembership() throws {
     let harness = try harness()
     var client = try Device(harness, "one")
     client.subscribe([("$share/g/a/+", 1)], harness)
     let shard = harness.shard(of: "a/x")
-    let opening = try #require(joins(shard).first?.opening)
+    #expect(!joins(shard).isEmpty)
     client.client.close()
     harness.advance(by: .seconds(2))
     _ = shard.drainGroupRequests()
-    let offsets = push(["1", "2"], of: "a/x", opening, harness)
-    let operations = [GroupOperation.release(opening: opening, offsets), .leave(opening: opening, isPermanent: false)]
+    let offsets = push(["1", "2"], of: "a/x", harness)
+    let operations = [GroupOperation.release(offsets)]
     #expect(shard.drainGroupRequests().map { "\($0.operation)" } == operations.map { "\($0)" })
   }
 
@@ -296,8 +295,8 @@ private struct Device {
     arguments: [true, false])
   func resumedSession(isOthers: Bool) throws {
     let harness = try harness()
-    let (one, shard, opening) = try persistentMember(harness)
-    let offsets = push(["1"], of: "a/x", opening, harness)
+    let (one, shard) = try persistentMember(harness)
+    let offsets = push(["1"], of: "a/x", harness)
     #expect(one.messages().map(\.payload) == ["1"])
     one.client.close()
     harness.settle()
@@ -308,13 +307,13 @@ private struct Device {
       if case .claim(_, [offsets[0]]) = $0.operation { true } else { false }
     }
     #expect(claims.count == 1 && again.messages() == [])
-    shard.sendGroupReply(.answer(try #require(claims.first).ticket, isOthers ? .claimedByOther : nil))
+    shard.answerGroup(try #require(claims.first).ticket, isOthers ? .claimedByOther : nil)
     harness.settle()
     #expect(again.messages().map(\.payload) == (isOthers ? [] : ["1"]))
   }
 
   @Test(
-    "After a change of leader, the edge joins again, reports the messages of its clients, and ignores pushes of the old leader"
+    "After a change of leader, the edge joins again, and reports the messages of its clients"
   )
   func newLeader() throws {
     let harness = try harness()
@@ -322,18 +321,17 @@ private struct Device {
     one.subscribe([(filter, 1)], harness)
     _ = one.receivePackets()
     let shard = harness.shard(of: "a/x")
-    let opening = try #require(joins(shard).first?.opening)
-    let offsets = push(["1", "2", "3"], of: "a/x", opening, harness)
+    #expect(!joins(shard).isEmpty)
+    let offsets = push(["1", "2", "3"], of: "a/x", harness)
     let held = one.messages()
-    shard.sendGroupReply(.ended(.notLeader(nil)))
+    shard.attachAgain()
     harness.settle()
     let again = try #require(joins(shard).first)
-    #expect(again.opening != opening && again.holding == [offsets[0], offsets[1]] && again.members == 1)
-    _ = push(["of the old one"], of: "a/x", opening, harness)
+    #expect(again.holding == [offsets[0], offsets[1]] && again.members == 1)
     one.acknowledge(held[0], harness)
     one.acknowledge(held[1], harness)
     #expect(one.messages() == [])
-    _ = push(["of the new one"], of: "a/x", again.opening, harness)
+    _ = push(["of the new one"], of: "a/x", harness)
     #expect(one.messages().map(\.payload) == ["of the new one"])
   }
 
@@ -344,18 +342,33 @@ private struct Device {
     one.subscribe([(filter, 1)], harness)
     _ = one.receivePackets()
     let shard = harness.shard(of: "a/x")
-    let opening = try #require(joins(shard).first?.opening)
-    let offsets = push(["1", "2", "3", "4"], of: "a/x", opening, harness)
+    #expect(!joins(shard).isEmpty)
+    let offsets = push(["1", "2", "3", "4"], of: "a/x", harness)
     let held = one.messages()
     #expect(held.count == 2)
     harness.advance(by: .seconds(2))
     #expect(shard.drainGroupRequests().isEmpty)
     harness.advance(by: .seconds(6))
     let said = shard.drainGroupRequests().map { "\($0.operation)" }
-    #expect(said.last == "\(GroupOperation.release(opening: opening, [offsets[2], offsets[3]]))", "\(said)")
+    #expect(said.last == "\(GroupOperation.release([offsets[2], offsets[3]]))", "\(said)")
     one.acknowledge(held[0], harness)
-    _ = push(["5"], of: "a/x", opening, harness)
+    _ = push(["5"], of: "a/x", harness)
     #expect(one.messages().map(\.payload) == ["5"])
+  }
+
+  @Test("Many groups join a few at a time")
+  func joinsInSteps() throws {
+    let harness = try harness()
+    let shard = harness.shard(of: "a")
+    shard.repliesToGroups = false
+    var device = try Device(harness, "one")
+    for number in 0..<40 { device.subscribe([("$share/\(number)/a", 1)], harness) }
+    let first = shard.drainGroupRequests()
+    #expect(first.count == 32)
+    shard.repliesToGroups = true
+    for request in first { shard.answerGroup(request.ticket, nil) }
+    harness.settle()
+    #expect(device.receivePackets().count == 40)
   }
 
   @Test("One member of the group is notified of a gap")
@@ -367,9 +380,9 @@ private struct Device {
     two.subscribe([(filter, 1)], harness)
     (_, _) = (one.receivePackets(), two.receivePackets())
     let shard = harness.shard(of: "a/x")
-    let opening = try #require(joins(shard).first?.opening)
+    #expect(!joins(shard).isEmpty)
     let gap = ReadGap(reason: .expired, from: Offset(3), to: Offset(9), skipped: 6)
-    shard.sendGroupReply(.push(GroupPush(group: group, opening: opening, pieces: [], gap: gap)))
+    shard.push(.assigned(group, gap: gap))
     harness.settle()
     let requests = one.messages() + two.messages()
     let (from, to) = (harness.cursor([Position(shard.id, Offset(3))]), harness.cursor([Position(shard.id, Offset(9))]))

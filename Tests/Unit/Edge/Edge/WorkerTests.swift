@@ -35,14 +35,9 @@ import Testing
 
   /// Assigns new messages to the edge, which must have joined.
   private func assign(_ payloads: String...) throws -> [Offset] {
-    let openings = shard.drainGroupRequests().compactMap {
-      if case .join(let join) = $0.operation, $0.group == group { join.opening } else { nil }
-    }
+    try #require(shard.drainGroupRequests().contains { $0.group == group })
     let offsets = payloads.map { harness.publish("orders/1", $0, settling: false).offset }
-    shard.sendGroupReply(
-      .push(
-        GroupPush(
-          group: group, opening: try #require(openings.last), pieces: offsets.map { shard.log[Int($0.value) - 1] })))
+    shard.push(.assigned(group, gap: nil), offsets)
     harness.settle()
     return offsets
   }
@@ -80,7 +75,7 @@ import Testing
     let client = try connect(transport)
     let offsets = try assign("job1", "job2", "job3")
     #expect(jobs(of: client) == ["job1", "job2"])
-    shard.sendGroupReply(.push(GroupPush(group: group, opening: 0, pieces: [], finished: [offsets[0]])))
+    shard.push(.finished(group, [offsets[0]]))
     harness.settle()
     #expect(jobs(of: client) == ["job1", "job2", "job3"] && reports() == [])
     try fixture.setRules("anyone subscribe news/#")

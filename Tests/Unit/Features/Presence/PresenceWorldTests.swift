@@ -1,4 +1,5 @@
 import Core
+import FeatureKit
 import Feeds
 import Testing
 
@@ -12,53 +13,27 @@ import Testing
   func updates() {
     var world = PresenceWorld(edges: 2)
     world.enter(0, room, "ann")
-    world.run(6000)
+    world.run()
     world.watch(1, room)
-    world.run(200)
+    world.run()
     #expect(world.edges[1].updates.map(\.isFullState) == [true])
     #expect(world.edges[1].clientLists[room] == ["ann"])
     world.enter(1, room, "bob", data: "1")
     world.enter(0, room, "bob", data: "1")
     world.leave(0, room, "ann")
-    world.run(300)
+    world.run()
     #expect(world.edges[1].clientLists[room] == ["bob"])
-    world.edges[0].announcer.change(room, Bytes("bob"), data: Bytes("2"))
-    world.run(300)
+    world.enter(0, room, "bob", data: "2", connections: 0)
+    world.run()
     #expect(world.edges[1].updates.last?.joined.map(\.data.text) == ["2"])
     #expect(world.edges[1].updates.last?.count == 1)
     // Clients are not notified when a member closes one of several connections that have the same data.
-    world.edges[1].announcer.change(room, Bytes("bob"), data: Bytes("2"))
-    world.run(300)
+    world.enter(1, room, "bob", data: "2", connections: 0)
+    world.run()
     let before = world.edges[1].updates.count
     world.leave(0, room, "bob")
-    world.run(300)
+    world.run()
     #expect(world.edges[1].updates.count == before)
-    #expect(world.edges[0].entered == ["room/1/ann", "room/1/bob", "room/1/bob"])
-  }
-
-  @Test("Changes are sent at most every 100 ms, and an edge without changes sends a heartbeat every second")
-  func batchingAndHeartbeats() {
-    var announcer = PresenceAnnouncer(shard: PresenceWorld.shard, source: 1)
-    var table = PresenceTable(shard: PresenceWorld.shard)
-    table.begin(1, at: .zero)
-    var sent: [Int] = []
-    for millisecond in 0..<3000 {
-      let now = Instant(nanoseconds: Int64(millisecond) * 1_000_000)
-      if millisecond < 500 {
-        announcer.enter(room, Bytes("m\(millisecond)"), data: Bytes(), since: WallTime(milliseconds: 0))
-      }
-      guard let request = announcer.nextRequest(at: now, from: EdgeReactorID(1)),
-        case .announce(let announcement)? = request.operation(as: PresenceOperation.self)
-      else {
-        continue
-      }
-      sent.append(millisecond)
-      let receipt = table.apply(announcement, from: EdgeReactorID(1), at: now)
-      _ = announcer.handleReply(
-        PresenceReply(shard: PresenceWorld.shard, ticket: request.ticket, result: .success(.receipt(receipt))), at: now)
-    }
-    #expect(sent == [0, 1, 101, 201, 301, 401, 501, 1501, 2501])
-    #expect(table.memberCount == 500)
   }
 
   @Test("The members of a killed edge leave after the grace period, and members of other edges stay")
@@ -69,11 +44,11 @@ import Testing
     world.enter(0, room, "both")
     world.enter(1, room, "bob")
     world.enter(1, room, "both")
-    world.run(6000)
-    world.kill(0)
-    world.run(8500)
+    world.run()
+    world.edges[0].isAttached = false
+    world.run()
     #expect(world.reportedAsLeft(2).isEmpty)
-    world.run(1700)
+    world.run(after: .lost(EdgeIdentity(0)))
     #expect(world.reportedAsLeft(2) == ["ann"])
     #expect(world.memberIDs(room) == ["bob", "both"])
   }
@@ -82,10 +57,10 @@ import Testing
     "A renewal through another edge does not overwrite newer data, and data ends with the connection that has set it")
   func dataOfSeveralConnections() {
     var world = PresenceWorld(edges: 3)
-    world.run(6000)
+    world.run()
     world.watch(0, room)
     func expect(_ data: String) {
-      world.run(300)
+      world.run()
       #expect(world.edges[0].mirror.state(of: room, atMost: 1)?.members.map(\.data.text) == [data])
     }
     world.enter(0, room, "ann", data: "1")
@@ -105,9 +80,9 @@ import Testing
     var world = PresenceWorld(edges: 1)
     world.changeLeader()
     world.watch(0, room)
-    world.run(9000)
+    world.attach(0)
     #expect(world.edges[0].mirror.state(of: room, atMost: 1)?.isPartial == true)
-    world.run(1200)
+    world.run(after: .settled)
     #expect(world.edges[0].mirror.state(of: room, atMost: 1)?.isPartial == false)
     #expect(world.edges[0].updates.map(\.isFullState) == [true, true])
   }
@@ -117,12 +92,13 @@ import Testing
     var world = PresenceWorld(edges: 3)
     world.watch(2, room)
     world.enter(0, room, "ann")
-    world.run(6000)
+    world.run()
     let updateCount = world.edges[2].updates.count
-    world.kill(0)
-    world.run(2000)
+    world.edges[0].isAttached = false
+    world.run()
     world.enter(1, room, "ann")
-    world.run(10_000)
+    world.run()
+    world.run(after: .lost(EdgeIdentity(0)))
     #expect(world.edges[2].updates.count == updateCount)
     #expect(world.memberIDs(room) == ["ann"])
   }
@@ -132,62 +108,56 @@ import Testing
     var world = PresenceWorld(edges: 2)
     world.watch(1, room)
     world.enter(0, room, "ann")
-    world.run(6000)
-    world.breakLink(0)
-    world.breakLink(1)
-    world.run(10_000)
+    world.run()
+    world.attach(0)
+    world.attach(1)
+    world.run()
     #expect(world.reportedAsLeft(1).isEmpty)
     world.enter(0, room, "bob")
-    world.run(300)
+    world.run()
     #expect(world.edges[1].clientLists[room] == ["ann", "bob"])
   }
 
-  @Test("A new leader has the full member list after about a second, and does not report members as left that stayed")
+  @Test("A new leader does not report members as left that stayed")
   func newLeader() {
     var world = PresenceWorld(edges: 3)
     world.watch(2, room)
     world.enter(0, room, "ann")
     world.enter(1, room, "bob")
     world.enter(1, room, "cid")
-    world.run(6000)
+    world.run()
     let updateCount = world.edges[2].updates.count
     // This edge fails together with the old leader, so no leader reports its member as left until the new one has
     // settled.
-    world.kill(0)
+    world.edges[0].isAttached = false
     world.changeLeader()
     #expect(world.memberIDs(room).isEmpty)
-    world.run(1200)
+    for edge in 1...2 { world.attach(edge) }
     #expect(world.memberIDs(room) == ["bob", "cid"])
     #expect(!world.table.isSettled)
     // A member that leaves while the table is settling is reported afterwards.
     world.leave(1, room, "cid")
-    world.run(8500)
+    world.run()
     #expect(world.edges[2].updates.count == updateCount)
-    world.run(600)
+    world.run(after: .settled)
     #expect(world.table.isSettled)
     #expect(Set(world.reportedAsLeft(2)) == ["ann", "cid"])
     #expect(world.edges[2].clientLists[room] == ["bob"])
   }
 
-  @Test("An edge detects a lost push at the next push or at the next heartbeat", arguments: [true, false])
-  func lostPush(isFollowed: Bool) {
+  @Test("An edge that has missed pushes tells its clients the differences")
+  func lostPush() {
     var world = PresenceWorld(edges: 2)
     world.watch(1, room)
     world.enter(0, room, "ann")
-    world.run(6000)
-    world.losesNextPush = true
+    world.run()
+    world.edges[1].isAttached = false
     world.enter(0, room, "bob")
     world.leave(0, room, "ann")
-    world.run(150)
+    world.run()
     #expect(world.edges[1].clientLists[room] == ["ann"])
-    if isFollowed {
-      world.enter(0, room, "cid")
-      world.run(400)
-      #expect(world.edges[1].clientLists[room] == ["bob", "cid"])
-    } else {
-      world.run(1500)
-      #expect(world.edges[1].clientLists[room] == ["bob"])
-    }
+    world.attach(1)
+    #expect(world.edges[1].clientLists[room] == ["bob"])
     #expect(world.reportedAsLeft(1) == ["ann"])
   }
 
@@ -196,51 +166,16 @@ import Testing
     var world = PresenceWorld(edges: 2)
     world.watch(1, room)
     world.enter(0, room, "ann")
-    world.run(6000)
-    world.edges[1].announcer.unwatch(room)
+    world.run()
+    world.edges[1].reporter.remove(.watch(room))
     world.edges[1].mirror.unwatch(room)
     world.watch(1, room)
-    world.run(300)
+    world.run()
     #expect(world.edges[1].clientLists[room] == ["ann"])
   }
 
-  @Test("A rejected member is notified, and does not enter by itself when there is space again")
-  func rejectedMember() {
-    var settings = PresenceSettings()
-    settings.topicMembers = 1
-    var world = PresenceWorld(edges: 1, settings: settings)
-    world.enter(0, room, "ann")
-    world.run(200)
-    world.enter(0, room, "bob")
-    world.run(200)
-    #expect(world.edges[0].rejected.map(\.id.text) == ["bob"])
-    world.leave(0, room, "ann")
-    world.run(200)
-    #expect(world.memberIDs(room).isEmpty)
-    world.enter(0, room, "bob")
-    world.run(200)
-    #expect(world.memberIDs(room) == ["bob"])
-  }
-
-  @Test("An edge without members and watches sends nothing")
-  func idleEdge() {
-    var world = PresenceWorld(edges: 1)
-    world.enter(0, room, "ann")
-    world.watch(0, room)
-    world.run(1000)
-    world.leave(0, room, "ann")
-    world.edges[0].announcer.unwatch(room)
-    world.run(1000)
-    #expect(!world.edges[0].announcer.isActive)
-    world.run(12_000)
-    #expect(world.table.sourceCount == 0)
-    world.enter(0, room, "ann")
-    world.run(200)
-    #expect(world.memberIDs(room) == ["ann"])
-  }
-
   @Test(
-    "With random losses, broken links and leader changes, no present member is reported as left, and all lists are correct in the end",
+    "With broken links and leader changes, no present member is reported as left, and all lists are correct in the end",
     arguments: [1, 42, 0x7072_6573] as [UInt64])
   func randomFailures(seed: UInt64) {
     print("seed \(seed)")
@@ -250,10 +185,8 @@ import Testing
     var present: [[Topic: [String: Int]]] = Array(repeating: [:], count: 4)
     for edge in 0..<4 { for room in rooms { world.watch(edge, room) } }
     for edge in 0..<4 { world.enter(edge, rooms[edge % 2], "steady-\(edge)") }
-    world.run(6000)
-    var lossy = false
-    for step in 0..<3000 {
-      if step % 300 == 0 { lossy = random.below(2) == 0 }
+    world.run()
+    for _ in 0..<3000 {
       let edge = random.below(4)
       let room = rooms[random.below(2)]
       let id = "m\(random.below(6))"
@@ -264,15 +197,15 @@ import Testing
       case 8..<16 where present[edge][room]?[id] ?? 0 > 0:
         world.leave(edge, room, id)
         present[edge][room]![id]! -= 1
-      case 16 where random.below(4) == 0: world.breakLink(edge)
+      case 16 where random.below(4) == 0: world.edges[edge].isAttached = false
+      case 18: world.attach(edge)
       case 17 where random.below(12) == 0: world.changeLeader()
       default: break
       }
-      var draw = random
-      world.step(50) { lossy && draw.below(12) == 0 }
-      random = draw
+      world.run(after: !world.table.isSettled && world.edges.allSatisfy(\.isAttached) ? .settled : nil)
     }
-    world.run(17_000)
+    for edge in 0..<4 { world.attach(edge) }
+    world.run(after: .settled)
     for edge in 0..<4 {
       #expect(world.reportedAsLeft(edge).allSatisfy { !$0.hasPrefix("steady") })
       for (index, room) in rooms.enumerated() {

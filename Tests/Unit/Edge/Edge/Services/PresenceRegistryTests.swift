@@ -1,13 +1,15 @@
 import Core
+import EdgeKit
 import Feeds
 import Testing
 
 @testable import Edge
 @testable import Presence
 
-@Suite("Presence, without an edge")
+@Suite("Presence, without clients")
 struct PresenceRegistryTests {
-  private let registry = PresenceRegistry(shards: ShardMap(1), source: 1)
+  private let harness = try! EdgeHarness(shards: 1)
+  private var registry: PresenceRegistry { harness.presence.registry }
   private let member = PresenceMemberKey(topic: Topic(trusting: Bytes("room")), id: Bytes("ann"))
 
   private func client(_ number: UInt32) -> SlotKey { SlotKey(index: number, generation: 0) }
@@ -15,28 +17,17 @@ struct PresenceRegistryTests {
     registry.enter(member, data: Bytes(), client(number), at: WallTime(milliseconds: 1))
   }
 
-  /// What the shard is told first, at this time.
-  private func announcement(after seconds: Int) -> PresenceAnnouncement? {
-    let now = Instant.zero + .seconds(seconds)
-    registry.tick(at: now)
-    guard
-      case .announce(let announcement)? = registry.requests(at: now, from: EdgeReactorID(0)).first?.1.operation(
-        as: PresenceOperation.self)
-    else {
-      return nil
-    }
-    return announcement
-  }
-
-  private func connections(after seconds: Int) -> Int {
-    announcement(after: seconds)?.entries.first?.member.connections ?? 0
+  /// The count of the first row that the shard is told, at this time.
+  private func reported(after seconds: Int) -> Int {
+    registry.endLingering(at: .zero + .seconds(seconds))
+    return Int(registry.reporters[ShardID(0)].nextReport()!.rows[0].count)
   }
 
   @Test("A member with several connections stays when one leaves")
   func severalConnections() {
     for number: UInt32 in 1...3 { enter(number) }
     registry.leave(member, client(2), until: nil)
-    #expect(connections(after: 1) == 2)
+    #expect(reported(after: 1) == 2)
     #expect(registry.holders[member] == [client(1), client(3)])
   }
 
@@ -47,7 +38,7 @@ struct PresenceRegistryTests {
     enter(1)
     registry.leave(member, client(1), until: .zero + .seconds(10))
     if comesBack { enter(2) }
-    #expect(connections(after: seconds) == expected)
+    #expect(reported(after: seconds) == expected)
   }
 
   @Test("When watchers leave in any order, exactly the others remain, also on another topic")
@@ -68,6 +59,6 @@ struct PresenceRegistryTests {
   func watching(leaving: UInt32) {
     for number: UInt32 in 1...2 { registry.watch(member.topic, client(number)) }
     for number in 1...leaving { registry.unwatch(member.topic, client(number)) }
-    #expect(announcement(after: 1)?.watch ?? [] == (leaving == 2 ? [] : [member.topic]))
+    #expect(reported(after: 1) == (leaving == 2 ? 0 : 1))
   }
 }
