@@ -60,7 +60,10 @@ extension EdgeReactor {
 
   private func visit(_ step: Range<Int>) {
     for slot in dueSlots[step] {
-      if slot < connections.slotCount, let connection = connections[slot: slot] { access.checkExpiry(of: connection) }
+      if slot < connections.slotCount, let connection = connections[slot: slot] {
+        access.checkExpiry(of: connection)
+        connection.checkSignInTime()
+      }
       if measure(slot, into: &sweptGauges) { visits.request(slot) }
       if slot < fanout.audiences.count, let audience = fanout.audiences[slot] { reading.maintain(audience) }
     }

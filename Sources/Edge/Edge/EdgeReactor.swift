@@ -42,8 +42,8 @@ public final class EdgeReactor: EdgeState {
   private(set) var registry: Registry!
 
   var connectionBudget: ConnectionBudget
-  /// The slot that `closeStranger` has examined last.
-  var strangerSearchSlot = 0
+  /// The slot that `makeRoom` has examined last.
+  var roomSearchSlot = 0
   var connections = SlotTable<Connection>()
   /// One for each transport.
   private(set) var transports: [Transport] = []
@@ -51,6 +51,8 @@ public final class EdgeReactor: EdgeState {
   /// Connections to write to at the end of this turn.
   var connectionsToWrite: [Connection] = []
   var turns: InputTurns
+  /// Up to where the protocol that is receiving has released its input.
+  var releasedOffset = 0
   /// Connections whose sockets are full, or were full a second ago.
   var blockedConnections: [SlotKey] = []
   /// While draining: when to disconnect each client.
@@ -167,10 +169,10 @@ public final class EdgeReactor: EdgeState {
     case Self.connectionTimer:
       guard let connection = connections[token.slot] else { return }
       connection.timer = .none
-      if connection.waitingPoll == nil { connection.notify(.timer) } else { connection.finishPoll() }
+      measured { if connection.waitingPoll == nil { connection.notify(.timer) } else { connection.finishPoll() } }
     case Self.maintenanceTimer: maintenanceTimerFired(token.slot)
     case Self.drainTimer: disconnectDue()
-    case Registry.timerKind: registry.timers[Int(token.slot.index)]()
+    case Registry.timerKind: measured(registry.timers[Int(token.slot.index)])
     case Self.pushTimer: reading.pushTimerFired()
     default: break
     }
@@ -192,8 +194,8 @@ public final class EdgeReactor: EdgeState {
     case .feature(let message):
       if case .answer(let ticket, _) = message.content, ticket == .none || ticket.owner.connectionSlot != nil {
         connection(of: ticket)?.answer(ticket.number, with: reply)
-      } else if registry.receive[.feature(message.feature)]?(reply) != true {
-        counters.protocolErrors += 1
+      } else {
+        measured { if registry.receive[.feature(message.feature)]?(reply) != true { counters.protocolErrors += 1 } }
       }
     }
   }
@@ -250,7 +252,7 @@ public final class EdgeReactor: EdgeState {
       reading.handleCachedReplies()
       reading.advanceReaders()
     }
-    registry.requests.flush()
+    if registry.requests.isDue { measured { registry.requests.flush() } }
     if publishing.hasUnstored { publishing.unstored.flush { shards.send(.publish($1, from: id), to: $0) } }
     if publishing.hasMessages, publishWaitEnd == nil {
       publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) }

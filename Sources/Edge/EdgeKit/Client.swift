@@ -96,8 +96,11 @@ public protocol ConnectionCommands: ClientState {
   var isWaitingForTurn: Bool { get }
   /// The input that `receive` has not consumed.
   var undecodedBytes: Int { get }
-  /// Call this when `ClientStatus.heldBytes` has changed.
-  func countMemory()
+  /// Within `receive`: the protocol keeps nothing that precedes this offset of its input, usually the end of a message.
+  /// A negative offset lies in earlier input.
+  func releaseInput(upTo offset: Int)
+  /// See `reserve(_:in:)`.
+  func makeReservation(of bytes: Int) -> Reservation
 
   /// Replaces the client's timer.
   func setTimer(after span: TimeSpan)
@@ -241,6 +244,9 @@ extension ClientCommands {
   @inline(__always) public var isStranger: Bool {
     context.isAccessEnforced && !access.identity.isSignedIn && access.permissions == .nothing
   }
+
+  /// The limit for a message after decompression, which the edge cannot see.
+  public var largestMessage: Int { isStranger ? RequestLimits.strangerBytes : context.clusterSettings.maximumMessage }
 
   /// The owner of what the client creates now.
   public var owner: Owner { context.isAccessEnforced ? access.owner : .implicit }

@@ -14,18 +14,17 @@ public import Reading
 public protocol ClientProtocol: AnyObject {
   /// The edge reads it when the client begins to speak the protocol, so it must not change.
   var profile: ClientProfile { get }
-  /// What the edge needs to know now and then: when it drains, when access rules change, and when a client does not
-  /// read.
+  /// What the edge needs to know now and then: when it drains or is full, and when access rules change.
   func status(of client: Client) -> ClientStatus
 
   /// Handles input, and returns how many bytes it has consumed. The rest is passed again, with newer input after it.
   ///
   /// The edge passes input in portions, and lets other clients go first when the turn's time is used up. If little
   /// input can be much work, as after decompression, also call `yieldTurn` between two messages.
+  ///
+  /// The edge assumes that the protocol keeps what it consumes, and counts that as the client's memory until
+  /// `releaseInput`, unless the protocol has the trait `keepsNoInput`.
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int
-  /// The memory for input that the protocol has consumed, and keeps until its message is complete. The edge counts the
-  /// input that is not consumed.
-  var unfinishedBytes: Int { get }
   /// Whether further input must wait, for example for a response.
   func isInputPaused(_ client: Client) -> Bool
   /// Pass the events that need nothing special to `handleByDefault`.
@@ -57,9 +56,6 @@ public struct ClientProfile {
 public struct ClientStatus {
   /// Whether the client waits for nothing and can be disconnected without notice.
   public let isIdle: Bool
-  /// The memory that the protocol holds for the client besides the output, where that can be much more than the client
-  /// has sent.
-  public let heldBytes: Int
   /// Whether the client may still do what the protocol does for it outside of subscriptions. The edge checks those
   /// itself.
   public let mayContinue: Bool
@@ -70,15 +66,16 @@ public struct ClientStatus {
   public var onlyInspects = false
   /// Whether other clients use this connection. They sign in by themselves, so it has no user.
   public var carriesClients = false
+  /// Whether a stranger may stay beyond its time to sign in, as the health check of a balancer must.
+  public var needsNoGrant = false
   /// For a client without subscriptions that gets messages in another way. Administrators see it as its subscription.
   public var filter: Filter?
   public var terms: ClientTerms?
   /// When the client has last shown that it is there. It stays zero for a client that cannot send.
   public var lastInput = Instant.zero
 
-  public init(isIdle: Bool = false, heldBytes: Int = 0, mayContinue: Bool = true, name: Bytes = Bytes()) {
+  public init(isIdle: Bool = false, mayContinue: Bool = true, name: Bytes = Bytes()) {
     self.isIdle = isIdle
-    self.heldBytes = heldBytes
     self.mayContinue = mayContinue
     self.name = name
   }
@@ -96,6 +93,10 @@ public struct ClientTraits: OptionSet, Sendable {
   /// What the client has sent is handled even if it has gone without reading the replies. The connection ends with its
   /// input.
   public static var finishesInput: ClientTraits { ClientTraits(rawValue: 4) }
+  /// The protocol consumes only what it has finished with, so it need not call `releaseInput`.
+  public static var keepsNoInput: ClientTraits { ClientTraits(rawValue: 8) }
+  /// The connection exists for its `CarriedSocket`s, which sign in by themselves.
+  public static var isCarrier: ClientTraits { ClientTraits(rawValue: 16) }
   /// The client is a part of the node, and has no socket. Access rules and budgets do not apply to it.
   public static var isOfNode: ClientTraits { ClientTraits(rawValue: 128) }
 }
@@ -103,7 +104,6 @@ public struct ClientTraits: OptionSet, Sendable {
 /// What most protocols do.
 extension ClientProtocol {
   public func status(of client: Client) -> ClientStatus { ClientStatus() }
-  public var unfinishedBytes: Int { 0 }
   public func isInputPaused(_ client: Client) -> Bool { client.output.pendingBytes > RequestLimits.queuedResponseBytes }
   public func handle(_ event: ClientEvent, _ client: Client) { client.handleByDefault(event) }
   public func handle(_ event: SubscriptionEvent, _ client: Client) { client.handleByDefault(event) }
@@ -129,6 +129,8 @@ public enum ClientEvent {
 
   /// The answer to the client's credentials, if `signIn` could not give it immediately.
   case signedIn(SignInResult)
+  /// A stranger's time to sign in is over. The protocol can say so; then the edge closes the connection.
+  case signInExpired
   /// The client's credentials expire soon.
   case accessExpires(at: WallTime)
   /// The client may no longer do what it is doing.

@@ -1,3 +1,4 @@
+internal import Access
 public import Core
 public import Reading
 
@@ -72,8 +73,8 @@ public enum RequestLimits {
   public static var refusedGrants: Int { 16 }
   /// Parameters of one request, including its filters and repeated ones.
   public static var parameters: Int { 4096 }
-  /// The largest message or body of a client that has no grant. It is enough for any token.
-  public static var strangerBytes: Int { 32 << 10 }
+  /// The largest message or body of a client that has no grant. It is enough for the largest token.
+  public static var strangerBytes: Int { TokenVerifier.maximumBytes + 1024 }
   /// How long such a client has to sign in.
   public static var signInTime: TimeSpan { .seconds(10) }
   /// Bytes of events in the response to a poll.

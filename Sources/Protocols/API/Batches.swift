@@ -13,11 +13,28 @@ final class Batch {
     case failed(Problem)
   }
 
+  /// Other clients can have their turn after this many events.
+  private static let eventsPerStep = 256
+
+  /// What is needed until all events are published.
+  private struct Source {
+    let body: Bytes
+    let ranges: [Range<Int>]
+    let isLines: Bool
+    let shared: MessageProperties
+    var roomForProperties: Int
+    var memory: Reservation?
+  }
+
   private let request: Request
   private var items: [Item] = []
-  private var waiting = 0
+  /// The events without a result.
+  private var remaining: Int
 
-  private init(_ request: Request) { self.request = request }
+  private init(_ request: Request, count: Int) {
+    self.request = request
+    remaining = count
+  }
 
   static func publish(_ request: Request) throws(Problem) {
     let client = request.client
@@ -32,29 +49,58 @@ final class Batch {
     let shared = try request.properties()
     // Each record repeats the headers, and the name of an array for each element. So a small request could become
     // records of any size.
-    var roomForProperties = body.count + RequestLimits.unansweredBytes
+    let roomForProperties = body.count + RequestLimits.unansweredBytes
     guard shared.size * ranges.count <= roomForProperties else { throw propertiesTooLarge }
     if let problem = client.admitRequest() { throw problem }
-    let batch = Batch(request)
-    let first = request.edge.requestNumbers.reserve(ranges.count)
-    for (index, range) in ranges.enumerated() {
-      switch roomForProperties < 0
-        ? .failure(propertiesTooLarge) : EventDraft.decode(body.bytes, range, isLine: isLines, defaults: shared)
-      {
-      case .failure(let problem):
-        request.edge.counters.publishErrors += 1
-        batch.items.append(.failed(client.recorded(problem)))
-      case .success(let event):
-        roomForProperties -= event.properties.size
-        let problem = event.publish(by: client, as: first &+ UInt32(index), isAdmitted: true)
-        batch.items.append(problem.map { .failed($0) } ?? .waiting(topic: event.topic))
-        if problem == nil { batch.waiting += 1 }
+    Batch(request, count: ranges.count).publishRest(
+      of: Source(body: body, ranges: ranges, isLines: isLines, shared: shared, roomForProperties: roomForProperties))
+  }
+
+  /// The client's further input waits for the rest, so its next request neither overtakes it nor changes the user.
+  private func publishRest(of source: Source) {
+    var source = source
+    let client = request.client
+    while items.count < source.ranges.count {
+      publishStep(of: &source)
+      guard items.count < source.ranges.count, client.yieldTurn() else { continue }
+      if source.memory == nil {
+        client.reserve(source.body.count + source.ranges.count * MemoryLayout<Item>.stride, in: &source.memory)
       }
+      let rest = source
+      return client.runInTurn { self.publishRest(of: rest) }
     }
-    if batch.waiting == 0 {
-      batch.respond()
-    } else {
-      request.awaitPublishes(from: first, count: ranges.count, then: batch.finish)
+    respondIfComplete()
+  }
+
+  private func publishStep(of source: inout Source) {
+    let step = items.count..<min(source.ranges.count, items.count + Self.eventsPerStep)
+    let first = request.edge.requestNumbers.reserve(step.count)
+    var waiting = 0
+    for (index, range) in source.ranges[step].enumerated() {
+      let item = publishEvent(at: range, of: &source, as: first &+ UInt32(index))
+      if case .waiting = item { waiting += 1 } else { remaining -= 1 }
+      items.append(item)
+    }
+    guard waiting > 0 else { return }
+    request.awaitPublishes(from: first, count: step.count) { [self] index, shard, outcome in
+      if finish(step.lowerBound + index, shard, outcome) { waiting -= 1 }
+      return waiting > 0
+    }
+  }
+
+  private func publishEvent(at range: Range<Int>, of source: inout Source, as number: UInt32) -> Item {
+    let body = source.body
+    switch source.roomForProperties < 0
+      ? .failure(Self.propertiesTooLarge)
+      : EventDraft.decode(body.bytes, range, isLine: source.isLines, defaults: source.shared)
+    {
+    case .failure(let problem):
+      request.edge.counters.publishErrors += 1
+      return .failed(request.client.recorded(problem))
+    case .success(let event):
+      source.roomForProperties -= event.properties.size
+      let problem = event.publish(by: request.client, as: number, isAdmitted: true)
+      return problem.map { .failed($0) } ?? .waiting(topic: event.topic)
     }
   }
 
@@ -88,9 +134,9 @@ final class Batch {
     return ranges
   }
 
-  /// Handles the result of one message. Returns whether others are missing.
+  /// Handles the result of one message. Returns false if it has one already.
   private func finish(_ index: Int, _ shard: ShardID, _ outcome: PublishResult.Outcome) -> Bool {
-    guard case .waiting(let topic) = items[index] else { return true }
+    guard case .waiting(let topic) = items[index] else { return false }
     switch outcome {
     case .accepted(let offset, let time):
       items[index] = .published(topic: topic, shard, offset, time, isDuplicate: false)
@@ -98,9 +144,15 @@ final class Batch {
       items[index] = .published(topic: topic, shard, offset, time, isDuplicate: true)
     case .refused(let refusal): items[index] = .failed(Problem(ofPublish: refusal))
     }
-    waiting -= 1
-    if waiting == 0 { respond() }
-    return waiting > 0
+    remaining -= 1
+    respondIfComplete()
+    return true
+  }
+
+  private func respondIfComplete() {
+    guard remaining == 0 else { return }
+    // One reply of a shard can complete many batches.
+    if items.count > Self.eventsPerStep { request.client.runInTurn(respond) } else { respond() }
   }
 
   /// Sends one result for each message, in order. The status is 200 even if some messages failed; their results contain

@@ -120,6 +120,7 @@ private final class WorkerRequest: RequestProtocol {
   private var worker: GroupWorker!
   private var hasStarted = false
   private var events = ByteBuffer()
+  private var memory: Reservation?
   private var gaps: [SubscriptionGap] = []
 
   init(_ workers: Workers, _ request: Request, _ stream: EventStreamProtocol?, wait: TimeSpan) {
@@ -136,8 +137,7 @@ private final class WorkerRequest: RequestProtocol {
   }
 
   func status(of client: Client) -> ClientStatus {
-    ClientStatus(
-      heldBytes: request.heldBytes + events.count, mayContinue: client.allows(.subscribe, worker.options.filter.bytes))
+    ClientStatus(mayContinue: client.allows(.subscribe, worker.options.filter.bytes))
   }
 
   private func handle(_ event: GroupWorker.Event, _ client: Client) {
@@ -152,6 +152,7 @@ private final class WorkerRequest: RequestProtocol {
     case .message(let record, let shard):
       if events.count == 0 { client.setTimer(after: .zero) }
       workers.poll.appendMessage(record, shard, at: client.context.wallTime, isCurrent: false, into: &events)
+      client.reserve(events.count, in: &memory)
       worker.isPaused = events.count >= RequestLimits.bytesPerResponse
     case .gap(let gap):
       gaps.append(gap)
@@ -170,6 +171,7 @@ private final class WorkerRequest: RequestProtocol {
   }
 
   private func respond() {
+    memory = nil
     worker.leave(keepingMessages: true)
     guard hasStarted else {
       return request.respond(Problem(.unavailable, "The worker could not join its group. Try again."))

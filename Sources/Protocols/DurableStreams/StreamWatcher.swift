@@ -154,7 +154,7 @@ final class StreamWatcher: RequestProtocol {
 
   /// It has no reader while it catches up, so the topic of the request counts.
   func status(of client: Client) -> ClientStatus {
-    ClientStatus(heldBytes: request.heldBytes, mayContinue: client.allows(.subscribe, stream.topic))
+    ClientStatus(mayContinue: client.allows(.subscribe, stream.topic))
   }
 
   /// Ends the response at the end of a closed stream, or if the stream was deleted. Its last data may then be missing,

@@ -97,7 +97,8 @@ final class BodyPublisher {
   private var hasRoom: Bool {
     waiting.count < BodyPublisher.maximumWaiting && unansweredBytes < RequestLimits.unansweredBytes
   }
-  var unfinishedBytes: Int { pending.count + events.heldBytes }
+  /// The beginning of a line or an event. Chunks do not outlast their turn.
+  var unpublishedBytes: Int { split == .chunks ? 0 : pending.count + events.heldBytes }
   var isComplete: Bool { hasEnded && waiting.isEmpty }
 
   // MARK: Splitting

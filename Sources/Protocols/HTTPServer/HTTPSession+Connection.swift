@@ -9,8 +9,11 @@ internal import Security
 extension HTTPSession: ClientProtocol {
   var profile: ClientProfile { ClientProfile(http.transport) }
   func status(of client: Client) -> ClientStatus {
-    var status = ClientStatus(isIdle: isIdle(client), heldBytes: heldBytes)
+    var status = ClientStatus(isIdle: isIdle(client))
     status.onlyInspects = route.traits.contains(.needsNoCluster) && route.privilege != .admin
+    // A balancer keeps its connections, for the requests of any user or for its checks.
+    let isChecking = route.traits.isSuperset(of: [.isPublic, .isHealthCheck]) && bodyStarted == nil
+    status.needsNoGrant = proxy != nil || isChecking || !pendingResponses.isEmpty
     return status
   }
 
@@ -20,6 +23,8 @@ extension HTTPSession: ClientProtocol {
     case .inputHandled: inputHandled(client)
     case .timer: timerFired(client)
     case .signedIn(let result): signedIn(result, client)
+    case .signInExpired:
+      if decoder.isInsideMessage(pending: client.undecodedBytes) { timeOut(client) } else { client.closeWhenSent() }
     // Each request is checked. One that is being answered was allowed when it was made.
     case .accessEnded: break
     // A client in the middle of a request receives its response first; the connection then closes.
@@ -66,9 +71,7 @@ extension HTTPSession: ClientProtocol {
   }
 
   /// The fields of an HTTP/2 request can be much larger than their compressed form.
-  var heldBytes: Int { headBytes.count + renderedBytes }
-
-  var unfinishedBytes: Int { body.count + (bodyPublisher?.unfinishedBytes ?? 0) }
+  func reserveMemory(_ client: Client) { client.reserve(headBytes.count + renderedBytes, in: &memory) }
 
   func inputHandled(_ client: Client) {
     if let bodyPublisher {
@@ -126,6 +129,12 @@ extension HTTPSession: ClientProtocol {
     }
   }
 
+  private func timeOut(_ client: Client) {
+    respondWithProblem(
+      client, reserveResponse(ResponseOptions(connection: .close)),
+      Problem(.requestTimeout, "The request did not arrive completely in time. Send it again on a new connection."))
+  }
+
   func timerFired(_ client: Client) {
     if client.isFromReserve { return client.refuse(as: .http) }
     if let publisher = bodyPublisher {
@@ -137,11 +146,7 @@ extension HTTPSession: ClientProtocol {
       let since = bodyStarted ?? unfinishedSince ?? edge.now
       let hasStopped = edge.now - lastInput >= http.settings.bodyPauseTimeout
       let allowed = bodyStarted == nil ? http.settings.headTimeout : http.settings.bodyTimeout
-      if edge.now - since >= allowed || hasStopped {
-        return respondWithProblem(
-          client, reserveResponse(ResponseOptions(connection: .close)),
-          Problem(.requestTimeout, "The request did not arrive completely in time. Send it again on a new connection."))
-      }
+      if edge.now - since >= allowed || hasStopped { return timeOut(client) }
       return client.setTimer(after: TimeSpan.seconds(1))
     }
     unfinishedSince = nil

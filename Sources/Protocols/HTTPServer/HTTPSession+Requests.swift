@@ -7,6 +7,7 @@ extension HTTPSession {
   /// Decodes requests until the input ends or too many are pending. Returns the number of consumed bytes.
   func decode(_ input: RawSpan, _ client: Client) -> Int {
     var offset = 0
+    defer { client.releaseInput(upTo: offset - (bodyPublisher?.unpublishedBytes ?? body.count)) }
     while !isInputPaused(client) {
       let rest = input.extracting(offset..<input.byteCount)
       if rest.byteCount > 0, bodyStarted == nil, case let consumed = publishRepeated(rest, client), consumed > 0 {
@@ -27,7 +28,7 @@ extension HTTPSession {
         headBytes.removeAll()
         headBytes.append(rest.extracting(0..<consumed))
         body.removeAll()
-        if consumed > OutputQueue.keptCapacity { client.countMemory() }
+        reserveMemory(client)
         offset += consumed
         headArrived(client)
         if client.isClosed { return offset }
@@ -227,7 +228,8 @@ extension HTTPSession {
         Bytes(copying: UnsafeRawBufferPointer(rebasing: $0[start...]))
       }
       renderedBytes += client.output.own.count - start
-      return client.output.own.truncate(to: start)
+      client.output.own.truncate(to: start)
+      return reserveMemory(client)
     }
     if let body { client.output.append(body) }
     removeFirstResponse()
@@ -248,6 +250,7 @@ extension HTTPSession {
       case .rendered:
         guard let bytes = renderedResponses.removeValue(forKey: response.number) else { break }
         renderedBytes -= bytes.count
+        reserveMemory(client)
         client.output.own.append(bytes)
       case .published(let shard, let offset, let time, let isDuplicate):
         // The request may have arrived before the draining began. Without the header, the client would send its next

@@ -42,6 +42,8 @@ final class HTTPSession {
   var pendingOrigins: [UInt32: Bytes] = [:]
   var renderedResponses: [UInt32: Bytes] = [:]
   var renderedBytes = 0
+  /// For the head and the rendered responses.
+  var memory: Reservation?
   /// Set if the request in `head` has published a message.
   var lastPublish: RepeatablePublish?
   /// The messages of routes that wait for their results.

@@ -177,9 +177,6 @@ public final class Request {
     if session.pendingIndex(number) != nil { session.record(problem, client) }
     respond(raw: { session.append(problem, options, into: &$0, fields: fields) })
   }
-
-  /// The memory that HTTP holds for the client, see `ClientStatus`.
-  public var heldBytes: Int { session.heldBytes }
 }
 
 /// The messages of one request, which have consecutive numbers.
@@ -196,7 +193,6 @@ public protocol RequestProtocol: ClientProtocol {
 }
 
 extension RequestProtocol {
-  public func status(of client: Client) -> ClientStatus { ClientStatus(heldBytes: request.heldBytes) }
   public func isInputPaused(_ client: Client) -> Bool { true }
   public func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { 0 }
 

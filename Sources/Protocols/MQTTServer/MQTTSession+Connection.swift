@@ -67,10 +67,9 @@ extension MQTTSession: ClientProtocol {
     let consumed =
       framing == nil ? processInput(UnsafeRawBufferPointer(input).bytes, client) : decodeFrames(input, client)
     mqtt.traffic.bytesReceived += consumed
+    if framing == nil { client.releaseInput(upTo: consumed) }
     return consumed
   }
-
-  var unfinishedBytes: Int { framing == nil ? 0 : framing!.receiver.heldBytes + framing!.input.count }
 
   func isInputPaused(_ client: Client) -> Bool {
     channel.isPaused || client.isThrottled || isClosing

@@ -10,8 +10,10 @@ extension MQTTSession {
   func decodeFrames(_ bytes: UnsafeMutableRawBufferPointer, _ client: Client) -> Int {
     var offset = 0
     guard processUnframedInput(client) else { return bytes.count }
+    releasePackets(before: offset, client)
     // Input that the channel has not accepted yet pauses everything after it.
     while !isInputPaused(client), !client.isWaitingForTurn {
+      defer { releasePackets(before: offset, client) }
       switch framing!.receiver.next(bytes, &offset, inflater: mqtt.http.inflater) {
       case .needMore:
         return offset
@@ -29,6 +31,11 @@ extension MQTTSession {
       }
     }
     return offset
+  }
+
+  /// A message can end within a packet.
+  private func releasePackets(before offset: Int, _ client: Client) {
+    if framing!.receiver.isBetweenMessages { client.releaseInput(upTo: offset - framing!.input.count) }
   }
 
   /// The channel accepts input again, beginning with what it left.

@@ -54,7 +54,7 @@ enum RedisLimits {
   static var signedInMessage: Int { 16 << 20 }
   /// How much longer than the largest message a request can be.
   static var extraRequestBytes: Int { 2 << 20 }
-  /// Channels, patterns or commands other than publishes that are handled in one turn. The rest waits.
+  /// The channels or patterns of one request to the shards.
   static var namesPerStep: Int { 256 }
   static var patterns: Int { 1024 }
   /// The steps of matching that all clients of an event loop share in one turn. After that, messages wait for a later

@@ -18,30 +18,16 @@ struct RedisSignIn {
   var request: Request?
   /// Whether the client has sent GRANT. It then knows that it can lose a single channel.
   var usesGrants = false
-  var deadline = Instant.zero
 }
 
 /// AUTH, HELLO, GRANT and certificates.
 extension RedisSession {
-  func expectSignIn(_ client: Client) {
-    signIn = RedisSignIn(deadline: redis.edge.now + RequestLimits.signInTime)
-    isTimerSet = false
-    subscriptions.isReadingDelayed = false
-    if client.isStranger { client.setTimer(after: RequestLimits.signInTime) }
-  }
-
-  /// Disconnects a client that has not signed in, unless its credentials are being checked. Returns whether it stays.
-  func checkSignInTime(_ client: Client) -> Bool {
+  func signInExpired(_ client: Client) {
+    // A client with a certificate need not have sent anything.
     if !signIn.hasStarted { _ = start(client) }
-    guard !hasEnded, client.isStranger, signIn.request == nil else { return !hasEnded }
-    let left = signIn.deadline - redis.edge.now
-    if left <= .zero {
-      client.recordRefusal(.credentials, "The client has not signed in in time.")
-      end(with: RedisError(code: "NOAUTH", "Authentication required."), client)
-    } else if !isTimerSet {
-      client.setTimer(after: left)
-    }
-    return !hasEnded
+    guard !hasEnded, client.isStranger else { return }
+    client.recordRefusal(.credentials, "The client has not signed in in time.")
+    end(with: RedisError(code: "NOAUTH", "Authentication required."), client)
   }
 
   /// Runs before the first command, when the TLS handshake is complete. Returns whether the command can run now.
@@ -154,6 +140,6 @@ extension RedisSession {
     }
     if refusal == nil { client.markConnected() }
     // The client may have become another user.
-    if checkSignInTime(client), !subscriptions.isEmpty { client.enforceAccess() }
+    if !hasEnded, !subscriptions.isEmpty { client.enforceAccess() }
   }
 }

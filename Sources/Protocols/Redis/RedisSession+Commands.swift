@@ -76,11 +76,8 @@ extension RedisSession {
     version = .two
     name = nil
     replyMode = .on
-    // RESET gives a client that has not signed in no further time for that.
-    if !client.isStranger {
-      client.use(nil)
-      expectSignIn(client)
-    }
+    client.use(nil)
+    signIn = RedisSignIn()
     client.write { $0.append("+RESET\r\n") }
     return true
   }

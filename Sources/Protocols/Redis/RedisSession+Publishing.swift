@@ -97,7 +97,6 @@ extension RedisSession: CountReceiver {
         RedisPublishes.Entry(number: redis.edge.requestNumbers.next(), isSilent: isSilent, error: error))
       if publishes.exceedsLimits() { pause = .room }
     }
-    countWork(1, client)
     return true
   }
 

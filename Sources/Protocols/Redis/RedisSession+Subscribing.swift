@@ -150,7 +150,6 @@ extension RedisSession: Subscriber {
 
   private func commit(_ change: SubscriptionChange, _ client: Client) {
     change.isCommitted = true
-    if !subscriptions.patterns.isEmpty { client.countMemory() }
     if let request = change.request {
       change.awaited += 1
       client.subscriptions.subscribe(request, as: changeName)
@@ -168,7 +167,6 @@ extension RedisSession: Subscriber {
     }
     guard change.awaited == 0 else { return pause = .answer }
     confirm(change, client)
-    countWork(change.names, client)
   }
 
   private var changeName: String { String(subscriptions.confirmedChanges + 1) }

@@ -19,7 +19,6 @@ final class RedisSession: ClientProtocol {
     case room
     /// The answer of the shards or of the check of a password.
     case answer
-    case timer
   }
 
   /// The state of CLIENT REPLY.
@@ -46,7 +45,10 @@ final class RedisSession: ClientProtocol {
   /// What PUBSUB NUMSUB has counted so far.
   var subscriberCounts = Result<[Int], RedisError>.success([])
 
-  private var work = (turn: Instant.zero, steps: 0)
+  /// For the patterns, and for the arguments of an incomplete command.
+  private var memory: Reservation?
+  /// Whether the last command was a publish. Its cost follows from its size, so it needs no look at the clock.
+  private var wasPublish = false
   /// Whether `continueLater` has set the timer.
   var isTimerSet = false
   /// The connection closes when all publishes have their replies.
@@ -59,16 +61,12 @@ final class RedisSession: ClientProtocol {
   }
 
   var profile: ClientProfile {
-    ClientProfile(redis.transport, traits: [.deliversItself, .finishesInput], subscriber: self)
+    ClientProfile(redis.transport, traits: [.deliversItself, .finishesInput, .keepsNoInput], subscriber: self)
   }
 
   func status(of client: Client) -> ClientStatus {
-    ClientStatus(
-      isIdle: subscriptions.isEmpty && publishes.isEmpty, heldBytes: subscriptions.patternBytes,
-      name: name ?? Bytes())
+    ClientStatus(isIdle: subscriptions.isEmpty && publishes.isEmpty, name: name ?? Bytes())
   }
-
-  var unfinishedBytes: Int { decoder.heldBytes }
 
   func isInputPaused(_ client: Client) -> Bool {
     pause != .nothing || isEnding || client.output.pendingBytes > RequestLimits.queuedResponseBytes
@@ -78,16 +76,22 @@ final class RedisSession: ClientProtocol {
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
     var start = 0
-    while start < input.count, !isInputPaused(client),
-      runFirstCommand(of: UnsafeMutableRawBufferPointer(rebasing: input[start...]), client)
-    {
-      start += decoder.length
-      decoder.beginNext()
-      hasBegun = false
-      namesDone = 0
+    while start < input.count, !isInputPaused(client) {
+      if runFirstCommand(of: UnsafeMutableRawBufferPointer(rebasing: input[start...]), client) {
+        start += decoder.length
+        decoder.beginNext()
+        hasBegun = false
+        namesDone = 0
+      } else {
+        // A step that changes nothing needs no answer of the shards, and the next one follows at once.
+        guard !hasEnded, subscriptions.change?.isCommitted == false else { break }
+        commitChange(client)
+      }
+      if !wasPublish, start < input.count, !isInputPaused(client), client.yieldTurn() { break }
     }
     if hasEnded { return input.count }
     commitChange(client)
+    client.reserve(subscriptions.patternBytes + decoder.heldBytes, in: &memory)
     return start
   }
 
@@ -124,8 +128,8 @@ final class RedisSession: ClientProtocol {
       isSilent = replyMode != .on
       if replyMode == .skip { replyMode = .on }
     }
+    wasPublish = isPublish
     if isPublish, case .publish = command { return publish(request, sharded: false, client) }
-    defer { if !isPublish { countWork(1, client) } }
     do throws(RedisError) {
       if let refusal { throw refusal }
       guard let command else { return try runUnknownCommand(request, client) }
@@ -162,18 +166,8 @@ final class RedisSession: ClientProtocol {
     client.resumeInput()
   }
 
-  /// Ends the client's turn after some commands or names. Accepted publishes have limits of their own.
-  func countWork(_ steps: Int, _ client: Client) {
-    let now = redis.edge.now
-    work = (now, steps + (work.turn == now ? work.steps : 0))
-    guard work.steps >= RedisLimits.namesPerStep, pause == .nothing, !hasEnded else { return }
-    pause = .timer
-    work.steps = 0
-    continueLater(client)
-  }
-
-  /// Lets other clients go first. The timer then continues what has waited, whether that is reading or the input.
-  func continueLater(after delay: TimeSpan = Sweep.pause, _ client: Client) {
+  /// Lets other clients go first. The timer then continues reading.
+  func continueLater(after delay: TimeSpan, _ client: Client) {
     if !exchange(&isTimerSet, with: true) { client.setTimer(after: delay) }
   }
 
@@ -181,12 +175,10 @@ final class RedisSession: ClientProtocol {
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
-    case .started: expectSignIn(client)
+    case .signInExpired: signInExpired(client)
     case .timer:
       isTimerSet = false
-      guard checkSignInTime(client) else { return }
       if exchange(&subscriptions.isReadingDelayed, with: false) { client.continueReading() }
-      if pause == .timer { resume(client) }
     case .signedIn(let result):
       signedIn(result, client)
       if !hasEnded { resume(client) }

@@ -37,6 +37,10 @@ extension WebSocketSession: ClientProtocol {
       client.noteDisconnect(.keepAliveTimeout)
       client.closeWebSocket(.policyViolation, "no answer to a ping")
     case .signedIn(let result): signedIn(result, client)
+    case .signInExpired:
+      let detail = "Sign in with 'auth' right after connecting."
+      sendError(client, OperationError(code: "unauthorized", detail: detail, refusal: .credentials))
+      client.closeWebSocket(.policyViolation, "not signed in")
     case .accessExpires(let time): send(.expires(at: time), client)
     case .accessEnded(let end): accessEnded(end, client)
     case .drain: drain(client)
@@ -49,7 +53,7 @@ extension WebSocketSession: ClientProtocol {
   private func connectionStarted(_ client: Client) {
     guard !isEcho else { return }
     client.markConnected()
-    client.setTimer(after: client.isStranger ? RequestLimits.signInTime : edge.settings.heartbeat)
+    client.setTimer(after: edge.settings.heartbeat)
     send("welcome", client) { json in
       json.member("node", edge.settings.node.description)
       json.member("cluster", edge.settings.cluster.description)
@@ -64,10 +68,7 @@ extension WebSocketSession: ClientProtocol {
     var offset = 0
     while true {
       // Browsers also compress the message with which they sign in, so a stranger gets a little decompression.
-      if !isEcho {
-        input.receiver.limitNextMessage(
-          to: client.isStranger ? RequestLimits.strangerBytes : edge.clusterSettings.maximumMessage)
-      }
+      if !isEcho { input.receiver.limitNextMessage(to: client.largestMessage) }
       switch input.receiver.next(bytes, &offset, inflater: service.http.inflater) {
       case .needMore:
         return offset
@@ -77,18 +78,17 @@ extension WebSocketSession: ClientProtocol {
         guard client.handleControl(event, in: bytes) else { return bytes.count }
       }
       guard !client.isClosed, client.session === self else { return bytes.count }
+      if input.receiver.isBetweenMessages { client.releaseInput(upTo: offset) }
       if isInputPaused(client) || (offset < bytes.count && client.yieldTurn()) { return offset }
     }
   }
-
-  var unfinishedBytes: Int { input?.receiver.heldBytes ?? 0 }
 
   func isInputPaused(_ client: Client) -> Bool {
     isSigningIn || isWaitingForResults || client.output.pendingBytes > RequestLimits.queuedResponseBytes
   }
 
   func status(of client: Client) -> ClientStatus {
-    var status = ClientStatus(heldBytes: pending.deferredBytes)
+    var status = ClientStatus()
     // While the node lets the input wait, silence means nothing. The write timeout ends a client that receives nothing.
     status.lastInput = isInputPaused(client) || client.isWaitingForTurn ? edge.now : lastInput
     return status
@@ -109,13 +109,6 @@ extension WebSocketSession: ClientProtocol {
 
   /// Sends a ping if the connection is idle and has no subscriptions. For subscribers, their shared stream does this.
   func timerFired(_ client: Client) {
-    if client.isStranger, !isEcho, !isSigningIn {
-      sendError(
-        client,
-        OperationError(
-          code: "unauthorized", detail: "Sign in with 'auth' right after connecting.", refusal: .credentials))
-      return client.closeWebSocket(.policyViolation, "not signed in")
-    }
     if client.output.isEmpty, edge.now - lastInput >= edge.settings.heartbeat { sendPing(client) }
     client.setTimer(after: edge.settings.heartbeat)
   }

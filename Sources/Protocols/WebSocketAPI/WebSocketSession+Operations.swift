@@ -51,7 +51,7 @@ extension WebSocketSession {
       }
       pending.deferredOperations.append(Bytes(copying: text))
       pending.deferredBytes += text.byteCount
-      return client.countMemory()
+      return client.reserve(pending.deferredBytes, in: &pending.deferredMemory)
     }
     switch operation {
     case "subscribe": try subscribe(text, id, client)

@@ -119,7 +119,7 @@ extension WebSocketSession: Subscriber {
       guard client.session === self else { return }
       let text = pending.deferredOperations.removeFirst()
       pending.deferredBytes -= text.count
-      client.countMemory()
+      client.reserve(pending.deferredBytes, in: &pending.deferredMemory)
       do throws(JSONError) {
         try handleOperation(text.bytes, client)
       } catch {

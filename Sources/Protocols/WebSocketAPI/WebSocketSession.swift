@@ -24,6 +24,7 @@ final class WebSocketSession {
     /// Operations that arrived while a subscription was being set up, in order.
     var deferredOperations: [Bytes] = []
     var deferredBytes = 0
+    var deferredMemory: Reservation?
     /// The client's ID of an `auth` that waits for its result.
     var signInReference: Bytes?
     /// The subscriptions with `group`, which last until the client ends them.

@@ -401,6 +401,22 @@ class OperatorTests(HostileTestCase):
             waiting.sendall(b"GET /readyz/cluster?wait=60 HTTP/1.1\r\nHost: localhost\r\n\r\n")
         self.assertEqual(self.node.get("/readyz/cluster", timeout=30)[0], 200)
 
+    def test_http2_without_a_user(self):
+        """An HTTP/2 connection on which nobody signs in ends with GOAWAY, and one that a user has used stays"""
+        self.start()
+        user, stranger = http2.Connection(self.node.port), http2.Connection(self.node.port)
+        self.addCleanup(user.socket.close)
+        self.addCleanup(stranger.socket.close)
+
+        def publish():
+            self.assertIn("position", user.body(user.request("/v1/topics/ann/1", "POST", b"x", authorization=bearer("ann")["Authorization"])))
+
+        publish()
+        stranger.socket.settimeout(30)
+        stranger.until(lambda: stranger.is_closed)
+        publish()
+        self.assertEqual((stranger.goaway, user.goaway), (0, None))
+
     def test_full_of_strangers(self):
         """Strangers that have taken all connections keep out no user, and no user loses a connection"""
         self.start("--max-connections", "50")

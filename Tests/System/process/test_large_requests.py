@@ -85,6 +85,19 @@ class BetweenNodesTests(unittest.TestCase):
             until(lambda: late.committed_offset(0) >= offset, 30, "the third replica")
             self.assertEqual([len(node.get("/v1/topics/large")[2]) for node in (late, edge)], [17 << 20] * 2)
 
+    def test_largest_message_for_a_worker(self):
+        """A worker of a group gets messages of max-message from another node, one after the other"""
+        with Cluster(brokers=1, edges=1, shards=1, options=("--max-message", "16MiB")) as cluster:
+            edge = cluster.edges[0]
+            self.assertEqual(edge.get("/v1/events?group=g&topic=a")[0], 204)
+            for letter in "xy":
+                edge.publish("a", letter * (16 << 20))
+                status, _, body = edge.get("/v1/events?group=g&topic=a&wait=30", timeout=60)
+                self.assertEqual(status, 200)
+                [event] = json.loads(body)["events"]
+                self.assertEqual(event["data"].count(letter), 16 << 20)
+                self.assertEqual(edge.request("POST", "/v1/groups/g/ack?topic=a", json.dumps({"positions": [event["position"]]}))[0], 204)
+
     def test_more_reads_than_a_link_holds(self):
         """Readers that together ask for more than a link can queue are all answered, and the link stays open"""
         with Cluster(edges=1, shards=1) as cluster, contextlib.ExitStack() as stack:

@@ -15,7 +15,7 @@ extension Connection {
   }
 
   /// False once the connection only sends its last output.
-  private var acceptsProtocol: Bool { !isClosed && session !== edge.closingProtocols[transportIndex] }
+  var acceptsProtocol: Bool { !isClosed && session !== edge.closingProtocols[transportIndex] }
 
   func reportDisconnect() {
     guard connectedAt != nil else { return }

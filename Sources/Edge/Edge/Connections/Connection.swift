@@ -83,6 +83,7 @@ extension Connection: ClientCommands {
 
   func scheduleWrite() { edge.scheduleWrite(self) }
   func countMemory() { edge.memory.count(self) }
+  func releaseInput(upTo offset: Int) { edge.releasedOffset = offset }
   func setTimer(after span: TimeSpan) { edge.setTimer(self, after: span) }
   func clearTimer() { edge.clearTimer(self) }
   var applicationProtocol: String? { edge.sockets.applicationProtocol(of: socket) }
@@ -103,6 +104,7 @@ extension Connection: ClientCommands {
 
   func speak(_ session: any ClientProtocol) {
     self.session = session
+    keptBytes = 0
     watchExpiry()
     let profile = session.profile
     if !isClosed {

@@ -12,6 +12,9 @@ final class ConnectionExtras {
   var input = ByteBuffer()
   /// How many bytes at its end the protocol has not been given yet.
   var unseenBytes = 0
+  fileprivate var keptBytes = 0
+  var reserved: Reservation.Total?
+  fileprivate var signInDeadline: SignInDeadline?
   /// Whether the connection is in a line of `InputTurns`, and what has happened to its socket meanwhile.
   var isWaitingForTurn = false
   var eventsAfterInput = SocketEvents()
@@ -30,7 +33,7 @@ final class ConnectionExtras {
   fileprivate var isUnused: Bool {
     input.isEmpty && progress == nil && questions.isEmpty && storedCursor == nil && waitingPoll == nil
       && ownAudience == nil && unstoredBacklog == nil && disconnectReason == nil && !isWaitingForTurn
-      && waitingWork.isEmpty && grants == nil
+      && waitingWork.isEmpty && grants == nil && keptBytes == 0 && reserved == nil && signInDeadline == nil
   }
 }
 
@@ -44,6 +47,17 @@ extension Connection {
   var undecodedBytes: Int { if let extras { extras.input.count } else { 0 } }
   var unseenBytes: Int { if let extras { min(extras.unseenBytes, extras.input.count) } else { 0 } }
   var isWaitingForTurn: Bool { if let extras { extras.isWaitingForTurn } else { false } }
+
+  /// The input that the protocol has consumed and not released.
+  var keptBytes: Int {
+    get { if let extras { extras.keptBytes } else { 0 } }
+    set { if newValue != keptBytes { changeExtras { $0.keptBytes = newValue } } }
+  }
+
+  var signInDeadline: SignInDeadline? {
+    get { extras?.signInDeadline }
+    set { if newValue != nil || extras != nil { changeExtras { $0.signInDeadline = newValue } } }
+  }
 
   /// Set while the connection is in `blockedConnections`.
   var progress: ConnectionExtras.Progress? {

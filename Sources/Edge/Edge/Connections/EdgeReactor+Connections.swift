@@ -14,7 +14,7 @@ extension EdgeReactor {
     hasProxyHeader: Bool = false
   ) {
     counters.accepted += 1
-    if isAccessEnforced, connectionBudget.isFull { closeStranger(for: socket) }
+    if isAccessEnforced, connectionBudget.isFull { makeRoom(for: socket) }
     guard let served = registry.listeners[listener],
       let pool = connectionBudget.acquire(mayUseReserve: listener.servesHealthChecks)
     else {
@@ -33,23 +33,23 @@ extension EdgeReactor {
       connections.remove(key)
       return sockets.close(socket, discardsOutput: false)
     }
+    connection.watchSignIn()
     start(connection)
   }
 
   /// How many slots a full node examines for one new client.
-  private static let strangerSearchLength = 64
+  private static let roomSearchLength = 64
 
-  /// Makes room for a new client. Otherwise, clients without any grant could keep all users out.
+  /// Closes a client that has not signed in. Otherwise, strangers or anonymous readers could keep all users out.
   ///
   /// The search goes round all slots. The new client gets the one that it has just passed, and so has a whole round to
   /// sign in.
-  private func closeStranger(for socket: ClientSocket) {
+  private func makeRoom(for socket: ClientSocket) {
     let carrier = sockets.carrier(of: socket)
-    for _ in 0..<min(connections.slotCount, Self.strangerSearchLength) {
-      strangerSearchSlot = (strangerSearchSlot + 1) % connections.slotCount
-      guard let connection = connections[slot: strangerSearchSlot], connection.isStranger, connection !== carrier else {
-        continue
-      }
+    for _ in 0..<min(connections.slotCount, Self.roomSearchLength) {
+      roomSearchSlot = (roomSearchSlot + 1) % connections.slotCount
+      guard let connection = connections[slot: roomSearchSlot], connection !== carrier else { continue }
+      guard !connection.access.identity.isSignedIn, !connection.traits.contains(.isOfNode) else { continue }
       guard !connection.isClosed, !connection.isFromReserve, !connection.status.carriesClients else { continue }
       connection.recordRefusal(.limit, "The node has no room for more connections, and this client had not signed in.")
       return close(connection)

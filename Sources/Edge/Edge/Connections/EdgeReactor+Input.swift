@@ -73,13 +73,17 @@ extension EdgeReactor {
       swap(&events, &extras.eventsAfterInput)
     }
     measured {
-      for (_, work) in waiting where !connection.isClosed && !(connection.session is ClosingProtocol) { work() }
-      if !waiting.isEmpty { memory.recount(connection) }
+      if !waiting.isEmpty {
+        publishing.beginInput(of: connection.key, at: now)
+        for (_, work) in waiting where connection.acceptsProtocol { work() }
+        endInput(of: connection)
+        memory.recount(connection)
+      }
       if connection.isReaderScheduled { reading.advanceReader(of: connection) }
     }
     var mayContinue: Bool { !connection.isClosed && !connection.isInputPaused && !connection.isWaitingForTurn }
     // A protocol can have yielded within input that it keeps itself.
-    if mayContinue, connection.undecodedBytes > 0 || connection.session.unfinishedBytes > 0 {
+    if mayContinue, connection.undecodedBytes > 0 || connection.keptBytes > 0 {
       receiveRest(on: connection)
     }
     if connection.mayReadMore, mayContinue { measured { readSocket(of: connection) } }
@@ -133,25 +137,26 @@ extension EdgeReactor {
 
   private func receive(_ bytes: UnsafeMutableRawBufferPointer, on connection: Connection) {
     publishing.beginInput(of: connection.key, at: now)
-    defer {
-      let published = publishing.endInput()
-      if published > 0, isCongested { turns.countDuringCongestion(published, of: connection) }
-    }
+    defer { endInput(of: connection) }
     let session = connection.session
     // A decoder may remember how far it has got, so it must never get less than before.
     let seen = connection.undecodedBytes - connection.unseenBytes
     var unseen = 0
     consumeInput(bytes, of: connection) { input in
       var consumed = 0
-      var end = min(input.count, max(seen, Self.inputPortion))
+      var end = min(input.count, max(seen, connection.strangerWindow ?? Self.inputPortion))
       while true {
-        consumed += session.receive(UnsafeMutableRawBufferPointer(rebasing: input[consumed..<end]), from: connection)
+        consumed += pass(UnsafeMutableRawBufferPointer(rebasing: input[consumed..<end]), to: session, of: connection)
         unseen = input.count - end
-        guard unseen > 0, connection.acceptsInput, connection.session === session else { return consumed }
+        let window = connection.strangerWindow
+        guard unseen > 0 || window != nil else { return consumed }
+        guard connection.acceptsInput, connection.session === session else { return consumed }
         guard !connection.isInputPaused, !connection.isWaitingForTurn else { return consumed }
+        if let window, end - consumed >= window { connection.refuseLargeMessage() }
+        guard unseen > 0, connection.acceptsInput else { return consumed }
         let hasProgressed = consumed > 0 || end > seen
         if hasProgressed, connection.yieldTurn() { return consumed }
-        end = min(input.count, end + Self.inputPortion)
+        end = min(input.count, window.map { consumed + $0 } ?? end + Self.inputPortion)
       }
     }
     guard connection.acceptsInput else { return }
@@ -160,6 +165,25 @@ extension EdgeReactor {
     // The rest is for another protocol.
     if unseen > 0, connection.acceptsInput, !connection.isInputPaused { turns.add(connection) }
     memory.countInput(of: connection)
+  }
+
+  /// Returns how many bytes the protocol has consumed. They count as kept, except for those that it has released.
+  private func pass(_ input: UnsafeMutableRawBufferPointer, to session: any ClientProtocol, of connection: Connection)
+    -> Int
+  {
+    // The clients of a carrier receive while it does.
+    let outer = exchange(&releasedOffset, with: -connection.keptBytes)
+    defer { releasedOffset = outer }
+    let consumed = session.receive(input, from: connection)
+    if connection.session === session, connection.traits.isDisjoint(with: [.keepsNoInput, .discardsInput]) {
+      connection.keptBytes = max(0, consumed - releasedOffset)
+    }
+    return consumed
+  }
+
+  private func endInput(of connection: Connection) {
+    let published = publishing.endInput()
+    if published > 0, isCongested { turns.countDuringCongestion(published, of: connection) }
   }
 
   /// Passes the remaining and the new input to `consume`, which returns how many bytes it consumed. The rest is kept.

@@ -24,8 +24,7 @@ final class MemoryBudgets: EdgeService {
   private static let streamFilterAllowance = 32 << 10
   private static let streamOutputAllowance = 4 << 10
   private static let streamInputAllowance = 4 << 10
-  /// This much is never counted. The limit of connections bounds it.
-  private static let smallestAllowance = 4 << 10
+  private static let smallestAllowance = Reservation.freeBytes
   /// The part of its budget that a user keeps in a full node.
   private static let scarceBudgetDivisor = 32
 
@@ -167,7 +166,7 @@ final class MemoryBudgets: EdgeService {
   // MARK: Input and output
 
   private func heldInput(of connection: Connection) -> Int {
-    var bytes = connection.session.unfinishedBytes
+    var bytes = connection.keptBytes
     if connection.undecodedBytes > 0 {
       // Input that waits behind a complete message is at most one read, and a client that may do something cannot avoid
       // it.
@@ -202,6 +201,7 @@ final class MemoryBudgets: EdgeService {
 
   /// Call this when what the node holds for a client may have shrunk.
   @inline(__always) func recount(_ connection: Connection) {
+    if connection.extras?.reserved?.bytes == 0 { connection.changeExtras { $0.reserved = nil } }
     if !outputCharges.isEmpty, outputCharges[connection.key] != nil { count(connection) }
   }
 
@@ -232,9 +232,17 @@ final class MemoryBudgets: EdgeService {
 }
 
 extension Connection {
+  func makeReservation(of bytes: Int) -> Reservation {
+    let total = extras?.reserved ?? Reservation.Total()
+    changeExtras { $0.reserved = total }
+    let reservation = Reservation(bytes, in: total)
+    countMemory()
+    return reservation
+  }
+
   /// The memory that the node holds for this client alone until the client accepts more.
   fileprivate var heldBytes: Int {
-    output.ownBytes + status.heldBytes + waitingBytes + waitingWorkBytes
+    output.ownBytes + (extras?.reserved?.bytes ?? 0) + waitingBytes + waitingWorkBytes
       + (reader.map { $0.heldBytes + ($0.poll?.collected?.events.count ?? 0) } ?? 0)
   }
 }

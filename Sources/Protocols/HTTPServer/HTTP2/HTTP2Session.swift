@@ -41,7 +41,7 @@ final class HTTP2Session: ClientProtocol {
 
   // MARK: The connection
 
-  var profile: ClientProfile { ClientProfile(http.transport) }
+  var profile: ClientProfile { ClientProfile(http.transport, traits: [.isCarrier, .keepsNoInput]) }
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
@@ -49,6 +49,10 @@ final class HTTP2Session: ClientProtocol {
     case .outputSent: schedule()
     case .timer: timerFired(client)
     case .drain: drain(client)
+    case .signInExpired:
+      // GOAWAY tells a balancer which of its requests to repeat on a new connection.
+      server.finish()
+      flush()
     case .ended: connectionEnded(client)
     default: client.handleByDefault(event)
     }

@@ -7,19 +7,21 @@ import Testing
 
 @testable import Edge
 
-/// A protocol that has no thought for limits, and ignores every refusal. It waits for a complete line, however long
-/// that is. Then each `p` in it becomes a message, and each `c` a command.
+/// A protocol that has no thought for limits, and ignores every refusal. It copies its input until a line is
+/// complete. Then each `p` in it becomes a message, and each `c` a command.
 private final class CarelessProtocol: ClientProtocol {
   static let payload = Bytes(String(repeating: "x", count: 1000))
 
   let profile: ClientProfile
   private var commands = 0
+  private var line: [UInt8] = []
 
   init(_ transport: Transport) { profile = ClientProfile(transport) }
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
-    guard let end = input.lastIndex(of: UInt8(ascii: "\n")) else { return 0 }
-    for byte in input[..<end] {
+    line += input
+    guard line.last == UInt8(ascii: "\n") else { return input.count }
+    for byte in exchange(&line, with: []) {
       if byte == UInt8(ascii: "p") { _ = try? client.publish(Self.payload, to: Bytes("a")) }
       guard byte == UInt8(ascii: "c") else { continue }
       let command = ConsumerOperation.open(
@@ -27,7 +29,7 @@ private final class CarelessProtocol: ClientProtocol {
       client.ask(ShardID(0), .consumer(command)) { (_: Result<Consumer, ShardError>) in }
       commands += 1
     }
-    return end + 1
+    return input.count
   }
 
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {}
@@ -38,8 +40,8 @@ private struct CarelessPlugin: Plugin {
     "Careless", option: "careless", tlsOption: "careless-tls", applicationProtocols: [])
 
   func install(in registry: Registry) {
-    let session = CarelessProtocol(registry.transport("careless"))
-    registry.listeners[Self.listener] = Registry.Listener(makeSession: { session })
+    let transport = registry.transport("careless")
+    registry.listeners[Self.listener] = Registry.Listener(makeSession: { CarelessProtocol(transport) })
   }
 }
 
@@ -81,7 +83,7 @@ struct CarelessPluginTests {
     #expect(storedBytes == 0)
   }
 
-  @Test("The input that it never consumes ends at the budget for memory")
+  @Test("The input that it copies and never reports ends at the budget for memory")
   func input() throws {
     let clients = try (0..<20).map { _ in try harness.connect(speaking: CarelessPlugin.listener) }
     let piece = String(repeating: "x", count: 32 << 10)

@@ -97,12 +97,46 @@ struct InputCostTests {
     #expect(clients.prefix(15).allSatisfy { $0.hasEnded } && !clients.suffix(2).contains { $0.hasEnded })
   }
 
+  @Test("Finished messages count for nothing, wherever the reads end")
+  func finished() throws {
+    let harness = try EdgeHarness()
+    let client = try harness.connect(sending: TestClient.upgrade)
+    let header: [UInt8] = [0x81, 100 | 0x80, 0, 0, 0, 0]
+    let half = [UInt8](repeating: 0x20, count: 50)
+    client.send(header + half)
+    for _ in 0..<3 {
+      client.send(half + header + half)
+      harness.settle()
+      #expect(harness.edge.connections[slot: 0]?.keptBytes == header.count + half.count)
+    }
+    client.send(half)
+    harness.settle()
+    #expect(try #require(harness.edge.connections[slot: 0]).extras == nil)
+  }
+
+  @Test("A large batch takes several turns, and the next request does not overtake it")
+  func batch() throws {
+    let harness = try EdgeHarness(shards: 1)
+    let client = try harness.connect()
+    harness.loop.timeOfWork = .milliseconds(5)
+    let events = repeatElement(#"{"topic":"a","data":1}"#, count: 1024) + ["{}"]
+    client.send(post("/v1/publish", "[\(events.joined(separator: ","))]") + post("/v1/topics/a", Self.line))
+    client.finishSending()
+    harness.turn()
+    #expect(harness.shards[0].log.count == 256)
+    harness.advance(by: .seconds(3))
+    let responses = client.responses()
+    #expect(responses.map(\.status) == [200, 200])
+    #expect(responses.first?.body.contains(#""published":1024,"failed":1"#) == true)
+    #expect(harness.shards[0].log.firstIndex { $0.count > Self.line.count } == 1024)
+  }
+
   @Test("A large body is not kept for a client that may not send it, and the connection stays usable")
   func refusedBody() throws {
     let fixture = try AccessFixture()
     let body = String(repeating: "x", count: 100_000)
     let client = try fixture.harness.connect(sending: String(post("/v1/topics/a", body).dropLast()))
-    #expect(fixture.harness.edge.client(inSlot: 0)?.session.unfinishedBytes == 0)
+    #expect(fixture.harness.edge.connections[slot: 0]?.keptBytes == 0)
     client.send("x" + post("/v1/topics/orders/1", body, try fixture.bearer("writer")))
     fixture.harness.settle()
     #expect(client.responses().map(\.status) == [401, 200])

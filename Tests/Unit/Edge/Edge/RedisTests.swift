@@ -82,9 +82,15 @@ struct RedisTests {
     #expect(harness.shards[0].heldFilters.count == 256)
     harness.settle()
     #expect(client.words().last == ":600")
+    // These steps change nothing, so no answer of a shard starts the next one.
+    client.send("UNSUBSCRIBE " + (0..<600).map { "d\($0)" }.joined(separator: " ") + "\r\n")
+    harness.settle()
+    #expect(client.words().suffix(2) == ["d599", ":600"])
 
-    let silent = try harness.connect(
-      speaking: .redis, sending: "CLIENT REPLY OFF\n" + String(repeating: "x\n", count: 300) + "CLIENT REPLY ON\n")
+    let silent = try harness.connect(speaking: .redis)
+    harness.loop.timeOfWork = .milliseconds(1)
+    silent.send("CLIENT REPLY OFF\n" + String(repeating: "x\n", count: 300) + "CLIENT REPLY ON\n")
+    for _ in 0..<10 { harness.turn() }
     #expect(silent.received.isEmpty)
     harness.advance(by: .milliseconds(20))
     #expect(silent.words() == ["+OK"])
@@ -124,7 +130,6 @@ struct RedisTests {
       try harness.connect(speaking: .redis), try harness.connect(speaking: .redis),
       try harness.connect(speaking: .redis)
     )
-    // The pause between these commands uses the same timer.
     busy.send(String(repeating: "x\n", count: 300))
     harness.settle()
     harness.advance(by: .seconds(9))

@@ -38,7 +38,7 @@ extension AccessService {
     guard let connection = connections[waiting.connection], !connection.isClosed else {
       return countUnanswered(waiting)
     }
-    if let result = use(turn, waiting, connection) { connection.notify(.signedIn(result)) }
+    if let result = use(turn, waiting, connection) { connection.finishSignIn(result) }
   }
 
   private func use(_ turn: PasswordGate.Turn, _ waiting: WaitingPassword, _ connection: Connection) -> SignInResult? {
@@ -82,7 +82,7 @@ extension AccessService {
       guard let waiting = waitingPasswords.removeValue(forKey: number) else { continue }
       countUnanswered(waiting)
       guard let connection = connections[waiting.connection], !connection.isClosed else { continue }
-      connection.notify(.signedIn(.unavailable(Self.crowded)))
+      connection.finishSignIn(.unavailable(Self.crowded))
     }
   }
 

@@ -39,9 +39,9 @@ extension AccessService {
     for early in exchange(&earlySignIns, with: []) {
       guard let connection = connections[early.connection], !connection.isClosed else { continue }
       if !lacksLists(for: early.credentials, of: connection) {
-        if let result = signIn(connection, with: early.credentials) { connection.notify(.signedIn(result)) }
+        if let result = signIn(connection, with: early.credentials) { connection.finishSignIn(result) }
       } else if early.until <= now {
-        connection.notify(.signedIn(unavailable(Self.listsAreMissing, connection)))
+        connection.finishSignIn(unavailable(Self.listsAreMissing, connection))
       } else {
         earlySignIns.append(early)
       }

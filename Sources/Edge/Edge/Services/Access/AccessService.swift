@@ -206,13 +206,13 @@ final class AccessService: EdgeService {
         scheduleQuestion(about: credentials, entry.digest, after: validFor)
       }
       for password in entry.passwords { passwordWasRight(password) }
-      for connection in waiting(entry) { connection.notify(.signedIn(.accepted(access))) }
+      for connection in waiting(entry) { connection.finishSignIn(.accepted(access)) }
     case .refused(let reason): refuse(entry, password?.refusal ?? SignInRefusal(reason))
     case .unavailable(let reason):
       if let renewal = known[entry.digest]?.renewal {
         scheduleQuestion(about: renewal.credentials, entry.digest, after: Self.retryDelay)
       }
-      for connection in waiting(entry) { connection.notify(.signedIn(unavailable(reason, connection))) }
+      for connection in waiting(entry) { connection.finishSignIn(unavailable(reason, connection)) }
     }
   }
 
@@ -305,7 +305,7 @@ final class AccessService: EdgeService {
     refusals.removeAll { $0.at <= now }
     for refusal in due {
       guard let connection = connections[refusal.connection], !connection.isClosed else { continue }
-      connection.notify(.signedIn(.refused(refusal.reason)))
+      connection.finishSignIn(.refused(refusal.reason))
     }
     continueEarlySignIns()
     advancePasswords()

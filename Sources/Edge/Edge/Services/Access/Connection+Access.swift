@@ -10,7 +10,12 @@ extension Connection {
   var socketCredentials: Credentials? { edge.sockets.credentials(of: socket) }
   var isAccessCurrent: Bool { edge.access.isCurrent(access) }
 
-  func signIn(with credentials: Credentials) -> SignInResult? { edge.access.signIn(self, with: credentials) }
+  func signIn(with credentials: Credentials) -> SignInResult? {
+    let result = edge.access.signIn(self, with: credentials)
+    if result == nil { awaitCredentialCheck() }
+    return result
+  }
+
   func use(_ access: ClientAccess?) -> String? {
     let refusal = edge.access.apply(access ?? edge.access.everybody, to: self)
     if refusal == nil, access?.identity.isDevice == true { edge.registry.deviceSignedIn?(self) }
@@ -40,6 +45,7 @@ extension Connection {
     }
     if new.digest != nil { new.connections.insert(key) }
     if new.identity.expiresAt != old.identity.expiresAt { watchExpiry() }
+    watchSignIn()
   }
 
   /// Whether the client may still receive everything that it has subscribed to.

@@ -1,0 +1,65 @@
+internal import Core
+internal import EdgeKit
+
+/// The time that a stranger has to sign in.
+struct SignInDeadline {
+  let at: Instant
+  /// Its credentials came in time, and the node has not answered yet.
+  var isChecking = false
+}
+
+/// What a client gets before it has a grant, whatever it speaks: `strangerBytes` for a message, and `signInTime`.
+extension Connection {
+  /// How many bytes that it has not consumed the protocol may see at once; nil for any number. One byte beyond the
+  /// limit lets a protocol refuse the message in its own words.
+  var strangerWindow: Int? {
+    isStranger && !traits.contains(.isCarrier) ? RequestLimits.strangerBytes + 1 - keptBytes : nil
+  }
+
+  func refuseLargeMessage() {
+    recordRefusal(.tooLarge, "Before signing in, a message can have at most \(RequestLimits.strangerBytes) bytes.")
+    closeWhenSent()
+  }
+
+  /// Call this when the client may have become a stranger, or ceased to be one.
+  func watchSignIn() {
+    guard !isClosed, !traits.contains(.isCarrier) else { return }
+    if !isStranger {
+      signInDeadline = nil
+      // A carrier never signs in. It is enough that one of its clients has.
+      edge.sockets.carrier(of: socket)?.signInDeadline = nil
+    } else if signInDeadline == nil {
+      startSignInTime()
+    }
+  }
+
+  private func startSignInTime() {
+    let end = edge.now + RequestLimits.signInTime
+    signInDeadline = SignInDeadline(at: end)
+    edge.visits.request(Int(key.index), at: end)
+  }
+
+  /// Late credentials gain no time. Otherwise a client could stay by sending one wrong password after the other.
+  func awaitCredentialCheck() {
+    if let deadline = signInDeadline, edge.now < deadline.at { signInDeadline?.isChecking = true }
+  }
+
+  func finishSignIn(_ result: SignInResult) {
+    signInDeadline?.isChecking = false
+    notify(.signedIn(result))
+  }
+
+  func checkSignInTime() {
+    guard let deadline = signInDeadline, isStranger, acceptsProtocol else { return }
+    guard deadline.at <= edge.now, !deadline.isChecking else {
+      return edge.visits.request(Int(key.index), at: deadline.at)
+    }
+    if status.needsNoGrant { return startSignInTime() }
+    notify(.signInExpired)
+    guard isStranger, acceptsProtocol else { return }
+    // Its clients have deadlines of their own.
+    if status.carriesClients { return startSignInTime() }
+    recordRefusal(.credentials, "The client has not signed in in time.")
+    closeWhenSent()
+  }
+}

@@ -1,0 +1,33 @@
+/// Memory that counts for a client for as long as this object exists. Keep it beside what it stands for.
+///
+/// The edge counts input and output itself. This is for what a protocol makes of them, such as a compiled pattern.
+public final class Reservation {
+  /// This much is never counted. The limit of connections bounds it.
+  @inlinable public static var freeBytes: Int { 4 << 10 }
+
+  /// The sum for one client. A reservation can outlive its client.
+  package final class Total {
+    package fileprivate(set) var bytes = 0
+
+    package init() {}
+  }
+
+  private let bytes: Int
+  private let total: Total
+
+  package init(_ bytes: Int, in total: Total) {
+    self.bytes = bytes
+    self.total = total
+    total.bytes += bytes
+  }
+
+  deinit { total.bytes -= bytes }
+}
+
+extension ClientCommands {
+  /// Replaces a reservation. A small one allocates nothing.
+  @inline(__always) public func reserve(_ bytes: Int, in reservation: inout Reservation?) {
+    reservation = nil
+    if bytes > Reservation.freeBytes { reservation = makeReservation(of: bytes) }
+  }
+}

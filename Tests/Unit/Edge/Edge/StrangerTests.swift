@@ -1,0 +1,96 @@
+import Access
+import Core
+import EdgeKit
+import HTTPServer
+import MQTTServer
+import Redis
+import Testing
+
+@testable import Edge
+
+@Suite("What a client gets before it signs in")
+struct StrangerTests {
+  private let fixture: AccessFixture
+  private var harness: EdgeHarness { fixture.harness }
+
+  init() throws { fixture = try AccessFixture("user writer publish a") }
+
+  @Test("It has ten seconds on every protocol", arguments: [ListenerProtocol.http, .mqtt, .redis, LinePlugin.listener])
+  func time(listener: ListenerProtocol) throws {
+    let client = try harness.connect(speaking: listener)
+    harness.advance(by: .seconds(9))
+    #expect(!client.hasEnded)
+    harness.advance(by: .seconds(2))
+    #expect(client.hasEnded)
+  }
+
+  @Test("Refused requests gain no time, while health checks and users keep their connections")
+  func requests() throws {
+    let texts = [post("/v1/topics/a", "x"), request("/healthz"), post("/v1/topics/a", "x", try fixture.bearer("writer"))]
+    let clients = try texts.map { _ in try harness.connect() }
+    for _ in 0..<8 {
+      for (client, text) in zip(clients, texts) where !client.hasEnded { client.send(text) }
+      harness.advance(by: .seconds(4))
+    }
+    #expect(clients.map { $0.responses().count } == [3, 8, 8])
+    #expect(clients.map(\.hasEnded) == [true, false, false])
+  }
+
+  @Test("A trusted proxy keeps its idle connections")
+  func proxy() throws {
+    let control = try AccessFixture.control("user writer publish a")
+    let harness = try EdgeHarness {
+      $0.access = SharedAccess(control)
+      $0.trustedProxies = [AddressRange("10.0.0.0/8")].compactMap(\.self)
+    }
+    let client = try harness.connect(from: "10.0.0.1")
+    harness.advance(by: .seconds(60))
+    #expect(!client.hasEnded)
+  }
+
+  @Test("One wrong password after the other gains no time")
+  func guesses() throws {
+    let client = try harness.connect(speaking: .redis)
+    harness.advance(by: .seconds(9))
+    client.send((0..<100).map { "AUTH writer guess\($0)\r\n" }.joined())
+    for _ in 0..<6 {
+      harness.settle()
+      harness.pages.checkPasswords()
+      harness.advance(by: .seconds(1))
+    }
+    #expect(client.hasEnded)
+  }
+
+  @Test(
+    "No protocol sees a large message, even if it arrives at once",
+    arguments: [ListenerProtocol.mqtt, .redis, LinePlugin.listener])
+  func size(listener: ListenerProtocol) throws {
+    let client = try harness.connect(speaking: listener)
+    // A CONNECT of 32 KiB.
+    if listener == .mqtt { client.send([0x10, 0x80, 0x80, 0x02, 0, 4] + Array("MQTT".utf8) + [5]) }
+    client.send(String(repeating: "x", count: RequestLimits.strangerBytes + 1) + "\r\n")
+    harness.settle()
+    #expect(client.hasEnded && client.received.isEmpty)
+  }
+
+  @Test("The limit ends with the sign-in, also within one read")
+  func pipelined() throws {
+    let body = String(repeating: "x", count: 3 * RequestLimits.strangerBytes)
+    #expect(try fixture.status(post("/v1/topics/a", body, try fixture.bearer("writer"))) == 200)
+  }
+
+  @Test("Anonymous readers that fill the node keep out no user, and displace none")
+  func fullOfReaders() throws {
+    let fixture = try AccessFixture()
+    let harness = fixture.harness
+    harness.edge.limitConnections(to: 10)
+    func fill() throws {
+      for _ in 0..<20 { _ = try harness.connect(sending: request("/v1/events?topic=news/1", eventStream)) }
+    }
+    try fill()
+    let user = try harness.connect(sending: post("/v1/topics/orders/1", "x", try fixture.bearer("writer")))
+    try fill()
+    #expect(user.responses().map(\.status) == [200] && !user.hasEnded)
+    #expect(harness.edge.connectionCount == 10)
+  }
+}
