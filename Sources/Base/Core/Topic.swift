@@ -23,15 +23,27 @@ public struct Topic: Hashable, Sendable, CustomStringConvertible {
 
   /// Returns why `bytes` are not a valid topic, or nil if they are.
   public static func validationError(_ bytes: UnsafeRawBufferPointer) -> TopicError? {
-    // Nearly all topics consist of these characters: letters, digits and `/-_.:`, among others.
-    if (1...maximumLength).contains(bytes.count), bytes.allSatisfy({ $0 > UInt8(ascii: "+") && $0 < 0x7f }) {
-      return nil
-    }
+    if (1...maximumLength).contains(bytes.count), hasOnlyCommonCharacters(bytes) { return nil }
     if let error = sharedValidationError(bytes, noun: "topic") { return error }
     for byte in bytes where byte == UInt8(ascii: "+") || byte == UInt8(ascii: "#") {
       return TopicError("a topic must not contain the wildcards '+' and '#'; use them only in filters, to subscribe")
     }
     return nil
+  }
+
+  /// Nearly all topics consist of the characters from `,` to `~`. Every publish is checked, so this takes eight at once.
+  private static func hasOnlyCommonCharacters(_ bytes: UnsafeRawBufferPointer) -> Bool {
+    guard bytes.count >= 8 else { return bytes.allSatisfy { $0 > UInt8(ascii: "+") && $0 < 0x7f } }
+    func areCommon(at index: Int) -> Bool {
+      let word = bytes.loadUnaligned(fromByteOffset: index, as: UInt64.self)
+      // Adding 0x54 sets the highest bit of a byte from 0x2c on, and adding 1 from 0x7f on. Only a byte that has the bit
+      // already can carry into the next.
+      let uncommon = word | ~(word &+ 0x5454_5454_5454_5454) | (word &+ 0x0101_0101_0101_0101)
+      return uncommon & 0x8080_8080_8080_8080 == 0
+    }
+    var index = bytes.count - 8
+    while index > 0, areCommon(at: index) { index -= 8 }
+    return index <= 0 && areCommon(at: 0)
   }
 
   /// Checks the rules that topics and filters share.

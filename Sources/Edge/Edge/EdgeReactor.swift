@@ -92,7 +92,7 @@ public final class EdgeReactor: EdgeState {
     reading = ReadingService(self)
     polls = PollService(self)
     storedCursors = StoredCursorService(self)
-    registry = Registry(self)
+    registry = Registry(self, Authority(self))
     for plugin in plugins { plugin.install(in: registry) }
     if registry.providesStoredAccess { access.control?.policy.stored = .unknown }
     for (encoder, transport) in registry.formats { fanout.addFormat(encoder, of: transport) }
@@ -326,23 +326,7 @@ extension EdgeReactor: EdgeCommands {
   public func client(inSlot slot: Int) -> Client? { connections[slot: slot] }
   public func makeSweep() -> Sweep { Sweep(0..<connections.slotCount, used: connections.count) }
 
-  public func publish(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket) {
-    publishing.enqueue(encoded: record, ticket)
-  }
   public func hasRoom(for bytes: Int, in shard: ShardID) -> Bool { publishing.hasRoom(for: bytes, in: shard) }
-
-  public func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool) {
-    guard !settings.isForming else { return }
-    NewMessage.with(topic: Bytes(topic), type: Bytes(type), contentType: Bytes("application/json"), payload: json) {
-      message in
-      message.draft.flags = isStored ? [.text, .json] : [.text, .json, .unstored]
-      if isStored {
-        publishing.enqueue(&message, hasOwner: false, owner: .implicit, .none)
-      } else {
-        publishing.unstored.append(message, .none, at: wallTime)
-      }
-    }
-  }
 
   public func accept(_ socket: any CarriedSocket, within carrier: Client, speaking listener: ListenerProtocol) {
     accept(sockets.add(socket, within: carrier.connection), from: carrier.address, speaking: listener)

@@ -7,9 +7,9 @@ public protocol CarriedSocket: AnyObject {
   var client: SlotKey? { get set }
   var unsentBytes: Int { get }
 
-  func receive(into target: UnsafeMutableRawBufferPointer) -> ClientInput
+  func receive(into target: inout MutableRawSpan) -> ClientInput
   /// Returns how many bytes were accepted; nil if the socket has ended.
-  func send(_ bytes: UnsafeRawBufferPointer) -> Int?
+  func send(_ bytes: RawSpan) -> Int?
   func finishSending()
   func close()
 }

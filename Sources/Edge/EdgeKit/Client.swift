@@ -5,14 +5,8 @@ public import Reading
 public import Security
 
 /// A connected client, as its protocol sees it. The commands check grants, limits and budgets themselves, so a protocol
-/// cannot forget them.
+/// cannot forget them. A command that is refused throws a `Problem`.
 public typealias Client = any ClientCommands
-
-public protocol ClientCommands: ConnectionCommands, AccessCommands, PublishingCommands, ReadingCommands,
-  ManagementCommands
-{
-  var context: EdgeContext { get }
-}
 
 /// The part of a client that is read without a call. Small properties stand together, so that the object needs no
 /// padding.
@@ -39,8 +33,7 @@ open class ClientState {
   public package(set) final var peerHasShutDown = false
   /// The node is full, and has accepted the client only for a health check.
   public package(set) final var isFromReserve = false
-  /// The user has used up its limit of messages with one that `isAdmitted`. A protocol that cannot refuse messages
-  /// pauses its input meanwhile.
+  /// The input waits, because the user has used up its limit `messages`; see `ClientTraits.waitsForRate`.
   public package(set) final var isThrottled = false
   /// The connection ends after the next complete write. Unlike after `closeWhenSent`, the protocol continues until
   /// then.
@@ -80,7 +73,11 @@ open class ClientState {
   deinit { borrowedOutput?.destroy() }
 }
 
-public protocol ConnectionCommands: ClientState {
+public protocol ClientCommands: ClientState {
+  var context: EdgeContext { get }
+
+  // MARK: The connection
+
   /// Sends the output at the end of this turn.
   func scheduleWrite()
   /// Call this when the protocol no longer pauses the input, or with `evenIfEmpty` when it can continue without further
@@ -115,27 +112,28 @@ public protocol ConnectionCommands: ClientState {
   func close()
   /// Closes a connection from the reserve as if the listener had refused it.
   func refuse(as listener: ListenerProtocol)
-}
 
-public protocol AccessCommands: ClientState {
+  // MARK: Access
+
   var isEncrypted: Bool { get }
   /// How the client has identified itself when it connected, for example with a certificate.
   var socketCredentials: Credentials? { get }
 
   /// Finds out who the client is. If the result is nil, the event `signedIn` follows.
   func signIn(with credentials: Credentials) -> SignInResult?
-  /// Uses the result for all further requests, or with nil signs the client out. Returns why that is not possible.
-  @discardableResult func use(_ access: ClientAccess?) -> String?
-  /// Continues with new credentials of the same user. Returns why that is not possible.
-  func renew(with result: SignInResult) -> String?
+  /// Uses the result for all further requests.
+  func use(_ access: ClientAccess) throws(Problem)
+  func signOut()
+  /// Continues with new credentials of the same user.
+  func renew(with result: SignInResult) throws(Problem)
   /// Ends what the client may no longer receive. Call it when a client with subscriptions has been told about its new
   /// access.
   func enforceAccess()
   /// Verifies the proof of a `TopicGrant`. The client holds the grant until it expires or is revoked, or the client
   /// becomes another user. Another grant for the same topic replaces it. Without access control, the result is nil.
-  func present(grant token: Bytes) -> Result<TopicGrant?, Problem>
+  @discardableResult func present(grant token: Bytes) throws(Problem) -> TopicGrant?
   /// Whether a `TopicGrant` of the client allows this. `allows` asks the rules and the token too.
-  func holdsGrant(_ action: Permissions.Action, _ topic: UnsafeRawBufferPointer) -> Bool
+  func holdsGrant(_ action: Permissions.Action, _ topic: RawSpan) -> Bool
   /// For a protocol in which each request brings its own grants.
   func dropGrants()
   /// Whether `signIn` would immediately give the same result for the same credentials.
@@ -151,31 +149,33 @@ public protocol AccessCommands: ClientState {
   func accessProblem(_ detail: String, topic: Bytes) -> Problem
   /// Records what an administrator has done.
   func recordCommand(_ command: String)
-}
 
-public protocol PublishingCommands: ClientState {
-  /// Returns why the message is refused, or nil. Its parts must be within `RequestLimits`, and its topic must be valid.
-  /// If the rule `--unstored` applies, the message has that flag afterwards. The user is charged with the message and
-  /// the size of its record.
-  func publish(_ message: inout NewMessage) -> Problem?
+  // MARK: Publishing
+
+  /// Checks the topic, the grant, the event type, all sizes and the user's limits. The user is charged with the message
+  /// and the size of its record.
+  func publish(_ message: inout NewMessage) throws(Problem)
+  /// Checks the user's limits once for the messages that `body` publishes, so that they do not cut a request in two.
+  /// This covers `RequestLimits.admittedMessages`. Each is charged, and passes all other checks.
+  func admitRequest(topic: Bytes, _ body: () throws(Problem) -> Void) throws(Problem)
   /// Why the user's limit `messages` admits no new request now, or nil. `publish` looks at it itself. The problem is
   /// not recorded yet.
   var rateProblem: Problem? { get }
   /// The same for the limit `writes`, at which `ask` looks too.
   var writeProblem: Problem? { get }
-}
 
-public protocol ReadingCommands: ClientState {
+  // MARK: Reading
+
   /// The commands for a protocol that has a `subscriber`.
   var subscriptions: any SubscriptionCommands { get }
-  /// Starts the only subscription of a client. Returns why it is refused, or nil.
-  func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) -> Problem?
-  /// Collects the available messages for one response. Returns why that is refused, or nil.
-  func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) -> Problem?
+  /// Starts the only subscription of a client.
+  func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) throws(Problem)
+  /// Collects the available messages for one response.
+  func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) throws(Problem)
   /// Completes a poll that waits for its first message now.
   func finishPoll()
   /// Finds out where a query starts, and delivers nothing. Subscriptions continue meanwhile.
-  func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, ShardError>) -> Void)
+  func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, Problem>) -> Void)
   /// Returns why the budgets do not cover a subscription to these filters alone, or nil.
   func budgetProblem(of filters: [Filter]) -> Problem?
 
@@ -191,11 +191,28 @@ public protocol ReadingCommands: ClientState {
   func countDelivery(of record: RecordView)
 
   /// Sends a request to a shard. `then` gets the reply, unless the client has gone. Messages need the grant
-  /// `subscribe`, and what other clients own needs `admin`, unless the protocol `checksGrants` itself. The user is
-  /// charged, see `FeatureEffect`.
-  func ask(
-    _ shard: ShardID, _ operation: ShardRequest.Operation, checksGrants: Bool,
-    then: @escaping (Result<ShardReply, Problem>) -> Void)
+  /// `subscribe`, and what other clients own needs `admin`, also when the reply arrives. What a request to a feature
+  /// needs is for that feature's service to check. The user is charged, see `FeatureEffect`.
+  func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<ShardReply, Problem>) -> Void)
+  /// Reads any topic. It needs the grant `admin` instead of `subscribe`.
+  func readAsAdministrator(
+    _ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
+
+  // MARK: What administrators see and do
+
+  /// Call this when the client is accepted, and stays for more than one request. Only then is it listed, and causes
+  /// events. Further calls do nothing.
+  func markConnected()
+  /// Says why the connection is about to end. The first reason counts.
+  func noteDisconnect(_ reason: DisconnectReason)
+  /// Ends the connection for an administrator. The protocol gets the event `accessEnded`, to tell the client.
+  func disconnect()
+
+  /// The number of the client's filters, and some of them.
+  func subscribedFilters(atMost limit: Int) -> (count: Int, filters: [Filter])
+  func isSubscribed(to topic: Topic) -> Bool
+  /// How many log entries of its shards the client has not reached, and how many bytes wait for it in the node.
+  var lag: (entries: Int, bytes: Int) { get }
 }
 
 /// Shorter forms.
@@ -208,33 +225,33 @@ extension ClientCommands {
   public func resumeInput() { resumeInput(evenIfEmpty: false) }
   public func accessProblem(_ detail: String) -> Problem { accessProblem(detail, topic: Bytes()) }
 
-  public func allows(_ action: Permissions.Action, _ text: UnsafeRawBufferPointer) -> Bool {
-    access.permissions.allows(action, text) || holdsGrant(action, text)
+  public func allows(_ action: Permissions.Action, _ text: RawSpan) -> Bool {
+    access.permissions.allows(action, text.buffer) || holdsGrant(action, text)
   }
   public func allows(_ action: Permissions.Action, _ text: Bytes) -> Bool {
-    text.withUnsafeBytes { allows(action, $0) }
+    allows(action, text.bytes)
   }
   public var isAdministrator: Bool { access.permissions.allows(.admin) }
 
-  /// Presents the grants of one request. Returns the first problem; the other grants count nevertheless, unless many
+  /// Presents the grants of one request. Throws the first problem; the other grants count nevertheless, unless many
   /// are refused.
-  public func present(grants tokens: [Bytes]) -> Problem? {
+  public func present(grants tokens: [Bytes]) throws(Problem) {
     guard tokens.count <= RequestLimits.filters else {
-      return Problem(.badRequest, "A request can have at most \(RequestLimits.filters) grants.")
+      throw Problem(.badRequest, "A request can have at most \(RequestLimits.filters) grants.")
     }
     var problems: [Problem] = []
     for token in tokens where problems.count < RequestLimits.refusedGrants {
-      if case .failure(let problem) = present(grant: token) { problems.append(problem) }
+      do { try present(grant: token) } catch { problems.append(error) }
     }
-    return problems.first
+    if let problem = problems.first { throw problem }
   }
 
   /// The same for a header or a property, in which commas separate the grants.
-  public func present(grantList list: Bytes) -> Problem? {
+  public func present(grantList list: Bytes) throws(Problem) {
     let tokens = list.array.split(maxSplits: RequestLimits.filters) {
       $0 == UInt8(ascii: ",") || $0 == UInt8(ascii: " ")
     }
-    return present(grants: tokens.map { Bytes(Array($0)) })
+    try present(grants: tokens.map { Bytes(Array($0)) })
   }
 
   /// Whether the client may do nothing but sign in.
@@ -250,9 +267,9 @@ extension ClientCommands {
     context.isAccessEnforced && !access.identity.isSignedIn ? accessProblem(detail) : nil
   }
 
-  /// Why `publish` would refuse this topic, or nil.
-  public func refusal(ofTopic topic: UnsafeRawBufferPointer, for grant: Permissions.Action = .publish) -> Problem? {
-    if Topic.isSystem(topic) {
+  /// Why the client may not publish to this topic, or nil.
+  public func refusal(ofTopic topic: RawSpan, for grant: Permissions.Action = .publish) -> Problem? {
+    if Topic.isSystem(topic.buffer) {
       let problem = Problem(
         .forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.")
       return recorded(problem, topic: Bytes(copying: topic))
@@ -261,9 +278,10 @@ extension ClientCommands {
       ? nil : accessProblem("You may not publish to this topic.", topic: Bytes(copying: topic))
   }
 
-  /// Why the user's limits do not admit a request of several messages, or nil. Its messages are then published with
-  /// `isAdmitted`.
-  public func admitRequest(topic: Bytes = Bytes()) -> Problem? {
+  public func admitRequest(_ body: () throws(Problem) -> Void) throws(Problem) { try admitRequest(topic: Bytes(), body) }
+
+  /// Why the user's limits admit no request to publish, or nil.
+  public func limitProblem(topic: Bytes) -> Problem? {
     guard let problem = rateProblem ?? writeProblem else { return nil }
     context.counters.publishErrors += 1
     return recorded(problem, topic: topic)
@@ -276,50 +294,36 @@ extension ClientCommands {
     }
   }
 
-  /// Publishes a plain message, and checks everything. The result comes to `publishFinished` with the returned number.
+  /// Publishes a plain message. The result comes to `publishFinished` with the returned number.
   public func publish(_ payload: Bytes, to topic: Bytes) throws(Problem) -> UInt32 {
-    if let error = topic.withUnsafeBytes(Topic.validationError) {
-      throw recorded(Problem(.badRequest, "Invalid topic: \(error.description)."), topic: topic)
-    }
-    let limit = context.clusterSettings.maximumMessage
-    guard payload.count <= limit else {
-      throw recorded(Problem(.contentTooLarge, "A message can have at most \(limit) bytes."), topic: topic)
-    }
     let number = context.requestNumbers.next()
-    let problem = NewMessage.with(topic: topic, payload: payload) { message in
-      message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
-      message.number = number
-      return publish(&message)
-    }
-    if let problem { throw problem }
+    var message = NewMessage(topic: topic.bytes, payload: payload.bytes)
+    message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
+    message.number = number
+    try publish(&message)
     return number
   }
 
-  public func read(
-    _ request: ReadRequest, from shard: ShardID, checksGrants: Bool = true,
-    then: @escaping (Result<ReadReply.Page, Problem>) -> Void
-  ) {
-    ask(shard, .read(request), checksGrants: checksGrants) { result in
-      then(
-        result.flatMap {
-          if case .read(let reply) = $0 {
-            reply.result.mapError { Problem($0) }
-          } else {
-            .failure(Problem(.unknownOutcome))
-          }
-        })
-    }
+  public func read(_ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void) {
+    ask(shard, .read(request)) { (result: Result<ShardReply, Problem>) in then(result.flatMap(\.page)) }
   }
 
   /// Sends a request to a feature, whose service has checked the grants.
   public func ask<Answer: FeatureValue>(
     _ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<Answer, ShardError>) -> Void
   ) {
-    ask(shard, operation, checksGrants: false) { result in
+    ask(shard, operation) { (result: Result<ShardReply, Problem>) in
       switch result {
       case .success(let reply): then(FeatureAnswer<Answer>(reply)?.result ?? .failure(.unknownOutcome))
       case .failure(let problem): then(.failure(problem.cause ?? .unknownOutcome))
       }
     }
+  }
+}
+
+extension ShardReply {
+  package var page: Result<ReadReply.Page, Problem> {
+    guard case .read(let reply) = self else { return .failure(Problem(.unknownOutcome)) }
+    return reply.result.mapError { Problem($0) }
   }
 }

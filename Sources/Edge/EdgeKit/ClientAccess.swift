@@ -47,12 +47,12 @@ public final class ClientAccess {
   package func isExpired(at now: WallTime) -> Bool { identity.expiresAt.map { $0 <= now } ?? false }
 
   /// The name with which a message on this topic is stamped; empty if it gets none.
-  @inline(__always) public func sender(on topic: UnsafeRawBufferPointer) -> Bytes {
-    guard let publicName, permissions.stamps(topic) else { return Bytes() }
+  @inline(__always) public func sender(on topic: RawSpan) -> Bytes {
+    guard let publicName, permissions.stamps(topic.buffer) else { return Bytes() }
     return publicName
   }
 
-  public func sender(on topic: Bytes) -> Bytes { topic.withUnsafeBytes { sender(on: $0) } }
+  public func sender(on topic: Bytes) -> Bytes { sender(on: topic.bytes) }
 
   /// Applies the current rules.
   package func update(_ identity: Identity, by policy: AccessPolicy) {

@@ -1,6 +1,7 @@
 public import Core
 public import Feeds
 public import Reading
+public import Security
 
 /// A protocol that clients speak. Each client has an object of its own, unless the protocol keeps no state.
 ///
@@ -19,10 +20,11 @@ public protocol ClientProtocol: AnyObject {
   func status(of client: Client) -> ClientStatus
 
   /// Handles input, and returns how many bytes it has consumed. The rest is passed again, with newer input after it.
+  /// It may be changed in place, for example to unmask it.
   ///
   /// The edge passes input in portions, and lets other clients go first when the turn's time is used up. If little
   /// input can be much work, as after decompression, also call `yieldTurn` between two messages.
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int
   /// The memory for input that the protocol has consumed, and keeps until its message is complete. The edge counts the
   /// input that is not consumed.
   var unfinishedBytes: Int { get }
@@ -60,9 +62,8 @@ public struct ClientStatus {
   /// The memory that the protocol holds for the client besides the output, where that can be much more than the client
   /// has sent.
   public let heldBytes: Int
-  /// Whether the client may still do what the protocol does for it outside of subscriptions. The edge checks those
-  /// itself.
-  public let mayContinue: Bool
+  /// The edge ends the client's access when it loses this. Its subscriptions and `filter` need no mention.
+  public let needs: AccessNeed?
   /// The identifier that the client has given itself; empty if it has none.
   public let name: Bytes
   /// Whether the client signs in only to look at the state of the node. That is possible before the node has the
@@ -71,17 +72,26 @@ public struct ClientStatus {
   /// Whether other clients use this connection. They sign in by themselves, so it has no user.
   public var carriesClients = false
   /// For a client without subscriptions that gets messages in another way. Administrators see it as its subscription.
+  /// The client needs the grant for it.
   public var filter: Filter?
   public var terms: ClientTerms?
   /// When the client has last shown that it is there. It stays zero for a client that cannot send.
   public var lastInput = Instant.zero
 
-  public init(isIdle: Bool = false, heldBytes: Int = 0, mayContinue: Bool = true, name: Bytes = Bytes()) {
+  public init(isIdle: Bool = false, heldBytes: Int = 0, needs: AccessNeed? = nil, name: Bytes = Bytes()) {
     self.isIdle = isIdle
     self.heldBytes = heldBytes
-    self.mayContinue = mayContinue
+    self.needs = needs
     self.name = name
   }
+}
+
+/// What a client must be allowed for as long as its protocol serves it.
+public enum AccessNeed {
+  case subscribe(Bytes)
+  /// For a message that is published after the client has gone. A `TopicGrant` ends before that, so it does not count.
+  case publishLater(Bytes)
+  case privilege(Permissions.Privilege)
 }
 
 public struct ClientTraits: OptionSet, Sendable {
@@ -96,8 +106,10 @@ public struct ClientTraits: OptionSet, Sendable {
   /// What the client has sent is handled even if it has gone without reading the replies. The connection ends with its
   /// input.
   public static var finishesInput: ClientTraits { ClientTraits(rawValue: 4) }
-  /// The client is a part of the node, and has no socket. Access rules and budgets do not apply to it.
-  public static var isOfNode: ClientTraits { ClientTraits(rawValue: 128) }
+  /// Beyond the limit `messages`, the edge lets the input wait instead of refusing messages; see `isThrottled`.
+  public static var waitsForRate: ClientTraits { ClientTraits(rawValue: 8) }
+  /// See `NodeAuthority.startClient`. It has no effect in a profile.
+  package static var isOfNode: ClientTraits { ClientTraits(rawValue: 128) }
 }
 
 /// What most protocols do.

@@ -4,8 +4,8 @@ public import Core
 public import Feeds
 public import Reading
 
-/// The edge of one event loop, as the services of protocols and features see it. Its commands act for the node, and
-/// check no grants.
+/// The edge of one event loop, as the services of protocols and features see it. It cannot publish: that needs a
+/// `Client`, or the `NodeAuthority`.
 public typealias EdgeContext = any EdgeCommands
 
 /// The part of an edge that is read without a call.
@@ -64,20 +64,13 @@ public protocol EdgeCommands: EdgeState, EdgeClock {
   /// All slots, divided into steps.
   func makeSweep() -> Sweep
 
-  /// The reply comes to `Registry.receive`.
+  /// Sends a request of a service, which must not contain messages. The reply comes to `Registry.receive`.
   func ask(_ shard: ShardID, _ request: ShardRequest)
-  /// Publishes a record that is already encoded. The result comes to `Registry.receive`.
-  func publish(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket)
-  /// Publishes an event of the node itself on a topic that begins with `$tidings/`, where no client can publish. The
-  /// caller limits the rate. The event is lost if its shard cannot accept it.
-  func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool)
   /// Whether records of this size join the shard's earlier ones in one batch. A shard refuses each batch on its own.
   func hasRoom(for bytes: Int, in shard: ShardID) -> Bool
 
   /// Accepts a client within the connection of another one.
   func accept(_ socket: any CarriedSocket, within carrier: Client, speaking listener: ListenerProtocol)
-  /// Adds a client through which the node itself reads. Its protocol must have the trait `isOfNode`, and write nothing.
-  func startClient(speaking session: any ClientProtocol) -> Client
   func socketReady(of client: SlotKey, _ events: SocketEvents)
 }
 
@@ -92,10 +85,6 @@ extension EdgeCommands {
   {
     payer?.charge(for: operation, at: now)
     ask(shard, ticket, operation)
-  }
-
-  public func publishEvent(_ type: String, on topic: String, _ json: Bytes) {
-    publishEvent(type, on: topic, json, isStored: true)
   }
 
   /// Returns a number in `0 ..< bound`.

@@ -1,4 +1,5 @@
 public import Core
+internal import Feeds
 public import Reading
 
 /// The configuration of the edge, with defaults for limits and timeouts.
@@ -83,6 +84,10 @@ public enum RequestLimits {
   public static var queuedResponseBytes: Int { 1 << 20 }
   /// Bytes of records that one client has published without a result. Beyond this, its input waits.
   public static var unansweredBytes: Int { 2 << 20 }
+  /// Messages in one batch.
+  public static var batch: Int { 10_000 }
+  /// The messages of one request for which the user's limits are checked only once. Further ones are checked singly.
+  public static var admittedMessages: Int { max(batch, TopicChange.maximumRecords) }
   /// Bytes of an event type, a content type, and an idempotency key.
   public static var typeLength: Int { 256 }
   public static var contentTypeLength: Int { 256 }

@@ -24,10 +24,10 @@ public protocol EventEncoder: AnyObject {
   func appendMessage(
     _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer)
   /// Appends what precedes a message of `length` bytes.
-  func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer)
+  func appendHead(cursor: RawSpan, before length: Int, into buffer: inout ByteBuffer)
   /// Appends head and message in one step, if the length is known in advance. Returns the length of the message, or nil
   /// if nothing was appended.
-  func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int?
+  func appendSimple(_ record: RecordView, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int?
   /// `positions` is the subscribers' cursor, if they should be told it.
   func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer)
   /// `positions` is where the stream continues. If nothing is appended, the client is disconnected.
@@ -39,8 +39,8 @@ extension EventEncoder {
   public var endsWithTopics: Bool { true }
   public var hasHeartbeats: Bool { false }
 
-  public func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer) {}
-  public func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int?
+  public func appendHead(cursor: RawSpan, before length: Int, into buffer: inout ByteBuffer) {}
+  public func appendSimple(_ record: RecordView, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int?
   { nil }
   public func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer) {}
 

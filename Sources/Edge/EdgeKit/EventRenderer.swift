@@ -32,7 +32,7 @@ public final class EventRenderer {
   }
 
   /// Returns the cursor that is sent with a message. It is valid until the next call.
-  @inline(__always) public func cursor(shards count: Int, _ position: (Int) -> Position) -> UnsafeRawBufferPointer {
+  @inline(__always) package func cursor(shards count: Int, _ position: (Int) -> Position) -> UnsafeRawBufferPointer {
     cursorText.removeAll()
     cursorText.append(contentsOf: cursorPrefix)
     if count == 1 {
@@ -48,9 +48,11 @@ public final class EventRenderer {
     return UnsafeRawBufferPointer(start: cursorText.readPointer, count: cursorText.count)
   }
 
-  public func cursor(_ positions: [Position]) -> UnsafeRawBufferPointer {
+  package func cursor(_ positions: [Position]) -> UnsafeRawBufferPointer {
     cursor(shards: positions.count) { positions[$0] }
   }
+
+  public func appendCursor(_ positions: [Position], into buffer: inout ByteBuffer) { buffer.append(cursor(positions)) }
 
   // MARK: Events
 
@@ -85,11 +87,11 @@ public final class EventRenderer {
 
   /// Appends `{"topic","cursor","position","time","duplicate"}`, or `{"topic","stored","time"}` for the offset 0.
   public func appendPublished(
-    _ topic: UnsafeRawBufferPointer, _ shard: ShardID, _ offset: Offset, _ time: WallTime, isDuplicate: Bool,
+    _ topic: RawSpan, _ shard: ShardID, _ offset: Offset, _ time: WallTime, isDuplicate: Bool,
     into buffer: inout ByteBuffer
   ) {
     buffer.appendObject { json in
-      json.member("topic", text: topic)
+      json.member("topic", text: topic.buffer)
       guard offset > .zero else { return addPosition(shard, offset, time, to: &json) }
       var position = 0..<0
       json.plainText("cursor") { text in

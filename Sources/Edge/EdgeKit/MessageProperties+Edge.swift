@@ -84,7 +84,7 @@ extension MessageProperties {
 
   /// The event type of a CloudEvent whose publisher has set no other; empty if there is none.
   public var cloudEventType: Bytes {
-    guard self["specversion"] != nil, let type = self["type"], type.withUnsafeBytes(EventType.problem) == nil else {
+    guard self["specversion"] != nil, let type = self["type"], EventType.problem(type.bytes) == nil else {
       return Bytes()
     }
     return type
@@ -93,21 +93,28 @@ extension MessageProperties {
 
 extension ClientCommands {
   /// Publishes a message with properties that have passed `validate`.
-  public func publish(_ message: inout NewMessage, with properties: MessageProperties) -> Problem? {
-    if properties.isEmpty { return publish(&message) }
+  public func publish(_ message: inout NewMessage, with properties: MessageProperties) throws(Problem) {
+    if properties.isEmpty { return try publish(&message) }
     if message.draft.flags.contains(.noMessage), !message.draft.flags.contains(.close) {
-      if properties.isOnlyTraceContext { return publish(&message) }
+      if properties.isOnlyTraceContext { return try publish(&message) }
       // Subscribers do not see a record that only renews a lease.
       message.draft.flags.remove(.noMessage)
     }
-    let type = properties.cloudEventType
-    return properties.encoded.withUnsafeBytes { encoded in
-      type.withUnsafeBytes { type in
-        message.properties = encoded
-        if message.type.isEmpty, message.draft.flags.isDisjoint(with: [.noMessage, .clear]) { message.type = type }
-        return publish(&message)
-      }
-    }
+    let takesType = message.type.isEmpty && message.draft.flags.isDisjoint(with: [.noMessage, .clear])
+    let cloudEventType = properties.cloudEventType
+    let ownType = message.type
+    let otherType = cloudEventType.bytes
+    let encoded = properties.encoded
+    var complete = NewMessage(
+      topic: message.topic, type: takesType ? otherType : ownType, contentType: message.contentType, key: message.key,
+      properties: encoded.bytes, payload: message.payload)
+    complete.draft = message.draft
+    complete.number = message.number
+    complete.expectedHead = message.expectedHead
+    complete.continuesRequest = message.continuesRequest
+    complete.endsRequest = message.endsRequest
+    complete.owner = message.owner
+    try publish(&complete)
   }
 }
 

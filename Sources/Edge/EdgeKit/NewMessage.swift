@@ -1,13 +1,13 @@
 public import Core
 public import Feeds
 internal import JSON
-public import Security
 
-/// A message that a client publishes. Its parts stay where they are, and need to be valid only during `publish`.
-public struct NewMessage: ~Copyable {
+/// A message that a client publishes. Its parts stay where they are, until `publish` copies them into the record.
+public struct NewMessage: ~Copyable, ~Escapable {
+  /// The edge sets its sender.
   public var draft: RecordDraft
-  public var topic, payload: UnsafeRawBufferPointer
-  public var type, contentType, key, properties: UnsafeRawBufferPointer
+  public let topic, payload: RawSpan
+  public let type, contentType, key, properties: RawSpan
   /// From `requestNumbers`. Without it, no result follows.
   public var number: UInt32?
   /// The message is stored only if this is the newest offset of its topic.
@@ -15,40 +15,27 @@ public struct NewMessage: ~Copyable {
   /// The shard stores the messages of one request together or not at all. Only the last one has a result.
   public var continuesRequest = false
   public var endsRequest = true
-  /// The user's limits do not refuse it, because they have admitted its request, or because it only ends something. It
-  /// is charged all the same.
-  public var isAdmitted = false
-  /// A record that only notes a read needs no more than `subscribe`. One in which the node says that a producer has
-  /// gone needs nothing.
-  public var grant: Permissions.Action? = .publish
-  /// Whose key and current value it is, if not that of the client's present user.
-  public var owner: Owner?
+  /// See `NodeAuthority.attribute`.
+  @usableFromInline package var owner: Owner?
 
-  @inlinable @inline(__always) public init(topic: UnsafeRawBufferPointer, payload: UnsafeRawBufferPointer) {
+  @_lifetime(copy topic, copy type, copy contentType, copy key, copy properties, copy payload)
+  @inlinable @inline(__always) public init(
+    topic: RawSpan, type: RawSpan = RawSpan(), contentType: RawSpan = RawSpan(), key: RawSpan = RawSpan(),
+    properties: RawSpan = RawSpan(), payload: RawSpan
+  ) {
     draft = RecordDraft()
-    let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
     self.topic = topic
+    self.type = type
+    self.contentType = contentType
+    self.key = key
+    self.properties = properties
     self.payload = payload
-    type = nothing
-    contentType = nothing
-    key = nothing
-    properties = nothing
   }
 
-  /// Calls `body` with a message of these parts.
-  public static func with<Result>(
-    topic: Bytes, type: Bytes = Bytes(), contentType: Bytes = Bytes(), key: Bytes = Bytes(),
-    properties: Bytes = Bytes(), payload: Bytes, _ body: (inout NewMessage) -> Result
-  ) -> Result {
-    func part(_ bytes: Bytes) -> UnsafeRawBufferPointer {
-      UnsafeRawBufferPointer(start: bytes.isEmpty ? nil : bytes.readPointer, count: bytes.count)
-    }
-    var message = NewMessage(topic: part(topic), payload: part(payload))
-    message.type = part(type)
-    message.contentType = part(contentType)
-    message.key = part(key)
-    message.properties = part(properties)
-    return withExtendedLifetime((topic, type, contentType, key, properties, payload)) { body(&message) }
+  /// The length of the record, without its key.
+  @inlinable package var lengthWithoutKey: Int {
+    let parts = topic.byteCount + type.byteCount + contentType.byteCount + properties.byteCount + payload.byteCount
+    return RecordLayout.headerSize + parts + draft.addedLength
   }
 
   /// What the message asks for that only a stored one can do, as the subject of a sentence; nil if there is nothing.
@@ -58,13 +45,13 @@ public struct NewMessage: ~Copyable {
     if draft.flags.contains(.close) { return "Closing a topic" }
     if draft.lease != nil { return "A lease" }
     if expectedHead != nil { return "A condition (If-Match)" }
-    let isPlain = !draft.flags.contains(.noMessage) && properties.first != TopicChange.layout
+    let isPlain = !draft.flags.contains(.noMessage) && properties.buffer.first != TopicChange.layout
     return isPlain && endsRequest && !continuesRequest ? nil : "A durable stream"
   }
 
-  @inlinable @inline(always) public func encode(key: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
+  @inlinable @inline(always) public func encode(key: RawSpan, into buffer: inout ByteBuffer) {
     draft.encode(
-      topic: topic, type: type, contentType: contentType, key: key, properties: properties, payload: payload,
+      topic: topic.buffer, type: type.buffer, contentType: contentType.buffer, key: key.buffer, properties: properties.buffer, payload: payload.buffer,
       into: &buffer)
   }
 }
@@ -96,13 +83,18 @@ public enum EventType {
 
   /// Returns what is wrong with an event type, or nil. It must be a single line, because server-sent events send it as
   /// one.
-  public static func problem(_ type: UnsafeRawBufferPointer) -> String? {
-    guard type.count <= RequestLimits.typeLength, isOneLine(type) else {
+  public static func problem(_ type: RawSpan) -> String? {
+    guard type.byteCount <= RequestLimits.typeLength, isOneLine(type) else {
       return "An event type must be a single line of at most \(RequestLimits.typeLength) bytes."
     }
-    let isReserved = reserved.withUTF8Buffer { type.starts(with: $0) }
+    let isReserved = reserved.withUTF8Buffer { type.buffer.starts(with: $0) }
     return isReserved ? "Event types that begin with 'tidings.' are reserved." : nil
   }
 
-  public static func isOneLine(_ text: UnsafeRawBufferPointer) -> Bool { text.allSatisfy { $0 >= 0x20 && $0 != 0x7f } }
+  public static func isOneLine(_ text: RawSpan) -> Bool { text.buffer.allSatisfy { $0 >= 0x20 && $0 != 0x7f } }
+}
+
+extension RawSpan {
+  /// For passing a span to a function of `Core`. The result must not outlive the span.
+  @inlinable @inline(__always) package var buffer: UnsafeRawBufferPointer { withUnsafeBytes { $0 } }
 }

@@ -32,6 +32,9 @@ public struct Problem: Error {
     if kind == .insufficientStorage { retryAfterSeconds = 10 }
   }
 
+  /// Whether the client lacks a grant, or must sign in.
+  public var isAboutAccess: Bool { kind == .unauthorized || (kind == .forbidden && cause == nil) }
+
   /// For a problem that only repeats what the edge has recorded, such as the result of `signIn`.
   public var asRecorded: Problem {
     var problem = self

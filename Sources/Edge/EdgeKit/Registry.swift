@@ -75,10 +75,17 @@ public final class Registry {
   /// By the tag of a `ClusterQuestion`. The reply is nil if the question or its answer is not valid.
   package var questions: [UInt8: (Bytes, _ reply: @escaping (Bytes?) -> Void) -> Void] = [:]
   private var services: [AnyObject] = []
+  private let authority: any NodeAuthority
 
   package static var timerKind: UInt8 { 9 }
 
-  package init(_ edge: EdgeContext) { self.edge = edge }
+  package init(_ edge: EdgeContext, _ authority: any NodeAuthority) {
+    self.edge = edge
+    self.authority = authority
+  }
+
+  /// Most plug-ins do not need this. `PluginAPITests` lists those that call it, each with its reason.
+  public func actAsNode() -> any NodeAuthority { authority }
 
   /// Keeps an object for as long as the edge exists, and offers it to later plug-ins.
   @discardableResult public func add<Service: AnyObject>(_ service: Service) -> Service {
@@ -152,6 +159,8 @@ public final class Transport {
   public let name: String
   package let index: Int
   package var connections = 0
+  /// See `NodeAuthority.allowLargerMessages`.
+  package var messageLimit: ((Client) -> Int)?
   /// Messages, and the bytes of their payloads.
   public package(set) var deliveries = 0
   public package(set) var payloadBytes = 0

@@ -31,16 +31,16 @@ public protocol SubscriptionCommands {
   /// The cursors at what the client has been sent.
   var currentCursors: [SubscriptionCursor] { get }
 
-  /// Subscribes to all filters of the query, or to none.
+  /// Subscribes to all filters of the query, or to none. A name that is in use is a `conflict`.
   func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?)
-    -> SubscriptionRefusal?
+    throws(Problem)
   /// Returns why `subscribe` would refuse these filters now, or nil.
-  func refusal(of filters: [Filter], as name: String, hasStoredCursor: Bool) -> SubscriptionRefusal?
+  func refusal(of filters: [Filter], as name: String, hasStoredCursor: Bool) -> Problem?
 
   /// For protocols that answer each filter of a request on its own.
   func makeRequest() -> SubscriptionRequest
   /// Adds a filter to the request, unless it is refused. Filters with the same start are read together.
-  func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) -> SubscriptionRefusal?
+  func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) throws(Problem)
   /// `started` follows for each start of the request.
   func subscribe(_ request: SubscriptionRequest, as name: String)
   /// Continues the subscriptions of an earlier connection, as far as the client may still read them.
@@ -53,13 +53,6 @@ public protocol SubscriptionCommands {
 
   /// Continues in the format that the subscriber has now.
   func resume()
-}
-
-public enum SubscriptionRefusal {
-  case forbidden(Problem)
-  case nameInUse
-  /// A limit or a budget.
-  case tooMany(Problem)
 }
 
 /// Filters that have passed the checks, each with its start. Only these can be subscribed to.

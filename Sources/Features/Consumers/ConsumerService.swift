@@ -66,7 +66,7 @@ public final class ConsumerService {
     if let problem = Self.problem(ofNew: query) { return then(.failure(problem)) }
     client.findStart(of: query) { [self] start in
       switch start {
-      case .failure(let error): then(.failure(Problem(error)))
+      case .failure(let problem): then(.failure(problem))
       case .success(let cursor):
         request(.open(name: name, filters: query.filters, cursor: cursor), named: name, client) { result in
           // The rules or the client's token may have changed since its request.

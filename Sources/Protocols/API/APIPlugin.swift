@@ -35,8 +35,6 @@ public struct APIPlugin: Plugin {
 extension RequestLimits {
   /// Events in the response to a poll.
   static let eventsPerResponse = 1000
-  /// Messages in one batch.
-  static let batch = 10_000
   /// The largest N in `last=N`.
   static let last = 10_000
   /// The longest `wait` of a long-poll, in seconds.

@@ -34,9 +34,9 @@ final class Batch {
     // records of any size.
     var roomForProperties = body.count + RequestLimits.unansweredBytes
     guard shared.size * ranges.count <= roomForProperties else { throw propertiesTooLarge }
-    if let problem = client.admitRequest() { throw problem }
     let batch = Batch(request)
     let first = request.edge.requestNumbers.reserve(ranges.count)
+    try client.admitRequest {
     for (index, range) in ranges.enumerated() {
       switch roomForProperties < 0
         ? .failure(propertiesTooLarge) : EventDraft.decode(body.bytes, range, isLine: isLines, defaults: shared)
@@ -46,10 +46,13 @@ final class Batch {
         batch.items.append(.failed(client.recorded(problem)))
       case .success(let event):
         roomForProperties -= event.properties.size
-        let problem = event.publish(by: client, as: first &+ UInt32(index), isAdmitted: true)
-        batch.items.append(problem.map { .failed($0) } ?? .waiting(topic: event.topic))
-        if problem == nil { batch.waiting += 1 }
+        do throws(Problem) {
+          try event.publish(by: client, as: first &+ UInt32(index))
+          batch.items.append(.waiting(topic: event.topic))
+          batch.waiting += 1
+        } catch { batch.items.append(.failed(error)) }
       }
+    }
     }
     if batch.waiting == 0 {
       batch.respond()
@@ -117,7 +120,7 @@ final class Batch {
             json.value(nil) { buffer in
               topic.withUTF8 {
                 renderer.appendPublished(
-                  UnsafeRawBufferPointer($0), shard, offset, time, isDuplicate: isDuplicate, into: &buffer)
+                  UnsafeRawBufferPointer($0).bytes, shard, offset, time, isDuplicate: isDuplicate, into: &buffer)
               }
             }
           case .failed(let problem):

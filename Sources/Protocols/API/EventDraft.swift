@@ -171,11 +171,13 @@ public struct EventDraft {
     return event.validated()
   }
 
-  /// Returns why the client may not publish the event, or nil.
-  public func publish(by client: Client, as number: UInt32, isAdmitted: Bool = false) -> Problem? {
-    NewMessage.with(
-      topic: Bytes(topic), type: Bytes(type), contentType: Bytes(contentType), key: Bytes(key), payload: payload
-    ) { message in
+  public func publish(by client: Client, as number: UInt32) throws(Problem) {
+    let topic = Bytes(topic)
+    let type = Bytes(type)
+    let contentType = Bytes(contentType)
+    let key = Bytes(key)
+    let payload = payload
+    var message = NewMessage(topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, key: key.bytes, payload: payload.bytes)
       message.draft.flags = clearsValue ? [.clear, .text] : payloadFlags.union(retain ? .retain : [])
       if !isStored { message.draft.flags.insert(.unstored) }
       let hasMessage = retain || clearsValue || payload.count > 0 || !type.isEmpty
@@ -184,9 +186,7 @@ public struct EventDraft {
       message.draft.timeToLiveMilliseconds = timeToLive
       message.number = number
       message.expectedHead = expectedHead
-      message.isAdmitted = isAdmitted
-      return client.publish(&message, with: properties)
-    }
+      try client.publish(&message, with: properties)
   }
 
   private var payloadFlags: RecordFlags {
@@ -232,7 +232,7 @@ public struct EventDraft {
       type.withUnsafeBytes { bytes in name.withUTF8Buffer { bytes.elementsEqual($0) } }
     }
     guard isType(EventType.closed) || isType(EventType.cleared) || isType(EventType.interrupted) else {
-      return type.withUnsafeBytes(EventType.problem)
+      return EventType.problem(type.bytes)
     }
     guard payload.isEmpty, !retain else { return "An event of type '\(self.type)' can have neither data nor 'retain'." }
     if isType(EventType.interrupted) { return nil }

@@ -45,7 +45,7 @@ final class Events {
     try request.parameters { parameters.apply($0, $1) }
     let body = request.body
     if method == .post || method == .query, let problem = parameters.parseBody(body.bytes) { throw problem }
-    if let problem = client.present(grants: parameters.grants) { throw problem }
+    try client.present(grants: parameters.grants)
     let worker = try parameters.workerOptions()
     if let problem = parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime) {
       throw problem
@@ -104,7 +104,7 @@ final class Events {
   {
     guard let stream else { return try polls.start(query, cursor, parameters, request) }
     if request.options.isHead { return stream.session.begin(request) }
-    if let problem = request.client.subscribe(to: query, as: stream.format, advancing: cursor) { throw problem }
+    try request.client.subscribe(to: query, as: stream.format, advancing: cursor)
     let starting = StartingStream(request, stream.session) { [presence] in
       presence.apply(parameters.presence, request.client)
     }

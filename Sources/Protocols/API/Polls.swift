@@ -32,11 +32,8 @@ final class Polls {
     let client = request.client
     let wait = TimeSpan.seconds(parameters.waitSeconds ?? 0)
     let poll = PendingPoll(request, self, advancing: cursor, waits: wait > .zero)
-    if let problem = client.poll(
+    try client.poll(
       PollRequest(query, as: format, limit: parameters.limit, wait: wait), then: { poll.finish($0) })
-    {
-      throw problem
-    }
     if poll.waits { client.speak(poll) }
     presence.apply(parameters.presence, client)
   }

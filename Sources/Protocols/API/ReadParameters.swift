@@ -189,9 +189,7 @@ public struct ReadParameters {
         .badRequest, "Say where to continue: since=earliest, since=latest, a duration such as 5m, or a time.")
     }
     let found = request.onSuccess { (cursor: Cursor) in then(cursor) }
-    request.client.findStart(of: ReadQuery(filters: filters, start: since.start(at: request.edge.wallTime))) {
-      found($0.mapError { Problem($0) })
-    }
+    request.client.findStart(of: ReadQuery(filters: filters, start: since.start(at: request.edge.wallTime)), then: found)
   }
 
   /// Nil unless the client wants to be a worker of a group.

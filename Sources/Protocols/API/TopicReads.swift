@@ -109,7 +109,7 @@ final class TopicReads {
   func listTopics(_ request: Request) throws(Problem) {
     var parameters = ReadParameters()
     try request.parameters { parameters.apply($0, $1) }
-    if let problem = request.client.present(grants: parameters.grants) { throw problem }
+    try request.client.present(grants: parameters.grants)
     if let problem = parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime)
       ?? request.client.refusal(of: parameters.filters)
     {
@@ -150,7 +150,7 @@ final class TopicReads {
     let edge = request.edge
     var parameters = ReadParameters()
     try request.parameters { parameters.apply($0, $1) }
-    if let problem = request.client.present(grants: parameters.grants) { throw problem }
+    try request.client.present(grants: parameters.grants)
     guard parameters.presence.isEmpty else { throw Problem(.badRequest, ReadParameters.presenceElsewhere) }
     guard parameters.filters.count == 1, let filter = parameters.filters.first,
       !filter.hasWildcard
@@ -187,6 +187,6 @@ final class TopicReads {
       request.respond(.ok, body) { $0.appendBehindField(if: reply.isBehind) }
     }
     let history = HistoryRequest(topic: Topic(trusting: filter.bytes), before: parameters.before?.offset, limit: limit)
-    request.client.ask(shard, .history(history), checksGrants: true, then: respond)
+    request.client.ask(shard, .history(history), then: respond)
   }
 }

@@ -137,7 +137,7 @@ private final class WorkerRequest: RequestProtocol {
 
   func status(of client: Client) -> ClientStatus {
     ClientStatus(
-      heldBytes: request.heldBytes + events.count, mayContinue: client.allows(.subscribe, worker.options.filter.bytes))
+      heldBytes: request.heldBytes + events.count, needs: .subscribe(worker.options.filter.bytes))
   }
 
   private func handle(_ event: GroupWorker.Event, _ client: Client) {
@@ -201,11 +201,11 @@ private final class WorkerStream: ClientProtocol {
     client.setTimer(after: client.context.settings.heartbeat)
   }
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { input.count }
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int { input.byteCount }
   func isInputPaused(_ client: Client) -> Bool { false }
 
   func status(of client: Client) -> ClientStatus {
-    var status = ClientStatus(mayContinue: client.allows(.subscribe, worker.options.filter.bytes))
+    var status = ClientStatus()
     status.filter = worker.options.filter
     return status
   }

@@ -32,8 +32,7 @@ enum Backup {
     }
     let start: ReadStart = position.map { .state(at: offset, position: $0) } ?? .after(offset)
     let read = ReadRequest(filters: filters, start: start, maximumBytes: BackupPage.contentBytes)
-    // The grant `admin` suffices for all topics.
-    request.client.read(read, from: ShardID(Int(shard)), checksGrants: false) { result in
+    request.client.readAsAdministrator(read, from: ShardID(Int(shard))) { result in
       switch result {
       case .failure(let problem) where problem.cause == .overloaded && position != nil:
         request.respond(

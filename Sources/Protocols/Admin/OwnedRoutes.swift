@@ -60,7 +60,7 @@ enum OwnedRoutes {
       if remaining == 0 { request.respond(json: { write(page, &$0) }) }
     }
     for shard in 0..<request.edge.settings.shardCount {
-      request.client.ask(ShardID(shard), .owned(operation), checksGrants: true, then: merge)
+      request.client.ask(ShardID(shard), .owned(operation), then: merge)
     }
   }
 }

@@ -20,6 +20,7 @@ final class ClientEvents {
   private static let delay = TimeSpan.milliseconds(10)
 
   private unowned(unsafe) let edge: EdgeContext
+  private let authority: any NodeAuthority
   private let mode: Mode
   private let directory: ClientDirectory
   private var timer: TimerKey!
@@ -31,6 +32,7 @@ final class ClientEvents {
 
   init(_ registry: Registry, _ mode: Mode, _ directory: ClientDirectory) {
     edge = registry.edge
+    authority = registry.actAsNode()
     self.mode = mode
     self.directory = directory
     timer = registry.addTimer(publish)
@@ -72,7 +74,7 @@ final class ClientEvents {
 
   private func publish() {
     for (type, json) in exchange(&waiting, with: []) {
-      edge.publishEvent(type, on: AccessEvent.clientsTopic, json, isStored: mode == .stored)
+      authority.publishEvent(type, on: AccessEvent.clientsTopic, json, isStored: mode == .stored)
     }
   }
 

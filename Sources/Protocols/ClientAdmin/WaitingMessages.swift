@@ -45,9 +45,8 @@ final class WaitingMessages {
       isIncomplete = isIncomplete || !reads.isEmpty
       return then(self)
     }
-    // An administrator may count messages without the grant to read them.
     let request = ReadRequest(filters: read.filters, start: .after(read.after), maximumBytes: Self.pageBytes)
-    client.read(request, from: read.shard, checksGrants: false) { [self] result in
+    client.readAsAdministrator(request, from: read.shard) { [self] result in
       if case .success(let page) = result {
         add(page, of: read.shard)
         if page.upTo < page.committed { reads.append((read.shard, page.upTo, read.filters)) }

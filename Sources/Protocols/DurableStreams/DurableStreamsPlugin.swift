@@ -27,8 +27,10 @@ public struct DurableStreamsPlugin: Plugin {
 final class StreamService {
   let forkMemory = ForkMemory()
   let longPolls, events: Transport
+  let authority: any NodeAuthority
 
   init(_ registry: Registry) {
+    authority = registry.actAsNode()
     longPolls = registry.transport("longpoll")
     events = registry.transport("sse")
   }

@@ -53,9 +53,8 @@ final class StreamRequest {
   func findStatus(of topic: Bytes, then: @escaping (StreamStatus?) -> Void) {
     let answer = waiting(then)
     client.ask(
-      edge.shard(of: topic), .feature(FeatureRequest(StreamLookup(Topic(trusting: topic)), .forClient)),
-      checksGrants: false
-    ) { result in
+      edge.shard(of: topic), .feature(FeatureRequest(StreamLookup(Topic(trusting: topic)), .forClient))
+    ) { (result: Result<ShardReply, Problem>) in
       answer(
         result.flatMap {
           (FeatureAnswer<StreamAnswer>($0)?.result ?? .failure(.unknownOutcome)).map(\.status).mapError { Problem($0) }
@@ -70,30 +69,11 @@ final class StreamRequest {
   }
 
   /// Writes the messages of one request, all or none of them. `then` receives the result of the last one.
-  func write(
-    _ write: StreamWrite, to topic: Bytes, with grant: Permissions.Action = .publish, isAdmitted: Bool = false,
-    then: @escaping (PublishResult.Outcome) -> Void
-  ) {
-    let number = edge.requestNumbers.next()
-    let answer = waiting(then)
-    var problem: Problem?
-    write.forEachRecord { draft, properties, payload, index, isLast in
-      guard problem == nil else { return }
-      problem = NewMessage.with(topic: topic, contentType: write.contentType, properties: properties, payload: payload)
-      { message in
-        message.draft = draft
-        message.number = number
-        message.grant = grant
-        message.isAdmitted = isAdmitted
-        message.continuesRequest = index > 0
-        message.endsRequest = isLast
-        return client.publish(&message)
+  func write(_ write: StreamWrite, to topic: Bytes, then: @escaping (PublishResult.Outcome) -> Void) {
+    publish(then: then) { number throws(Problem) in
+      try client.admitRequest(topic: topic) { () throws(Problem) in
+        try write.forEachRecord(of: topic, number: number) { record throws(Problem) in try client.publish(&record) }
       }
-    }
-    if let problem { return fail(problem) }
-    http.awaitPublishes(from: number, count: 1) { _, _, outcome in
-      answer(.success(outcome))
-      return false
     }
   }
 
@@ -101,7 +81,21 @@ final class StreamRequest {
   /// refuses it.
   func write(_ action: StreamChange.Action, to topic: Bytes, then: @escaping (PublishResult.Outcome) -> Void) {
     let grant: Permissions.Action = if case .renew = action { .subscribe } else { .publish }
-    write(StreamWrite(StreamChange(action)), to: topic, with: grant, isAdmitted: true, then: then)
+    publish(then: then) { number throws(Problem) in
+      try StreamWrite(StreamChange(action)).forEachRecord(of: topic, number: number) { record throws(Problem) in
+        try service.authority.publish(marker: &record, for: client, requiring: grant)
+      }
+    }
+  }
+
+  private func publish(then: @escaping (PublishResult.Outcome) -> Void, _ send: (_ number: UInt32) throws(Problem) -> Void) {
+    let number = edge.requestNumbers.next()
+    let answer = waiting(then)
+    do { try send(number) } catch { return fail(error) }
+    http.awaitPublishes(from: number, count: 1) { _, _, outcome in
+      answer(.success(outcome))
+      return false
+    }
   }
 
   /// Whose quotas the client uses for new streams and producers.

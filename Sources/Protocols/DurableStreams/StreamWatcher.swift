@@ -105,7 +105,7 @@ final class StreamWatcher: RequestProtocol {
     let cursor = Cursor(
       cluster: edge.settings.cluster, positions: [Position(edge.shard(of: stream.topic), scanner.after)])
     let query = ReadQuery(filters: [Filter(Topic(trusting: stream.topic))], start: .cursor(cursor))
-    if client.subscribe(to: query, as: .individual, advancing: nil) != nil { drain(client) }
+    do { try client.subscribe(to: query, as: .individual, advancing: nil) } catch { drain(client) }
   }
 
   func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool {
@@ -154,7 +154,7 @@ final class StreamWatcher: RequestProtocol {
 
   /// It has no reader while it catches up, so the topic of the request counts.
   func status(of client: Client) -> ClientStatus {
-    ClientStatus(heldBytes: request.heldBytes, mayContinue: client.allows(.subscribe, stream.topic))
+    ClientStatus(heldBytes: request.heldBytes, needs: .subscribe(stream.topic))
   }
 
   /// Ends the response at the end of a closed stream, or if the stream was deleted. Its last data may then be missing,
@@ -237,7 +237,7 @@ final class StreamWatcher: RequestProtocol {
 
   // MARK: Input
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { isLongPoll ? 0 : input.count }
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int { isLongPoll ? 0 : input.byteCount }
   func isInputPaused(_ client: Client) -> Bool { isLongPoll }
 
   func finishOutput(_ client: Client) {

@@ -76,9 +76,9 @@ struct StreamWrite {
     return nil
   }
 
-  /// Passes the draft, the properties, the payload and the number of each record, and whether it is the last one. That
-  /// one contains the change.
-  func forEachRecord(_ body: (RecordDraft, Bytes, Bytes, Int, Bool) -> Void) {
+  /// Passes each record to `publish`. The last one contains the change.
+  func forEachRecord(of topic: Bytes, number: UInt32, _ publish: (inout NewMessage) throws(Problem) -> Void) throws(Problem) {
+    let contentType = contentType
     let all = messages.isEmpty ? [StreamMessage(Bytes(), flags: .noMessage)] : messages
     for (index, message) in all.enumerated() {
       let isLast = index == all.count - 1
@@ -87,9 +87,13 @@ struct StreamWrite {
       own.inherited = message.inherited
       var properties = ByteBuffer(capacity: 64)
       own.encode(into: &properties)
-      var draft = RecordDraft()
-      draft.flags = isLast && closes ? message.flags.union(.close) : message.flags
-      body(draft, properties.freeze(), message.payload, index, isLast)
+      let payload = message.payload
+      var record = NewMessage(topic: topic.bytes, contentType: contentType.bytes, properties: properties.bytes, payload: payload.bytes)
+      record.draft.flags = isLast && closes ? message.flags.union(.close) : message.flags
+      record.number = number
+      record.continuesRequest = index > 0
+      record.endsRequest = isLast
+      try publish(&record)
     }
   }
 }

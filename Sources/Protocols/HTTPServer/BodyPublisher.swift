@@ -28,8 +28,6 @@ final class BodyPublisher {
     RecordLayout.headerSize + RequestLimits.typeLength + RequestLimits.contentTypeLength + Owner.prefixLength
     + EdgeKey.length
     + RecordLayout.longestSender + 1
-  /// The event type that tells subscribers that the producer has gone before the end.
-  static let interruptedType = Bytes(EventType.interrupted.description)
 
   private let split: Split
   private let topic: Bytes
@@ -45,8 +43,9 @@ final class BodyPublisher {
   /// The number of the newest renewal.
   private var renewal: UInt32?
   /// Chunks are divided if they are larger than a message may be.
-  private let largestChunk: Int
+  private var largestChunk: Int { max(4, edge.clusterSettings.maximumMessage) }
   private unowned(unsafe) let edge: EdgeContext
+  private let authority: any NodeAuthority
   let response: UInt32
 
   /// The beginning of a line, or what arrived in this turn.
@@ -68,13 +67,14 @@ final class BodyPublisher {
   private(set) var newest: (shard: ShardID, offset: Offset, time: WallTime)?
 
   init(
-    _ edge: EdgeContext, _ split: Split, to topic: Bytes, _ headers: PublishHeaders, _ properties: MessageProperties,
+    _ http: HTTPService, _ split: Split, to topic: Bytes, _ headers: PublishHeaders, _ properties: MessageProperties,
     closes: Bool, _ head: RawSpan, response: UInt32
   ) {
-    self.edge = edge
+    edge = http.edge
+    authority = http.authority
     self.split = split
     self.topic = topic
-    shard = edge.shard(of: topic)
+    shard = http.edge.shard(of: topic)
     self.response = response
     type = headers.type.isEmpty ? properties.cloudEventType : Bytes(copying: head.extracting(headers.type))
     self.properties = properties.encoded
@@ -89,7 +89,6 @@ final class BodyPublisher {
     timeToLive = headers.timeToLive
     closesTopic = closes
     lease = headers.lease ?? (closes ? Lease.standard : nil)
-    largestChunk = max(4, edge.clusterSettings.maximumMessage)
   }
 
   /// Whether the rest of the body must wait.
@@ -183,7 +182,7 @@ final class BodyPublisher {
   // MARK: Publishing
 
   private func publish(_ payload: Bytes, type: Bytes, _ client: Client) {
-    if type.withUnsafeBytes(EventType.problem) != nil {
+    if EventType.problem(type.bytes) != nil {
       return fail(Problem(.badRequest, "An event has an invalid type."))
     }
     guard checkAccess(client) else { return }
@@ -248,16 +247,19 @@ final class BodyPublisher {
     _ draft: RecordDraft, type: Bytes, _ contentType: Bytes, properties: Bytes, _ payload: Bytes, as number: UInt32?,
     _ client: Client
   ) {
-    let problem = NewMessage.with(
-      topic: topic, type: type, contentType: contentType, properties: properties, payload: payload
-    ) { message in
-      message.draft = draft
-      message.number = number
-      // A request whose messages were all accepted must be able to keep its topic open, and to close it.
-      message.isAdmitted = draft.flags.contains(.noMessage)
-      return client.publish(&message)
-    }
-    if let problem { fail(problem) }
+    let topic = topic
+    var message = NewMessage(
+      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, properties: properties.bytes, payload: payload.bytes)
+    message.draft = draft
+    message.number = number
+    do {
+      if draft.flags.contains(.noMessage) {
+        // A request whose messages were all accepted must be able to keep its topic open, and to close it.
+        try authority.publish(marker: &message, for: client, requiring: .publish)
+      } else {
+        try client.publish(&message)
+      }
+    } catch { fail(error) }
   }
 
   // MARK: The end
@@ -283,13 +285,7 @@ final class BodyPublisher {
   }
 
   private func announceInterruption(_ client: Client) {
-    _ = NewMessage.with(topic: topic, type: BodyPublisher.interruptedType, payload: Bytes()) { message in
-      message.draft.flags = .text
-      message.draft.timeToLiveMilliseconds = timeToLive
-      message.isAdmitted = true
-      message.grant = nil
-      return client.publish(&message)
-    }
+    authority.announceInterruption(of: Topic(trusting: topic), by: client, timeToLiveMilliseconds: timeToLive)
   }
 
   func fail(_ problem: Problem) {
@@ -347,7 +343,7 @@ extension HTTPSession {
     problem = problem ?? decodeTopic()
     let topic = Bytes(copying: topics.bytes.extracting(topicStart..<topics.count))
     problem =
-      problem ?? topic.withUnsafeBytes { client.refusal(ofTopic: $0) } ?? client.admitRequest(topic: topic)
+      problem ?? client.refusal(ofTopic: topic.bytes) ?? client.limitProblem(topic: topic)
       ?? facts.parse(&head, span, http)
     if problem == nil, facts.expectedHead != nil || !facts.key.isEmpty {
       problem = Problem(
@@ -366,7 +362,7 @@ extension HTTPSession {
     }
     let closes = head.first(.tidingsClose).map { span.text($0) != "false" } ?? true
     let publisher = BodyPublisher(
-      edge, kind ?? .lines, to: topic, facts, properties, closes: closes, span, response: response)
+      http, kind ?? .lines, to: topic, facts, properties, closes: closes, span, response: response)
     bodyPublisher = publisher
     publisher.renewLease(client)
     return publisher

@@ -13,7 +13,7 @@ public struct HTTPPlugin: Plugin {
   public init(_ settings: HTTPSettings) { self.settings = settings }
 
   public func install(in registry: Registry) {
-    let http = registry.add(HTTPService(registry.edge, settings, registry.transport("http")))
+    let http = registry.add(HTTPService(registry.edge, registry.actAsNode(), settings, registry.transport("http")))
     registry.listeners[.http] = Registry.Listener(makeSession: { HTTPSession(http) }, refusal: http.nodeFullResponse)
     // The output of the streams moves to their connections.
     registry.carriedOutput.append(
@@ -56,6 +56,7 @@ extension ListenerProtocol {
 /// What the HTTP clients of an event loop share.
 public final class HTTPService {
   unowned(unsafe) let edge: EdgeContext
+  let authority: any NodeAuthority
   let settings: HTTPSettings
   let transport: Transport
   private(set) var router = Router()
@@ -79,8 +80,9 @@ public final class HTTPService {
   /// Reaching it through the edge would cost a reference count for each publish.
   private let renderer: EventRenderer
 
-  init(_ edge: EdgeContext, _ settings: HTTPSettings, _ transport: Transport) {
+  init(_ edge: EdgeContext, _ authority: any NodeAuthority, _ settings: HTTPSettings, _ transport: Transport) {
     self.edge = edge
+    self.authority = authority
     self.settings = settings
     self.transport = transport
     renderer = edge.renderer
@@ -154,7 +156,7 @@ public final class HTTPService {
     _ options: ResponseOptions, into buffer: inout ByteBuffer
   ) {
     publishBody.removeAll()
-    renderer.appendPublished(topic, position.shard, position.offset, time, isDuplicate: isDuplicate, into: &publishBody)
+    renderer.appendPublished(topic.bytes, position.shard, position.offset, time, isDuplicate: isDuplicate, into: &publishBody)
     let body = UnsafeRawBufferPointer(start: publishBody.readPointer, count: publishBody.count)
     guard options.connection == .persistent, options.origin == nil, position.offset > .zero else {
       return appendResponse(position.offset > .zero ? .ok : .accepted, "application/json", body, options, into: &buffer)

@@ -16,7 +16,7 @@ extension HTTPSession {
     switch credentials(client) {
     case .success(let sent):
       guard let found = sent ?? (isForeignPage ? nil : client.socketCredentials) else {
-        client.use(nil)
+        client.signOut()
         return
       }
       guard let result = client.signIn(with: found) else {
@@ -26,26 +26,30 @@ extension HTTPSession {
       use(result, client)
     case .failure(let problem):
       signInProblem = problem
-      client.use(nil)
+      client.signOut()
     }
   }
 
   private func use(_ result: SignInResult, _ client: Client) {
     switch result {
     case .accepted(let access):
-      signInProblem = client.use(access).map { Problem(.tooManyRequests, $0).asRecorded } ?? presentGrants(client)
+      do {
+        try client.use(access)
+        try presentGrants(client)
+        signInProblem = nil
+      } catch { signInProblem = error }
     // Browsers keep sending a cookie that is no longer valid. What everybody may read must remain available.
-    case .refused where head.first(.authorization) == nil && head.first(.cookie) != nil: client.use(nil)
+    case .refused where head.first(.authorization) == nil && head.first(.cookie) != nil: client.signOut()
     case .refused(let reason): signInProblem = Problem(.unauthorized, reason).asRecorded
     case .unavailable(let reason): signInProblem = Problem(.unavailable, reason).asRecorded
     }
-    if signInProblem != nil { client.use(nil) }
+    if signInProblem != nil { client.signOut() }
   }
 
-  private func presentGrants(_ client: Client) -> Problem? {
+  private func presentGrants(_ client: Client) throws(Problem) {
     let span = headSpan
-    guard let field = head.fields.first(named: "tidings-grant", in: span) else { return nil }
-    return client.present(grantList: Bytes(copying: span.extracting(field)))
+    guard let field = head.fields.first(named: "tidings-grant", in: span) else { return }
+    try client.present(grantList: Bytes(copying: span.extracting(field)))
   }
 
   /// The password was checked. The request continues where it was interrupted.

@@ -40,24 +40,24 @@ extension HTTPSession: ClientProtocol {
     client.setTimer(after: client.isFromReserve ? Self.reserveTimeout : http.settings.idleTimeout)
   }
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
     lastInput = edge.now
     decoder.limitNextBody(to: edge.clusterSettings.maximumMessage)
-    if !hasReceivedInput, input.count >= 4 {
+    if !hasReceivedInput, input.byteCount >= 4 {
       hasReceivedInput = true
-      let isHTTP2 = client.applicationProtocol.map { $0 == "h2" } ?? input.starts(with: "PRI ".utf8)
-      if isHTTP2, !client.isCarried { return startHTTP2(input, client) }
+      let isHTTP2 = client.applicationProtocol.map { $0 == "h2" } ?? input.withUnsafeBytes { $0.starts(with: "PRI ".utf8) }
+      if isHTTP2, !client.isCarried { return startHTTP2(&input, client) }
     }
-    return decode(UnsafeRawBufferPointer(input).bytes, client)
+    return decode(input.bytes, client)
   }
 
   /// The client has chosen HTTP/2 with ALPN or, without that, has begun with its preface (RFC 9113, section 3).
-  private func startHTTP2(_ input: UnsafeMutableRawBufferPointer, _ client: Client) -> Int {
+  private func startHTTP2(_ input: inout MutableRawSpan, _ client: Client) -> Int {
     let session = HTTP2Session(http)
     client.clearTimer()
     client.speak(session)
     session.handle(.started, client)
-    return session.receive(input, from: client)
+    return session.receive(&input, from: client)
   }
 
   func isInputPaused(_ client: Client) -> Bool {

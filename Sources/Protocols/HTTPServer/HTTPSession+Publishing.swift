@@ -128,48 +128,32 @@ extension HTTPSession {
     _ options: ResponseOptions, _ client: Client, _ edge: EdgeContext
   ) -> Bool {
     let sequence = reserveResponse(edge.requestNumbers.next(), options, topic: topic)
-    let problem = body.withUnsafeBytes { payload in
-      var message = makeMessage(topic: topic, payload, headers)
+    do {
+      var message = NewMessage(topic: topics.bytes.extracting(topic), headers, in: headSpan, payload: body)
       if headers.isRetained { message.draft.flags.insert(.retain) }
       if !headers.isStored { message.draft.flags.insert(.unstored) }
       message.draft.timeToLiveMilliseconds = headers.timeToLive
-      let hasMessage = headers.isRetained || payload.count > 0 || !headers.type.isEmpty
+      let hasMessage = headers.isRetained || !body.isEmpty || !headers.type.isEmpty
       if headers.closesTopic { message.draft.close(hasMessage: hasMessage) }
       if let lease = headers.lease { message.draft.renew(lease, hasMessage: hasMessage) }
       message.draft.flags.formUnion(RecordFlags(payload: body, isJSON: headers.isJSON))
       if headers.wantsCommit { message.number = sequence }
-      if let properties { return client.publish(&message, with: properties) }
-      return client.publish(&message)
+      if let properties { try client.publish(&message, with: properties) } else { try client.publish(&message) }
+    } catch {
+      respondWithProblem(client, sequence, error)
+      return false
     }
-    if problem == nil, headers.wantsCommit { return true }
-    respondAtOnce(sequence, problem, client)
+    if headers.wantsCommit { return true }
+    respondAtOnce(sequence, client)
     return false
   }
 
-  private func respondAtOnce(_ sequence: UInt32, _ problem: Problem?, _ client: Client) {
-    if let problem { return respondWithProblem(client, sequence, problem) }
+  private func respondAtOnce(_ sequence: UInt32, _ client: Client) {
     sendResponse(client, sequence) { options, buffer in
       Bytes.object { $0.member("accepted", true) }.withUnsafeBytes {
         http.appendResponse(.accepted, "application/json", $0, options, into: &buffer) { _ in }
       }
     }
-  }
-
-  /// The message refers to `topics` and to the head.
-  @inline(__always) private func makeMessage(
-    topic: Range<Int>, _ payload: UnsafeRawBufferPointer, _ headers: PublishHeaders
-  ) -> NewMessage {
-    let head = headBytes.readPointer
-    func part(_ range: Range<Int>) -> UnsafeRawBufferPointer {
-      UnsafeRawBufferPointer(start: head + range.lowerBound, count: range.count)
-    }
-    var message = NewMessage(
-      topic: UnsafeRawBufferPointer(start: topics.readPointer + topic.lowerBound, count: topic.count), payload: payload)
-    message.type = part(headers.type)
-    message.contentType = part(headers.contentType)
-    message.key = part(headers.key)
-    message.expectedHead = headers.expectedHead
-    return message
   }
 
   /// `DELETE /v1/topics/{topic}`: publishes a message that clears the current value.
@@ -179,13 +163,15 @@ extension HTTPSession {
     if let problem = decodeTopic() ?? headers.parse(&head, headSpan, http) { throw problem }
     headers.type = 0..<0
     headers.contentType = 0..<0
-    var message = makeMessage(topic: topicStart..<topics.count, UnsafeRawBufferPointer(start: nil, count: 0), headers)
+    let properties = try request.properties()
+    let topic = topicStart..<topics.count
+    var message = NewMessage(topic: topics.bytes.extracting(topic), headers, in: headSpan, payload: RawSpan())
     message.draft.flags = [.clear, .text]
     message.number = request.number
     if !headers.isStored { message.draft.flags.insert(.unstored) }
     if headers.closesTopic { message.draft.close(hasMessage: true) }
-    if let problem = request.client.publish(&message, with: try request.properties()) { throw problem }
-    pendingResponses[pendingResponses.count - 1].topic = topicStart..<topics.count
+    try request.client.publish(&message, with: properties)
+    pendingResponses[pendingResponses.count - 1].topic = topic
   }
 
   /// Decodes the topic in the path, and appends it to the session's `topics`.
@@ -199,5 +185,15 @@ extension HTTPSession {
     let problem = topics.withUnsafeBytes { Topic.validationError(UnsafeRawBufferPointer(rebasing: $0[start...])) }
     if let problem { return Problem(.badRequest, "Invalid topic: \(problem.description).") }
     return nil
+  }
+}
+
+extension NewMessage {
+  @_lifetime(copy topic, copy head, copy payload)
+  @inline(__always) fileprivate init(topic: RawSpan, _ headers: PublishHeaders, in head: RawSpan, payload: RawSpan) {
+    self.init(
+      topic: topic, type: head.extracting(headers.type), contentType: head.extracting(headers.contentType),
+      key: head.extracting(headers.key), payload: payload)
+    expectedHead = headers.expectedHead
   }
 }

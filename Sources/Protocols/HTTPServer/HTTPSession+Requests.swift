@@ -88,7 +88,7 @@ extension HTTPSession {
   private func refusalOfLargeBody(_ client: Client) -> Problem? {
     if route.handler == nil,
       let problem = requestedTopic.withUnsafeBytes({
-        Topic.validationError($0) == nil ? client.refusal(ofTopic: $0) : nil
+        Topic.validationError($0) == nil ? client.refusal(ofTopic: $0.bytes) : nil
       })
     {
       edge.counters.publishErrors += 1

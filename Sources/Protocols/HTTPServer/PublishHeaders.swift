@@ -32,7 +32,7 @@ struct PublishHeaders {
       guard span.extracting(type).withUnsafeBytes(UTF8Validator.isValid) else {
         return Problem(.badRequest, "Tidings-Event must be UTF-8 text.")
       }
-      let problem = span.extracting(type).withUnsafeBytes(EventType.problem)
+      let problem = EventType.problem(span.extracting(type))
       if let problem { return Problem(.badRequest, "Tidings-Event: \(problem)") }
       self.type = type
     }

@@ -198,7 +198,7 @@ public protocol RequestProtocol: ClientProtocol {
 extension RequestProtocol {
   public func status(of client: Client) -> ClientStatus { ClientStatus(heldBytes: request.heldBytes) }
   public func isInputPaused(_ client: Client) -> Bool { true }
-  public func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { 0 }
+  public func receive(_ input: inout MutableRawSpan, from client: Client) -> Int { 0 }
 
   public func handleWhileWaiting(_ event: ClientEvent, _ client: Client) {
     switch event {

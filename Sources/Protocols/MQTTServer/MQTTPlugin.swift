@@ -73,6 +73,7 @@ final class MQTTClientCount: Sendable {
 /// What the MQTT clients of an event loop share.
 final class MQTTService {
   unowned(unsafe) let edge: EdgeContext
+  let authority: any NodeAuthority
   let http: HTTPService
   private(set) var settings: MQTTSettings
   private(set) var channelSettings: MQTTSharedSettings
@@ -99,6 +100,7 @@ final class MQTTService {
 
   fileprivate init(_ registry: Registry, _ settings: MQTTSettings, _ clients: MQTTClientCount) {
     edge = registry.edge
+    authority = registry.actAsNode()
     http = registry.service()
     self.settings = settings
     self.clients = clients

@@ -43,16 +43,17 @@ extension MQTTSession {
   /// subscription to its topic.
   func presentGrants(in properties: MQTTProperties, _ client: Client) -> Problem? {
     let lists = properties.userProperties(named: "tidings-grant")
-    return lists.isEmpty ? nil : client.present(grantList: Bytes(joining: lists.flatMap { [$0, Bytes(",")] }))
+    guard !lists.isEmpty else { return nil }
+    do { try client.present(grantList: Bytes(joining: lists.flatMap { [$0, Bytes(",")] })) } catch { return error }
+    return nil
   }
 
   func presentGrants(published request: MQTTPublishRequest, _ client: Client) {
-    guard let problem = client.present(grantList: request.payload) else {
-      return completePublish(request.ticket, .accepted, client)
+    do { try client.present(grantList: request.payload) } catch {
+      let reason: MQTTReasonCode = error.kind == .tooManyRequests ? .quotaExceeded : .notAuthorized
+      return completePublish(request.ticket, .refused(reason, error.detail), client)
     }
-    completePublish(
-      request.ticket, .refused(problem.kind == .tooManyRequests ? .quotaExceeded : .notAuthorized, problem.detail),
-      client)
+    completePublish(request.ticket, .accepted, client)
   }
 
   /// Replaces the client's token.
@@ -71,7 +72,8 @@ extension MQTTSession {
   private func answer(_ packet: PendingSignIn, _ result: SignInResult, _ client: Client) {
     if case .connect(let connect) = packet { return answer(connect, result, client) }
     guard client.isMQTT else { return }
-    let refusal = client.renew(with: result)
+    var refusal: String?
+    do { try client.renew(with: result) } catch { refusal = error.detail }
     if case .publish(let ticket) = packet {
       completePublish(ticket, refusal.map { .refused(.notAuthorized, $0) } ?? .accepted, client)
     } else if let refusal {
@@ -86,7 +88,7 @@ extension MQTTSession {
   private func answer(_ connect: MQTTConnect, _ result: SignInResult, _ client: Client) {
     switch result {
     case .accepted(let access):
-      if let reason = client.use(access) { return mqtt.sessions.rejectConnect(self, client, .quotaExceeded, reason) }
+      do { try client.use(access) } catch { return mqtt.sessions.rejectConnect(self, client, .quotaExceeded, error.detail) }
       mqtt.sessions.openSession(self, connect, client)
     case .refused(let reason): mqtt.sessions.rejectConnect(self, client, .badUserNameOrPassword, reason)
     case .unavailable(let reason): mqtt.sessions.rejectConnect(self, client, .serverBusy, reason)

@@ -16,12 +16,13 @@ internal import WebSocket
 ///                            └─ subscribe ─▶ Reader ─▶ Audience (plain QoS 0), or parked and served individually
 /// ```
 extension MQTTSession: ClientProtocol {
-  var profile: ClientProfile { ClientProfile(mqtt.transport, traits: .deliversItself, subscriber: self) }
+  var profile: ClientProfile { ClientProfile(mqtt.transport, traits: [.deliversItself, .waitsForRate], subscriber: self) }
 
   func status(of client: Client) -> ClientStatus {
     guard sessionName != nil else { return ClientStatus(name: channel.requestedIdentifier ?? Bytes()) }
     let will = channel.currentWill
-    var status = ClientStatus(mayContinue: will.map { action(for: $0, client) } != .publishNow, name: clientIdentifier)
+    let needs = will.flatMap { $0.setsCurrentValue ? AccessNeed.publishLater($0.topic) : nil }
+    var status = ClientStatus(needs: needs, name: clientIdentifier)
     status.terms = ClientTerms(
       version: channel.version?.number ?? "", keepAlive: channel.keepAlive, sessionExpiry: channel.sessionExpiry,
       will: will.map(ClientTerms.Will.init))
@@ -36,7 +37,7 @@ extension MQTTSession: ClientProtocol {
   /// moment earlier, but cannot choose a later time.
   private func action(for will: MQTTWill, _ client: Client) -> SessionClosing.WillAction {
     if will.topic.withUnsafeBytes({ client.access.permissions.allows(.publish, $0) }) { return .publish }
-    return will.isRetained && !will.topic.withUnsafeBytes(Topic.isSystem) ? .publishNow : .discard
+    return will.setsCurrentValue ? .publishNow : .discard
   }
 
   func handle(_ event: ClientEvent, _ client: Client) {
@@ -63,7 +64,11 @@ extension MQTTSession: ClientProtocol {
     scheduleMQTTTimer(client)
   }
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
+    input.withUnsafeMutableBytes { decode(inPlace: $0, client) }
+  }
+
+  private func decode(inPlace input: UnsafeMutableRawBufferPointer, _ client: Client) -> Int {
     let consumed =
       framing == nil ? processInput(UnsafeRawBufferPointer(input).bytes, client) : decodeFrames(input, client)
     mqtt.traffic.bytesReceived += consumed
@@ -296,4 +301,8 @@ extension MQTTSession {
     if framing != nil { WebSocketEncoder.append(close: .normal, reason: "", into: &client.output.own) }
     client.closeWhenSent()
   }
+}
+
+extension MQTTWill {
+  fileprivate var setsCurrentValue: Bool { isRetained && !topic.withUnsafeBytes(Topic.isSystem) }
 }

@@ -80,14 +80,14 @@ extension MQTTService {
     if payload.count > edge.clusterSettings.maximumMessage {
       return (.quotaExceeded, "A message can have at most \(edge.clusterSettings.maximumMessage) bytes.")
     }
-    if let problem = facts.type.withUnsafeBytes(EventType.problem) {
+    if let problem = EventType.problem(facts.type.bytes) {
       return (.implementationSpecificError, "tidings-event: \(problem)")
     }
     if facts.key.count > RequestLimits.keyLength {
       return (.implementationSpecificError, "tidings-key can have at most \(RequestLimits.keyLength) bytes.")
     }
     if let contentType,
-      contentType.count > RequestLimits.contentTypeLength || !contentType.withUnsafeBytes(EventType.isOneLine)
+      contentType.count > RequestLimits.contentTypeLength || !EventType.isOneLine(contentType.bytes)
     {
       return (
         .implementationSpecificError,
@@ -101,6 +101,11 @@ extension MQTTService {
 }
 
 extension MQTTPublishOutcome {
+  init(_ problem: Problem) {
+    let reason = MQTTReasonCode(problem)
+    self = problem.cause == .writeLimit ? .refusedTemporarily(reason, problem.detail) : .refused(reason, problem.detail)
+  }
+
   init(_ outcome: PublishResult.Outcome) {
     switch outcome {
     case .accepted, .duplicate: self = .accepted
@@ -164,45 +169,35 @@ extension MQTTSession {
     if persistence?.isRepeated(request) == true {
       return withChannel(client) { $0.end(.quotaExceeded, problem.detail, at: edge.now, into: &$1) }
     }
-    completePublish(request.ticket, .refusedTemporarily(.quotaExceeded, problem.detail), client)
+    completePublish(request.ticket, MQTTPublishOutcome(problem), client)
   }
 
-  /// Publishes a message that needs none of the work for properties and current values. Returns false if it must be
-  /// refused.
+  /// Publishes a message that needs none of the work for properties and current values. Returns false if it is not one
+  /// of them after all.
   @inline(__always) private func publishPlain(_ request: MQTTPublishRequest, _ client: Client, _ edge: EdgeContext)
     -> Bool
   {
     request.withTopicAndPayload { topic, payload in
-      guard !Topic.isSystem(topic), payload.count <= edge.clusterSettings.maximumMessage, client.allows(.publish, topic)
-      else { return false }
+      if Topic.isSystem(topic) { return false }
       if request.qos == .exactlyOnce, edge.clusterSettings.isUnstored(topic) { return false }
-      if client.access.limits.writes != nil, client.writeProblem != nil { return false }
-      var message = NewMessage(topic: topic, payload: payload)
-      message.draft.publisher = publisher
-      message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
       withUnsafeBytes(of: (MessageProperties.layout, request.qos.rawValue)) { properties in
-        message.properties = properties
-        publish(&message, request.ticket, packetIdentifier: 0, client, edge)
+        var message = NewMessage(topic: topic.bytes, properties: properties.bytes, payload: payload.bytes)
+        message.draft.publisher = publisher
+        message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
+        do throws(Problem) { try publish(&message, request.ticket, packetIdentifier: 0, client, edge) } catch {
+          completePublish(request.ticket, MQTTPublishOutcome(error), client)
+        }
       }
       return true
     }
   }
 
-  /// Publishes a message that was checked and admitted when it arrived.
   @inline(__always) private func publish(
     _ message: inout NewMessage, _ ticket: MQTTTicket, packetIdentifier: UInt16, _ client: Client, _ edge: EdgeContext
-  ) {
+  ) throws(Problem) {
     let sequence = edge.requestNumbers.next()
     message.number = sequence
-    message.isAdmitted = true
-    if let problem = client.publish(&message) {
-      // The grant has ended while the message was held. It is not acknowledged, so the client sends it again over its
-      // next connection.
-      if client.isMQTT, !channel.isClosed {
-        withChannel(client) { $0.end(.notAuthorized, problem.detail, at: edge.now, into: &$1) }
-      }
-      return
-    }
+    try client.publish(&message)
     if publishes == nil { publishes = Publishes() }
     publishes?.pending.append(PendingPublish(sequence: sequence, ticket: ticket, packetIdentifier: packetIdentifier))
   }
@@ -227,14 +222,37 @@ extension MQTTSession {
     properties.correlationData = request.correlationData
     var key = facts.key
     if key.isEmpty, let number, let persistence = self.persistence { key = persistence.idempotencyKey(number) }
-    NewMessage.with(
-      topic: request.topic, type: facts.type, contentType: request.contentType ?? Bytes(), key: key,
-      properties: mqtt.recordProperties(request.qos, properties), payload: request.payload
-    ) { message in
-      message.draft = draft
-      message.owner = key.isEmpty && !request.isRetained ? nil : owner
-      publish(&message, request.ticket, packetIdentifier: number == nil ? 0 : request.packetIdentifier, client, edge)
+    let topic = request.topic
+    let type = facts.type
+    let contentType = request.contentType ?? Bytes()
+    let encoded = mqtt.recordProperties(request.qos, properties)
+    let payload = request.payload
+    var message = NewMessage(
+      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, key: key.bytes, properties: encoded.bytes, payload: payload.bytes)
+    message.draft = draft
+    if !key.isEmpty || request.isRetained { mqtt.authority.attribute(&message, to: owner) }
+    let identifier = number == nil ? 0 : request.packetIdentifier
+    do { try publish(&message, request.ticket, packetIdentifier: identifier, client, edge) } catch {
+      refuse(held: request.ticket, packetIdentifier: identifier, error, client)
     }
+  }
+
+  /// A grant has ended, or a limit was reached, while the message was held.
+  private func refuse(held ticket: MQTTTicket, packetIdentifier: UInt16, _ problem: Problem, _ client: Client) {
+    guard client.isMQTT, !channel.isClosed else { return }
+    if problem.cause == .writeLimit, releaseNumber(packetIdentifier, refused: .writeLimit, client) {
+      return completePublish(ticket, MQTTPublishOutcome(problem), client)
+    }
+    // The message is not acknowledged, so the client sends it again over its next connection.
+    withChannel(client) { $0.end(MQTTReasonCode(problem), problem.detail, at: edge.now, into: &$1) }
+  }
+
+  /// Returns whether the client may be told the refusal, after which it uses the identifier for another message.
+  private func releaseNumber(_ packetIdentifier: UInt16, refused refusal: ShardError, _ client: Client) -> Bool {
+    guard packetIdentifier != 0, let persistence = self.persistence else { return true }
+    guard persistence.forgetNumber(packetIdentifier, refused: refusal, in: channel.version) else { return false }
+    mqtt.sessions.requestSave(self, client)
+    return true
   }
 
   /// Encodes a will as the record that will be published, followed by its sender if that has signed in; nil for a
@@ -257,13 +275,15 @@ extension MQTTSession {
     let key = owner.qualify(
       facts.key.isEmpty ? Bytes("\(edge.randomNumber().hexadecimal)\(edge.randomNumber().hexadecimal)") : facts.key)
     var record = ByteBuffer(capacity: 256 + will.payload.count)
-    NewMessage.with(
-      topic: will.topic, type: facts.type, contentType: will.properties.contentType ?? Bytes(), key: key,
-      properties: mqtt.recordProperties(will.qos, facts.properties), payload: will.payload
-    ) { message in
-      message.draft = draft
-      message.encode(key: message.key, into: &record)
-    }
+    let topic = will.topic
+    let type = facts.type
+    let contentType = will.properties.contentType ?? Bytes()
+    let properties = mqtt.recordProperties(will.qos, facts.properties)
+    let payload = will.payload
+    var message = NewMessage(
+      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, properties: properties.bytes, payload: payload.bytes)
+    message.draft = draft
+    message.encode(key: key.bytes, into: &record)
     if access.identity.isSignedIn {
       AbsentSender(access.identity, password: access.password, topic: will.topic.text).encode(into: &record)
     }
@@ -274,13 +294,10 @@ extension MQTTSession {
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {
     guard let publishes, let index = publishes.pending.index(ofRequest: number, { $0.sequence }) else { return }
     let pending = publishes.pending.remove(at: index)
-    if pending.packetIdentifier != 0, case .refused(let refusal) = outcome, let persistence = self.persistence {
-      guard persistence.forgetNumber(pending.packetIdentifier, refused: refusal, in: channel.version) else {
-        return withChannel(client) {
-          $0.end(.serverBusy, "It is unknown whether a message was stored. Send it again.", at: edge.now, into: &$1)
-        }
+    if case .refused(let refusal) = outcome, !releaseNumber(pending.packetIdentifier, refused: refusal, client) {
+      return withChannel(client) {
+        $0.end(.serverBusy, "It is unknown whether a message was stored. Send it again.", at: edge.now, into: &$1)
       }
-      mqtt.sessions.requestSave(self, client)
     }
     completePublish(pending.ticket, MQTTPublishOutcome(outcome), client)
   }

@@ -78,9 +78,7 @@ extension MQTTSession: Subscriber {
         } else if filter.isSysFilter {
           refusal(ofSysFilter: filter, client)
         } else {
-          set.add(filter, from: cursor.map { .cursor($0) } ?? (wantsValues ? .current : .latest), to: &accepted).map {
-            MQTTReasonCode($0)
-          }
+          set.refusal(adding: filter, from: cursor.map { .cursor($0) } ?? (wantsValues ? .current : .latest), to: &accepted)
         }
       codes.append(refusal ?? MQTTReasonCode(granted: subscription.qos))
       guard refusal == nil else { continue }
@@ -210,8 +208,14 @@ extension MQTTSession: Subscriber {
   }
 }
 
-extension MQTTReasonCode {
-  fileprivate init(_ refusal: SubscriptionRefusal) {
-    if case .forbidden = refusal { self = .notAuthorized } else { self = .quotaExceeded }
+extension SubscriptionCommands {
+  /// Adds the filter, or returns its code for the SUBACK.
+  fileprivate func refusal(adding filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) -> MQTTReasonCode? {
+    do { try add(filter, from: start, to: &request) } catch { return MQTTReasonCode(error) }
+    return nil
   }
+}
+
+extension MQTTReasonCode {
+  init(_ problem: Problem) { self = problem.isAboutAccess ? .notAuthorized : .quotaExceeded }
 }

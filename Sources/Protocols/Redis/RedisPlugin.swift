@@ -36,6 +36,7 @@ public struct RedisPlugin: Plugin {
 
   public func install(in registry: Registry) {
     let redis = registry.add(RedisService(registry, ChannelPrefix(prefix), clientIDs, signedInMessage: signedInMessage))
+    registry.actAsNode().allowLargerMessages(over: redis.transport) { [unowned redis] in redis.maximumMessage(of: $0) }
     registry.listeners[.redis] = Registry.Listener(
       makeSession: { RedisSession(redis) }, refusal: { Bytes(ListenerProtocol.redis.busyResponse) })
   }

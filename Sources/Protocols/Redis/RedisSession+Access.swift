@@ -68,7 +68,7 @@ extension RedisSession {
 
   /// GRANT is no command of Redis. It presents the grant for the topic of one channel.
   func grant(_ request: RedisRequest, _ client: Client) throws(RedisError) {
-    if case .failure(let problem) = client.present(grant: Bytes(copying: request[1])) {
+    do { try client.present(grant: Bytes(copying: request[1])) } catch let problem {
       throw RedisError(code: problem.kind == .forbidden ? "NOPERM" : "ERR", problem.detail)
     }
     signIn.usesGrants = true
@@ -139,12 +139,12 @@ extension RedisSession {
 
   func signedIn(_ result: SignInResult, _ client: Client) {
     guard let request = signIn.request.take() else { return }
-    let refusal: RedisError? =
-      switch result {
-      case .accepted(let access): client.use(access).map { RedisError($0) }
-      case .refused: RedisError(code: "WRONGPASS", "invalid username-password pair or user is disabled.")
-      case .unavailable(let reason): RedisError(reason)
-      }
+    var refusal: RedisError?
+    switch result {
+    case .accepted(let access): do { try client.use(access) } catch { refusal = RedisError(error.detail) }
+    case .refused: refusal = RedisError(code: "WRONGPASS", "invalid username-password pair or user is disabled.")
+    case .unavailable(let reason): refusal = RedisError(reason)
+    }
     switch (request, refusal) {
     case (.certificate, let refusal?): return end(with: refusal, client)
     case (_, let refusal?): reply(client) { $0.append(error: refusal) }

@@ -78,7 +78,7 @@ extension RedisSession {
     replyMode = .on
     // RESET gives a client that has not signed in no further time for that.
     if !client.isStranger {
-      client.use(nil)
+      client.signOut()
       expectSignIn(client)
     }
     client.write { $0.append("+RESET\r\n") }

@@ -65,11 +65,11 @@ extension RedisSession: CountReceiver {
       return false
     }
     let number = redis.edge.requestNumbers.next()
-    var message = NewMessage(topic: topic, payload: payload)
+    var message = NewMessage(topic: topic.bytes, payload: payload.bytes)
     message.number = number
     message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
     if !isStored { message.draft.flags.insert(.unstored) }
-    if let problem = client.publish(&message) { return refusePublish(RedisError(problem), client) }
+    do { try client.publish(&message) } catch { return refusePublish(RedisError(error), client) }
     let isCounted = !isSilent || !isStored
     if isCounted {
       redis.counts.countReceivers(ofPublished: topic, isStored: isStored, number: number, for: self, client)

@@ -121,12 +121,11 @@ extension RedisSession: Subscriber {
     if !change.filters.contains(filter) {
       var request = change.request.take() ?? client.subscriptions.makeRequest()
       defer { if !request.isEmpty { change.request = request } }
-      switch client.subscriptions.add(filter, from: .latest, to: &request) {
-      case .forbidden(let problem), .tooMany(let problem):
+      do { try client.subscriptions.add(filter, from: .latest, to: &request) } catch {
         redis.counts.remove(subscription)
-        throw RedisError(problem)
-      case .nameInUse, nil: change.filters.append(filter)
+        throw RedisError(error)
       }
+      change.filters.append(filter)
     }
     subscriptions.insert(subscription)
     change.subscriptions.append(subscription)

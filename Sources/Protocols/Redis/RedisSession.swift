@@ -76,7 +76,11 @@ final class RedisSession: ClientProtocol {
 
   // MARK: Commands
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
+    input.withUnsafeMutableBytes { decode(inPlace: $0, client) }
+  }
+
+  private func decode(inPlace input: UnsafeMutableRawBufferPointer, _ client: Client) -> Int {
     var start = 0
     while start < input.count, !isInputPaused(client),
       runFirstCommand(of: UnsafeMutableRawBufferPointer(rebasing: input[start...]), client)

@@ -27,15 +27,14 @@ extension WebSocketSession {
         client, OperationError(code: "bad-message", detail: "'grant' requires a 'token'."), id: id, reference: reference
       )
     }
-    switch client.present(grant: Bytes(token)) {
-    case .failure(let problem): sendError(client, OperationError(ofGrant: problem), id: id, reference: reference)
-    case .success(let grant):
+    do throws(Problem) {
+      let grant = try client.present(grant: Bytes(token))
       send("granted", id: id, reference: reference, client) { json in
         guard let grant else { return }
         json.member("topic", text: grant.topic)
         json.member("expires", grant.expiresAt)
       }
-    }
+    } catch { sendError(client, OperationError(ofGrant: error), id: id, reference: reference) }
   }
 
   func signIn(_ text: RawSpan, _ reference: Bytes?, _ client: Client) throws(JSONError) {
@@ -64,9 +63,9 @@ extension WebSocketSession {
     pending.signInReference = nil
     switch result {
     case .accepted(let access):
-      if let reason = client.use(access) {
+      do { try client.use(access) } catch {
         return sendError(
-          client, OperationError(code: "too-many-connections", detail: reason, refusal: nil), reference: reference)
+          client, OperationError(code: "too-many-connections", detail: error.detail, refusal: nil), reference: reference)
       }
       confirmSignIn(reference, client)
       client.enforceAccess()

@@ -57,7 +57,11 @@ extension WebSocketSession: ClientProtocol {
     }
   }
 
-  func receive(_ bytes: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
+    input.withUnsafeMutableBytes { decode(inPlace: $0, client) }
+  }
+
+  private func decode(inPlace bytes: UnsafeMutableRawBufferPointer, _ client: Client) -> Int {
     lastInput = edge.now
     let input = self.input ?? beginInput()
     defer { endInput(input) }

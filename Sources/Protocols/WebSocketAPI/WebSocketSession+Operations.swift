@@ -103,7 +103,7 @@ extension WebSocketSession {
         reference: reference)
     }
     let number = edge.requestNumbers.next()
-    if let problem = event.publish(by: client, as: number) {
+    do { try event.publish(by: client, as: number) } catch let problem {
       return sendError(
         client, OperationError(problem, fallback: problem.kind == .badRequest ? "bad-request" : "overloaded"),
         reference: reference)

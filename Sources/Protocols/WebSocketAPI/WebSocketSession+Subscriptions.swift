@@ -47,10 +47,10 @@ extension WebSocketSession: Subscriber {
     guard let id, !id.isEmpty else {
       return refuse(Problem(.badRequest, "A subscription requires an 'id', which the client chooses."))
     }
-    if let problem = client.present(grants: parameters.grants) {
-      return sendError(client, OperationError(ofGrant: problem), id: id)
+    do { try client.present(grants: parameters.grants) } catch {
+      return sendError(client, OperationError(ofGrant: error), id: id)
     }
-    guard worker(id) == nil else { return send(.nameInUse, id, client) }
+    guard worker(id) == nil else { return sendError(client, .idInUse, id: id) }
     do throws(Problem) {
       if let options = try parameters.workerOptions() {
         if let refusal = client.subscriptions.refusal(of: [], as: id.text, hasStoredCursor: false) {
@@ -61,8 +61,8 @@ extension WebSocketSession: Subscriber {
     } catch { return refuse(error) }
     if let problem = parameters.resolveStart(lastEventID: nil, now: edge.wallTime) { return refuse(problem) }
     if let consumer = parameters.consumer { return subscribe(as: consumer, parameters, id, client) }
-    if let refusal = client.subscriptions.subscribe(to: parameters.query, as: id.text, advancing: nil) {
-      send(refusal, id, client)
+    do { try client.subscriptions.subscribe(to: parameters.query, as: id.text, advancing: nil) } catch {
+ send(error, id, client)
     }
   }
 
@@ -85,22 +85,15 @@ extension WebSocketSession: Subscriber {
       case .failure(let problem): sendError(client, OperationError(problem), id: id)
       case .success(let (consumer, isNew)):
         let cursor = consumer.storedCursor(acknowledgingAutomatically: parameters.acknowledgesAutomatically)
-        guard let refusal = subscriptions.subscribe(to: consumer.query, as: id.text, advancing: (cursor, isNew)) else {
-          return
-        }
-        send(refusal, id, client)
+        do throws(Problem) { try subscriptions.subscribe(to: consumer.query, as: id.text, advancing: (cursor, isNew)) } catch { send(error, id, client) }
       }
       runDeferred(client)
     }
   }
 
-  private func send(_ refusal: SubscriptionRefusal, _ id: Bytes, _ client: Client) {
-    let error =
-      switch refusal {
-      case .forbidden(let problem): OperationError(code: "forbidden", detail: problem.detail, refusal: nil)
-      case .nameInUse: OperationError(code: "id-in-use", detail: "This 'id' is already in use. Unsubscribe it first.")
-      case .tooMany(let problem): OperationError(code: "too-many", detail: problem.detail, refusal: nil)
-      }
+  private func send(_ refusal: Problem, _ id: Bytes, _ client: Client) {
+    guard refusal.kind != .conflict else { return sendError(client, .idInUse, id: id) }
+    let error = refusal.isAboutAccess ? OperationError(code: "forbidden", detail: refusal.detail, refusal: nil) : OperationError(code: "too-many", detail: refusal.detail, refusal: nil)
     sendError(client, error, id: id)
   }
 
@@ -154,5 +147,11 @@ extension WebSocketSession: Subscriber {
     case .overBudget: handle(.failed(.overloaded), client)
     case .outputBegins, .gap: client.handleByDefault(event)
     }
+  }
+}
+
+extension OperationError {
+  fileprivate static var idInUse: OperationError {
+    OperationError(code: "id-in-use", detail: "This 'id' is already in use. Unsubscribe it first.")
   }
 }

@@ -131,7 +131,7 @@ extension Request {
     let settings = edge.settings
     guard case .cursor(let cursor) = query.start else {
       let found = onSuccess { (start: Cursor) in then(WebhookProgress(cursor: start)) }
-      return client.findStart(of: query) { found($0.mapError { Problem($0) }) }
+      return client.findStart(of: query, then: found)
     }
     // It is stored as it is, so that the receiver is told if messages after it are gone.
     guard cursor.cluster == settings.cluster else {

@@ -7,7 +7,7 @@ final class ClosingProtocol: ClientProtocol {
 
   init(_ transport: Transport) { profile = ClientProfile(transport, traits: .discardsInput) }
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { input.count }
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int { input.byteCount }
   func isInputPaused(_ client: Client) -> Bool { false }
 
   func handle(_ event: ClientEvent, _ client: Client) {

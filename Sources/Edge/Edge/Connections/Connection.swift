@@ -46,11 +46,13 @@ final class Connection: ClientState {
     self.socket = socket
     earlierRequests = edge.requestNumbers.last
     let profile = session.profile
-    traits = profile.traits
+    traits = profile.traits.subtracting(.isOfNode)
     transportNumber = UInt8(profile.transport.index)
     super.init(edge, key: key, session: session, access: edge.access.everybody)
     transport.connections += 1
   }
+
+  func markAsOfNode() { traits.insert(.isOfNode) }
 
   /// The edge looks at this client within a second, see `VisitSchedule`.
   func requestVisit() { edge.visits.request(Int(key.index)) }
@@ -62,7 +64,7 @@ final class Connection: ClientState {
   }
 
   var acceptsInput: Bool { !isClosed && !traits.contains(.discardsInput) }
-  var isInputPaused: Bool { session.isInputPaused(self) }
+  var isInputPaused: Bool { (isThrottled && traits.contains(.waitsForRate)) || session.isInputPaused(self) }
   var transportIndex: Int { Int(transportNumber) }
   var transport: Transport { edge.transports[transportIndex] }
   var subscriber: (any Subscriber)? { session.profile.subscriber }
@@ -109,7 +111,7 @@ extension Connection: ClientCommands {
       transport.connections -= 1
       profile.transport.connections += 1
     }
-    traits = profile.traits
+    traits = profile.traits.subtracting(.isOfNode).union(traits.intersection(.isOfNode))
     transportNumber = UInt8(profile.transport.index)
     if !acceptsInput, undecodedBytes > 0 { changeExtras { $0.input.removeAll(keepingCapacity: false) } }
   }

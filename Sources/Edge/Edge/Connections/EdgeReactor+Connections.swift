@@ -62,11 +62,11 @@ extension EdgeReactor {
     read(connection)
   }
 
-  public func startClient(speaking session: any ClientProtocol) -> Client {
-    precondition(session.profile.traits.contains(.isOfNode), "only a part of the node can be a client without a socket")
+  func startClient(speaking session: any ClientProtocol) -> Client {
     connectionBudget.acquireBeyondLimit()
     let key = connections.insert { Connection(self, key: $0, socket: .none, session: session) }
     guard let connection = connections[key] else { preconditionFailure("a new connection is not in its slot") }
+    connection.markAsOfNode()
     connection.setAccess(ClientAccess(.anonymous, .everything))
     return connection
   }

@@ -145,7 +145,9 @@ extension EdgeReactor {
       var consumed = 0
       var end = min(input.count, max(seen, Self.inputPortion))
       while true {
-        consumed += session.receive(UnsafeMutableRawBufferPointer(rebasing: input[consumed..<end]), from: connection)
+        let portion = UnsafeMutableRawBufferPointer(rebasing: input[consumed..<end])
+        var span = portion.mutableBytes
+        consumed += session.receive(&span, from: connection)
         unseen = input.count - end
         guard unseen > 0, connection.acceptsInput, connection.session === session else { return consumed }
         guard !connection.isInputPaused, !connection.isWaitingForTurn else { return consumed }

@@ -11,21 +11,32 @@ struct Question {
 }
 
 extension Connection {
-  func ask(
-    _ shard: ShardID, _ operation: ShardRequest.Operation, checksGrants: Bool,
-    then: @escaping (Result<ShardReply, Problem>) -> Void
-  ) {
-    if checksGrants, let problem = refusal(of: operation) { return then(.failure(problem)) }
+  func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<ShardReply, Problem>) -> Void) {
+    if let problem = refusal(of: operation) { return then(.failure(problem)) }
     // An administrator must be able to revoke a user, whatever it has written itself.
     if access.limits.writes != nil, operation.featureValue?.effect == .writes, !isAdministrator,
       let problem = writeProblem
     {
       return then(.failure(recorded(problem)))
     }
-    let question = Question(number: edge.requestNumbers.next()) { [unowned self] reply in
+    send(operation, to: shard) { [unowned self] reply in
       // The rules may have changed meanwhile.
-      then((checksGrants ? refusal(of: operation) : nil).map { .failure($0) } ?? .success(reply))
+      then(refusal(of: operation).map { .failure($0) } ?? .success(reply))
     }
+  }
+
+  func readAsAdministrator(
+    _ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void
+  ) {
+    if let problem = refusalUnlessAdministrator() { return then(.failure(problem)) }
+    send(.read(request), to: shard) { [unowned self] reply in
+      then(refusalUnlessAdministrator().map { .failure($0) } ?? reply.page)
+    }
+  }
+
+  /// Charges the user, but checks nothing.
+  func send(_ operation: ShardRequest.Operation, to shard: ShardID, then: @escaping (ShardReply) -> Void) {
+    let question = Question(number: edge.requestNumbers.next(), then: then)
     changeExtras { $0.questions.append(question) }
     if case .read = operation { edge.counters.reads += 1 }
     access.charge(for: operation, at: edge.now)
@@ -37,9 +48,14 @@ extension Connection {
     switch operation {
     case .read(let request): refusal(of: request.filters)
     case .history(let request): refusal(of: [Filter(request.topic)])
-    case .publish, .unstored, .interest, .owned, .feature:
-      isAdministrator ? nil : accessProblem("This requires the grant 'admin'.")
+    case .owned: refusalUnlessAdministrator()
+    case .feature: nil
+    case .publish, .unstored, .interest: Problem(.internalError, "A protocol must use 'publish' or 'subscribe' for this.")
     }
+  }
+
+  private func refusalUnlessAdministrator() -> Problem? {
+    isAdministrator ? nil : accessProblem("This requires the grant 'admin'.")
   }
 
   /// Returns false if the connection has no question with this number.
@@ -85,6 +101,10 @@ extension ShardReply {
 extension EdgeReactor {
   /// Sends a request to a shard. The reply comes to the owner of the ticket.
   public func ask(_ shard: ShardID, _ request: ShardRequest) {
+    switch request.operation {
+    case .publish, .unstored: preconditionFailure("messages need a client, or the authority of the node")
+    default: break
+    }
     hasLateRequests = true
     shards.send(request, to: shard)
   }

@@ -50,12 +50,15 @@ final class EdgeSockets {
   }
 
   func receive(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
-    socket.isCarried ? self[socket]?.receive(into: target) ?? .failed : host.receive(from: socket, into: target)
+    guard socket.isCarried else { return host.receive(from: socket, into: target) }
+    var span = target.mutableBytes
+    return self[socket]?.receive(into: &span) ?? .failed
   }
 
   func send(_ bytes: UnsafeRawPointer, count: Int, to socket: ClientSocket) -> IOResult {
     guard socket.isCarried else { return host.send(bytes, count: count, to: socket) }
-    guard let accepted = self[socket]?.send(UnsafeRawBufferPointer(start: bytes, count: count)) else { return .closed }
+    let output = UnsafeRawBufferPointer(start: bytes, count: count)
+    guard let accepted = self[socket]?.send(output.bytes) else { return .closed }
     return accepted == 0 && count > 0 ? .wouldBlock : .bytes(accepted)
   }
 

@@ -80,7 +80,7 @@ final class ProxyHeaderReader: ClientProtocol {
 
   /// The edge calls `read` instead of `receive`.
   func isInputPaused(_ client: Client) -> Bool { true }
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { 0 }
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int { 0 }
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {

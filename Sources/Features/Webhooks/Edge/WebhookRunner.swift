@@ -47,9 +47,9 @@ final class WebhookRunner: ClientProtocol {
     self.service = service
     progress = webhook.progress
     savedAt = service.edge.now
-    profile = ClientProfile(service.transport, traits: [.deliversItself, .isOfNode])
+    profile = ClientProfile(service.transport, traits: .deliversItself)
     progress.node = WebhookProgress.shortened(service.edge.settings.nodeName)
-    let client = service.edge.startClient(speaking: self)
+    let client = service.authority.startClient(speaking: self)
     self.client = client
     subscribe(client)
   }
@@ -84,14 +84,14 @@ final class WebhookRunner: ClientProtocol {
 
   private func subscribe(_ client: Client) {
     let query = ReadQuery(filters: webhook.filters, start: .cursor(queue.last?.cursor ?? progress.cursor))
-    if let problem = client.subscribe(to: query, as: .individual, advancing: nil) { fail(problem, client) }
+    do { try client.subscribe(to: query, as: .individual, advancing: nil) } catch { fail(error, client) }
   }
 
   private func cursor(of client: Client) -> Cursor {
     Cursor(cluster: client.context.settings.cluster, positions: client.positions(onlyKnown: false))
   }
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { input.count }
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int { input.byteCount }
 
   func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool {
     // It could not be posted again.

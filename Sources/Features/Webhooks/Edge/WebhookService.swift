@@ -19,6 +19,7 @@ final class WebhookService {
   private static let maximumRequests = 64
 
   unowned(unsafe) let edge: EdgeContext
+  let authority: any NodeAuthority
   let transport: Transport
   var counters = (accepted: 0, failed: 0, gaps: 0)
   private var runners: [WebhookRunner] = []
@@ -26,6 +27,7 @@ final class WebhookService {
 
   init(_ registry: Registry) {
     edge = registry.edge
+    authority = registry.actAsNode()
     transport = registry.transport("webhook")
   }
 

@@ -32,10 +32,10 @@ public final class EventStreamProtocol: ClientProtocol {
     self.privilege = privilege
   }
 
-  public func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int { input.count }
+  public func receive(_ input: inout MutableRawSpan, from client: Client) -> Int { input.byteCount }
   public func isInputPaused(_ client: Client) -> Bool { false }
   public func status(of client: Client) -> ClientStatus {
-    ClientStatus(mayContinue: privilege.map(client.access.permissions.allows) ?? true)
+    ClientStatus(needs: privilege.map { .privilege($0) })
   }
 
   /// Sends the head of the response, and turns the connection into a stream.
@@ -80,9 +80,9 @@ public final class EventStreamProtocol: ClientProtocol {
     switch event {
     case .started where !isLines:
       // With an event that contains only an ID, the client can resume before it has received a message.
-      let cursor = client.context.renderer.cursor(client.positions(onlyKnown: false))
+      let positions = client.positions(onlyKnown: false)
       client.write(asChunk: isChunked) { buffer in
-        ServerSentEventEncoder.appendID(cursor, into: &buffer)
+        ServerSentEventEncoder.appendID(positions, client.context.renderer, into: &buffer)
         buffer.append(UInt8(ascii: "\n"))
       }
     case .revoked(let filters): send(.revoked(filters.map(\.bytes)), client)

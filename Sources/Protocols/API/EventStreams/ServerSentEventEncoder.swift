@@ -21,17 +21,19 @@ final class ServerSentEventEncoder: EventEncoder {
     self.isChunked = isChunked
   }
 
-  @inline(__always) static func appendID(_ cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
+  static func appendID(_ positions: [Position], _ renderer: EventRenderer, into buffer: inout ByteBuffer) {
     buffer.append("id: ")
-    buffer.append(cursor)
+    renderer.appendCursor(positions, into: &buffer)
     buffer.append(UInt8(ascii: "\n"))
   }
 
   /// The head begins a chunk, and the message ends it.
-  @inline(__always) func appendHead(cursor: UnsafeRawBufferPointer, before length: Int, into buffer: inout ByteBuffer) {
-    let count = "id: \n".utf8.count + cursor.count + length - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
+  @inline(__always) func appendHead(cursor: RawSpan, before length: Int, into buffer: inout ByteBuffer) {
+    let count = "id: \n".utf8.count + cursor.byteCount + length - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
     if isChunked { HTTPChunkEncoder.chunkStart(count: count, into: &buffer) }
-    Self.appendID(cursor, into: &buffer)
+    buffer.append("id: ")
+    buffer.append(cursor)
+    buffer.append(UInt8(ascii: "\n"))
   }
 
   func appendMessage(
@@ -45,7 +47,7 @@ final class ServerSentEventEncoder: EventEncoder {
   }
 
   /// One line of text without an event type.
-  func appendSimple(_ record: RecordView, cursor: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) -> Int? {
+  func appendSimple(_ record: RecordView, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int? {
     let payload = record.payload
     guard !isJSON, record.flags.subtracting([.json, .retain]) == .text, record.type.isEmpty,
       SSEEncoder.isOneLine(payload)
@@ -68,12 +70,12 @@ final class ServerSentEventEncoder: EventEncoder {
   private func appendEvent(_ kind: EventKind, _ record: RecordView, _ shard: ShardID, into buffer: inout ByteBuffer) {
     let type =
       kind.reservedType.map { UnsafeRawBufferPointer(start: $0.utf8Start, count: $0.utf8CodeUnitCount) } ?? record.type
-    if !type.isEmpty, EventType.isOneLine(type) {
+    if !type.isEmpty, EventType.isOneLine(type.bytes) {
       buffer.append("event: ")
       buffer.append(type)
       buffer.append(UInt8(ascii: "\n"))
     }
-    if !isJSON, !record.sender.isEmpty, EventType.isOneLine(record.sender) {
+    if !isJSON, !record.sender.isEmpty, EventType.isOneLine(record.sender.bytes) {
       buffer.append("sender: ")
       buffer.append(record.sender)
       buffer.append(UInt8(ascii: "\n"))
@@ -98,14 +100,14 @@ final class ServerSentEventEncoder: EventEncoder {
       buffer.append(":\n")
       // The empty line must be omitted without an ID: some clients treat it as an event without data.
       guard let positions else { return }
-      Self.appendID(renderer.cursor(positions), into: &buffer)
+      Self.appendID(positions, renderer, into: &buffer)
       buffer.append(UInt8(ascii: "\n"))
     }
   }
 
   func appendGap(_ gap: SubscriptionGap, _ positions: [Position], into buffer: inout ByteBuffer) {
     buffer.append(asChunk: isChunked) { buffer in
-      Self.appendID(renderer.cursor(positions), into: &buffer)
+      Self.appendID(positions, renderer, into: &buffer)
       buffer.append("event: tidings.gap\ndata: ")
       buffer.appendObject { $0.members(of: gap) }
       buffer.append("\n\n")

@@ -105,9 +105,12 @@ extension TraceService: ClientObserver {
   }
 
   func published(_ client: Client, _ message: borrowing NewMessage) {
-    for trace in running where trace.selects(topic: message.topic) && trace.selects(client) {
-      trace.add(
-        TraceEvent(.published, ClientDescription(client), message.topic, message.payload, message.draft.flags), edge)
+    let flags = message.draft.flags
+    let payload = message.payload
+    message.topic.withUnsafeBytes { topic in
+      for trace in running where trace.selects(topic: topic) && trace.selects(client) {
+        trace.add(payload.withUnsafeBytes { TraceEvent(.published, ClientDescription(client), topic, $0, flags) }, edge)
+      }
     }
   }
 

@@ -60,13 +60,13 @@ final class HTTP2Session: ClientProtocol {
     schedule()
   }
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
     lastInput = edge.now
-    server.receive(UnsafeRawBufferPointer(input), at: lastInput)
+    input.withUnsafeBytes { server.receive($0, at: lastInput) }
     passOnEvents()
     schedule()
     watch(client)
-    return input.count
+    return input.byteCount
   }
 
   func isInputPaused(_ client: Client) -> Bool { client.output.pendingBytes > HTTP2Session.maximumOutput }

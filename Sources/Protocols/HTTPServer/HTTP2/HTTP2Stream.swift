@@ -60,11 +60,13 @@ final class HTTP2Stream: CarriedSocket {
 
   // MARK: Input
 
-  func receive(into target: UnsafeMutableRawBufferPointer) -> ClientInput {
+  func receive(into target: inout MutableRawSpan) -> ClientInput {
     let readable = input.count - earlyBytes
     guard readable > 0 else { return hasInputEnded && earlyBytes == 0 ? .closed : .wouldBlock }
-    let count = min(target.count, readable)
-    input.withUnsafeBytes { target.copyMemory(from: UnsafeRawBufferPointer(rebasing: $0[..<count])) }
+    let count = min(target.byteCount, readable)
+    target.withUnsafeMutableBytes { target in
+      input.withUnsafeBytes { target.copyMemory(from: UnsafeRawBufferPointer(rebasing: $0[..<count])) }
+    }
     input.removeFirst(count)
     if input.isEmpty {
       input.removeAll(keepingCapacity: false)
@@ -111,7 +113,7 @@ final class HTTP2Stream: CarriedSocket {
   }
 
   /// Converts a part of the response. Returns how many bytes were accepted; nil if the stream has ended.
-  func send(_ bytes: UnsafeRawBufferPointer) -> Int? {
+  func send(_ bytes: RawSpan) -> Int? {
     guard !hasOutputEnded else { return nil }
     let before = pendingOutput
     let limit = outputLimit
@@ -121,8 +123,8 @@ final class HTTP2Stream: CarriedSocket {
     }
     defer { session.bytesInStreams += pendingOutput - before }
     output.removeFirst(exchange(&outputStart, with: 0))
-    let count = min(bytes.count, limit - before)
-    undecoded.append(UnsafeRawBufferPointer(rebasing: bytes[..<count]))
+    let count = min(bytes.byteCount, limit - before)
+    undecoded.append(bytes.extracting(0..<count))
     var all = ByteBuffer()
     swap(&all, &undecoded)
     var offset = 0

@@ -138,7 +138,7 @@ extension MQTTSessionService {
         edge.record(Refusal(.forbidden, detail, topic: Bytes(copying: view.topic), client: gone))
         return request(shard, .change(.removeWill(number)), for: .removeWill)
       }
-      edge.publish(encoded: bytes, registry.ticket(for: .will(shard, number)))
+      mqtt.authority.publish(encoded: bytes.bytes, registry.ticket(for: .will(shard, number)))
     }
   }
 

@@ -61,7 +61,7 @@ struct Redelivery {
         filters: [Self.matchAllFilter], start: .after(Offset(position.offset.value - 1)),
         maximumBytes: Self.redeliveryReadBytes)
       // The grant is checked for each message that is sent.
-      client.read(read, from: position.shard, checksGrants: false) { [self] in
+      mqtt.authority.read(read, from: position.shard, for: client) { [self] in
         redeliver(session, $0, of: position.shard, client, persistence)
       }
       return
@@ -83,7 +83,7 @@ struct Redelivery {
         piece.withUnsafeBytes { bytes in
           for record in RecordSequence(trusting: bytes) where record.offset == position.offset {
             // The operator may have changed the rules since the message was sent.
-            guard client.allows(.subscribe, record.topic) else { return false }
+            guard client.allows(.subscribe, record.topic.bytes) else { return false }
             isClaiming = claimBeforeRedelivery(session, record, next, shard, client, persistence)
             if !isClaiming { resend(session, record, position, again: next, client, persistence) }
             return true

@@ -16,6 +16,19 @@ struct TopicTests {
     #expect(topic.description == text)
   }
 
+  @Test("Every byte is judged alike at every place", arguments: [7, 8, 9, 16, 21])
+  func everyPlace(length: Int) {
+    for place in 0..<length {
+      let accepted = (0...UInt8.max).filter { byte in
+        var topic = [UInt8](repeating: UInt8(ascii: "a"), count: length)
+        topic[place] = byte
+        return topic.withUnsafeBytes(Topic.validationError) == nil
+      }
+      let printable: Range<UInt8> = 0x20..<0x7f
+      #expect(accepted == printable.filter { !"+#".utf8.contains($0) })
+    }
+  }
+
   @Test(
     "An invalid topic is rejected with the reason",
     arguments: [

@@ -17,7 +17,8 @@ private final class CarelessProtocol: ClientProtocol {
 
   init(_ transport: Transport) { profile = ClientProfile(transport) }
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
+    let input = Bytes(copying: input.bytes).array
     guard let end = input.lastIndex(of: UInt8(ascii: "\n")) else { return 0 }
     for byte in input[..<end] {
       if byte == UInt8(ascii: "p") { _ = try? client.publish(Self.payload, to: Bytes("a")) }

@@ -40,20 +40,24 @@ final class LineProtocol: ClientProtocol {
   let profile: ClientProfile
   private let format: EventFormat
 
-  init(_ transport: Transport, _ format: EventFormat) { (profile, self.format) = (ClientProfile(transport), format) }
+  init(_ transport: Transport, _ format: EventFormat) {
+    profile = ClientProfile(transport)
+    self.format = format
+  }
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
+    let bytes = input.bytes
     var start = 0
-    while let end = input[start...].firstIndex(of: UInt8(ascii: "\n")) {
-      do throws(Problem) { try handle(String(decoding: input[start..<end], as: UTF8.self), client) } catch {
+    for end in bytes.byteOffsets where bytes.byte(at: end) == UInt8(ascii: "\n") {
+      do throws(Problem) { try handle(bytes.text(start..<end), client) } catch {
         answer("ERR \(error.detail)", client)
       }
       start = end + 1
     }
-    guard input.count - start > Self.longestLine else { return start }
+    guard bytes.byteCount - start > Self.longestLine else { return start }
     answer("ERR A line can have at most \(Self.longestLine) bytes.", client)
     client.closeWhenSent()
-    return input.count
+    return bytes.byteCount
   }
 
   private func handle(_ line: String, _ client: Client) throws(Problem) {
@@ -63,9 +67,7 @@ final class LineProtocol: ClientProtocol {
     case ("SUB", 2):
       let filter: Filter
       do throws(TopicError) { filter = try Filter(words[1]) } catch { throw Problem(.badRequest, error.description) }
-      if let problem = client.subscribe(to: ReadQuery(filters: [filter], start: .latest), as: format, advancing: nil) {
-        throw problem
-      }
+      try client.subscribe(to: ReadQuery(filters: [filter], start: .latest), as: format, advancing: nil)
     default: throw Problem(.badRequest, "Use SUB FILTER or PUB TOPIC TEXT.")
     }
   }

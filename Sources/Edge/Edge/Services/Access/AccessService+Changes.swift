@@ -123,7 +123,7 @@ extension AccessService {
   /// A client that has only lost grants stays connected even without a subscription, because it can still publish, be
   /// present, and get new grants.
   @discardableResult func enforce(on connection: Connection, hasLostGrants: Bool = false) -> Bool {
-    let mayContinue = !connection.access.isOver && connection.status.mayContinue
+    let mayContinue = !connection.access.isOver && connection.hasNeededAccess
     if mayContinue, connection.usesOnlyAllowedTopics { return false }
     let staysAlone = hasLostGrants && !connection.access.isWithdrawn
     let continues =

@@ -48,6 +48,6 @@ extension AccessService {
   func record(_ kind: AccessEvent.Kind, count: Int = 1, user: String? = nil, _ detail: String) {
     guard isEnforced else { return }
     let event = AccessEvent(kind, node: settings.nodeName, count: count, user: user, detail: detail)
-    edge.publishEvent(kind.rawValue, on: AccessEvent.topic, event.payload)
+    edge.registry.actAsNode().publishEvent(kind.rawValue, on: AccessEvent.topic, event.payload, isStored: true)
   }
 }

@@ -233,33 +233,30 @@ final class AccessService: EdgeService {
     entry.connections.compactMap { connections[$0] }.filter { !$0.isClosed }
   }
 
-  /// Uses the result for all further requests of the connection. Returns why that is not possible.
-  func apply(_ access: ClientAccess, to connection: Connection) -> String? {
+  /// Uses the result for all further requests of the connection.
+  func apply(_ access: ClientAccess, to connection: Connection) throws(Problem) {
     // Usually, all requests of a connection come from the same user.
-    guard connection.access !== access else { return nil }
+    guard connection.access !== access else { return }
     if access.digest != nil {
       let limit = connection.access.meter === access.meter ? nil : access.limits.connections
       guard access.meter.update({ $0.connect(atMost: limit) }) else {
         let reason =
           "You already have \(access.limits.connections ?? 0) connections to this node, and may not have more. Close one first."
         connection.recordRefusal(.limit, reason, user: access.identity.user ?? "")
-        return reason
+        throw Problem(.tooManyRequests, reason).asRecorded
       }
     }
     connection.setAccess(access)
-    return nil
   }
 
-  /// Continues a connection with new credentials of the same user. Returns why that is not possible. Call `enforce`
-  /// afterwards.
-  func renew(_ connection: Connection, with result: SignInResult) -> String? {
+  /// Continues a connection with new credentials of the same user. Call `enforce` afterwards.
+  func renew(_ connection: Connection, with result: SignInResult) throws(Problem) {
     switch result {
     case .accepted(let access):
-      if access.identity.isSameUser(as: connection.access.identity) { return apply(access, to: connection) }
-      let reason = "The token belongs to another user."
-      connection.recordRefusal(.credentials, reason)
-      return reason
-    case .refused(let reason), .unavailable(let reason): return reason
+      if access.identity.isSameUser(as: connection.access.identity) { return try apply(access, to: connection) }
+      throw connection.recorded(Problem(.unauthorized, "The token belongs to another user."))
+    case .refused(let reason): throw Problem(.unauthorized, reason).asRecorded
+    case .unavailable(let reason): throw Problem(.unavailable, reason).asRecorded
     }
   }
 
@@ -291,7 +288,8 @@ final class AccessService: EdgeService {
       }
       guard let token = renewal.token, let result = signIn(connection, with: .token(token)) else { continue }
       renewals[number]?.token = nil
-      guard renew(connection, with: result) == nil else { continue }
+      // A refusal is recorded, and the stream waits for another token.
+      do { try renew(connection, with: result) } catch { continue }
       renewals[number] = nil
       enforce(on: connection)
     }
@@ -356,6 +354,7 @@ final class AccessService: EdgeService {
       connection.isThrottled = false
       connection.throttleIfNeeded()
       connection.notify(.throttleChecked)
+      if connection.acceptsInput { edge.resumeReading(connection) }
     }
   }
 }

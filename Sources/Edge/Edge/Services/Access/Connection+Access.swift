@@ -11,13 +11,13 @@ extension Connection {
   var isAccessCurrent: Bool { edge.access.isCurrent(access) }
 
   func signIn(with credentials: Credentials) -> SignInResult? { edge.access.signIn(self, with: credentials) }
-  func use(_ access: ClientAccess?) -> String? {
-    let refusal = edge.access.apply(access ?? edge.access.everybody, to: self)
-    if refusal == nil, access?.identity.isDevice == true { edge.registry.deviceSignedIn?(self) }
-    return refusal
+  func use(_ access: ClientAccess) throws(Problem) {
+    try edge.access.apply(access, to: self)
+    if access.identity.isDevice { edge.registry.deviceSignedIn?(self) }
   }
 
-  func renew(with result: SignInResult) -> String? { edge.access.renew(self, with: result) }
+  func signOut() { if access !== edge.access.everybody { setAccess(edge.access.everybody) } }
+  func renew(with result: SignInResult) throws(Problem) { try edge.access.renew(self, with: result) }
   func enforceAccess() { edge.access.enforce(on: self) }
   func expectToken() -> UInt64 { edge.access.expectToken(for: self) }
   func discardToken() { edge.access.discardToken(of: self) }
@@ -40,6 +40,18 @@ extension Connection {
     }
     if new.digest != nil { new.connections.insert(key) }
     if new.identity.expiresAt != old.identity.expiresAt { watchExpiry() }
+  }
+
+  /// Whether the client may still do what its protocol does for it outside of subscriptions.
+  var hasNeededAccess: Bool {
+    let status = status
+    if let filter = status.filter, !allows(.subscribe, filter.bytes) { return false }
+    return switch status.needs {
+    case .subscribe(let filter): allows(.subscribe, filter)
+    case .publishLater(let topic): topic.withUnsafeBytes { access.permissions.allows(.publish, $0) }
+    case .privilege(let privilege): access.permissions.allows(privilege)
+    case nil: true
+    }
   }
 
   /// Whether the client may still receive everything that it has subscribed to.

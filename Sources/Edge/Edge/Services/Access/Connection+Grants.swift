@@ -33,34 +33,35 @@ final class HeldGrants {
 
 /// Grants for single topics. A protocol only passes on the proofs, and all its commands then honour them.
 extension Connection {
-  func present(grant token: Bytes) -> Result<TopicGrant?, Problem> {
-    guard let control = edge.access.control else { return .success(nil) }
+  func present(grant token: Bytes) throws(Problem) -> TopicGrant? {
+    guard let control = edge.access.control else { return nil }
     guard let user = access.identity.user, !access.isWithdrawn else {
-      return .failure(accessProblem("A grant counts only for its user."))
+      throw accessProblem("A grant counts only for its user.")
     }
     guard control.policy.stored.revocations != nil else {
-      return .failure(Problem(.unavailable, AccessService.listsAreMissing))
+      throw Problem(.unavailable, AccessService.listsAreMissing)
     }
     let grant: TopicGrant
     do throws(TokenError) { grant = try edge.access.grant(from: token, for: user, by: control) } catch {
       if control.isWaitingForKeys {
-        return .failure(Problem(.unavailable, "The keys for grants are not available yet. Try again in a moment."))
+        throw Problem(.unavailable, "The keys for grants are not available yet. Try again in a moment.")
       }
-      return .failure(accessProblem("The grant is refused: \(error). Ask your application for a new one."))
+      throw accessProblem("The grant is refused: \(error). Ask your application for a new one.")
     }
-    return hold(grant, of: user).map { .failure($0) } ?? .success(grant)
+    try hold(grant, of: user)
+    return grant
   }
 
-  /// Adds a grant, however it was proved. Returns why that is not possible.
-  private func hold(_ grant: TopicGrant, of user: String) -> Problem? {
+  /// Adds a grant, however it was proved.
+  private func hold(_ grant: TopicGrant, of user: String) throws(Problem) {
     let held = grants ?? HeldGrants(of: user)
     if held.byTopic[grant.topic] == nil {
       let limit = edge.settings.maximumFilters
       guard held.byTopic.count < limit else {
-        return recorded(Problem(.tooManyRequests, "A connection can hold at most \(limit) grants."))
+        throw recorded(Problem(.tooManyRequests, "A connection can hold at most \(limit) grants."))
       }
       guard edge.memory.covers(grants: held.weight + HeldGrants.weight(of: grant.topic), of: self) else {
-        return recorded(
+        throw recorded(
           Problem(
             .tooManyRequests,
             "The grants and filters of your connections have used up --user-memory. Close some of them."))
@@ -70,10 +71,9 @@ extension Connection {
     held.add(grant)
     grants = held
     edge.memory.charge(grants: held.weight, to: self)
-    return nil
   }
 
-  @inline(never) func holdsGrant(_ action: Permissions.Action, _ topic: UnsafeRawBufferPointer) -> Bool {
+  @inline(never) func holdsGrant(_ action: Permissions.Action, _ topic: RawSpan) -> Bool {
     guard !access.isWithdrawn, let grant = grants?.byTopic[Bytes(copying: topic)] else { return false }
     return action == .subscribe || (action == .publish && grant.mayPublish)
   }

@@ -37,7 +37,7 @@ final class RenderedMessages {
     let length: Int
     if let known, let cursor {
       length = known.body.count
-      encoder.appendHead(cursor: cursor, before: length, into: &text)
+      encoder.appendHead(cursor: cursor.bytes, before: length, into: &text)
       if hasOwnHead {
         audience.stream.append(text.withUnsafeBytes { arena.store($0) }, arena: &arena)
         return audience.stream.append(known.body, arena: &arena)
@@ -71,7 +71,7 @@ final class RenderedMessages {
     _ record: RecordView, _ shard: ShardID, at time: WallTime, cursor: UnsafeRawBufferPointer?,
     to output: inout ByteBuffer
   ) -> Int {
-    if let cursor, let length = encoder.appendSimple(record, cursor: cursor, into: &output) { return length }
+    if let cursor, let length = encoder.appendSimple(record, cursor: cursor.bytes, into: &output) { return length }
     // The head depends on the length of the message. It is nearly always as long as the previous head, so the message
     // need not move.
     let gap = output.count..<output.count + head.count
@@ -81,7 +81,7 @@ final class RenderedMessages {
     let length = output.count - gap.upperBound
     guard let cursor else { return length }
     head.removeAll()
-    encoder.appendHead(cursor: cursor, before: length, into: &head)
+    encoder.appendHead(cursor: cursor.bytes, before: length, into: &head)
     head.withUnsafeBytes { output.replace(gap, with: $0) }
     return length
   }

@@ -5,59 +5,86 @@ internal import Feeds
 internal import Security
 
 extension Connection {
-  func publish(_ message: inout NewMessage) -> Problem? {
-    if let grant = message.grant,
-      Topic.isSystem(message.topic)
-        || !(access.permissions.allows(grant, message.topic) || holdsGrant(grant, message.topic))
+  func publish(_ message: inout NewMessage) throws(Problem) {
+    try check(&message, requiring: .publish)
+    if access.limits.hasRate { try publishWithinLimits(&message) } else { try enqueue(&message) }
+  }
+
+  func admitRequest(topic: Bytes, _ body: () throws(Problem) -> Void) throws(Problem) {
+    if let problem = limitProblem(topic: topic) { throw problem }
+    edge.publishing.admitted = (key, RequestLimits.admittedMessages)
+    defer { edge.publishing.admitted = nil }
+    try body()
+  }
+
+  /// Checks everything but the user's limits, and sets the sender.
+  @inline(__always) func check(_ message: inout NewMessage, requiring grant: Permissions.Action) throws(Problem) {
+    let topic = message.topic
+    if let error = Topic.validationError(topic.buffer) {
+      throw refused(message, Problem(.badRequest, "Invalid topic: \(error.description)."))
+    }
+    // Most messages need no more than the rules.
+    if Topic.isSystem(topic.buffer) || !access.permissions.allows(grant, topic.buffer),
+      let problem = refusal(ofTopic: topic, for: grant)
     {
-      edge.counters.publishErrors += 1
-      return refusal(ofTopic: message.topic, for: grant)
+      throw refused(message, problem)
     }
-    return access.limits.hasRate ? publishWithinLimits(&message) : enqueue(&message)
+    message.draft.flags.remove(.sender)
+    if access.publicName != nil || !message.draft.sender.isEmpty { message.draft.sender = access.sender(on: topic) }
+    if message.payload.byteCount > edge.clusterSettings.maximumMessage { try checkLargePayload(of: message) }
+    if let detail = message.problemOfFields { throw refused(message, Problem(.badRequest, detail)) }
   }
 
-  @inline(never) private func publishWithinLimits(_ message: inout NewMessage) -> Problem? {
-    // The rest of a request is never refused, because its beginning is already in the batch.
-    if !message.isAdmitted, !message.continuesRequest {
-      let isStored = !message.draft.flags.contains(.unstored) && !edge.clusterSettings.isUnstored(message.topic)
-      if let problem = rateProblem ?? (isStored ? writeProblem : nil) {
-        edge.counters.publishErrors += 1
-        return recorded(problem, topic: Bytes(copying: message.topic))
-      }
+  @inline(never) private func checkLargePayload(of message: borrowing NewMessage) throws(Problem) {
+    let limit = max(edge.clusterSettings.maximumMessage, transport.messageLimit?(self) ?? 0)
+    guard message.payload.byteCount > limit else { return }
+    throw refused(message, Problem(.contentTooLarge, "A message can have at most \(limit) bytes."))
+  }
+
+  /// Counts and records the problem.
+  @inline(never) private func refused(_ message: borrowing NewMessage, _ problem: Problem) -> Problem {
+    edge.counters.publishErrors += 1
+    return recorded(problem, topic: Bytes(copying: message.topic))
+  }
+
+  @inline(never) private func publishWithinLimits(_ message: inout NewMessage) throws(Problem) {
+    let waits = traits.contains(.waitsForRate)
+    if let admitted = edge.publishing.admitted, admitted.connection == key, admitted.messages > 0 {
+      edge.publishing.admitted?.messages -= 1
+    } else {
+      if !waits, let problem = rateProblem { throw refused(message, problem) }
+      let isStored = !message.draft.flags.contains(.unstored) && !edge.clusterSettings.isUnstored(message.topic.buffer)
+      if isStored, let problem = writeProblem { throw refused(message, problem) }
     }
+    try enqueueAndCharge(&message, messages: 1)
+    if waits { throttleIfNeeded() }
+  }
+
+  func enqueueAndCharge(_ message: inout NewMessage, messages: Int) throws(Problem) {
     let before = edge.publishing.unsentBytes
-    if let problem = enqueue(&message) { return problem }
-    access.charge(
-      messages: message.grant == .publish ? 1 : 0, bytes: edge.publishing.unsentBytes - before, at: edge.now)
-    if message.isAdmitted { throttleIfNeeded() }
-    return nil
+    try enqueue(&message)
+    access.charge(messages: messages, bytes: edge.publishing.unsentBytes - before, at: edge.now)
   }
 
-  @inline(__always) private func enqueue(_ message: inout NewMessage) -> Problem? {
-    if access.publicName != nil { message.draft.sender = access.sender(on: message.topic) }
+  @inline(__always) private func enqueue(_ message: inout NewMessage) throws(Problem) {
     let ticket = if let number = message.number { edge.ticket(number, of: self) } else { Ticket.none }
     if (edge.examinesPublishes && examine(&message)) || message.draft.flags.contains(.unstored) {
-      return publishUnstored(&message, ticket)
+      return try publishUnstored(&message, ticket)
     }
     edge.publishing.enqueue(&message, hasOwner: edge.isAccessEnforced, owner: owner, ticket)
-    return nil
   }
 
   /// Returns whether the rule `--unstored` applies.
   @inline(never) private func examine(_ message: inout NewMessage) -> Bool {
     edge.observer?.published(self, message)
-    return edge.clusterSettings.isUnstored(message.topic)
+    return edge.clusterSettings.isUnstored(message.topic.buffer)
   }
 
-  @inline(never) private func publishUnstored(_ message: inout NewMessage, _ ticket: Ticket) -> Problem? {
-    if let need = message.needOfStorage {
-      edge.counters.publishErrors += 1
-      return recorded(Problem(needsStorage: need), topic: Bytes(copying: message.topic))
-    }
+  @inline(never) private func publishUnstored(_ message: inout NewMessage, _ ticket: Ticket) throws(Problem) {
+    if let need = message.needOfStorage { throw refused(message, Problem(needsStorage: need)) }
     message.draft.flags.insert(.unstored)
     edge.publishing.unstored.append(message, ticket, at: edge.wallTime)
     edge.counters.unstored += 1
-    return nil
   }
 
   // MARK: Limits
@@ -93,5 +120,20 @@ extension Connection {
     else { return }
     isThrottled = true
     edge.access.throttled.append(key)
+  }
+}
+
+extension NewMessage {
+  /// What is wrong with the parts besides topic and payload, or nil.
+  @inline(__always) fileprivate var problemOfFields: String? {
+    if contentType.byteCount > RequestLimits.contentTypeLength {
+      return "A content type can have at most \(RequestLimits.contentTypeLength) bytes."
+    }
+    if key.byteCount > RequestLimits.keyLength { return "A key can have at most \(RequestLimits.keyLength) bytes." }
+    if properties.byteCount + draft.addedLength > Int(UInt16.max) { return MessageProperties.tooLarge.detail }
+    guard !type.isEmpty, let problem = EventType.problem(type) else { return nil }
+    // A client that copies a topic publishes this event again.
+    let isInterruption = payload.isEmpty && type.buffer.elementsEqual(EventType.interrupted.description.utf8)
+    return isInterruption ? nil : problem
   }
 }

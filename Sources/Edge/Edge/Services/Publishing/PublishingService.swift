@@ -40,6 +40,8 @@ final class PublishingService {
   /// Whether that input contained a message.
   private var hasReceivedMessage = false
   private var bytesBeforeInput = 0
+  /// During `admitRequest`: how many more messages it covers.
+  var admitted: (connection: SlotKey, messages: Int)?
   private(set) var returning = ReturningPublishers()
 
   init(shardMap: ShardMap, key: EdgeKey) {
@@ -93,29 +95,25 @@ final class PublishingService {
   @inline(__always) func enqueue(
     _ message: inout NewMessage, hasOwner: Bool, owner: @autoclosure () -> Owner, _ ticket: Ticket
   ) {
-    let shard = shardMap.shard(of: message.topic)
+    let shard = shardMap.shard(of: message.topic.buffer)
     let isOwned = hasOwner || !message.key.isEmpty
     if !message.key.isEmpty {
-      (message.owner ?? owner()).qualify(message.key, into: &ownedKey)
+      (message.owner ?? owner()).qualify(message.key.buffer, into: &ownedKey)
     } else if isOwned {
       let owner = message.owner ?? owner()
       edgeKey.withNext(followsOtherShard: followsOtherShard(shard, ticket)) { owner.qualify($0, into: &ownedKey) }
     }
-    let parts =
-      message.topic.count + message.type.count + message.contentType.count + message.properties.count
-      + message.payload.count
-    let length =
-      RecordLayout.headerSize + parts + (isOwned ? ownedKey.count : EdgeKey.length) + message.draft.addedLength
+    let length = message.lengthWithoutKey + (isOwned ? ownedKey.count : EdgeKey.length)
     var entry = PublishEntry(
       ticket: ticket, length: 0, expectedHead: message.expectedHead,
       wantsAnswer: message.number != nil && message.endsRequest, continuesRequest: message.continuesRequest)
     let batch = batch(for: shard, adding: length, entry)
     let before = batch.records.count
     if isOwned {
-      ownedKey.withUnsafeBytes { message.encode(key: $0, into: &batch.records) }
+      ownedKey.withUnsafeBytes { message.encode(key: $0.bytes, into: &batch.records) }
     } else {
       edgeKey.withNext(followsOtherShard: followsOtherShard(shard, ticket)) {
-        message.encode(key: $0, into: &batch.records)
+        message.encode(key: $0.bytes, into: &batch.records)
       }
     }
     entry.length = batch.records.count - before

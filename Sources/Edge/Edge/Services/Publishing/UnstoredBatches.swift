@@ -22,13 +22,10 @@ struct UnstoredBatches {
   }
 
   mutating func append(_ message: borrowing NewMessage, _ ticket: Ticket, at time: WallTime) {
-    let parts =
-      message.topic.count + message.type.count + message.contentType.count + message.properties.count
-      + message.payload.count
-    let length = RecordLayout.headerSize + parts + EdgeKey.length + message.draft.addedLength
-    let batch = batch(for: shardMap.shard(of: message.topic), adding: length)
+    let length = message.lengthWithoutKey + EdgeKey.length
+    let batch = batch(for: shardMap.shard(of: message.topic.buffer), adding: length)
     let start = batch.records.count
-    key.withNext { message.encode(key: $0, into: &batch.records) }
+    key.withNext { message.encode(key: $0.bytes, into: &batch.records) }
     batch.records.store(littleEndian: time.milliseconds, at: start + RecordLayout.time)
     batch.entries.append(PublishEntry(ticket: ticket, length: length, wantsAnswer: message.number != nil))
     byteCount += length

@@ -10,10 +10,10 @@ extension Connection {
     return subscriptionSet
   }
 
-  func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) -> Problem? {
-    guard readingState == .nothing else { return Problem(.conflict, "This connection has a subscription.") }
+  func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) throws(Problem) {
+    guard readingState == .nothing else { throw Problem(.conflict, "This connection has a subscription.") }
     if let problem = refusal(of: query.filters) ?? budgetProblem(of: query.filters) ?? shapeProblem(of: query.filters) {
-      return problem
+      throw problem
     }
     let reader = Reader(goal: .subscribe(format), cursors: [edge.makeCursor(for: query)])
     // A client that resumes with a cursor knows its start.
@@ -22,36 +22,34 @@ extension Connection {
     wantsNewest = query.wantsNewest
     edge.observer?.subscribed(self, to: query.filters)
     edge.reading.start(reader, on: self, format: format)
-    return nil
   }
 
-  func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) -> Problem? {
-    if let problem = refusal(of: request.query.filters) ?? budgetProblem(of: request.query.filters) { return problem }
+  func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) throws(Problem) {
+    if let problem = refusal(of: request.query.filters) ?? budgetProblem(of: request.query.filters) { throw problem }
     let poll = Poll(request, at: edge.now, then: then)
-    if poll.waits, let problem = shapeProblem(of: request.query.filters) { return problem }
+    if poll.waits, let problem = shapeProblem(of: request.query.filters) { throw problem }
     wantsNewest = request.query.wantsNewest
     edge.reading.start(
       Reader(goal: .poll(poll), cursors: [edge.makeCursor(for: request.query)]), on: self,
       format: poll.waits ? poll.format : nil)
-    return nil
   }
 
   func finishPoll() { edge.polls.finishWaiting(self) }
 
-  func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, ShardError>) -> Void) {
+  func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, Problem>) -> Void) {
     findStart(in: edge.makeCursor(for: query).shardCursors[...], after: [], then: then)
   }
 
   /// Asks one shard after the other, so that only one page is on its way.
   private func findStart(
     in rest: ArraySlice<LogReader.ShardCursor>, after found: [Position],
-    then: @escaping (Result<Cursor, ShardError>) -> Void
+    then: @escaping (Result<Cursor, Problem>) -> Void
   ) {
     guard let next = rest.first else { return then(.success(Cursor(cluster: cluster, positions: found))) }
     let request = ReadRequest(filters: next.filters, start: next.firstRead, maximumBytes: readingLimits.pageBytes)
-    ask(next.shard, .read(request), checksGrants: false) { [unowned self] result in
-      guard case .success(.read(let reply)) = result else { return then(.failure(.unknownOutcome)) }
-      switch reply.result {
+    // The client learns only offsets, so it needs no grant.
+    send(.read(request), to: next.shard) { [unowned self] reply in
+      switch reply.page {
       case .success(let page):
         findStart(in: rest.dropFirst(), after: found + [Position(next.shard, next.startOffset(with: page))], then: then)
       case .failure(let error): then(.failure(error))

@@ -64,21 +64,21 @@ struct Subscriptions: SubscriptionCommands {
     return SubscriptionRequest(load: load, known: known)
   }
 
-  func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) -> SubscriptionRefusal?
+  func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) throws(Problem)
   {
-    if let problem = connection.refusal(of: [filter]) { return .forbidden(problem) }
+    if let problem = connection.refusal(of: [filter]) { throw problem }
     if !subscriber.namesSubscriptions, request.known.contains(filter) || connection.ownAudience?.has(filter) == true {
       guard
         cursors.count < Self.maximumRepetitions
           || cursors.count(where: { $0.filters.contains(filter) }) < Self.maximumRepetitions
       else {
-        return tooMany(
+        throw connection.recordLimit(
           Problem(.tooManyRequests, "Wait until your earlier subscriptions to this filter have caught up."), filter)
       }
     } else {
       var load = request.after
       load.add(filter)
-      if let problem = problem(of: load, insteadOf: request.before) { return tooMany(problem, filter) }
+      if let problem = problem(of: load, insteadOf: request.before) { throw connection.recordLimit(problem, filter) }
       request.after = load
       request.known.insert(filter)
     }
@@ -87,32 +87,31 @@ struct Subscriptions: SubscriptionCommands {
     } else {
       request.queries.append(ReadQuery(filters: [filter], start: start))
     }
-    return nil
   }
 
   func subscribe(_ request: SubscriptionRequest, as name: String) {
     add(request.queries.map { edge.makeCursor(for: $0, subscription: name) })
   }
 
-  func refusal(of filters: [Filter], as name: String, hasStoredCursor: Bool) -> SubscriptionRefusal? {
-    if let problem = connection.refusal(of: filters) { return .forbidden(problem) }
-    if cursors.contains(subscription: name) { return .nameInUse }
+  func refusal(of filters: [Filter], as name: String, hasStoredCursor: Bool) -> Problem? {
+    if let problem = connection.refusal(of: filters) { return problem }
+    if cursors.contains(subscription: name) { return Problem(.conflict, "A subscription with this name exists.") }
     if hasStoredCursor, cursors.count(where: { $0.storedCursor != nil }) >= Self.maximumStoredCursors {
-      return tooMany(
+      return connection.recordLimit(
         Problem(.badRequest, "A connection can advance at most \(Self.maximumStoredCursors) stored cursors."),
         filters.first)
     }
     if let own = connection.ownAudience?.own,
       filters.contains(where: { own.count(of: $0) >= Self.maximumWithSameFilter })
     {
-      return tooMany(
+      return connection.recordLimit(
         Problem(
           .badRequest, "At most \(Self.maximumWithSameFilter) subscriptions of a connection can have the same filter."),
         filters.first)
     }
     var request = makeRequest()
     for filter in filters { request.after.add(filter) }
-    return problem(of: request.after, insteadOf: request.before).map { tooMany($0, filters.first) }
+    return problem(of: request.after, insteadOf: request.before).map { connection.recordLimit($0, filters.first) }
   }
 
   private func problem(of wanted: FilterLoad, insteadOf current: FilterLoad) -> Problem? {
@@ -120,17 +119,13 @@ struct Subscriptions: SubscriptionCommands {
       ?? edge.reading.refusal(ofShapes: wanted, connection)
   }
 
-  private func tooMany(_ problem: Problem, _ filter: Filter?) -> SubscriptionRefusal {
-    .tooMany(connection.recordLimit(problem, filter))
-  }
-
   func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?)
-    -> SubscriptionRefusal?
+    throws(Problem)
   {
-    if let refusal = refusal(of: query.filters, as: name, hasStoredCursor: stored != nil) { return refusal }
+    if let refusal = refusal(of: query.filters, as: name, hasStoredCursor: stored != nil) { throw refusal }
     if query.wantsNewest {
       guard cursors.count(where: \.wantsNewest) < Self.maximumNewest else {
-        return tooMany(
+        throw connection.recordLimit(
           Problem(.badRequest, "At most \(Self.maximumNewest) subscriptions of a connection can have 'newest'."),
           query.filters.first)
       }
@@ -142,7 +137,6 @@ struct Subscriptions: SubscriptionCommands {
       cursor.isResumed = !stored.isNew
     }
     add([cursor])
-    return nil
   }
 
   func restore(_ cursors: Cursors) {

@@ -26,10 +26,11 @@ struct PublishingServiceTests {
     _ payload: Bytes, in shard: Int = 0, key: String = "", owner: Owner = .implicit, _ ticket: Ticket,
     _ change: (inout NewMessage) -> Void = { _ in }
   ) {
-    NewMessage.with(topic: Bytes(topic(in: shard)), key: Bytes(key), payload: payload) { message in
-      change(&message)
-      service.enqueue(&message, hasOwner: !owner.isImplicit, owner: owner, ticket)
-    }
+    let topic = Bytes(topic(in: shard))
+    let key = Bytes(key)
+    var message = NewMessage(topic: topic.bytes, key: key.bytes, payload: payload.bytes)
+    change(&message)
+    service.enqueue(&message, hasOwner: !owner.isImplicit, owner: owner, ticket)
   }
 
   /// What `read` finds in each record that is sent, by shard.

@@ -1,0 +1,63 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import Security
+
+/// It is not the reactor itself, so that a plug-in cannot get it by casting its `EdgeContext`.
+final class Authority: NodeAuthority {
+  private unowned(unsafe) let edge: EdgeReactor
+
+  init(_ edge: EdgeReactor) { self.edge = edge }
+
+  func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool) {
+    guard !edge.settings.isForming else { return }
+    let topic = Bytes(topic)
+    let type = Bytes(type)
+    let contentType = Bytes("application/json")
+    var message = NewMessage(topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, payload: json.bytes)
+    message.draft.flags = isStored ? [.text, .json] : [.text, .json, .unstored]
+    if isStored {
+      edge.publishing.enqueue(&message, hasOwner: false, owner: .implicit, .none)
+    } else {
+      edge.publishing.unstored.append(message, .none, at: edge.wallTime)
+    }
+  }
+
+  func publish(encoded record: RawSpan, _ ticket: Ticket) {
+    precondition(RecordView.draftLength(record.buffer) == record.byteCount, "this is not one record")
+    edge.publishing.enqueue(encoded: record.buffer, ticket)
+  }
+
+  func publish(marker: inout NewMessage, for client: Client, requiring grant: Permissions.Action) throws(Problem) {
+    precondition(marker.draft.flags.contains(.noMessage) && marker.payload.isEmpty, "a marker has no message")
+    try client.connection.check(&marker, requiring: grant)
+    try client.connection.enqueueAndCharge(&marker, messages: grant == .publish ? 1 : 0)
+  }
+
+  func announceInterruption(of topic: Topic, by client: Client, timeToLiveMilliseconds: UInt32) {
+    let topic = topic.bytes
+    let type = Bytes(EventType.interrupted.description)
+    var message = NewMessage(topic: topic.bytes, type: type.bytes, payload: RawSpan())
+    message.draft.flags = .text
+    message.draft.timeToLiveMilliseconds = timeToLiveMilliseconds
+    message.draft.sender = client.access.sender(on: topic)
+    do { try client.connection.enqueueAndCharge(&message, messages: 0) } catch {
+      assertionFailure("only a message that needs storage is refused here")
+    }
+  }
+
+  func attribute(_ message: inout NewMessage, to owner: Owner) { message.owner = owner }
+
+  func allowLargerMessages(over transport: Transport, upTo limit: @escaping (Client) -> Int) {
+    transport.messageLimit = limit
+  }
+
+  func read(
+    _ request: ReadRequest, from shard: ShardID, for client: Client,
+    then: @escaping (Result<ReadReply.Page, Problem>) -> Void
+  ) {
+    client.connection.send(.read(request), to: shard) { then($0.page) }
+  }
+
+  func startClient(speaking session: any ClientProtocol) -> Client { edge.startClient(speaking: session) }
+}

@@ -1,0 +1,29 @@
+public import Core
+public import Feeds
+public import Security
+
+/// What the node does in its own name, beyond the grants and limits of any client. A plug-in gets it from
+/// `Registry.actAsNode`, and must bound its use itself. For what a client requests, use the commands of the `Client`.
+public protocol NodeAuthority: AnyObject {
+  /// Publishes an event on a topic that begins with `$tidings/`, where no client can publish. The event is lost if its
+  /// shard cannot accept it.
+  func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool)
+  /// Publishes a record that a client has left behind. The result comes to `Registry.receive`.
+  func publish(encoded record: RawSpan, _ ticket: Ticket)
+  /// Publishes a record without a message, which ends something or keeps it alive. The client needs the grant, and is
+  /// charged, but its limits do not refuse the record.
+  func publish(marker: inout NewMessage, for client: Client, requiring grant: Permissions.Action) throws(Problem)
+  /// Tells the subscribers of a topic that its producer has gone, or has lost its grant.
+  func announceInterruption(of topic: Topic, by client: Client, timeToLiveMilliseconds: UInt32)
+  /// Lets the key and the current value of a message belong to `owner`, instead of the client's present user.
+  func attribute(_ message: inout NewMessage, to owner: Owner)
+  /// Replaces `--max-message` for the clients of a transport, where `limit` is higher.
+  func allowLargerMessages(over transport: Transport, upTo limit: @escaping (Client) -> Int)
+
+  /// Reads any topic, at the client's cost. Check the client's grant for each message that you pass on.
+  func read(
+    _ request: ReadRequest, from shard: ShardID, for client: Client,
+    then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
+  /// Adds a client without a socket, to which no access rules and budgets apply. Its protocol must write nothing.
+  func startClient(speaking session: any ClientProtocol) -> Client
+}

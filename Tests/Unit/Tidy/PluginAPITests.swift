@@ -1,0 +1,67 @@
+import Foundation
+import Testing
+
+@Suite("The API of plug-ins")
+struct PluginAPITests {
+  /// The files that may call `actAsNode`, and what for.
+  static let actingAsNode = [
+    "ClientEvents.swift": "publishes connects and disconnects",
+    "DurableStreamsPlugin.swift": "deletes and renews streams whatever the user's limits",
+    "HTTPService.swift": "renews, closes or interrupts the topic of a body that is being published",
+    "MQTTPlugin.swift": "publishes wills, keeps the owner of a session, and finds messages to send again",
+    "RedisPlugin.swift": "has its own option for the size of a message",
+    "WebhookService.swift": "reads the topics that an administrator has chosen",
+  ]
+
+  @Test("Only the listed plug-ins act as the node")
+  func authority() {
+    let callers = SourceTree.here.files.filter { file in
+      file.path.hasPrefix("Sources/") && !file.path.hasPrefix("Sources/Edge/")
+        && file.codeLines.contains { $0.code.hasWord("actAsNode") }
+    }
+    #expect(callers.map { URL(filePath: $0.path).lastPathComponent }.sorted() == Self.actingAsNode.keys.sorted())
+  }
+
+  @Test("No public declaration of EdgeKit has an unsafe type")
+  func noPointers() {
+    let files = SourceTree.here.files.filter { $0.path.hasPrefix("Sources/Edge/EdgeKit/") }
+    #expect(!files.isEmpty)
+    for file in files { #expect(Self.unsafeLines(in: file) == [], "\(file.path) must offer spans instead") }
+  }
+
+  @Test("Unsafe types are found in requirements and long signatures, but not in bodies")
+  func finding() {
+    let text = """
+      public protocol A {
+        func a(_ x: UnsafeRawPointer)
+      }
+      public func b(
+        _ x: UnsafeRawPointer
+      ) {
+        let y: UnsafeRawPointer
+      }
+      public let c: Int
+      package let d: UnsafeRawPointer
+      public func e()
+        -> UnsafeRawPointer
+      """
+    #expect(Self.unsafeLines(in: SourceFile(path: "A.swift", text: text)) == [2, 5, 12])
+  }
+
+  private static func unsafeLines(in file: SourceFile) -> [Int] {
+    var found: [Int] = []
+    var membersArePublic = false
+    var isInPublicSignature = false
+    for (number, code) in file.codeLines {
+      if code.hasPrefix("public protocol") { membersArePublic = true }
+      if code.hasPrefix("}") { membersArePublic = false }
+      if ["func", "init", "var", "let", "subscript", "typealias", "case"].contains(where: code.hasWord) {
+        isInPublicSignature = membersArePublic || ["public", "open", "case"].contains(where: code.hasWord)
+      }
+      let words = code.prefix { $0 != "{" }.split { !$0.isLetter }
+      if isInPublicSignature, words.contains(where: { $0.hasPrefix("Unsafe") }) { found.append(number) }
+      if code.contains(where: { $0 == "{" || $0 == "}" }) { isInPublicSignature = false }
+    }
+    return found
+  }
+}
