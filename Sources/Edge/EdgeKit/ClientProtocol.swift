@@ -1,6 +1,7 @@
 public import Core
 public import Feeds
 public import Reading
+public import Security
 
 /// A protocol that clients speak. Each client has an object of its own, unless the protocol keeps no state.
 ///
@@ -18,13 +19,14 @@ public protocol ClientProtocol: AnyObject {
   func status(of client: Client) -> ClientStatus
 
   /// Handles input, and returns how many bytes it has consumed. The rest is passed again, with newer input after it.
+  /// It may be changed in place, for example to unmask it.
   ///
   /// The edge passes input in portions, and lets other clients go first when the turn's time is used up. If little
   /// input can be much work, as after decompression, also call `yieldTurn` between two messages.
   ///
   /// The edge assumes that the protocol keeps what it consumes, and counts that as the client's memory until
   /// `releaseInput`, unless the protocol has the trait `keepsNoInput`.
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int
   /// Whether further input must wait, for example for a response.
   func isInputPaused(_ client: Client) -> Bool
   /// Pass the events that need nothing special to `handleByDefault`.
@@ -56,9 +58,8 @@ public struct ClientProfile {
 public struct ClientStatus {
   /// Whether the client waits for nothing and can be disconnected without notice.
   public let isIdle: Bool
-  /// Whether the client may still do what the protocol does for it outside of subscriptions. The edge checks those
-  /// itself.
-  public let mayContinue: Bool
+  /// The edge ends the client's access when it loses this. Its subscriptions and `filter` need no mention.
+  public let needs: AccessNeed?
   /// The identifier that the client has given itself; empty if it has none.
   public let name: Bytes
   /// Whether the client signs in only to look at the state of the node. That is possible before the node has the
@@ -69,16 +70,25 @@ public struct ClientStatus {
   /// Whether a stranger may stay beyond its time to sign in, as the health check of a balancer must.
   public var needsNoGrant = false
   /// For a client without subscriptions that gets messages in another way. Administrators see it as its subscription.
+  /// The client needs the grant for it.
   public var filter: Filter?
   public var terms: ClientTerms?
   /// When the client has last shown that it is there. It stays zero for a client that cannot send.
   public var lastInput = Instant.zero
 
-  public init(isIdle: Bool = false, mayContinue: Bool = true, name: Bytes = Bytes()) {
+  public init(isIdle: Bool = false, needs: AccessNeed? = nil, name: Bytes = Bytes()) {
     self.isIdle = isIdle
-    self.mayContinue = mayContinue
+    self.needs = needs
     self.name = name
   }
+}
+
+/// What a client must be allowed for as long as its protocol serves it.
+public enum AccessNeed {
+  case subscribe(Bytes)
+  /// For a message that is published after the client has gone. A `TopicGrant` ends before that, so it does not count.
+  case publishLater(Bytes)
+  case privilege(Permissions.Privilege)
 }
 
 public struct ClientTraits: OptionSet, Sendable {
@@ -93,12 +103,14 @@ public struct ClientTraits: OptionSet, Sendable {
   /// What the client has sent is handled even if it has gone without reading the replies. The connection ends with its
   /// input.
   public static var finishesInput: ClientTraits { ClientTraits(rawValue: 4) }
+  /// Beyond the limit `messages`, the edge lets the input wait instead of refusing messages; see `isThrottled`.
+  public static var waitsForRate: ClientTraits { ClientTraits(rawValue: 8) }
   /// The protocol consumes only what it has finished with, so it need not call `releaseInput`.
-  public static var keepsNoInput: ClientTraits { ClientTraits(rawValue: 8) }
+  public static var keepsNoInput: ClientTraits { ClientTraits(rawValue: 16) }
   /// The connection exists for its `CarriedSocket`s, which sign in by themselves.
-  public static var isCarrier: ClientTraits { ClientTraits(rawValue: 16) }
-  /// The client is a part of the node, and has no socket. Access rules and budgets do not apply to it.
-  public static var isOfNode: ClientTraits { ClientTraits(rawValue: 128) }
+  public static var isCarrier: ClientTraits { ClientTraits(rawValue: 32) }
+  /// See `NodeAuthority.startClient`. It has no effect in a profile.
+  package static var isOfNode: ClientTraits { ClientTraits(rawValue: 128) }
 }
 
 /// What most protocols do.

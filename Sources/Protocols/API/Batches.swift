@@ -51,9 +51,8 @@ final class Batch {
     // records of any size.
     let roomForProperties = body.count + RequestLimits.unansweredBytes
     guard shared.size * ranges.count <= roomForProperties else { throw propertiesTooLarge }
-    if let problem = client.admitRequest() { throw problem }
-    Batch(request, count: ranges.count).publishRest(
-      of: Source(body: body, ranges: ranges, isLines: isLines, shared: shared, roomForProperties: roomForProperties))
+    let source = Source(body: body, ranges: ranges, isLines: isLines, shared: shared, roomForProperties: roomForProperties)
+    try client.admitRequest { Batch(request, count: ranges.count).publishRest(of: source) }
   }
 
   /// The client's further input waits for the rest, so its next request neither overtakes it nor changes the user.
@@ -99,8 +98,8 @@ final class Batch {
       return .failed(request.client.recorded(problem))
     case .success(let event):
       source.roomForProperties -= event.properties.size
-      let problem = event.publish(by: request.client, as: number, isAdmitted: true)
-      return problem.map { .failed($0) } ?? .waiting(topic: event.topic)
+      do throws(Problem) { try event.publish(by: request.client, as: number) } catch { return .failed(error) }
+      return .waiting(topic: event.topic)
     }
   }
 
@@ -169,7 +168,7 @@ final class Batch {
             json.value(nil) { buffer in
               topic.withUTF8 {
                 renderer.appendPublished(
-                  UnsafeRawBufferPointer($0), shard, offset, time, isDuplicate: isDuplicate, into: &buffer)
+                  UnsafeRawBufferPointer($0).bytes, shard, offset, time, isDuplicate: isDuplicate, into: &buffer)
               }
             }
           case .failed(let problem):

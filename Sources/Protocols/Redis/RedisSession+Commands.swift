@@ -76,7 +76,7 @@ extension RedisSession {
     version = .two
     name = nil
     replyMode = .on
-    client.use(nil)
+    client.signOut()
     signIn = RedisSignIn()
     client.write { $0.append("+RESET\r\n") }
     return true

@@ -174,7 +174,8 @@ extension EdgeReactor {
     // The clients of a carrier receive while it does.
     let outer = exchange(&releasedOffset, with: -connection.keptBytes)
     defer { releasedOffset = outer }
-    let consumed = session.receive(input, from: connection)
+    var span = input.mutableBytes
+    let consumed = session.receive(&span, from: connection)
     if connection.session === session, connection.traits.isDisjoint(with: [.keepsNoInput, .discardsInput]) {
       connection.keptBytes = max(0, consumed - releasedOffset)
     }

@@ -18,7 +18,8 @@ private final class CarelessProtocol: ClientProtocol {
 
   init(_ transport: Transport) { profile = ClientProfile(transport) }
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
+    let input = Bytes(copying: input.bytes).array
     line += input
     guard line.last == UInt8(ascii: "\n") else { return input.count }
     for byte in exchange(&line, with: []) {

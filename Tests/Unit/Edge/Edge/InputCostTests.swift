@@ -131,6 +131,18 @@ struct InputCostTests {
     #expect(harness.shards[0].log.firstIndex { $0.count > Self.line.count } == 1024)
   }
 
+  @Test("A limit does not cut a batch between its turns")
+  func admittedBatch() throws {
+    let harness = try AccessFixture("anyone publish a, writes 20kB/min").harness
+    harness.loop.timeOfWork = .milliseconds(5)
+    let events = repeatElement(#"{"topic":"a","data":1}"#, count: 1000).joined(separator: ",")
+    let client = try harness.connect(sending: String(repeating: post("/v1/publish", "[\(events)]"), count: 2))
+    harness.advance(by: .seconds(3))
+    let responses = client.responses()
+    #expect(responses.map(\.status) == [200, 429])
+    #expect(responses.first?.body.contains(#""failed":0"#) == true)
+  }
+
   @Test("A large body is not kept for a client that may not send it, and the connection stays usable")
   func refusedBody() throws {
     let fixture = try AccessFixture()
