@@ -278,7 +278,9 @@ extension ClientCommands {
       ? nil : accessProblem("You may not publish to this topic.", topic: Bytes(copying: topic))
   }
 
-  public func admitRequest(_ body: () throws(Problem) -> Void) throws(Problem) { try admitRequest(topic: Bytes(), body) }
+  public func admitRequest(_ body: () throws(Problem) -> Void) throws(Problem) {
+    try admitRequest(topic: Bytes(), body)
+  }
 
   /// Why the user's limits admit no request to publish, or nil.
   public func limitProblem(topic: Bytes) -> Problem? {
@@ -304,7 +306,9 @@ extension ClientCommands {
     return number
   }
 
-  public func read(_ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void) {
+  public func read(
+    _ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void
+  ) {
     ask(shard, .read(request)) { (result: Result<ShardReply, Problem>) in then(result.flatMap(\.page)) }
   }
 

@@ -40,8 +40,7 @@ extension EventEncoder {
   public var hasHeartbeats: Bool { false }
 
   public func appendHead(cursor: RawSpan, before length: Int, into buffer: inout ByteBuffer) {}
-  public func appendSimple(_ record: RecordView, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int?
-  { nil }
+  public func appendSimple(_ record: RecordView, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int? { nil }
   public func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer) {}
 
   public func appendGap(_ gap: SubscriptionGap, _ positions: [Position], into buffer: inout ByteBuffer) {}

@@ -51,7 +51,8 @@ public struct NewMessage: ~Copyable, ~Escapable {
 
   @inlinable @inline(always) public func encode(key: RawSpan, into buffer: inout ByteBuffer) {
     draft.encode(
-      topic: topic.buffer, type: type.buffer, contentType: contentType.buffer, key: key.buffer, properties: properties.buffer, payload: payload.buffer,
+      topic: topic.buffer, type: type.buffer, contentType: contentType.buffer, key: key.buffer,
+      properties: properties.buffer, payload: payload.buffer,
       into: &buffer)
   }
 }

@@ -37,22 +37,22 @@ final class Batch {
     let batch = Batch(request)
     let first = request.edge.requestNumbers.reserve(ranges.count)
     try client.admitRequest {
-    for (index, range) in ranges.enumerated() {
-      switch roomForProperties < 0
-        ? .failure(propertiesTooLarge) : EventDraft.decode(body.bytes, range, isLine: isLines, defaults: shared)
-      {
-      case .failure(let problem):
-        request.edge.counters.publishErrors += 1
-        batch.items.append(.failed(client.recorded(problem)))
-      case .success(let event):
-        roomForProperties -= event.properties.size
-        do throws(Problem) {
-          try event.publish(by: client, as: first &+ UInt32(index))
-          batch.items.append(.waiting(topic: event.topic))
-          batch.waiting += 1
-        } catch { batch.items.append(.failed(error)) }
+      for (index, range) in ranges.enumerated() {
+        switch roomForProperties < 0
+          ? .failure(propertiesTooLarge) : EventDraft.decode(body.bytes, range, isLine: isLines, defaults: shared)
+        {
+        case .failure(let problem):
+          request.edge.counters.publishErrors += 1
+          batch.items.append(.failed(client.recorded(problem)))
+        case .success(let event):
+          roomForProperties -= event.properties.size
+          do throws(Problem) {
+            try event.publish(by: client, as: first &+ UInt32(index))
+            batch.items.append(.waiting(topic: event.topic))
+            batch.waiting += 1
+          } catch { batch.items.append(.failed(error)) }
+        }
       }
-    }
     }
     if batch.waiting == 0 {
       batch.respond()

@@ -177,16 +177,17 @@ public struct EventDraft {
     let contentType = Bytes(contentType)
     let key = Bytes(key)
     let payload = payload
-    var message = NewMessage(topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, key: key.bytes, payload: payload.bytes)
-      message.draft.flags = clearsValue ? [.clear, .text] : payloadFlags.union(retain ? .retain : [])
-      if !isStored { message.draft.flags.insert(.unstored) }
-      let hasMessage = retain || clearsValue || payload.count > 0 || !type.isEmpty
-      if closesTopic { message.draft.close(hasMessage: hasMessage) }
-      if let lease { message.draft.renew(lease, hasMessage: hasMessage) }
-      message.draft.timeToLiveMilliseconds = timeToLive
-      message.number = number
-      message.expectedHead = expectedHead
-      try client.publish(&message, with: properties)
+    var message = NewMessage(
+      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, key: key.bytes, payload: payload.bytes)
+    message.draft.flags = clearsValue ? [.clear, .text] : payloadFlags.union(retain ? .retain : [])
+    if !isStored { message.draft.flags.insert(.unstored) }
+    let hasMessage = retain || clearsValue || payload.count > 0 || !type.isEmpty
+    if closesTopic { message.draft.close(hasMessage: hasMessage) }
+    if let lease { message.draft.renew(lease, hasMessage: hasMessage) }
+    message.draft.timeToLiveMilliseconds = timeToLive
+    message.number = number
+    message.expectedHead = expectedHead
+    try client.publish(&message, with: properties)
   }
 
   private var payloadFlags: RecordFlags {

@@ -189,7 +189,8 @@ public struct ReadParameters {
         .badRequest, "Say where to continue: since=earliest, since=latest, a duration such as 5m, or a time.")
     }
     let found = request.onSuccess { (cursor: Cursor) in then(cursor) }
-    request.client.findStart(of: ReadQuery(filters: filters, start: since.start(at: request.edge.wallTime)), then: found)
+    request.client.findStart(
+      of: ReadQuery(filters: filters, start: since.start(at: request.edge.wallTime)), then: found)
   }
 
   /// Nil unless the client wants to be a worker of a group.

@@ -88,7 +88,9 @@ final class StreamRequest {
     }
   }
 
-  private func publish(then: @escaping (PublishResult.Outcome) -> Void, _ send: (_ number: UInt32) throws(Problem) -> Void) {
+  private func publish(
+    then: @escaping (PublishResult.Outcome) -> Void, _ send: (_ number: UInt32) throws(Problem) -> Void
+  ) {
     let number = edge.requestNumbers.next()
     let answer = waiting(then)
     do { try send(number) } catch { return fail(error) }

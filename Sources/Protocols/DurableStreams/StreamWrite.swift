@@ -77,7 +77,9 @@ struct StreamWrite {
   }
 
   /// Passes each record to `publish`. The last one contains the change.
-  func forEachRecord(of topic: Bytes, number: UInt32, _ publish: (inout NewMessage) throws(Problem) -> Void) throws(Problem) {
+  func forEachRecord(of topic: Bytes, number: UInt32, _ publish: (inout NewMessage) throws(Problem) -> Void)
+    throws(Problem)
+  {
     let contentType = contentType
     let all = messages.isEmpty ? [StreamMessage(Bytes(), flags: .noMessage)] : messages
     for (index, message) in all.enumerated() {
@@ -88,7 +90,8 @@ struct StreamWrite {
       var properties = ByteBuffer(capacity: 64)
       own.encode(into: &properties)
       let payload = message.payload
-      var record = NewMessage(topic: topic.bytes, contentType: contentType.bytes, properties: properties.bytes, payload: payload.bytes)
+      var record = NewMessage(
+        topic: topic.bytes, contentType: contentType.bytes, properties: properties.bytes, payload: payload.bytes)
       record.draft.flags = isLast && closes ? message.flags.union(.close) : message.flags
       record.number = number
       record.continuesRequest = index > 0

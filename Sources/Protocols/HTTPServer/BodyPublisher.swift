@@ -249,7 +249,8 @@ final class BodyPublisher {
   ) {
     let topic = topic
     var message = NewMessage(
-      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, properties: properties.bytes, payload: payload.bytes)
+      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, properties: properties.bytes,
+      payload: payload.bytes)
     message.draft = draft
     message.number = number
     do {

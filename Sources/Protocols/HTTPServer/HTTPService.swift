@@ -156,7 +156,8 @@ public final class HTTPService {
     _ options: ResponseOptions, into buffer: inout ByteBuffer
   ) {
     publishBody.removeAll()
-    renderer.appendPublished(topic.bytes, position.shard, position.offset, time, isDuplicate: isDuplicate, into: &publishBody)
+    renderer.appendPublished(
+      topic.bytes, position.shard, position.offset, time, isDuplicate: isDuplicate, into: &publishBody)
     let body = UnsafeRawBufferPointer(start: publishBody.readPointer, count: publishBody.count)
     guard options.connection == .persistent, options.origin == nil, position.offset > .zero else {
       return appendResponse(position.offset > .zero ? .ok : .accepted, "application/json", body, options, into: &buffer)

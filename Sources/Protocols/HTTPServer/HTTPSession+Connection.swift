@@ -45,7 +45,8 @@ extension HTTPSession: ClientProtocol {
     decoder.limitNextBody(to: edge.clusterSettings.maximumMessage)
     if !hasReceivedInput, input.byteCount >= 4 {
       hasReceivedInput = true
-      let isHTTP2 = client.applicationProtocol.map { $0 == "h2" } ?? input.withUnsafeBytes { $0.starts(with: "PRI ".utf8) }
+      let isHTTP2 =
+        client.applicationProtocol.map { $0 == "h2" } ?? input.withUnsafeBytes { $0.starts(with: "PRI ".utf8) }
       if isHTTP2, !client.isCarried { return startHTTP2(&input, client) }
     }
     return decode(input.bytes, client)

@@ -129,7 +129,11 @@ extension HTTPSession {
   ) -> Bool {
     let sequence = reserveResponse(edge.requestNumbers.next(), options, topic: topic)
     do {
-      var message = NewMessage(topic: topics.bytes.extracting(topic), headers, in: headSpan, payload: body)
+      let head = headSpan
+      var message = NewMessage(
+        topic: topics.bytes.extracting(topic), type: head.extracting(headers.type),
+        contentType: head.extracting(headers.contentType), key: head.extracting(headers.key), payload: body)
+      message.expectedHead = headers.expectedHead
       if headers.isRetained { message.draft.flags.insert(.retain) }
       if !headers.isStored { message.draft.flags.insert(.unstored) }
       message.draft.timeToLiveMilliseconds = headers.timeToLive
@@ -161,11 +165,12 @@ extension HTTPSession {
     let topicStart = topics.count
     var headers = PublishHeaders()
     if let problem = decodeTopic() ?? headers.parse(&head, headSpan, http) { throw problem }
-    headers.type = 0..<0
-    headers.contentType = 0..<0
     let properties = try request.properties()
     let topic = topicStart..<topics.count
-    var message = NewMessage(topic: topics.bytes.extracting(topic), headers, in: headSpan, payload: RawSpan())
+    let name = Bytes(copying: topics.bytes.extracting(topic))
+    let span = headSpan
+    var message = NewMessage(topic: name.bytes, key: span.extracting(headers.key), payload: RawSpan())
+    message.expectedHead = headers.expectedHead
     message.draft.flags = [.clear, .text]
     message.number = request.number
     if !headers.isStored { message.draft.flags.insert(.unstored) }
@@ -185,15 +190,5 @@ extension HTTPSession {
     let problem = topics.withUnsafeBytes { Topic.validationError(UnsafeRawBufferPointer(rebasing: $0[start...])) }
     if let problem { return Problem(.badRequest, "Invalid topic: \(problem.description).") }
     return nil
-  }
-}
-
-extension NewMessage {
-  @_lifetime(copy topic, copy head, copy payload)
-  @inline(__always) fileprivate init(topic: RawSpan, _ headers: PublishHeaders, in head: RawSpan, payload: RawSpan) {
-    self.init(
-      topic: topic, type: head.extracting(headers.type), contentType: head.extracting(headers.contentType),
-      key: head.extracting(headers.key), payload: payload)
-    expectedHead = headers.expectedHead
   }
 }

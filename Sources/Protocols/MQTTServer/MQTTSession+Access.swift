@@ -88,7 +88,9 @@ extension MQTTSession {
   private func answer(_ connect: MQTTConnect, _ result: SignInResult, _ client: Client) {
     switch result {
     case .accepted(let access):
-      do { try client.use(access) } catch { return mqtt.sessions.rejectConnect(self, client, .quotaExceeded, error.detail) }
+      do { try client.use(access) } catch {
+        return mqtt.sessions.rejectConnect(self, client, .quotaExceeded, error.detail)
+      }
       mqtt.sessions.openSession(self, connect, client)
     case .refused(let reason): mqtt.sessions.rejectConnect(self, client, .badUserNameOrPassword, reason)
     case .unavailable(let reason): mqtt.sessions.rejectConnect(self, client, .serverBusy, reason)

@@ -16,7 +16,9 @@ internal import WebSocket
 ///                            └─ subscribe ─▶ Reader ─▶ Audience (plain QoS 0), or parked and served individually
 /// ```
 extension MQTTSession: ClientProtocol {
-  var profile: ClientProfile { ClientProfile(mqtt.transport, traits: [.deliversItself, .waitsForRate], subscriber: self) }
+  var profile: ClientProfile {
+    ClientProfile(mqtt.transport, traits: [.deliversItself, .waitsForRate], subscriber: self)
+  }
 
   func status(of client: Client) -> ClientStatus {
     guard sessionName != nil else { return ClientStatus(name: channel.requestedIdentifier ?? Bytes()) }

@@ -228,7 +228,8 @@ extension MQTTSession {
     let encoded = mqtt.recordProperties(request.qos, properties)
     let payload = request.payload
     var message = NewMessage(
-      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, key: key.bytes, properties: encoded.bytes, payload: payload.bytes)
+      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, key: key.bytes, properties: encoded.bytes,
+      payload: payload.bytes)
     message.draft = draft
     if !key.isEmpty || request.isRetained { mqtt.authority.attribute(&message, to: owner) }
     let identifier = number == nil ? 0 : request.packetIdentifier
@@ -281,7 +282,8 @@ extension MQTTSession {
     let properties = mqtt.recordProperties(will.qos, facts.properties)
     let payload = will.payload
     var message = NewMessage(
-      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, properties: properties.bytes, payload: payload.bytes)
+      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, properties: properties.bytes,
+      payload: payload.bytes)
     message.draft = draft
     message.encode(key: key.bytes, into: &record)
     if access.identity.isSignedIn {

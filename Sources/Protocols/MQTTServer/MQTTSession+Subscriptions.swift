@@ -78,7 +78,8 @@ extension MQTTSession: Subscriber {
         } else if filter.isSysFilter {
           refusal(ofSysFilter: filter, client)
         } else {
-          set.refusal(adding: filter, from: cursor.map { .cursor($0) } ?? (wantsValues ? .current : .latest), to: &accepted)
+          set.refusal(
+            adding: filter, from: cursor.map { .cursor($0) } ?? (wantsValues ? .current : .latest), to: &accepted)
         }
       codes.append(refusal ?? MQTTReasonCode(granted: subscription.qos))
       guard refusal == nil else { continue }
@@ -210,7 +211,9 @@ extension MQTTSession: Subscriber {
 
 extension SubscriptionCommands {
   /// Adds the filter, or returns its code for the SUBACK.
-  fileprivate func refusal(adding filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) -> MQTTReasonCode? {
+  fileprivate func refusal(adding filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest)
+    -> MQTTReasonCode?
+  {
     do { try add(filter, from: start, to: &request) } catch { return MQTTReasonCode(error) }
     return nil
   }

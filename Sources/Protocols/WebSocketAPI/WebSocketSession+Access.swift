@@ -65,7 +65,8 @@ extension WebSocketSession {
     case .accepted(let access):
       do { try client.use(access) } catch {
         return sendError(
-          client, OperationError(code: "too-many-connections", detail: error.detail, refusal: nil), reference: reference)
+          client, OperationError(code: "too-many-connections", detail: error.detail, refusal: nil), reference: reference
+        )
       }
       confirmSignIn(reference, client)
       client.enforceAccess()

@@ -62,7 +62,7 @@ extension WebSocketSession: Subscriber {
     if let problem = parameters.resolveStart(lastEventID: nil, now: edge.wallTime) { return refuse(problem) }
     if let consumer = parameters.consumer { return subscribe(as: consumer, parameters, id, client) }
     do { try client.subscriptions.subscribe(to: parameters.query, as: id.text, advancing: nil) } catch {
- send(error, id, client)
+      send(error, id, client)
     }
   }
 
@@ -85,7 +85,9 @@ extension WebSocketSession: Subscriber {
       case .failure(let problem): sendError(client, OperationError(problem), id: id)
       case .success(let (consumer, isNew)):
         let cursor = consumer.storedCursor(acknowledgingAutomatically: parameters.acknowledgesAutomatically)
-        do throws(Problem) { try subscriptions.subscribe(to: consumer.query, as: id.text, advancing: (cursor, isNew)) } catch { send(error, id, client) }
+        do throws(Problem) {
+          try subscriptions.subscribe(to: consumer.query, as: id.text, advancing: (cursor, isNew))
+        } catch { send(error, id, client) }
       }
       runDeferred(client)
     }
@@ -93,7 +95,10 @@ extension WebSocketSession: Subscriber {
 
   private func send(_ refusal: Problem, _ id: Bytes, _ client: Client) {
     guard refusal.kind != .conflict else { return sendError(client, .idInUse, id: id) }
-    let error = refusal.isAboutAccess ? OperationError(code: "forbidden", detail: refusal.detail, refusal: nil) : OperationError(code: "too-many", detail: refusal.detail, refusal: nil)
+    let error =
+      refusal.isAboutAccess
+      ? OperationError(code: "forbidden", detail: refusal.detail, refusal: nil)
+      : OperationError(code: "too-many", detail: refusal.detail, refusal: nil)
     sendError(client, error, id: id)
   }
 

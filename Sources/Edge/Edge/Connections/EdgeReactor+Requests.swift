@@ -11,7 +11,8 @@ struct Question {
 }
 
 extension Connection {
-  func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<ShardReply, Problem>) -> Void) {
+  func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<ShardReply, Problem>) -> Void)
+  {
     if let problem = refusal(of: operation) { return then(.failure(problem)) }
     // An administrator must be able to revoke a user, whatever it has written itself.
     if access.limits.writes != nil, operation.featureValue?.effect == .writes, !isAdministrator,
@@ -50,7 +51,8 @@ extension Connection {
     case .history(let request): refusal(of: [Filter(request.topic)])
     case .owned: refusalUnlessAdministrator()
     case .feature: nil
-    case .publish, .unstored, .interest: Problem(.internalError, "A protocol must use 'publish' or 'subscribe' for this.")
+    case .publish, .unstored, .interest:
+      Problem(.internalError, "A protocol must use 'publish' or 'subscribe' for this.")
     }
   }
 

@@ -154,7 +154,7 @@ final class HTTP2Stream: CarriedSocket {
     }
     if offset < all.count { undecoded.append(all.bytes.extracting(offset..<all.count)) }
     session.outputAvailable(on: self)
-    if count < bytes.count { isBlocked = true }
+    if count < bytes.byteCount { isBlocked = true }
     return count
   }
 

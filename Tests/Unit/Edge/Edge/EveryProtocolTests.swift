@@ -156,7 +156,7 @@ private struct Speaker {
     let (token, payload) = (try Self.token(), String(repeating: "x", count: 100))
     let connection = try #require(harness.edge.connections[slot: 0])
     guard case .accepted(let access) = connection.signIn(with: .token(Bytes(token))) else { throw UnknownTransport() }
-    #expect(connection.use(access) == nil)
+    try connection.use(access)
     for _ in 0..<count {
       switch transport {
       case "http": client.send(post("/v1/topics/\(topic)", payload, "Authorization: Bearer \(token)"))

@@ -26,7 +26,8 @@ private final class TrustingProtocol: ClientProtocol {
 }
 
 private struct TrustingPlugin: Plugin {
-  static let listener = ListenerProtocol("Trusting", option: "trusting", tlsOption: "trusting-tls", applicationProtocols: [])
+  static let listener = ListenerProtocol(
+    "Trusting", option: "trusting", tlsOption: "trusting-tls", applicationProtocols: [])
   let traits: ClientTraits
 
   func install(in registry: Registry) {
@@ -70,7 +71,8 @@ private struct TrustingNode {
 
   /// The numbers are sizes.
   func publish(
-    to topic: String = "a", type: String = "", contentType: Int = 0, key: Int = 0, properties: Int = 0, payload: Int = 1,
+    to topic: String = "a", type: String = "", contentType: Int = 0, key: Int = 0, properties: Int = 0,
+    payload: Int = 1,
     change: @escaping (inout NewMessage) -> Void = { _ in }
   ) -> Problem.Kind? {
     run { client in
@@ -79,7 +81,8 @@ private struct TrustingNode {
       let filler = Bytes(String(repeating: "x", count: max(contentType, key, properties, payload)))
       let bytes = filler.bytes
       var message = NewMessage(
-        topic: topic.bytes, type: type.bytes, contentType: bytes.extracting(0..<contentType), key: bytes.extracting(0..<key),
+        topic: topic.bytes, type: type.bytes, contentType: bytes.extracting(0..<contentType),
+        key: bytes.extracting(0..<key),
         properties: bytes.extracting(0..<properties), payload: bytes.extracting(0..<payload))
       change(&message)
       try client.publish(&message)
@@ -104,7 +107,9 @@ struct UncheckedRequestTests {
   @Test("Invalid topics, and the topics and event types of the node, are refused")
   func names() throws {
     let node = try TrustingNode()
-    for topic in ["", "a/+", "#", "a\nb", String(repeating: "a", count: 70_000)] { #expect(node.publish(to: topic) == .badRequest) }
+    for topic in ["", "a/+", "#", "a\nb", String(repeating: "a", count: 70_000)] {
+      #expect(node.publish(to: topic) == .badRequest)
+    }
     #expect(node.publish(to: "$SYS/a") == .forbidden)
     for type in ["a\nb", "tidings.gap", "tidings.interrupted"] { #expect(node.publish(type: type) == .badRequest) }
     #expect(node.stored.isEmpty)
@@ -170,7 +175,9 @@ struct UncheckedRequestTests {
     #expect(refusals == [.unauthorized, .unauthorized, .internalError])
   }
 
-  @Test("A client that loses what it needs is disconnected, even if its protocol claims to be the node", arguments: [false, true])
+  @Test(
+    "A client that loses what it needs is disconnected, even if its protocol claims to be the node",
+    arguments: [false, true])
   func needs(asFilter: Bool) throws {
     let node = try TrustingNode("anyone subscribe a", traits: .isOfNode)
     node.session.status = ClientStatus(needs: asFilter ? nil : .subscribe(Bytes("a")))

@@ -64,8 +64,7 @@ struct Subscriptions: SubscriptionCommands {
     return SubscriptionRequest(load: load, known: known)
   }
 
-  func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) throws(Problem)
-  {
+  func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) throws(Problem) {
     if let problem = connection.refusal(of: [filter]) { throw problem }
     if !subscriber.namesSubscriptions, request.known.contains(filter) || connection.ownAudience?.has(filter) == true {
       guard
