@@ -51,7 +51,8 @@ final class Batch {
     // records of any size.
     let roomForProperties = body.count + RequestLimits.unansweredBytes
     guard shared.size * ranges.count <= roomForProperties else { throw propertiesTooLarge }
-    let source = Source(body: body, ranges: ranges, isLines: isLines, shared: shared, roomForProperties: roomForProperties)
+    let source = Source(
+      body: body, ranges: ranges, isLines: isLines, shared: shared, roomForProperties: roomForProperties)
     try client.admitRequest { Batch(request, count: ranges.count).publishRest(of: source) }
   }
 

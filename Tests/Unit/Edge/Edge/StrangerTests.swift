@@ -26,7 +26,9 @@ struct StrangerTests {
 
   @Test("Refused requests gain no time, while health checks and users keep their connections")
   func requests() throws {
-    let texts = [post("/v1/topics/a", "x"), request("/healthz"), post("/v1/topics/a", "x", try fixture.bearer("writer"))]
+    let texts = [
+      post("/v1/topics/a", "x"), request("/healthz"), post("/v1/topics/a", "x", try fixture.bearer("writer")),
+    ]
     let clients = try texts.map { _ in try harness.connect() }
     for _ in 0..<8 {
       for (client, text) in zip(clients, texts) where !client.hasEnded { client.send(text) }
