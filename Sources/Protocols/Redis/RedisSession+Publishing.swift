@@ -140,7 +140,7 @@ extension RedisSession: CountReceiver {
     case .replies: if publishes.isEmpty { resume(client) }
     case .order: if !publishes.canBeOvertaken { resume(client) }
     case .room: if !publishes.exceedsLimits(dividedBy: 2) { resume(client) }
-    case .nothing, .answer, .timer: break
+    case .nothing, .answer: break
     }
   }
 }
