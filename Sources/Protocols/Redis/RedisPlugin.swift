@@ -36,6 +36,7 @@ public struct RedisPlugin: Plugin {
 
   public func install(in registry: Registry) {
     let redis = registry.add(RedisService(registry, ChannelPrefix(prefix), clientIDs, signedInMessage: signedInMessage))
+    registry.actAsNode().allowLargerMessages(over: redis.transport) { [unowned redis] in redis.maximumMessage(of: $0) }
     registry.listeners[.redis] = Registry.Listener(
       makeSession: { RedisSession(redis) }, refusal: { Bytes(ListenerProtocol.redis.busyResponse) })
   }
@@ -54,7 +55,7 @@ enum RedisLimits {
   static var signedInMessage: Int { 16 << 20 }
   /// How much longer than the largest message a request can be.
   static var extraRequestBytes: Int { 2 << 20 }
-  /// Channels, patterns or commands other than publishes that are handled in one turn. The rest waits.
+  /// The channels or patterns of one request to the shards.
   static var namesPerStep: Int { 256 }
   static var patterns: Int { 1024 }
   /// The steps of matching that all clients of an event loop share in one turn. After that, messages wait for a later

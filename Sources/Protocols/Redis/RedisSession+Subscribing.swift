@@ -121,12 +121,11 @@ extension RedisSession: Subscriber {
     if !change.filters.contains(filter) {
       var request = change.request.take() ?? client.subscriptions.makeRequest()
       defer { if !request.isEmpty { change.request = request } }
-      switch client.subscriptions.add(filter, from: .latest, to: &request) {
-      case .forbidden(let problem), .tooMany(let problem):
+      do { try client.subscriptions.add(filter, from: .latest, to: &request) } catch {
         redis.counts.remove(subscription)
-        throw RedisError(problem)
-      case .nameInUse, nil: change.filters.append(filter)
+        throw RedisError(error)
       }
+      change.filters.append(filter)
     }
     subscriptions.insert(subscription)
     change.subscriptions.append(subscription)
@@ -150,7 +149,6 @@ extension RedisSession: Subscriber {
 
   private func commit(_ change: SubscriptionChange, _ client: Client) {
     change.isCommitted = true
-    if !subscriptions.patterns.isEmpty { client.countMemory() }
     if let request = change.request {
       change.awaited += 1
       client.subscriptions.subscribe(request, as: changeName)
@@ -168,7 +166,6 @@ extension RedisSession: Subscriber {
     }
     guard change.awaited == 0 else { return pause = .answer }
     confirm(change, client)
-    countWork(change.names, client)
   }
 
   private var changeName: String { String(subscriptions.confirmedChanges + 1) }

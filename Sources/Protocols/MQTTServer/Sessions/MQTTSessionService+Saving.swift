@@ -142,7 +142,7 @@ extension MQTTSessionService {
         edge.record(Refusal(.forbidden, detail, topic: Bytes(copying: view.topic), client: gone))
         return request(shard, .change(.removeWill(number)), for: .answerToLeader)
       }
-      edge.publish(encoded: bytes, registry.ticket(for: .will(shard, number)))
+      mqtt.authority.publish(encoded: bytes.bytes, registry.ticket(for: .will(shard, number)))
     }
   }
 
