@@ -57,49 +57,36 @@ extension Identity {
 ///
 /// ```
 ///   "tidings": {"publish": ["orders/+"], "subscribe": ["orders/#"], "status": true, "connections": 10, "writes": "1GiB/day"}
-///   "authorization_details": [{"type": "tidings", "actions": ["publish"], "topics": ["orders/+"]}]      (RFC 9396)
 /// ```
 private enum TokenGrants {
   static func grants(in claims: JSONValue) throws(TokenError) -> [Grant] {
+    guard let own = claims["tidings"] else { return [] }
+    guard let members = own.object?.members else { throw TokenError("'tidings' is not an object") }
+    guard own["topic"] == nil else { throw TokenError("it is the grant for a topic, with which nobody can sign in") }
     var grants: [Grant] = []
-    if let own = claims["tidings"] {
-      guard let members = own.object?.members else { throw TokenError("'tidings' is not an object") }
-      guard own["topic"] == nil else { throw TokenError("it is the grant for a topic, with which nobody can sign in") }
-      for member in members {
-        if member.name == "writes" {
-          guard let limit = member.value.string.flatMap(UserLimit.init(writes:)) else {
-            throw TokenError("'writes' must be a text such as '100MiB/day', or 'unlimited'")
-          }
-          grants.append(.limit(limit))
-        } else if let isAllowed = member.value.boolean {
-          if isAllowed { grants.append(try grant(member.name, on: nil)) }
-        } else if let limit = member.value.double {
-          grants.append(.limit(try TokenGrants.limit(member.name, limit)))
-        } else {
-          grants += try filters(member.value) { filter throws(TokenError) in try grant(member.name, on: filter) }
+    for member in members {
+      if member.name == "writes" {
+        guard let limit = member.value.string.flatMap(UserLimit.init(writes:)) else {
+          throw TokenError("'writes' must be a text such as '100MiB/day', or 'unlimited'")
         }
-      }
-    }
-    for detail in claims["authorization_details"]?.array ?? [] where detail["type"]?.string == "tidings" {
-      for action in detail["actions"]?.array?.compactMap(\.string) ?? [] {
-        guard let topics = detail["topics"] else {
-          grants.append(try grant(action, on: nil))
-          continue
-        }
-        grants += try filters(topics) { filter throws(TokenError) in try grant(action, on: filter) }
+        grants.append(.limit(limit))
+      } else if let isAllowed = member.value.boolean {
+        if isAllowed { grants.append(try grant(member.name, on: nil)) }
+      } else if let limit = member.value.double {
+        grants.append(.limit(try TokenGrants.limit(member.name, limit)))
+      } else {
+        grants += try Self.grants(member.name, on: member.value)
       }
     }
     return grants
   }
 
-  private static func filters(_ value: JSONValue, _ make: (String) throws(TokenError) -> Grant) throws(TokenError)
-    -> [Grant]
-  {
-    guard let entries = value.array else { throw TokenError("grants must be lists of filters") }
+  private static func grants(_ verb: String, on filters: JSONValue) throws(TokenError) -> [Grant] {
+    guard let entries = filters.array else { throw TokenError("grants must be lists of filters") }
     var grants: [Grant] = []
     for entry in entries {
       guard let filter = entry.string else { throw TokenError("grants must be lists of filters") }
-      grants.append(try make(filter))
+      grants.append(try grant(verb, on: filter))
     }
     return grants
   }

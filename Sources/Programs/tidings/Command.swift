@@ -44,7 +44,6 @@ extension Command {
     let messages: [Command] = [
       Command(PubCommand.description, "TOPIC [MESSAGE | -]", "publish messages", alias: "publish", PubCommand.run),
       Command(SubCommand.description, "FILTER…", "subscribe and print messages", alias: "subscribe", SubCommand.run),
-      Command(DeleteCommand.description, "FILTER…", "delete the messages and values of topics", DeleteCommand.run),
       TopicsCommand.command, ConsumersCommand.consumers, ConsumersCommand.groups, WebhooksCommand.command,
     ]
     let clients = [

@@ -14,9 +14,9 @@ enum PubCommand {
     summary: "Publish one message, or one message per line of standard input.",
     options: [
       OptionDescription(
-        "type", "TYPE", default: PublishOptions.plainText,
+        "content-type", "TYPE", default: PublishOptions.plainText,
         "content type; with a JSON type, the message must be valid JSON"),
-      OptionDescription("event", "NAME", "event type"),
+      OptionDescription("type", "NAME", "event type"),
       OptionDescription("property", "NAME=VALUE", "a property of the message, such as traceparent; can be repeated"),
       OptionDescription("response-topic", "TOPIC", "where the receiver should publish its answer"),
       OptionDescription("correlation-data", "TEXT", "what the receiver should send with its answer"),
@@ -44,7 +44,8 @@ enum PubCommand {
         + "the command retries, and nothing is lost or duplicated."
     ],
     examples: [
-      "tidings pub orders/42 '{\"state\":\"paid\"}' --type application/json", "seq 1000 | tidings pub numbers -",
+      "tidings pub orders/42 '{\"state\":\"paid\"}' --content-type application/json",
+      "seq 1000 | tidings pub numbers -",
       "make 2>&1 | tidings pub builds/42 - --close", "model | tidings pub runs/42 --close",
     ])
 
@@ -72,7 +73,8 @@ enum PubCommand {
     let message = try readMessage(arguments)
     if !message.isEmpty || !options.closesTopic, let complaint = options.validationError(for: message.bytes) {
       throw UsageError(
-        "--type \(options.contentType): the message is \(complaint)", hint: "correct the message, or leave out --type")
+        "--content-type \(options.contentType): the message is \(complaint)",
+        hint: "correct the message, or leave out --content-type")
     }
     try show(Publisher(client: client).publish(message, options), arguments)
     return ExitCode.ok
@@ -86,8 +88,8 @@ enum PubCommand {
       throw UsageError("'\(topic)': \(error)")
     }
     var options = PublishOptions(topic: topic)
-    options.contentType = try header("type", arguments) ?? options.contentType
-    options.eventType = try header("event", arguments)
+    options.contentType = try header("content-type", arguments) ?? options.contentType
+    options.eventType = try header("type", arguments)
     options.idempotencyKey = try header("key", arguments)
     options.ifMatch = try header("if-match", arguments)
     options.responseTopic = try header("response-topic", arguments)
@@ -136,14 +138,15 @@ enum PubCommand {
     }
   }
 
-  /// Publishes each line as an event. An event contains what `--type`, `--event` and the other options set for plain
+  /// Publishes each line as an event. An event contains what `--content-type`, `--type` and the other options set for plain
   /// messages.
   private static func publishEvents(_ arguments: Arguments) throws -> Int32 {
     guard arguments.operands.isEmpty || arguments.operands == ["-"] else {
       throw UsageError("--events takes no topic", hint: "each event has its own topic: tidings pub --events <FILE")
     }
     let names = [
-      "type", "event", "property", "response-topic", "correlation-data", "retain", "clear", "close", "unstored", "ttl",
+      "content-type", "type", "property", "response-topic", "correlation-data", "retain", "clear", "close", "unstored",
+      "ttl",
       "key", "if-match",
     ]
     for name in names where arguments.text(name) != nil {

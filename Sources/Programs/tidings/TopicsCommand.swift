@@ -5,7 +5,7 @@ import JSON
 import Node
 import Terminal
 
-/// `tidings topics`: lists topics, shows what they store, and closes them.
+/// `tidings topics`: lists topics, shows what they store, closes and deletes them.
 enum TopicsCommand {
   private static let numbers: [Listing.Column] = [
     .init("messages"), .init("bytes", as: "size", ValueText.size), .init("rate", ValueText.rate),
@@ -18,8 +18,8 @@ enum TopicsCommand {
     let sort = OptionDescription(
       "sort", "ORDER", default: "name", "'name', or the highest 'rate', 'messages' or 'bytes' first")
     return Command(
-      "topics", "list topics and their messages; close a topic",
-      about: "List topics, show what they store, and close them.",
+      "topics", "list topics and their messages; close and delete topics",
+      about: "List topics, show what they store, close and delete them.",
       actions: [
         Action("list", "[FILTER…]", options: Listing.options + [sort]) { arguments, filters in
           let columns: [Listing.Column] =
@@ -47,9 +47,16 @@ enum TopicsCommand {
           let response = try Publisher(client: NodeConnection.client(arguments)).publish(Bytes(), options)
           return Output.done("'\(topics[0])' was closed", arguments, json: response.body)
         },
-      ], notes: ["'tidings clients --topic TOPIC' lists the subscribers of a topic. 'tidings delete' deletes topics."],
+        delete,
+      ],
+      notes: [
+        "'delete' removes all messages and current values. You cannot undo this, so on a terminal it asks first. "
+          + "New messages can be published on the topics immediately.",
+        "'tidings clients --topic TOPIC' lists the subscribers of a topic.",
+      ],
       examples: [
         "tidings topics --sort rate -n 10", "tidings topics tree sensors", "tidings topics messages orders/42",
+        "tidings topics delete 'users/42/#' --dry-run",
       ])
   }
 

@@ -96,8 +96,7 @@ class Description(NodeTest):
     def test_routes(self):
         """The document describes every route with exactly the methods that the node supports"""
         described = {re.sub(r"\{.*", "", path) for path in self.paths}
-        # The document names this second spelling only in its text.
-        for route in routes_in_source() - {"/v1/stream/"}:
+        for route in routes_in_source():
             self.assertIn(route, described)
         for path in self.paths:
             allowed = set(self.fetch("OPTIONS", re.sub(r"\{.*?\}", "a", path))["Allow"].split(", "))

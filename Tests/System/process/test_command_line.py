@@ -231,25 +231,25 @@ class CommandTests(unittest.TestCase):
         """On a terminal, `delete` says how much it will delete, and does so only after a yes"""
         for topic in ("asked/a", "asked/b", "asked/b"):
             self.node.publish(topic, "12345")
-        code, shown = on_terminal("delete", "asked/#", "--url", self.node.url, typed="\n")
+        code, shown = on_terminal("topics", "delete", "asked/#", "--url", self.node.url, typed="\n")
         self.assertEqual(code, 1)
         self.assertIn("  asked/a\n  asked/b\nDelete 2 topics with up to 3 messages (", shown)
-        self.assertEqual(self.run_here("delete", "asked/#", "--dry-run", "--json")[1], '{"topic":"asked/a"}\n{"topic":"asked/b"}\n')
-        self.assertEqual(on_terminal("delete", "asked/a", "--yes", "--json", "--url", self.node.url), (0, '{"deleted":1}\n'))
-        self.assertIn("1 topic deleted", on_terminal("delete", "asked/#", "--url", self.node.url, typed="y\n")[1])
+        self.assertEqual(self.run_here("topics", "delete", "asked/#", "--dry-run", "--json")[1], '{"topic":"asked/a"}\n{"topic":"asked/b"}\n')
+        self.assertEqual(on_terminal("topics", "delete", "asked/a", "--yes", "--json", "--url", self.node.url), (0, '{"deleted":1}\n'))
+        self.assertIn("1 topic deleted", on_terminal("topics", "delete", "asked/#", "--url", self.node.url, typed="y\n")[1])
 
     def test_options_of_publish(self):
         """`pub` sets type, event, retention, idempotency key and condition, and checks JSON before it publishes"""
-        response = json.loads(self.run_here("pub", "opt/a", '{"x":1}', "--type", "application/json", "--event", "made", "--retain", "--key", "k", "--json")[1])
+        response = json.loads(self.run_here("pub", "opt/a", '{"x":1}', "--content-type", "application/json", "--type", "made", "--retain", "--key", "k", "--json")[1])
         self.assertFalse(response["duplicate"])
         self.assertTrue(json.loads(self.run_here("pub", "opt/a", '{"x":1}', "--key", "k", "--json")[1])["duplicate"])
         event = self.node.json("/v1/events?topic=opt/a&since=earliest")["events"][0]
         self.assertEqual((event["type"], event["data"]), ("made", {"x": 1}))
         self.assertEqual(self.node.get("/v1/topics/opt/a")[2], b'{"x":1}')
         for arguments, more in ((["{bad"], {}), ([], {"input": "[1,\n2"}), ([""], {})):
-            code, _, err = self.run_here("pub", "opt/a", *arguments, "--type", "application/json", **more)
+            code, _, err = self.run_here("pub", "opt/a", *arguments, "--content-type", "application/json", **more)
             self.assertEqual(code, 2)
-            self.assertIn("--type application/json: the message is not JSON", err)
+            self.assertIn("--content-type application/json: the message is not JSON", err)
         self.assertEqual(self.node.get("/v1/topics/opt/a")[2], b'{"x":1}')
         self.assertEqual(len(self.node.json("/v1/events?topic=opt/a&since=earliest")["events"]), 1)
         code, _, err = self.run_here("pub", "opt/a", "x", "--if-match", "99")

@@ -34,22 +34,22 @@ class DeletionTests(unittest.TestCase):
             for _ in range(2):
                 node.publish("users/secret-ann/photo", "secret-photo" * 60_000)
             node.publish("kept", "visible")
-            self.assertEqual(tidings(node, "delete", "users/#").stderr, "6 topics deleted\n")
+            self.assertEqual(tidings(node, "topics", "delete", "users/#").stderr, "6 topics deleted\n")
             until(lambda: not files_with(node, b"secret-"), 40, "no file to contain deleted data")
             node.kill()
             node.start()
             self.assertEqual([event["data"] for event in node.json("/v1/events?topic=%23&since=earliest")["events"]], ["visible"])
 
     def test_many_topics(self):
-        """`tidings delete` finds all topics, also if they need several pages"""
+        """`tidings topics delete` finds all topics, also if they need several pages"""
         with Node("--shards", "2") as node:
             topics = sorted(f"many/{number}/" + "x" * 200 for number in range(3000))
             body = "".join(f'{{"topic":"{topic}","data":1}}\n' for topic in topics)
             self.assertEqual(node.request("POST", "/v1/publish", body, {"Content-Type": "application/x-ndjson"})[0], 200)
-            self.assertEqual(tidings(node, "delete", "many/#", "--dry-run").stdout.split(), topics)
+            self.assertEqual(tidings(node, "topics", "delete", "many/#", "--dry-run").stdout.split(), topics)
 
     def test_cut_off(self):
-        """A broker without the others marks its answers as possibly behind, and `tidings delete` fails there"""
+        """A broker without the others marks its answers as possibly behind, and `tidings topics delete` fails there"""
         with Cluster(brokers=3, edges=0, options=("--shards", "1")) as cluster:
             alone = cluster.brokers[0]
             alone.publish("lamp", "on", method="PUT")
@@ -59,7 +59,7 @@ class DeletionTests(unittest.TestCase):
                 broker.kill()
             for path in paths:
                 until(lambda: alone.get(path)[1]["Tidings-Behind"] == "true", 10, f"the mark on {path}")
-            self.assertEqual(tidings(alone, "delete", "unknown/#").returncode, 1)
+            self.assertEqual(tidings(alone, "topics", "delete", "unknown/#").returncode, 1)
 
 
 class CurrentValueTests(unittest.TestCase):

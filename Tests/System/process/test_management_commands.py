@@ -115,8 +115,8 @@ class ManagementTests(TestWithUsers):
         self.tidings("topics", "close", "a/1")
         self.assertTrue(self.items("topics", "--search", "a/1")[0]["closed"])
         # A user who is no administrator is asked too.
-        self.assertIn("Delete 2 topics with all their messages?", on_terminal("delete", "a/#", typed="n\n", **self.variables | {"TIDINGS_TOKEN": self.token("ann")})[1])
-        self.assertIn("Delete 2 topics with all", on_terminal("delete", *(f"a/{number}" for number in range(65)), typed="n\n", **self.variables)[1])
+        self.assertIn("Delete 2 topics with all their messages?", on_terminal("topics", "delete", "a/#", typed="n\n", **self.variables | {"TIDINGS_TOKEN": self.token("ann")})[1])
+        self.assertIn("Delete 2 topics with all", on_terminal("topics", "delete", *(f"a/{number}" for number in range(65)), typed="n\n", **self.variables)[1])
 
     def test_webhooks(self):
         """A webhook is created and changed, and the list shows why it fails"""

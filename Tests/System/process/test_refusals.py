@@ -91,9 +91,9 @@ class RefusalTests(unittest.TestCase):
         self.assertNotIn("hunter2", str(self.broker.json("/v1/refusals", basic("root"))) + self.edge.log())
 
     def test_deletion_is_recorded(self):
-        """`tidings delete` of an administrator leaves an event for each topic"""
+        """`tidings topics delete` of an administrator leaves an event for each topic"""
         self.edge.publish("orders/old", "x", basic("ann"))
-        command = [BINARY, "delete", "orders/old", "--url", self.edge.url, "--user", "root"]
+        command = [BINARY, "topics", "delete", "orders/old", "--url", self.edge.url, "--user", "root"]
         subprocess.run(command, check=True, capture_output=True, env=os.environ | {"TIDINGS_PASSWORD": "secret"})
 
         def commands():

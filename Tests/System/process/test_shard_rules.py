@@ -93,7 +93,7 @@ def test_a_rule_limits_the_bytes_of_each_user(tmp_path):
         assert json.loads(request("ann", "/v1/publish", batch, **JSON)[2])["published"] == 4
         assert [request("ann", f"/v1/topics/chat/{name}", "", **{"Tidings-Close": "true"})[0] for name in ("new", "1")] == [507, 200]
         # Its messages fill the log until they are erased.
-        succeed("delete", "chat/0", "--url", node.url, "--token", create_token(secret, "root", 600))
+        succeed("topics", "delete", "chat/0", "--url", node.url, "--token", create_token(secret, "root", 600))
         for stop in (node.kill, node.terminate):
             stop()
             node.start()

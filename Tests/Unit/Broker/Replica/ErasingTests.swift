@@ -7,7 +7,7 @@ import Testing
 @testable import Replica
 
 @Suite struct ErasingTests {
-  /// Deletes a topic, as `tidings delete` does.
+  /// Deletes a topic, as `tidings topics delete` does.
   private func delete(_ topic: String, _ harness: Harness) {
     let batch = PublishBatch()
     var draft = RecordDraft()

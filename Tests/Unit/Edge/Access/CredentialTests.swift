@@ -63,8 +63,7 @@ struct TokenTests {
       from: try token(
         """
         {"sub":"ann","iss":"app","aud":["tidings","other"],"exp":1800000001,"iat":1799999999,"jti":"t1","groups":["staff"],
-         "tidings":{"publish":["orders/{user}"],"status":true,"admin":false},
-         "authorization_details":[{"type":"tidings","actions":["subscribe"],"topics":["orders/#"]},{"type":"bank","actions":["pay"]}]}
+         "tidings":{"publish":["orders/{user}"],"subscribe":["orders/#"],"status":true,"admin":false}}
         """), at: now)
     #expect(identity.user == "ann" && identity.tokenID == "t1" && identity.claims[Bytes("groups")] == ["staff"])
     #expect(identity.expiresAt == WallTime(milliseconds: 1_800_000_001_000))

@@ -4,36 +4,28 @@ import JSON
 import Node
 import Terminal
 
-/// `tidings delete`: deletes all messages and current values of topics.
-enum DeleteCommand {
-  static let description = CommandDescription(
-    name: "tidings delete", synopsis: "[OPTION…] FILTER…",
-    summary: "Delete all messages and current values of the topics that match, for example those of a person.",
-    options: [
+extension TopicsCommand {
+  /// Deletes all messages and current values of the topics that match.
+  static var delete: Action {
+    let options = [
       OptionDescription(switch: "dry-run", "only print the topics"),
       OptionDescription(switch: "yes", letter: "y", "do not ask"),
     ]
-      + NodeConnection.options,
-    operands: 0...1000,
-    notes: [
-      "You cannot undo this, so on a terminal the command asks first. New messages can be published on the topics immediately."
-    ], examples: ["tidings delete 'users/42/#' --dry-run", "tidings delete 'users/42/#'"])
+    return Action("delete", "FILTER…", options: options, run: deleteTopics)
+  }
 
   /// How many topics the question names.
   private static let namedTopics = 10
 
-  static func run(_ arguments: Arguments) throws -> Int32 {
-    guard !arguments.operands.isEmpty else {
-      throw UsageError("FILTER is missing", hint: "usage: \(description.name) \(description.synopsis)")
-    }
+  private static func deleteTopics(_ arguments: Arguments, _ filters: [String]) throws -> Int32 {
     let deletion = TopicDeletion(client: try NodeConnection.client(arguments))
-    let topics = try deletion.topics(matching: arguments.operands)
+    let topics = try deletion.topics(matching: filters)
     if arguments.has("dry-run") {
       for topic in topics { Output.result(topic.printable() + "\n", arguments) { $0.member("topic", topic) } }
       return ExitCode.ok
     }
     if Console.isInteractive, !arguments.has("yes"), !topics.isEmpty {
-      let size = try deletion.size(of: arguments.operands).map {
+      let size = try deletion.size(of: filters).map {
         "up to \(ValueText.counted($0.messages, "message")) (\(ByteSize.rounded($0.bytes)))"
       }
       for topic in topics.prefix(namedTopics) { Console.printNotice("  " + topic.printable()) }
