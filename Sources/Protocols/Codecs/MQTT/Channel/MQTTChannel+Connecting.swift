@@ -39,11 +39,7 @@ extension MQTTChannel {
   }
 
   private func problem(_ will: MQTTWill) -> (MQTTReasonCode, StaticString)? {
-    // [MQTT-3.2.2-12], [MQTT-3.2.2-13], [MQTT-3.1.3-11].
-    if will.qos > settings.maximumQoS { return (.qosNotSupported, "The QoS of the will is not supported.") }
-    if will.isRetained, !settings.isRetainAvailable {
-      return (.retainNotSupported, "The will cannot be retained on this server.")
-    }
+    // [MQTT-3.1.3-11].
     if will.topic.withUnsafeBytes(Topic.validationError) != nil {
       return (.topicNameInvalid, "The topic of the will is not valid.")
     }
@@ -94,8 +90,6 @@ extension MQTTChannel {
 
     if sessionExpiry != requestedSessionExpiry { properties.sessionExpiry = sessionExpiry }
     if settings.receiveMaximum != 0xffff { properties.receiveMaximum = UInt16(settings.receiveMaximum) }
-    properties.maximumQoS = settings.maximumQoS
-    if !settings.isRetainAvailable { properties.retainAvailable = false }
     if settings.maximumPacketSize < MQTTChannelSettings.protocolMaximumPacketSize {
       properties.maximumPacketSize = UInt32(settings.maximumPacketSize)
     }

@@ -4,17 +4,6 @@ public import Core
 
 extension MQTTChannel {
   mutating func handle(_ publish: MQTTPublish, of input: RawSpan, into output: inout MQTTChannelOutput) {
-    // [MQTT-3.2.2-11], [MQTT-3.2.2-14].
-    guard publish.qos <= settings.maximumQoS else {
-      return refuseUnsupported(
-        publish, .qosNotSupported, "The QoS of the message is not supported.", topic: publish.topic(in: input),
-        into: &output)
-    }
-    guard !publish.isRetained || settings.isRetainAvailable else {
-      return refuseUnsupported(
-        publish, .retainNotSupported, "Retained messages are not supported.", topic: publish.topic(in: input),
-        into: &output)
-    }
     let problem = topicProblem(input.extracting(publish.topic))
     if problem == .wildcard || (problem == .other && publish.qos == .atMostOnce && isVersion5) {
       // A wildcard violates the protocol ([MQTT-3.3.2-2]). For other invalid topics, only QoS 0 in 5.0 has no
@@ -115,17 +104,6 @@ extension MQTTChannel {
     output.counters.count(reason)
     active.incoming.refuse(publish.qos, publish.packetIdentifier, reason, Bytes(sentence: text))
     acknowledge(into: &output)
-  }
-
-  /// Refuses a message that CONNACK has already excluded for clients with 5.0.
-  private mutating func refuseUnsupported(
-    _ publish: MQTTPublish, _ reason: MQTTReasonCode, _ text: StaticString, topic: Bytes,
-    into output: inout MQTTChannelOutput
-  ) {
-    guard isVersion5 else {
-      return drop(publish.qos, publish.packetIdentifier, reason, text, topic: topic, into: &output)
-    }
-    fail(reason, text, topic: topic, into: &output)
   }
 
   /// Acknowledges a message of a client before 5.0, but does not publish it.

@@ -15,7 +15,7 @@ extension MQTTChannel {
     guard let isFree = isIdentifierFree(packet.packetIdentifier, into: &output) else { return }
     var request = MQTTIncomingRequests.Request(.subscribe, packet.packetIdentifier)
     var subscriptions: [MQTTSubscription] = []
-    for var subscription in packet.subscriptions {
+    for subscription in packet.subscriptions {
       let refusal = isFree ? problem(subscription.filter) : .packetIdentifierInUse
       request.codes.append(refusal)
       if let refusal {
@@ -25,8 +25,6 @@ extension MQTTChannel {
         output.actions.append(.refused(refusal, text, topic: subscription.filter))
         continue
       }
-      // The client can request a higher QoS than the maximum, and is then granted the maximum ([MQTT-3.2.2-10]).
-      subscription.qos = min(subscription.qos, settings.maximumQoS)
       subscriptions.append(subscription)
     }
     request.isAnswered = request.isDecided

@@ -12,8 +12,6 @@ public struct MQTTChannelSettings: Equatable, Sendable {
   /// The maximum number of unacknowledged QoS 1 and 2 messages to a client, 1 to 65,535. The client can request a lower
   /// limit.
   public var maximumInFlight = 1024
-  /// The maximum QoS for publishing and subscribing.
-  public var maximumQoS = MQTTQoS.exactlyOnce
   /// The maximum number of topic aliases in each direction, or 0 for none.
   public var topicAliasMaximum = 64
   /// How long a new connection can wait before it sends CONNECT.
@@ -21,7 +19,6 @@ public struct MQTTChannelSettings: Equatable, Sendable {
   /// The maximum time that a session is stored after its connection ends, in seconds. With 0, sessions end with their
   /// connections.
   public var sessionExpiryMaximum: UInt32 = 0
-  public var isRetainAvailable = true
   public var isSharedSubscriptionAvailable = true
   /// The maximum number and total size of messages that wait for a result. When one of them is reached, the channel
   /// reads nothing more until there are results. One message can exceed the size.

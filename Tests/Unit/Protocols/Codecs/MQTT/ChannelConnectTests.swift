@@ -145,15 +145,13 @@ import Testing
     #expect(ChannelHarness.connected(version).receive(auth) == violationResponse(version, 0x82))
   }
 
-  @Test("CONNACK contains the settings that differ from the defaults, in the order of the specification [MQTT-3.2.2-9]")
+  @Test("CONNACK contains the settings that differ from the defaults, in the order of the specification")
   func announced() {
     var settings = MQTTChannelSettings()
     settings.maximumKeepAlive = 30
     settings.receiveMaximum = 9
     settings.maximumPacketSize = 0x10000
-    settings.maximumQoS = .atLeastOnce
     settings.topicAliasMaximum = 5
-    settings.isRetainAvailable = false
     settings.isSharedSubscriptionAvailable = false
     settings.sessionExpiryMaximum = 60
     let (scene, _) = sendConnect(.v5, settings) {
@@ -166,7 +164,7 @@ import Testing
     acceptance.userProperties = [MQTTUserProperty(Bytes("k"), Bytes("v"))]
     let properties =
       wire(
-        0x11, 0, 0, 0, 60, 0x21, 0, 9, 0x24, 1, 0x25, 0, 0x27, 0, 1, 0, 0, 0x22, 0, 5, 0x26, 0, 1, "k", 0, 1, "v", 0x2a,
+        0x11, 0, 0, 0, 60, 0x21, 0, 9, 0x27, 0, 1, 0, 0, 0x22, 0, 5, 0x26, 0, 1, "k", 0, 1, "v", 0x2a,
         0)
       + wire(0x13, 0, 30, 0x1a, 0, 2, "ri")
     #expect(scene.accept(acceptance) == ChannelResponse(packet(0x20, [0, 0, UInt8(properties.count)] + properties)))
@@ -187,24 +185,13 @@ import Testing
       ChannelHarness.connected(version, MQTTChannelSettings()).connectResponse == ChannelResponse([0x20, 2, 0, 0]))
   }
 
-  @Test(
-    "[MQTT-3.2.2-12], [MQTT-3.2.2-13] An unsupported will is refused with the reason, and before 5.0 with return code 5"
-  )
+  @Test("An invalid will is refused with the reason, and before 5.0 with return code 5")
   func will() {
-    let settings = ChannelHarness.settings {
-      $0.maximumQoS = .atLeastOnce
-      $0.isRetainAvailable = false
-    }
-    let offences: [(UInt8, (inout MQTTWill) -> Void)] = [
-      (0x9b, { $0.qos = .exactlyOnce }), (0x9a, { $0.isRetained = true }), (0x90, { $0.topic = Bytes("a/+") }),
-      (0x90, { $0.topic = Bytes() }),
-    ]
-    for (code, offend) in offences {
+    let code: UInt8 = 0x90
+    for topic in [Bytes("a/+"), Bytes()] {
       for version in MQTTVersion.allCases {
-        let (_, said) = sendConnect(version, settings) {
-          var will = MQTTWill(topic: Bytes("w"), payload: Bytes("gone"))
-          offend(&will)
-          $0.will = will
+        let (_, said) = sendConnect(version) {
+          $0.will = MQTTWill(topic: topic, payload: Bytes("gone"))
           if version == .v5 { $0.properties.requestProblemInformation = false }
         }
         #expect(

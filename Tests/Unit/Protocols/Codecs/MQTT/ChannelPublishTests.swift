@@ -254,30 +254,6 @@ import Testing
     #expect(ChannelHarness.connected(.v5).receive(publish(.v5, "a", alias: 1)) == violationResponse(.v5, 0x94))
   }
 
-  @Test(
-    "[MQTT-3.2.2-11], [MQTT-3.2.2-14] An unsupported QoS or retain flag ends the connection in 5.0; in earlier versions, the message is dropped",
-    arguments: MQTTVersion.allCases)
-  func unspoken(version: MQTTVersion) {
-    let settings = ChannelHarness.settings {
-      $0.maximumQoS = .atMostOnce
-      $0.isRetainAvailable = false
-    }
-    if version == .v5 {
-      #expect(
-        ChannelHarness.connected(version, settings).receive(publish(version, "a", qos: .atLeastOnce, id: 1))
-          == violationResponse(version, 0x9b))
-      #expect(
-        ChannelHarness.connected(version, settings).receive(publish(version, "a", retain: true))
-          == violationResponse(version, 0x9a))
-    } else {
-      let said = ChannelHarness.connected(version, settings).receive(
-        publish(version, "a", qos: .atLeastOnce, id: 1) + publish(version, "a", retain: true))
-      #expect(
-        said.bytes == [0x40, 2, 0, 1] && said.actions.count == 2 && said.actions.allSatisfy { $0.hasPrefix("dropped") })
-    }
-    #expect(ChannelHarness.connected(version, settings).receive(publish(version, "a")).actions == ["publish a m qos 0"])
-  }
-
   @Test("A payload that is marked as UTF-8 but invalid is refused with 0x99")
   func payloadFormat() {
     let scene = ChannelHarness.connected(.v5)

@@ -57,14 +57,6 @@ import Testing
     #expect(ChannelHarness.connected(version).receive(unsubscribe(version, 1)) == violationResponse(version, 0x82))
   }
 
-  @Test(
-    "[MQTT-3.2.2-10] A subscription with a QoS above the maximum is granted the maximum",
-    arguments: MQTTVersion.allCases)
-  func maximumQoS(version: MQTTVersion) {
-    let scene = ChannelHarness.connected(version, ChannelHarness.settings { $0.maximumQoS = .atLeastOnce })
-    #expect(scene.receive(subscribe(version, 1, ("a", 2), ("b", 0))) == ChannelResponse([], "subscribe a 1, b 0"))
-  }
-
   @Test("Responses are sent in the order of the requests")
   func order() {
     let scene = ChannelHarness.connected(.v5)
