@@ -143,6 +143,9 @@ final class MembershipService {
     var matches = known.filter { $0.id.description == name }
     if matches.isEmpty {
       matches = known.filter { $0.name == name }
+      // A node that has left accepts no command, so its name means its successor.
+      let remaining = matches.filter { !state.removed.contains($0.id) }
+      if !remaining.isEmpty { matches = remaining }
       if case .leave = request, matches.contains(where: \.isBroker) {
         // Leaving cannot be undone. A broker that has replaced a lost one often has its name, and either of them can be
         // meant.

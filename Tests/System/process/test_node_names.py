@@ -36,6 +36,9 @@ class NodeNameTests(unittest.TestCase):
                 self.assertIn(f"{old} (not running)", output)
                 self.assertIn(f"{new} (running)", output)
             self.assertEqual(run_to_exit([BINARY, "leave", old, "--url", first.url], 60)[0], 0)
+            # Now the name has one meaning. Only two brokers would remain, so the command asks.
+            leave = [BINARY, "leave", lost.name, "--url", first.url]
+            until(lambda: "needs your confirmation" in run_to_exit(leave)[1], 30, "the name to mean the running broker")
             self.assertTrue(namesake.is_running)
 
 
