@@ -77,6 +77,22 @@ struct SettingsScenarios {
     }
   }
 
+  @Test("A broker answers a change when it has saved its copy, not when its patience ends")
+  func answerAfterSave() {
+    scenario { cluster in
+      try cluster.require(200, "GET", "/readyz/cluster")
+      var status: Int?
+      let start = cluster.now
+      cluster.request("POST", "/v1/settings", body: #"{"max-message":"2MiB"}"#, to: cluster.brokers[0]) {
+        status = $0?.status
+      }
+      try cluster.wait(until: "it is answered") { status != nil }
+      #expect(status == 200 && cluster.now - start < .seconds(2))
+      // The timeout must not answer again.
+      try cluster.wait(.seconds(4))
+    }
+  }
+
   @Test("Of two changes of the same version, one is refused and has no effect")
   func twoAtOnce() {
     scenario { cluster in

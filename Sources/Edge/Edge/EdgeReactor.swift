@@ -115,6 +115,9 @@ public final class EdgeReactor: EdgeState {
     for notify in registry.settingsChanged { notify() }
   }
 
+  /// What a plug-in has added to the registry.
+  public func service<Service: AnyObject>(_ type: Service.Type) -> Service { registry.service(type) }
+
   /// Call this every second, and soon after the status of the cluster has changed.
   public func statusChanged() { for notify in registry.statusChanged { notify() } }
 

@@ -303,7 +303,9 @@ final class NodeReactor: EventLoopApplication {
     case .handOff(let window): handOff(over: window)
     case .resume: edge.resume()
     case .settingsChanged: useSettings()
-    case .settingsSaved(let version, let problem): clusterService?.settings.saved(version, problem: problem)
+    case .settingsSaved(let version, let problem):
+      clusterService?.settings.saved(version, problem: problem)
+      if problem == nil { edge.service(SettingsSaves.self).saved(version) }
     case .accessChanged: edge.accessChanged()
     case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
     case .passwordTurn(let turn): edge.beginTurn(turn)

@@ -43,7 +43,7 @@ enum ReactorMessage: Sendable {
   case accessChanged
   /// `NodePlan.settings` has a newer version.
   case settingsChanged
-  /// For the first reactor: the data directory has this version, or why not.
+  /// The data directory has this version of the settings, or why not.
   indirect case settingsSaved(UInt64, problem: String?)
   /// The result of a check with this number.
   indirect case credentialsChecked(UInt32, CredentialResult)

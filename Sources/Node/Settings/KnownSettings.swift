@@ -6,26 +6,21 @@ final class KnownSettings: Sendable {
   private struct State {
     var file: SettingsFile
     var ignored: [Setting]
-    var savedVersion: UInt64
   }
 
+  let versionAtStart: UInt64
   private let given: ClusterSettings
   private let state: Mutex<State>
 
   init(_ file: SettingsFile, _ configuration: NodeConfiguration) {
+    versionAtStart = file.settings.version
     given = configuration.settings
     let ignored = configuration.givenSettings.filter { $0.differs(configuration.settings, file.settings) }
-    state = Mutex(State(file: file, ignored: ignored, savedVersion: file.settings.version))
+    state = Mutex(State(file: file, ignored: ignored))
   }
 
   var file: SettingsFile { state.withLock { $0.file } }
   var current: ClusterSettings { file.settings }
-
-  /// The version with which a broker would start again.
-  var savedVersion: UInt64 {
-    get { state.withLock { $0.savedVersion } }
-    set { state.withLock { $0.savedVersion = newValue } }
-  }
 
   /// Returns whether they are newer. All event loops must then get `ReactorMessage.settingsChanged`.
   func learn(_ new: ClusterSettings) -> Bool {

@@ -7,37 +7,40 @@ internal import EdgeKit
 final class SettingsSaves {
   private struct Waiter {
     let version: UInt64
-    let deadline: Instant
-    let then: () -> Void
+    /// Nil once it has been called.
+    var then: (() -> Void)?
   }
 
-  private static let interval = TimeSpan.milliseconds(10)
   /// The change is in force even if the disk takes no copy. `SettingsService` reports that.
   private static let longestWait = TimeSpan.seconds(3)
 
   private unowned let registry: Registry
-  private let plan: NodePlan
-  private var timer: TimerKey!
+  private let savesCopy: Bool
+  private var savedVersion: UInt64 = 0
+  private var timeout: TimerKey!
+  /// One for each scheduled timeout, in their order.
   private var waiters: [Waiter] = []
 
   init(_ registry: Registry, _ plan: NodePlan) {
     self.registry = registry
-    self.plan = plan
-    timer = registry.addTimer { [unowned self] in check() }
+    savesCopy = plan.store != nil
+    timeout = registry.addTimer { [unowned self] in
+      let oldest = waiters.removeFirst()
+      oldest.then?()
+    }
   }
 
   func wait(for version: UInt64, then: @escaping () -> Void) {
-    add(Waiter(version: version, deadline: registry.edge.now + Self.longestWait, then: then))
+    guard savesCopy, savedVersion < version else { return then() }
+    waiters.append(Waiter(version: version, then: then))
+    registry.edge.schedule(timeout, after: Self.longestWait)
   }
 
-  private func add(_ waiter: Waiter) {
-    let isUnsaved = plan.store != nil && plan.settings.savedVersion < waiter.version
-    guard isUnsaved, registry.edge.now < waiter.deadline else { return waiter.then() }
-    if waiters.isEmpty { registry.edge.schedule(timer, after: Self.interval) }
-    waiters.append(waiter)
-  }
-
-  private func check() {
-    for waiter in exchange(&waiters, with: []) { add(waiter) }
+  func saved(_ version: UInt64) {
+    savedVersion = version
+    for index in waiters.indices where waiters[index].version <= version {
+      let then = waiters[index].then.take()
+      then?()
+    }
   }
 }

@@ -12,6 +12,8 @@ internal import Wire
 final class SettingsService {
   private let peers: Peers
   private var announced: ClusterSettings
+  /// The version with which a broker would start again.
+  private var savedVersion: UInt64
   private var isSaving = false
   private var saveRetry = RetrySchedule(first: .seconds(1), longest: .seconds(60))
   /// The links that this node has opened.
@@ -20,6 +22,7 @@ final class SettingsService {
   init(_ peers: Peers) {
     self.peers = peers
     announced = peers.plan.broker.cluster
+    savedVersion = peers.plan.settings.versionAtStart
   }
 
   private var plan: NodePlan { peers.plan }
@@ -54,20 +57,20 @@ final class SettingsService {
   }
 
   func saveIfDue() {
-    guard plan.settings.savedVersion < announced.version, !isSaving, saveRetry.isDue(at: peers.now), plan.hasCluster,
+    guard savedVersion < announced.version, !isSaving, saveRetry.isDue(at: peers.now), plan.hasCluster,
       let store = plan.store
     else { return }
     isSaving = true
     let file = plan.settings.file
-    store.write(.settings, file.text) { [mailbox = plan.mailboxes[0]] in
-      mailbox.post(.settingsSaved(file.settings.version, problem: $0?.description))
+    store.write(.settings, file.text) { [mailboxes = plan.mailboxes] error in
+      for mailbox in mailboxes { mailbox.post(.settingsSaved(file.settings.version, problem: error?.description)) }
     }
   }
 
   func saved(_ version: UInt64, problem: String?) {
     isSaving = false
     guard let problem else {
-      plan.settings.savedVersion = version
+      savedVersion = version
       return saveRetry.succeeded()
     }
     saveRetry.failed(at: peers.now)
