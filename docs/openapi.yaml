@@ -1352,7 +1352,7 @@ paths:
       summary: Change the settings in the body, on all nodes
       parameters: &settingsParameters
         - {name: dry-run, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
-        - {name: confirm, in: query, description: "Without it, a change that deletes messages gets `412`.", schema: {type: boolean, default: false}}
+        - {name: confirm, in: query, description: "Without it, a change that deletes messages or has a `risk` gets `412`.", schema: {type: boolean, default: false}}
         - {name: version, in: query, description: "The change gets `409` unless this is the current version.", schema: {type: integer, minimum: 1}}
       requestBody: &settingsBody
         required: true
@@ -1388,6 +1388,7 @@ paths:
                     type: array
                     items: {type: object, required: [name, from, to], additionalProperties: false, properties: {name: {type: string}, from: {type: string}, to: {type: string}}}
                   deletes: {type: integer, minimum: 0, description: About how many messages the change deletes.}
+                  risk: {type: string, description: "What the failure of a broker costs, if the change lowers `replicas` below 3."}
               example: {version: 2, applied: true, changes: [{name: retention, from: "1d,1GiB", to: "7d,10GiB"}], deletes: 0}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}

@@ -28,7 +28,8 @@ tls:
 # The settings of the cluster: retention, topic-retention, topic-ttl, unstored, max-message, replicas, replace-after and durability.
 # Every upgrade applies them, without a restart. One that is left out gets its default. Example: {retention: "7d,500MiB", replicas: 5}
 settings: {}
-# An upgrade whose settings would delete messages fails, and its Job prints a code. Set that here to accept this one change.
+# An upgrade whose settings would delete messages, or lower replicas below 3, fails, and its Job prints a code.
+# Set that here to accept this one change.
 confirmDeletion: ""
 
 # Other options of 'tidings serve' for all nodes, without their dashes. A change restarts the nodes, one at a time.

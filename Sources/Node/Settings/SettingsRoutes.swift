@@ -126,10 +126,12 @@ private final class SettingsChange {
     return result
   }
 
-  /// An upgrade applies its file, and must be able to repair a cluster without a majority. Then this node's copy says
-  /// that nothing is to do.
-  private var isUnchangedFile: Bool {
-    isDryRun && affected == Setting.allCases && changed(plan.settings.current) == plan.settings.current
+  /// With fewer than three replicas, a majority is all of them.
+  private var risk: String? {
+    guard new.replicas < min(old.replicas, 3) else { return nil }
+    return new.replicas == 1
+      ? "with 1 replica, messages are lost for good if one broker loses its disk"
+      : "with 2 replicas, publishing stops while one broker is down"
   }
 
   private func checkBrokers() throws(Problem) {
@@ -156,10 +158,11 @@ private final class SettingsChange {
 
   private func store() throws(Problem) {
     guard !isDryRun else { return respond(isApplied: false) }
-    guard deletedMessages == 0 || isConfirmed else {
+    let costs = [deletedMessages > 0 ? "it deletes about \(deletedMessages) messages" : nil, risk].compactMap { $0 }
+    guard costs.isEmpty || isConfirmed else {
       throw Problem(
         .preconditionFailed,
-        "This needs your confirmation: it deletes about \(deletedMessages) messages. Repeat it with confirm=true.")
+        "This needs your confirmation: \(costs.joined(separator: "; ")). Repeat it with confirm=true.")
     }
     // Like other commands, it is recorded before its outcome is known, because the client may not wait for that.
     request.client.recordCommand("change the settings: " + Setting.describeChanges(from: old, to: new))
@@ -180,11 +183,6 @@ private final class SettingsChange {
     request.client.ask(shard, .feature(FeatureRequest(question, .forClient))) {
       [self] (result: Result<SettingsAnswer, ShardError>) in
       if case .success(let answer) = result { plan.learn(answer.settings) }
-      if case .failure = result, case .read = question, isUnchangedFile {
-        old = plan.settings.current
-        new = old
-        return respond(isApplied: false)
-      }
       proceed(result.mapError { Self.problem($0, of: question, shard) })
     }
   }
@@ -218,6 +216,7 @@ private final class SettingsChange {
         }
       }
       json.member("deletes", Int(clamping: deletedMessages))
+      if let risk { json.member("risk", risk) }
     })
   }
 }

@@ -17,7 +17,8 @@ enum SettingsCommand {
   static var command: Command {
     let options = [
       OptionDescription(switch: "dry-run", "only print the difference"),
-      OptionDescription(switch: "yes", letter: "y", "do not ask before deleting messages"),
+      OptionDescription(
+        switch: "yes", letter: "y", "do not ask before deleting messages, or lowering replicas below 3"),
     ]
     return Command(
       "settings", "show and change the settings of the cluster",
@@ -31,7 +32,7 @@ enum SettingsCommand {
         "The settings are \(Setting.allCases.map(\.rawValue).joined(separator: ", ")). 'tidings serve --help-all' describes their values.",
         "'apply' makes the settings equal to a JSON5 file, or to standard input with '-'. Those that it leaves out get their defaults. "
           + "It can be the configuration file of a node.",
-        "If a change deletes messages, the command says how many and asks. Without a terminal, it then needs --yes.",
+        "If a change deletes messages or lowers replicas below 3, the command says what that costs and asks. Without a terminal, it then needs --yes.",
       ],
       examples: ["tidings settings set retention 7d,10GiB", "tidings settings apply settings.json5 --dry-run"])
   }
@@ -68,22 +69,24 @@ enum SettingsCommand {
     let document = try preview.document()
     let changes = document["changes"]?.array ?? []
     let deleted = document["deletes"]?.integer ?? 0
+    let risk = document["risk"]?.string
     for change in changes where !arguments.has("json") {
       Console.print(
         "\(ValueText.plain(change["name"])): \(ValueText.plain(change["from"])) -> \(ValueText.plain(change["to"]))\n")
     }
     if deleted > 0 { Console.printNotice("this deletes about \(ValueText.counted(deleted, "message"))") }
+    if let risk { Console.printNotice(risk.printable()) }
     guard !changes.isEmpty else {
       return Output.done("the settings are like this already", arguments, json: preview.body)
     }
     guard !arguments.has("dry-run") else {
       return Output.done("nothing was changed, because this is a dry run", arguments, json: preview.body)
     }
-    let isConfirmed =
-      arguments.has("yes")
-      || (deleted > 0 && Console.isInteractive && Console.confirm("Delete them? You cannot undo this."))
-    guard deleted == 0 || isConfirmed else {
-      Console.show(problem: "nothing was changed", hint: "accept the deletion with --yes")
+    let mustAsk = deleted > 0 || risk != nil
+    let question = deleted > 0 ? "Delete the messages? You cannot undo this." : "Keep fewer replicas?"
+    let isConfirmed = arguments.has("yes") || (mustAsk && Console.isInteractive && Console.confirm(question))
+    guard !mustAsk || isConfirmed else {
+      Console.show(problem: "nothing was changed", hint: "accept this with --yes")
       return ExitCode.failed
     }
     // The version makes sure that the change is the one that was shown.

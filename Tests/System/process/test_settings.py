@@ -3,6 +3,7 @@
 import concurrent.futures
 import contextlib
 import json
+import os
 import pathlib
 import secrets
 import subprocess
@@ -12,7 +13,7 @@ import pytest
 
 from harness.cluster import Cluster, replica_counts
 from harness.mqtt import wire
-from harness.node import BINARY, Node, free_port, until
+from harness.node import BINARY, ROOT, Node, free_port, until
 from harness.resp import RedisConnection
 from harness.stored import JSON, read, succeed
 from harness.terminal import VARIABLES, on_terminal
@@ -139,6 +140,15 @@ class TestRunningCluster:
             assert done.returncode != 0 and "retension" in done.stderr
         assert command(edge, "apply", "-").returncode != 0, "an empty file would reset all settings"
         assert edge.json("/v1/settings") == before
+
+    def test_fewer_than_three_replicas_need_a_confirmation(self, edge):
+        for count, risk in [(1, "lost for good"), (2, "publishing stops")]:
+            status, problem = post(edge, {"replicas": count})
+            assert (status, risk in problem["detail"]) == (412, True)
+            refused = command(edge, "set", "replicas", str(count))
+            assert (refused.returncode, risk in refused.stderr, "--yes" in refused.stderr) == (1, True, True)
+        code, shown = on_terminal("settings", "set", "replicas", "1", "--url", edge.url, typed="\n")
+        assert (code, "Keep fewer replicas?" in shown, settings(edge)["replicas"]) == (1, True, "3")
 
     def test_one_of_simultaneous_changes_wins(self, cluster, edge):
         version = edge.json("/v1/settings")["version"]
@@ -291,7 +301,13 @@ def test_changes_need_a_majority_and_survive_restarts():
         apply(edge, OTHERS)
         second.kill()
         until(lambda: edge.status()["cluster"]["state"] == "unavailable", 30)
-        status, problem = post(edge, {"max-message": "3MiB"})
+        variables = {"PATH": f"{BINARY.parent}:{os.defpath}", "STAGE": "before", "URLS": edge.url, "DIGEST": "", "CONFIRMED": "", "SETTINGS": '{"replicas":"3"}'}
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            unchanged = pool.submit(command, edge, "apply", "-", input=json.dumps(OTHERS))
+            chart = pool.submit(subprocess.run, ["sh", ROOT / "cluster/chart/scripts/settings.sh"], env=variables, capture_output=True, text=True, timeout=60)
+            status, problem = post(edge, {"max-message": "3MiB"})
+        assert (chart.result().returncode, "may repair" in chart.result().stdout) == (0, True), chart.result()
+        assert (unchanged.result().returncode, "majority" in unchanged.result().stderr) == (1, True), "the copy of a node may be old"
         assert (status, "majority" in problem["detail"]) == (503, True), problem
         assert settings(edge) == settings(first) == DEFAULTS | OTHERS
         for node in (edge, first):

@@ -49,7 +49,7 @@ final class SimulatedAdministrator {
   func finish(_ cluster: SimulatedCluster) throws {
     try cluster.wait(until: "all changes of the settings have ended") { waitingRequests == 0 }
     try cluster.require(
-      200, "POST", "/v1/settings", body: #"{"replicas":\#(cluster.plan.replicas),"max-message":"2MiB"}"#)
+      200, "POST", "/v1/settings?confirm=true", body: #"{"replicas":\#(cluster.plan.replicas),"max-message":"2MiB"}"#)
     let deadline = cluster.now + .seconds(90)
     while let problem = try findProblem(cluster) {
       guard cluster.now < deadline else { throw CheckError(problem) }

@@ -28,13 +28,16 @@ apply() { # JSON
   case $result:$output in
     1:*--yes*)
       printf '%s\n' "$output" | grep -v -e --yes || true
-      echo "These settings delete messages. To accept that, run 'helm upgrade' with them and --set confirmDeletion=$code."
+      echo "These settings delete messages or replicas. To accept that, run 'helm upgrade' with them and --set confirmDeletion=$code."
       exit 1
       ;;
   esac
   printf '%s\n' "$output"
   return $result
 }
+
+# Whether that is why the last `apply` has failed.
+lacks_majority() { printf '%s' "$output" | grep -q 'no majority'; }
 
 replicas=$(number replicas "$SETTINGS")
 
@@ -49,6 +52,10 @@ if [ "$STAGE" = before ]; then
     SETTINGS="${SETTINGS%%"$field"*}\"replicas\":$(number replicas "$current")${SETTINGS#*"$field"}"
   fi
   apply "$SETTINGS" && exit 0
+  if lacks_majority; then
+    echo "The upgrade may repair the cluster, so the settings are applied after it."
+    exit 0
+  fi
   echo "The cluster has not accepted the settings, so the upgrade stops. No node was changed."
   exit 1
 fi
@@ -58,7 +65,7 @@ while [ $attempts -gt 0 ] && [ "$(date +%s)" -lt $deadline ]; do
   if find_broker && has_enough_brokers; then
     # Without --wait, brokers restart at the same time, so an attempt can fail.
     apply "$SETTINGS" && exit 0
-    attempts=$((attempts - 1))
+    lacks_majority || attempts=$((attempts - 1))
   fi
   sleep 3
 done

@@ -500,12 +500,13 @@ const changeSetting = (name, { version, settings }) => ask(`Change ${name}`, MEA
   fields: field("Value", "value", { value: settings[name], required: true }), verb: "Review",
   run: async ({ value }) => {
     const post = (parameters) => request("POST", "/v1/settings", { version, ...parameters }, { json: { [name]: value.trim() } });
-    const { changes, deletes } = await post({ "dry-run": true });
+    const { changes, deletes, risk } = await post({ "dry-run": true });
     if (changes.length === 0) throw new Error("This is the current value.");
-    const isDangerous = deletes > 0;
-    return () => ask(`Change ${name}?`, isDangerous ? `This deletes about ${many(deletes, "message")}, and cannot be undone.` : "All nodes use it within seconds.", {
+    const warning = deletes > 0 ? `This deletes about ${many(deletes, "message")}, and cannot be undone.` : risk && `Be careful: ${risk}.`;
+    const isDangerous = warning !== undefined;
+    return () => ask(`Change ${name}?`, warning ?? "All nodes use it within seconds.", {
       fields: changes.map(({ name, from, to }) => payload(`${name}: ${from} → ${to}`)),
-      verb: isDangerous ? "Apply and delete" : "Apply", isDangerous, run: () => post({ confirm: isDangerous || undefined }), done: `Changed ${name}.`,
+      verb: deletes > 0 ? "Apply and delete" : "Apply", isDangerous, run: () => post({ confirm: isDangerous || undefined }), done: `Changed ${name}.`,
     });
   },
 });
