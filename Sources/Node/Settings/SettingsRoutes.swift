@@ -39,9 +39,6 @@ struct SettingsRoutes: Plugin {
 ///   read from shard 0 ─▶ check ─▶ count what each shard would delete ─▶ store in shard 0, if the version is free
 /// ```
 private final class SettingsChange {
-  /// Several times what all settings can need.
-  private static let maximumBodyBytes = 64 << 10
-
   private let request: Request
   private let plan: NodePlan
   private let saves: SettingsSaves
@@ -61,8 +58,8 @@ private final class SettingsChange {
     self.saves = saves
     wanted = plan.configuration.isClustered ? ClusterSettings() : ClusterSettings(replicas: 1)
     try request.parameters(readParameter)
-    guard request.body.count <= Self.maximumBodyBytes else {
-      throw Problem(.contentTooLarge, "The body can have at most \(Self.maximumBodyBytes) bytes.")
+    guard request.body.count <= Route.adminBodyBytes else {
+      throw Problem(.contentTooLarge, "The body can have at most \(Route.adminBodyBytes) bytes.")
     }
     let shards: ShardMap
     do throws(UsageError) { shards = try readBody(resetsOthers: resetsOthers) } catch {

@@ -15,7 +15,7 @@ extension HTTPSession {
         guard !client.isClosed, client.session === self else { return offset }
         continue
       }
-      switch decoder.next(rest, head: &head) {
+      switch decoder.next(rest, head: &head, allowance: { http.router.route(of: &$0, $1).bodyAllowance }) {
       case .needMore:
         isAtEmptyLine = rest.byteCount > 0 && rest.byte(at: 0) == UInt8(ascii: "\r")
         // The first piece can take long, and its producer already needs the lease or the refusal.

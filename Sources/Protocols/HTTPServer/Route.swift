@@ -28,6 +28,10 @@ public final class Route {
   /// Must respond to the request, now or later. A problem that it throws is the response.
   public typealias Handler = (Request) throws(Problem) -> Void
 
+  /// The commands of administrators are no messages, so they can have this size however low `max-message` is. It is
+  /// several times what all settings can need.
+  public static let adminBodyBytes = 64 << 10
+
   let methods: [HTTPMethod]
   let traits: Traits
   let privilege: Permissions.Privilege?
@@ -59,6 +63,8 @@ public final class Route {
       $0[path].starts(with: prefix) && $0[name.upperBound..<path.upperBound].elementsEqual(suffix ?? [])
     } ? name : nil
   }
+
+  var bodyAllowance: Int { privilege == .admin ? Self.adminBodyBytes : 0 }
 
   /// Of several patterns that match, the longest counts.
   var patternLength: Int { prefix.count + (suffix?.count ?? 0) }

@@ -182,6 +182,19 @@ class TestRunningCluster:
                 over_websocket(2000)
         assert [len(event["data"]) for event in read(edge, "sized")] == [1, large, large, large]
 
+    def test_a_small_largest_message_does_not_limit_the_settings(self, edge):
+        apply(edge, {"max-message": "1KiB"})
+        values = {"max-message": "1KiB", "unstored": ",".join(f"{number}/{'x' * 150}" for number in range(8))}
+        apply(edge, values)
+        assert settings(edge) == DEFAULTS | values
+
+        def chunked(path, body):
+            return f"POST {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nTransfer-Encoding: chunked\r\n\r\n{len(body):x}\r\n{body}\r\n0\r\n\r\n".encode()
+        for path, body in [("/v1/topics/small", "x" * 1025), ("/v1/settings", "{}".ljust((64 << 10) + 1))]:
+            with Wire(edge.port, 20) as http:
+                assert http.send(chunked("/v1/settings", "{}".ljust(64 << 10))).response().status == 200
+                assert http.send(chunked(path, body)).response().status == 413
+
     def test_an_older_mqtt_client_loses_no_message_within_a_raised_limit(self, edge):
         with wire.Client(edge.mqtt, "old", wire.V311, timeout=20) as device:
             apply(edge, {"max-message": "4MiB"})

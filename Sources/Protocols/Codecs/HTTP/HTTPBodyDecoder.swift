@@ -4,8 +4,8 @@ import Core
 struct HTTPBodyDecoder {
   /// The number of bytes that remain of the body, or of the current chunk.
   private var remaining: Int
-  /// The number of bytes of chunk data so far, including the complete current chunk.
-  private var received = 0
+  /// The number of bytes of chunk data so far, including the complete current chunk, less the extra bytes.
+  private var received: Int
   private var extensionBytes: UInt32 = 0
   private var trailers = HeadScanner(hasStartLine: true)
   private var stage: Stage
@@ -26,7 +26,9 @@ struct HTTPBodyDecoder {
     case chunkSize, chunkEnd, chunkData
   }
 
-  init(_ framing: Framing, isLimited: Bool = true) {
+  /// The body may exceed its limit by `extraBytes`.
+  init(_ framing: Framing, isLimited: Bool = true, extraBytes: Int = 0) {
+    received = -extraBytes
     self.isLimited = isLimited
     switch framing {
     case .none:

@@ -12,6 +12,9 @@ import Core
 ///
 /// The caller passes all bytes that are not consumed yet, and removes the bytes that a step has consumed.
 public struct HTTPRequestDecoder: Sendable {
+  /// The size of body that the request with this head may have even if the limit is lower.
+  public typealias BodyAllowance = (inout HTTPRequestHead, RawSpan) -> Int
+
   private var limits: HTTPLimits
   /// Used for bodies with a length and for chunked bodies.
   private var body: HTTPBodyDecoder
@@ -31,11 +34,14 @@ public struct HTTPRequestDecoder: Sendable {
   /// A body that has begun keeps its limit.
   public mutating func limitNextBody(to bytes: Int) { if !isInBody { limits.body = bytes } }
 
-  /// Decodes the next step from `input`. Fills `head` if the step is a head.
-  public mutating func next(_ input: RawSpan, head: inout HTTPRequestHead) -> HTTPDecodeStep {
+  /// Decodes the next step from `input`. Fills `head` if the step is a head. Calls `allowance` only if the body can
+  /// exceed the limit.
+  public mutating func next(_ input: RawSpan, head: inout HTTPRequestHead, allowance: BodyAllowance = { _, _ in 0 })
+    -> HTTPDecodeStep
+  {
     if let failure { return .failure(failure) }
     do {
-      guard isInBody else { return try nextHead(input, &head) }
+      guard isInBody else { return try nextHead(input, &head, allowance) }
       let step = try body.next(input, limits: limits)
       if case .end = step { isInBody = false }
       return step
@@ -55,7 +61,8 @@ public struct HTTPRequestDecoder: Sendable {
     return pattern.match(input, earlier: earlier, limits: limits)
   }
 
-  private mutating func nextHead(_ input: RawSpan, _ head: inout HTTPRequestHead) throws(HTTPDecodeError)
+  private mutating func nextHead(_ input: RawSpan, _ head: inout HTTPRequestHead, _ allowance: BodyAllowance)
+    throws(HTTPDecodeError)
     -> HTTPDecodeStep
   {
     guard let base = try HTTPRequestDecoder.skipEmptyLine(input) else { return .needMore }
@@ -66,9 +73,13 @@ public struct HTTPRequestDecoder: Sendable {
     head.reset()
     let fieldsStart = try head.readStartLine(input, base: base, limits: limits)
     try head.readFields(input, from: fieldsStart, to: end, limits: limits)
+    let length = head.contentLength ?? 0
+    let limit = head.isChunked || length > limits.body ? max(limits.body, allowance(&head, input)) : limits.body
+    guard length <= limit || head.isBodyDivided else { throw .bodyTooLarge }
     scanner = HeadScanner()
     isInBody = true
-    body = HTTPBodyDecoder(head.isChunked ? .chunked : .sized(head.contentLength ?? 0), isLimited: !head.isBodyDivided)
+    body = HTTPBodyDecoder(
+      head.isChunked ? .chunked : .sized(length), isLimited: !head.isBodyDivided, extraBytes: limit - limits.body)
     return .head(consumed: end)
   }
 

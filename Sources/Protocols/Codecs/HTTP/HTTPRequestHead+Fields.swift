@@ -32,7 +32,6 @@ extension HTTPRequestHead {
     requestsWebSocket =
       minorVersion > 0 && framing.connectionTokens.contains(.upgrade)
       && HTTPList.contains("websocket", in: .upgrade, of: fields, input)
-    if let length = contentLength, length > limits.body, !isBodyDivided { throw .bodyTooLarge }
   }
 
   private mutating func readExpectation(_ value: Range<Int>, in input: RawSpan) throws(HTTPDecodeError) {
