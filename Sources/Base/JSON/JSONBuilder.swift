@@ -3,14 +3,46 @@ public import Core
 /// Writes a JSON object from nested closures, so that every bracket is closed and every text is escaped.
 @frozen public struct JSONBuilder: ~Copyable {
   @usableFromInline var buffer: ByteBuffer
-  @usableFromInline var writer = JSONWriter()
+  @usableFromInline var needsComma = false
 
   @inlinable init(_ buffer: consuming ByteBuffer) { self.buffer = buffer }
 
+  /// The bytes in the buffer so far.
+  public var byteCount: Int { buffer.count }
+
+  /// Writes what comes before a value. The name must contain no character that needs an escape.
+  @inlinable @inline(__always) mutating func beginValue(_ name: StaticString?) {
+    if let name {
+      // Events are written with this, so it checks the buffer's capacity only once.
+      let start = needsComma ? 2 : 1
+      let length = name.utf8CodeUnitCount
+      let target = buffer.reserve(start + length + 2)
+      target.storeBytes(of: UInt8(ascii: ","), as: UInt8.self)
+      target.storeBytes(of: UInt8(ascii: "\""), toByteOffset: start - 1, as: UInt8.self)
+      (target + start).copyMemory(from: name.utf8Start, byteCount: length)
+      target.storeBytes(
+        of: (UInt8(ascii: "\""), UInt8(ascii: ":")), toByteOffset: start + length, as: (UInt8, UInt8).self)
+      buffer.advance(start + length + 2)
+    } else if needsComma {
+      buffer.append(UInt8(ascii: ","))
+    }
+    needsComma = true
+  }
+
+  /// Writes a member whose name is not a constant. `value` must write exactly one value, without a name.
+  public mutating func member(named name: String, _ value: (inout JSONBuilder) -> Void) {
+    member(nil, name)
+    buffer.append(UInt8(ascii: ":"))
+    needsComma = false
+    value(&self)
+    precondition(needsComma, "the member has no value")
+  }
+
+  public mutating func member(named name: String, _ text: String) { member(named: name) { $0.member(nil, text) } }
+
   /// The name is nil for an element of an array. `append` must append exactly one JSON value.
   @inlinable @inline(__always) public mutating func value(_ name: StaticString?, _ append: (inout ByteBuffer) -> Void) {
-    if let name { writer.name(name, into: &buffer) }
-    writer.beginValue(into: &buffer)
+    beginValue(name)
     append(&buffer)
   }
 
@@ -26,21 +58,35 @@ public import Core
   @inlinable @inline(__always) public mutating func object(
     _ name: StaticString? = nil, _ members: (inout JSONBuilder) -> Void
   ) {
-    if let name { writer.name(name, into: &buffer) }
-    writer.beginObject(into: &buffer)
+    beginValue(name)
+    buffer.append(UInt8(ascii: "{"))
+    needsComma = false
     members(&self)
-    writer.endObject(into: &buffer)
+    buffer.append(UInt8(ascii: "}"))
+    needsComma = true
   }
 
   public mutating func array(_ name: StaticString?, _ elements: (inout JSONBuilder) -> Void) {
-    if let name { writer.name(name, into: &buffer) }
-    writer.beginArray(into: &buffer)
+    beginValue(name)
+    buffer.append(UInt8(ascii: "["))
+    needsComma = false
     elements(&self)
-    writer.endArray(into: &buffer)
+    buffer.append(UInt8(ascii: "]"))
+    needsComma = true
   }
 
+  public mutating func array(_ name: StaticString?, of texts: [String]) {
+    array(name) { list in for text in texts { list.member(nil, text) } }
+  }
+
+  public mutating func null(_ name: StaticString?) { value(name) { $0.append("null") } }
+  public mutating func member(_ name: StaticString?, orNull text: String?) {
+    if let text { member(name, text) } else { null(name) }
+  }
   public mutating func member(_ name: StaticString?, _ text: String) { value(name) { $0.append(jsonText: text) } }
   public mutating func member(_ name: StaticString?, _ number: Int) { value(name) { $0.append(decimal: number) } }
+  public mutating func member(_ name: StaticString?, _ number: UInt64) { value(name) { $0.append(decimal: number) } }
+  public mutating func member(_ name: StaticString?, _ number: Double) { value(name) { $0.append(jsonNumber: number) } }
   @inlinable @inline(__always) public mutating func member(_ name: StaticString?, _ flag: Bool) {
     value(name) { flag ? $0.append("true") : $0.append("false") }
   }

@@ -39,14 +39,11 @@ public struct AccessEvent: Sendable, Hashable {
 
   /// The payload of the message.
   public var payload: Bytes {
-    var buffer = ByteBuffer(capacity: 256)
-    var json = JSONWriter()
-    json.beginObject(into: &buffer)
-    json.member("node", node, into: &buffer)
-    json.member("count", count, into: &buffer)
-    if let user { json.member("user", user, into: &buffer) }
-    json.member("detail", detail, into: &buffer)
-    json.endObject(into: &buffer)
-    return buffer.freeze()
+    Bytes.object { json in
+      json.member("node", node)
+      json.member("count", count)
+      if let user { json.member("user", user) }
+      json.member("detail", detail)
+    }
   }
 }

@@ -18,21 +18,18 @@ public enum ApplicationQuestion {
 
   /// The body of the request. nil: the application must not be asked, because nobody can have these credentials.
   public static func body(for credentials: Credentials) -> Bytes? {
-    var buffer = ByteBuffer(capacity: 256)
-    var json = JSONWriter()
-    json.beginObject(into: &buffer)
     switch credentials {
     case .password(let user, let password):
       guard let text = text(password), user.utf8.count <= maximumBytes else { return nil }
-      json.member("user", user, into: &buffer)
-      json.member("password", text, into: &buffer)
+      return Bytes.object { json in
+        json.member("user", user)
+        json.member("password", text)
+      }
     case .token(let token):
       guard let text = text(token) else { return nil }
-      json.member("token", text, into: &buffer)
+      return Bytes.object { $0.member("token", text) }
     case .certificate: return nil
     }
-    json.endObject(into: &buffer)
-    return buffer.freeze()
   }
 
   private static func text(_ bytes: Bytes) -> String? {

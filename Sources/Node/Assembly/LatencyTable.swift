@@ -18,17 +18,17 @@ struct LatencyTable: Sendable {
   }
 
   /// Writes the member `latency` in milliseconds.
-  func write(_ json: inout JSONWriter, _ buffer: inout ByteBuffer) {
-    json.name("latency", into: &buffer)
-    json.beginObject(into: &buffer)
-    for (name, histogram) in byTransport {
-      guard let half = histogram.percentile(0.5), let most = histogram.percentile(0.99) else { continue }
-      json.name(text: name, into: &buffer)
-      json.beginObject(into: &buffer)
-      json.member("p50", Int(half), into: &buffer)
-      json.member("p99", Int(most), into: &buffer)
-      json.endObject(into: &buffer)
+  func write(_ json: inout JSONBuilder) {
+    json.object("latency") { json in
+      for (name, histogram) in byTransport {
+        guard let half = histogram.percentile(0.5), let most = histogram.percentile(0.99) else { continue }
+        json.member(named: name) { json in
+          json.object { json in
+            json.member("p50", Int(half))
+            json.member("p99", Int(most))
+          }
+        }
+      }
     }
-    json.endObject(into: &buffer)
   }
 }

@@ -131,115 +131,89 @@ struct NodeReportBuilder {
   // MARK: The node
 
   private func node(_ report: NodeReport) -> Bytes {
-    var buffer = ByteBuffer(capacity: 1024)
-    var json = JSONWriter()
-    json.beginObject(into: &buffer)
-    json.member("id", plan.node.description, into: &buffer)
-    json.member("name", plan.configuration.name, into: &buffer)
-    json.member("role", plan.configuration.role.rawValue, into: &buffer)
-    json.member("state", plan.sharedState.isDraining ? "draining" : "alive", into: &buffer)
-    json.member("http", plan.httpAddress, into: &buffer)
-    if let certificates = plan.certificates { write(certificates.summaries, &json, &buffer) }
-    if let port = plan.clusterPlan.port {
-      json.member("cluster", port.advertisedAddress.description, into: &buffer)
-    } else {
-      json.name("cluster", into: &buffer)
-      json.null(into: &buffer)
-    }
-    json.member("version", plan.edge.version, into: &buffer)
-    json.member("settings", plan.settings.current.version, into: &buffer)
-    json.member("memory", report.memory, into: &buffer)
-    json.member("uptime", Int((now - plan.started).nanoseconds / 1_000_000_000), into: &buffer)
-    json.member("incarnation", plan.clusterPlan.port?.incarnation ?? 1, into: &buffer)
-    json.name("connections", into: &buffer)
-    json.beginObject(into: &buffer)
-    for (index, transport) in (reports.first?.edge.transports ?? []).enumerated() {
-      json.name(text: transport.name, into: &buffer)
-      json.integer(reports.reduce(0) { $0 + $1.edge.transports[index].connections }, into: &buffer)
-    }
-    json.member("total", report.connections, into: &buffer)
-    json.endObject(into: &buffer)
-    json.member("behind", report.behind, into: &buffer)
-    json.name("shards", into: &buffer)
-    json.beginObject(into: &buffer)
-    json.member("leader", shards.count { $0.isServing }, into: &buffer)
-    json.member("follower", shards.count { !$0.isServing }, into: &buffer)
-    json.endObject(into: &buffer)
-    if let disk = plan.disk(at: now) {
-      json.name("disk", into: &buffer)
-      json.beginObject(into: &buffer)
-      json.member("free", disk.freeBytes, into: &buffer)
-      if let seconds = disk.secondsUntilFull { json.member("fullIn", seconds, into: &buffer) }
-      if let syncTimes = fitness.reported.syncTimes {
-        json.member("syncMilliseconds", syncTimes.shortest.milliseconds, into: &buffer)
+    Bytes.object { json in
+      json.member("id", plan.node.description)
+      json.member("name", plan.configuration.name)
+      json.member("role", plan.configuration.role.rawValue)
+      json.member("state", plan.sharedState.isDraining ? "draining" : "alive")
+      json.member("http", plan.httpAddress)
+      if let certificates = plan.certificates { write(certificates.summaries, &json) }
+      json.member("cluster", orNull: plan.clusterPlan.port?.advertisedAddress.description)
+      json.member("version", plan.edge.version)
+      json.member("settings", plan.settings.current.version)
+      json.member("memory", report.memory)
+      json.member("uptime", Int((now - plan.started).nanoseconds / 1_000_000_000))
+      json.member("incarnation", plan.clusterPlan.port?.incarnation ?? 1)
+      json.object("connections") { json in
+        for (index, transport) in (reports.first?.edge.transports ?? []).enumerated() {
+          let count = reports.reduce(0) { $0 + $1.edge.transports[index].connections }
+          json.member(named: transport.name) { $0.member(nil, count) }
+        }
+        json.member("total", report.connections)
       }
-      json.endObject(into: &buffer)
+      json.member("behind", report.behind)
+      json.object("shards") { json in
+        json.member("leader", shards.count { $0.isServing })
+        json.member("follower", shards.count { !$0.isServing })
+      }
+      if let disk = plan.disk(at: now) {
+        json.object("disk") { json in
+          json.member("free", disk.freeBytes)
+          if let seconds = disk.secondsUntilFull { json.member("fullIn", seconds) }
+          if let syncTimes = fitness.reported.syncTimes {
+            json.member("syncMilliseconds", syncTimes.shortest.milliseconds)
+          }
+        }
+      }
+      json.object("rates") { json in
+        json.member("published", Double(publishRate) / 10)
+        json.member("delivered", Double(deliverRate) / 10)
+      }
+      report.latencies.write(&json)
     }
-    json.name("rates", into: &buffer)
-    json.beginObject(into: &buffer)
-    json.name("published", into: &buffer)
-    json.double(Double(publishRate) / 10, into: &buffer)
-    json.name("delivered", into: &buffer)
-    json.double(Double(deliverRate) / 10, into: &buffer)
-    json.endObject(into: &buffer)
-    report.latencies.write(&json, &buffer)
-    json.endObject(into: &buffer)
-    return buffer.freeze()
   }
 
-  private func write(_ certificates: [CertificateSummary], _ json: inout JSONWriter, _ buffer: inout ByteBuffer) {
-    json.name("certificates", into: &buffer)
-    json.beginArray(into: &buffer)
-    for certificate in certificates {
-      json.beginObject(into: &buffer)
-      json.name("names", into: &buffer)
-      json.beginArray(into: &buffer)
-      for name in certificate.names { json.string(name, into: &buffer) }
-      json.endArray(into: &buffer)
-      json.member("expires", certificate.expiresAt.timestamp, into: &buffer)
-      json.member("daysLeft", certificate.daysLeft(at: clock), into: &buffer)
-      json.endObject(into: &buffer)
+  private func write(_ certificates: [CertificateSummary], _ json: inout JSONBuilder) {
+    json.array("certificates") { json in
+      for certificate in certificates {
+        json.object { json in
+          json.array("names", of: certificate.names)
+          json.member("expires", certificate.expiresAt.timestamp)
+          json.member("daysLeft", certificate.daysLeft(at: clock))
+        }
+      }
     }
-    json.endArray(into: &buffer)
   }
 
   // MARK: A shard
 
   private func shard(_ status: ReplicaStatus) -> Bytes {
-    var buffer = ByteBuffer(capacity: 256)
-    var json = JSONWriter()
-    json.beginObject(into: &buffer)
-    json.member("id", Int(status.shard.value), into: &buffer)
-    if let pool = plan.shardMap.pool(of: status.shard) {
-      json.member("rule", plan.shardMap.pools[pool].filter.description, into: &buffer)
-    }
-    json.name("leader", into: &buffer)
-    if let leader = status.isServing ? plan.node : status.raft.leader {
-      json.string(leader.description, into: &buffer)
-    } else {
-      json.null(into: &buffer)
-    }
-    json.member("term", status.raft.term, into: &buffer)
-    json.member("state", state(of: status), into: &buffer)
-    json.name("replicas", into: &buffer)
-    json.beginArray(into: &buffer)
-    for replica in replicas(of: status) {
-      json.beginObject(into: &buffer)
-      json.member("node", replica.node.description, into: &buffer)
-      json.member("role", replica.isVoter ? "voter" : "learner", into: &buffer)
-      if let match = replica.match {
-        json.member("match", match, into: &buffer)
-        json.member("lag", status.committed.value > match ? status.committed.value - match : 0, into: &buffer)
+    Bytes.object { json in
+      json.member("id", Int(status.shard.value))
+      if let pool = plan.shardMap.pool(of: status.shard) {
+        json.member("rule", plan.shardMap.pools[pool].filter.description)
       }
-      json.endObject(into: &buffer)
+      let leader = status.isServing ? plan.node : status.raft.leader
+      json.member("leader", orNull: leader?.description)
+      json.member("term", status.raft.term)
+      json.member("state", state(of: status))
+      json.array("replicas") { json in
+        for replica in replicas(of: status) {
+          json.object { json in
+            json.member("node", replica.node.description)
+            json.member("role", replica.isVoter ? "voter" : "learner")
+            if let match = replica.match {
+              json.member("match", match)
+              json.member("lag", status.committed.value > match ? status.committed.value - match : 0)
+            }
+          }
+        }
+      }
+      json.member("first", status.first.value)
+      json.member("committed", status.committed.value)
+      json.member("bytes", status.bytes)
+      json.member("topics", status.topics)
     }
-    json.endArray(into: &buffer)
-    json.member("first", status.first.value, into: &buffer)
-    json.member("committed", status.committed.value, into: &buffer)
-    json.member("bytes", status.bytes, into: &buffer)
-    json.member("topics", status.topics, into: &buffer)
-    json.endObject(into: &buffer)
-    return buffer.freeze()
   }
 
   private func state(of status: ReplicaStatus) -> String {

@@ -19,35 +19,27 @@ struct StatusPage {
   }
 
   func render() -> Bytes {
-    var buffer = ByteBuffer(capacity: 4096)
-    var json = JSONWriter()
-    let shards = self.shards
-    json.beginObject(into: &buffer)
-    writeCluster(health, &json, &buffer)
-    json.name("nodes", into: &buffer)
-    json.beginArray(into: &buffer)
-    for report in reports { writeNode(report, &json, &buffer) }
-    for member in membersWithoutReport { writeMemberWithoutReport(member, &json, &buffer) }
-    json.endArray(into: &buffer)
-    json.name("shards", into: &buffer)
-    json.beginArray(into: &buffer)
-    for shard in shards { json.raw(shard.json.bytes, into: &buffer) }
-    json.endArray(into: &buffer)
-    writeTotals(shards, &json, &buffer)
-    json.endObject(into: &buffer)
-    return buffer.freeze()
+    Bytes.object { json in
+      let shards = self.shards
+      writeCluster(health, &json)
+      json.array("nodes") { json in
+        for report in reports { writeNode(report, &json) }
+        for member in membersWithoutReport { writeMemberWithoutReport(member, &json) }
+      }
+      json.array("shards") { json in
+        for shard in shards { json.member(nil, json: shard.json) }
+      }
+      writeTotals(shards, &json)
+    }
   }
 
   /// One item of the history.
   func renderSample(at time: WallTime) -> Bytes {
-    var buffer = ByteBuffer(capacity: 256)
-    var json = JSONWriter()
-    json.beginObject(into: &buffer)
-    json.member("time", time.timestamp, into: &buffer)
-    json.member("state", health.state.rawValue, into: &buffer)
-    writeTotals(shards, &json, &buffer)
-    json.endObject(into: &buffer)
-    return buffer.freeze()
+    Bytes.object { json in
+      json.member("time", time.timestamp)
+      json.member("state", health.state.rawValue)
+      writeTotals(shards, &json)
+    }
   }
 
   /// Members that send no reports.
@@ -97,73 +89,53 @@ struct StatusPage {
     return views + silent
   }
 
-  private func writeCluster(_ health: ClusterHealth, _ json: inout JSONWriter, _ buffer: inout ByteBuffer) {
-    json.name("cluster", into: &buffer)
-    json.beginObject(into: &buffer)
-    if plan.hasCluster {
-      json.member("id", plan.cluster.description, into: &buffer)
-    } else {
-      json.name("id", into: &buffer)
-      json.null(into: &buffer)
+  private func writeCluster(_ health: ClusterHealth, _ json: inout JSONBuilder) {
+    json.object("cluster") { json in
+      json.member("id", orNull: plan.hasCluster ? plan.cluster.description : nil)
+      json.member("state", health.state.rawValue)
+      json.member("shards", plan.hasCluster ? plan.shardCount : 0)
+      json.member("replicas", plan.replicas)
+      json.member("refusing", health.refusingPublishes)
+      json.member(
+        "publishing", health.state == .unavailable ? "stopped" : health.refusingPublishes > 0 ? "partial" : "ok")
+      json.member("durability", Setting.durability.text(in: plan.settings.current))
+      json.array("why", of: health.reasons)
+      json.array("differences", of: differences)
+      json.array("notices", of: reports.flatMap(\.notices))
     }
-    json.member("state", health.state.rawValue, into: &buffer)
-    json.member("shards", plan.hasCluster ? plan.shardCount : 0, into: &buffer)
-    json.member("replicas", plan.replicas, into: &buffer)
-    json.member("refusing", health.refusingPublishes, into: &buffer)
-    json.member(
-      "publishing", health.state == .unavailable ? "stopped" : health.refusingPublishes > 0 ? "partial" : "ok",
-      into: &buffer)
-    json.member("durability", Setting.durability.text(in: plan.settings.current), into: &buffer)
-    json.name("why", into: &buffer)
-    json.beginArray(into: &buffer)
-    for reason in health.reasons { json.string(reason, into: &buffer) }
-    json.endArray(into: &buffer)
-    json.name("differences", into: &buffer)
-    json.beginArray(into: &buffer)
-    for difference in differences { json.string(difference, into: &buffer) }
-    json.endArray(into: &buffer)
-    json.name("notices", into: &buffer)
-    json.beginArray(into: &buffer)
-    for notice in reports.flatMap(\.notices) { json.string(notice, into: &buffer) }
-    json.endArray(into: &buffer)
-    json.endObject(into: &buffer)
   }
 
   /// If gossip shows that the node no longer responds, that is newer than the node's own last report.
-  private func writeNode(_ report: NodeReport, _ json: inout JSONWriter, _ buffer: inout ByteBuffer) {
+  private func writeNode(_ report: NodeReport, _ json: inout JSONBuilder) {
     guard report.node != own.node, let status = peers.status(of: report.node), status != .alive,
       let member = peers.member(report.node)
-    else { return json.raw(report.json.bytes, into: &buffer) }
-    writeMemberWithoutReport(member, &json, &buffer)
+    else { return json.member(nil, json: report.json) }
+    writeMemberWithoutReport(member, &json)
   }
 
-  private func writeMemberWithoutReport(_ member: PeerView.Member, _ json: inout JSONWriter, _ buffer: inout ByteBuffer)
-  {
-    json.beginObject(into: &buffer)
-    json.member("id", member.node.description, into: &buffer)
-    json.member("name", member.name, into: &buffer)
-    json.member("role", member.role, into: &buffer)
-    json.member("state", member.status.rawValue, into: &buffer)
-    json.member("http", member.httpAddress, into: &buffer)
-    json.member("cluster", member.clusterAddress, into: &buffer)
-    json.member("version", member.version, into: &buffer)
-    json.endObject(into: &buffer)
+  private func writeMemberWithoutReport(_ member: PeerView.Member, _ json: inout JSONBuilder) {
+    json.object { json in
+      json.member("id", member.node.description)
+      json.member("name", member.name)
+      json.member("role", member.role)
+      json.member("state", member.status.rawValue)
+      json.member("http", member.httpAddress)
+      json.member("cluster", member.clusterAddress)
+      json.member("version", member.version)
+    }
   }
 
-  private func writeTotals(_ shards: [NodeReport.Shard], _ json: inout JSONWriter, _ buffer: inout ByteBuffer) {
-    json.name("totals", into: &buffer)
-    json.beginObject(into: &buffer)
-    json.member("connections", sum(\.connections), into: &buffer)
-    json.member("topics", shards.reduce(UInt64(0)) { $0 &+ $1.topics }, into: &buffer)
-    json.member("published", sum(\.published), into: &buffer)
-    json.member("delivered", sum(\.delivered), into: &buffer)
-    json.name("publishRate", into: &buffer)
-    json.double(Double(sum(\.publishRate)) / 10, into: &buffer)
-    json.name("deliverRate", into: &buffer)
-    json.double(Double(sum(\.deliverRate)) / 10, into: &buffer)
-    json.member("behind", sum(\.behind), into: &buffer)
-    LatencyTable(reports.flatMap(\.latencies.byTransport)).write(&json, &buffer)
-    json.endObject(into: &buffer)
+  private func writeTotals(_ shards: [NodeReport.Shard], _ json: inout JSONBuilder) {
+    json.object("totals") { json in
+      json.member("connections", sum(\.connections))
+      json.member("topics", shards.reduce(UInt64(0)) { $0 &+ $1.topics })
+      json.member("published", sum(\.published))
+      json.member("delivered", sum(\.delivered))
+      json.member("publishRate", Double(sum(\.publishRate)) / 10)
+      json.member("deliverRate", Double(sum(\.deliverRate)) / 10)
+      json.member("behind", sum(\.behind))
+      LatencyTable(reports.flatMap(\.latencies.byTransport)).write(&json)
+    }
   }
 
   func sum(_ value: (NodeReport) -> UInt64) -> UInt64 { reports.reduce(0) { $0 &+ value($1) } }

@@ -80,27 +80,26 @@ struct LogLine {
   }
 
   private func writeJSON(into buffer: inout ByteBuffer) {
-    var writer = JSONWriter()
-    writer.beginObject(into: &buffer)
-    writer.name("time", into: &buffer)
-    writer.timestamp(time, into: &buffer)
-    writer.member("level", level.rawValue, into: &buffer)
-    writer.member("event", LogText.truncated(event), into: &buffer)
-    if let message { writer.member("message", LogText.truncated(message), into: &buffer) }
-    for (name, value) in fields {
-      // A field that does not fit is left out, because a JSON object cannot be cut.
-      guard buffer.count + LogLine.maximumSize(ofField: name, value) < LogLine.maximumBytes else { continue }
-      writer.name(text: LogLine.reservedNames.contains(name) ? name + "_" : name, into: &buffer)
-      switch value {
-      case .text(let text): writer.string(LogText.truncated(text), into: &buffer)
-      case .number(let number): writer.integer(number, into: &buffer)
-      case .decimal(let number) where number.isFinite: writer.double(number, into: &buffer)
-      case .decimal(let number): writer.string("\(number)", into: &buffer)
-      case .flag(let flag): writer.boolean(flag, into: &buffer)
-      case .span(let span): writer.double(Double(span.nanoseconds) / 1e9, into: &buffer)
+    buffer.appendObject { json in
+      json.member("time", time)
+      json.member("level", level.rawValue)
+      json.member("event", LogText.truncated(event))
+      if let message { json.member("message", LogText.truncated(message)) }
+      for (name, value) in fields {
+        // A field that does not fit is left out, because a JSON object cannot be cut.
+        guard json.byteCount + LogLine.maximumSize(ofField: name, value) < LogLine.maximumBytes else { continue }
+        json.member(named: LogLine.reservedNames.contains(name) ? name + "_" : name) { json in
+          switch value {
+          case .text(let text): json.member(nil, LogText.truncated(text))
+          case .number(let number): json.member(nil, number)
+          case .decimal(let number) where number.isFinite: json.member(nil, number)
+          case .decimal(let number): json.member(nil, "\(number)")
+          case .flag(let flag): json.member(nil, flag)
+          case .span(let span): json.member(nil, Double(span.nanoseconds) / 1e9)
+          }
+        }
       }
     }
-    writer.endObject(into: &buffer)
     buffer.append(UInt8(ascii: "\n"))
   }
 

@@ -80,15 +80,11 @@ package enum Setting: String, CaseIterable, Sendable {
 
   /// Names and values as a JSON object.
   package static func json(_ values: [(name: String, text: String)]) -> Bytes {
-    var buffer = ByteBuffer()
-    var json = JSONWriter()
-    json.beginObject(into: &buffer)
-    for (name, text) in values {
-      json.name(text: name, into: &buffer)
-      json.string(text, into: &buffer)
+    Bytes.object { json in
+      for (name, text) in values {
+        json.member(named: name, text)
+      }
     }
-    json.endObject(into: &buffer)
-    return buffer.freeze()
   }
 
   // MARK: Limits and lists

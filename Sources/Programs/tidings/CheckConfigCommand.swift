@@ -90,36 +90,28 @@ enum CheckConfigCommand {
   }
 
   private static func json(_ check: ConfigurationCheck) -> String {
-    var json = JSONWriter()
-    var buffer = ByteBuffer()
-    json.beginObject(into: &buffer)
-    json.name("ok", into: &buffer)
-    json.boolean(check.isValid, into: &buffer)
-    json.name("options", into: &buffer)
-    json.beginArray(into: &buffer)
-    for row in check.rows {
-      json.beginObject(into: &buffer)
-      for (name, text) in [("option", row.option), ("value", row.value), ("from", row.source)] {
-        json.name(text: name, into: &buffer)
-        json.string(text, into: &buffer)
+    let object = Bytes.object { json in
+      json.member("ok", check.isValid)
+      json.array("options") { list in
+        for row in check.rows {
+          list.object { json in
+            json.member("option", row.option)
+            json.member("value", row.value)
+            json.member("from", row.source)
+          }
+        }
       }
-      json.endObject(into: &buffer)
-    }
-    json.endArray(into: &buffer)
-    for (name, found) in [("mistakes", check.mistakes), ("warnings", check.warnings)] {
-      json.name(text: name, into: &buffer)
-      json.beginArray(into: &buffer)
-      for each in found {
-        json.beginObject(into: &buffer)
-        json.name("problem", into: &buffer)
-        json.string(each.problem, into: &buffer)
-        json.name("hint", into: &buffer)
-        json.string(each.hint, into: &buffer)
-        json.endObject(into: &buffer)
+      for (name, found) in [("mistakes" as StaticString, check.mistakes), ("warnings", check.warnings)] {
+        json.array(name) { list in
+          for each in found {
+            list.object { json in
+              json.member("problem", each.problem)
+              json.member("hint", each.hint)
+            }
+          }
+        }
       }
-      json.endArray(into: &buffer)
     }
-    json.endObject(into: &buffer)
-    return buffer.freeze().text + "\n"
+    return object.text + "\n"
   }
 }

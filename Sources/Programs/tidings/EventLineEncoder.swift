@@ -22,55 +22,42 @@ struct EventLineEncoder {
     let isExpired = record.isExpired(at: now)
     // A topic stays closed when its last message expires.
     if isExpired, !closes { return .expired }
-    var json = JSONWriter()
-    json.beginObject(into: &buffer)
-    json.name("topic", into: &buffer)
-    json.string(record.topic, into: &buffer)
-    json.member("position", "\(shard).\(record.offset)", into: &buffer)
-    json.name("time", into: &buffer)
-    json.timestamp(record.time, into: &buffer)
-    if !record.sender.isEmpty {
-      json.name("sender", into: &buffer)
-      json.string(record.sender, into: &buffer)
-    }
-    json.member("key", key(of: record, shard), into: &buffer)
-    if record.flags.contains(.clear) {
-      json.member("type", "tidings.cleared", into: &buffer)
-    } else if isExpired || record.flags.contains(.noMessage) {
-      json.member("type", "tidings.closed", into: &buffer)
-    } else {
-      appendMessage(record, &json, &buffer)
-    }
-    if MessageProperties.areIn(record), !isExpired {
-      let members = Bytes.object { $0.members(ofPropertiesIn: record) }
-      // A record of MQTT may have only its payload format.
-      if members.count > 2 {
-        json.beginValue(into: &buffer)
-        buffer.append(members.slice(1..<members.count - 1))
+    buffer.appendObject { json in
+      json.member("topic", text: record.topic)
+      json.member("position", "\(shard).\(record.offset)")
+      json.member("time", record.time)
+      if !record.sender.isEmpty {
+        json.member("sender", text: record.sender)
       }
+      json.member("key", key(of: record, shard))
+      if record.flags.contains(.clear) {
+        json.member("type", "tidings.cleared")
+      } else if isExpired || record.flags.contains(.noMessage) {
+        json.member("type", "tidings.closed")
+      } else {
+        appendMessage(record, &json)
+      }
+      if MessageProperties.areIn(record), !isExpired { json.members(ofPropertiesIn: record) }
+      if closes { json.member("close", true) }
     }
-    if closes { json.member("close", true, into: &buffer) }
-    json.endObject(into: &buffer)
     buffer.append(UInt8(ascii: "\n"))
     return nil
   }
 
-  private func appendMessage(_ record: RecordView, _ json: inout JSONWriter, _ buffer: inout ByteBuffer) {
+  private func appendMessage(_ record: RecordView, _ json: inout JSONBuilder) {
     if !record.type.isEmpty {
-      json.name("type", into: &buffer)
-      json.string(record.type, into: &buffer)
+      json.member("type", text: record.type)
     }
     if !record.contentType.isEmpty {
-      json.name("datacontenttype", into: &buffer)
-      json.string(record.contentType, into: &buffer)
+      json.member("datacontenttype", text: record.contentType)
     }
     if record.timeToLiveMilliseconds > 0 {
       // The republished message lives only for the time that is left.
       let left = Int64(record.timeToLiveMilliseconds) - max(0, now.milliseconds - record.time.milliseconds)
-      json.member("ttl", TimeSpan.milliseconds(Int(left)).text, into: &buffer)
+      json.member("ttl", TimeSpan.milliseconds(Int(left)).text)
     }
-    if record.flags.contains(.retain) { json.member("retain", true, into: &buffer) }
-    appendPayload(record, &json, &buffer)
+    if record.flags.contains(.retain) { json.member("retain", true) }
+    appendPayload(record, &json)
   }
 
   /// Returns the idempotency key of the line, so that publishing it again creates no duplicate.
@@ -85,20 +72,14 @@ struct EventLineEncoder {
     return "rescued-\(cluster)-\(shard).\(record.offset)-\(String(record.checksum, radix: 16))"
   }
 
-  private func appendPayload(_ record: RecordView, _ json: inout JSONWriter, _ buffer: inout ByteBuffer) {
+  private func appendPayload(_ record: RecordView, _ json: inout JSONBuilder) {
     let type = String(decoding: record.contentType, as: UTF8.self).lowercased()
     if record.flags.contains(.json) {
-      json.name("data", into: &buffer)
-      json.raw(record.payload.bytes, into: &buffer)
+      json.value("data") { $0.append(compacting: record.payload.bytes) }
     } else if record.flags.contains(.text), !type.contains("json") {
-      json.name("data", into: &buffer)
-      json.string(record.payload, into: &buffer)
+      json.member("data", text: record.payload)
     } else {
-      json.name("data_base64", into: &buffer)
-      json.beginValue(into: &buffer)
-      buffer.append(UInt8(ascii: "\""))
-      Base64.append(encoded: record.payload, into: &buffer)
-      buffer.append(UInt8(ascii: "\""))
+      json.plainText("data_base64") { Base64.append(encoded: record.payload, into: &$0) }
     }
   }
 }

@@ -67,48 +67,37 @@ enum TokenCommand {
   }
 
   private static func claims(_ arguments: Arguments) throws(UsageError) -> Bytes {
-    var json = JSONWriter()
-    var buffer = ByteBuffer()
     let now = SystemClock.wall().milliseconds / 1000
     let span = try arguments.duration("expires", in: expiries) ?? TimeSpan.seconds(3600)
     var generator = SystemRandomNumberGenerator()
-    json.beginObject(into: &buffer)
-    for (name, option) in [("sub", "user"), ("iss", "issuer"), ("aud", "audience")] {
-      guard let text = arguments.text(option) else { continue }
-      json.name(text: name, into: &buffer)
-      json.string(text, into: &buffer)
-    }
-    json.name("jti", into: &buffer)
-    json.string(arguments.text("id") ?? String(generator.next() as UInt64, radix: 36), into: &buffer)
-    json.member("iat", Int(now), into: &buffer)
-    json.member("exp", Int(now) + Int(span.milliseconds / 1000), into: &buffer)
-    for claim in arguments.texts("claim") {
+    let claims = try arguments.texts("claim").map { claim throws(UsageError) in
       let parts = claim.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
       guard parts.count == 2, !parts[0].isEmpty else {
         throw UsageError("--claim \(claim) has no value", hint: "write --claim NAME=VALUE")
       }
-      json.name(text: String(parts[0]), into: &buffer)
-      json.string(String(parts[1]), into: &buffer)
+      return (String(parts[0]), String(parts[1]))
     }
-    json.name("tidings", into: &buffer)
-    json.beginObject(into: &buffer)
-    for verb in ["publish", "subscribe"] where !arguments.texts(verb).isEmpty {
-      json.name(text: verb, into: &buffer)
-      json.beginArray(into: &buffer)
+    let verbs = ["publish", "subscribe"].filter { !arguments.texts($0).isEmpty }
+    for verb in verbs {
       for filter in arguments.texts(verb) {
         do throws(TopicError) { _ = try FilterTemplate(filter) } catch {
           throw UsageError("--\(verb) \(filter): \(error)")
         }
-        json.string(filter, into: &buffer)
       }
-      json.endArray(into: &buffer)
     }
-    for verb in ["status", "admin"] where arguments.has(verb) {
-      json.name(text: verb, into: &buffer)
-      json.boolean(true, into: &buffer)
+    return Bytes.object { json in
+      for (name, option) in [("sub", "user"), ("iss", "issuer"), ("aud", "audience")] {
+        if let text = arguments.text(option) { json.member(named: name, text) }
+      }
+      json.member("jti", arguments.text("id") ?? String(generator.next() as UInt64, radix: 36))
+      json.member("iat", Int(now))
+      json.member("exp", Int(now) + Int(span.milliseconds / 1000))
+      for (name, text) in claims { json.member(named: name, text) }
+      json.object("tidings") { json in
+        for verb in verbs { json.member(named: verb) { $0.array(nil, of: arguments.texts(verb)) } }
+        if arguments.has("status") { json.member("status", true) }
+        if arguments.has("admin") { json.member("admin", true) }
+      }
     }
-    json.endObject(into: &buffer)
-    json.endObject(into: &buffer)
-    return buffer.freeze()
   }
 }

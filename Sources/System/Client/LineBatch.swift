@@ -80,30 +80,23 @@ struct LineBatch: ~Copyable {
   }
 
   private mutating func encode(_ line: UnsafeRawBufferPointer, _ number: Int) {
-    var json = JSONWriter()
-    json.beginObject(into: &body)
-    json.member("topic", options.topic, into: &body)
-    if let type = options.eventType { json.member("type", type, into: &body) }
-    json.member("datacontenttype", options.contentType, into: &body)
-    if options.retain { json.member("retain", true, into: &body) }
-    if !options.isStored { json.member("stored", false, into: &body) }
-    if let span = options.timeToLive { json.member("ttl", span, into: &body) }
-    if let keyPrefix { json.member("key", "\(keyPrefix)-\(number)", into: &body) }
-    // The node treats a string in `data` as text, so a payload that is a JSON string is sent as base64.
-    if options.isJSON, line.first(where: { $0 > 0x20 }) != UInt8(ascii: "\"") {
-      json.name("data", into: &body)
-      json.raw(line.bytes, into: &body)
-    } else if !options.isJSON, UTF8Validator.isValid(line) {
-      json.name("data", into: &body)
-      json.string(line, into: &body)
-    } else {
-      json.name("data_base64", into: &body)
-      json.beginValue(into: &body)
-      body.append(UInt8(ascii: "\""))
-      Base64.append(encoded: line, into: &body)
-      body.append(UInt8(ascii: "\""))
+    body.appendObject { json in
+      json.member("topic", options.topic)
+      if let type = options.eventType { json.member("type", type) }
+      json.member("datacontenttype", options.contentType)
+      if options.retain { json.member("retain", true) }
+      if !options.isStored { json.member("stored", false) }
+      if let span = options.timeToLive { json.member("ttl", span) }
+      if let keyPrefix { json.member("key", "\(keyPrefix)-\(number)") }
+      // The node treats a string in `data` as text, so a payload that is a JSON string is sent as base64.
+      if options.isJSON, line.first(where: { $0 > 0x20 }) != UInt8(ascii: "\"") {
+        json.value("data") { $0.append(compacting: line.bytes) }
+      } else if !options.isJSON, UTF8Validator.isValid(line) {
+        json.member("data", text: line)
+      } else {
+        json.plainText("data_base64") { Base64.append(encoded: line, into: &$0) }
+      }
     }
-    json.endObject(into: &body)
     body.append(UInt8(ascii: "\n"))
   }
 

@@ -93,16 +93,12 @@ public final class LinePublisher {
     var entry = pollfd(fd: input, events: Int16(POLLIN), revents: 0)
     repeat {
       guard ClientClock.now >= renewalDue else { continue }
-      var body = ByteBuffer()
-      var json = JSONWriter()
-      json.beginArray(into: &body)
-      json.beginObject(into: &body)
-      json.member("topic", topic, into: &body)
-      json.member("lease", Lease.standard.span.text, into: &body)
-      json.endObject(into: &body)
-      json.endArray(into: &body)
+      let renewal = Bytes.object { json in
+        json.member("topic", topic)
+        json.member("lease", Lease.standard.span.text)
+      }
       var request = ClientRequest(.post, "/v1/publish")
-      request.body = body.freeze()
+      request.body = Bytes("[\(renewal.text)]")
       // If the node refuses the lease, it also refuses the lines, which are reported.
       _ = try performWithRetries(request)
       renewalDue = ClientClock.now + Lease.standard.renewalInterval

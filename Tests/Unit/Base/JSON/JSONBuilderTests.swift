@@ -17,6 +17,22 @@ struct JSONBuilderTests {
     #expect(object == Bytes(#"{"text":"a\"\n","list":[-1,{"flag":true}],"empty":{}}"#))
   }
 
+  @Test("Values of every kind can follow each other, and a name that is not a constant is escaped")
+  func kinds() {
+    let object = Bytes.object { json in
+      json.array("list") { list in
+        list.member(nil, UInt64.max)
+        list.member(nil, orNull: nil)
+        list.object { _ in }
+        list.array(nil, of: [])
+        list.member(nil, 0.25)
+      }
+      json.member(named: "t\n") { $0.member(nil, WallTime(milliseconds: 0)) }
+      json.member(named: "a", "b")
+    }
+    #expect(object.text == #"{"list":[18446744073709551615,null,{},[],0.25],"t\n":"1970-01-01T00:00:00.000Z","a":"b"}"#)
+  }
+
   @Test("The members of another object can be added, even if it has none")
   func merging() {
     let object = Bytes.object { json in

@@ -2,8 +2,8 @@ import Core
 import JSON
 import Testing
 
-@Suite("JSONWriter")
-struct JSONWriterTests {
+@Suite("Texts and numbers as JSON")
+struct JSONEscapingTests {
   private func written(_ body: (inout ByteBuffer) -> Void) -> String {
     var buffer = ByteBuffer()
     body(&buffer)
@@ -11,38 +11,6 @@ struct JSONWriterTests {
   }
 
   private func isValid(_ text: String) -> Bool { JSONValidator.validate(text.utf8.span.bytes) == nil }
-
-  @Test("Commas and colons are added automatically")
-  func structure() throws {
-    let text = written { buffer in
-      var json = JSONWriter()
-      json.beginObject(into: &buffer)
-      json.member("name", "node \"1\"", into: &buffer)
-      json.member("count", -3, into: &buffer)
-      json.name("list", into: &buffer)
-      json.beginArray(into: &buffer)
-      json.integer(1, into: &buffer)
-      json.boolean(true, into: &buffer)
-      json.null(into: &buffer)
-      json.beginObject(into: &buffer)
-      json.endObject(into: &buffer)
-      json.beginArray(into: &buffer)
-      json.endArray(into: &buffer)
-      json.double(0.25, into: &buffer)
-      json.endArray(into: &buffer)
-      json.name("raw", into: &buffer)
-      json.raw("{\n  \"a\": 1\n}".utf8.span.bytes, into: &buffer)
-      json.name(text: "t\n", into: &buffer)
-      json.timestamp(WallTime(milliseconds: 0), into: &buffer)
-      json.endObject(into: &buffer)
-      #expect(json.isComplete)
-    }
-    #expect(
-      text
-        == #"{"name":"node \"1\"","count":-3,"list":[1,true,null,{},[],0.25],"raw":{"a": 1},"t\n":"1970-01-01T00:00:00.000Z"}"#
-    )
-    #expect(isValid(text))
-  }
 
   @Test("Strings with special characters at any offset are escaped and parse back unchanged")
   func escapes() throws {
