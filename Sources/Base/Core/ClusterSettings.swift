@@ -129,9 +129,5 @@ extension ClusterSettings: Coded {
   }
 
   /// Settings were checked when they were parsed or decoded, so this cannot fail.
-  public var bytes: Bytes {
-    do throws(CodingError) { return try encoded() } catch {
-      preconditionFailure("the settings exceed their limits: \(error)")
-    }
-  }
+  public var bytes: Bytes { encodedWithinLimits() }
 }

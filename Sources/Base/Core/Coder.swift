@@ -119,6 +119,12 @@ public final class Coder {
     return value()
   }
 
+  /// The version of a format that can reach a node of another release.
+  public func version(_ expected: UInt8) {
+    let found = number(expected)
+    require(found == expected, .invalid("unknown version \(found)"))
+  }
+
   // MARK: Bytes
 
   /// Decoded bytes are copies, because they outlive the message.
@@ -207,6 +213,13 @@ extension Coded {
 
   public init(decoding bytes: Bytes) throws(CodingError) {
     self = try bytes.withUnsafeBytes { memory throws(CodingError) in try Coder.decode(Self.self, from: memory) }
+  }
+
+  /// For a value that cannot exceed a limit, because it was checked when it was made or decoded.
+  public func encodedWithinLimits() -> Bytes {
+    do throws(CodingError) { return try encoded() } catch {
+      preconditionFailure("\(Self.self) exceeds its own limits: \(error)")
+    }
   }
 
   public func encoded() throws(CodingError) -> Bytes {

@@ -1,11 +1,11 @@
 public import Core
 
 /// A part of one shard's state or messages, as `GET /v1/backup` returns it.
-///
-/// ```
-/// u64 cluster, the shard map and the node's release, each after its u16 length, u64 start, u64 end, u8 has more, content
-/// ```
-public struct BackupPage: Sendable {
+public struct BackupPage: Coded {
+  public static let blanks = [
+    Self(cluster: .blank, shardMap: .blank, release: "", start: .zero, end: .zero, hasMore: false, content: Bytes())
+  ]
+
   /// About the size of the content, unless it is one larger record. A broker needs about a millisecond for a page.
   public static let contentBytes = 256 << 10
 
@@ -33,49 +33,11 @@ public struct BackupPage: Sendable {
     self.content = content
   }
 
-  public func encode(into buffer: inout ByteBuffer) {
-    buffer.append(littleEndian: cluster.value)
-    buffer.append(counted: Bytes(shardMap.text))
-    buffer.append(counted: Bytes(release))
-    buffer.append(littleEndian: start.value)
-    buffer.append(littleEndian: end.value)
-    buffer.append(UInt8(hasMore ? 1 : 0))
-    buffer.append(content)
-  }
-
-  /// Returns nil if the bytes are not a page.
-  public init?(decoding bytes: Bytes) {
-    var reader = FieldReader<TruncatedPage>(bytes.bytes)
-    do {
-      cluster = ClusterID(try reader.u64())
-      shardMap = try ShardMap(text: reader.counted().text)
-      release = try reader.counted().text
-      start = Offset(try reader.u64())
-      end = Offset(try reader.u64())
-      hasMore = try reader.u8() != 0
-    } catch { return nil }
-    content = bytes.slice(reader.byteOffset..<bytes.count)
-  }
-}
-
-private struct TruncatedPage: FieldReaderError {
-  static let truncated = TruncatedPage()
-}
-
-extension ByteBuffer {
-  /// Appends a 16-bit length and the bytes.
-  public mutating func append(counted bytes: Bytes) {
-    precondition(bytes.count <= 0xffff, "a field is longer than 65,535 bytes")
-    append(littleEndian: UInt16(bytes.count))
-    append(bytes)
-  }
-}
-
-extension FieldReader {
-  /// Reads a 16-bit length and the bytes after it.
-  @_lifetime(self: copy self)
-  public mutating func counted() throws(Failure) -> Bytes {
-    let count = Int(try u16())
-    return Bytes(copying: bytes.extracting(try skip(count)))
+  /// Only the size of the response limits a page, and an offset can be the one that the client has asked for.
+  public func coded(by c: Coder) -> Self {
+    Self(
+      cluster: c.value(cluster), shardMap: c.value(shardMap), release: c.text(release, atMost: .max),
+      start: Offset(c.number(start.value)), end: Offset(c.number(end.value)), hasMore: c.flag(hasMore),
+      content: c.bytes(content, atMost: .max))
   }
 }

@@ -5,7 +5,7 @@ public import Journal
 /// The data directory of a node, checked and locked.
 ///
 /// ```
-/// format      "tidings 8": see `DataFormat`
+/// format      "tidings 9": see `DataFormat`
 /// identity    the identity of this node
 /// lock        the process that uses the directory
 /// birth       what this node agreed to while the cluster was formed

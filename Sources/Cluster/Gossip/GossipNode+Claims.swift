@@ -53,7 +53,7 @@ extension GossipNode {
     if let index, table[index].member.incarnation >= claim.incarnation { return }
     let memberProfile: MemberProfile
     do {
-      memberProfile = try MemberProfile(decoding: profile.bytes)
+      memberProfile = try MemberProfile(received: profile)
     } catch {
       counters.count(error)
       return

@@ -49,7 +49,7 @@ public struct GossipNode: Sendable {
     self.profile = profile
     self.incarnation = incarnation
     self.settings = settings
-    profileBytes = profile.encoded
+    profileBytes = profile.encodedWithinLimits()
     health = LocalHealth(isEnabled: settings.usesLifeguard)
     random = SeededGenerator(seed: seed)
     nextSequence = UInt32(truncatingIfNeeded: random.next())
@@ -103,7 +103,7 @@ public struct GossipNode: Sendable {
   public mutating func update(profile: MemberProfile, address: GossipAddress? = nil) {
     self.profile = profile
     self.address = address ?? self.address
-    profileBytes = profile.encoded
+    profileBytes = profile.encodedWithinLimits()
     incarnation = nextIncarnation(after: incarnation)
     if leaveAnnouncement == nil { announceSelf() }
   }

@@ -63,92 +63,52 @@ public enum ClusterFormationRefusalReason: UInt8, Sendable, Hashable, CaseIterab
   }
 }
 
-// A message is u8 version, u8 kind and its fields. Little-endian.
+extension ClusterFormationMessage: Coded {
+  public static let blanks: [Self] = [
+    .propose(.blank), .confirm(.blank), .refuse(.blank, .malformed), .withdraw(.blank), .start(.blank),
+    .started(.blank),
+  ]
 
-extension ClusterFormationMessage {
-  public static let version: UInt8 = 1
-  public static let maximumLength = 4096 + ShardMap.maximumTextLength + ClusterSettings.maximumLength
-
-  private enum Kind: UInt8 {
-    case propose = 1
-    case confirm = 2
-    case refuse = 3
-    case withdraw = 4
-    case start = 5
-    case started = 6
-  }
-
-  public func encode(into buffer: inout ByteBuffer) {
-    buffer.append(Self.version)
+  public func coded(by c: Coder) -> Self {
     switch self {
-    case .propose(let certificate): buffer.append(Kind.propose.rawValue, certificate)
-    case .confirm(let cluster): buffer.append(Kind.confirm.rawValue, cluster)
-    case .refuse(let cluster, let reason):
-      buffer.append(Kind.refuse.rawValue, cluster)
-      buffer.append(reason.rawValue)
-    case .withdraw(let cluster): buffer.append(Kind.withdraw.rawValue, cluster)
-    case .start(let certificate): buffer.append(Kind.start.rawValue, certificate)
-    case .started(let cluster): buffer.append(Kind.started.rawValue, cluster)
+    case .propose(let definition): c.kind(0, .propose(c.value(definition)))
+    case .confirm(let cluster): c.kind(1, .confirm(c.value(cluster)))
+    case .refuse(let cluster, let reason): c.kind(2, .refuse(c.value(cluster), c.choice(reason)))
+    case .withdraw(let cluster): c.kind(3, .withdraw(c.value(cluster)))
+    case .start(let definition): c.kind(4, .start(c.value(definition)))
+    case .started(let cluster): c.kind(5, .started(c.value(cluster)))
     }
   }
+}
 
-  /// Decodes a complete message, or throws.
-  public init(decoding bytes: RawSpan) throws(PlacementDecodingError) {
-    guard bytes.byteCount <= Self.maximumLength else { throw .tooLong }
-    var reader = FieldReader<PlacementDecodingError>(bytes)
-    let found = try reader.u8()
-    guard found == Self.version else { throw .unknownVersion(found) }
-    let number = try reader.u8()
-    guard let kind = Kind(rawValue: number) else { throw .unknownKind(number) }
-    switch kind {
-    case .propose: self = .propose(try reader.clusterDefinition())
-    case .confirm: self = .confirm(try reader.cluster())
-    case .refuse:
-      let cluster = try reader.cluster()
-      guard let reason = ClusterFormationRefusalReason(rawValue: try reader.u8()) else { throw .malformed }
-      self = .refuse(cluster, reason)
-    case .withdraw: self = .withdraw(try reader.cluster())
-    case .start: self = .start(try reader.clusterDefinition())
-    case .started: self = .started(try reader.cluster())
-    }
-    guard reader.isAtEnd else { throw .trailingBytes }
+extension ClusterFormationSettings: Coded {
+  public static let blanks = [Self(expectedBrokers: 0, shards: .blank, first: .blank)]
+
+  public func coded(by c: Coder) -> Self {
+    Self(
+      expectedBrokers: c.number(expectedBrokers, atMost: ClusterDefinition.maximumMembers), shards: c.value(shards),
+      first: c.value(first))
   }
 }
 
-extension ClusterDefinition {
-  public func encode(into buffer: inout ByteBuffer) {
-    buffer.append(littleEndian: cluster.value)
-    buffer.append(littleEndian: UInt16(settings.expectedBrokers))
-    buffer.append(littleEndian: UInt16(settings.shards.text.utf8.count))
-    buffer.append(text: settings.shards.text)
-    let first = settings.first.bytes
-    buffer.append(littleEndian: UInt16(first.count))
-    buffer.append(first)
-    buffer.append(members)
+extension ClusterDefinition: Coded {
+  public static let blanks = [Self(cluster: .blank, settings: .blank, members: [])]
+
+  public func coded(by c: Coder) -> Self {
+    let found = Self(
+      cluster: c.value(cluster), settings: c.value(settings), members: c.ascending(members, atMost: Self.maximumMembers)
+    )
+    c.require(
+      !found.members.isEmpty && found.members.count == found.settings.expectedBrokers,
+      .invalid("the number of members is not the expected one"))
+    return found
   }
 }
 
-extension ByteBuffer {
-  fileprivate mutating func append(_ kind: UInt8, _ cluster: ClusterID) {
-    append(kind)
-    append(littleEndian: cluster.value)
-  }
-
-  fileprivate mutating func append(_ kind: UInt8, _ certificate: ClusterDefinition) {
-    append(kind)
-    certificate.encode(into: &self)
-  }
-}
-
-extension FieldReader<PlacementDecodingError> {
-  @_lifetime(self: copy self)
-  mutating func clusterDefinition() throws(PlacementDecodingError) -> ClusterDefinition {
-    let cluster = try cluster()
-    let terms = ClusterFormationSettings(
-      expectedBrokers: Int(try u16()), shards: try shardMap(), first: try clusterSettings())
-    let members = try nodes(atMost: ClusterDefinition.maximumMembers)
-    for (a, b) in zip(members, members.dropFirst()) where a >= b { throw .malformed }
-    guard members.count == terms.expectedBrokers, !members.isEmpty else { throw .malformed }
-    return ClusterDefinition(cluster: cluster, settings: terms, members: members)
+extension Coder {
+  func ascending(_ nodes: [NodeID], atMost limit: Int) -> [NodeID] {
+    let nodes = list(nodes, atMost: limit)
+    require(zip(nodes, nodes.dropFirst()).allSatisfy { $0 < $1 }, .invalid("nodes out of order"))
+    return nodes
   }
 }

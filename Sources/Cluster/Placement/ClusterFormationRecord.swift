@@ -10,35 +10,15 @@ public enum ClusterFormationRecord: Sendable, Hashable {
   case formed(ClusterDefinition)
 }
 
-// A record is u8 version, u8 kind and the cluster definition.
+extension ClusterFormationRecord: Coded {
+  public static let blanks: [Self] = [.none, .promised(.blank), .formed(.blank)]
 
-extension ClusterFormationRecord {
-  public static let version: UInt8 = 1
-
-  public func encode(into buffer: inout ByteBuffer) {
-    buffer.append(Self.version)
+  public func coded(by c: Coder) -> Self {
     switch self {
-    case .none: buffer.append(0)
-    case .promised(let certificate):
-      buffer.append(1)
-      certificate.encode(into: &buffer)
-    case .formed(let certificate):
-      buffer.append(2)
-      certificate.encode(into: &buffer)
+    case .none: c.kind(0, self)
+    case .promised(let definition): c.kind(1, .promised(c.value(definition)))
+    case .formed(let definition): c.kind(2, .formed(c.value(definition)))
     }
-  }
-
-  public init(decoding bytes: RawSpan) throws(PlacementDecodingError) {
-    var reader = FieldReader<PlacementDecodingError>(bytes)
-    let found = try reader.u8()
-    guard found == Self.version else { throw .unknownVersion(found) }
-    switch try reader.u8() {
-    case 0: self = .none
-    case 1: self = .promised(try reader.clusterDefinition())
-    case 2: self = .formed(try reader.clusterDefinition())
-    case let kind: throw .unknownKind(kind)
-    }
-    guard reader.isAtEnd else { throw .trailingBytes }
   }
 }
 

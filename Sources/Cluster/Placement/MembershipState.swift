@@ -111,33 +111,18 @@ public enum MembershipError: Error, Sendable, Hashable, CustomStringConvertible 
   }
 }
 
-// The state is u8 version and three lists of identities: draining, leaving, removed. Little-endian.
-
-extension MembershipState {
-  static let version: UInt8 = 2
+extension MembershipState: Coded {
+  public static let blanks = [Self()]
   public static let maximumLength = 64 << 10
 
-  public func encode(into buffer: inout ByteBuffer) {
-    buffer.append(Self.version)
-    buffer.append(draining)
-    buffer.append(leaving)
-    buffer.append(removed)
-  }
-
-  /// Decodes a complete state, or throws.
-  public init(decoding bytes: RawSpan) throws(PlacementDecodingError) {
-    guard bytes.byteCount <= Self.maximumLength else { throw .tooLong }
-    var reader = FieldReader<PlacementDecodingError>(bytes)
-    let found = try reader.u8()
-    guard found == Self.version else { throw .unknownVersion(found) }
-    draining = try reader.nodes(atMost: PlacementLimits.drainingOrLeaving)
-    leaving = try reader.nodes(atMost: PlacementLimits.drainingOrLeaving)
-    removed = try reader.nodes(atMost: PlacementLimits.removed)
-    guard reader.isAtEnd else { throw .trailingBytes }
-    for list in [draining, leaving] {
-      for (a, b) in zip(list, list.dropFirst()) where a >= b { throw .malformed }
-    }
-    let all = draining + leaving + removed
-    guard Set(all).count == all.count else { throw .malformed }
+  public func coded(by c: Coder) -> Self {
+    c.version(3)
+    var state = self
+    state.draining = c.ascending(draining, atMost: PlacementLimits.drainingOrLeaving)
+    state.leaving = c.ascending(leaving, atMost: PlacementLimits.drainingOrLeaving)
+    state.removed = c.list(removed, atMost: PlacementLimits.removed)
+    let all = state.draining + state.leaving + state.removed
+    c.require(Set(all).count == all.count, .invalid("a node is listed twice"))
+    return state
   }
 }

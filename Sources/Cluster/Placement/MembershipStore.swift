@@ -84,8 +84,8 @@ public struct MembershipStore: Sendable {
         currentAsOf = requestedAt
         return processPending()
       }
-      do throws(PlacementDecodingError) {
-        state = try MembershipState(decoding: value.bytes.bytes)
+      do throws(CodingError) {
+        state = try MembershipState(decoding: value.bytes)
       } catch {
         return (nil, failExpired("this version cannot read the cluster's membership state: \(error)"))
       }
@@ -130,9 +130,7 @@ public struct MembershipStore: Sendable {
       }
       stateBeingWritten = changed
       hasRequestInFlight = true
-      var buffer = ByteBuffer()
-      changed.encode(into: &buffer)
-      return (.write(buffer.freeze(), over: headOffset), answers)
+      return (.write(changed.encodedWithinLimits(), over: headOffset), answers)
     }
     return (nil, answers)
   }

@@ -11,52 +11,31 @@ public enum PlacementOrder: Hashable, Sendable {
   case deleteReplica(term: UInt64, last: Offset)
 }
 
-// An order is u8 kind and its fields, little-endian. The shard is sent separately.
+extension PlacementOrder: Coded {
+  public static let blanks: [Self] = [.step(.blank), .dismiss(.blank), .deleteReplica(term: 0, last: .zero)]
 
-extension PlacementOrder {
-  private enum Kind: UInt8 {
-    case addLearner = 1
-    case promote = 2
-    case transferLeadership = 3
-    case remove = 4
-    case dismiss = 5
-    case deleteReplica = 6
-  }
-
-  public func encode(into buffer: inout ByteBuffer) {
+  public func coded(by c: Coder) -> Self {
     switch self {
-    case .step(.addLearner(_, let node)): buffer.append(Kind.addLearner.rawValue, node)
-    case .step(.promote(_, let node)): buffer.append(Kind.promote.rawValue, node)
-    case .step(.transferLeadership(_, let node)): buffer.append(Kind.transferLeadership.rawValue, node)
-    case .step(.remove(_, let node)): buffer.append(Kind.remove.rawValue, node)
-    case .dismiss(let node): buffer.append(Kind.dismiss.rawValue, node)
-    case .deleteReplica(let term, let last):
-      buffer.append(Kind.deleteReplica.rawValue)
-      buffer.append(littleEndian: term)
-      buffer.append(littleEndian: last.value)
+    case .step(let step): c.kind(0, .step(c.value(step)))
+    case .dismiss(let node): c.kind(1, .dismiss(c.value(node)))
+    case .deleteReplica(let term, let last): c.kind(2, .deleteReplica(term: c.number(term), last: c.value(last)))
     }
-  }
-
-  /// Decodes a complete order, or throws.
-  public init(decoding bytes: RawSpan, of shard: ShardID) throws(PlacementDecodingError) {
-    var reader = FieldReader<PlacementDecodingError>(bytes)
-    let number = try reader.u8()
-    guard let kind = Kind(rawValue: number) else { throw .unknownKind(number) }
-    switch kind {
-    case .addLearner: self = .step(.addLearner(shard, try reader.node()))
-    case .promote: self = .step(.promote(shard, try reader.node()))
-    case .transferLeadership: self = .step(.transferLeadership(shard, to: try reader.node()))
-    case .remove: self = .step(.remove(shard, try reader.node()))
-    case .dismiss: self = .dismiss(try reader.node())
-    case .deleteReplica: self = .deleteReplica(term: try reader.u64(), last: Offset(try reader.u64()))
-    }
-    guard reader.isAtEnd else { throw .trailingBytes }
   }
 }
 
-extension ByteBuffer {
-  fileprivate mutating func append(_ kind: UInt8, _ node: NodeID) {
-    append(kind)
-    append(littleEndian: node.value)
+extension PlacementStep: Coded {
+  public static let blanks: [Self] = [
+    .addLearner(.blank, .blank), .promote(.blank, .blank), .transferLeadership(.blank, to: .blank),
+    .remove(.blank, .blank),
+  ]
+
+  public func coded(by c: Coder) -> Self {
+    func codedShard() -> ShardID { ShardID(c.number(shard.index, atMost: PlacementLimits.shards - 1)) }
+    return switch self {
+    case .addLearner(_, let node): c.kind(0, .addLearner(codedShard(), c.value(node)))
+    case .promote(_, let node): c.kind(1, .promote(codedShard(), c.value(node)))
+    case .transferLeadership(_, let node): c.kind(2, .transferLeadership(codedShard(), to: c.value(node)))
+    case .remove(_, let node): c.kind(3, .remove(codedShard(), c.value(node)))
+    }
   }
 }

@@ -40,10 +40,10 @@ extension NodeMessage {
       guard let bytes else { return }
       guard bytes.count <= WireLimits.gossip else { throw .tooLong }
       buffer.append(bytes)
-    case .formation(let message): message.encode(into: &buffer)
+    case .formation(let message): try buffer.append(value: message)
     case .statusRequest(let ticket, let bytes), .statusReply(let ticket, let bytes):
       try buffer.append(ticket, bytes, atMost: WireLimits.status)
-    case .order(_, let order): order.encode(into: &buffer)
+    case .order(_, let order): try buffer.append(value: order)
     case .settings(let settings): try buffer.append(value: settings)
     case .question(let message): try buffer.append(value: message)
     }
@@ -82,11 +82,7 @@ extension NodeMessage {
       let ticket = try reader.u64()
       let isAnswer = try reader.boolean()
       self = .gossipReply(ticket: ticket, isAnswer ? try reader.blob(of: payload, atMost: WireLimits.gossip) : nil)
-    case .formation:
-      let message = try reader.blob(of: payload, atMost: WireLimits.formation)
-      do throws(PlacementDecodingError) {
-        self = .formation(try ClusterFormationMessage(decoding: message.bytes))
-      } catch { throw .placement(error) }
+    case .formation: self = .formation(try reader.value())
     case .statusRequest:
       self = .statusRequest(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.status))
     case .statusReply:
@@ -95,12 +91,9 @@ extension NodeMessage {
     case .question: self = .question(try reader.value())
     case .order:
       guard let shard = frame.shard else { throw .contradiction }
-      let order = try reader.blob(of: payload, atMost: WireLimits.order)
-      do throws(PlacementDecodingError) {
-        self = .order(shard, try PlacementOrder(decoding: order.bytes, of: shard))
-      } catch {
-        throw .placement(error)
-      }
+      let order = try reader.value(PlacementOrder.self)
+      if case .step(let step) = order, step.shard != shard { throw .contradiction }
+      self = .order(shard, order)
     }
     guard reader.isAtEnd else { throw .trailingBytes }
   }

@@ -1,5 +1,4 @@
 public import Core
-public import Placement
 public import Raft
 
 /// Why bytes from another node are invalid, or why a message cannot be encoded. A refused message has no effect. If it
@@ -30,7 +29,6 @@ public enum WireError: FieldReaderError, Hashable, Sendable {
   /// Parts of the message contradict each other.
   case contradiction
   case raft(RaftMessageError)
-  case placement(PlacementDecodingError)
 }
 
 extension WireError {

@@ -33,10 +33,6 @@ public enum WireLimits {
   public static let nodeName = PlacementLimits.nodeName
   /// A gossip message that is too large for a datagram.
   public static let gossip = GossipLimits.state
-  /// Messages between brokers that form a new cluster.
-  public static let formation = ClusterFormationMessage.maximumLength
-  /// An order to change a replica of a shard.
-  public static let order = 64
   /// A request for the state of the cluster, or one page of the reply. A page has whole reports, and the report of one
   /// broker can have 10 KB for each of 1,024 shards, because it names topics of clients.
   public static let status = 16 << 20

@@ -3,13 +3,6 @@ internal import Security
 
 /// The sender of a message that is published after the sender has gone, such as an MQTT will. It is stored with the
 /// message, so that the node that publishes it can apply the rules of that moment.
-///
-/// ```
-///   u8 flags (1 from a token, 2 the token itself allows the topic)   optional user, token ID, key, salt of the password
-///   optional i64 issued, expires   u32 count of claims, each a name, u32 count and values
-/// ```
-///
-/// A text is u32 length and bytes. An optional field begins with a byte that says whether it is there.
 public struct AbsentSender: Sendable {
   /// Without its grants.
   private var identity: Identity
@@ -41,72 +34,29 @@ public struct AbsentSender: Sendable {
     }
     return isAllowedByToken || control.policy.permissions(of: identity).allows(.publish, topic)
   }
-
-  public func encode(into buffer: inout ByteBuffer) {
-    buffer.append(UInt8((identity.isFromToken ? 1 : 0) | (isAllowedByToken ? 2 : 0)))
-    let fields: [Bytes?] = [
-      identity.user.map { Bytes($0) }, identity.tokenID.map { Bytes($0) }, identity.key, passwordSalt,
-    ]
-    for field in fields {
-      buffer.append(UInt8(field == nil ? 0 : 1))
-      if let field { Self.append(field, to: &buffer) }
-    }
-    for time in [identity.issuedAt, identity.expiresAt] {
-      buffer.append(UInt8(time == nil ? 0 : 1))
-      if let time { buffer.append(littleEndian: time.milliseconds) }
-    }
-    buffer.append(littleEndian: UInt32(identity.claims.count))
-    for (name, values) in identity.claims.sorted(by: { $0.key.precedes($1.key) }) {
-      Self.append(name, to: &buffer)
-      buffer.append(littleEndian: UInt32(values.count))
-      for value in values { Self.append(Bytes(value), to: &buffer) }
-    }
-  }
-
-  private static func append(_ field: Bytes, to buffer: inout ByteBuffer) {
-    buffer.append(littleEndian: UInt32(field.count))
-    buffer.append(field)
-  }
-
-  /// Returns nil if the bytes end too early.
-  public init?(decoding bytes: Bytes) {
-    var reader = FieldReader<AbsentSenderError>(bytes.bytes)
-    var identity = Identity()
-    do throws(AbsentSenderError) {
-      let flags = try reader.u8()
-      identity.isFromToken = flags & 1 != 0
-      identity.user = try reader.optionalField()?.text
-      identity.tokenID = try reader.optionalField()?.text
-      identity.key = try reader.optionalField()
-      let salt = try reader.optionalField()
-      if try reader.u8() != 0 { identity.issuedAt = WallTime(milliseconds: try reader.i64()) }
-      if try reader.u8() != 0 { identity.expiresAt = WallTime(milliseconds: try reader.i64()) }
-      for _ in 0..<(try reader.u32()) {
-        let name = try reader.field()
-        var values: [String] = []
-        for _ in 0..<(try reader.u32()) { values.append(try reader.field().text) }
-        identity.claims[name] = values
-      }
-      self.identity = identity
-      isAllowedByToken = flags & 2 != 0
-      passwordSalt = salt
-    } catch { return nil }
-  }
 }
 
-private enum AbsentSenderError: FieldReaderError { case truncated }
+extension AbsentSender: Coded {
+  public static let blanks = [anonymous]
 
-extension FieldReader where Failure == AbsentSenderError {
-  @_lifetime(self: copy self)
-  fileprivate mutating func field() throws(AbsentSenderError) -> Bytes {
-    let count = Int(try u32())
-    let range = try skip(count)
-    return Bytes(copying: bytes.extracting(range))
-  }
-
-  @_lifetime(self: copy self)
-  fileprivate mutating func optionalField() throws(AbsentSenderError) -> Bytes? {
-    guard try u8() != 0 else { return nil }
-    return try field()
+  /// The fields have no limits of their own, because the message that they are stored with has one.
+  public func coded(by c: Coder) -> Self {
+    func text(_ text: String) -> String { c.text(text, atMost: .max) }
+    func bytes(_ bytes: Bytes) -> Bytes { c.bytes(bytes, atMost: .max) }
+    var sender = self
+    sender.isAllowedByToken = c.flag(isAllowedByToken)
+    sender.passwordSalt = c.optional(passwordSalt, blank: Bytes(), bytes)
+    sender.identity.isFromToken = c.flag(identity.isFromToken)
+    sender.identity.user = c.optional(identity.user, blank: "", text)
+    sender.identity.tokenID = c.optional(identity.tokenID, blank: "", text)
+    sender.identity.key = c.optional(identity.key, blank: Bytes(), bytes)
+    sender.identity.issuedAt = c.optional(identity.issuedAt)
+    sender.identity.expiresAt = c.optional(identity.expiresAt)
+    let sorted = identity.claims.sorted { $0.key.precedes($1.key) }
+    let claims = c.list(sorted, atMost: .max, blank: (key: Bytes(), value: [])) {
+      (key: bytes($0.key), value: c.list($0.value, atMost: .max, blank: "", text))
+    }
+    for (name, values) in claims { sender.identity.claims[name] = values }
+    return sender
   }
 }

@@ -52,9 +52,5 @@ extension Consumer: Row {
   public var label: (name: Bytes, topic: Bytes) { (Bytes(name), Bytes()) }
   public var amount: Quota.Amount { Quota.Amount(count: 1, bytes: byteCount) }
 
-  public var detail: Bytes {
-    do throws(CodingError) { return try encoded() } catch {
-      preconditionFailure("a stored consumer exceeds a limit: \(error)")
-    }
-  }
+  public var detail: Bytes { encodedWithinLimits() }
 }

@@ -175,3 +175,21 @@ extension StreamChange {
 struct StreamChangeError: FieldReaderError {
   static let truncated = StreamChangeError()
 }
+
+extension ByteBuffer {
+  /// Appends a 16-bit length and the bytes.
+  fileprivate mutating func append(counted bytes: Bytes) {
+    precondition(bytes.count <= 0xffff, "a field is longer than 65,535 bytes")
+    append(littleEndian: UInt16(bytes.count))
+    append(bytes)
+  }
+}
+
+extension FieldReader {
+  /// Reads a 16-bit length and the bytes after it.
+  @_lifetime(self: copy self)
+  fileprivate mutating func counted() throws(Failure) -> Bytes {
+    let count = Int(try u16())
+    return Bytes(copying: bytes.extracting(try skip(count)))
+  }
+}

@@ -147,14 +147,12 @@ final class JoinService {
 /// The text form of a formation record, as stored in the data directory.
 enum FormationRecordText {
   static func text(of record: ClusterFormationRecord) -> String {
-    var buffer = ByteBuffer()
-    record.encode(into: &buffer)
-    return CheckedText.text(of: buffer.freeze())
+    CheckedText.text(of: record.encodedWithinLimits())
   }
 
   /// nil if the text is damaged.
   static func record(in text: String) -> ClusterFormationRecord? {
     guard let body = CheckedText.bytes(in: text) else { return nil }
-    do throws(PlacementDecodingError) { return try ClusterFormationRecord(decoding: body.bytes) } catch { return nil }
+    return try? ClusterFormationRecord(decoding: body)
   }
 }

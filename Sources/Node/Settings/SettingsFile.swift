@@ -16,11 +16,7 @@ package struct SettingsFile: Coded, Equatable {
     do throws(CodingError) { try self.init(decoding: bytes) } catch { return nil }
   }
 
-  package var text: String {
-    do throws(CodingError) { return CheckedText.text(of: try encoded()) } catch {
-      preconditionFailure("the settings exceed their limits: \(error)")
-    }
-  }
+  package var text: String { CheckedText.text(of: encodedWithinLimits()) }
 
   package func coded(by c: Coder) -> SettingsFile {
     var file = SettingsFile(c.value(settings))

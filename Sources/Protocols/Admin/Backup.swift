@@ -48,9 +48,7 @@ enum Backup {
           cluster: settings.cluster, shardMap: settings.shardMap, release: settings.version,
           start: read.gap?.reason == .expired ? read.gap?.to ?? .zero : .zero, end: read.upTo,
           hasMore: read.hasMoreValues, content: content)
-        var body = ByteBuffer()
-        page.encode(into: &body)
-        request.respond(.ok, type: "application/octet-stream", body.freeze()) { $0.appendNoStoreField() }
+        request.respond(.ok, type: "application/octet-stream", page.encodedWithinLimits()) { $0.appendNoStoreField() }
       }
     }
   }

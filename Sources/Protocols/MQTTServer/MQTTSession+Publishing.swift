@@ -265,7 +265,8 @@ extension MQTTSession {
       message.encode(key: message.key, into: &record)
     }
     if access.identity.isSignedIn {
-      AbsentSender(access.identity, password: access.password, topic: will.topic.text).encode(into: &record)
+      let sender = AbsentSender(access.identity, password: access.password, topic: will.topic.text)
+      record.append(sender.encodedWithinLimits())
     }
     return SessionWill(record: record.freeze(), delay: will.properties.willDelay ?? 0)
   }

@@ -160,7 +160,7 @@ private final class BackupWriter {
       throw ClientError.timedOut(waitingFor: "another backup to finish, or for a shard to keep its leader")
     }
     guard response.isSuccess else { throw ClientError.rejected(ResponseProblem(response)) }
-    guard response.contentType == "application/octet-stream", let page = BackupPage(decoding: response.body),
+    guard response.contentType == "application/octet-stream", let page = try? BackupPage(decoding: response.body),
       !page.release.isEmpty, !page.release.contains(where: \.isWhitespace)
     else { throw ClientError.malformedResponse("it is not a page of a backup") }
     if cluster == nil { cluster = (page.cluster, page.shardMap, page.release) }

@@ -125,7 +125,7 @@ extension MQTTSessionService {
     guard edge.accessControl?.policy.stored.isComplete != false else { return }
     guard let length = record.withUnsafeBytes({ RecordView.draftLength($0) }) else { return }
     let suffix = record.slice(length..<record.count)
-    let sender = suffix.isEmpty ? AbsentSender.anonymous : AbsentSender(decoding: suffix)
+    let sender = suffix.isEmpty ? AbsentSender.anonymous : try? AbsentSender(decoding: suffix)
     record.slice(0..<length).withUnsafeBytes { bytes in
       let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
       // The client may have lost the permission during the will's delay, or its node may have failed.

@@ -26,11 +26,11 @@ public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?)
       .step(.transferLeadership(ShardID(3), to: NodeID(1))), .dismiss(NodeID(1)),
       .deleteReplica(term: 3, last: Offset(9)),
     ]
-    var inputs = messages.map { message in [0] + written { message.encode(into: &$0) } }
-    inputs += orders.map { order in [1] + written { order.encode(into: &$0) } }
-    inputs.append([2] + written { MembershipState().encode(into: &$0) })
-    inputs.append([2] + written { state.encode(into: &$0) })
-    inputs.append([3] + written { ClusterFormationRecord.formed(definition).encode(into: &$0) })
+    var inputs = messages.map { message in [0] + message.encodedWithinLimits().array }
+    inputs += orders.map { order in [1] + order.encodedWithinLimits().array }
+    inputs.append([2] + MembershipState().encodedWithinLimits().array)
+    inputs.append([2] + state.encodedWithinLimits().array)
+    inputs.append([3] + ClusterFormationRecord.formed(definition).encodedWithinLimits().array)
     return inputs
   }
   return 0
@@ -43,17 +43,17 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
   let bytes = Array(input.dropFirst())
   switch form % 4 {
   case 0:
-    guard let message = try? ClusterFormationMessage(decoding: bytes.span.bytes) else { return 0 }
-    insist(written { message.encode(into: &$0) } == bytes, "\(message) is encoded differently")
+    guard let message = try? ClusterFormationMessage(decoding: Bytes(bytes)) else { return 0 }
+    insist(message.encodedWithinLimits().array == bytes, "\(message) is encoded differently")
   case 1:
-    guard let order = try? PlacementOrder(decoding: bytes.span.bytes, of: ShardID(3)) else { return 0 }
-    insist(written { order.encode(into: &$0) } == bytes, "\(order) is encoded differently")
+    guard let order = try? PlacementOrder(decoding: Bytes(bytes)) else { return 0 }
+    insist(order.encodedWithinLimits().array == bytes, "\(order) is encoded differently")
   case 2:
-    guard let state = try? MembershipState(decoding: bytes.span.bytes) else { return 0 }
-    insist(written { state.encode(into: &$0) } == bytes, "\(state) is encoded differently")
+    guard let state = try? MembershipState(decoding: Bytes(bytes)) else { return 0 }
+    insist(state.encodedWithinLimits().array == bytes, "\(state) is encoded differently")
   default:
-    guard let record = try? ClusterFormationRecord(decoding: bytes.span.bytes) else { return 0 }
-    insist(written { record.encode(into: &$0) } == bytes, "\(record) is encoded differently")
+    guard let record = try? ClusterFormationRecord(decoding: Bytes(bytes)) else { return 0 }
+    insist(record.encodedWithinLimits().array == bytes, "\(record) is encoded differently")
   }
   return 0
 }

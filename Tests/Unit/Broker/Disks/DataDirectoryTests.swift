@@ -80,7 +80,7 @@ import Testing
   func refusals() throws {
     let temporary = TemporaryDirectory()
     _ = try open(temporary.path)
-    let newer = "tidings 9\nneeds release 3.1.0 or newer\n"
+    let newer = "tidings 10\nneeds release 3.1.0 or newer\n"
     write(newer, to: temporary.path + "/format")
     let refusal = try #require(failure(temporary.path))
     #expect(refusal == .unsupportedFormat(temporary.path, found: newer))
@@ -88,7 +88,7 @@ import Testing
     #expect(text(temporary.path + "/format") == newer)
     write("tidings 2\n", to: temporary.path + "/format")
     #expect(try "\(#require(failure(temporary.path)))".contains("tidings export"))
-    write("tidings 8\n", to: temporary.path + "/format")
+    write("tidings 9\n", to: temporary.path + "/format")
     write("node 0000000000000abd\ncluster none\nshards 16\nchecksum 00000000\n", to: temporary.path + "/identity")
     #expect(failure(temporary.path) == .damagedIdentity(temporary.path))
     unlink(temporary.path + "/identity")

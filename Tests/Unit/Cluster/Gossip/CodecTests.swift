@@ -52,7 +52,7 @@ struct CodecTests {
 
   @Test("Each kind of message decodes to what was encoded, and a truncated packet is rejected")
   func codec() throws {
-    let profile = SimulatedGossip.profile(3).encoded
+    let profile = SimulatedGossip.profile(3).encodedWithinLimits()
     let outcomes = try CodecVerifier.verify(
       Self.frame(Self.everyKind, profile: profile), isPart: { partial, _ in partial == .refused }, decode: Self.decode)
     let expected = Self.everyKind.map { message in
@@ -108,7 +108,7 @@ struct CodecTests {
       #expect(node.members.isEmpty && node.incarnation == 1)
     }
     let join = GossipMessage.claim(Claim(status: .alive, subject: NodeID(9), incarnation: 1))
-    let good = Self.frame([join], profile: SimulatedGossip.profile(9).encoded)
+    let good = Self.frame([join], profile: SimulatedGossip.profile(9).encodedWithinLimits())
     for length in 0..<good.count { receive(Array(good[..<length])) }
     #expect(node.counters.refusedMalformed == good.count)
     receive([2] + good.dropFirst())
@@ -116,7 +116,9 @@ struct CodecTests {
     foreign[2] = 78
     receive(foreign)
     receive(Self.frame([join], profile: Bytes([9, 9])))
-    receive(Self.frame([.ping(sequence: 1, target: NodeID(404)), join], profile: SimulatedGossip.profile(9).encoded))
+    receive(
+      Self.frame(
+        [.ping(sequence: 1, target: NodeID(404)), join], profile: SimulatedGossip.profile(9).encodedWithinLimits()))
     receive(Self.frame([], form: .state))
     receive(Self.frame([.ack(sequence: 7), .nack(sequence: 7)]))
     let counters = node.counters
@@ -134,7 +136,7 @@ struct CodecTests {
     var node = GossipNode(
       id: NodeID(9), address: SimulatedGossip.address(0), profile: SimulatedGossip.profile(0), seed: 1, at: .zero)
     var output = GossipOutput()
-    let good = Self.frame(Self.everyKind, profile: SimulatedGossip.profile(3).encoded)
+    let good = Self.frame(Self.everyKind, profile: SimulatedGossip.profile(3).encodedWithinLimits())
     for round in 0..<20_000 {
       var bytes = good
       for _ in 0...random.below(4) { bytes[random.below(bytes.count)] = UInt8(random.below(256)) }
@@ -163,19 +165,17 @@ struct CodecTests {
     profile.bootstrapExpect = 7
     profile.isDraining = true
     #expect(profile.problem == nil)
-    let bytes = profile.encoded
+    let bytes = profile.encodedWithinLimits()
     #expect(bytes.count <= GossipLimits.profile)
-    #expect(try MemberProfile(decoding: bytes.bytes) == profile)
+    #expect(try MemberProfile(received: bytes) == profile)
     let newer = bytes.array + [200, 2, 0, 1, 2]
-    #expect(try MemberProfile(decoding: newer.span.bytes) == profile)
-    for length in 0..<bytes.count where try! isRefused(Array(bytes.array[..<length])) == false {
-      // A profile that is cut between two fields is valid, but has fewer fields.
-      #expect(try MemberProfile(decoding: Array(bytes.array[..<length]).span.bytes) != profile)
+    #expect(try MemberProfile(received: Bytes(newer)) == profile)
+    for length in 0..<bytes.count { #expect(try isRefused(Array(bytes.array[..<length]))) }
+    for (index, field) in [(0, "version"), (1, "role"), (10, "length of the name"), (14, "name")] {
+      var altered = bytes.array
+      altered[index] = 0xff
+      #expect(try isRefused(altered), "an invalid \(field)")
     }
-    #expect(try isRefused([2]))
-    #expect(try isRefused([1, 3, 1, 0, 0xff]), "a name that is not UTF-8")
-    #expect(try isRefused([1, 1, 1, 0, 9]), "an unknown role")
-    #expect(try isRefused([1, 2, 1, 0, 9]), "a number of the wrong size")
     #expect(try isRefused(newer + [UInt8](repeating: 0, count: GossipLimits.profile)))
     profile.name += "n"
     #expect(profile.problem == "the node's name is 65 bytes long; the maximum is 64")
@@ -183,7 +183,7 @@ struct CodecTests {
 
   private func isRefused(_ bytes: [UInt8]) throws -> Bool {
     do throws(GossipError) {
-      _ = try MemberProfile(decoding: bytes.span.bytes)
+      _ = try MemberProfile(received: Bytes(bytes))
       return false
     } catch {
       return true

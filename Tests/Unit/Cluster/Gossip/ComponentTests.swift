@@ -84,7 +84,7 @@ struct ComponentTests {
     for index in 1...9 {
       let claim = Claim(
         status: .alive, subject: SimulatedGossip.id(index), incarnation: 1, address: SimulatedGossip.address(index))
-      node.apply(claim, profile: SimulatedGossip.profile(index).encoded, at: .zero, into: &output)
+      node.apply(claim, profile: SimulatedGossip.profile(index).encodedWithinLimits(), at: .zero, into: &output)
     }
     var rounds: [[GossipAddress]] = []
     for _ in 0..<3 {
@@ -140,7 +140,7 @@ struct ComponentTests {
     for index in 1...2 {
       let claim = Claim(
         status: .alive, subject: SimulatedGossip.id(index), incarnation: 1, address: SimulatedGossip.address(index))
-      node.apply(claim, profile: SimulatedGossip.profile(index).encoded, at: .zero, into: &output)
+      node.apply(claim, profile: SimulatedGossip.profile(index).encodedWithinLimits(), at: .zero, into: &output)
     }
     func statusClaim(_ status: MemberStatus, _ index: Int) -> GossipMessage {
       .claim(Claim(status: status, subject: SimulatedGossip.id(index), incarnation: 1, reporter: NodeID(5)))

@@ -146,7 +146,7 @@ struct MembershipTests {
       id: SimulatedGossip.id(0), address: SimulatedGossip.address(0), profile: SimulatedGossip.profile(0), seed: 1,
       at: .zero)
     var output = GossipOutput()
-    let profile = SimulatedGossip.profile(1).encoded
+    let profile = SimulatedGossip.profile(1).encodedWithinLimits()
     func join(_ index: Int) {
       let claim = Claim(
         status: .alive, subject: SimulatedGossip.id(index), incarnation: 1, address: SimulatedGossip.address(index))

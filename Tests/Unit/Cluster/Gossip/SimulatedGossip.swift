@@ -96,7 +96,7 @@ final class SimulatedGossip {
       for other in hosts.indices where other != index {
         let claim = Claim(
           status: .alive, subject: Self.id(other), incarnation: 1, address: Self.address(other))
-        hosts[index].node.apply(claim, profile: Self.profile(other).encoded, at: now, into: &output)
+        hosts[index].node.apply(claim, profile: Self.profile(other).encodedWithinLimits(), at: now, into: &output)
       }
       hosts[index].node.queue = GossipQueue()
       hosts[index].node.nextSequence = UInt32(index) << 16

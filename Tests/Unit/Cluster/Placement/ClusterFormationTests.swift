@@ -69,7 +69,9 @@ struct SimulatedClusterFormation {
   }
 
   private mutating func deliver(_ bytes: [UInt8], from: Int, to: Int) {
-    guard hosts[to].isUp, !isCut(from, to), let message = decodeFormationMessage(bytes) else { return }
+    guard hosts[to].isUp, !isCut(from, to), let message = try? ClusterFormationMessage(decoding: Bytes(bytes)) else {
+      return
+    }
     var output = ClusterFormationOutput()
     hosts[to].node.receive(message, from: Self.id(from), at: now, into: &output)
     applyOutput(output, at: to)
@@ -79,9 +81,7 @@ struct SimulatedClusterFormation {
     if let record = output.record { hosts[index].disk = record }
     if let certificate = output.formed { hosts[index].clustersFormed.append(certificate) }
     for (to, message) in output.messages {
-      var buffer = ByteBuffer()
-      message.encode(into: &buffer)
-      let bytes = buffer.freeze().array
+      let bytes = message.encodedWithinLimits().array
       for _ in 0..<(random.below(10) == 0 ? 2 : 1) where random.below(100) >= lossPercent {
         messages.append((now + random.below(500).milliseconds, index, Int(to.value) - 10, bytes))
       }
@@ -273,28 +273,29 @@ struct ClusterFormationTests {
         .propose(certificate), .confirm(cluster), .withdraw(cluster), .start(certificate), .started(cluster),
       ] + ClusterFormationRefusalReason.allCases.map { .refuse(cluster, $0) }
     for message in messages {
-      var buffer = ByteBuffer()
-      message.encode(into: &buffer)
-      let outcomes = try CodecVerifier.verify(buffer.freeze().array, isPart: { partial, _ in partial == nil }) {
+      let outcomes = try CodecVerifier.verify(
+        message.encodedWithinLimits().array, isPart: { partial, _ in partial == nil }
+      ) {
         pieces in
-        [decodeFormationMessage(pieces.flatMap { $0 })]
+        [try? ClusterFormationMessage(decoding: Bytes(pieces.flatMap { $0 }))]
       }
       #expect(outcomes == [message])
     }
     for record in [ClusterFormationRecord.none, .promised(certificate), .formed(certificate)] {
-      var buffer = ByteBuffer()
-      record.encode(into: &buffer)
-      let outcomes = try CodecVerifier.verify(buffer.freeze().array, isPart: { partial, _ in partial == nil }) {
+      let outcomes = try CodecVerifier.verify(
+        record.encodedWithinLimits().array, isPart: { partial, _ in partial == nil }
+      ) {
         pieces in
-        [decodeFormationRecord(pieces.flatMap { $0 })]
+        [try? ClusterFormationRecord(decoding: Bytes(pieces.flatMap { $0 }))]
       }
       #expect(outcomes == [record])
     }
-    #expect(throws: PlacementDecodingError.unknownKind(77)) {
-      try ClusterFormationMessage(decoding: ([1, 77] as [UInt8]).span.bytes)
-    }
-    #expect(throws: PlacementDecodingError.unknownVersion(3)) {
-      try ClusterFormationRecord(decoding: ([3, 0] as [UInt8]).span.bytes)
+    #expect(throws: CodingError.unknownKind(77)) { try ClusterFormationMessage(decoding: Bytes([77])) }
+    #expect(throws: CodingError.unknownKind(3)) { try ClusterFormationRecord(decoding: Bytes([3])) }
+    for members: [UInt64] in [[], [1, 2], [1, 3, 2], [1, 1, 2]] {
+      let invalid = ClusterDefinition(
+        cluster: cluster, settings: certificate.settings, members: members.map { NodeID($0) })
+      #expect(throws: CodingError.self) { try invalid.encoded() }
     }
   }
 }

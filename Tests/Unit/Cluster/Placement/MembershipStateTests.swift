@@ -15,13 +15,11 @@ import Testing
   }
 
   private func bytes(_ state: MembershipState) -> [UInt8] {
-    var buffer = ByteBuffer()
-    state.encode(into: &buffer)
-    return buffer.withUnsafeBytes { [UInt8]($0) }
+    state.encodedWithinLimits().array
   }
 
   private func state(_ bytes: [UInt8]) -> MembershipState? {
-    do throws(PlacementDecodingError) { return try MembershipState(decoding: bytes.span.bytes) } catch { return nil }
+    try? MembershipState(decoding: Bytes(bytes))
   }
 
   @Test("A node can drain and resume, but a node that leaves cannot return")

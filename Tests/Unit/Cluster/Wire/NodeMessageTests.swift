@@ -271,8 +271,14 @@ struct NodeMessageTests {
     vote[13] = 2
     #expect(decoded(vote).failure == .raft(.unknownVersion(2)))
     var message = try encoded(.formation(.confirm(ClusterID(1))))
-    message[9] = 77
-    #expect(decoded(message).failure == .placement(.unknownKind(77)))
+    message[8] = 77
+    #expect(decoded(message).failure == .unknownPart(77))
+  }
+
+  @Test("An order with a step for another shard is refused")
+  func foreignStep() throws {
+    let order = try encoded(.order(ShardID(1), .step(.remove(ShardID(2), NodeID(3)))))
+    #expect(decoded(order).failure == .contradiction)
   }
 
   @Test("Damaged records are refused, and so are unstamped records with inconsistent lengths")

@@ -142,9 +142,7 @@ struct ManagedAccessTests {
     guard case .identity(let identity) = control.examine(.password(user: "d", password: secret(1)), at: .blank) else {
       throw CodingError.invalid("the device is refused")
     }
-    var encoded = ByteBuffer()
-    AbsentSender(identity, password: nil, topic: "gone").encode(into: &encoded)
-    let sender = AbsentSender(decoding: encoded.freeze())
+    let sender = try? AbsentSender(decoding: AbsentSender(identity, password: nil, topic: "gone").encoded())
     let changes: [DeviceChange] = [
       .setGrants(Bytes("d"), to: Bytes()), .setGrants(Bytes("d"), to: Bytes("publish #")),
       .rotate(Bytes("d"), to: DeviceSecret(of: secret(2)), grace: .zero),
