@@ -1,4 +1,5 @@
 // swift-tools-version: 6.2
+import Foundation
 import PackageDescription
 
 // The table of all modules, each after the modules that it uses. A module may import only the modules in its row. The
@@ -106,18 +107,8 @@ let modules: [Module] = [
     path: "Sources/Protocols/Admin", kind: .plugin,
     imports: [
       "Core", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Consumers", "Sessions", "SharedSubscriptions", "HTTP",
-      "SSE", "HTTPServer", "API", "CWeb", "ManagedAccess", "FeatureKit", "Inspection",
-    ]),
-  Module(
-    path: "Sources/Protocols/ClientAdmin", kind: .plugin,
-    imports: [
-      "Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Sessions", "ManagedAccess", "MQTT", "HTTP",
-      "HTTPServer", "API",
-    ]),
-  Module(
-    path: "Sources/Protocols/WebhookAPI", kind: .plugin,
-    imports: [
-      "Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Webhooks", "HTTP", "HTTPServer", "API",
+      "SSE", "HTTPServer", "API", "CWeb", "ManagedAccess", "FeatureKit", "Inspection", "Clocks", "Reading", "MQTT",
+      "Webhooks",
     ]),
   Module(
     path: "Sources/Broker/Replica", kind: .pure,
@@ -138,21 +129,15 @@ let modules: [Module] = [
       "Core", "Hosting", "Feeds", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks",
       "FeatureKit",
     ]),
-  Module(
-    path: "Sources/Node", kind: .pure,
-    imports: [
-      "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft",
-      "Replica", "Gossip", "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer",
-      "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "FeatureKit", "Consumers", "Presence",
-      "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts", "ManagedAccess", "Inspection", "ClientAdmin",
-      "Webhooks", "WebhookAPI",
-    ]),
+  Module(path: "Sources/Node/Logging", kind: .pure, imports: ["Core", "Hosting", "JSON"]),
+  Module(path: "Sources/Node/Configuration", kind: .pure, imports: ["Core", "Hosting", "JSON", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Consumers", "Presence", "SubscriberCounts", "SharedSubscriptions", "Sessions", "Inspection", "Streams", "ManagedAccess", "Webhooks", "Sealing", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Links", "Broker", "Logging"]),
+  Module(path: "Sources/Node/Node", kind: .pure, imports: ["Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Gossip", "Sealing", "Placement", "Journal", "GroupLogs", "Raft", "Edge", "HTTPServer", "Replica", "Wire", "Links", "Disks", "Broker", "Logging", "Configuration"]),
   Module(
     path: "Tests/World", kind: .pure,
     imports: [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs",
       "Disks", "Shard", "Feeds", "Reading", "Raft", "Sealing", "Links", "EdgeKit", "MQTTServer", "Replica", "Broker",
-      "Node", "Sessions", "CNGHTTP2",
+      "Logging", "Configuration", "Node", "Sessions", "CNGHTTP2",
     ]),
   Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
@@ -162,20 +147,21 @@ let modules: [Module] = [
   Module(
     path: "Sources/System/Server", kind: .shell,
     imports: [
-      "Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "EdgeKit", "Node", "Linux", "TLS",
+      "Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "EdgeKit", "Logging", "Configuration", "Node", "Linux", "TLS",
       "Client", "SecureLinks",
-    ]), Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
-  Module(path: "Sources/Programs/Terminal", kind: .shell, imports: ["Core", "Node"]),
+    ]),
+  Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
+  Module(path: "Sources/Programs/Terminal", kind: .shell, imports: ["Core", "Configuration"]),
   Module(
     path: "Sources/Programs/tidings", kind: .program,
     imports: [
       "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access",
-      "Security", "Node", "Client", "Terminal",
+      "Security", "Logging", "Configuration", "Node", "Client", "Terminal",
       "Restore", "EdgeKit", "COpenSSL",
     ]),
   Module(
     path: "Sources/Programs/tidings-lab", kind: .program,
-    imports: ["Core", "Linux", "Node", "Terminal", "Bench", "World"]),
+    imports: ["Core", "Linux", "Configuration", "Terminal", "Bench", "World"]),
 ]
 
 let strict: [SwiftSetting] = [
@@ -235,7 +221,7 @@ let moduleTargets: [Target] = modules.map { module in
     name: module.name,
     dependencies: dependencies(module.imports),
     path: module.path,
-    exclude: module.name == "Admin" ? ["README.md", "Web"] : ["README.md"],
+    exclude: module.name == "Admin" ? ["README.md", "Clients/README.md", "Webhooks/README.md", "Web"] : ["README.md"],
     packageAccess: module.kind != .plugin,
     swiftSettings: settings)
 }
@@ -278,6 +264,7 @@ let testTargets: [Target] =
     tests("Unit/Edge/Reading", ["Reading", "Feeds"]),
     tests("Unit/Features/Sessions", ["Sessions", "SharedSubscriptions", "MQTT", "Feeds"]),
     tests("Unit/Features/ManagedAccess", ["ManagedAccess", "Access", "Security", "Feeds", "FeatureKit"]),
+    tests("Unit/Features/Webhooks", ["Webhooks"]),
     tests("Unit/Cluster/Gossip", ["Gossip"], isOptimised: true),
     tests("Unit/Cluster/Sealing", ["Sealing", "Gossip"]),
     tests("Unit/System/TLS", ["TLS", "Sealing", "COpenSSL"]),
@@ -305,20 +292,33 @@ let testTargets: [Target] =
       ]),
     tests(
       "Unit/Node",
-      ["Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
+      ["Logging", "Configuration", "Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
     tests("Unit/Programs/Bench", ["Bench", "JSON"]),
     tests("Unit/Tidy", []),
   ]
 
+/// Returns the target if it has tests of this module, without its other tests.
+///
+/// A plug-in is tested inside an edge, a replica or a shard, with their harnesses. A target for each pair would
+/// lengthen every build, so its tests are in the folder `Plugins/<name>` of theirs.
+func narrow(_ target: Target, to module: String) -> Target? {
+  if target.name == "About" + module { return target }
+  let files = FileManager.default.subpaths(atPath: "\(Context.packageDirectory)/\(target.path!)") ?? []
+  guard files.contains("Plugins/\(module)") else { return nil }
+  target.exclude += files.filter { $0.hasSuffix("Tests.swift") && !$0.hasPrefix("Plugins/\(module)/") }
+  return target
+}
+
 @MainActor func targets() -> [Target] {
   let all = cTargets + moduleTargets + testTargets
   guard let chosenModule else { return all }
-  guard let tests = testTargets.first(where: { $0.name == "About" + chosenModule }) else {
+  let tests = testTargets.compactMap { narrow($0, to: chosenModule) }
+  guard !tests.isEmpty else {
     fatalError("TIDINGS_MODULE=\(chosenModule): this module does not exist or has no tests")
   }
-  var wanted: Set<String> = [tests.name]
-  for dependency in tests.dependencies {
+  var wanted = Set(tests.map(\.name))
+  for dependency in tests.flatMap(\.dependencies) {
     if case .byNameItem(let name, _) = dependency { wanted.formUnion(closure(of: name)) }
   }
   return all.filter { wanted.contains($0.name) }

@@ -7,7 +7,7 @@ from .program import ROOT, ReleaseError
 VERSION = r"\d+\.\d+\.\d+"
 # Each file, and what precedes the version on its line.
 FILES = {
-    "Sources/Node/TidingsNode.swift": '  public static let version = "',
+    "Sources/Node/Node/TidingsNode.swift": '  public static let version = "',
     "Sources/Clients/Python/pyproject.toml": 'version = "',
     "Sources/Clients/JavaScript/package.json": '  "version": "',
     "cluster/chart/Chart.yaml": "(?:version|appVersion): ",

@@ -1,18 +1,18 @@
-internal import EdgeKit
+package import EdgeKit
 internal import HTTPServer
 
 /// An address on which the node listens for clients.
-struct ClientAddress {
-  let speaks: ListenerProtocol
-  let isEncrypted: Bool
-  var endpoint: Endpoint
+package struct ClientAddress {
+  package let speaks: ListenerProtocol
+  package let isEncrypted: Bool
+  package var endpoint: Endpoint
   /// Nobody has asked for this address. If it is taken, the node starts without it.
-  var isOptional = false
+  package var isOptional = false
 
-  var option: String { isEncrypted ? speaks.tlsOption : speaks.option }
-  var flag: String { "--" + option }
+  package var option: String { isEncrypted ? speaks.tlsOption : speaks.option }
+  package var flag: String { "--" + option }
   /// The end of a hint, for an address that is open unless the operator closes it.
-  var hintToTurnOff: String { isEncrypted || speaks.defaultPort == nil ? "" : ", or use \(flag) off" }
+  package var hintToTurnOff: String { isEncrypted || speaks.defaultPort == nil ? "" : ", or use \(flag) off" }
 }
 
 extension ListenerProtocol {
@@ -21,7 +21,7 @@ extension ListenerProtocol {
 
 extension NodeConfiguration {
   /// In the order in which the node binds them. The optional ones are last, so that they take no port from another one.
-  var clientAddresses: [ClientAddress] {
+  package var clientAddresses: [ClientAddress] {
     var chosen = pluginAddresses
     chosen[ListenerProtocol.http.option] = http
     chosen[ListenerProtocol.http.tlsOption] = https

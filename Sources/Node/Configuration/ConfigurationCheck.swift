@@ -1,6 +1,7 @@
 internal import Core
 internal import EdgeKit
 internal import Hosting
+internal import Logging
 internal import Sealing
 
 /// The result of `tidings check-config`: mistakes that would prevent a node from starting, and warnings about risky

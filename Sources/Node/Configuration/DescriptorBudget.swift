@@ -2,7 +2,7 @@
 ///
 /// Idle clients could otherwise take every descriptor. The node could then open no segment and no link, and its shards
 /// would stop.
-enum DescriptorBudget {
+package enum DescriptorBudget {
   /// The standard streams, the files beside the shards, files that are open for a moment, health checks of a full node,
   /// and requests to other servers.
   private static let forProcess = 160
@@ -21,10 +21,10 @@ enum DescriptorBudget {
   private static let fewestConnections = 8
 
   /// How many requests a broker's webhooks may make at once.
-  static func outgoingRequests(within openFiles: Int) -> Int { min(512, openFiles / 32) }
+  package static func outgoingRequests(within openFiles: Int) -> Int { min(512, openFiles / 32) }
 
   /// How many client connections a limit of open files allows.
-  static func connections(within openFiles: Int, _ configuration: NodeConfiguration, shards: Int, peers: Int) -> Int {
+  package static func connections(within openFiles: Int, _ configuration: NodeConfiguration, shards: Int, peers: Int) -> Int {
     var reserve = forProcess + perEventLoop * configuration.reactors
     if configuration.role != .edge {
       reserve += perShard * shards + perOutgoingRequest * outgoingRequests(within: openFiles)

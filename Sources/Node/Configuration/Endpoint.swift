@@ -62,7 +62,7 @@ public struct Endpoint: Hashable, Sendable, CustomStringConvertible {
 
   /// Returns the endpoint with `ownHost` in place of "all addresses", which would not tell an operator where the node
   /// is.
-  func reachable(at ownHost: String) -> Endpoint {
+  package func reachable(at ownHost: String) -> Endpoint {
     SocketAddress(numericHost: host)?.isUnspecified == true ? Endpoint(host: ownHost, port: port) : self
   }
 

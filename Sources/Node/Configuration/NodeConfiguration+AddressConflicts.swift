@@ -19,7 +19,7 @@ extension NodeConfiguration {
   }
 
   /// Addresses that the node would bind twice.
-  func addressConflicts(_ resolve: (Endpoint) -> [SocketAddress]) -> [UsageError] {
+  package func addressConflicts(_ resolve: (Endpoint) -> [SocketAddress]) -> [UsageError] {
     var doors: [ListenAddress] = []
     for address in clientAddresses {
       let door = ListenAddress(
@@ -60,5 +60,5 @@ extension Machine {
 }
 
 extension Endpoint {
-  var address: Address { Address(host: host, port: port) }
+  package var address: Address { Address(host: host, port: port) }
 }

@@ -1,6 +1,7 @@
 import Core
 import EdgeKit
 import HTTPServer
+import Logging
 import Security
 
 extension NodeConfiguration {

@@ -4,6 +4,7 @@ package import EdgeKit
 package import Feeds
 internal import HTTPServer
 package import Links
+public import Logging
 public import Security
 
 /// The configuration of a node: every option of `tidings serve`, parsed and checked.
@@ -47,14 +48,14 @@ public struct NodeConfiguration: Sendable {
   public var clusterAuthorityFile: String?
   public var advertise: Endpoint?
   public var dataDirectory = "./tidings-data"
-  var shardOptions = ShardOptions()
+  package var shardOptions = ShardOptions()
   /// The shards of a new cluster.
-  var shardMap = ShardOptions.defaultMap
+  package var shardMap = ShardOptions.defaultMap
   /// What the options say. A cluster obeys them only when it is formed; a running node uses `NodePlan.settings`.
   package var settings = ClusterSettings()
-  var givenSettings: [Setting] = []
+  package var givenSettings: [Setting] = []
   /// The options that must agree between nodes, as they were written.
-  var sharedOptions: [String: String] = [:]
+  package var sharedOptions: [String: String] = [:]
   public var memoryBytes = MemoryBudget.assumedBytes
   public var reactors: Int
   public var authentication = Authentication.none
@@ -66,10 +67,10 @@ public struct NodeConfiguration: Sendable {
   public var origins = OriginPolicy()
   /// nil if `--hosts` is not set.
   var hosts: HostPolicy?
-  var trustedProxies: [AddressRange] = []
+  package var trustedProxies: [AddressRange] = []
   var forwardedHeader = ForwardedHeader.xForwardedFor
   /// The options of the addresses at which trusted proxies begin with the PROXY protocol.
-  var proxyProtocol: [String] = []
+  package var proxyProtocol: [String] = []
   /// nil: derived from `memoryBytes`.
   public var userMemoryBytes: Int?
   /// How long a client can read nothing while data waits for it.

@@ -1,4 +1,4 @@
-public import Core
+package import Core
 
 /// The options that decide which shard stores a topic, as far as they are set. `tidings serve` and `tidings restore`
 /// have the same ones.
@@ -8,9 +8,9 @@ public struct ShardOptions: Sendable {
   /// at least one.
   private static let defaultShardsPerRule = 4
 
-  private(set) var count: Int?
-  private(set) var prefixes: [Filter]?
-  private(set) var rules: [RetentionRule]?
+  package private(set) var count: Int?
+  package private(set) var prefixes: [Filter]?
+  package private(set) var rules: [RetentionRule]?
 
   init() {}
 
@@ -21,7 +21,7 @@ public struct ShardOptions: Sendable {
   }
 
   /// Changes nothing if the text is wrong, or does not fit the other options.
-  mutating func set(_ name: String, to text: String, at location: String) throws(UsageError) {
+  package mutating func set(_ name: String, to text: String, at location: String) throws(UsageError) {
     let parts = text == "none" ? [] : NodeConfiguration.splitList(text)
     var changed = self
     switch name {

@@ -63,7 +63,7 @@ public final class Log: Sendable {
   }
 
   /// Logs a line whose fields are not known at compile time.
-  func write(_ level: LogLevel, _ event: String, _ message: String?, _ fields: [(String, LogValue)]) {
+  package func write(_ level: LogLevel, _ event: String, _ message: String?, _ fields: [(String, LogValue)]) {
     guard level <= self.level else { return }
     let now = machine.monotonicTime()
     let line = LogLine(time: machine.systemTime(), level: level, event: event, message: message, fields: fields)

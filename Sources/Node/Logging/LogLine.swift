@@ -115,11 +115,11 @@ struct LogLine {
 }
 
 /// Makes untrusted text safe to print: no control character reaches a terminal.
-enum LogText {
+package enum LogText {
   static let ellipsis = "…"
 
   /// Escapes control characters, and with `quotes` also quotation marks and backslashes.
-  static func escaped(_ text: String, quotes: Bool = false) -> String {
+  package static func escaped(_ text: String, quotes: Bool = false) -> String {
     guard text.unicodeScalars.contains(where: { isUnsafe($0) || quotes && isQuote($0) }) else { return text }
     var safe = ""
     for scalar in text.unicodeScalars {

@@ -1,6 +1,6 @@
+public import Configuration
 import Core
 import Glibc
-public import Node
 
 /// Writes results to standard output and everything else to standard error, with colour only on a terminal.
 public enum Console {

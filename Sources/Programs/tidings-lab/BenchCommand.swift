@@ -1,7 +1,7 @@
 import Bench
+import Configuration
 import Core
 import Glibc
-import Node
 import Terminal
 
 /// `tidings-lab bench`: measures a node as its clients see it.

@@ -1,5 +1,5 @@
+import Configuration
 import Core
-import Node
 import Terminal
 import World
 

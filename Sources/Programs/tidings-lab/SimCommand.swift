@@ -1,6 +1,6 @@
+import Configuration
 import Core
 import Linux
-import Node
 import Synchronization
 import Terminal
 import World

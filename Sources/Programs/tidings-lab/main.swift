@@ -1,5 +1,5 @@
+import Configuration
 import Glibc
-import Node
 import Terminal
 
 let help = """

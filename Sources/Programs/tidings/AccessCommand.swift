@@ -1,9 +1,9 @@
 import Access
 import Client
+import Configuration
 import Core
 import HTTP
 import JSON
-import Node
 import Server
 import Terminal
 

@@ -1,4 +1,4 @@
-import Node
+import Configuration
 
 /// One of the things that a command does, chosen by the first operand: `reset` in `tidings consumers reset NAME`.
 struct Action {

@@ -1,6 +1,6 @@
 import Client
+import Configuration
 import JSON
-import Node
 
 extension Arguments {
   /// These options as parameters with the same names.

@@ -1,9 +1,9 @@
+import Configuration
 import Core
 import Disks
 import Glibc
 import JSON
 import Linux
-import Node
 import TLS
 
 /// `tidings certificate`: creates a certificate for development, signed by an authority that the command creates first.

@@ -1,8 +1,8 @@
 import Client
+import Configuration
 import Core
 import HTTP
 import JSON
-import Node
 
 /// `tidings clients` and `tidings disconnect`: the connections of all transports.
 enum ClientsCommand {

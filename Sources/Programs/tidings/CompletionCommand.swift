@@ -1,4 +1,4 @@
-import Node
+import Configuration
 import Terminal
 
 /// `tidings completion`: prints a script with which a shell completes commands, actions and options.

@@ -1,8 +1,8 @@
 import Client
+import Configuration
 import Core
 import HTTP
 import JSON
-import Node
 
 /// `tidings consumers` and `tidings groups`: list, reset and delete the cursors that the cluster stores.
 enum ConsumersCommand {

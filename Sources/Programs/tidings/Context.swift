@@ -1,9 +1,9 @@
+import Configuration
 import Core
 import Disks
 import Glibc
 import JSON
 import Linux
-import Node
 
 /// The address of a cluster and the credentials for it, as far as options, variables or a saved context give them.
 struct Context {

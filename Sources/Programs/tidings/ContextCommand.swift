@@ -1,7 +1,7 @@
 import Client
+import Configuration
 import Glibc
 import JSON
-import Node
 import Terminal
 
 /// `tidings context`: saves addresses and credentials, so that other commands need no options.

@@ -1,8 +1,8 @@
 import Client
+import Configuration
 import Core
 import HTTP
 import JSON
-import Node
 
 /// `tidings revoke`: the revocations that the cluster stores.
 enum CredentialsCommand {

@@ -1,7 +1,7 @@
 import Client
+import Configuration
 import Core
 import JSON
-import Node
 import Terminal
 
 /// `tidings delete`: deletes all messages and current values of topics.

@@ -1,8 +1,8 @@
 import Client
+import Configuration
 import Core
 import HTTP
 import JSON
-import Node
 import Terminal
 
 /// `tidings devices`: which devices are online, and the secrets with which they sign in.

@@ -1,9 +1,9 @@
+import Configuration
 import Core
 import Disks
 import Glibc
 import Journal
 import Linux
-import Node
 import Replica
 import Terminal
 

@@ -1,9 +1,9 @@
 import Client
+import Configuration
 import Core
 import Glibc
 import JSON
 import Linux
-import Node
 import Terminal
 
 /// Prints a management list of the cluster: as a table, or with `--json` as one item per line.

@@ -1,8 +1,8 @@
 import Client
+import Configuration
 import Core
 import Glibc
 import JSON
-import Node
 import Terminal
 
 /// `tidings drain` and `tidings leave`: request a change of one node and wait until it is complete.

@@ -1,8 +1,8 @@
 import Client
+import Configuration
 import Core
 import Disks
 import Linux
-import Node
 import Terminal
 
 /// The node that a command connects to, and how it signs in there.

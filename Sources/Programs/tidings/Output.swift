@@ -1,7 +1,7 @@
 import Client
+import Configuration
 import Core
 import JSON
-import Node
 import Terminal
 
 /// Prints the result of a command: as text for people, or with `--json` as one line for programs.

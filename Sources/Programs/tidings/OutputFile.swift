@@ -1,6 +1,6 @@
+import Configuration
 import Core
 import Glibc
-import Node
 import Terminal
 
 /// Writes whole files.

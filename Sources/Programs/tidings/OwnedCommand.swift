@@ -1,8 +1,8 @@
 import Client
+import Configuration
 import Core
 import HTTP
 import JSON
-import Node
 
 /// `tidings owned`: lists and removes what clients have created.
 enum OwnedCommand {

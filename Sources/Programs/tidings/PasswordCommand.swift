@@ -1,10 +1,10 @@
 import Access
+import Configuration
 import Core
 import Disks
 import Glibc
 import JSON
 import Linux
-import Node
 import Terminal
 
 /// `tidings passwd`: changes the password file of a node.

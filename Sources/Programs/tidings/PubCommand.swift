@@ -1,10 +1,10 @@
 import Client
+import Configuration
 import Core
 import Disks
 import Glibc
 import JSON
 import Linux
-import Node
 import Terminal
 
 /// `tidings pub`: publishes one message, or one message per line of standard input.

@@ -1,8 +1,8 @@
+import Configuration
 import Core
 import Disks
 import JSON
 import Linux
-import Node
 import Terminal
 
 /// `tidings rebuild`: discards a diverged replica, so that the broker copies the shard from the others.

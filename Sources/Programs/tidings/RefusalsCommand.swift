@@ -1,9 +1,9 @@
 import Client
+import Configuration
 import Core
 import Glibc
 import HTTP
 import JSON
-import Node
 import Terminal
 
 /// `tidings refusals` and `tidings trace`: why a client was refused, and what it does.

@@ -1,11 +1,11 @@
 import Client
+import Configuration
 import Core
 import Disks
 import Glibc
 import HTTP
 import JSON
 import Linux
-import Node
 import Terminal
 
 /// `tidings settings`: shows and changes what is the same on all nodes.

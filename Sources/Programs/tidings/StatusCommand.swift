@@ -1,9 +1,9 @@
 import Client
+import Configuration
 import Core
 import Glibc
 import HTTP
 import JSON
-import Node
 import Terminal
 
 /// `tidings status`: prints the status of the cluster, once or repeatedly.

@@ -1,6 +1,6 @@
 import Client
+import Configuration
 import Core
-import Node
 import Terminal
 
 /// `tidings sub`: subscribes to topics and prints the messages. It reconnects automatically.

@@ -1,9 +1,9 @@
 import Access
+import Configuration
 import Core
 import Disks
 import JSON
 import Linux
-import Node
 import Server
 
 /// `tidings token`: creates a token (JWT) that nodes with the same secret, or with the matching public key, accept.

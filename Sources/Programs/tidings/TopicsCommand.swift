@@ -1,8 +1,8 @@
 import Client
+import Configuration
 import Core
 import HTTP
 import JSON
-import Node
 import Terminal
 
 /// `tidings topics`: lists topics, shows what they store, and closes them.

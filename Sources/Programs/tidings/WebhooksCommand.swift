@@ -1,8 +1,8 @@
 import Client
+import Configuration
 import Core
 import HTTP
 import JSON
-import Node
 import Terminal
 
 /// `tidings webhooks`: manages the consumers whose far end is a URL.

@@ -6,7 +6,7 @@ internal import HTTPServer
 internal import JSON
 internal import ManagedAccess
 
-/// `/v1/devices`: administrators manage users with generated secrets. The module ClientAdmin lists them.
+/// `/v1/devices`: administrators manage users with generated secrets. `DeviceList` lists them.
 enum DeviceRoutes {
   private typealias List = AccessLists<Device>
 

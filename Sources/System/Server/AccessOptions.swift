@@ -1,4 +1,5 @@
 public import Access
+public import Configuration
 public import Core
 internal import Disks
 internal import Linux

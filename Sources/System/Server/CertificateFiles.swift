@@ -1,7 +1,7 @@
+internal import Configuration
 internal import Core
 internal import Disks
 internal import Linux
-internal import Node
 internal import TLS
 
 /// The files of `--certificate` and `--key`, as pairs, and of `--client-ca`; and those for links.

@@ -1,4 +1,5 @@
 internal import Client
+public import Configuration
 internal import Core
 public import Disks
 internal import Glibc
@@ -6,6 +7,7 @@ internal import HTTP
 public import Hosting
 internal import Links
 internal import Linux
+public import Logging
 public import Node
 public import Sealing
 internal import SecureLinks

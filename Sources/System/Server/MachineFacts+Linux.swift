@@ -1,3 +1,4 @@
+public import Configuration
 internal import Core
 internal import Disks
 internal import Glibc

@@ -103,7 +103,7 @@ def test_completions(prefix, line, expected):
 def test_version(tmp_path):
     """One command changes the version in all packages, and a program of another version is not packed"""
     names = [
-        "Sources/Node/TidingsNode.swift", "Sources/Clients/Python/pyproject.toml", "Sources/Clients/JavaScript/package.json", "docker/.env", "docs/openapi.yaml"]
+        "Sources/Node/Node/TidingsNode.swift", "Sources/Clients/Python/pyproject.toml", "Sources/Clients/JavaScript/package.json", "docker/.env", "docs/openapi.yaml"]
     run("cp", "--recursive", "--dereference", "--parents", "cluster", *names, tmp_path, cwd=ROOT)
     run(tmp_path / "cluster/version", "98.7.6")
     for name in (*names, "cluster/chart/Chart.yaml"):

@@ -1,6 +1,7 @@
 import Core
 import Testing
 
+@testable import Configuration
 @testable import Node
 
 @Suite("Command-line arguments")

@@ -3,6 +3,7 @@ import Placement
 import TestSupport
 import Testing
 
+@testable import Configuration
 @testable import Node
 
 @Suite("Cluster: reports, formation and configuration") struct ClusterTests {

@@ -3,6 +3,7 @@ import EdgeKit
 import Hosting
 import Testing
 
+@testable import Configuration
 @testable import Node
 
 @Suite("tidings check-config")

@@ -5,6 +5,7 @@ import MQTTServer
 import Security
 import Testing
 
+@testable import Configuration
 @testable import Node
 
 @Suite("Node configuration")

@@ -4,6 +4,7 @@ import JSON
 import Linux
 import Testing
 
+@testable import Logging
 @testable import Node
 @testable import Server
 

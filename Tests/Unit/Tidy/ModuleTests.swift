@@ -55,12 +55,27 @@ struct ModuleTests {
     }
   }
 
-  @Test("The cluster imports nothing of the broker")
-  func clusterIsBelowBroker() {
-    let rows = ModuleTable.here.rows
-    let broker = Set(rows.filter { $0.path.hasPrefix("Sources/Broker/") }.map(\.name))
-    for row in rows where row.path.hasPrefix("Sources/Cluster/") {
-      #expect(broker.isDisjoint(with: row.imports), "\(row.name)")
+  @Test("A folder of Sources imports only folders before it, so they form no circle")
+  func foldersWithoutCircles() throws {
+    let folders = ["Base", "Cluster", "Broker", "Edge", "Features", "Protocols", "Node", "System", "Programs"]
+    let rows = ModuleTable.here.rows.filter { $0.path.hasPrefix("Sources/") }
+    func rank(_ row: ModuleTable.Row) throws -> Int {
+      let index = folders.firstIndex { row.path.hasPrefix("Sources/\($0)/") }
+      return try #require(index, "\(row.path) is in none of the folders")
+    }
+    for row in rows {
+      for imported in rows where row.imports.contains(imported.name) {
+        #expect(try rank(imported) <= rank(row), "\(row.path) imports \(imported.path)")
+      }
+    }
+  }
+
+  @Test("Each protocol and each feature has tests that TIDINGS_MODULE can run alone")
+  func pluginsHaveTests() {
+    let tests = SourceTree.here.files.map(\.path).filter { $0.hasPrefix("Tests/Unit/") }
+    for row in ModuleTable.here.rows where row.isPlugin {
+      let hasTests = tests.contains { $0.contains("/\(row.name)/") }
+      #expect(hasTests, "Tests/Unit has no folder \(row.name)")
     }
   }
 

@@ -1,10 +1,12 @@
 internal import Broker
+internal import Configuration
 internal import Core
 internal import Disks
 internal import EdgeKit
 internal import Feeds
 internal import Hosting
 internal import Links
+internal import Logging
 internal import MQTT
 internal import MQTTServer
 internal import Node

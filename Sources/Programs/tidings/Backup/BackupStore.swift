@@ -1,9 +1,9 @@
 import Client
+import Configuration
 import Core
 import Disks
 import Glibc
 import Linux
-import Node
 import Terminal
 
 /// The place of one backup.

@@ -1,9 +1,9 @@
 import Client
+import Configuration
 import Core
 import Disks
 import HTTP
 import Linux
-import Node
 
 /// A backup in an S3-compatible store. libcurl signs the requests.
 ///

@@ -311,3 +311,7 @@ extension ShardState {
   var sessions: SessionTable { tables[SessionTable.self] }
   var groups: GroupTable { tables[GroupTable.self] }
 }
+
+extension Harness {
+  var stamped: WallTime { WallTime(milliseconds: 1_000_000) }
+}

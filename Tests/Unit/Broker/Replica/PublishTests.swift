@@ -201,7 +201,3 @@ import Testing
     #expect(Seen.all(try harness.page(.after(.zero), ["a"]).pieces).count == 49)
   }
 }
-
-extension Harness {
-  var stamped: WallTime { WallTime(milliseconds: 1_000_000) }
-}

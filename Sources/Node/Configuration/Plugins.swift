@@ -1,0 +1,73 @@
+internal import API
+internal import Access
+internal import Admin
+internal import Consumers
+internal import DurableStreams
+public import EdgeKit
+public import FeatureKit
+internal import HTTPServer
+internal import Inspection
+internal import MQTTServer
+internal import ManagedAccess
+internal import Presence
+internal import Redis
+internal import Sessions
+internal import SharedSubscriptions
+internal import Streams
+internal import SubscriberCounts
+internal import WebSocketAPI
+internal import Webhooks
+
+/// The features of every shard. Brokers, routers and links know them only by this list.
+public let shardFeatures: [any ShardFeature.Type] = [
+  ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
+  StreamFeature.self, ListFeature<StoredRevocation>.self, ListFeature<Device>.self, ListFeature<Sighting>.self,
+  inspectionFeature,
+  WebhookFeature.self,
+]
+
+extension NodeConfiguration {
+  /// The protocols and features of every edge, each after those that it uses. Options, addresses and the edge know them
+  /// only by this list.
+  private func makePlugins(_ pluginValues: OptionValues) -> [any Plugin] {
+    var httpSettings = HTTPSettings()
+    httpSettings.origins = origins
+    httpSettings.hosts = hostPolicy
+    httpSettings.forwardedHeader = forwardedHeader
+    let clientAdmin = ClientAdminPlugin(pluginValues)
+    return [
+      ConsumerPlugin(),
+      GroupPlugin(),
+      InspectionPlugin(),
+      PresencePlugin(),
+      SubscriberCountPlugin(),
+      ManagedAccessPlugin(),
+      HTTPPlugin(httpSettings),
+      APIPlugin(),
+      WebSocketPlugin(hasEcho: diagnostics),
+      DurableStreamsPlugin(),
+      MQTTPlugin(pluginValues),
+      RedisPlugin(pluginValues),
+      clientAdmin,
+      WebhookPlugin(),
+      WebhookAPIPlugin(storesClientEvents: clientAdmin.storesEvents),
+      AdminPlugin(),
+    ]
+  }
+
+  package func makePlugins() -> [any Plugin] {
+    var values = OptionValues()
+    values.values = pluginOptions
+    values.openListeners = clientAddresses.map(\.speaks)
+    return makePlugins(values).map(adjustPlugin)
+  }
+
+  fileprivate static var defaultPlugins: [any Plugin] {
+    NodeConfiguration(name: "", reactors: 1).makePlugins(OptionValues())
+  }
+}
+
+let pluginTypes: [any Plugin.Type] = NodeConfiguration.defaultPlugins.map { type(of: $0) }
+
+/// The protocols that have addresses of their own. Those of HTTP are options of the node itself.
+public let listenerProtocols: [ListenerProtocol] = [.http] + pluginTypes.flatMap { $0.listeners }

@@ -1,0 +1,379 @@
+internal import Broker
+internal import Configuration
+internal import Core
+internal import Disks
+internal import EdgeKit
+internal import Hosting
+internal import Journal
+internal import Logging
+internal import Replica
+internal import Synchronization
+
+/// The settings and shared objects of one run of the node. All reactors use the same plan.
+final class NodePlan: Sendable {
+  let configuration: NodeConfiguration
+  let host: any Host
+  let machine: any Machine
+  let connections: any Connections
+  /// One for each event loop.
+  let mailboxes: [Mailbox<ReactorMessage>]
+  let node: NodeID
+  let cluster: ClusterID
+  var shardMap: ShardMap { edge.shardMap }
+  var shardCount: Int { shardMap.count }
+  let reactors: Int
+  let seed: UInt64
+  /// nil on a node that stores no shards.
+  let store: BrokerStore?
+  let broker: BrokerSettings
+  let edge: EdgeSettings
+  let plugins: [any Plugin]
+  /// Those of each event loop. They were bound before the loops existed.
+  let listeners: [[ClientListener]]
+  let sharedState = NodeSharedState()
+  let clientCounts = ClientCounts()
+  /// nil: everybody may do everything.
+  let access: AccessStore?
+  let log: Log
+  /// The address for clients, as bound.
+  let httpAddress: String
+  let started: Instant
+  let clusterPlan: ClusterPlan
+  /// Whether the node belongs to a cluster. Before that, the number of shards and replicas has no meaning.
+  let hasCluster: Bool
+  let settings: KnownSettings
+  var replicas: Int { settings.current.replicas }
+  /// The shards that are stored here; nil if that is all shards.
+  private let holdings: HeldShards?
+
+  init(
+    configuration: NodeConfiguration, node: NodeID, cluster: ClusterID, seed: UInt64, store: BrokerStore?,
+    broker: BrokerSettings, edge: EdgeSettings, listeners: [[ClientListener]], log: Log, httpAddress: String,
+    started: Instant, host: any Host, connections: any Connections, mailboxes: [Mailbox<ReactorMessage>],
+    access: AccessStore?, clusterPlan: ClusterPlan, hasCluster: Bool, settings: KnownSettings, holdings: HeldShards?
+  ) {
+    self.host = host
+    machine = host.machine
+    self.connections = connections
+    self.mailboxes = mailboxes
+    self.access = access
+    self.clusterPlan = clusterPlan
+    self.hasCluster = hasCluster
+    self.settings = settings
+    self.holdings = holdings
+    self.configuration = configuration
+    self.node = node
+    self.cluster = cluster
+    reactors = configuration.reactors
+    self.seed = seed
+    self.store = store
+    self.broker = broker
+    self.edge = edge
+    plugins = configuration.makePlugins()
+    self.listeners = listeners
+    self.log = log
+    self.httpAddress = httpAddress
+    self.started = started
+  }
+
+  /// Makes all event loops use these settings, unless the node knows newer ones.
+  func learn(_ new: ClusterSettings) {
+    guard settings.learn(new) else { return }
+    for mailbox in mailboxes { mailbox.post(.settingsChanged) }
+  }
+
+  /// The reactor that owns a shard.
+  func owner(of shard: ShardID) -> Int { shard.index % reactors }
+
+  /// Whether this node has a replica of the shard.
+  func holds(_ shard: ShardID) -> Bool { holdings?.contains(shard) ?? true }
+
+  var certificates: (any Certificates)? { connections.certificates }
+
+  var hasShards: Bool { store != nil && hasCluster }
+
+  /// Logs that a replica was created or deleted on this node.
+  func logEvent(of shard: ShardID, _ move: ReplicaChange) {
+    let number = LogValue(Int(shard.value))
+    switch move {
+    case .created:
+      log.info(
+        "replica-added", "This broker creates a replica of shard \(shard) and copies it from the leader.",
+        ["shard": number])
+    case .deleted:
+      log.info(
+        "replica-removed", "Other brokers store shard \(shard) now. This broker deletes its replica.", ["shard": number]
+      )
+    case .failed(let reason):
+      log.error(
+        "shard-move", "This broker cannot create or delete its replica of shard \(shard). Check its disk.",
+        ["shard": number, "error": LogValue(reason)])
+    }
+  }
+
+  /// Describes a replica that has committed entries which the leader lacks, and says what to do.
+  func description(of divergence: Divergence) -> String {
+    let location = divergence.offset == .zero ? "" : " at offset \(divergence.offset)"
+    let other = divergence.leader == NodeID(0) ? "another broker" : sharedState.name(of: divergence.leader)
+    return
+      "diverged\(location): \(other) has another version, which lacks acknowledged messages; this broker keeps its own version and does not"
+      + " serve the shard; save it with 'tidings export', then accept the other version with 'tidings rebuild'"
+  }
+
+  /// Logs an event of a shard, with an explanation for the operator.
+  func logEvent(of shard: ShardID, _ fact: ReplicaFact) {
+    let number = LogValue(Int(shard.value))
+    switch fact {
+    case .opened(let verdict, let first, let committed):
+      let range: KeyValuePairs<String, LogValue> = [
+        "shard": number, "first": LogValue(Int(first.value)), "committed": LogValue(Int(committed.value)),
+        "found": LogValue("\(verdict)"),
+      ]
+      switch verdict {
+      case .fresh, .clean: log.debug("shard-opened", "The log is undamaged.", range)
+      case .tornTail:
+        log.warning(
+          "torn-tail",
+          "The last write to shard \(shard) before the crash was incomplete and was removed. No acknowledged message is lost.",
+          range)
+      case .corrupt:
+        log.error(
+          "corrupt",
+          "The log of shard \(shard) is damaged. Check the disk. In a cluster, this broker copies the shard from the others."
+            + " On a standalone node, see 'Damage' in docs/operate/operations.md.", range)
+      }
+    case .journalFailed(let reason):
+      log.error(
+        "journal-failed",
+        "A disk write failed. This node stores nothing in shard \(shard) until you restart it. Check the disk first.",
+        ["shard": number, "error": LogValue(reason)])
+    case .damaged(let reason):
+      log.error(
+        "damaged", "Part of the log of shard \(shard) is damaged. See 'Damage' in docs/operate/operations.md.",
+        ["shard": number, "error": LogValue(reason)])
+    case .readFailed(let reason):
+      log.error(
+        "read-failed",
+        "A file of shard \(shard) cannot be read at the moment; retrying. Check the disk and the limit of open files.",
+        ["shard": number, "error": LogValue(reason)])
+    case .snapshotDamaged(let reason):
+      log.error(
+        "snapshot-damaged",
+        "A snapshot of shard \(shard) is damaged. This node writes a new one. No message is lost. Check the disk.",
+        ["shard": number, "error": LogValue(reason)])
+    case .snapshotReplaced:
+      log.info("snapshot-replaced", "A new snapshot of shard \(shard) has replaced the damaged one.", ["shard": number])
+    case .unreadable(let reason):
+      log.error(
+        "unreadable",
+        "The files of shard \(shard) cannot be read, so this node serves only its other shards. Check the disk and the folder shards/\(shard),"
+          + " then restart the node. See 'Damage' in docs/operate/operations.md.",
+        ["shard": number, "error": LogValue(reason)])
+    case .outdated(let reason):
+      log.info(
+        "outdated",
+        "This broker cannot continue its log of shard \(shard). It copies the whole log from the other brokers.",
+        ["shard": number, "reason": LogValue(reason)])
+    case .full:
+      log.error(
+        "disk-full",
+        "The disk is full. Shard \(shard) stores no messages here until there is free space. Delete topics or other files.",
+        ["shard": number])
+    case .spaceAvailable:
+      log.info("disk-has-room", "The disk has free space again. Shard \(shard) accepts publishes.", ["shard": number])
+    case .snapshotWritten(let offset):
+      log.debug("snapshot", nil, ["shard": number, "offset": LogValue(Int(offset.value))])
+    case .snapshotRefused(let offset):
+      log.warning(
+        "snapshot-refused", "Cannot write a snapshot of shard \(shard); retrying. Check the disk.",
+        ["shard": number, "offset": LogValue(Int(offset.value))])
+    case .trimmed(let first): log.debug("trimmed", nil, ["shard": number, "first": LogValue(Int(first.value))])
+    case .erased(let bytes):
+      log.debug("erased", "Removed deleted messages from the disk.", ["shard": number, "bytes": LogValue(bytes)])
+    case .becameLeader(let term):
+      log.debug("leads", "This broker leads shard \(shard).", ["shard": number, "term": LogValue(Int(term))])
+    case .steppedDown(let term):
+      log.info(
+        "leads-no-more", "This broker no longer leads shard \(shard). The shard elects another leader.",
+        ["shard": number, "term": LogValue(Int(term))])
+    case .leaderChanged, .membershipChanged: break
+    case .membersUnreachable(let nodes):
+      log.debug(
+        "members-unanswered",
+        "The members of shard \(shard) do not change yet."
+          + " No answer from \(nodes.map { sharedState.name(of: $0) }.joined(separator: ", ")).",
+        ["shard": number])
+    case .snapshotInstalled(let offset):
+      log.info(
+        "snapshot-installed", "The replica of shard \(shard) was far behind and has received the leader's snapshot.",
+        ["shard": number, "offset": LogValue(Int(offset.value))])
+    case .rebuilding:
+      log.warning(
+        "repairing", "This broker deletes its replica of shard \(shard) and copies it again from the other brokers.",
+        ["shard": number])
+    case .repaired:
+      log.info("repaired", "The replica of shard \(shard) is complete again and votes.", ["shard": number])
+    case .diverged(let divergence):
+      log.error(
+        "diverged", "Shard \(shard) has \(description(of: divergence)).",
+        [
+          "shard": number, "offset": LogValue(Int(divergence.offset.value)), "leader": LogValue(divergence.leader),
+          "term": LogValue(Int(clamping: divergence.term)),
+        ])
+    case .disputed(let offset, let node):
+      log.warning(
+        "disputed",
+        "\(sharedState.name(of: node)) leads shard \(shard) but lacks messages that are committed here. This broker does not follow it."
+          + " The majority decides which version remains.",
+        ["shard": number, "offset": LogValue(Int(offset.value)), "from": LogValue(node)])
+    case .leaderContradictsItself(let offset, let node):
+      log.error(
+        "contradiction",
+        "\(sharedState.name(of: node)) leads shard \(shard) but contradicts earlier entries of the same term. This broker ignores it."
+          + " Check the disk of \(sharedState.name(of: node)).",
+        ["shard": number, "offset": LogValue(Int(offset.value)), "from": LogValue(node)])
+    case .closed, .settingsLearned: break
+    }
+  }
+}
+
+extension NodePlan {
+  /// The space that messages can use, and when it will be used up. Nil on a node that stores no shards.
+  func disk(at now: Instant) -> (freeBytes: Int, secondsUntilFull: Int?)? {
+    guard let free = store?.directory.reserve.space.freeBytes else { return nil }
+    return (free, sharedState.history.secondsUntilFull(freeBytes: free, at: now))
+  }
+
+  /// How many clients the node accepts now. It changes with the number of other nodes.
+  var connectionLimit: Int {
+    let peers = sharedState.peers.members.count { $0.status != .left }
+    return min(
+      edge.maximumConnections,
+      DescriptorBudget.connections(within: machine.descriptorLimit(), configuration, shards: shardCount, peers: peers))
+  }
+
+  /// Why a restored broker does not serve yet, or nil.
+  var missingBrokers: String? {
+    guard clusterPlan.awaitsBrokers, !sharedState.hasMetBrokers else { return nil }
+    return
+      "\(configuration.name) has the only copy of the data, and waits until \(configuration.expectedBrokers) brokers run:"
+      + " start the others with empty directories, or change --bootstrap-expect"
+  }
+}
+
+/// A bound address for clients, and its protocol.
+struct ClientListener: Sendable {
+  let listener: any Listener
+  let speaks: ListenerProtocol
+  let isEncrypted: Bool
+  /// Whether trusted proxies begin with the PROXY protocol.
+  let hasProxyHeader: Bool
+}
+
+/// State that the reactors and the main thread share. Not used on hot paths.
+final class NodeSharedState: Sendable {
+  private struct State {
+    var openedReactors = 0
+    var endedReactors = 0
+    var idleReactors: Set<Int> = []
+    var failure: String?
+    var joinedCluster: ClusterDescription?
+    var peers = PeerView()
+    var formationStatus = "This node is not in a cluster yet: it is searching for other nodes."
+    var hasMetBrokers = false
+    var clockProblem: String?
+    var isClockSettled = false
+    var history = StatusHistory()
+    var fitness = OwnFitness()
+  }
+
+  private let state = Mutex(State())
+  private let draining = Atomic<Bool>(false)
+  private let stopping = Atomic<Bool>(false)
+  private let left = Atomic<Bool>(false)
+  private let changes = Atomic<UInt64>(0)
+  private let pushes = Atomic<UInt64>(0)
+
+  func reactorOpened() { state.withLock { $0.openedReactors += 1 } }
+  func reactorEnded() { state.withLock { $0.endedReactors += 1 } }
+  func failed(_ reason: String) { state.withLock { if $0.failure == nil { $0.failure = reason } } }
+
+  /// The node, which had no cluster, now belongs to this one.
+  func setJoinedCluster(_ cluster: ClusterDescription) {
+    state.withLock { if $0.joinedCluster == nil { $0.joinedCluster = cluster } }
+  }
+  var joinedCluster: ClusterDescription? { state.withLock { $0.joinedCluster } }
+
+  /// The name of a node, or its identifier if the name is unknown.
+  func name(of node: NodeID) -> String { peers.member(node)?.name ?? "node \(node)" }
+
+  func setPeers(_ peers: PeerView) { state.withLock { $0.peers = peers } }
+  var peers: PeerView { state.withLock { $0.peers } }
+
+  var history: StatusHistory { state.withLock { $0.history } }
+  func addToHistory(_ json: Bytes, freeBytes: Int?, at now: Instant) {
+    state.withLock { $0.history.add(json, freeBytes: freeBytes, at: now) }
+  }
+
+  /// Why a node is not in a cluster yet, as a sentence.
+  var formationStatus: String { state.withLock { $0.formationStatus } }
+  func setFormationStatus(_ status: String) { state.withLock { $0.formationStatus = status } }
+
+  /// The brokers that `ClusterPlan.awaitsBrokers` stands for have come.
+  var hasMetBrokers: Bool { state.withLock { $0.hasMetBrokers } }
+  func metBrokers() { state.withLock { $0.hasMetBrokers = true } }
+
+  /// What is wrong with this machine's clock, as a sentence.
+  var clockProblem: String? { state.withLock { $0.clockProblem } }
+  var isClockSettled: Bool { state.withLock { $0.isClockSettled } }
+  func setClock(problem: String?, isSettled: Bool) {
+    state.withLock {
+      $0.clockProblem = problem
+      $0.isClockSettled = isSettled
+    }
+  }
+
+  var fitness: OwnFitness { state.withLock { $0.fitness } }
+  func setFitness(_ fitness: OwnFitness) { state.withLock { $0.fitness = fitness } }
+
+  /// Whether a reactor of a stopping node has no clients left.
+  func setIdle(_ isIdle: Bool, at index: Int) {
+    state.withLock { if isIdle { $0.idleReactors.insert(index) } else { $0.idleReactors.remove(index) } }
+  }
+  var idleCount: Int { state.withLock { $0.idleReactors.count } }
+
+  var openedCount: Int { state.withLock { $0.openedReactors } }
+  var endedCount: Int { state.withLock { $0.endedReactors } }
+  var failure: String? { state.withLock { $0.failure } }
+
+  var isDraining: Bool { draining.load(ordering: .relaxed) }
+  func beginDraining() {
+    stopping.store(true, ordering: .relaxed)
+    draining.store(true, ordering: .relaxed)
+    // Reactors that were idle before must report it again, because clients may have connected since.
+    state.withLock { $0.idleReactors.removeAll() }
+    statusChanged()
+  }
+
+  /// Drains or resumes the node as the operator requested. A stopping node continues to drain.
+  func setDraining(_ isDraining: Bool) {
+    guard !isStopping else { return }
+    draining.store(isDraining, ordering: .relaxed)
+    statusChanged()
+  }
+
+  /// Whether the process is stopping.
+  var isStopping: Bool { stopping.load(ordering: .relaxed) }
+
+  /// The node has left the cluster and no longer stores anything.
+  func leftCluster() { left.store(true, ordering: .relaxed) }
+  var hasLeftCluster: Bool { left.load(ordering: .relaxed) }
+
+  /// Something changed that subscribers should see before the next full second, such as a new leader or a dead node.
+  func statusChanged() { changes.add(1, ordering: .relaxed) }
+  var statusChangeCount: UInt64 { changes.load(ordering: .relaxed) }
+
+  /// The other nodes have the change. All reactors now send the status to their subscribers.
+  func requestStatusPush() { pushes.add(1, ordering: .relaxed) }
+  var statusPushCount: UInt64 { pushes.load(ordering: .relaxed) }
+}

@@ -1,0 +1,182 @@
+internal import Access
+internal import Broker
+internal import Configuration
+internal import Core
+internal import Edge
+internal import EdgeKit
+internal import Feeds
+internal import Hosting
+internal import Logging
+internal import Placement
+internal import Raft
+internal import Replica
+internal import Wire
+
+/// The reports of a reactor, and the pages that combine the reports of all reactors.
+extension NodeReactor {
+  func report(withGauges: Bool) -> ReactorReport {
+    let edge = edge.report()
+    return ReactorReport(
+      index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
+      rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
+      routing: routing.counters, clusterPort: clusterService?.peers.portReport)
+  }
+
+  /// Calls `then` when all reactors have sent their reports.
+  private func collectReports(withGauges: Bool = false, then: @escaping ([ReactorReport]) -> Void) {
+    let ticket = pendingReports.add(([], then), on: index)
+    for reactor in 0..<plan.reactors { send(.requestReport(ticket, withGauges: withGauges), to: reactor) }
+  }
+
+  func receive(_ report: ReactorReport, for ticket: ResponseTicket) {
+    pendingReports[ticket]?.reports.append(report)
+    guard pendingReports[ticket]?.reports.count == plan.reactors, let (reports, then) = pendingReports[ticket].take()
+    else { return }
+    then(reports.sorted { $0.index < $1.index })
+  }
+
+  /// Sends this node's report to the other nodes.
+  func shareReport() {
+    collectReports { [unowned self] reports in
+      clusterService?.timekeeper.voters = Set(reports.flatMap { $0.shards.flatMap(\.raft.membership.voters) })
+      clusterService?.fitness.observe(reports.flatMap(\.shards))
+      let report = makeNodeReport(reports)
+      clusterService?.shareReport(report)
+      if plan.sharedState.history.isDue(at: loop.now) {
+        let sample = StatusPage(plan: plan, own: report, peers: plan.sharedState.peers).renderSample(at: loop.wallTime)
+        plan.sharedState.addToHistory(sample, freeBytes: plan.disk(at: loop.now)?.freeBytes, at: loop.now)
+      }
+      if statusNotifier.finishUpdate() { plan.sharedState.requestStatusPush() }
+    }
+  }
+
+  private func makeStatus(_ reports: [ReactorReport]) -> StatusPage {
+    StatusPage(plan: plan, own: makeNodeReport(reports), peers: plan.sharedState.peers)
+  }
+
+  private func makeNodeReport(_ reports: [ReactorReport]) -> NodeReport {
+    NodeReportBuilder(plan: plan, reports: reports, now: loop.now, clock: plan.machine.systemTime()).build()
+  }
+}
+
+extension NodeReactor: NodeServices {
+  func status(then: @escaping (Bytes) -> Void) { collectReports { [unowned self] in then(makeStatus($0).render()) } }
+
+  func metrics(then: @escaping (Bytes) -> Void) {
+    collectReports(withGauges: true) { [unowned self] in
+      let status = makeStatus($0)
+      then(
+        MetricsPage(
+          plan: plan, reports: $0, health: status.health, differences: status.differences.count, now: loop.now
+        ).render())
+    }
+  }
+
+  func summary(then: @escaping (NodeSummary) -> Void) {
+    collectReports { [unowned self] in then(NodeSummary($0, makeStatus($0), at: loop.now)) }
+  }
+
+  func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {
+    plan.log.warning(event, message, fields)
+  }
+
+  func webPoster(to url: String) -> any WebPoster { PostingThread(to: url, for: self) }
+
+  func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) {
+    let mailbox = loop.mailbox
+    plan.access?.check(credentials) { mailbox.post(.credentialsChecked(number, $0)) }
+  }
+
+  var passwordGate: (any SharedPasswordGate)? { plan.access?.passwordGate }
+
+  func deliver(_ turn: PasswordGate.Turn) { send(.passwordTurn(turn), to: Int(turn.loop)) }
+
+  func replaceToken(ofStream number: UInt64, by token: Bytes) {
+    for reactor in 0..<plan.reactors { send(.replaceToken(ofStream: number, by: token), to: reactor) }
+  }
+
+  func share(_ stored: StoredAccess, restricts: Bool) {
+    plan.edge.access.replace(stored, restricts: restricts)
+    for reactor in 0..<plan.reactors { send(.accessChanged, to: reactor) }
+  }
+
+  func awaitMaintenance(
+    within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void
+  ) {
+    maintenanceRequests.add((isWanted, then), until: loop.now + wait)
+  }
+
+  func answer(_ ticket: ResponseTicket, _ result: Result<Bytes, Problem>) { pendingAnswers[ticket].take()?(result) }
+
+  /// Runs with every tick. Checks the status while requests are waiting.
+  func tickMaintenanceRequests() {
+    guard !maintenanceRequests.isEmpty, !isClosing,
+      loop.now - maintenanceCheckedAt >= NodeReactor.maintenanceCheckInterval
+    else { return }
+    maintenanceCheckedAt = loop.now
+    collectReports { [unowned self] in answerMaintenanceRequests(makeStatus($0).health) }
+  }
+
+  private func answerMaintenanceRequests(_ health: ClusterHealth) {
+    maintenanceRequests.removeAll { !$0.isWanted() }
+    for (request, result) in maintenanceRequests.evaluate(health, at: loop.now) {
+      switch result {
+      case .safe: request.then(.success(Bytes(completeText)))
+      case .unsafe(let reasons):
+        request.then(
+          .failure(Problem(.unavailable, "Do not stop or replace a broker now: \(reasons.joined(separator: "; ")).")))
+      }
+    }
+  }
+
+  /// With fewer than three replicas, no broker can ever stop safely. An upgrade must still know when the last one is
+  /// back.
+  private var completeText: String {
+    guard plan.configuration.isClustered, plan.replicas < 3 else { return "safe to continue" }
+    return "all replicas are complete, but with --replicas \(plan.replicas), publishing stops while a broker is stopped"
+  }
+
+  func report(_ refusal: Refusal, count: Int) {
+    let client = refusal.client
+    let texts = [
+      ("reason", refusal.reason.name), ("client", client.name), ("user", client.user),
+      ("address", client.address.host ?? ""),
+      ("topic", refusal.topic), ("transport", client.transport),
+    ]
+    let fields =
+      [("refusals", LogValue.number(count))] + texts.filter { !$0.1.isEmpty }.map { ($0.0, LogValue.text($0.1)) }
+    let more = count == 1 ? "" : " This is the last of \(count) such refusals."
+    if refusal.reason == .credentials {
+      plan.log.write(.warning, "sign-in-refused", "A client could not sign in: \(refusal.detail)\(more)", fields)
+    } else {
+      plan.log.write(.info, "refused", "A client was refused: \(refusal.detailForLog)\(more)", fields)
+    }
+  }
+
+  func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void) {
+    guard plan.clusterPlan.port != nil else {
+      let detail =
+        "This is a standalone node: no other node can take over its shards and clients. To stop it, send it SIGTERM."
+      return then(.failure(Problem(.conflict, detail)))
+    }
+    guard plan.hasCluster else { return then(.failure(Problem(.unavailable, plan.sharedState.formationStatus))) }
+    send(.adminCommand(command, node, pendingAnswers.add(then, on: index)), to: 0)
+  }
+
+  var notReadyReason: String? {
+    if isClosing || isDraining { return "The node is draining. Use another node." }
+    if !plan.hasCluster { return plan.sharedState.formationStatus }
+    if let missing = plan.missingBrokers { return missing + "." }
+    if !routing.hasReachableBroker {
+      return
+        "The node cannot reach any broker. Start a broker, or check the network. If the brokers were restored from a backup, restart this node."
+    }
+    if edge.accessControl?.policy.stored.isComplete == false {
+      return
+        "The node waits for the revocations and devices of its cluster, so clients cannot sign in. Shard 0 needs a leader."
+    }
+    return plan.sharedState.fitness.notReadyReason
+  }
+
+  var isDraining: Bool { plan.sharedState.isDraining }
+}

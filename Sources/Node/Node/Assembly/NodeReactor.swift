@@ -1,0 +1,385 @@
+internal import Broker
+internal import Clocks
+internal import Configuration
+internal import Core
+internal import Edge
+internal import EdgeKit
+internal import Feeds
+internal import Hosting
+internal import Links
+internal import Logging
+internal import Placement
+internal import Raft
+internal import Replica
+internal import Wire
+
+/// One reactor of a node: an edge, and the shards that this reactor owns. They call each other directly on the same
+/// thread, and exchange mailbox messages between threads. A router connects the edge with all brokers, and the first
+/// reactor represents the node in its cluster.
+///
+/// ```
+///   sockets ─▶ EdgeReactor ─ requests ─▶ BrokerReactor ─▶ journal threads
+///                   ▲                         │
+///                   └──── replies, pushes ◀───┘         other reactors: Mailbox
+/// ```
+final class NodeReactor: EventLoopApplication {
+  typealias MailboxMessage = ReactorMessage
+
+  static let listenerKind: UInt8 = 2
+  static let brokerTimer: UInt8 = 3
+  static let listenerTimer: UInt8 = 4
+  static let tickPeriod = TimeSpan.milliseconds(50)
+  /// A second timer of the kind `brokerTimer`.
+  private static let snapshotTimer = PollToken(kind: brokerTimer, SlotKey(index: 1, generation: 0))
+  private static let snapshotPause = TimeSpan.milliseconds(1)
+  static let maintenanceCheckInterval = TimeSpan.milliseconds(250)
+  /// The maximum number of times that edge and shards exchange messages in one turn. The rest waits for the next turn.
+  static let maximumExchangesPerTurn = 8
+
+  let loop: EventLoop<NodeReactor>
+  let plan: NodePlan
+  let index: Int
+  private var acceptors: [(box: ListenerBox, listener: ClientListener)] = []
+  var edge: EdgeReactor!
+  private let clientHost: ClientHost
+  /// nil if the node stores no shards.
+  var broker: BrokerReactor?
+  var routing: EdgeRouting!
+  /// Only on the first reactor.
+  var clusterService: ClusterService?
+  /// Messages for other nodes, collected during this turn.
+  var peerOutbox = PeerOutbox()
+  var localReplies: [ShardReply] = []
+  var outgoing: [[ReactorMessage]]
+  private var isSnapshotTimerSet = false
+  var isClosing = false
+  var pendingReports = Waiting<(reports: [ReactorReport], then: ([ReactorReport]) -> Void)>()
+  var pendingAnswers = Waiting<(Result<Bytes, Problem>) -> Void>()
+  var pendingQuestions: [PendingQuestion] = []
+  /// Updated once a second.
+  var rateMeter = RateMeter()
+  var latencyWindow: LatencyWindow!
+  private var lastSecondAt: Instant
+  var statusNotifier: StatusNotifier
+  var maintenanceRequests = SafetyCheckQueue<(isWanted: () -> Bool, then: (Result<Bytes, Problem>) -> Void)>()
+  var maintenanceCheckedAt = Instant.zero
+
+  init(plan: NodePlan, loop: EventLoop<NodeReactor>) {
+    self.plan = plan
+    self.loop = loop
+    index = loop.index
+    clientHost = ClientHost(loop: loop, plan: plan)
+    lastSecondAt = loop.now
+    statusNotifier = StatusNotifier(at: loop.now)
+    outgoing = [[ReactorMessage]](repeating: [], count: plan.reactors)
+  }
+
+  // MARK: Start and stop
+
+  func started(on loop: EventLoop<NodeReactor>) {
+    let mailbox = loop.mailbox
+    if let store = plan.store, plan.hasCluster { broker = makeBroker(store, mailbox) }
+    edge = EdgeReactor(
+      edge: EdgeReactorID(UInt32(index)), settings: plan.edge, plugins: plan.plugins + [SettingsRoutes(plan: plan)],
+      host: clientHost, nodeServices: self, shards: self)
+    edge.setTimeUsable(false)
+    edge.use(plan.settings.current)
+    edge.limitConnections(to: plan.connectionLimit)
+    latencyWindow = LatencyWindow(at: loop.now, transports: edge.latencies.count)
+    var router = plan.configuration.router
+    router.reads.pages = plan.configuration.memory.pages(
+      routes: plan.shardCount * plan.configuration.reactors, atMost: router.reads.pages)
+    routing = EdgeRouting(shards: plan.shardCount, settings: router, seed: plan.seed &+ 77 &* UInt64(index)) {
+      [unowned self] in
+      send($0)
+    }
+    if broker != nil, !plan.clusterPlan.awaitsBrokers { routing.brokerConnected(plan.node) }
+    if index == 0 {
+      clusterService = ClusterService(
+        plan: plan, loop: loop, ask: { [unowned self] shard, request in send(request, to: shard) },
+        post: { [unowned self] message, reactor in
+          if reactor == index { handle(message) } else { outgoing[reactor].append(message) }
+        })
+    }
+    do throws(BrokerError) {
+      try broker?.open(at: loop.now)
+    } catch {
+      plan.sharedState.failed(error.description)
+      loop.stop()
+      return
+    }
+    if let broker { clusterService?.timekeeper.voters = Set(broker.statuses().flatMap(\.raft.membership.voters)) }
+    scheduleTick()
+    plan.sharedState.reactorOpened()
+  }
+
+  private func makeBroker(_ store: BrokerStore, _ mailbox: Mailbox<ReactorMessage>) -> BrokerReactor {
+    let shards = (0..<plan.shardCount).map { ShardID($0) }.filter { plan.owner(of: $0) == index && plan.holds($0) }
+    var settings = plan.broker
+    settings.ownEdge = EdgeReactorID(UInt32(index))
+    let broker = BrokerReactor(
+      shards: shards, store: store, settings: settings, seed: plan.seed, postToSelf: { mailbox.post(.broker($0)) },
+      postToEdge: { [unowned self] edge, replies in
+        if RemoteEdges.isRemote(edge) {
+          if let port = clusterService?.port {
+            port.answer(replies, to: edge)
+          } else {
+            outgoing[0].append(.toRemoteEdge(edge, replies))
+          }
+        } else if Int(edge.value) == index {
+          localReplies.append(contentsOf: replies)
+        } else {
+          outgoing[Int(edge.value)].append(.localReplies(replies))
+        }
+      },
+      postToPeer: { [unowned self] node, shard, message in peerOutbox.add(message, of: shard, to: node) },
+      postOrder: { [unowned self] node, shard, order in peerOutbox.add(.order(shard, order), to: node) },
+      onFact: { [unowned self] shard, fact in
+        plan.logEvent(of: shard, fact)
+        if fact.changesStatus { plan.sharedState.statusChanged() }
+        if case .settingsLearned(let settings) = fact { plan.learn(settings) }
+        if case .becameLeader = fact { send(.announceLeadership(shard), to: 0) }
+        if case .leaderChanged(let leader?, _) = fact { routing.setLeader(leader, of: shard, at: loop.now) }
+      })
+    broker.onReplicaChange = { [unowned self] shard, move in plan.logEvent(of: shard, move) }
+    return broker
+  }
+
+  func stopped() {
+    for (box, _) in acceptors { box.close() }
+    // If the node restarts its reactors as a member of its cluster, the old connections would lead nowhere.
+    edge.closeAll()
+    clusterService?.port?.close()
+    plan.sharedState.reactorEnded()
+  }
+
+  private func startServing() {
+    broker?.isNodeStarting = false
+    for listener in plan.listeners[index] {
+      // TLS has no response for "busy" before the handshake, so the connection is only closed.
+      let box = ListenerBox(
+        listener.listener, rejectionResponse: listener.isEncrypted ? [] : Array(listener.speaks.busyResponse.utf8))
+      do throws(SystemError) {
+        try loop.startAccepting(box.acceptor, token(of: acceptors.count))
+        acceptors.append((box, listener))
+      } catch {
+        plan.log.error(
+          "listen", "The node cannot accept clients on one of its addresses. Restart the node.",
+          ["error": LogValue(error)])
+      }
+    }
+    do throws(SystemError) {
+      try clusterService?.start()
+    } catch {
+      plan.sharedState.failed("The node stops, because it cannot use the cluster port: \(error)")
+    }
+  }
+
+  private func token(of listener: Int) -> PollToken {
+    PollToken(kind: Self.listenerKind, SlotKey(index: UInt32(listener), generation: 0))
+  }
+
+  // MARK: Events
+
+  func ready(_ token: PollToken, _ readiness: Readiness) {
+    switch token.kind {
+    case EdgeReactor.connectionKind:
+      clientHost.encryption?.socketReady(token)
+      edge.socketReady(of: token.slot, SocketEvents(rawValue: readiness.rawValue))
+    case Self.listenerKind: accept(Int(token.slot.index))
+    default: clusterService?.port?.ready(token, readiness)
+    }
+  }
+
+  private func accept(_ listener: Int) {
+    guard listener < acceptors.count, !isClosing else { return }
+    let key = TimerKey(PollToken(kind: Self.listenerTimer, SlotKey(index: UInt32(listener), generation: 0)).rawValue)
+    let clientProtocol = acceptors[listener].listener.speaks
+    let encryption = acceptors[listener].listener.isEncrypted ? clientHost.encryption : nil
+    let hasProxyHeader = acceptors[listener].listener.hasProxyHeader
+    let outcome = loop.accept(&acceptors[listener].box.acceptor, resumeKey: key) { descriptor, peer in
+      encryption?.encrypt(descriptor, for: clientProtocol)
+      edge.accept(
+        ClientSocket(descriptor.rawValue), from: RemoteAddress(peer), speaking: clientProtocol,
+        hasProxyHeader: hasProxyHeader)
+    }
+    if case .paused(let error) = outcome {
+      plan.log.warning(
+        "accept-paused",
+        "No file descriptors are left, so new connections wait. Raise the limit of open files, or add nodes.",
+        ["error": LogValue(error)])
+    }
+  }
+
+  func expired(_ timer: TimerKey) {
+    let token = PollToken(rawValue: timer.rawValue)
+    switch token.kind {
+    case Self.brokerTimer where token.slot == Self.snapshotTimer.slot:
+      isSnapshotTimerSet = false
+      broker?.continueSnapshot(at: loop.now)
+      scheduleSnapshotPart()
+    case Self.brokerTimer:
+      broker?.tick(at: loop.now, wall: loop.wallTime)
+      scheduleSnapshotPart()
+      routing.tick(at: loop.now)
+      clusterService?.tick()
+      if isClosing, broker?.isClosed ?? true { loop.stop() }
+      plan.sharedState.setIdle(plan.sharedState.isStopping && edge.connectionCount == 0, at: index)
+      tickEverySecond()
+      tickStatusNotifier()
+      tickMaintenanceRequests()
+      finishDueQuestions()
+      scheduleTick()
+    case Self.listenerTimer:
+      let listener = Int(token.slot.index)
+      guard listener < acceptors.count, !isClosing else { return }
+      do throws(SystemError) {
+        try loop.resumeAccepting(&acceptors[listener].box.acceptor, self.token(of: listener))
+      } catch {
+        plan.log.error(
+          "listen", "The node no longer accepts clients on one of its addresses. Restart the node.",
+          ["error": LogValue(error)])
+      }
+    default:
+      if ClusterPort.ownsTimer(token.kind) { clusterService?.port?.expired(timer) } else { edge.timerFired(timer) }
+    }
+  }
+
+  private func scheduleTick() {
+    _ = loop.schedule(TimerKey(PollToken(kind: Self.brokerTimer).rawValue), at: loop.now + Self.tickPeriod)
+  }
+
+  private func scheduleSnapshotPart() {
+    guard !isSnapshotTimerSet, broker?.isEncodingSnapshot == true else { return }
+    isSnapshotTimerSet = true
+    _ = loop.schedule(TimerKey(Self.snapshotTimer.rawValue), at: loop.now + Self.snapshotPause)
+  }
+
+  private func tickEverySecond() {
+    let elapsed = loop.now - lastSecondAt
+    guard elapsed >= TimeSpan.seconds(1) else { return }
+    lastSecondAt = loop.now
+    clientHost.encryption?.closeExpired()
+    edge.limitConnections(to: plan.connectionLimit)
+    let totals = edge.totals
+    rateMeter.sample(published: totals.published, delivered: totals.delivered, over: elapsed)
+    latencyWindow.sample(edge.latencies, at: loop.now)
+    if clusterService != nil { shareReport() }
+    edge.statusChanged()
+  }
+
+  /// Sends changes of the status immediately instead of once a second. The first reactor, which has the cluster port,
+  /// informs the other nodes first. Then all reactors send the status to their subscribers.
+  private func tickStatusNotifier() {
+    if index == 0, statusNotifier.beginUpdateIfDue(changeCount: plan.sharedState.statusChangeCount, at: loop.now) {
+      shareReport()
+    }
+    if statusNotifier.hasNewPush(pushCount: plan.sharedState.statusPushCount) { edge.statusChanged() }
+  }
+
+  func received(_ messages: inout [ReactorMessage]) {
+    for message in messages { handle(message) }
+  }
+
+  private func handle(_ mailboxMessage: ReactorMessage) {
+    switch mailboxMessage {
+    case .broker(let brokerMessage): broker?.receive(brokerMessage, at: loop.now, wall: loop.wallTime)
+    case .localReplies(let replies): localReplies.append(contentsOf: replies)
+    case .brokerReplies(let replies, let node): routing.receive(replies, from: node, at: loop.now)
+    case .brokerLink(let node, let isThere): handleBrokerLink(node, isThere)
+    case .setTime(let offset, let isUsable):
+      loop.setTime(offset: offset)
+      broker?.isTimeUsable = isUsable
+      edge.setTimeUsable(isUsable)
+    case .toPeer(let node, let messages): for message in messages { clusterService?.peers.send(message, to: node) }
+    case .toRemoteEdge(let edge, let replies): clusterService?.port?.answer(replies, to: edge)
+    case .joinAddresses(let addresses, let problems): clusterService?.port?.joinGossip(addresses, problems)
+    case .announceLeadership(let shard): clusterService?.announceLeadership(of: shard)
+    case .startServing: startServing()
+    case .requestReport(let request, let withGauges):
+      send(.report(report(withGauges: withGauges), request), to: request.reactor)
+    case .report(let report, let request): receive(report, for: request)
+    case .routeQuestion(let message): clusterService?.peers.route(message)
+    case .question(let message): receive(message)
+    case .drain(let window): drain(over: window)
+    case .handOff(let window): handOff(over: window)
+    case .resume: edge.resume()
+    case .settingsChanged: useSettings()
+    case .settingsSaved(let version, let problem): clusterService?.settings.saved(version, problem: problem)
+    case .accessChanged: edge.accessChanged()
+    case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
+    case .passwordTurn(let turn): edge.beginTurn(turn)
+    case .replaceToken(let number, let token): edge.replaceToken(ofStream: number, by: token)
+    case .adminCommand(let command, let name, let page):
+      clusterService?.membership.runAdminCommand(command, on: name, for: page)
+    case .adminResult(let ticket, let result): answer(ticket, result)
+    case .close: close()
+    }
+  }
+
+  private func useSettings() {
+    let settings = plan.settings.current
+    edge.use(settings)
+    broker?.use(settings)
+    clusterService?.settings.announce(settings)
+  }
+
+  private func handleBrokerLink(_ node: NodeID, _ isThere: Bool) {
+    if isThere {
+      routing.brokerConnected(node)
+    } else {
+      routing.brokerDisconnected(node, at: loop.now)
+    }
+  }
+
+  /// Refuses new clients, asks the existing ones to reconnect elsewhere, and transfers leaderships.
+  private func drain(over window: TimeSpan) {
+    closeAcceptors()
+    clusterService?.drain()
+    handOff(over: window)
+  }
+
+  /// Asks clients to reconnect elsewhere and transfers leaderships to other nodes.
+  private func handOff(over window: TimeSpan) {
+    edge.drain(over: window)
+    broker?.transferLeadership(at: loop.now)
+  }
+
+  private func closeAcceptors() {
+    for (box, _) in acceptors {
+      loop.unwatch(box.acceptor.source.descriptor)
+      box.close()
+    }
+    acceptors.removeAll()
+  }
+
+  private func close() {
+    guard !isClosing else { return }
+    isClosing = true
+    closeAcceptors()
+    edge.closeAll()
+    clusterService?.port?.gossip?.leave {}
+    broker?.close(at: loop.now, wall: loop.wallTime)
+  }
+
+  func turnEnded() {
+    broker?.continueReads(at: loop.now, wall: loop.wallTime)
+    var exchanges = 0
+    repeat {
+      edge.flushRequests()
+      routing.flush(at: loop.now)
+      // Other event loops may have nothing to do until they get these requests and replies.
+      flushMailboxes()
+      broker?.finishTurn(at: loop.now, wall: loop.wallTime)
+      flushMailboxes()
+      deliverReplies()
+      exchanges += 1
+    } while (edge.hasRequests || !localReplies.isEmpty || routing.needsFlush)
+      && exchanges < Self.maximumExchangesPerTurn
+    flushOutgoing()
+    edge.flushOutput()
+    flushOutgoing()
+    clusterService?.port?.links.flush()
+    if !localReplies.isEmpty || routing.hasReplies || broker?.hasQueuedReads == true { loop.requestImmediateTurn() }
+  }
+}

@@ -1,0 +1,76 @@
+internal import Configuration
+internal import Core
+internal import EdgeKit
+internal import Hosting
+
+/// Posts to one URL on a thread of its own, so that a server that hangs delays nothing else. The thread starts with the
+/// first post.
+final class PostingThread: WebPoster {
+  /// The longest time for one request, and the largest response.
+  private static let timeout = TimeSpan.seconds(15)
+  private static let maximumResponse = 1 << 20
+
+  private struct Post: Sendable {
+    let body: Bytes
+    let headers: [(name: String, value: String)]
+    let ticket: ResponseTicket
+  }
+
+  private unowned let reactor: NodeReactor
+  private let server: Result<any WebServer, UsageError>
+  private var queue: WorkQueue<Post>?
+
+  init(to url: String, for reactor: NodeReactor) {
+    self.reactor = reactor
+    do throws(UsageError) { server = .success(try reactor.plan.host.webServer(at: url)) } catch {
+      server = .failure(error)
+    }
+  }
+
+  var urlProblem: String? { if case .failure(let error) = server { error.problem } else { nil } }
+
+  func post(_ body: Bytes, headers: [(name: String, value: String)], then: @escaping (Problem?) -> Void) {
+    let ticket = reactor.pendingAnswers.add(
+      { if case .failure(let problem) = $0 { then(problem) } else { then(nil) } }, on: reactor.index)
+    do {
+      let queue = try queue ?? start(server.get())
+      self.queue = queue
+      queue.add(CollectionOfOne(Post(body: body, headers: headers, ticket: ticket)))
+    } catch {
+      reactor.loop.mailbox.post(
+        .adminResult(ticket, .failure(Problem(.unavailable, "The node cannot send the request: \(error)."))))
+    }
+  }
+
+  func close() { queue.take()?.finish() }
+
+  private func start(_ server: any WebServer) throws(SystemError) -> WorkQueue<Post> {
+    let queue = WorkQueue<Post>(for: reactor.plan.machine.makeThread(named: "post"))
+    let mailbox = reactor.loop.mailbox
+    try queue.thread.start {
+      let client = server.makeClient(timeout: PostingThread.timeout, maximumResponse: PostingThread.maximumResponse)
+      return {
+        var posts: [Post] = []
+        if queue.dequeueAll(into: &posts) == .closed { return .ended }
+        for post in posts { mailbox.post(.adminResult(post.ticket, PostingThread.send(post, with: client))) }
+        return posts.isEmpty ? .untilWoken : .atMost(.zero)
+      }
+    }
+    return queue
+  }
+
+  /// The body of the response is never passed on, so nobody can use a post to read from servers that only the node can
+  /// reach.
+  private static func send(_ post: Post, with client: any WebClient) -> Result<Bytes, Problem> {
+    let response: WebResponse
+    do throws(WebError) { response = try client.request(json: post.body, headers: post.headers) } catch {
+      return .failure(Problem(.internalError, "The request to the receiver failed: \(error.reason)"))
+    }
+    if (200..<300).contains(response.status) { return .success(Bytes()) }
+    let hint = (300..<400).contains(response.status) ? " Redirects are not followed; use the final URL." : ""
+    let kind: Problem.Kind = response.status == 429 ? .tooManyRequests : .internalError
+    var problem = Problem(kind, "The receiver answered with status \(response.status).\(hint)")
+    problem.retryAfterSeconds = response.retryAfter.map { $0.milliseconds / 1000 }
+    return .failure(problem)
+  }
+}

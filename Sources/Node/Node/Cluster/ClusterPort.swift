@@ -1,0 +1,158 @@
+internal import Clocks
+internal import Configuration
+internal import Core
+internal import Feeds
+internal import Gossip
+internal import Hosting
+internal import Links
+internal import Logging
+internal import Sealing
+internal import Wire
+
+/// The sockets through which a node talks to other nodes: links over TCP, and gossip over UDP.
+final class ClusterPort {
+  struct Plan: Sendable {
+    let secret: ClusterSecret
+    let join: [Endpoint]
+    /// Already bound.
+    let listener: any Listener
+    let datagrams: any DatagramSocket
+    /// Resolves the names in `join`, which can block.
+    let resolver: Worker
+    /// The address that other nodes connect to.
+    let advertisedAddress: SocketAddress
+    /// Increases with every start.
+    let incarnation: UInt64
+  }
+
+  private static let listenerKind: UInt8 = 6
+  private static let listenerTimer: UInt8 = 7
+
+  let plan: Plan
+  let links: LinkPort
+  /// nil until the node has started.
+  private(set) var gossip: GossipPort?
+  var remoteEdges = RemoteEdges()
+  /// The links on which other nodes can send requests.
+  var acceptedLinks: [(node: NodeID, connection: ConnectionID)] = []
+  private let node: NodePlan
+  private let loop: EventLoop<NodeReactor>
+  private let network: any LinkNetwork
+  private var acceptor: ListenerBox?
+  private var isResolving = false
+
+  init(_ plan: Plan, of node: NodePlan, loop: EventLoop<NodeReactor>, host: any LinkHost) {
+    self.plan = plan
+    self.node = node
+    self.loop = loop
+    network = node.connections.linkNetwork(on: loop)
+    let hello = NodeHello(
+      cluster: node.hasCluster ? node.cluster : nil, node: node.node, incarnation: plan.incarnation,
+      roles: node.clusterPlan.roles, shards: node.hasCluster ? node.shardMap : nil,
+      settings: node.hasCluster ? node.settings.current : nil,
+      name: node.configuration.name)
+    var settings = node.configuration.links
+    settings.liveBytes = node.configuration.memory.link(atMost: settings.liveBytes)
+    links = LinkPort(
+      settings: settings, network: network, own: hello, loop: loop, host: host, seed: node.seed ^ 0x11235)
+  }
+
+  // MARK: Start and stop
+
+  func start(as profile: MemberProfile, host: any GossipHost) throws(SystemError) {
+    let member = GossipNode(
+      id: node.node, address: GossipAddress(plan.advertisedAddress), profile: profile, seed: node.seed ^ 0x60551,
+      at: loop.now)
+    gossip = GossipPort(
+      node: member, secret: plan.secret, socket: plan.datagrams, links: links, loop: loop, host: host,
+      random: { [machine = node.machine] in machine.randomBytes(32) })
+    let box = ListenerBox(plan.listener, rejectionResponse: [])
+    try loop.startAccepting(box.acceptor, PollToken(kind: Self.listenerKind))
+    acceptor = box
+    try gossip?.start()
+  }
+
+  func close() {
+    if let acceptor = acceptor.take() {
+      loop.unwatch(acceptor.acceptor.source.descriptor)
+      acceptor.close()
+    }
+    links.close(sending: nil)
+    gossip?.close()
+  }
+
+  // MARK: Events of the event loop
+
+  static func ownsTimer(_ kind: UInt8) -> Bool {
+    LinkPort.kinds.contains(kind) || kind == GossipPort.kind || kind == listenerTimer
+  }
+
+  func ready(_ token: PollToken, _ readiness: Readiness) {
+    switch token.kind {
+    case Self.listenerKind: accept()
+    case GossipPort.kind: gossip?.ready(token, readiness)
+    case let kind: if LinkPort.kinds.contains(kind) { links.ready(token, readiness) }
+    }
+  }
+
+  func expired(_ timer: TimerKey) {
+    switch PollToken(rawValue: timer.rawValue).kind {
+    case Self.listenerTimer:
+      guard let acceptor else { return }
+      do throws(SystemError) {
+        try loop.resumeAccepting(&acceptor.acceptor, PollToken(kind: Self.listenerKind))
+      } catch {
+        node.log.error(
+          "cluster-port", "The cluster port has failed, so other nodes cannot connect to this one. Restart the node.",
+          ["error": LogValue(error)])
+      }
+    case GossipPort.kind: gossip?.expired(timer)
+    default: links.expired(timer)
+    }
+  }
+
+  private func accept() {
+    guard let acceptor else { return }
+    let key = TimerKey(PollToken(kind: Self.listenerTimer).rawValue)
+    _ = loop.accept(&acceptor.acceptor, resumeKey: key) { descriptor, address in
+      links.accepted(network.accept(descriptor), from: address)
+    }
+  }
+
+  // MARK: Other nodes
+
+  func answer(_ replies: [ShardReply], to edge: EdgeReactorID) {
+    guard let address = remoteEdges.address(of: edge) else { return }
+    for reply in replies {
+      guard case .push(let push) = reply else {
+        links.answer(.reply(edge: address.edge, reply), on: address.connection)
+        continue
+      }
+      for part in push.parts() { links.answer(.reply(edge: address.edge, .push(part)), on: address.connection) }
+    }
+  }
+
+  /// Each attempt resolves all names in `--join` again, and uses all addresses of a name. They arrive as a message.
+  func resolveJoinAddresses() {
+    guard !plan.join.isEmpty, !isResolving else { return }
+    isResolving = true
+    plan.resolver.perform { [mailbox = loop.mailbox, machine = node.machine, endpoints = plan.join] in
+      var found: [SocketAddress] = []
+      var problems: [String] = []
+      for endpoint in endpoints {
+        do throws(SystemError) {
+          for address in try machine.resolve(endpoint.address) where !found.contains(address) { found.append(address) }
+        } catch {
+          problems.append("\(endpoint): \(error)")
+        }
+      }
+      mailbox.post(.joinAddresses(found, problems))
+    }
+  }
+
+  func joinGossip(_ addresses: [SocketAddress], _ problems: [String]) {
+    isResolving = false
+    for problem in problems { node.log.debug("join", "Cannot resolve an address in --join: \(problem)") }
+    gossip?.join(addresses)
+  }
+}

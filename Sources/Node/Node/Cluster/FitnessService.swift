@@ -1,0 +1,204 @@
+internal import Broker
+internal import Configuration
+internal import Core
+internal import Disks
+internal import Journal
+internal import Logging
+internal import Placement
+internal import Replica
+
+/// What a node has found out about itself. All its event loops show it.
+struct OwnFitness: Sendable {
+  var reported = BrokerFitness()
+  /// What is wrong with the disk, as a sentence without a full stop.
+  var diskProblem: String?
+  /// Why clients should use another node.
+  var notReadyReason: String?
+}
+
+/// Finds out whether this node can do its work, tells its shards to hand over if other brokers can do it better, and
+/// logs why.
+///
+/// ```
+///   disk probe, pending reads and writes ─▶ disk ─┐
+///   reports of all nodes ─────────────────────────┴─▶ FitnessJudge ─▶ this node's report; the fitter brokers, for its shards
+/// ```
+final class FitnessService {
+  /// A disk hangs if a try of the probe takes longer than this, and longer than `syncsPerHang` recent syncs.
+  private static let probeLimit = TimeSpan.milliseconds(2500)
+  /// The same for a shard's own reads and writes, which can wait for those of all other shards.
+  private static let shardLimit = TimeSpan.seconds(6)
+  /// A disk fails if a shard has repeated its reads in vain for this time.
+  private static let failingReadsLimit = TimeSpan.seconds(1)
+  private static let syncsPerHang: Int64 = 8
+  /// A node is not ready after it has lacked leaders for this time. Elections and hand-overs are over by then.
+  private static let readinessDelay = TimeSpan.seconds(3)
+
+  private let peers: Peers
+  private var own = OwnFitness()
+  private var judge = FitnessJudge()
+  private var pauses = PauseWatch()
+  private var memories = BrokerMemories()
+  private var probeCount = 0
+  /// The ticks since the probe last ended a try. Unlike a clock, they stop while the process is paused.
+  private var ticksWithoutProbe: Int64 = 0
+  /// What the shards have found, although the probe may work.
+  private var shardProblem: (disk: BrokerFitness.Disk, text: String)?
+  private var isSlow = false
+  private var unservedSince: Instant?
+
+  init(_ peers: Peers) { self.peers = peers }
+
+  private var plan: NodePlan { peers.plan }
+  private var name: String { plan.configuration.name }
+
+  // MARK: The disk
+
+  /// Runs every 50 ms.
+  func tick() {
+    pauses.tick(at: peers.now)
+    guard let findings = plan.store?.probe.findings else { return }
+    ticksWithoutProbe = exchange(&probeCount, with: findings.count) == findings.count ? ticksWithoutProbe + 1 : 0
+    if ticksWithoutProbe == 0 { recordSyncTimes(findings.times) }
+    let wait = TimeSpan(
+      nanoseconds: ticksWithoutProbe * NodeReactor.tickPeriod.nanoseconds - DiskProbe.interval.nanoseconds)
+    if wait > hangLimit(atLeast: Self.probeLimit, sharers: 1) {
+      setDisk(.hangs, "hangs: a write does not end")
+    } else if let shardProblem, shardProblem.disk == .hangs || findings.failure == nil {
+      // Writes also wait for file descriptors. Only the probe's error tells the operator that the disk is not to blame.
+      let cause: String = findings.failure.map { "; \($0)" } ?? ""
+      setDisk(shardProblem.disk, shardProblem.text + cause)
+    } else if let failure = findings.failure {
+      setDisk(.fails, "cannot be used: \(failure)")
+    } else {
+      setDisk(.works, nil)
+    }
+    // The judge decides with the next report, which is due at once then.
+    if let due = judge.confirmsAt, judge.fitterBrokers.isEmpty, peers.now >= due { plan.sharedState.statusChanged() }
+  }
+
+  func observe(_ shards: [ReplicaStatus]) {
+    let limit = hangLimit(atLeast: Self.shardLimit, sharers: shards.count)
+    if shards.contains(where: { $0.diskWait > limit }) {
+      shardProblem = (.hangs, "hangs: reads or writes of a shard do not end")
+    } else if let failing = shards.first(where: {
+      $0.readsFailingSince.map { peers.now - $0 >= Self.failingReadsLimit } == true
+    }) {
+      shardProblem = (.fails, "cannot be used: the reads of shard \(failing.shard) fail")
+    } else {
+      shardProblem = nil
+    }
+  }
+
+  private func hangLimit(atLeast limit: TimeSpan, sharers: Int) -> TimeSpan {
+    max(
+      limit,
+      TimeSpan(nanoseconds: (own.reported.syncTimes?.shortest.nanoseconds ?? 0) * Self.syncsPerHang * Int64(sharers)))
+  }
+
+  private func recordSyncTimes(_ times: [TimeSpan]) {
+    guard times.count == DiskProbe.keptTimes, let shortest = times.min(), let longest = times.max() else { return }
+    own.reported.syncTimes = BrokerFitness.SyncTimes(shortest: shortest, longest: longest)
+    plan.sharedState.setFitness(own)
+    let fields: KeyValuePairs<String, LogValue> = ["milliseconds": LogValue(shortest.milliseconds)]
+    if !isSlow, shortest >= NodeView.slowSync {
+      isSlow = true
+      plan.log.warning(
+        "disk-slow",
+        "The disk of \(name) is slow, which delays publishes and elections. Check what else uses or throttles it.",
+        fields)
+    } else if isSlow, longest < NodeView.slowSync {
+      isSlow = false
+      plan.log.info("disk-fast", "The disk of \(name) is no longer slow.", fields)
+    }
+  }
+
+  private func setDisk(_ disk: BrokerFitness.Disk, _ text: String?) {
+    guard disk != own.reported.disk else { return }
+    own.reported.disk = disk
+    own.diskProblem = text.map { "the disk of \(name) \($0)" }
+    plan.sharedState.setFitness(own)
+    plan.sharedState.statusChanged()
+    guard let text else { return plan.log.info("disk-works", "The disk of \(name) works again.") }
+    let effect =
+      plan.configuration.isClustered
+      ? "Other brokers take over its shards if they can." : "Publishes and reads can fail."
+    plan.log.error("disk-unfit", "The disk of \(name) \(text). \(effect) Check the disk and its file system.")
+  }
+
+  // MARK: The cluster
+
+  /// Runs with every report of this node.
+  func update(_ status: StatusPage, _ health: ClusterHealth) {
+    guard plan.configuration.isClustered else { return }
+    if plan.store != nil {
+      judgeLeadership(status)
+      shareMemory(status)
+    }
+    judgeReadiness(status, health)
+    plan.sharedState.setFitness(own)
+  }
+
+  private func shareMemory(_ status: StatusPage) {
+    guard memories.update(status), let bytes = memories.smallest else { return }
+    peers.postToAll(.broker(.smallestMemory(MemoryBudget(bytes: bytes).shard(of: plan.shardCount))))
+  }
+
+  private func judgeLeadership(_ status: StatusPage) {
+    let nodes = status.nodes
+    // Without a report, the handicap of a broker is unknown.
+    let successors = nodes.prefix(status.reports.count).dropFirst().filter {
+      $0.isBroker && status.peers.member($0.id)?.isDraining == false
+    }
+    let before = judge.fitterBrokers
+    let wasReachable = judge.isReachable
+    let leadsShards = status.own.shards.contains(where: \.isLeader)
+    judge.update(own: nodes[0], nodes: nodes, successors: successors, leadsShards: leadsShards, at: peers.now)
+    reportHandicap()
+    if judge.isReachable != wasReachable { peers.postToAll(.broker(.reachable(judge.isReachable))) }
+    guard judge.fitterBrokers != before else { return }
+    peers.postToAll(.broker(.fitterBrokers(judge.fitterBrokers)))
+    guard before.isEmpty, leadsShards else { return }
+    let apart = nodes.filter { $0.unreachable.contains(plan.node) || $0.unsteady.contains(plan.node) }.map(\.name)
+    let path = apart.isEmpty ? nil : "\(apart.joined(separator: ", ")) cannot reach it; check the network between them"
+    let reason = own.diskProblem ?? path ?? nodes[0].slowDiskReason(among: nodes) ?? "other brokers are fitter"
+    plan.log.warning("hands-over", "\(name) hands its shards over to other brokers, because \(reason).")
+  }
+
+  private func reportHandicap() {
+    var handicap = judge.handicap
+    handicap.keepsPausing = pauses.keepsPausing
+    let before = exchange(&own.reported.handicap, with: handicap)
+    if handicap != before { plan.sharedState.statusChanged() }
+    guard handicap.keepsPausing, !before.keepsPausing else { return }
+    plan.log.warning(
+      "pauses",
+      "\(name) stands still again and again, so other brokers are preferred as leaders. Check the processors and memory of its machine."
+    )
+  }
+
+  private func judgeReadiness(_ status: StatusPage, _ health: ClusterHealth) {
+    let reason = reasonToUseAnotherNode(status, health)
+    unservedSince = reason == nil ? nil : unservedSince ?? peers.now
+    let lasting = unservedSince.map { peers.now - $0 >= Self.readinessDelay } == true ? reason : nil
+    if own.notReadyReason == nil, let lasting { plan.log.warning("not-ready", lasting) }
+    own.notReadyReason = lasting
+  }
+
+  /// If no node could serve more, an edge stays ready: its clients can still read, and a balancer would hide the status
+  /// that explains the outage. A broker without any leader cannot know whether the others have a majority without it.
+  private func reasonToUseAnotherNode(_ status: StatusPage, _ health: ClusterHealth) -> String? {
+    guard health.lacksLeaders else { return nil }
+    if plan.store != nil, health.lacksAllLeaders {
+      return
+        "This broker reaches no leader of any shard, so it cannot serve clients. Start the other brokers, or check the network to them."
+    }
+    let isAnotherLinkedToAll = status.reports.dropFirst().contains {
+      $0.unreachable.isEmpty && status.peers.member($0.node)?.servesClients == true
+    }
+    guard !status.own.unreachable.isEmpty, isAnotherLinkedToAll else { return nil }
+    let brokers = status.own.unreachable.map(plan.sharedState.name).joined(separator: ", ")
+    return
+      "This node cannot reach \(brokers), but other nodes can. Use another node, and check the network of this one."
+  }
+}

@@ -1,0 +1,159 @@
+internal import Broker
+internal import Core
+internal import Disks
+internal import Gossip
+internal import Hosting
+internal import Links
+internal import Logging
+internal import Placement
+internal import Wire
+
+/// Takes a node with an empty data directory into a cluster: brokers form a new one together, or join one that exists.
+final class JoinService {
+  private let peers: Peers
+  /// nil on edges and standalone nodes.
+  private var formation: ClusterFormation?
+  /// An existing cluster, as one of its brokers described it.
+  private var existingCluster: ClusterDescription?
+  /// Checks whether this broker can replace an earlier one.
+  private var replacementCheck = ReplacementCheck()
+
+  init(_ peers: Peers) {
+    self.peers = peers
+    guard cluster.isBroker, cluster.port != nil else { return }
+    formation = ClusterFormation(
+      id: plan.node, settings: cluster.formationSettings, record: cluster.formationRecord, seed: plan.seed, at: now)
+  }
+
+  private var plan: NodePlan { peers.plan }
+  private var cluster: ClusterPlan { plan.clusterPlan }
+  private var now: Instant { peers.now }
+
+  func tick() {
+    tickFormation()
+    awaitBrokers()
+  }
+
+  /// This node, which has no cluster, has opened a link to a broker.
+  func linked(to hello: NodeHello) {
+    guard let found = hello.cluster, let shards = hello.shards, let settings = hello.settings else { return }
+    let existing = ClusterDescription(cluster: found, shards: shards, settings: settings)
+    // A broker may be about to form this cluster itself. The formation decides when it can join.
+    if cluster.isBroker { existingCluster = existing } else { plan.sharedState.setJoinedCluster(existing) }
+  }
+
+  private func tickFormation() {
+    guard formation != nil else { return }
+    var output = ClusterFormationOutput()
+    formation?.updateCandidates(candidates, at: now, into: &output)
+    execute(output)
+    guard !plan.hasCluster, let status = formation?.status else { return }
+    if case .waitingToJoin(let cluster) = status, let existing = existingCluster, existing.cluster == cluster {
+      return joinExistingCluster(existing)
+    }
+    let description = status.describe { id in peers.members.first { $0.id == id }?.profile.name ?? "node \(id)" }
+    reportWaiting("This node is not in a cluster yet: \(description).")
+  }
+
+  /// Lets a restored broker serve when the brokers that it expects are there.
+  private func awaitBrokers() {
+    guard let missing = plan.missingBrokers else { return }
+    guard candidates.count + 1 >= cluster.formationSettings.expectedBrokers else { return reportWaiting(missing + ".") }
+    do throws(DataDirectoryError) {
+      try plan.store?.directory.write(.shardsCreated, DataDirectory.ShardOrigin.cluster.rawValue)
+    } catch {
+      return plan.sharedState.failed("The node stops, because it cannot write to its data directory: \(error)")
+    }
+    plan.sharedState.metBrokers()
+    peers.postToAll(.brokerLink(plan.node, isUp: true))
+  }
+
+  private func reportWaiting(_ message: String, isProblem: Bool = false) {
+    guard plan.sharedState.formationStatus != message else { return }
+    plan.sharedState.setFormationStatus(message)
+    if isProblem { plan.log.error("waiting", message) } else { plan.log.info("waiting", message) }
+  }
+
+  /// Joins an existing cluster, unless the cluster still needs the data of the broker that this one would replace.
+  private func joinExistingCluster(_ existing: ClusterDescription) {
+    let replaced = peers.members.first { member in
+      member.profile.role.ownsShards && member.profile.cluster == existing.cluster
+        && (SocketAddress(member.address) == cluster.port?.advertisedAddress
+          || (member.profile.name == peers.profile.name && !peers.reports.isRecent(member.id, at: now)))
+    }
+    guard let replaced else { return plan.sharedState.setJoinedCluster(existing) }
+    let name = replaced.profile.name
+    switch replacementCheck.evaluate(health(of: existing), at: now) {
+    case .join:
+      plan.log.info(
+        "replaces",
+        "This broker has an empty data directory and replaces \(name). It copies its shards from the other brokers."
+          + " Do not stop another broker before 'tidings status --wait 10m' succeeds.")
+      plan.sharedState.setJoinedCluster(existing)
+    case .wait:
+      reportWaiting("This broker will replace \(name). It first checks that no shard needs the old data of \(name).")
+    case .needsOldData(let shards):
+      reportWaiting(
+        "This broker has an empty data directory, and \(shards) of \(existing.shards.count) shards have no majority without the old data of \(name)."
+          + " Start it with the old directory, or start the other brokers that are down. Until then, it does not join and changes nothing.",
+        isProblem: true)
+    }
+  }
+
+  /// The state of the cluster without this broker, according to the reports of the others.
+  private func health(of existing: ClusterDescription) -> ClusterHealth {
+    let freshReports = peers.reports.fresh(at: now).filter { $0.node != plan.node }
+    let nodes = peers.members.filter { SocketAddress($0.address) != cluster.port?.advertisedAddress }.map { member in
+      NodeView(
+        id: member.id, name: member.profile.name, isBroker: member.profile.role.ownsShards,
+        state: member.status.isLive ? .alive : .dead)
+    }
+    return ClusterHealth(
+      shards: existing.shards.count, replicas: existing.settings.replicas, nodes: nodes,
+      reports: freshReports.flatMap(\.replicas))
+  }
+
+  func received(_ message: ClusterFormationMessage, from node: NodeID) {
+    guard formation != nil else { return }
+    var output = ClusterFormationOutput()
+    formation?.receive(message, from: node, at: now, into: &output)
+    execute(output)
+  }
+
+  private var candidates: [ClusterFormationCandidate] {
+    peers.members.filter { $0.profile.role.ownsShards && $0.status.isLive }.map {
+      ClusterFormationCandidate(
+        id: $0.id, expectedBrokers: Int($0.profile.bootstrapExpect), cluster: $0.profile.cluster)
+    }
+  }
+
+  private func execute(_ output: ClusterFormationOutput) {
+    if let record = output.record {
+      do throws(DataDirectoryError) {
+        try plan.store?.directory.write(.formation, FormationRecordText.text(of: record))
+      } catch {
+        // The node runs for a few more turns. It must not tell anybody of a decision that it will have forgotten.
+        formation = nil
+        return plan.sharedState.failed(
+          "The node stops, because it cannot save the new cluster in its data directory: \(error)")
+      }
+    }
+    for (node, message) in output.messages { peers.send(.formation(message), to: node) }
+    if let formed = output.formed {
+      plan.sharedState.setJoinedCluster(ClusterDescription(formed))
+    }
+  }
+}
+
+/// The text form of a formation record, as stored in the data directory.
+enum FormationRecordText {
+  static func text(of record: ClusterFormationRecord) -> String {
+    CheckedText.text(of: record.encodedWithinLimits())
+  }
+
+  /// nil if the text is damaged.
+  static func record(in text: String) -> ClusterFormationRecord? {
+    guard let body = CheckedText.bytes(in: text) else { return nil }
+    return try? ClusterFormationRecord(decoding: body)
+  }
+}

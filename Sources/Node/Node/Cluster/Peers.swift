@@ -1,0 +1,196 @@
+internal import Clocks
+internal import Configuration
+internal import Core
+internal import Gossip
+internal import Hosting
+internal import Links
+internal import Placement
+internal import Wire
+
+/// The other nodes as this one sees them, by gossip and by their reports, and the way to reach them. All services of
+/// the cluster use it.
+final class Peers {
+  let plan: NodePlan
+  /// Sends a message to a reactor of this node.
+  let post: (ReactorMessage, Int) -> Void
+  /// nil on a standalone node.
+  var port: ClusterPort?
+  var reports = PeerReports()
+  private let loop: EventLoop<NodeReactor>
+  /// How often this edge has requested the reports.
+  private var statusRequests = 0
+  private var paths: [(broker: NodeID, watch: PathWatch)] = []
+
+  init(plan: NodePlan, loop: EventLoop<NodeReactor>, post: @escaping (ReactorMessage, Int) -> Void) {
+    self.plan = plan
+    self.loop = loop
+    self.post = post
+  }
+
+  var now: Instant { loop.now }
+  /// All known members except this node.
+  var members: [Member] { port?.gossip?.members ?? [] }
+  private var cluster: ClusterPlan { plan.clusterPlan }
+
+  var profile: MemberProfile {
+    var profile = MemberProfile(
+      role: cluster.gossipRole, boot: port?.plan.incarnation ?? 0, name: String(plan.configuration.name.prefix(64)))
+    profile.version = TidingsNode.version
+    profile.clientAddress = plan.httpAddress
+    profile.rack = plan.configuration.rack
+    profile.cluster = plan.hasCluster ? plan.cluster : nil
+    profile.bootstrapExpect = UInt8(clamping: cluster.formationSettings.expectedBrokers)
+    profile.isDraining = plan.sharedState.isDraining
+    return profile
+  }
+
+  func announceProfile() { port?.gossip?.update(profile: profile) }
+
+  func send(_ message: NodeMessage, to node: NodeID) { _ = port?.links.send(message, to: node) }
+
+  func postToAll(_ message: ReactorMessage) { for reactor in 0..<plan.reactors { post(message, reactor) } }
+
+  /// Once a second, every node sends its report to the brokers that it is linked to. Edges also request the reports of
+  /// the others from one broker after the other, because no node connects to an edge.
+  func share(_ report: NodeReport) {
+    reports.store(report, at: now)
+    var buffer = ByteBuffer()
+    report.encode(age: .zero, into: &buffer)
+    let own = buffer.freeze()
+    let members = members
+    let brokers = members.filter { $0.profile.role.ownsShards && isLinked(to: $0.id) }
+    for broker in brokers { send(.statusReply(ticket: Self.ownReportTicket, own), to: broker.id) }
+    if !cluster.isBroker, !brokers.isEmpty {
+      // A broker that is cut off from the others knows of no leader, so an edge must not depend on a single one.
+      statusRequests += 1
+      reports.otherEdges = Set(members.lazy.filter { !$0.profile.role.ownsShards && $0.status.isLive }.map(\.id))
+      // The two halves of the ticket are the number of turns, and the one that is wanted.
+      let ticket = UInt64(reports.turns) << 32 | UInt64(statusRequests % reports.turns)
+      send(.statusRequest(ticket: ticket, Bytes()), to: brokers[statusRequests % brokers.count].id)
+    }
+  }
+
+  /// The ticket of a report that its own node sends. All other tickets are larger.
+  private static let ownReportTicket: UInt64 = 0
+
+  /// Stores reports that have arrived. A node's own report is passed on to the brokers that it cannot reach: otherwise
+  /// they would not learn that they must hand over their shards.
+  func receive(reports bytes: Bytes, ticket: UInt64, from node: NodeID) {
+    if reports.store(bytes, at: now) { plan.sharedState.statusChanged() }
+    guard ticket == Self.ownReportTicket else { return }
+    for broker in reports.hardToReach(from: node) where isLinked(to: broker) {
+      send(.statusReply(ticket: ticket + 1, bytes), to: broker)
+    }
+  }
+
+  /// A broker has started or returned. Its absence says nothing about the path to it.
+  func watchPath(to broker: NodeID) {
+    forgetPath(to: broker)
+    paths.append((broker, PathWatch()))
+  }
+
+  func forgetPath(to broker: NodeID) { paths.removeAll { $0.broker == broker } }
+
+  /// Runs every 50 ms.
+  func tick() {
+    for index in paths.indices {
+      let wasUnsteady = paths[index].watch.isUnsteady
+      let answeredAt = port?.links.lastPong(from: paths[index].broker)
+      paths[index].watch.tick(NodeReactor.tickPeriod, answeredAt: answeredAt)
+      if paths[index].watch.isUnsteady != wasUnsteady { plan.sharedState.statusChanged() }
+    }
+  }
+
+  /// A link has opened, so the network may work again. The node does not wait for the delays of its other links.
+  func reconnectToUnreachable() { for broker in unreachable { port?.links.reconnectNow(to: broker) } }
+
+  /// The answer to the request of an edge: the reports of all brokers, and of the edges whose turn it is.
+  func pages(for ticket: UInt64) -> [Bytes] {
+    let turns = max(1, ticket >> 32)
+    let turn = ticket & 0xffff_ffff
+    return reports.pages(at: now) {
+      $0.value % turns == turn || port?.gossip?.node.member($0)?.profile.role.ownsShards != false
+    }
+  }
+
+  /// What the status shows. An operator has removed the nodes in `removed`.
+  func view(removed: some Collection<NodeID>) -> PeerView {
+    PeerView(
+      reports: reports.fresh(at: now),
+      members: members.filter(isListed).map { view($0, isRemoved: removed.contains($0.id)) })
+  }
+
+  /// Whether the status lists the member. An edge that has ended never returns, because it has a new identity after
+  /// each start. It stays only long enough for an operator to notice.
+  private func isListed(_ member: Member) -> Bool {
+    let isOld =
+      now - member.statusChangedAt >= (member.status == .left ? Self.stoppedEdgeListing : Self.deadEdgeListing)
+    // Gossip remembers the edges of a whole day, and `isReplaced` searches all members.
+    return (member.profile.role.ownsShards || status(of: member).isLive || !isOld) && !isReplaced(member)
+  }
+
+  /// It is longer than a report counts, which would otherwise bring the edge back.
+  private static let stoppedEdgeListing = TimeSpan.seconds(PeerReports.maximumAge.milliseconds / 1000 + 2)
+  private static let deadEdgeListing = TimeSpan.seconds(300)
+
+  /// The status according to gossip, unless the member has reported since. While the network is cut in one direction,
+  /// gossip can fail alone.
+  private func status(of member: Member) -> MemberStatus {
+    member.status != .left && reports.isRecent(member.id, after: member.statusChangedAt, at: now)
+      ? .alive : member.status
+  }
+
+  /// Whether a newer node has replaced this one. Without a disk, a node has a new identity after a restart, but the
+  /// same address or, as in Kubernetes, the same name.
+  func isReplaced(_ member: Member) -> Bool {
+    guard !member.status.isLive else { return false }
+    return SocketAddress(member.address) == cluster.port?.advertisedAddress
+      || members.contains { $0.status.isLive && $0.address == member.address } || hasSuccessorByName(member)
+  }
+
+  private func hasSuccessorByName(_ member: Member) -> Bool {
+    guard member.profile.role.ownsShards, plan.hasCluster else { return false }
+    let running = members.filter(\.status.isLive).map { ($0.profile, $0.statusChangedAt) } + [(profile, plan.started)]
+    return running.contains { other, since in
+      other.role.ownsShards && other.cluster == plan.cluster && other.name == member.profile.name
+        && ReplacementCheck.isSuccessor(runningSince: since, ofBrokerLastHeardAt: reports.lastHeard(from: member.id))
+    }
+  }
+
+  var portReport: ClusterPortReport? {
+    guard let port, let gossip = port.gossip else { return nil }
+    let status = port.links.status
+    return ClusterPortReport(
+      links: port.links.counters, linkCount: status.count { $0.state == .linked },
+      queuedBytes: status.reduce(0) { $0 + $1.queuedBytes }, gossip: gossip.node.counters, packets: gossip.portCounters,
+      membersAlive: gossip.node.liveCount, remoteEdges: port.remoteEdges.count, unreachable: unreachable,
+      unsteady: paths.filter { $0.watch.isUnsteady && isLinked(to: $0.broker) }.map(\.broker))
+  }
+
+  private func isLinked(to node: NodeID) -> Bool { port?.links.isLinked(to: node) ?? false }
+
+  /// Live brokers to which this node has no link at the moment. Suspects count, because the status shows them as alive
+  /// for up to a second.
+  private var unreachable: [NodeID] {
+    members.filter { $0.profile.role.ownsShards && status(of: $0).isLive && !isLinked(to: $0.id) && !isReplaced($0) }
+      .map(\.id)
+  }
+
+  private func view(_ member: Member, isRemoved: Bool) -> PeerView.Member {
+    let status: PeerView.Status =
+      switch self.status(of: member) {
+      // The link closes when the process ends. Gossip needs some seconds more to detect that.
+      case .alive:
+        member.profile.role.ownsShards && !isLinked(to: member.id) && !reports.isRecent(member.id, at: now)
+          ? .suspect : .alive
+      case .suspect: .suspect
+      // An operator has removed this node, and others store its shards, so its death is no problem.
+      case .dead: isRemoved ? .left : .dead
+      case .left: .left
+      }
+    return PeerView.Member(
+      node: member.id, name: member.profile.name, role: "\(member.profile.role)", status: status,
+      httpAddress: member.profile.clientAddress, clusterAddress: "\(member.address)", version: member.profile.version,
+      isDraining: member.profile.isDraining)
+  }
+}

@@ -1,0 +1,80 @@
+internal import Broker
+internal import Configuration
+internal import Core
+internal import Gossip
+internal import Logging
+internal import Placement
+internal import Replica
+internal import Wire
+
+/// The broker that leads shard 0 controls placement: it gives every shard its replicas, and every broker its share.
+final class PlacementService {
+  private let peers: Peers
+  private let membership: MembershipService
+  /// nil while another broker controls placement. If this one takes over again, all its timers must start from zero.
+  private var control: (since: Instant, controller: PlacementController)?
+
+  init(_ peers: Peers, _ membership: MembershipService) {
+    self.peers = peers
+    self.membership = membership
+  }
+
+  private var plan: NodePlan { peers.plan }
+
+  func update(from own: NodeReport) {
+    let now = peers.now
+    guard own.shards.contains(where: { $0.id == MembershipService.shard && $0.isLeader }) else { return control = nil }
+    let settings = plan.settings.current
+    guard settings != .unknown else { return }
+    let policy = PlacementPolicy(replicas: settings.replicas, replaceAfter: settings.replaceAfter)
+    var (since, controller) = control ?? (now, PlacementController(policy: policy))
+    controller.policy = policy
+    defer { control = (since, controller) }
+    // Membership state from before this broker became the leader may be out of date. A leaving broker could get new
+    // shards.
+    guard let known = membership.currentAsOf, known > since else { return }
+    let replicas = peers.reports.fresh(at: now).flatMap(\.replicas)
+    for node in controller.brokersWithoutReplicas(
+      among: membership.state.leaving, reports: replicas, shards: plan.shardCount, at: now)
+    {
+      membership.submit(.remove(node), for: nil)
+    }
+    for (node, shard, order) in controller.nextOrders(brokers: brokerObservations, reports: replicas, at: now) {
+      plan.log.debug(
+        "placement", nil, ["shard": LogValue(Int(shard.value)), "order": LogValue("\(order)"), "to": LogValue(node)])
+      if node == plan.node {
+        peers.post(.broker(.order(shard, order)), plan.owner(of: shard))
+      } else {
+        peers.send(.order(shard, order), to: node)
+      }
+    }
+  }
+
+  /// All brokers of this cluster, including this one.
+  private var brokerObservations: [BrokerObservation] {
+    // A removed broker that is still running must not get shards either.
+    func leaves(_ node: NodeID) -> Bool {
+      membership.state.leaving.contains(node) || membership.state.removed.contains(node)
+    }
+    var sightings = [
+      BrokerObservation(
+        id: plan.node, rack: plan.configuration.rack, isDraining: plan.sharedState.isDraining,
+        isLeaving: membership.isLeaving || leaves(plan.node))
+    ]
+    for member in peers.members where member.profile.role.ownsShards && member.profile.cluster == plan.cluster {
+      sightings.append(
+        BrokerObservation(
+          id: member.id, rack: member.profile.rack, isAlive: member.status.isLive,
+          isDraining: member.profile.isDraining || membership.state.draining.contains(member.id),
+          isLeaving: leaves(member.id), isReplaced: peers.isReplaced(member)))
+    }
+    let reports = Dictionary(peers.reports.fresh(at: peers.now).map { ($0.node, $0.fitness) }) { first, _ in first }
+    for index in sightings.indices {
+      guard let fitness = reports[sightings[index].id] else { continue }
+      sightings[index].handicap = fitness.handicap
+      // Its replicas protect no new message, so they are replaced like those of a dead broker.
+      if fitness.disk != .works { sightings[index].isAlive = false }
+    }
+    return sightings
+  }
+}

@@ -1,0 +1,154 @@
+internal import Broker
+internal import Clocks
+internal import Configuration
+internal import Core
+internal import Disks
+internal import Gossip
+internal import Hosting
+internal import Logging
+internal import Placement
+internal import Wire
+
+/// Keeps the node's time. It compares the system clock with those of the brokers, and informs all reactors when the
+/// offset changes. Each node sends its time when a link opens, before any vote, so that no leader uses a clock that is
+/// known to be wrong.
+final class Timekeeper {
+  /// The brokers that store the same shards as this one; nil until its shards have reported them.
+  var voters: Set<NodeID>?
+  private let peers: Peers
+  private let membership: MembershipService
+  private var saveRetry = RetrySchedule(first: .seconds(1), longest: .seconds(60))
+  private var clock: NodeClock
+  private var last: (offset: Int64, isUsable: Bool)?
+  /// The clocks of linked nodes at the time when each link opened.
+  private var initialClocks: [NodeID: NodeClock.Peer] = [:]
+  private var linkedAt: [NodeID: Instant] = [:]
+  private var savedBrokerCount: Int
+
+  init(_ peers: Peers, _ membership: MembershipService) {
+    self.peers = peers
+    self.membership = membership
+    let machine = peers.plan.machine
+    clock = NodeClock(system: machine.systemTime(), at: machine.monotonicTime(), suspendedTime: machine.suspendedTime())
+    savedBrokerCount = peers.plan.clusterPlan.earlierBrokerCount
+  }
+
+  private var plan: NodePlan { peers.plan }
+  private var now: Instant { peers.now }
+
+  var agreedTime: WallTime? { clock.isSettled ? clock.time(at: now) : nil }
+
+  func linked(_ hello: NodeHello) {
+    guard hello.roles.contains(.broker), let clock = hello.clock else { return }
+    linkedAt[hello.node] = now
+    initialClocks[hello.node] = NodeClock.Peer(
+      name: hello.name, clock: NodeClock.offset(of: clock, at: now),
+      time: hello.agreedTime.map { NodeClock.offset(of: $0, at: now) })
+    compare()
+  }
+
+  func unlinked(_ node: NodeID) {
+    initialClocks[node] = nil
+    linkedAt[node] = nil
+  }
+
+  /// Compares the clocks in the latest reports. Runs once a second, and when a link to a broker opens.
+  func compare() {
+    var others = initialClocks
+    let clocks = peers.reports.clocks(at: now)
+    for member in brokers {
+      // An older report can be from before a restart.
+      guard linkedAt[member.id].map({ $0 <= peers.reports.lastHeard(from: member.id) ?? .zero }) ?? true else {
+        continue
+      }
+      if let clock = clocks[member.id] {
+        others[member.id] = NodeClock.Peer(name: member.profile.name, clock: clock.system, time: clock.time)
+      }
+    }
+    let count = brokerCount
+    save(brokerCount: count)
+    compare(with: others.sorted { $0.key < $1.key }.map(\.value), brokers: count)
+  }
+
+  private func save(brokerCount count: Int) {
+    guard peers.port != nil, plan.hasCluster, count > 0, savedBrokerCount != count, saveRetry.isDue(at: now) else {
+      return
+    }
+    // The write would stop this event loop, and with it the reports that name the disk.
+    guard plan.sharedState.fitness.reported.disk != .hangs else { return }
+    do throws(DataDirectoryError) {
+      try plan.store?.directory.write(.brokerCount, String(count))
+      savedBrokerCount = count
+      saveRetry.succeeded()
+    } catch {
+      saveRetry.failed(at: now)
+      plan.log.warning(
+        "clock",
+        "This node cannot save the number of brokers. After a restart, it may trust too few clocks. Check the disk.",
+        ["error": LogValue(error.description)])
+    }
+  }
+
+  private var brokers: [Member] {
+    peers.members.filter {
+      $0.profile.role.ownsShards && $0.profile.cluster == plan.cluster && !membership.state.removed.contains($0.id)
+    }
+  }
+
+  /// The number of brokers in the cluster: those that store the same shards as this node, and all others that are
+  /// known. A node without shards may not know all brokers yet. 0 while nothing is known.
+  private var brokerCount: Int {
+    guard let voters else { return 0 }
+    var known = voters.union(brokers.filter { !peers.isReplaced($0) && $0.status != .left }.map(\.id))
+    if plan.clusterPlan.isBroker { known.insert(plan.node) }
+    // After a restart, gossip knows only the brokers that run. Two wrong clocks must not look like half of all, or like
+    // a majority.
+    let earlier = now - plan.started < NodeClock.jumpDelay ? plan.clusterPlan.earlierBrokerCount : 0
+    return max(known.count, earlier, voters.isEmpty ? plan.replicas : 0)
+  }
+
+  private func compare(with others: [NodeClock.Peer], brokers: Int) {
+    let machine = plan.machine
+    let isBroker = plan.clusterPlan.isBroker
+    let before = (trouble: clock.finding, offset: clock.offset, wasSettled: clock.isSettled)
+    clock.compare(
+      system: machine.systemTime(), at: machine.monotonicTime(), slept: machine.suspendedTime(), peers: others,
+      brokers: brokers, isBroker: isBroker)
+    let current = (offset: clock.offset, isUsable: clock.isUsable)
+    if last == nil || last! != current {
+      last = current
+      peers.postToAll(.setTime(offset: clock.offset, isUsable: clock.isUsable))
+    }
+    let name = plan.configuration.name
+    let isAlone = brokers == 1 && isBroker
+    let moved = clock.offset - before.offset
+    if before.wasSettled, abs(moved) > NodeClock.tolerance {
+      plan.log.warning(
+        "clock",
+        "The time of \(name) has changed by \(moved / 1000) s, because \(isAlone ? "its system clock" : "most brokers' clocks") jumped."
+          + " Make sure that \(isAlone ? "this clock is" : "these clocks are") correct.",
+        ["milliseconds": LogValue(moved)])
+    }
+    let trouble = clock.finding.message(on: name, isAlone: isAlone)
+    plan.sharedState.setClock(problem: trouble, isSettled: clock.isSettled)
+    guard clock.finding.kind != before.trouble.kind else { return }
+    if let trouble {
+      plan.log.error("clock", trouble)
+    } else {
+      plan.log.info("clock", "The clock of \(name) is correct again.")
+    }
+    plan.sharedState.statusChanged()
+  }
+}
+
+extension NodeClock.Finding {
+  /// The kind of problem, regardless of its size. Each kind is logged once.
+  fileprivate var kind: Int {
+    switch self {
+    case .agrees: 0
+    case .isOff: 1
+    case .differs: 2
+    case .jumped: 3
+    }
+  }
+}

@@ -1,0 +1,100 @@
+public import Access
+internal import Configuration
+public import Core
+public import Disks
+public import EdgeKit
+public import Hosting
+public import Links
+internal import Logging
+public import Sealing
+
+/// Everything outside a node. `LinuxHost` is the real world, and the simulator provides another one for the same node.
+public protocol Host: Sendable {
+  var machine: any Machine { get }
+  var files: any FileSystem { get }
+  var logOutput: any LogOutput { get }
+  var processID: Int { get }
+  /// Loads what protects the node's connections: its certificates, if the configuration names any.
+  func connections(for configuration: NodeConfiguration, secret: ClusterSecret) throws(UsageError) -> any Connections
+  /// Checks the URL, but does not connect yet.
+  func webServer(at url: String) throws(UsageError) -> any WebServer
+}
+
+/// The TCP connections of a node. Encryption happens behind this boundary, so the node sees only plain bytes.
+public protocol Connections: Sendable {
+  /// nil if the node has none.
+  var certificates: (any Certificates)? { get }
+  func clientSockets(on loop: any LoopControl, counts: ClientCounts) -> any ClientSockets
+  func linkNetwork(on loop: any LoopControl) -> any LinkNetwork
+}
+
+/// The sockets that the listeners of one event loop have accepted. `SocketHost` describes the functions.
+public protocol ClientSockets: AnyObject {
+  /// nil if no listener uses TLS.
+  var encryption: (any ClientEncryption)? { get }
+  func watch(_ socket: FileDescriptor, for connection: PollToken) -> Bool
+  func receive(from socket: FileDescriptor, into target: UnsafeMutableRawBufferPointer) -> ClientInput
+  func send(_ bytes: UnsafeRawPointer, count: Int, to socket: FileDescriptor) -> IOResult
+  func send(parts: UnsafePointer<OutputPart>, count: Int, to socket: FileDescriptor) -> IOResult
+  func finishSending(_ socket: FileDescriptor)
+  func unacknowledgedBytes(of socket: FileDescriptor) -> Int
+  func close(_ socket: FileDescriptor, discardsOutput: Bool)
+}
+
+/// TLS for some of the client sockets of one event loop.
+public protocol ClientEncryption: AnyObject {
+  /// The client on this new socket speaks TLS.
+  func encrypt(_ socket: FileDescriptor, for listener: ListenerProtocol)
+  func isEncrypted(_ socket: FileDescriptor) -> Bool
+  func credentials(of socket: FileDescriptor) -> Credentials?
+  func applicationProtocol(of socket: FileDescriptor) -> String?
+  func handshakeFailure(of socket: FileDescriptor) -> String?
+  func receiveUnencrypted(from socket: FileDescriptor, into target: UnsafeMutableRawBufferPointer) -> ClientInput
+  /// Call this before the edge handles the event.
+  func socketReady(_ token: PollToken)
+  /// Closes the sockets whose last bytes could not be sent in time. Call it once a second.
+  func closeExpired()
+}
+
+/// The certificates of a node's listeners and links.
+public protocol Certificates: Sendable {
+  var summaries: [CertificateSummary] { get }
+  /// Whether a file has changed since the last attempt to load them.
+  var hasChanged: Bool { get }
+  /// Loads the files. If that fails, the node continues with the certificates that it has. Existing connections stay.
+  func reload() throws(UsageError)
+}
+
+/// A server that the node sends requests to.
+public protocol WebServer: Sendable {
+  func makeClient(timeout: TimeSpan, maximumResponse: Int) -> any WebClient
+}
+
+/// Waits for each response, so only one thread may use it, and no event loop.
+public protocol WebClient {
+  /// Sends a GET, or a POST if there is a body. The request may arrive twice.
+  func request(json body: Bytes?, headers: [(name: String, value: String)]) throws(WebError) -> WebResponse
+}
+
+public struct WebResponse: Sendable {
+  public let status: Int
+  public let body: Bytes
+  /// For how long the response may be used again.
+  public let maximumAge: TimeSpan?
+  /// How long the server wants the node to wait before it tries again.
+  public let retryAfter: TimeSpan?
+
+  public init(status: Int, body: Bytes, maximumAge: TimeSpan?, retryAfter: TimeSpan?) {
+    self.retryAfter = retryAfter
+    self.status = status
+    self.body = body
+    self.maximumAge = maximumAge
+  }
+}
+
+/// Why there is no response.
+public struct WebError: Error {
+  public let reason: String
+
+  public init(_ reason: String) { self.reason = reason }
+}

@@ -1,0 +1,50 @@
+internal import Configuration
+internal import Core
+internal import Synchronization
+
+/// The newest settings that this node knows. Its threads share them; each edge and each replica works with a copy.
+final class KnownSettings: Sendable {
+  private struct State {
+    var file: SettingsFile
+    var ignored: [Setting]
+    var savedVersion: UInt64
+  }
+
+  private let given: ClusterSettings
+  private let state: Mutex<State>
+
+  init(_ file: SettingsFile, _ configuration: NodeConfiguration) {
+    given = configuration.settings
+    let ignored = configuration.givenSettings.filter { $0.differs(configuration.settings, file.settings) }
+    state = Mutex(State(file: file, ignored: ignored, savedVersion: file.settings.version))
+  }
+
+  var file: SettingsFile { state.withLock { $0.file } }
+  var current: ClusterSettings { file.settings }
+
+  /// The version with which a broker would start again.
+  var savedVersion: UInt64 {
+    get { state.withLock { $0.savedVersion } }
+    set { state.withLock { $0.savedVersion = newValue } }
+  }
+
+  /// Returns whether they are newer. All event loops must then get `ReactorMessage.settingsChanged`.
+  func learn(_ new: ClusterSettings) -> Bool {
+    state.withLock { state in
+      guard new.version > state.file.settings.version else { return false }
+      state.file.settings = new
+      state.ignored.removeAll { !$0.differs(given, new) }
+      return true
+    }
+  }
+
+  /// The options that have differed from the settings ever since the start. One that an operator has overruled since
+  /// then is no mistake.
+  var ignoredOptions: [String] {
+    state.withLock { state in
+      state.ignored.map {
+        "--\($0.rawValue) \($0.text(in: given)), which is ignored: the cluster has \($0.text(in: state.file.settings))"
+      }
+    }
+  }
+}

@@ -1,0 +1,92 @@
+internal import Configuration
+internal import Core
+internal import JSON
+internal import Placement
+
+/// What a node reports about itself and its shards. The parts that only people read are ready-made JSON.
+struct NodeReport: Sendable {
+  struct Shard: Sendable {
+    var id: ShardID
+    var isLeader: Bool
+    /// Whether the leader is missing a replica.
+    var lacksReplica = false
+    var term: UInt64
+    var committed: UInt64
+    var topics: UInt64
+    /// The input for placement. Only the shard's leader reports it.
+    var leaderStatus: ShardStatus?
+    /// The shard's object in the status.
+    var json: Bytes
+    var condition = ReplicaView.Condition.ok
+    /// The leader, according to this replica.
+    var leader: NodeID?
+    /// The voters, according to this replica.
+    var voters: [NodeID] = []
+  }
+
+  var node: NodeID
+  /// The node's object in the status.
+  var json: Bytes
+  var connections: UInt64 = 0
+  var published: UInt64 = 0
+  var delivered: UInt64 = 0
+  /// In tenths of a message per second.
+  var publishRate: UInt64 = 0
+  var deliverRate: UInt64 = 0
+  var problems: [String] = []
+  var shards: [Shard] = []
+  /// The number of subscribers that are catching up.
+  var behind: UInt64 = 0
+  var latencies = LatencyTable()
+  /// The node's system clock when it sent the report.
+  var systemTime = WallTime(milliseconds: 0)
+  /// The agreed time, if there was one.
+  var clusterTime: WallTime?
+  /// `PluginReport.totals`, sorted by name.
+  var totals: [(name: String, value: UInt64)] = []
+  /// The number of current values in the shards that the node leads.
+  var retained: UInt64 = 0
+  /// Brokers that are alive according to gossip, but to which this node has no link.
+  var unreachable: [NodeID] = []
+  var fitness = BrokerFitness()
+  var memory: UInt64 = 0
+  /// What an operator should know, although the node works as it was told to.
+  var notices: [String] = []
+  /// See `NodeView.unsteady`.
+  var unsteady: [NodeID] = []
+  var fingerprints: [Fingerprint] = []
+  /// See `KnownSettings.ignoredOptions`.
+  var ignoredOptions: [String] = []
+
+  /// The brokers that this node's report may not reach directly.
+  var hardToReach: [NodeID] { unreachable + unsteady }
+
+  /// The input for the cluster's health and for placement.
+  var replicas: [ReplicaView] {
+    shards.map { shard in
+      ReplicaView(
+        node: node, shard: shard.id, term: shard.term, condition: shard.condition,
+        leaderStatus: shard.isLeader ? shard.leaderStatus : nil, leader: shard.leader)
+    }
+  }
+
+  /// Whether at most numbers differ. Such changes are sent with the next second, not immediately.
+  func hasSameStatus(as other: NodeReport) -> Bool {
+    problems == other.problems && unreachable == other.unreachable && unsteady == other.unsteady
+      && fitness.handicap == other.fitness.handicap && shards.count == other.shards.count
+      && zip(shards, other.shards).allSatisfy {
+        $0.id == $1.id && $0.isLeader == $1.isLeader && $0.condition == $1.condition
+          && $0.lacksReplica == $1.lacksReplica && $0.voters == $1.voters
+      }
+  }
+}
+
+extension NodeReport {
+  /// The name and the kind of the node, from its object in the status.
+  var description: (name: String, isBroker: Bool)? {
+    guard let object = try? JSONValue(parsing: json.bytes), let name = object["name"]?.string,
+      let role = object["role"]?.string
+    else { return nil }
+    return (name, role != NodeConfiguration.Role.edge.rawValue)
+  }
+}

@@ -1,0 +1,238 @@
+internal import Configuration
+internal import Core
+internal import Edge
+internal import EdgeKit
+internal import Feeds
+internal import Hosting
+internal import JSON
+internal import Placement
+internal import Raft
+internal import Replica
+
+/// Creates this node's report from the reports of its reactors.
+struct NodeReportBuilder {
+  let plan: NodePlan
+  let reports: [ReactorReport]
+  let now: Instant
+  /// The time of this machine's clock, even if it is wrong.
+  let clock: WallTime
+
+  private let shards: [ReplicaStatus]
+  private let fitness: OwnFitness
+  /// For all reactors together, in tenths of a message per second.
+  private let publishRate: UInt64
+  private let deliverRate: UInt64
+
+  init(plan: NodePlan, reports: [ReactorReport], now: Instant, clock: WallTime) {
+    self.plan = plan
+    self.reports = reports
+    self.now = now
+    self.clock = clock
+    shards = reports.flatMap(\.shards).sorted { $0.shard < $1.shard }
+    fitness = plan.sharedState.fitness
+    publishRate = NodeReportBuilder.tenths(reports, \.published)
+    deliverRate = NodeReportBuilder.tenths(reports, \.delivered)
+  }
+
+  func build() -> NodeReport {
+    var report = NodeReport(node: plan.node, json: Bytes())
+    report.connections = UInt64(reports.reduce(0) { $0 + $1.edge.transports.reduce(0) { $0 + $1.connections } })
+    report.published = UInt64(reports.reduce(0) { $0 + $1.edge.counters.published })
+    report.delivered = UInt64(reports.reduce(0) { $0 + $1.edge.deliveredTotal })
+    report.publishRate = publishRate
+    report.deliverRate = deliverRate
+    let totals = Dictionary(reports.flatMap(\.edge.plugins.totals), uniquingKeysWith: +)
+    report.totals = totals.sorted { $0.key < $1.key }.map { ($0.key, UInt64(clamping: $0.value)) }
+    report.retained = UInt64(shards.reduce(0) { $0 + ($1.isServing ? $1.retainedValues : 0) })
+    report.behind = UInt64(reports.reduce(0) { $0 + $1.edge.clients.behind })
+    report.latencies = LatencyTable(reports.flatMap { zip($0.edge.transports, $0.latencies).map { ($0.name, $1) } })
+    report.problems = problems
+    report.fingerprints = plan.fingerprints
+    report.ignoredOptions = plan.settings.ignoredOptions
+    report.notices = [displacementNotice, memoryNotice].compactMap { $0 }
+    report.memory = UInt64(plan.configuration.memoryBytes)
+    report.fitness = fitness.reported
+    report.systemTime = clock
+    report.json = node(report)
+    report.shards = shards.map { status in
+      NodeReport.Shard(
+        id: status.shard, isLeader: status.isServing,
+        lacksReplica: status.lacksReplica(of: plan.replicas, on: plan.node), term: status.raft.term,
+        committed: status.committed.value,
+        topics: UInt64(status.topics), leaderStatus: status.situation(on: plan.node), json: shard(status),
+        condition: status.reportedCondition,
+        leader: status.isServing ? plan.node : isDiverged(status) ? nil : status.raft.leader,
+        voters: status.raft.membership.voters)
+    }
+    report.unreachable = reports.compactMap(\.clusterPort).flatMap(\.unreachable)
+    report.unsteady = reports.compactMap(\.clusterPort).flatMap(\.unsteady)
+    return report
+  }
+
+  private static func tenths(_ reports: [ReactorReport], _ rate: (Rates) -> Double) -> UInt64 {
+    UInt64(max(0, (reports.reduce(0.0) { $0 + rate($1.rates) } * 10).rounded()))
+  }
+
+  private func isDiverged(_ status: ReplicaStatus) -> Bool {
+    if case .diverged = status.condition { true } else { false }
+  }
+
+  private var problems: [String] {
+    let prefix = plan.clusterPlan.port == nil ? "" : "\(plan.configuration.name), "
+    var explanation: [String] = shards.compactMap { status in
+      switch status.condition {
+      case .ok: nil
+      case .full: "\(prefix)shard \(status.shard): the disk is full"
+      case .damaged(let reason): "\(prefix)shard \(status.shard): \(reason); see 'Damage' in docs/operate/operations.md"
+      case .repairing(let reason): "\(prefix)shard \(status.shard): \(reason); copying it again from the other brokers"
+      case .diverged(let divergence): "\(prefix)shard \(status.shard): \(plan.description(of: divergence))"
+      case .failed(let reason): "\(prefix)shard \(status.shard): \(reason)"
+      }
+    }
+    if let problem = fitness.diskProblem { explanation.append(problem) }
+    if let missing = plan.missingBrokers { explanation.append(missing) }
+    if let trouble = plan.sharedState.clockProblem { explanation.append(trouble) }
+    for certificate in plan.certificates?.summaries ?? [] {
+      if let problem = certificate.problem(at: clock) { explanation.append(prefix + problem) }
+    }
+    if plan.sharedState.isDraining {
+      explanation.append(
+        plan.clusterPlan.port == nil ? "the node is draining" : "\(plan.configuration.name) is draining")
+    }
+    return explanation
+  }
+
+  /// Names the worst of the shards that this node leads.
+  private var displacementNotice: String? {
+    let affected = shards.filter(\.isServing).compactMap { status in
+      status.displacement.map { (shard: status.shard, displacement: $0) }
+    }
+    guard let (shard, worst) = affected.min(by: { $0.displacement.ageMilliseconds < $1.displacement.ageMilliseconds })
+    else { return nil }
+    let age = TimeSpan.seconds(Int(min(max(1, worst.ageMilliseconds / 1000), 1 << 32)))
+    let writer =
+      worst.writer.map { "\($0) has written most: at least \(worst.percent) %" }
+      ?? "'tidings topics' shows the largest topics"
+    return
+      "\(Self.name(shard, among: affected.count)): the size of --retention deletes messages after \(age.text), before their age does; \(writer)"
+  }
+
+  private var memoryNotice: String? {
+    let affected = shards.filter { $0.isServing && Quota.isInReserve($0.topicMemory, of: $0.topicMemoryLimit) }
+    guard let worst = affected.max(by: { $0.topicMemory < $1.topicMemory }) else { return nil }
+    return
+      "\(Self.name(worst.shard, among: affected.count)): topics and current values take \(ByteSize.rounded(worst.topicMemory))"
+      + " of \(ByteSize.rounded(worst.topicMemoryLimit)), so new ones can be refused; delete some, or give the smallest broker more memory"
+  }
+
+  private static func name(_ shard: ShardID, among count: Int) -> String {
+    count == 1 ? "shard \(shard)" : "shard \(shard) and \(count - 1) more"
+  }
+
+  // MARK: The node
+
+  private func node(_ report: NodeReport) -> Bytes {
+    Bytes.object { json in
+      json.member("id", plan.node.description)
+      json.member("name", plan.configuration.name)
+      json.member("role", plan.configuration.role.rawValue)
+      json.member("state", plan.sharedState.isDraining ? "draining" : "alive")
+      json.member("http", plan.httpAddress)
+      if let certificates = plan.certificates { write(certificates.summaries, &json) }
+      json.member("cluster", orNull: plan.clusterPlan.port?.advertisedAddress.description)
+      json.member("version", plan.edge.version)
+      json.member("settings", plan.settings.current.version)
+      json.member("memory", report.memory)
+      json.member("uptime", Int((now - plan.started).nanoseconds / 1_000_000_000))
+      json.member("incarnation", plan.clusterPlan.port?.incarnation ?? 1)
+      json.object("connections") { json in
+        for (index, transport) in (reports.first?.edge.transports ?? []).enumerated() {
+          let count = reports.reduce(0) { $0 + $1.edge.transports[index].connections }
+          json.member(named: transport.name) { $0.member(nil, count) }
+        }
+        json.member("total", report.connections)
+      }
+      json.member("behind", report.behind)
+      json.object("shards") { json in
+        json.member("leader", shards.count { $0.isServing })
+        json.member("follower", shards.count { !$0.isServing })
+      }
+      if let disk = plan.disk(at: now) {
+        json.object("disk") { json in
+          json.member("free", disk.freeBytes)
+          if let seconds = disk.secondsUntilFull { json.member("fullIn", seconds) }
+          if let syncTimes = fitness.reported.syncTimes {
+            json.member("syncMilliseconds", syncTimes.shortest.milliseconds)
+          }
+        }
+      }
+      json.object("rates") { json in
+        json.member("published", Double(publishRate) / 10)
+        json.member("delivered", Double(deliverRate) / 10)
+      }
+      report.latencies.write(&json)
+    }
+  }
+
+  private func write(_ certificates: [CertificateSummary], _ json: inout JSONBuilder) {
+    json.array("certificates") { json in
+      for certificate in certificates {
+        json.object { json in
+          json.array("names", of: certificate.names)
+          json.member("expires", certificate.expiresAt.timestamp)
+          json.member("daysLeft", certificate.daysLeft(at: clock))
+        }
+      }
+    }
+  }
+
+  // MARK: A shard
+
+  private func shard(_ status: ReplicaStatus) -> Bytes {
+    Bytes.object { json in
+      json.member("id", Int(status.shard.value))
+      if let pool = plan.shardMap.pool(of: status.shard) {
+        json.member("rule", plan.shardMap.pools[pool].filter.description)
+      }
+      let leader = status.isServing ? plan.node : status.raft.leader
+      json.member("leader", orNull: leader?.description)
+      json.member("term", status.raft.term)
+      json.member("state", state(of: status))
+      json.array("replicas") { json in
+        for replica in replicas(of: status) {
+          json.object { json in
+            json.member("node", replica.node.description)
+            json.member("role", replica.isVoter ? "voter" : "learner")
+            if let match = replica.match {
+              json.member("match", match)
+              json.member("lag", status.committed.value > match ? status.committed.value - match : 0)
+            }
+          }
+        }
+      }
+      json.member("first", status.first.value)
+      json.member("committed", status.committed.value)
+      json.member("bytes", status.bytes)
+      json.member("topics", status.topics)
+    }
+  }
+
+  private func state(of status: ReplicaStatus) -> String {
+    if status.reportedCondition != .ok { return "stalled" }
+    if isDiverged(status) { return "diverged" }
+    guard status.isServing else { return status.raft.leader == nil ? "electing" : "ok" }
+    guard status.isWorking else { return "stalled" }
+    return status.lacksReplica(of: plan.replicas, on: plan.node) ? "under-replicated" : "ok"
+  }
+
+  /// The positions of other replicas are known only to the leader. Other brokers leave them out.
+  private func replicas(of status: ReplicaStatus) -> [(node: NodeID, isVoter: Bool, match: UInt64?)] {
+    let members = status.raft.membership.members
+    guard !members.isEmpty else { return [(plan.node, true, status.committed.value)] }
+    return members.map { node in
+      let known = status.raft.members.first { $0.node == node }
+      let match = node == plan.node ? status.committed.value : status.isServing ? known?.match.value : nil
+      return (node, status.raft.membership.isVoter(node), match)
+    }
+  }
+}

@@ -1,0 +1,45 @@
+internal import Configuration
+internal import Core
+internal import Edge
+internal import EdgeKit
+internal import Hosting
+internal import Placement
+
+extension NodeSummary {
+  /// About this node from its reactors, about the cluster from its status.
+  init(_ reports: [ReactorReport], _ status: StatusPage, at now: Instant) {
+    self.init()
+    let plan = status.plan
+    let health = status.health
+    uptime = now - plan.started
+    allocatedBytes = plan.machine.allocatedBytes()
+    self.reports = reports.map(\.edge.plugins)
+    state = health.state.rawValue
+    shards = plan.hasCluster ? plan.shardCount : 0
+    leaderlessShards = health.leaderless.count
+    underReplicatedShards = health.underReplicated
+    connections = Int(clamping: status.sum(\.connections))
+    currentValues = Int(clamping: status.sum(\.retained))
+    totals = Dictionary(status.reports.flatMap(\.totals).map { ($0.name, $0.value) }, uniquingKeysWith: &+).mapValues {
+      Int(clamping: $0)
+    }
+    var versions: Set<String> = [plan.edge.version]
+    count(plan.configuration.role.rawValue, isAlive: true)
+    for member in status.peers.members where member.node != plan.node && member.status != .left {
+      count(member.role, isAlive: member.status == .alive)
+      if member.status == .alive, !member.version.isEmpty { versions.insert(member.version) }
+    }
+    self.versions = versions.sorted()
+    history = plan.sharedState.history.items
+  }
+
+  private mutating func count(_ role: String, isAlive: Bool) {
+    func add(_ count: inout Count) {
+      count.total += 1
+      if isAlive { count.alive += 1 }
+    }
+    add(&nodes)
+    if role != "edge" { add(&brokers) }
+    if role != "broker" { add(&edges) }
+  }
+}

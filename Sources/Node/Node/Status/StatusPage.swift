@@ -1,0 +1,187 @@
+internal import Configuration
+internal import Core
+internal import JSON
+internal import Placement
+
+/// `GET /v1/cluster`: the reports of all nodes, combined. Missing data is reported as missing, not guessed.
+struct StatusPage {
+  let plan: NodePlan
+  let own: NodeReport
+  let peers: PeerView
+  /// The reports of all nodes that respond, this one first.
+  let reports: [NodeReport]
+
+  init(plan: NodePlan, own: NodeReport, peers: PeerView) {
+    self.plan = plan
+    self.own = own
+    self.peers = peers
+    reports =
+      [own] + peers.reports.filter { $0.node != own.node && ![.left, .dead].contains(peers.status(of: $0.node)) }
+  }
+
+  func render() -> Bytes {
+    Bytes.object { json in
+      let shards = self.shards
+      writeCluster(health, &json)
+      json.array("nodes") { json in
+        for report in reports { writeNode(report, &json) }
+        for member in membersWithoutReport { writeMemberWithoutReport(member, &json) }
+      }
+      json.array("shards") { json in
+        for shard in shards { json.member(nil, json: shard.json) }
+      }
+      writeTotals(shards, &json)
+    }
+  }
+
+  /// One item of the history.
+  func renderSample(at time: WallTime) -> Bytes {
+    Bytes.object { json in
+      json.member("time", time.timestamp)
+      json.member("state", health.state.rawValue)
+      writeTotals(shards, &json)
+    }
+  }
+
+  /// Members that send no reports.
+  private var membersWithoutReport: [PeerView.Member] {
+    let reporting = Set(reports.map(\.node))
+    return peers.members.filter { !reporting.contains($0.node) }
+  }
+
+  /// For each shard the report of its leader, or else of the replica that has the most data.
+  private var shards: [NodeReport.Shard] {
+    var best: [ShardID: NodeReport.Shard] = [:]
+    for report in reports {
+      for shard in report.shards {
+        guard let known = best[shard.id] else {
+          best[shard.id] = shard
+          continue
+        }
+        let isBetter =
+          (shard.isLeader ? 1 : 0, shard.term, shard.committed) > (known.isLeader ? 1 : 0, known.term, known.committed)
+        if isBetter { best[shard.id] = shard }
+      }
+    }
+    return best.values.sorted { $0.id < $1.id }
+  }
+
+  /// The state of the cluster, as seen from this node.
+  var health: ClusterHealth {
+    guard plan.hasCluster else { return ClusterHealth(forming: plan.sharedState.formationStatus) }
+    return ClusterHealth(
+      shards: plan.shardCount, replicas: plan.replicas, nodes: nodes, reports: reports.flatMap(\.replicas),
+      notes: reports.flatMap(\.problems), viewer: own.node)
+  }
+
+  /// All nodes, this one first.
+  var nodes: [NodeView] {
+    let views = reports.map { report in
+      let member = peers.member(report.node)
+      // This node is not in the list of its own peers, and it is alive.
+      return NodeView(
+        id: report.node, name: member?.name ?? plan.configuration.name,
+        isBroker: member.map(\.isBroker) ?? (plan.store != nil), state: member?.status.nodeState ?? .alive,
+        unreachable: report.unreachable, unsteady: report.unsteady, fitness: report.fitness)
+    }
+    let silent = membersWithoutReport.map {
+      NodeView(id: $0.node, name: $0.name, isBroker: $0.isBroker, state: $0.status.nodeState)
+    }
+    return views + silent
+  }
+
+  private func writeCluster(_ health: ClusterHealth, _ json: inout JSONBuilder) {
+    json.object("cluster") { json in
+      json.member("id", orNull: plan.hasCluster ? plan.cluster.description : nil)
+      json.member("state", health.state.rawValue)
+      json.member("shards", plan.hasCluster ? plan.shardCount : 0)
+      json.member("replicas", plan.replicas)
+      json.member("refusing", health.refusingPublishes)
+      json.member(
+        "publishing", health.state == .unavailable ? "stopped" : health.refusingPublishes > 0 ? "partial" : "ok")
+      json.member("durability", Setting.durability.text(in: plan.settings.current))
+      json.array("why", of: health.reasons)
+      json.array("differences", of: differences)
+      json.array("notices", of: reports.flatMap(\.notices))
+    }
+  }
+
+  /// If gossip shows that the node no longer responds, that is newer than the node's own last report.
+  private func writeNode(_ report: NodeReport, _ json: inout JSONBuilder) {
+    guard report.node != own.node, let status = peers.status(of: report.node), status != .alive,
+      let member = peers.member(report.node)
+    else { return json.member(nil, json: report.json) }
+    writeMemberWithoutReport(member, &json)
+  }
+
+  private func writeMemberWithoutReport(_ member: PeerView.Member, _ json: inout JSONBuilder) {
+    json.object { json in
+      json.member("id", member.node.description)
+      json.member("name", member.name)
+      json.member("role", member.role)
+      json.member("state", member.status.rawValue)
+      json.member("http", member.httpAddress)
+      json.member("cluster", member.clusterAddress)
+      json.member("version", member.version)
+    }
+  }
+
+  private func writeTotals(_ shards: [NodeReport.Shard], _ json: inout JSONBuilder) {
+    json.object("totals") { json in
+      json.member("connections", sum(\.connections))
+      json.member("topics", shards.reduce(UInt64(0)) { $0 &+ $1.topics })
+      json.member("published", sum(\.published))
+      json.member("delivered", sum(\.delivered))
+      json.member("publishRate", Double(sum(\.publishRate)) / 10)
+      json.member("deliverRate", Double(sum(\.deliverRate)) / 10)
+      json.member("behind", sum(\.behind))
+      LatencyTable(reports.flatMap(\.latencies.byTransport)).write(&json)
+    }
+  }
+
+  func sum(_ value: (NodeReport) -> UInt64) -> UInt64 { reports.reduce(0) { $0 &+ value($1) } }
+}
+
+/// The other nodes, as seen from this node.
+struct PeerView: Sendable {
+  enum Status: String, Sendable {
+    case alive, suspect, dead
+    case left = "left"
+
+    var nodeState: NodeView.State {
+      switch self {
+      case .alive: .alive
+      case .suspect: .suspect
+      case .dead: .dead
+      case .left: .left
+      }
+    }
+  }
+
+  struct Member: Sendable {
+    var node: NodeID
+    var name: String
+    var role: String
+    var status: Status
+    var httpAddress: String
+    var clusterAddress: String
+    var version: String
+    var isDraining = false
+
+    var isBroker: Bool { role != "edge" }
+    var servesClients: Bool { role != "broker" }
+  }
+
+  let reports: [NodeReport]
+  let members: [Member]
+  private let indices: [NodeID: Int]
+
+  init(reports: [NodeReport] = [], members: [Member] = []) {
+    self.reports = reports
+    self.members = members
+    indices = Dictionary(zip(members.map(\.node), members.indices)) { first, _ in first }
+  }
+
+  func member(_ node: NodeID) -> Member? { indices[node].map { members[$0] } }
+  func status(of node: NodeID) -> Status? { member(node)?.status }
+}
