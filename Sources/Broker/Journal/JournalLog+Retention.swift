@@ -16,6 +16,7 @@ extension JournalLog {
     let count = removableSegmentCount(at: now, retention, limit: limit)
     guard count > 0 else { return }
     let removed = segments.prefix(count)
+    assert(count < segments.count && segments[count].isCreated, "the new start of the log must be a file that exists")
     let age = now.milliseconds - segments[count - 1].latestTime.milliseconds
     lastTrimBySize = age < retention.ageMilliseconds ? (age, now) : nil
     segments.removeFirst(count)

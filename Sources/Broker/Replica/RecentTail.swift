@@ -43,6 +43,7 @@ struct RecentTail {
     while bytes > limit, !batches.isEmpty, batches[0].last <= durable {
       bytes -= batches.removeFirst().cost
     }
+    assert(!batches.isEmpty || bytes == 0, "bytes are counted without a batch")
   }
 
   /// The batch that contains `offset`. O(log batches).

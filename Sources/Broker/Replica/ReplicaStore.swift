@@ -56,6 +56,7 @@ final class ReplicaStore {
   func dequeue() -> PendingAppend {
     let oldest = queue.removeFirst()
     pendingBytes -= oldest.cost
+    assert(!queue.isEmpty || pendingBytes == 0, "bytes that stay counted would block publishes for good")
     return oldest
   }
 

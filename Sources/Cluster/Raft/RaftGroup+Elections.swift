@@ -98,7 +98,9 @@ extension RaftGroup {
 
   /// Sends the promised vote, and counts this replica's own vote, now that the term and vote are durable.
   mutating func voteIsDurable(into output: inout RaftOutput) {
+    assert(isHardStateDurable, "a vote that a restart can forget must not count")
     if let candidate = pendingVote {
+      assert(vote == candidate, "the promised vote is not the saved one")
       pendingVote = nil
       output.send(.voteReply(VoteReply(term: term, isGranted: true)), to: candidate)
     }

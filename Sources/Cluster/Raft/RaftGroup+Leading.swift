@@ -3,6 +3,7 @@ public import Core
 /// The work of a leader: proposals, heartbeats and commits.
 extension RaftGroup {
   mutating func becomeLeader(into output: inout RaftOutput) {
+    assert(role == .candidate && vote == node, "only a candidate that has voted for itself can win")
     counters.leaderships += 1
     role = .leader
     leader = node

@@ -104,6 +104,7 @@ extension RaftGroup {
   }
 
   mutating func enterTerm(_ newTerm: Term, voteFor candidate: NodeID?, into output: inout RaftOutput) {
+    assert(newTerm > term, "entering a term again would forget its vote")
     term = newTerm
     vote = candidate
     if leader != nil { output.facts.append(.leaderChanged(nil, term: newTerm)) }

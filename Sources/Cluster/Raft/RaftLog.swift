@@ -102,6 +102,7 @@ struct RaftLog: ~Copyable {
 
   /// Marks everything up to `offset` as committed. It must be after `committed`.
   mutating func commit(upTo offset: Offset, into output: inout RaftOutput) {
+    assert(offset > committed, "the committed offset must grow")
     let before = committed
     committed = offset
     provenCommitted = max(provenCommitted, offset)
@@ -114,6 +115,7 @@ struct RaftLog: ~Copyable {
   /// Handles a report of the disk, see `RaftGroup.persisted`. Returns whether more is durable now.
   mutating func persisted(upTo offset: Offset, generation: UInt64) -> Bool {
     precondition(generation <= self.generation, "the write was never requested")
+    assert(durable <= last, "more is durable than the log contains")
     var limit = min(offset, terms.last)
     if !truncations.isEmpty { truncations.removeAll { $0.generation <= generation } }
     for cut in truncations { limit = min(limit, Offset(cut.from.value - 1)) }
