@@ -6,6 +6,9 @@ public import Core
 /// A record stores them as MQTT 5.0 encodes them, whatever the publisher's protocol. So MQTT subscribers get these
 /// bytes as they are.
 ///
+/// MQTT's are the most general: ordered, repeatable, with any name. In JSON they have a field of their own, or they
+/// could pose as `sender`.
+///
 /// ```
 ///  0  u8  1: this layout
 ///  1  u8  QoS of the publish, or `noQoS`

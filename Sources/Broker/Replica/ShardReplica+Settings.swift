@@ -7,6 +7,9 @@ internal import Shard
 
 /// The settings of the cluster in one shard. The leader acts on the newest ones that it knows, and tells its followers
 /// through the log.
+///
+/// A follower deletes by the settings and the time of its log: one that is cut off does not learn that the retention
+/// was raised, and may lead later. An entry for each trim would also be safe, but a full disk could not store it.
 extension ShardReplica {
   /// Uses these settings, unless it knows newer ones.
   public func learn(_ new: ClusterSettings) {

@@ -10,6 +10,9 @@ internal import SubscriberCounts
 /// ```
 ///
 /// All topics below `@redis/` are in one shard, so the messages of all channels have one order, as in Redis.
+///
+/// Socket.IO relies on that: it joins a room on one channel and emits on another. The prefix also keeps a pattern from
+/// reading every topic of the cluster.
 struct ChannelPrefix {
   static var nameLength: Int { 64 }
 

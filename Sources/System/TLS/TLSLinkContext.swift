@@ -4,6 +4,9 @@ public import Sealing
 
 /// How the nodes of a cluster authenticate each other with TLS 1.3: with a pre-shared key from the cluster secret, or
 /// with certificates. It serves both sides of a connection, and never changes.
+///
+/// Both prove membership, not identity: nodes find each other by addresses that change, so the names in a certificate
+/// are not checked. With a pre-shared key, the key exchange still gives forward secrecy.
 public final class TLSLinkContext: @unchecked Sendable {
   /// The only cipher, because a pre-shared key belongs to one hash function.
   static let cipher = (name: "TLS_AES_256_GCM_SHA384", number: [UInt8]([0x13, 0x02]))

@@ -3,6 +3,8 @@ internal import Core
 /// Sends the unstored messages of one edge to the leader of one shard. Each is sent once, and the leader does not
 /// answer it.
 ///
+/// The leader already knows the filters of all edges; sending from edge to edge would need a second table.
+///
 /// The route asks for an answer only in two cases: before it trusts a broker to be the leader, and when a part of its
 /// window is used. So a publisher that is faster than the leader waits for its results, and no queue between them
 /// grows.

@@ -10,6 +10,8 @@ internal import Sessions
 /// the stored devices.
 ///
 /// Each source answers in steps of a bounded size, so a large fleet makes a scan slow, but delays no message.
+///
+/// There is no index, so "online" is what the event loops have at that moment, and cannot go stale.
 final class DeviceScan {
   enum Finding {
     case connection(DeviceConnection)

@@ -6,6 +6,9 @@ internal import HTTP2
 
 /// One request of an HTTP/2 connection and its response. To the rest of the edge, it is a client of its own that speaks
 /// HTTP/1.1: so every route works, and a slow stream is handled like a slow connection.
+///
+/// The price is a copy of each message per stream, which HTTP/2 needs anyway, because frames carry the number of their
+/// stream.
 final class HTTP2Stream: CarriedSocket {
   /// Output that waits until the client accepts more. Beyond this, the edge must wait.
   static let maximumOutput = 64 << 10
