@@ -8,15 +8,16 @@ package struct MemoryBudget {
 
   package let bytes: Int
 
+  package init(bytes: Int) { self.bytes = bytes }
   /// Every broker may come to hold a replica of every shard.
   package func shard(of shards: Int) -> ShardMemory { ShardMemory(bytes: bytes / max(1, shards)) }
 
   /// The default of `--user-memory`.
-  package var user: Int { part(16, within: 8 << 20...128 << 20) }
+  var user: Int { part(16, within: 8 << 20...128 << 20) }
   /// For all clients together. It leaves room for two users that use all of their budgets.
   package func clients(perUser: Int) -> Int { max(bytes / 4, 4 * perUser) }
   /// The default of `--max-connections`. A connection takes up to 32 KiB with TLS and its part of the kernel.
-  package var connections: Int { part(32 << 10, within: 4096...1_000_000) }
+  var connections: Int { part(32 << 10, within: 4096...1_000_000) }
   /// For the publishes of one event loop that wait for their shards. Users must wait before a shard's queue is full, or
   /// they would get each other refused.
   package func unanswered(loops: Int, hasUsers: Bool) -> Int { part(16 * loops, within: 8 << 20...(hasUsers ? 8 << 20 : .max)) }

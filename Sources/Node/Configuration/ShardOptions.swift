@@ -1,4 +1,4 @@
-package import Core
+public import Core
 
 /// The options that decide which shard stores a topic, as far as they are set. `tidings serve` and `tidings restore`
 /// have the same ones.
@@ -12,7 +12,7 @@ public struct ShardOptions: Sendable {
   package private(set) var prefixes: [Filter]?
   package private(set) var rules: [RetentionRule]?
 
-  init() {}
+  package init() {}
 
   public init(_ arguments: Arguments) throws(UsageError) {
     for name in ["shards", "shard-by", "topic-retention"] {
@@ -58,13 +58,13 @@ public struct ShardOptions: Sendable {
 }
 
 /// One rule of `--topic-retention`, such as `chat/#=365d:10GiB:100MiB/user:8shards`.
-struct RetentionRule: Sendable {
+package struct RetentionRule: Sendable {
   /// The limits of a rule that has those of `--retention`.
   static let withoutLimits = "default"
 
-  let filter: Filter
-  private(set) var retention = ClusterSettings.Limits()
-  private(set) var shardCount: Int?
+  package let filter: Filter
+  package private(set) var retention = ClusterSettings.Limits()
+  package private(set) var shardCount: Int?
 
   init(_ text: String, at location: String) throws(UsageError) {
     let hint = "write a topic filter and its limits: chat/#=365d, or chat/#=365d:10GiB:100MiB/user:8shards"

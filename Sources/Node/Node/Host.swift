@@ -1,11 +1,11 @@
 public import Access
-internal import Configuration
+public import Configuration
 public import Core
 public import Disks
 public import EdgeKit
 public import Hosting
 public import Links
-internal import Logging
+public import Logging
 public import Sealing
 
 /// Everything outside a node. `LinuxHost` is the real world, and the simulator provides another one for the same node.
