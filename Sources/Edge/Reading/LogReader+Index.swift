@@ -97,6 +97,7 @@ extension LogReader.SubscriptionCursor {
         shardCursors.insert(LogReader.ShardCursor(shard: part.shard, filters: [], offset: part.offset), at: at)
         startOffsets.insert(.zero, at: at)
       }
+      assert(shardCursors[at].offset == part.offset, "joining at another offset would skip or repeat messages")
       if !keepingName { startOffsets[at] = part.offset }
     }
   }
