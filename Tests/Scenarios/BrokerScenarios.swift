@@ -46,8 +46,12 @@ struct BrokerScenarios {
 
   @Test("A new broker gets a snapshot even if sending it takes as long as several intervals between snapshots")
   func slowSnapshot() {
-    scenario(with: { ($0.shards, $0.publishers, $0.thinkMilliseconds, $0.sizes.snapshotEveryEntries) = (1, 8, 10, 5) })
-    { cluster in
+    scenario(with: {
+      $0.shards = 1
+      $0.publishers = 8
+      $0.thinkMilliseconds = 10
+      $0.sizes.snapshotEveryEntries = 5
+    }) { cluster in
       try cluster.wait(until: "the state is large") { cluster.ledger.acknowledgedCount >= 1500 }
       let broker = cluster.brokers[2]
       cluster.kill(broker)
@@ -82,8 +86,10 @@ struct BrokerScenarios {
     arguments: [true, false])
   func emptiedTooEarly(atNewAddress: Bool) {
     scenario { cluster in
-      let (first, second) = (cluster.brokers[0], cluster.brokers[1])
-      let (disk, address) = (second.disk, second.address)
+      let first = cluster.brokers[0]
+      let second = cluster.brokers[1]
+      let disk = second.disk
+      let address = second.address
       cluster.kill(first)
       cluster.kill(second)
       cluster.replaceDisk(of: second, atNewAddress: atNewAddress)
@@ -97,7 +103,8 @@ struct BrokerScenarios {
       #expect(try cluster.ask(second, "GET", "/readyz").status == 503)
       try cluster.require(503, "GET", "/readyz/cluster")
       cluster.kill(second)
-      (second.disk, second.address) = (disk, address)
+      second.disk = disk
+      second.address = address
       cluster.start(second)
       cluster.start(first)
       try cluster.require(200, "GET", "/readyz/cluster")
@@ -127,7 +134,10 @@ struct BrokerScenarios {
   @Test("A cluster forms although the disk of its proposer fails while it saves the decision")
   func unsavedDecision() throws {
     var plan = SimulationPlan(scenario: 1)
-    (plan.brokers, plan.edges, plan.publishers, plan.subscribers) = (5, 1, 1, 1)
+    plan.brokers = 5
+    plan.edges = 1
+    plan.publishers = 1
+    plan.subscribers = 1
     let cluster = SimulatedCluster(plan)
     func hasPromised(_ broker: SimulatedMachine) -> Bool {
       broker.disk.folder(at: SimulationPlan.dataPath)?.entries["birth"] != nil
@@ -145,7 +155,11 @@ struct BrokerScenarios {
 
   @Test("An edge that reaches no broker is not ready, until one is back")
   func noBroker() {
-    scenario(with: { ($0.brokers, $0.replicas, $0.edges) = (1, 1, 1) }) { cluster in
+    scenario(with: {
+      $0.brokers = 1
+      $0.replicas = 1
+      $0.edges = 1
+    }) { cluster in
       cluster.kill(cluster.brokers[0])
       #expect(try cluster.require(503, "GET", "/readyz").text.contains("cannot reach any broker"))
       cluster.start(cluster.brokers[0])
@@ -184,7 +198,10 @@ struct BrokerScenarios {
   func interruptedRecovery() {
     scenario(with: {
       $0.makeStandalone()
-      ($0.publishers, $0.subscribers, $0.thinkMilliseconds, $0.payloadBytes) = (4, 1, 10, 1000)
+      $0.publishers = 4
+      $0.subscribers = 1
+      $0.thinkMilliseconds = 10
+      $0.payloadBytes = 1000
     }) { cluster in
       let node = cluster.brokers[0]
       // A slow disk gets the writes of several shards at once, so they go through the group log.
@@ -255,10 +272,14 @@ struct BrokerScenarios {
     "Two of five brokers that restart alone do not use their wrong clocks",
     arguments: [3_600_000, 21_600_000] as [Int64])
   func wrongClocksStartFirst(secondError: Int64) {
-    scenario(with: { ($0.brokers, $0.shards) = (5, 1) }) { cluster in
+    scenario(with: {
+      $0.brokers = 5
+      $0.shards = 1
+    }) { cluster in
       let pair = cluster.replicas(of: 0).prefix(2).map(\.machine)
       for machine in cluster.machines { cluster.kill(machine, cuttingPower: true) }
-      (pair[0].clockError, pair[1].clockError) = (3_600_000, secondError)
+      pair[0].clockError = 3_600_000
+      pair[1].clockError = secondError
       for broker in pair { cluster.start(broker) }
       try cluster.wait(.seconds(10))
       #expect(cluster.leader(of: 0) == nil)
@@ -323,7 +344,11 @@ struct BrokerScenarios {
 
   @Test("A node that starts with a clock that is a day ahead skips no message with a time to live")
   func startsAhead() {
-    scenario(with: { ($0.edges, $0.brokersServeClients, $0.subscribers) = (0, true, 0) }) { cluster in
+    scenario(with: {
+      $0.edges = 0
+      $0.brokersServeClients = true
+      $0.subscribers = 0
+    }) { cluster in
       let node = cluster.brokers[2]
       try cluster.require(200, "POST", "/v1/topics/h/timed", headers: ["Tidings-TTL: 1h"], body: "still valid")
       try cluster.waitForAcknowledgements()
@@ -337,7 +362,10 @@ struct BrokerScenarios {
 
   @Test("The others copy the shards of a broker that stays away, and it gets replicas again when it returns")
   func staysAway() {
-    scenario(with: { ($0.brokers, $0.replaceAfterSeconds) = (4, 5) }) { cluster in
+    scenario(with: {
+      $0.brokers = 4
+      $0.replaceAfterSeconds = 5
+    }) { cluster in
       let broker = try cluster.requireLeader()
       let node = try #require(broker.disk.nodeID)
       cluster.kill(broker)

@@ -34,7 +34,8 @@ struct ClientScenarios {
   )
   func consumerOnFullDisk() {
     scenario(with: { $0.makeStandalone() }) { cluster in
-      let (node, poll) = (cluster.brokers[0], "/v1/events?consumer=billing&topic=h/0&since=earliest&limit=1")
+      let node = cluster.brokers[0]
+      let poll = "/v1/events?consumer=billing&topic=h/0&since=earliest&limit=1"
       for text in ["first", "second", "third"] { try cluster.publish([text]) }
       #expect(try cluster.require(200, "GET", poll).text.contains("first"))
       try cluster.stop(node)
@@ -51,12 +52,16 @@ struct ClientScenarios {
 
   @Test("The first subscriber count of a new leader is right, and the subscribers of killed edges stop counting")
   func subscriberCounts() {
-    scenario(with: { ($0.redisClients, $0.brokersServeClients) = (3, false) }) { cluster in
+    scenario(with: {
+      $0.redisClients = 3
+      $0.brokersServeClients = false
+    }) { cluster in
       try cluster.wait(until: "clients subscribe") { cluster.redisSubscriptionCount(of: 1) >= 3 }
       for client in cluster.redisClients { client.isStopped = true }
       try cluster.wait(.seconds(1))
       cluster.restart(try cluster.requireLeader(of: cluster.plan.shard(ofTopic: 1)))
-      let (counted, expected) = (try cluster.subscriberCount(of: 1), cluster.redisSubscriptionCount(of: 1))
+      let counted = try cluster.subscriberCount(of: 1)
+      let expected = cluster.redisSubscriptionCount(of: 1)
       #expect(counted == expected && expected > 0)
       for edge in cluster.edges { cluster.restart(edge) }
       try cluster.wait(.milliseconds(1500))
@@ -66,8 +71,12 @@ struct ClientScenarios {
 
   @Test("A list of clients names a node that does not answer, and is complete again afterwards")
   func clientList() {
-    scenario(with: { ($0.managesClients, $0.brokersServeClients) = (true, true) }) { cluster in
-      let (asked, silent) = (cluster.machines[3], cluster.machines[4])
+    scenario(with: {
+      $0.managesClients = true
+      $0.brokersServeClients = true
+    }) { cluster in
+      let asked = cluster.machines[3]
+      let silent = cluster.machines[4]
       let visitor = SimulatedVisitor("guest", at: cluster.machines[0], cluster)
       try cluster.wait(.seconds(3))
       #expect(try !cluster.ask(asked, "GET", "/v1/clients").text.contains("missing"))
@@ -134,18 +143,24 @@ struct ClientScenarios {
     "The unstored messages of a Redis client keep their order across shards, and those that a transfer of leadership loses are counted"
   )
   func unstoredRedis() {
-    scenario(with: { ($0.hasTicker, $0.shards, $0.network.delayMicroseconds) = (true, 4, 600) }) { cluster in
+    scenario(with: {
+      $0.hasTicker = true
+      $0.shards = 4
+      $0.network.delayMicroseconds = 600
+    }) { cluster in
       try cluster.wait(until: "the listeners receive") {
         cluster.ticker?.redis.listeners.allSatisfy { !$0.received.isEmpty } == true
       }
       let ticker = try #require(cluster.ticker).redis
-      (ticker.isNetworkEven, ticker.isStopped) = (true, true)
+      ticker.isNetworkEven = true
+      ticker.isStopped = true
       ticker.publish(to: (0..<120).map { $0 % SimulatedRedisTicker.channels.count }, cluster)
       try cluster.wait(until: "the last message arrives") {
         ticker.listeners.allSatisfy { $0.received.last == ticker.sent.count - 1 }
       }
 
-      let (first, shard) = (ticker.sent.count, ticker.sent[ticker.sent.count - 1].shard)
+      let first = ticker.sent.count
+      let shard = ticker.sent[ticker.sent.count - 1].shard
       var discarded: Int { cluster.replicas(of: shard).reduce(0) { $0 + Int($1.status.counters.unstoredDiscarded) } }
       let before = discarded
       // The messages are at risk if the publisher's edge finds the new leader before that of a listener does.
@@ -178,7 +193,11 @@ struct ClientScenarios {
   @Test("MQTT sessions, wills, presence and durable streams survive the death of every edge")
   func edgesDie() {
     let report = scenario(with: {
-      ($0.clients, $0.workers, $0.members, $0.streamWriters, $0.clientMilliseconds) = (2, 2, 2, 1, 400)
+      $0.clients = 2
+      $0.workers = 2
+      $0.members = 2
+      $0.streamWriters = 1
+      $0.clientMilliseconds = 400
     }) { cluster in
       for edge in cluster.edges {
         try cluster.wait(.seconds(3))
@@ -214,7 +233,10 @@ struct ClientScenarios {
 
   @Test("An operator's command and a publish that are stored together are both answered", arguments: [true, false])
   func commandBesidePublish(isCommandFirst: Bool) {
-    scenario(with: { ($0.shards, $0.eventLoops) = (1, 1) }) { cluster in
+    scenario(with: {
+      $0.shards = 1
+      $0.eventLoops = 1
+    }) { cluster in
       let edge = cluster.machines[3]
       var statuses: [Int?] = []
       for broker in cluster.brokers { broker.diskStalledUntil = cluster.now + .seconds(1) }
@@ -232,7 +254,10 @@ struct ClientScenarios {
 
   @Test("A change that is requested during an election waits for the new leader")
   func changeDuringElection() {
-    scenario(with: { ($0.shards, $0.hasAccessRules) = (1, true) }) { cluster in
+    scenario(with: {
+      $0.shards = 1
+      $0.hasAccessRules = true
+    }) { cluster in
       let node = "/v1/cluster/nodes/\(cluster.machines[4].name)"
       let changes = [
         ("POST", "\(node)/drain", "", 202), ("POST", "/v1/topics/h/x", "x", 200), ("PUT", "/v1/streams/h/s", "", 201),
@@ -261,7 +286,10 @@ struct ClientScenarios {
     arguments: Trouble.allCases)
   func workersMove(trouble: Trouble) {
     let report = scenario(with: {
-      ($0.clients, $0.workers, $0.hasHTTPWorker, $0.clientMilliseconds) = (1, 4, true, 100)
+      $0.clients = 1
+      $0.workers = 4
+      $0.hasHTTPWorker = true
+      $0.clientMilliseconds = 100
     }) { cluster in
       try cluster.wait(until: "the workers have joined") {
         cluster.clients.allSatisfy { !$0.isWorker || $0.hasJoinedGroup }
@@ -284,7 +312,10 @@ struct ClientScenarios {
 
   @Test("A leader that is cut off while it erases deleted streams follows its successor")
   func erasingLeaderCutOff() {
-    scenario(with: { ($0.streamWriters, $0.shards) = (3, 1) }) { cluster in
+    scenario(with: {
+      $0.streamWriters = 3
+      $0.shards = 1
+    }) { cluster in
       try cluster.wait(until: "a stream is deleted") { cluster.report.streamsDeleted > 0 }
       try cluster.wait(.seconds(9))
       cluster.separate([try cluster.requireLeader()], from: cluster.brokers, for: .seconds(5))
@@ -297,7 +328,8 @@ struct ClientScenarios {
   )
   func outcast() {
     scenario(with: { $0.hasAccessRules = true }) { cluster in
-      let (near, away) = (cluster.machines[3], cluster.machines[4])
+      let near = cluster.machines[3]
+      let away = cluster.machines[4]
       let outcast = SimulatedOutcast("eve", .user, at: near, cluster)
       func status(at node: SimulatedMachine, of path: String = SimulatedOutcast.probe) throws -> Int {
         try cluster.ask(node, "GET", path, headers: [outcast.authorization]).status
@@ -335,7 +367,10 @@ struct ClientScenarios {
 
   @Test("A user who loses a grant receives nothing newer, also over HTTP/2")
   func revocation() {
-    let report = scenario(with: { ($0.hasAccessRules, $0.http2Percent) = (true, 100) }) { cluster in
+    let report = scenario(with: {
+      $0.hasAccessRules = true
+      $0.http2Percent = 100
+    }) { cluster in
       try cluster.wait(until: "the guest loses its grant") {
         cluster.report.guestDeliveries > 0 && cluster.report.revocations > 1
       }

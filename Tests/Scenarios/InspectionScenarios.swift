@@ -47,7 +47,8 @@ struct InspectionScenarios {
   @Test("A group is reset only without members, also by a new leader, and then delivers its messages again")
   func groupReset() {
     scenario { cluster in
-      let (work, reset) = ("/v1/events?group=g&topic=h/job&wait=20", "/v1/groups/g/reset?topic=h/job&since=earliest")
+      let work = "/v1/events?group=g&topic=h/job&wait=20"
+      let reset = "/v1/groups/g/reset?topic=h/job&since=earliest"
       try cluster.require(200, "POST", "/v1/topics/h/job", body: "before the group")
       cluster.request("GET", work, to: cluster.machines[3])
       try cluster.wait(.seconds(2))

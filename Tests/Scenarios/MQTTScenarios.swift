@@ -103,7 +103,8 @@ struct MQTTScenarios {
       let clients = try ["stays", "moves"].map {
         try ScriptedMQTTClient($0, at: cluster.edges[0], willDelay: 0, cluster)
       }
-      let (wills, began) = (try cluster.watchWills(), cluster.now)
+      let wills = try cluster.watchWills()
+      let began = cluster.now
       cluster.edges[0].process?.signal(.terminate)
       try cluster.wait(until: "a client is asked to move") { clients.contains { $0.disconnectReason != nil } }
       _ = try ScriptedMQTTClient("moves", at: cluster.edges[1], cluster)
@@ -168,7 +169,8 @@ struct MQTTScenarios {
       $0.makeStandalone()
       $0.clocksStartAhead = 3_600_000
     }) { cluster in
-      let (node, names) = (cluster.brokers[0], (0..<8).map { "device-\($0)" })
+      let node = cluster.brokers[0]
+      let names = (0..<8).map { "device-\($0)" }
       for name in names { #expect(try cluster.stampsMessage(to: "f/\(name)", ahead: 3_600_000)) }
       try cluster.stop(node)
       node.clockError = 0

@@ -20,7 +20,9 @@ func scenario(
   _ script: (SimulatedCluster) throws -> Void
 ) -> SimulationReport {
   var plan = SimulationPlan(scenario: seed)
-  (plan.publishers, plan.subscribers, plan.thinkMilliseconds) = (2, 2, 300)
+  plan.publishers = 2
+  plan.subscribers = 2
+  plan.thinkMilliseconds = 300
   change(&plan)
   var log: [String] = []
   let cluster = SimulatedCluster(plan) { log.append($0) }
@@ -37,7 +39,11 @@ func scenario(
 
 extension SimulationPlan {
   mutating func makeStandalone() {
-    (brokers, replicas, edges, isClustered, brokersServeClients) = (1, 1, 0, false, true)
+    brokers = 1
+    replicas = 1
+    edges = 0
+    isClustered = false
+    brokersServeClients = true
   }
 }
 

@@ -15,7 +15,8 @@ class ScriptedConnection: SimulatedClient {
   var text = ""
 
   init(to node: SimulatedMachine, speaking port: SimulatedPort = .http, _ cluster: SimulatedCluster) {
-    (description, self.cluster) = ("a client of the scenario at \(node.name)", cluster)
+    description = "a client of the scenario at \(node.name)"
+    self.cluster = cluster
     socket = cluster.connect(self, to: node, speaking: port)
   }
 
@@ -48,7 +49,8 @@ final class ScriptedEventSource: SimulatedClient {
   private var resumeHeaders: [String] = []
 
   init(_ query: String, at nodes: [SimulatedMachine], _ cluster: SimulatedCluster) {
-    (description, self.nodes) = ("/v1/events?\(query)", nodes)
+    description = "/v1/events?\(query)"
+    self.nodes = nodes
     connect(cluster)
   }
 
@@ -141,7 +143,9 @@ final class ScriptedMQTTClient: ScriptedConnection {
   }
 
   func publish(_ payload: String, to topic: String, _ head: MQTTPublishHead) {
-    let (topic, payload, nothing) = (Bytes(topic), Bytes(payload), Bytes())
+    let topic = Bytes(topic)
+    let payload = Bytes(payload)
+    let nothing = Bytes()
     var bytes = ByteBuffer()
     head.append(version, topic: topic.bytes, properties: nothing.bytes, payload: payload.bytes, into: &bytes)
     send(bytes.freeze())
@@ -192,7 +196,8 @@ extension SimulatedCluster {
 
   /// The data of the stored messages.
   func stored(_ filter: String) throws -> [String] {
-    var (found, start) = ([String](), "since=earliest")
+    var found = [String]()
+    var start = "since=earliest"
     while true {
       let body = try require(
         200, "GET", "/v1/events?topic=\(SimulationPlan.encode(filter))&limit=\(plan.eventsPerPoll)&\(start)")

@@ -105,7 +105,10 @@ struct ServiceScenarios {
 
   @Test("A disk that hangs again and again costs fewer and fewer elections")
   func flappingDisk() {
-    scenario(with: { ($0.shards, $0.publishers) = (3, 1) }) { cluster in
+    scenario(with: {
+      $0.shards = 3
+      $0.publishers = 1
+    }) { cluster in
       try cluster.require(200, "GET", "/readyz/cluster")
       let broker = try cluster.requireLeader()
       var handOvers = 0

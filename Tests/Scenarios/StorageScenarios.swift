@@ -147,7 +147,8 @@ struct StorageScenarios {
   func damageWhileBrokerIsDown() {
     scenario(with: checkedShard) { cluster in
       try cluster.fillSegments()
-      let (damaged, absent) = (cluster.brokers[0], cluster.brokers[1])
+      let damaged = cluster.brokers[0]
+      let absent = cluster.brokers[1]
       cluster.kill(absent)
       try cluster.wait(until: damaged, logs: cluster.damageFile(".log", of: damaged, byDeleting: false))
       try cluster.wait(.seconds(10))

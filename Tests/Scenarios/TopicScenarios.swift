@@ -38,7 +38,9 @@ struct TopicScenarios {
         )
         return upload
       }
-      let (lost, other, topics) = (cluster.edges[0], cluster.edges[1], ["h/gone", "h/moved"])
+      let lost = cluster.edges[0]
+      let other = cluster.edges[1]
+      let topics = ["h/gone", "h/moved"]
       let readers = topics.map { ScriptedEventSource("topic=\($0)&since=earliest", at: [other], cluster) }
       for topic in topics { upload(to: topic, at: lost).send(Bytes("1\r\na\r\n")) }
       try cluster.wait(until: "the first pieces arrive") { readers.allSatisfy { $0.events.count == 1 } }
@@ -80,13 +82,20 @@ struct TopicScenarios {
 
   @Test("A new leader knows the owners of current values from batches, WebSockets, MQTT and wills")
   func valueQuota() {
-    scenario(with: { ($0.shards, $0.hasAccessRules, $0.brokerOptions) = (1, true, "--memory 2MiB") }) { cluster in
-      let (value, edge) = (String(repeating: "x", count: 2000), cluster.edges[0])
+    scenario(with: {
+      $0.shards = 1
+      $0.hasAccessRules = true
+      $0.brokerOptions = "--memory 2MiB"
+    }) { cluster in
+      let value = String(repeating: "x", count: 2000)
+      let edge = cluster.edges[0]
       func headers(_ user: String) -> [String] { ["Authorization: Bearer \(SimulatedUsers.token(of: user))"] }
       func fields(_ topic: String) -> String { #""topic":"\#(topic)","data":"\#(value)","retain":true"# }
       func connect(_ user: String, _ number: UInt16, will: MQTTWill? = nil) throws -> ScriptedMQTTClient {
         try ScriptedMQTTClient("\(number)", at: edge, cluster) {
-          ($0.userName, $0.password, $0.will) = (Bytes(user), Bytes(SimulatedUsers.token(of: user)), will)
+          $0.userName = Bytes(user)
+          $0.password = Bytes(SimulatedUsers.token(of: user))
+          $0.will = will
         }
       }
       try cluster.require(200, "GET", "/readyz/cluster")
@@ -99,7 +108,8 @@ struct TopicScenarios {
         try connect("device", number).publish(
           value, to: "u/device/\(number)", MQTTPublishHead(qos: qos, isRetained: true, packetIdentifier: number))
         var will = MQTTWill(topic: Bytes("u/mortal/\(number)"), payload: Bytes(value))
-        (will.qos, will.isRetained) = (qos, true)
+        will.qos = qos
+        will.isRetained = true
         try connect("mortal", number, will: will).close()
       }
       try cluster.retry(until: "all are stored") { try cluster.stored("u/#").count == 8 }
@@ -118,7 +128,8 @@ struct TopicScenarios {
   )
   func countsOfFailingEdge() {
     scenario { cluster in
-      let (near, far) = (cluster.edges[0], cluster.edges[1])
+      let near = cluster.edges[0]
+      let far = cluster.edges[1]
       func call(_ command: String, at node: SimulatedMachine, expecting reply: String) throws {
         try ScriptedConnection(to: node, speaking: .redis, cluster).call(Bytes(command + "\r\n"), until: reply + "\r\n")
       }
@@ -159,9 +170,8 @@ struct TopicScenarios {
         try subscriber.call(Bytes(command + "\r\n"), until: ":\(count)\r\n")
         return subscriber
       }
-      let (publisher, payloads) = (
-        ScriptedConnection(to: cluster.edges[0], speaking: .redis, cluster), (0..<6000).map { "#\($0)" }
-      )
+      let publisher = ScriptedConnection(to: cluster.edges[0], speaking: .redis, cluster)
+      let payloads = (0..<6000).map { "#\($0)" }
       publisher.send(Bytes(payloads.enumerated().map { "PUBLISH \(channels[$0 % 8]) \($1)\r\n" }.joined()))
       try cluster.wait(until: "the first replies arrive") { !publisher.text.isEmpty }
       let replies = String(repeating: ":2\r\n", count: payloads.count)

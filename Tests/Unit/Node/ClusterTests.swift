@@ -95,7 +95,8 @@ import Testing
 
   @Test("Large reports are passed on in pages")
   func pages() {
-    var (sender, receiver) = (PeerReports(), PeerReports())
+    var sender = PeerReports()
+    var receiver = PeerReports()
     let json = Bytes([UInt8](repeating: 32, count: PeerReports.pageBytes * 2 / 5))
     for node: UInt64 in 1...5 { sender.store(NodeReport(node: NodeID(node), json: json), at: .zero) }
     let pages = sender.pages(at: .zero)

@@ -75,7 +75,8 @@ import Testing
   @Test("The numbers of slow subscribers and the latencies reach other nodes unchanged")
   func latenciesOfOthers() throws {
     var sent = report(of: table)
-    (sent.totals, sent.retained) = ([("clients", 13)], 14)
+    sent.totals = [("clients", 13)]
+    sent.retained = 14
     var reader = NodeReportDecoder(Bytes(encode(sent)))
     let read = try #require(reader.next()?.0)
     #expect(read.behind == 12 && read.totals.map { "\($0.name) \($0.value)" } == ["clients 13"] && read.retained == 14)

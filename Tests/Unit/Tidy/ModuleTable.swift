@@ -16,7 +16,8 @@ struct ModuleTable {
     var rows: [Row] = []
     let module = /\w+\(\s*path: "([^"]+)", kind: \.(\w+),\s*imports: \[([^\]]*)\]\)/
     for match in package.matches(of: module) {
-      let (name, isPlugin) = (String(match.1.split(separator: "/").last!), match.2 == "plugin")
+      let name = String(match.1.split(separator: "/").last!)
+      let isPlugin = match.2 == "plugin"
       let imports = ModuleTable.quotedNames(match.3)
       rows.append(
         Row(

@@ -84,14 +84,17 @@ private struct ClockScenario {
   func majority() {
     var world = ClockScenario(0, 0, 0)
     world.run(5)
-    (world.own, world.others) = (hour, [hour, 0])
+    world.own = hour
+    world.others = [hour, 0]
     world.run(50)
     #expect(world.error == 0)
     #expect(world.clock.finding == .jumped(by: hour))
-    (world.own, world.others) = (0, [0, 0])
+    world.own = 0
+    world.others = [0, 0]
     world.run(300)
     #expect(world.error == 0)
-    (world.own, world.others) = (hour, [hour, 0])
+    world.own = hour
+    world.others = [hour, 0]
     world.run(62)
     #expect(world.error == hour)
     #expect(world.clock.finding == .agrees)
@@ -139,7 +142,8 @@ private struct ClockScenario {
     for ahead in [4_000, -4_000] as [Int64] {
       var world = ClockScenario(0, 0, 0)
       world.run(5)
-      (world.own, world.others) = (ahead, [ahead, ahead])
+      world.own = ahead
+      world.others = [ahead, ahead]
       for _ in 0..<100 {
         let before = world.error
         world.run(1)
@@ -214,10 +218,12 @@ private struct ClockScenario {
       world.run(1000)
       #expect(world.error == 0)
       #expect(world.clock.finding == .differs(from: "broker-2", ahead: other - own))
-      (world.own, world.others) = (0, [0])
+      world.own = 0
+      world.others = [0]
       world.run(2)
       #expect(world.clock.finding == .agrees)
-      (world.own, world.others) = (hour, [hour])
+      world.own = hour
+      world.others = [hour]
       world.run(62)
       #expect(world.error == hour)
     }
@@ -238,7 +244,8 @@ private struct ClockScenario {
   func edgeFollowsBack() {
     var world = ClockScenario(0, hour, hour, hour, isBroker: false)
     world.run(2)
-    (world.others, world.settled) = ([0, 0, 0], [hour, hour, hour])
+    world.others = [0, 0, 0]
+    world.settled = [hour, hour, hour]
     world.run(5)
     #expect(world.error == hour)
     world.settled = [0, nil, hour]
@@ -257,7 +264,9 @@ private struct ClockScenario {
 
     var running = ClockScenario(hour, hour, hour)
     running.run(2)
-    (running.own, running.others, running.settled) = (0, [0, 0], [hour, hour])
+    running.own = 0
+    running.others = [0, 0]
+    running.settled = [hour, hour]
     running.run(5)
     #expect(running.error == hour)
     running.settled = [hour, nil]

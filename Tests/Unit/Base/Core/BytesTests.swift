@@ -26,7 +26,8 @@ struct BytesTests {
     var buffer = ByteBuffer()
     buffer.append(content)
     for whole in [Bytes(content), buffer.freeze()] {
-      let (small, large) = (whole.slice(300..<400), whole.slice(4000..<10_000))
+      let small = whole.slice(300..<400)
+      let large = whole.slice(4000..<10_000)
       #expect(small.compacted == small && small.compacted.readPointer != small.readPointer)
       #expect(large.compacted.readPointer == large.readPointer)
       #expect([whole, large].compacted.map(\.readPointer) == [whole.readPointer, large.readPointer])

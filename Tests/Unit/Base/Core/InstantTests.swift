@@ -5,7 +5,8 @@ import Testing
 struct InstantTests {
   @Test("Arithmetic saturates, so that no number from a client traps or turns a late deadline into an early one")
   func saturation() {
-    let (earliest, latest) = (Instant(nanoseconds: .min), Instant(nanoseconds: .max))
+    let earliest = Instant(nanoseconds: .min)
+    let latest = Instant(nanoseconds: .max)
     let longest = TimeSpan(nanoseconds: .max)
     #expect(TimeSpan.seconds(10_000_000_000) == longest && TimeSpan.milliseconds(.max) == longest)
     #expect(TimeSpan.seconds(.min).nanoseconds == .min)

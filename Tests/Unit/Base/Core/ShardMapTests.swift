@@ -27,9 +27,8 @@ struct ShardMapTests {
     }
     let topics = filters.filter { !$0.hasWildcard }.map(\.bytes)
     for filter in filters {
-      let (needed, shards) = (
-        Set(topics.filter { $0.withUnsafeBytes(filter.matches) }.map(map.shard(of:))), map.shards(of: filter)
-      )
+      let needed = Set(topics.filter { $0.withUnsafeBytes(filter.matches) }.map(map.shard(of:)))
+      let shards = map.shards(of: filter)
       #expect(needed.isSubset(of: shards), "\(filter)")
       #expect(
         shards == (0..<map.count).map { ShardID($0) }.filter { map.filters([filter], in: $0) == [filter] }, "\(filter)")

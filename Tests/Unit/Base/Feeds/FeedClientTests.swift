@@ -72,7 +72,8 @@ struct FeedClientTests {
   @Test("After an interruption, a feed requests all its filters again and covers nothing until the reply arrives")
   func reopen() throws {
     var client = FeedClient(shard: shard)
-    let (a, b) = (try filter("a"), try filter("b/#"))
+    let a = try filter("a")
+    let b = try filter("b/#")
     client.hold(a)
     client.hold(b)
     let change = try nextChange(&client)
@@ -126,7 +127,8 @@ struct FeedClientTests {
   @Test("A filter that is added while a feed catches up is live from the end of the catch-up")
   func filterAddedDuringCatchUp() throws {
     var client = FeedClient(shard: shard)
-    let (a, b) = (try filter("a"), try filter("b"))
+    let a = try filter("a")
+    let b = try filter("b")
     client.hold(a)
     let change = try nextChange(&client)
     _ = client.handle(InterestReply(shard: shard, ticket: change.ticket, liveFrom: Offset(1)))

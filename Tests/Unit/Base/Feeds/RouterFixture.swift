@@ -40,9 +40,8 @@ struct RouterFixture: ~Copyable {
   mutating func publishUnstored(_ number: Int, bytes: Int = 1) {
     let batch = PublishBatch()
     RecordDraft().encode(topic: "t", payload: [UInt8](repeating: 0, count: bytes), into: &batch.records)
-    (batch.entries, batch.isUnstored) = (
-      [PublishEntry(ticket: Ticket(UInt64(number)), length: batch.records.count)], true
-    )
+    batch.entries = [PublishEntry(ticket: Ticket(UInt64(number)), length: batch.records.count)]
+    batch.isUnstored = true
     submit(.publish(batch, from: EdgeReactorID(0)))
   }
 

@@ -47,7 +47,8 @@ struct ShardMergeTests {
 
   @Test("Messages of different edges, and those with keys of their publishers, are ordered by time")
   func byTime() {
-    var (one, other) = (EdgeKey(edge: 1), EdgeKey(edge: 2))
+    var one = EdgeKey(edge: 1)
+    var other = EdgeKey(edge: 2)
     for _ in 0..<9 { _ = one.next() }
     var merge = ShardMerge()
     merge.add([record(1, time: 1, key: one.next()), record(2, time: 4, key: Array("own".utf8))], of: ShardID(0))

@@ -270,7 +270,8 @@ import Testing
     let first = fixture.removeSends().map(\.request.ticket.value)
     fixture.receive(Self.a, .history(HistoryReply(shard: ShardID(0), ticket: Ticket(3), result: .failure(.overloaded))))
     fixture.flush()
-    let (next, replies) = (fixture.removeSends().map(\.request.ticket.value), fixture.takeReplies().count)
+    let next = fixture.removeSends().map(\.request.ticket.value)
+    let replies = fixture.takeReplies().count
     #expect(first == [1, 2, 3, 4, 5, 6, 7, 8, 11])
     #expect(next == [9] && replies == 1)
   }

@@ -140,9 +140,11 @@ import Testing
 
   @Test("After a failure, all later batches of the journal fail, and other journals continue")
   func failure() throws {
-    let (broken, sound) = (TemporaryDirectory(), TemporaryDirectory())
+    let broken = TemporaryDirectory()
+    let sound = TemporaryDirectory()
     let threads = try JournalThread.start(on: LinuxMachine())
-    let (first, second) = (Shard(), Shard())
+    let first = Shard()
+    let second = Shard()
     let brokenPort = first.attach(threads, try broken.handle())
     let soundPort = second.attach(threads, try sound.handle())
     let segment = JournalFileName.segment(Offset(1))

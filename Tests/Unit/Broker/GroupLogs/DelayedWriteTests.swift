@@ -67,7 +67,8 @@ struct DelayedWriteTests {
   @Test("Readers find everything that was confirmed: in the file, in memory, or in both")
   mutating func reading() {
     append(rounds: 400)
-    let (end, written) = (400 * Self.length, inFiles[0] * Self.length)
+    let end = 400 * Self.length
+    let written = inFiles[0] * Self.length
     #expect((1..<end).contains(written))
     let expected = [UInt8](repeating: 7, count: end) + [9, 9, 0]
     for range in [0..<10, written - 5..<written + 5, written + 1..<end, 0..<end + 3, end + 2..<end + 3] {

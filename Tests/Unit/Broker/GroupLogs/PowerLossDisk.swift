@@ -30,7 +30,10 @@ final class PowerLossDisk: GroupLogFiles {
     var cached: [UInt8]
     var unsynced: [(position: Int, bytes: [UInt8])] = []
 
-    init(_ bytes: [UInt8]) { (durable, cached) = (bytes, bytes) }
+    init(_ bytes: [UInt8]) {
+      durable = bytes
+      cached = bytes
+    }
 
     mutating func sync() {
       for (position, bytes) in unsynced { Self.put(bytes, at: position, in: &durable) }
@@ -97,7 +100,8 @@ final class PowerLossDisk: GroupLogFiles {
       files[place] = File(fileMode == 0 ? file.durable : fileMode == 1 ? file.cached : mixedSectors(file))
     }
     isOff = false
-    (powerCutAt, failAt) = (nil, nil)
+    powerCutAt = nil
+    failAt = nil
     operations = 0
     delayedSyncs = []
     delayedWrites = [:]

@@ -10,9 +10,10 @@ struct SingleFileTests {
     "Only frequent small writes are logged, and all survive a power cut",
     arguments: [(1, 300, true), (200, 300, false), (1, 40_000, false)])
   func logging(milliseconds: Int, length: Int, isLogged: Bool) throws {
-    let (disk, shard, key, file) = (
-      PowerLossDisk(seed: 1), ShardID(0), JournalKey(group: 0, journal: 0), JournalFileName.segment(Offset(1))
-    )
+    let disk = PowerLossDisk(seed: 1)
+    let shard = ShardID(0)
+    let key = JournalKey(group: 0, journal: 0)
+    let file = JournalFileName.segment(Offset(1))
     try disk.perform(.create(file, reserve: 12 * length), of: shard)
     var settings = GroupLogSettings()
     settings.length = 256 << 10

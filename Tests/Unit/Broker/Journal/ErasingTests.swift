@@ -53,7 +53,8 @@ import Testing
   @Test("A segment is final when it is closed, its successor exists, and a new leader cannot truncate it")
   func finalSegments() throws {
     var bench = try log()
-    let (first, last) = (bench.log.startOfActiveSegment, bench.log.durable)
+    let first = bench.log.startOfActiveSegment
+    let last = bench.log.durable
     var answers = [bench.log.isFinal(upTo: first, committed: last)]
     bench.log.closeActiveSegment(ifStartsBy: first, into: &bench.output)
     answers.append(bench.log.isFinal(upTo: first, committed: last))

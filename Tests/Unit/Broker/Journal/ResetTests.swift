@@ -137,7 +137,9 @@ import Testing
     var disks: [SimulatedDisk] = []
     while !bench.waiting.isEmpty { bench.runRound(of: 1) { disks.append($0.disk) } }
     for disk in disks where disk.files[.snapshot(Offset(75))] != nil {
-      var (withoutMark, rotten, full) = (disk, disk, disk)
+      var withoutMark = disk
+      var rotten = disk
+      var full = disk
       withoutMark.files[.mark] = nil
       rotten.flip(.snapshot(Offset(75)), bit: 8 * 33)
       full.capacity = 0

@@ -13,7 +13,9 @@ import Testing
     seed: UInt64 = 1, after: Int = 3, _ change: @escaping (inout ReplicaSettings) -> Void = { _ in }
   ) throws -> ReplicaGroupHarness {
     let group = try ReplicaGroupHarness(3, seed: seed, change)
-    let (first, second, third) = (group.members[0], group.members[1], group.members[2])
+    let first = group.members[0]
+    let second = group.members[1]
+    let third = group.members[2]
     _ = try group.publishUntilAccepted("before")
     #expect(group.run { group.isLevel })
     group.stop(third)
@@ -69,7 +71,9 @@ import Testing
     "A second leader of the same term is recognised by its entries, even if its log is shorter", arguments: [1, 3, 30])
   func sameTerm(after: Int) throws {
     let group = try ReplicaGroupHarness(3)
-    let (first, second, third) = (group.members[0], group.members[1], group.members[2])
+    let first = group.members[0]
+    let second = group.members[1]
+    let third = group.members[2]
     _ = try group.publishUntilAccepted("before")
     #expect(group.run { group.isLevel })
     group.stop(third)
@@ -119,7 +123,9 @@ import Testing
     arguments: 1...8 as ClosedRange<UInt64>)
   func majorityDecides(seed: UInt64) throws {
     let group = try ReplicaGroupHarness(3, seed: seed)
-    let (first, second, third) = (group.members[0], group.members[1], group.members[2])
+    let first = group.members[0]
+    let second = group.members[1]
+    let third = group.members[2]
     _ = try group.publishUntilAccepted("before")
     #expect(group.run { group.isLevel })
     group.stop(third)
@@ -153,7 +159,9 @@ import Testing
   @Test("Entries that only elections have written are discarded without an operator")
   func onlyElections() throws {
     let group = try ReplicaGroupHarness(3)
-    let (first, second, third) = (group.members[0], group.members[1], group.members[2])
+    let first = group.members[0]
+    let second = group.members[1]
+    let third = group.members[2]
     _ = try group.publishUntilAccepted("before")
     #expect(group.run { group.isLevel })
     group.stop(third)
@@ -199,7 +207,9 @@ import Testing
   @Test("A damaged replica keeps its log if no other replica has some of the acknowledged messages")
   func damagedAndAlone() throws {
     let group = try ReplicaGroupHarness(3)
-    let (first, second, third) = (group.members[0], group.members[1], group.members[2])
+    let first = group.members[0]
+    let second = group.members[1]
+    let third = group.members[2]
     _ = try group.publishUntilAccepted("before")
     #expect(group.run { group.isLevel })
     group.stop(third)

@@ -90,7 +90,10 @@ import Testing
     "A topic leaves the disk when its own retention has passed since its last message, unless it has a current value")
   func topicTimeToLive() throws {
     let rule = TopicTimeToLive(try Filter("runs/#"), milliseconds: 10_000)
-    let harness = try Harness { ($0.cluster.timesToLive, $0.smallestErasure) = ([rule], 15_000) }
+    let harness = try Harness {
+      $0.cluster.timesToLive = [rule]
+      $0.smallestErasure = 15_000
+    }
     var value = Draft("runs/value", "kept")
     value.flags = .retain
     harness.publish([

@@ -30,7 +30,10 @@ import Testing
 
   @Test("Current values come in pages, oldest first. One that is replaced meanwhile is left to the log")
   func valuePages() throws {
-    let harness = try Harness { ($0.firstValuesPageBytes, $0.valuesPageBytes) = (100, 300) }
+    let harness = try Harness {
+      $0.firstValuesPageBytes = 100
+      $0.valuesPageBytes = 300
+    }
     func set(_ number: Int, _ payload: String) {
       harness.publish([Draft("t/\(number)", payload, flags: .retain)])
       harness.settle()
@@ -258,7 +261,9 @@ import Testing
     harness.settings.recentTailBytes = 0
     harness.settings.readChunkBytes = 2048
     try harness.reopen()
-    var (seen, position, readyPages) = ([Seen](), Offset.zero, 0)
+    var seen = [Seen]()
+    var position = Offset.zero
+    var readyPages = 0
     while position < harness.replica.committed {
       let ticket = try harness.ask(.after(position), ["#"], maximumBytes: 2048)
       let ready = harness.takeRead(ticket)

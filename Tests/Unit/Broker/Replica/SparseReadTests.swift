@@ -120,7 +120,8 @@ import Testing
       ControlEntry.append(.noOp, body: UnsafeRawBufferPointer(start: nil, count: 0), stamp: stamp, into: &entries)
     }
     let bytes = entries.freeze()
-    var (search, found) = (BackwardSearch(), [UInt64]())
+    var search = BackwardSearch()
+    var found = [UInt64]()
     let wanted = Array(stride(from: 500 as UInt64, through: 1, by: -3))
     for offset in wanted { _ = search.withEntry(Offset(offset), in: bytes) { found.append($0.offset.value) } }
     #expect(found == wanted && search.examined == 500)

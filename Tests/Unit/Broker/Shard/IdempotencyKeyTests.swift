@@ -105,11 +105,14 @@ import Testing
     "Keys of batches are found exactly, with gaps and late messages, also after a snapshot",
     arguments: 1...20 as ClosedRange<UInt64>)
   func batches(seed: UInt64) {
-    var (random, keys) = (SeededGenerator(seed: seed), RetryKeys())
-    var (model, next) = ([[UInt64: IdempotencyKeys.Use]](repeating: [:], count: 3), [UInt64](repeating: 0, count: 3))
+    var random = SeededGenerator(seed: seed)
+    var keys = RetryKeys()
+    var model = [[UInt64: IdempotencyKeys.Use]](repeating: [:], count: 3)
+    var next = [UInt64](repeating: 0, count: 3)
     var offset = Offset.zero
     for batch in 0..<100 {
-      let (edge, gap) = (random.below(3), [1, 4, 40][random.below(3)])
+      let edge = random.below(3)
+      let gap = [1, 4, 40][random.below(3)]
       var number = random.below(4) == 0 ? UInt64(random.below(Int(next[edge]) + 1)) : next[edge]
       for _ in 0..<random.below(80) {
         number += 1 + UInt64(random.below(gap))

@@ -47,7 +47,8 @@ import Testing
     let one = Quota.Amount(count: 1)
     var held: [Int] = []
     for number in 0..<300 {
-      let (owner, before) = (try #require(Owner("user:\(number)")), quota.total.count)
+      let owner = try #require(Owner("user:\(number)"))
+      let before = quota.total.count
       while quota.allows(one, for: owner) { quota.add(one, for: owner) }
       held.append(quota.total.count - before)
     }
@@ -58,7 +59,8 @@ import Testing
 
   @Test("The quotas for consumers and groups hold after a snapshot, and what is removed is available again")
   func consumersAndGroups() throws {
-    let (filter, cursor) = (try Filter("a"), Cursor(cluster: ClusterID(1)))
+    let filter = try Filter("a")
+    let cursor = Cursor(cluster: ClusterID(1))
     let kinds: [(OwnedSelection.Kind, Int, (String) -> ShardCommand)] = [
       (.consumers, ConsumerTable.maximumCount / 10, { .openConsumer(name: $0, filters: [filter], cursor: cursor) }),
       (.sharedSubscriptions, GroupLimits.perShard / 10, { .openGroup(GroupName(name: Bytes($0), filter: filter)) }),
@@ -139,7 +141,8 @@ import Testing
     try scene.restart()
     var gate = PublishGate()
     for (number, expected): (UInt64, PublishGate.Decision) in [(1, .retryTooLate), (2, .accept(previous: Offset(2)))] {
-      let (draft, time) = (record(edge: 1, number: number), scene.log.time)
+      let draft = record(edge: 1, number: number)
+      let time = scene.log.time
       let decision = draft.withUnsafeBytes {
         gate.admit(
           RecordView(trusting: $0.baseAddress!), expectedHead: nil, at: Offset(3), time: time, over: &scene.state)

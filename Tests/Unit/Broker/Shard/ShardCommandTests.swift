@@ -59,7 +59,8 @@ import Testing
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
     let cursor = Cursor(cluster: ClusterID(1))
-    let (a, b) = (try Filter("a"), try Filter("b"))
+    let a = try Filter("a")
+    let b = try Filter("b")
     try state.apply(log.command([.openConsumer(name: "n", filters: [a, b], cursor: cursor)]))
     let outcomes = try state.apply(
       log.command([

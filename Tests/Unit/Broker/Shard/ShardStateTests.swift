@@ -218,7 +218,8 @@ import Testing
     for number in 0..<1000 {
       try state.apply(log.record("t/\(number)", flags: number.isMultiple(of: 2) ? [] : .retain))
     }
-    let (filters, start) = ([try Filter("t/+")], log.nextOffset)
+    let filters = [try Filter("t/+")]
+    let start = log.nextOffset
     let expected = state.topics.currentValues(matching: filters, at: log.time)
     var search = TopicSearch(
       for: .values(at: log.time, maximumBytes: .max), matching: filters, upTo: Offset(start.value - 1))
@@ -241,7 +242,8 @@ import Testing
       try Filter((0..<9).map { bits >> $0 & 1 == 0 ? "a/" : "+/" }.joined() + "none")
     }
     var search = TopicSearch(for: .heads(atMost: 10), matching: filters)
-    var (before, longest) = (0, 0)
+    var before = 0
+    var longest = 0
     while !search.advance(in: state.topics, by: 10_000) {
       longest = max(longest, search.steps - exchange(&before, with: search.steps))
     }

@@ -96,7 +96,9 @@ private struct CommandSource {
   func reachableStates() throws {
     let seed = UInt64.random(in: 0...UInt64.max)
     var source = CommandSource(random: SeededGenerator(seed: seed))
-    var (log, state, refused) = (LogWriter(), ShardState(tables: .ofFeatures), 0)
+    var log = LogWriter()
+    var state = ShardState(tables: .ofFeatures)
+    var refused = 0
     for step in 0..<600 {
       var entry = CommandEntry()
       for _ in 0..<3 where entry.add(try source.command(), for: state.tables) != nil { refused += 1 }

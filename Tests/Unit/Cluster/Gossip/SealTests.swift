@@ -88,10 +88,12 @@ struct SealTests {
   @Test("A nonce is never repeated, and a used-up sequence ends")
   func nonces() {
     var sequence = NonceSequence(salt: 3)
-    let (first, second) = (sequence.next(), sequence.next())
+    let first = sequence.next()
+    let second = sequence.next()
     #expect(first != second && first?.salt == second?.salt)
     var last = NonceSequence(salt: 3, used: UInt64(UInt32.max))
-    let (highest, none) = (last.next(), last.next())
+    let highest = last.next()
+    let none = last.next()
     #expect(highest?.counter == .max)
     #expect(none == nil)
   }

@@ -33,7 +33,8 @@ struct AuthenticationTests {
   @Test("Nodes link in both directions at every step of a change of the secret", arguments: 0..<3)
   func rotation(step: Int) throws {
     let files = [clusterSecret, "\(clusterSecret)\n\(otherSecret)", "\(otherSecret)\n\(clusterSecret)", otherSecret]
-    let (one, two) = (try TestNode(1, secret: files[step]), try TestNode(2, secret: files[step + 1]))
+    let one = try TestNode(1, secret: files[step])
+    let two = try TestNode(2, secret: files[step + 1])
     let cluster = TestCluster(one, two)
     one.connect(to: two)
     two.connect(to: one)
@@ -49,7 +50,8 @@ struct AuthenticationTests {
 
   @Test("Nodes with certificates of the cluster's authority link, whatever their names are")
   func certificates() throws {
-    let (one, two) = (try TestNode(1, certificates: member()), try TestNode(2, certificates: member()))
+    let one = try TestNode(1, certificates: member())
+    let two = try TestNode(2, certificates: member())
     let cluster = TestCluster(one, two)
     one.connect(to: two)
     #expect(cluster.turn { one.isLinked(to: two) }, "\(one.issues) \(two.issues)")
@@ -58,9 +60,8 @@ struct AuthenticationTests {
   @Test("A certificate of another authority, or of a client, is refused on both sides", arguments: [false, true])
   func wrongCertificate(isClient: Bool) throws {
     let wrong = try context(isClient ? authority.issue(toClient: "device") : stranger.issue(for: ["any.example"]))
-    let (reason, refused) = (
-      isClient ? "certificate purpose" : "unable to get local issuer", "does not accept this node's certificate"
-    )
+    let reason = isClient ? "certificate purpose" : "unable to get local issuer"
+    let refused = "does not accept this node's certificate"
     try expectRefusal(TestNode(1, certificates: wrong), refused, TestNode(2, certificates: member()), reason)
     try expectRefusal(TestNode(1, certificates: member()), reason, TestNode(2, certificates: wrong), refused)
   }

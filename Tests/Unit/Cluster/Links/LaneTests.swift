@@ -100,7 +100,9 @@ struct LaneTests {
   @Test("When the bulk lane is full, pages become refusals, and other answers pass until a reserve is used up")
   func pageBound() throws {
     var settings = LinkSettings()
-    (settings.bulkBytes, settings.pageBytes, settings.frameLimit) = (1000, 1000, 4000)
+    settings.bulkBytes = 1000
+    settings.pageBytes = 1000
+    settings.frameLimit = 4000
     let (one, two, cluster) = try Self.linked(settings)
     #expect(one.port.send(urgent(1), to: two.id))
     #expect(cluster.turn { two.received.count == 1 })

@@ -17,7 +17,8 @@ struct LinkTests {
     #expect(cluster.turn { one.isLinked(to: two) && two.events.count == 1 })
     #expect(one.events == [.linked(two.id, dialled: true)] && two.events == [.linked(one.id, dialled: false)])
     var said = one.port.own
-    (said.clock, said.agreedTime) = (one.clock.system, one.clock.agreed)
+    said.clock = one.clock.system
+    said.agreedTime = one.clock.agreed
     #expect(two.hellos[0] == said && one.hellos[0].shards == ShardMap(16))
     two.onMessage = { message, peer in two.port.answer(message, on: peer.connection) }
     let sent: [NodeMessage] = [bulk(1), live(2), urgent(3), live(4), bulk(5), urgent(6)]

@@ -53,7 +53,12 @@ import Testing
 
   @Test("A lost replica counts as missing until its removal is committed")
   mutating func beingRemoved() {
-    changeLeaders { if $0.shard == ShardID(1) { ($0.isChanging, $0.missingVoters) = (true, [NodeID(9)]) } }
+    changeLeaders {
+      if $0.shard == ShardID(1) {
+        $0.isChanging = true
+        $0.missingVoters = [NodeID(9)]
+      }
+    }
     #expect(health.reasons == ["1 of 3 shards lacks a replica"])
   }
 

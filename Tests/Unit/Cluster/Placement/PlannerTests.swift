@@ -108,7 +108,8 @@ struct PlannerTests {
       return (0..<3).map { cluster.leads(Cluster.id($0)) }
     }
     for index in cluster.shards.indices {
-      (cluster.shards[index].leader, cluster.shards[index].unfitVoters) = (Cluster.id(0), [Cluster.id(2)])
+      cluster.shards[index].leader = Cluster.id(0)
+      cluster.shards[index].unfitVoters = [Cluster.id(2)]
     }
     #expect(leads() == [3, 3, 0])
     cluster.brokers[0].isDraining = true

@@ -150,7 +150,8 @@ struct FaultyPeerTests {
     func old() -> Term { min(term, UInt64(random.below(4))) }
     func position() -> LogPosition { LogPosition(offset: offset(), term: old()) }
     func acknowledged() -> (Offset, Offset) {
-      let (a, b) = (offset(), offset())
+      let a = offset()
+      let b = offset()
       return (max(a, b), min(a, b))
     }
     switch random.below(11) {

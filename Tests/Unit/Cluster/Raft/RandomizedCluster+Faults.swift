@@ -188,7 +188,8 @@ extension RandomizedCluster {
         "\(nodes[index].id.short) changes the members to \(membership) without replies from the future voters")
     }
     guard random.below(100) < mix.splitChanges else { return }
-    let (before, target) = (change.before, change.target)
+    let before = change.before
+    let target = change.target
     let leaving = nodes.indices.filter { $0 != index && before.isVoter(nodes[$0].id) && !target.isVoter(nodes[$0].id) }
     for each in leaving { isolate(each, from: nodes.indices.filter { !leaving.contains($0) }) }
   }

@@ -74,7 +74,8 @@ struct ScenarioTests {
         return
       }
       if !Self.isRewriting, trace != step.trace {
-        let (found, expected) = (trace.joined(separator: "\n"), step.trace.joined(separator: "\n"))
+        let found = trace.joined(separator: "\n")
+        let expected = step.trace.joined(separator: "\n")
         Issue.record("\(file.name), after \(step.command):\n\(found)\ninstead of\n\(expected)")
         return
       }

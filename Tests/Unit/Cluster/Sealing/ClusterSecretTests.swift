@@ -62,7 +62,8 @@ struct ClusterSecretTests {
   @Test("Descriptions of a secret only contain key identifiers")
   func description() throws {
     let both = try secret(newSecret, oldSecret)
-    let (first, second) = (both.keyIDs[0].hexadecimal, both.keyIDs[1].hexadecimal)
+    let first = both.keyIDs[0].hexadecimal
+    let second = both.keyIDs[1].hexadecimal
     #expect("\(both)" == "sending with key \(first), receiving with \(second) too")
     #expect("\(try secret(newSecret))" == "sending with key \(first)")
     let key = both.keys[0]
@@ -79,7 +80,8 @@ struct ClusterSecretTests {
     let seed: UInt64 = 20_260_701
     print("seed \(seed)")
     var random = SeededGenerator(seed: seed)
-    var (taken, refused) = (0, 0)
+    var taken = 0
+    var refused = 0
     for _ in 0..<3000 {
       // Mostly letters, so that some inputs are accepted.
       let text = randomBytes(random.below(120), &random).map {

@@ -61,7 +61,9 @@ struct KnownAnswerTests {
         UInt64(littleEndian: $0.loadUnaligned(fromByteOffset: 0, as: UInt64.self)),
         UInt32(littleEndian: $0.loadUnaligned(fromByteOffset: 8, as: UInt32.self)))
     }
-    let (header, plain, expected) = (hex(header), hex(plain), hex(sealed) + hex(tag))
+    let header = hex(header)
+    let plain = hex(plain)
+    let expected = hex(sealed) + hex(tag)
     // Run twice, so that the context is reused after encryption and after decryption.
     for _ in 0..<2 {
       var made = [UInt8](repeating: 0, count: expected.count)

@@ -192,7 +192,8 @@ struct NodeMessageTests {
 
   @Test("A read can have all filters of an MQTT session, and a reply all results of a commit")
   func longLists() throws {
-    let (shard, edge) = (ShardID(1 as UInt16), EdgeReactorID(1))
+    let shard = ShardID(1 as UInt16)
+    let edge = EdgeReactorID(1)
     let read = ReadRequest(filters: try (0..<10_000).map { try Filter("t/\($0)/#") }, start: .earliest, maximumBytes: 1)
     let results = [PublishResult](
       repeating: PublishResult(ticket: Ticket(1), outcome: .refused(.overloaded)), count: 70_000)

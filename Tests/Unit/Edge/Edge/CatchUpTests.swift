@@ -14,7 +14,8 @@ struct CatchUpTests {
     let harness = try EdgeHarness(shards: 1) { $0.reading.pageBytes = Self.pageBytes }
     var expected: [String] = []
     for number in 1...1100 {
-      let (topic, type) = (number % 37 == 0 ? "other" : "old", number % 11 == 0 ? "note" : "")
+      let topic = number % 37 == 0 ? "other" : "old"
+      let type = number % 11 == 0 ? "note" : ""
       let data = String(repeating: "x", count: number % 70) + (number % 7 == 0 ? "\n" : "") + "y"
       let position = harness.publish(topic, data, type: type, settling: false)
       if topic == "old" { expected.append("\(harness.cursor([position])) \(data)") }
@@ -63,7 +64,8 @@ struct CatchUpTests {
   @Test("Clients catch up also while the turns are long")
   func longTurns() {
     var budget = CatchUpBudget(ReadingLimits())
-    let (start, page) = (Instant.zero + .seconds(5), ReadingLimits().pageBytes)
+    let start = Instant.zero + .seconds(5)
+    let page = ReadingLimits().pageBytes
     #expect(budget.bytes(at: start) == page)
     budget.noteLiveMessage(at: start)
     #expect(budget.bytes(at: start) == page / 8)

@@ -25,8 +25,10 @@ struct EveryProtocolTests {
     let control = try AccessFixture.control(Self.rules)
     harness = try EdgeHarness(shards: 1) {
       $0.access = SharedAccess(control)
-      ($0.fanout.readerBuffer, $0.fanout.recentCacheBytes) = (16 << 10, 16 << 10)
-      ($0.reading.window, $0.reading.pageBytes) = (16 << 10, 16 << 10)
+      $0.fanout.readerBuffer = 16 << 10
+      $0.fanout.recentCacheBytes = 16 << 10
+      $0.reading.window = 16 << 10
+      $0.reading.pageBytes = 16 << 10
     }
   }
 
@@ -139,7 +141,8 @@ private struct Speaker {
     case "ndjson": client.send(request("/v1/events?topic=\(topic)", "Accept: application/x-ndjson"))
     case "stream-sse": client.send(request("/v1/streams/\(topic)?live=sse&offset=now"))
     case "stream-longpoll":
-      (poll, cursor) = ("/v1/streams/\(topic)?live=long-poll", ("Stream-Next-Offset", "offset"))
+      poll = "/v1/streams/\(topic)?live=long-poll"
+      cursor = ("Stream-Next-Offset", "offset")
       client.send(request(poll! + "&offset=now"))
     case "websocket": client.sendFrame("{\"op\":\"subscribe\",\"id\":1,\"topic\":\"\(topic)\"}")
     case "mqtt": client.send(RawMQTTClient.packet(0x82, [0, 1, 0] + RawMQTTClient.text(topic) + [0]))
@@ -153,7 +156,8 @@ private struct Speaker {
   @discardableResult init(_ transport: String, publishing count: Int, to topic: String, _ harness: EdgeHarness) throws {
     self.harness = harness
     client = try Self.connect(transport, harness)
-    let (token, payload) = (try Self.token(), String(repeating: "x", count: 100))
+    let token = try Self.token()
+    let payload = String(repeating: "x", count: 100)
     let connection = try #require(harness.edge.connections[slot: 0])
     guard case .accepted(let access) = connection.signIn(with: .token(Bytes(token))) else { throw UnknownTransport() }
     #expect(connection.use(access) == nil)

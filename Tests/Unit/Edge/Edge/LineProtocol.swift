@@ -40,7 +40,10 @@ final class LineProtocol: ClientProtocol {
   let profile: ClientProfile
   private let format: EventFormat
 
-  init(_ transport: Transport, _ format: EventFormat) { (profile, self.format) = (ClientProfile(transport), format) }
+  init(_ transport: Transport, _ format: EventFormat) {
+    profile = ClientProfile(transport)
+    self.format = format
+  }
 
   func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
     var start = 0

@@ -24,7 +24,8 @@ private final class Gateway {
   private(set) var notices: [String] = []
 
   init(_ kind: Kind, _ harness: EdgeHarness) throws {
-    (self.kind, self.harness) = (kind, harness)
+    self.kind = kind
+    self.harness = harness
     mqtt = kind == .webSocket ? nil : try RawMQTTClient(harness)
     client = try mqtt?.client ?? harness.connect(sending: TestClient.upgrade)
     _ = client.takeBytes()
@@ -141,7 +142,8 @@ struct ManySubscriptionsTests {
     arguments: Gateway.Kind.allCases)
   fileprivate func constantCost(kind: Gateway.Kind) throws {
     // With two requests, even the smaller client has an audience of its own.
-    let (few, many) = (try cost(kind, besides: 600), try cost(kind, besides: 30_000))
+    let few = try cost(kind, besides: 600)
+    let many = try cost(kind, besides: 30_000)
     #expect(many.filters == few.filters)
     // No counter sees a loop over all subscriptions. This is the processor time of the best round, which other tests
     // hardly change.

@@ -76,8 +76,11 @@ struct ReturningPublisherTests {
   @Test(
     "Whatever the publishers do, a message waits at most half a millisecond", arguments: 1...3 as ClosedRange<UInt64>)
   func bounded(seed: UInt64) {
-    var (random, returning, now) = (SeededGenerator(seed: seed), ReturningPublishers(), Instant.zero)
-    var (holdingSince, waits) = (Instant?.none, 0)
+    var random = SeededGenerator(seed: seed)
+    var returning = ReturningPublishers()
+    var now = Instant.zero
+    var holdingSince = Instant?.none
+    var waits = 0
     for _ in 0..<20_000 {
       now = now + TimeSpan(nanoseconds: Int64(random.below(20_000)))
       // Two of them have the same index.

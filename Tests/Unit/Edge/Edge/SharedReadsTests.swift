@@ -65,7 +65,8 @@ struct SharedReadsTests {
   func firstReaderLeaves(seed: UInt64) throws {
     let (harness, cursor) = try coldEdge()
     harness.delays = SeededGenerator(seed: seed)
-    let (first, other) = (try harness.connect(), try harness.connect())
+    let first = try harness.connect()
+    let other = try harness.connect()
     first.send(resume(cursor))
     other.send(resume(cursor))
     for _ in 0..<(1 + seed % 4) { harness.turn() }

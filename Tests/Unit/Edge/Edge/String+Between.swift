@@ -7,7 +7,8 @@ extension String {
   func all(between start: String, and end: String) -> [String] {
     var found: [String] = []
     var rest = Array(utf8)[...]
-    let (start, end) = (Array(start.utf8), Array(end.utf8))
+    let start = Array(start.utf8)
+    let end = Array(end.utf8)
     while let at = rest.start(of: start) {
       rest = rest[(at + start.count)...]
       guard let stop = rest.start(of: end) else { return found }

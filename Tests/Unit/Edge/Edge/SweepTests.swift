@@ -28,11 +28,13 @@ struct SweepTests {
   func steps(clients: Int) {
     for slots in [clients, clients * 3 + 7] {
       var sweep = Sweep(0..<slots, used: clients)
-      var (end, steps) = (0, 0)
+      var end = 0
+      var steps = 0
       while !sweep.isFinished {
         let step = sweep.removeStep()
         #expect(step.lowerBound == end)
-        (end, steps) = (step.upperBound, steps + 1)
+        end = step.upperBound
+        steps += 1
       }
       #expect(end == slots)
       #expect(steps <= (clients <= Sweep.stepSize ? 1 : Sweep.maximumSteps))

@@ -105,7 +105,8 @@ struct UnstoredTests {
     slow.isStalled = false
     harness.settle()
     harness.publish("a", "201 again", stored: false)
-    let (numbers, dropped) = (words(slow).compactMap { Int($0) }, harness.edge.counters.unstoredDropped)
+    let numbers = words(slow).compactMap { Int($0) }
+    let dropped = harness.edge.counters.unstoredDropped
     #expect(numbers.filter { $0 % 2 == 0 }.count == 100 && numbers == Set(numbers).sorted() && numbers.last == 201)
     #expect(dropped > 50 && numbers.count + dropped == 201)
   }
@@ -211,7 +212,10 @@ struct UnstoredTests {
     "With 'newest', a subscriber that was behind ends with the last message of each topic, stored or not",
     arguments: [false, true])
   func newest(overWebSocket: Bool) throws {
-    let harness = try EdgeHarness(shards: 1) { ($0.fanout.recentCacheBytes, $0.reading.pageBytes) = (8 << 10, 8 << 10) }
+    let harness = try EdgeHarness(shards: 1) {
+      $0.fanout.recentCacheBytes = 8 << 10
+      $0.reading.pageBytes = 8 << 10
+    }
     let slow = try subscribe(harness, overWebSocket: overWebSocket, newest: true)
     slow.isStalled = true
     for number in 0..<100 {
@@ -237,10 +241,12 @@ struct UnstoredTests {
       let rest = words(try harness.connect(sending: request(target + "&cursor=\(event.id)")))
       #expect(rest.map { $0 + " " }.sorted() == events[(index + 1)...].map(\.data).sorted())
     }
-    var (start, found) = ("since=earliest", [String]())
+    var start = "since=earliest"
+    var found = [String]()
     for _ in 0..<7 {
       let poll = try harness.connect(sending: request(target + "&limit=1&\(start)"))
-      (start, found) = ("cursor=\(poll.responses().first?["Tidings-Cursor"] ?? "")", found + words(poll))
+      start = "cursor=\(poll.responses().first?["Tidings-Cursor"] ?? "")"
+      found = found + words(poll)
     }
     #expect(Set(found).isSuperset(of: ["2", "4", "6"]) && !found.contains("5"))
   }

@@ -60,7 +60,9 @@ private func revoke(_ user: String, before seconds: Int64? = nil) -> RevocationC
 struct ManagedAccessTests {
   @Test("A node gets the list exactly, although it changes during the load and the leader restarts")
   func copying() throws {
-    var (stored, copy, random) = (Stored<Device>(), ListCopy<Device>(), SeededGenerator(seed: 1))
+    var stored = Stored<Device>()
+    var copy = ListCopy<Device>()
+    var random = SeededGenerator(seed: 1)
     var expected = Set((0..<2100).map { "d\($0)" })
     for start in stride(from: 0, to: 2100, by: 700) { try stored.apply(create((start..<start + 700).map { "d\($0)" })) }
     for round in 0..<12 {
@@ -106,10 +108,12 @@ struct ManagedAccessTests {
 
   @Test("A device signs in with its secret, and with its previous one until the grace period is over")
   func signingIn() throws {
-    var (devices, revocations) = (Stored<Device>(), Stored<StoredRevocation>())
+    var devices = Stored<Device>()
+    var revocations = Stored<StoredRevocation>()
     func outcomes(at seconds: Int64) -> [Bool] {
       var control = AccessControl(AccessPolicy(AccessFile()))
-      (control.policy.stored.devices, control.policy.stored.revocations) = (devices.table.rows, revocations.table.rows)
+      control.policy.stored.devices = devices.table.rows
+      control.policy.stored.revocations = revocations.table.rows
       return (1...3).map { (number: UInt64) in
         let finding = control.examine(
           .password(user: "d", password: secret(number)), at: WallTime(milliseconds: seconds * 1000))
@@ -136,7 +140,8 @@ struct ManagedAccessTests {
 
   @Test("The will of a device counts only while its secret and its grant do")
   func wills() throws {
-    var (devices, control) = (Stored<Device>(), AccessControl(AccessPolicy(AccessFile())))
+    var devices = Stored<Device>()
+    var control = AccessControl(AccessPolicy(AccessFile()))
     try devices.apply(create(["d"], grants: "publish gone"))
     control.policy.stored.devices = devices.table.rows
     guard case .identity(let identity) = control.examine(.password(user: "d", password: secret(1)), at: .blank) else {

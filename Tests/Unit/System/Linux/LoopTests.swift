@@ -81,7 +81,8 @@ struct LoopTests {
   @Test("A turn can be requested for a time between two milliseconds, again and again, and does not come early")
   func preciseTurns() throws {
     let (loop, application) = try makeLoop()
-    var (turns, due) = (0, Instant.zero)
+    var turns = 0
+    var due = Instant.zero
     func request() {
       due = loop.now + TimeSpan(nanoseconds: 200_000)
       loop.requestTurn(at: due)

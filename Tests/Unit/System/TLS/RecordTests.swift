@@ -100,7 +100,8 @@ struct RecordTests {
     }
     pair.exchange()
     send([4], from: pair.server)
-    let (data, update) = (23, 27)
+    let data = 23
+    let update = 27
     #expect(pair.serverRecords.output.count == data + (isRequested ? update : 0))
     pair.exchange()
     #expect(pair.receivedByServer == [1, 2, 3] && pair.receivedByClient == [4])
@@ -111,7 +112,8 @@ struct RecordTests {
     let pair = try connect(version13[0])
     pair.server.recordsWithThisKey = TLSConnection.recordsPerKey - 1
     for number: UInt8 in 1...3 { send([number], from: pair.server) }
-    let (data, update) = (23, 27)
+    let data = 23
+    let update = 27
     #expect(pair.serverRecords.output.count == 3 * data + update)
     pair.exchange()
     #expect(pair.receivedByClient == [1, 2, 3])

@@ -13,7 +13,8 @@ struct RequestPatternTests {
   }
 
   private func decodeHead(_ input: Bytes) -> (head: HTTPRequestHead, length: Int)? {
-    var (decoder, head) = (HTTPRequestDecoder(limits: limits), HTTPRequestHead())
+    var decoder = HTTPRequestDecoder(limits: limits)
+    var head = HTTPRequestHead()
     guard case .head(let length) = decoder.next(input.bytes, head: &head) else { return nil }
     return (head, length)
   }

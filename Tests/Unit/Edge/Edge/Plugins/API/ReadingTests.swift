@@ -26,7 +26,8 @@ struct ReadingTests {
   @Test("A stream of topics in several shards becomes live and sends no further reads")
   func severalShards() throws {
     let harness = try EdgeHarness()
-    let (first, second) = (harness.topic(in: 0), harness.topic(in: 1))
+    let first = harness.topic(in: 0)
+    let second = harness.topic(in: 1)
     let client = try harness.connect(sending: request("/v1/events?topic=\(first)&topic=\(second)", eventStream))
     let reads = harness.shards.map(\.reads)
     harness.publish(first, "1")

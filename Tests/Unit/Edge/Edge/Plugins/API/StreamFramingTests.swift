@@ -55,7 +55,8 @@ struct StreamFramingTests {
     let harness = try EdgeHarness()
     let old = try harness.connect(sending: "GET /v1/events?\(query) HTTP/1.0\r\n\(accept)\r\n\r\n")
     let new = try harness.connect(sending: request("/v1/events?\(query)", accept))
-    let (oldBegun, newBegun) = (old.body.count, new.body.count)
+    let oldBegun = old.body.count
+    let newBegun = new.body.count
     for number in 0..<10 { harness.publish("a", "\(number)") }
     harness.advance(by: .seconds(16))
     let head = String(decoding: old.received.prefix(old.bodyStart ?? 0), as: UTF8.self)

@@ -14,7 +14,8 @@ struct RefusalTests {
   /// The refusals of an edge, oldest first, without their details.
   private static func recorded(_ harness: EdgeHarness) -> [String] {
     harness.edge.refusals.entries.sorted { $0.number < $1.number }.map { entry in
-      let (refusal, client) = (entry.refusal, entry.refusal.client)
+      let refusal = entry.refusal
+      let client = entry.refusal.client
       return ["\(entry.count)", refusal.reason.name, client.transport, client.name, client.user, refusal.topic].filter {
         !$0.isEmpty
       }
@@ -25,7 +26,8 @@ struct RefusalTests {
   @Test("Each refusal is recorded once, whether the edge or the protocol has refused")
   func once() throws {
     let fixture = try AccessFixture()
-    let (harness, writer) = (fixture.harness, try fixture.bearer("writer"))
+    let harness = fixture.harness
+    let writer = try fixture.bearer("writer")
     for text in [
       post("/v1/topics/other", "1", writer), post("/v1/topics/other", "2", writer),
       post("/v1/topics/orders/%23", "1", writer), post("/v1/topics/orders/1", "1", writer, "Tidings-Close: true"),
@@ -58,16 +60,17 @@ struct RefusalTests {
   @Test("Administrators learn who could not sign in and why, while a guesser gets one answer for all names")
   func signIns() throws {
     let fixture = try AccessFixture()
-    let (harness, secrets) = (fixture.harness, [1, 2].map { (number: UInt64) in DeviceSecret.generate { number } })
+    let harness = fixture.harness
+    let secrets = [1, 2].map { (number: UInt64) in DeviceSecret.generate { number } }
     var stored = StoredAccess.empty
     stored.devices?.store(
       Device(name: Bytes("pump"), secret: DeviceSecret(of: Bytes(secrets[0])), grants: Bytes(), created: .blank))
     stored.revocations?.store(
       StoredRevocation(name: Bytes("user:viewer"), issuedBefore: nil, reason: Bytes(), author: Bytes(), time: .blank))
     harness.edge.setStoredAccess(stored, restricts: true)
-    let (revoked, isGuess, knows) = (
-      "viewer: The credentials are revoked; an administrator has stored: revoke user viewer", true, false
-    )
+    let revoked = "viewer: The credentials are revoked; an administrator has stored: revoke user viewer"
+    let isGuess = true
+    let knows = false
     let cases: [(String, String, Bool, String)] = [
       ("pump", secrets[1], isGuess, "pump: The secret of the device is wrong"),
       ("pmup", secrets[0], isGuess, ": No device has the name 'pmup'."),
@@ -100,7 +103,8 @@ struct RefusalTests {
   func visits() throws {
     let harness = try EdgeHarness(shards: 1)
     let clients = try (0..<384).map { _ in try harness.connect() }
-    var (slots, isFinished) = ([Int](), false)
+    var slots = [Int]()
+    var isFinished = false
     ClientVisits(harness.edge.registry).visit(from: 10) { client in
       slots.append(Int(client.key.index))
       return true
@@ -122,7 +126,8 @@ struct RefusalTests {
       flooder.send((0..<110).map { "SUB flood/\(round)/\($0)\n" }.joined())
       harness.advance(by: .milliseconds(500))
     }
-    let (log, topics) = (harness.edge.refusals, harness.edge.refusals.entries.map(\.refusal.topic))
+    let log = harness.edge.refusals
+    let topics = harness.edge.refusals.entries.map(\.refusal.topic)
     #expect(
       topics.count < RefusalLog.capacity && topics.contains("needle") && topics.contains("flood/14/99")
         && !topics.contains("flood/0/0"))
@@ -146,7 +151,8 @@ struct RefusalTests {
 
   @Test("A trusted proxy says the address with the PROXY protocol, and nobody else can", arguments: [1, 1000])
   func proxyProtocol(step: Int) throws {
-    let (start, refused) = (Array("\r\n\r\n\0\r\nQUIT\n".utf8), "1 invalid redis")
+    let start = Array("\r\n\r\n\0\r\nQUIT\n".utf8)
+    let refused = "1 invalid redis"
     let v6: [UInt8] = [0x20, 1, 0xd, 0xb8] + [UInt8](repeating: 0, count: 11) + [7]
     let texts = [
       ("PROXY TCP4 192.0.2.7 10.0.0.2 51234 1883\r\n", "192.0.2.7:51234"),
@@ -172,9 +178,11 @@ struct RefusalTests {
     arguments: [ForwardedHeader.xForwardedFor, .forwarded])
   func headers(header: ForwardedHeader) throws {
     let harness = try EdgeHarness(shards: 1) {
-      ($0.trustedProxies, $0.http.forwardedHeader) = ([AddressRange("10.0.0.0/8")].compactMap(\.self), header)
+      $0.trustedProxies = [AddressRange("10.0.0.0/8")].compactMap(\.self)
+      $0.http.forwardedHeader = header
     }
-    let (proxy, stranger) = (try harness.connect(from: "10.0.0.1"), try harness.connect(from: "192.0.2.9"))
+    let proxy = try harness.connect(from: "10.0.0.1")
+    let stranger = try harness.connect(from: "192.0.2.9")
     let cases = [
       ("6.6.6.6, 192.0.2.7, 10.0.0.5", #"for="6.6.6.6, For=192.0.2.7;proto=https, by=x;for=10.0.0.5"#, "192.0.2.7"),
       ("[2001:db8::7]:443", #"for="[2001:db8::7]:443""#, "[2001:db8::7]:443"),
@@ -205,7 +213,8 @@ struct RefusalTests {
       harness.advance(by: .milliseconds(10))
       return admin.responses().first.map { "\($0.status) \($0.body)" } ?? ""
     }
-    let (lamp, other) = (try RawMQTTClient(harness, "lamp"), try RawMQTTClient(harness, "other"))
+    let lamp = try RawMQTTClient(harness, "lamp")
+    let other = try RawMQTTClient(harness, "other")
     for device in [lamp, other] { _ = device.subscribe([("commands/+", options: 0)]) }
     let ids = try ["?client=lamp&for=1m", "?topic=commands/%23&for=1m"].flatMap {
       Self.values(of: "id", in: try call("POST", $0))

@@ -157,7 +157,8 @@ struct HTTPAccessTests {
     arguments: [true, false])
   func revokedOnAnotherLoop(byFile: Bool) throws {
     let fixture = try AccessFixture()
-    let (harness, bearer) = (fixture.harness, try fixture.bearer("reader"))
+    let harness = fixture.harness
+    let bearer = try fixture.bearer("reader")
     let stream = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, bearer))
     let proxy = try harness.connect(sending: request("/v1/cluster", bearer))
     #expect(proxy.responses().map(\.status) == [403])

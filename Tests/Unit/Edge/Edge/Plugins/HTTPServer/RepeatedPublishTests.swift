@@ -15,9 +15,8 @@ struct RepeatedPublishTests {
   @Test("Each has its own topic and body, and other requests in between do not change its headers")
   func ownTopics() throws {
     let harness = try EdgeHarness(shards: 1)
-    let (subscriber, client) = (
-      try harness.connect(sending: request("/v1/events?topic=%23", eventStream)), try harness.connect()
-    )
+    let subscriber = try harness.connect(sending: request("/v1/events?topic=%23", eventStream))
+    let client = try harness.connect()
     #expect(
       publish("a", "a/longer", "%2B", "$SYS", "", "%zz", "b", with: "Tidings-Event: one", client, harness) == [
         200, 200, 400, 403, 400, 400, 200,
@@ -35,7 +34,8 @@ struct RepeatedPublishTests {
   @Test("Each is checked against the current rules, and against the end of its token")
   func access() throws {
     let fixture = try AccessFixture()
-    let (harness, token) = (fixture.harness, try fixture.bearer("writer", expiresIn: 5))
+    let harness = fixture.harness
+    let token = try fixture.bearer("writer", expiresIn: 5)
     let client = try harness.connect()
     #expect(publish("orders/1", "news/1", "orders/2", with: token, client, harness) == [200, 403, 200])
     try fixture.setRules("user writer publish news/#")
