@@ -130,8 +130,21 @@ let modules: [Module] = [
       "FeatureKit",
     ]),
   Module(path: "Sources/Node/Logging", kind: .pure, imports: ["Core", "Hosting", "JSON"]),
-  Module(path: "Sources/Node/Configuration", kind: .pure, imports: ["Core", "Hosting", "JSON", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Consumers", "Presence", "SubscriberCounts", "SharedSubscriptions", "Sessions", "Inspection", "Streams", "ManagedAccess", "Webhooks", "Sealing", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Links", "Broker", "Logging"]),
-  Module(path: "Sources/Node/Node", kind: .pure, imports: ["Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Gossip", "Sealing", "Placement", "Journal", "GroupLogs", "Raft", "Edge", "HTTPServer", "Replica", "Wire", "Links", "Disks", "Broker", "Logging", "Configuration"]),
+  Module(
+    path: "Sources/Node/Configuration", kind: .pure,
+    imports: [
+      "Core", "Hosting", "JSON", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Consumers", "Presence",
+      "SubscriberCounts", "SharedSubscriptions", "Sessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
+      "Sealing", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Links",
+      "Broker", "Logging",
+    ]),
+  Module(
+    path: "Sources/Node/Node", kind: .pure,
+    imports: [
+      "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Gossip",
+      "Sealing", "Placement", "Journal", "GroupLogs", "Raft", "Edge", "HTTPServer", "Replica", "Wire", "Links", "Disks",
+      "Broker", "Logging", "Configuration",
+    ]),
   Module(
     path: "Tests/World", kind: .pure,
     imports: [
@@ -147,7 +160,8 @@ let modules: [Module] = [
   Module(
     path: "Sources/System/Server", kind: .shell,
     imports: [
-      "Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "EdgeKit", "Logging", "Configuration", "Node", "Linux", "TLS",
+      "Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "EdgeKit", "Logging", "Configuration",
+      "Node", "Linux", "TLS",
       "Client", "SecureLinks",
     ]),
   Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
@@ -292,7 +306,10 @@ let testTargets: [Target] =
       ]),
     tests(
       "Unit/Node",
-      ["Logging", "Configuration", "Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
+      [
+        "Logging", "Configuration", "Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting",
+        "Linux", "Security", "Server",
+      ]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
     tests("Unit/Programs/Bench", ["Bench", "JSON"]),
     tests("Unit/Tidy", []),

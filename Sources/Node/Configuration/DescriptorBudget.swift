@@ -24,7 +24,9 @@ package enum DescriptorBudget {
   package static func outgoingRequests(within openFiles: Int) -> Int { min(512, openFiles / 32) }
 
   /// How many client connections a limit of open files allows.
-  package static func connections(within openFiles: Int, _ configuration: NodeConfiguration, shards: Int, peers: Int) -> Int {
+  package static func connections(within openFiles: Int, _ configuration: NodeConfiguration, shards: Int, peers: Int)
+    -> Int
+  {
     var reserve = forProcess + perEventLoop * configuration.reactors
     if configuration.role != .edge {
       reserve += perShard * shards + perOutgoingRequest * outgoingRequests(within: openFiles)

@@ -13,16 +13,20 @@ package struct MemoryBudget {
   package func shard(of shards: Int) -> ShardMemory { ShardMemory(bytes: bytes / max(1, shards)) }
 
   /// The default of `--user-memory`.
-  var user: Int { part(16, within: 8 << 20...128 << 20) }
+  package var user: Int { part(16, within: 8 << 20...128 << 20) }
   /// For all clients together. It leaves room for two users that use all of their budgets.
   package func clients(perUser: Int) -> Int { max(bytes / 4, 4 * perUser) }
   /// The default of `--max-connections`. A connection takes up to 32 KiB with TLS and its part of the kernel.
   var connections: Int { part(32 << 10, within: 4096...1_000_000) }
   /// For the publishes of one event loop that wait for their shards. Users must wait before a shard's queue is full, or
   /// they would get each other refused.
-  package func unanswered(loops: Int, hasUsers: Bool) -> Int { part(16 * loops, within: 8 << 20...(hasUsers ? 8 << 20 : .max)) }
+  package func unanswered(loops: Int, hasUsers: Bool) -> Int {
+    part(16 * loops, within: 8 << 20...(hasUsers ? 8 << 20 : .max))
+  }
   /// How many pages each event loop requests from a shard at a time. A page with one large message has a MiB.
-  package func pages(routes: Int, atMost most: Int) -> Int { part((8 << 20) * max(1, routes), within: min(most, 4)...most) }
+  package func pages(routes: Int, atMost most: Int) -> Int {
+    part((8 << 20) * max(1, routes), within: min(most, 4)...most)
+  }
   package func waitingPages(loops: Int, atMost most: Int) -> Int { part(32 * loops, within: 4 << 20...most) }
   /// Erasing holds a whole segment in memory.
   package func segment(atMost most: Int) -> Int { part(32, within: 4 << 20...most) }

@@ -73,7 +73,7 @@ extension JSONBuilder {
     member(name, (value * 1e6).rounded() / 1e6)
   }
 
-  fileprivate mutating func member(_ name: StaticString, _ spread: LatencySummary) {
+  fileprivate mutating func member(_ name: StaticString, _ spread: BenchReport.LatencySummary) {
     object(name) { json in
       json.member("count", spread.count)
       json.member("mean", rounding: spread.mean)

@@ -2,6 +2,7 @@ import Configuration
 import Core
 import Glibc
 import Linux
+import Node
 import Server
 import Terminal
 

@@ -3,7 +3,7 @@ public import Configuration
 public import Core
 internal import Disks
 internal import Linux
-public import Node
+internal import Node
 
 /// What commands read from the files of a node's access options.
 public enum AccessOptions {

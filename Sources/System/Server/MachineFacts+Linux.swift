@@ -4,7 +4,7 @@ internal import Disks
 internal import Glibc
 internal import Hosting
 internal import Linux
-public import Node
+internal import Node
 
 extension MachineFacts {
   /// Collects the facts without changing anything.

@@ -20,6 +20,8 @@ struct StreamQueryTests {
     #expect(query.cursor == 7)
   }
 
-  @Test("Invalid parameters are refused", arguments: ["offset=-1&offset=now", "offset=%zz", "live=sse", "offset=-1&live=yes", "timeout=0", "timeout=61"])
+  @Test(
+    "Invalid parameters are refused",
+    arguments: ["offset=-1&offset=now", "offset=%zz", "live=sse", "offset=-1&live=yes", "timeout=0", "timeout=61"])
   func invalid(text: String) { #expect(parse(text).problem != nil) }
 }
