@@ -17,7 +17,8 @@ struct MembershipScenarios {
       cluster.start(broker)
       // The end of its connections must reach the others.
       try cluster.wait(.milliseconds(10))
-      var (rounds, healthy) = (0, [String]())
+      var rounds = 0
+      var healthy = [String]()
       let end = cluster.now + .seconds(60)
       while healthy.count < cluster.machines.count, cluster.now < end {
         rounds += 1
@@ -92,7 +93,10 @@ struct MembershipScenarios {
 
   @Test("A dead broker is named in the log and can be told to leave, after which the status no longer complains of it")
   func leaveOfDeadBroker() {
-    scenario(with: { ($0.brokers, $0.shards) = (4, 4) }) { cluster in
+    scenario(with: {
+      $0.brokers = 4
+      $0.shards = 4
+    }) { cluster in
       let dead = cluster.brokers[2]
       let identity = try #require(dead.disk.nodeID)
       func status() throws -> String { try cluster.ask(cluster.edges[0], "GET", "/v1/cluster").text }
@@ -114,7 +118,10 @@ struct MembershipScenarios {
 
   @Test("A broker that is killed when it has just got its first vote, and again while it leaves, loses no message")
   func killedWhilePromotedAndLeaving() {
-    scenario(with: { ($0.brokers, $0.shards) = (4, 8) }) { cluster in
+    scenario(with: {
+      $0.brokers = 4
+      $0.shards = 8
+    }) { cluster in
       let broker = try cluster.requireLeader()
       var replicas: Int { broker.disk.folder(at: "\(SimulationPlan.dataPath)/shards")?.entries.count ?? 0 }
       cluster.kill(broker)

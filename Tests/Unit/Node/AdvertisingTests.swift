@@ -2,7 +2,7 @@ import Hosting
 import Linux
 import Testing
 
-@testable import Node
+@testable import Configuration
 
 @Suite("The address that a node advertises") struct AdvertisingTests {
   private let everywhere4 = SocketAddress.v4(0, 0, 0, 0, port: 7400)

@@ -28,7 +28,7 @@ struct StatusPage {
         for member in membersWithoutReport { writeMemberWithoutReport(member, &json) }
       }
       json.array("shards") { json in
-        for shard in shards { json.member(nil, json: shard.json) }
+        for shard in shards { json.value(nil) { $0.append(compacting: shard.json.bytes) } }
       }
       writeTotals(shards, &json)
     }
@@ -110,7 +110,7 @@ struct StatusPage {
   private func writeNode(_ report: NodeReport, _ json: inout JSONBuilder) {
     guard report.node != own.node, let status = peers.status(of: report.node), status != .alive,
       let member = peers.member(report.node)
-    else { return json.member(nil, json: report.json) }
+    else { return json.value(nil) { $0.append(compacting: report.json.bytes) } }
     writeMemberWithoutReport(member, &json)
   }
 

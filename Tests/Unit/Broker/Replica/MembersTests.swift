@@ -11,7 +11,8 @@ import Testing
   private func grownGroup() throws -> ReplicaGroupHarness {
     let group = try ReplicaGroupHarness(1, joining: 2) { $0.raft.maximumAppendBytes = 200 }
     for number in 0..<10 { _ = try group.publishUntilAccepted("m\(number)") }
-    let (first, all) = (group.members[0], group.members.map(\.node))
+    let first = group.members[0]
+    let all = group.members.map(\.node)
     _ = first.replica!.changeMembership(
       to: Membership(voters: [all[0]], learners: [all[1], all[2]]), at: group.now, into: &first.output)
     try #require(group.run { group.members.allSatisfy { $0.voters == all } && group.isLevel })

@@ -130,7 +130,8 @@ import Testing
 
   @Test("Several commands at the same time are all applied and answered")
   func changes() {
-    var (session, topic) = (MembershipStore(), Topic())
+    var session = MembershipStore()
+    var topic = Topic()
     for (tag, command) in [
       MembershipCommand.drain(NodeID(1)), .drain(NodeID(1)), .leave(NodeID(2)), .remove(NodeID(3)),
     ].enumerated() {
@@ -145,7 +146,9 @@ import Testing
 
   @Test("If two nodes change the state at the same time, both changes take effect")
   func contended() {
-    var (one, other, topic) = (MembershipStore(), MembershipStore(), Topic())
+    var one = MembershipStore()
+    var other = MembershipStore()
+    var topic = Topic()
     _ = one.submit(.drain(NodeID(1)), tag: 1, at: .zero)
     var rounds = 0
     let answers = settle(&one, &topic, at: .zero) { topic in
@@ -160,7 +163,9 @@ import Testing
 
   @Test("A command fails if conflicts or failed reads outlast its timeout")
   func failures() {
-    var (session, other, topic) = (MembershipStore(), MembershipStore(), Topic())
+    var session = MembershipStore()
+    var other = MembershipStore()
+    var topic = Topic()
     _ = session.submit(.drain(NodeID(1)), tag: 1, at: .zero)
     var number: UInt64 = 100
     let late = Instant.zero + MembershipStore.commandTimeout
@@ -183,7 +188,9 @@ import Testing
 
   @Test("A command is not judged by a read that began before it")
   func staleRead() {
-    var (session, other, topic) = (MembershipStore(), MembershipStore(), Topic())
+    var session = MembershipStore()
+    var other = MembershipStore()
+    var topic = Topic()
     let later = Instant.zero + .seconds(1)
     _ = session.tick(at: .zero)
     _ = other.submit(.drain(NodeID(1)), tag: 1, at: .zero)
@@ -196,7 +203,9 @@ import Testing
 
   @Test("The last broker stays, also if the others were told to leave through another node")
   func lastBroker() {
-    var (session, other, topic) = (MembershipStore(), MembershipStore(), Topic())
+    var session = MembershipStore()
+    var other = MembershipStore()
+    var topic = Topic()
     _ = session.submit(.leave(NodeID(1), successors: [NodeID(2)]), tag: 1, at: .zero)
     _ = other.submit(.leave(NodeID(2), successors: [NodeID(1)]), tag: 2, at: .zero)
     let answers = settle(&session, &topic, at: .zero) { _ = settle(&other, &$0, at: .zero) }
