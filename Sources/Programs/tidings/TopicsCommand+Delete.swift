@@ -1,7 +1,7 @@
 import Client
+import Configuration
 import Core
 import JSON
-import Node
 import Terminal
 
 extension TopicsCommand {

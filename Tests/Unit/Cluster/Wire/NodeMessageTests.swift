@@ -190,7 +190,8 @@ struct NodeMessageTests {
 
   @Test("A read can have all filters of an MQTT session, and a reply all results of a commit")
   func longLists() throws {
-    let (shard, edge) = (ShardID(1 as UInt16), EdgeReactorID(1))
+    let shard = ShardID(1 as UInt16)
+    let edge = EdgeReactorID(1)
     let read = ReadRequest(filters: try (0..<10_000).map { try Filter("t/\($0)/#") }, start: .earliest, maximumBytes: 1)
     let results = [PublishResult](
       repeating: PublishResult(ticket: Ticket(1), outcome: .refused(.overloaded)), count: 70_000)
@@ -269,8 +270,14 @@ struct NodeMessageTests {
     vote[13] = 2
     #expect(decoded(vote).failure == .raft(.unknownVersion(2)))
     var message = try encoded(.formation(.confirm(ClusterID(1))))
-    message[9] = 77
-    #expect(decoded(message).failure == .placement(.unknownKind(77)))
+    message[8] = 77
+    #expect(decoded(message).failure == .unknownPart(77))
+  }
+
+  @Test("An order with a step for another shard is refused")
+  func foreignStep() throws {
+    let order = try encoded(.order(ShardID(1), .step(.remove(ShardID(2), NodeID(3)))))
+    #expect(decoded(order).failure == .contradiction)
   }
 
   @Test("Damaged records are refused, and so are unstamped records with inconsistent lengths")
