@@ -105,6 +105,7 @@ import Testing
     let leader = Leader()
     leader.join(EdgeIdentity(1), join())
     #expect(leader.assign(upTo: 4) == [1: [1, 2, 3, 4]])
+    leader.assignments.handle(.attached(EdgeIdentity(1)))
     leader.join(EdgeIdentity(1), join(holding: [3]))
     #expect(leader.assign(upTo: 5) == [1: [1, 2, 4, 5]])
     leader.join(EdgeIdentity(1), join(3))
