@@ -1,3 +1,5 @@
+import TestSupport
+
 extension String {
   func components(of part: String) -> Int { all(between: part, and: "").count }
 
