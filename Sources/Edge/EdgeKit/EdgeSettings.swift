@@ -1,4 +1,6 @@
+internal import Access
 public import Core
+internal import Feeds
 public import Reading
 
 /// The configuration of the edge, with defaults for limits and timeouts.
@@ -72,8 +74,8 @@ public enum RequestLimits {
   public static var refusedGrants: Int { 16 }
   /// Parameters of one request, including its filters and repeated ones.
   public static var parameters: Int { 4096 }
-  /// The largest message or body of a client that has no grant. It is enough for any token.
-  public static var strangerBytes: Int { 32 << 10 }
+  /// The largest message or body of a client that has no grant. It is enough for the largest token.
+  public static var strangerBytes: Int { TokenVerifier.maximumBytes + 1024 }
   /// How long such a client has to sign in.
   public static var signInTime: TimeSpan { .seconds(10) }
   /// Bytes of events in the response to a poll.
@@ -83,6 +85,10 @@ public enum RequestLimits {
   public static var queuedResponseBytes: Int { 1 << 20 }
   /// Bytes of records that one client has published without a result. Beyond this, its input waits.
   public static var unansweredBytes: Int { 2 << 20 }
+  /// Messages in one batch.
+  public static var batch: Int { 10_000 }
+  /// The messages of one request for which the user's limits are checked only once. Further ones are checked singly.
+  public static var admittedMessages: Int { max(batch, TopicChange.maximumRecords) }
   /// Bytes of an event type, a content type, and an idempotency key.
   public static var typeLength: Int { 256 }
   public static var contentTypeLength: Int { 256 }

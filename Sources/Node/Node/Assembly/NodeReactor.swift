@@ -89,7 +89,9 @@ final class NodeReactor: EventLoopApplication {
     var router = plan.configuration.router
     router.reads.pages = plan.configuration.memory.pages(
       routes: plan.shardCount * plan.configuration.reactors, atMost: router.reads.pages)
-    routing = EdgeRouting(shards: plan.shardCount, settings: router, seed: plan.seed &+ 77 &* UInt64(index)) {
+    routing = EdgeRouting(
+      of: edge.identity, shards: plan.shardCount, settings: router, seed: plan.seed &+ 77 &* UInt64(index)
+    ) {
       [unowned self] in
       send($0)
     }
@@ -305,7 +307,9 @@ final class NodeReactor: EventLoopApplication {
     case .handOff(let window): handOff(over: window)
     case .resume: edge.resume()
     case .settingsChanged: useSettings()
-    case .settingsSaved(let version, let problem): clusterService?.settings.saved(version, problem: problem)
+    case .settingsSaved(let version, let problem):
+      clusterService?.settings.saved(version, problem: problem)
+      if problem == nil { edge.service(SettingsSaves.self).saved(version) }
     case .accessChanged: edge.accessChanged()
     case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
     case .passwordTurn(let turn): edge.beginTurn(turn)

@@ -41,7 +41,7 @@ final class HTTP2Session: ClientProtocol {
 
   // MARK: The connection
 
-  var profile: ClientProfile { ClientProfile(http.transport) }
+  var profile: ClientProfile { ClientProfile(http.transport, traits: [.isCarrier, .keepsNoInput]) }
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
@@ -49,6 +49,10 @@ final class HTTP2Session: ClientProtocol {
     case .outputSent: schedule()
     case .timer: timerFired(client)
     case .drain: drain(client)
+    case .signInExpired:
+      // GOAWAY tells a balancer which of its requests to repeat on a new connection.
+      server.finish()
+      flush()
     case .ended: connectionEnded(client)
     default: client.handleByDefault(event)
     }
@@ -60,13 +64,13 @@ final class HTTP2Session: ClientProtocol {
     schedule()
   }
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
     lastInput = edge.now
-    server.receive(UnsafeRawBufferPointer(input), at: lastInput)
+    input.withUnsafeBytes { server.receive($0, at: lastInput) }
     passOnEvents()
     schedule()
     watch(client)
-    return input.count
+    return input.byteCount
   }
 
   func isInputPaused(_ client: Client) -> Bool { client.output.pendingBytes > HTTP2Session.maximumOutput }
