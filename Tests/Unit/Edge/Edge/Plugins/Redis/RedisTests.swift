@@ -13,7 +13,8 @@ struct RedisTests {
   @Test("A message waits for the previous one only if that belongs to another shard")
   func order() throws {
     let harness = try EdgeHarness()
-    let (one, other) = (harness.topic(in: 3), harness.topic(in: 0))
+    let one = harness.topic(in: 3)
+    let other = harness.topic(in: 0)
     harness.shards[3].refusal = .diskFull
     let client = try harness.connect(speaking: .redis)
     client.send("PUBLISH \(other) a\r\nPUBLISH \(other) b\r\nPUBLISH \(one) c\r\nPUBLISH \(other) d\r\nPING\r\n")
@@ -32,7 +33,8 @@ struct RedisTests {
     arguments: ["SUBSCRIBE", "PSUBSCRIBE"])
   func orderWhileSubscribing(command: String) throws {
     let harness = try EdgeHarness()
-    let (one, other) = (harness.topic(in: 3), harness.topic(in: 0))
+    let one = harness.topic(in: 3)
+    let other = harness.topic(in: 0)
     let client = try harness.connect(speaking: .redis, sending: "\(command) \(one) \(other)\r\n")
     harness.shards[1].isSilent = true
     client.send("SUBSCRIBE \(harness.topic(in: 1))\r\n")
@@ -44,7 +46,9 @@ struct RedisTests {
   @Test("A subscriber that is behind gets no earlier messages for a new subscription")
   func behind() throws {
     let harness = try EdgeHarness(shards: 1) {
-      ($0.fanout.recentCacheBytes, $0.reading.window, $0.reading.pageBytes) = (8 << 10, 8 << 10, 8 << 10)
+      $0.fanout.recentCacheBytes = 8 << 10
+      $0.reading.window = 8 << 10
+      $0.reading.pageBytes = 8 << 10
     }
     let client = try harness.connect(buffer: 4096, speaking: .redis, sending: "PSUBSCRIBE n*\r\n")
     client.isStalled = true
@@ -126,10 +130,9 @@ struct RedisTests {
   @Test("A client that may do nothing has ten seconds to sign in, also if its password is checked later")
   func signInTime() throws {
     let harness = try AccessFixture("user reader subscribe #").harness
-    let (busy, late, wrong) = (
-      try harness.connect(speaking: .redis), try harness.connect(speaking: .redis),
-      try harness.connect(speaking: .redis)
-    )
+    let busy = try harness.connect(speaking: .redis)
+    let late = try harness.connect(speaking: .redis)
+    let wrong = try harness.connect(speaking: .redis)
     busy.send(String(repeating: "x\n", count: 300))
     harness.settle()
     harness.advance(by: .seconds(9))
