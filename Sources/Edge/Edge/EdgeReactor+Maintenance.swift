@@ -5,6 +5,8 @@ internal import EdgeKit
 /// What the edge does once a second.
 extension EdgeReactor {
   static let maintenanceInterval = TimeSpan.seconds(1)
+  /// A longer time without any timer was a pause of the process.
+  static let shortestPause = TimeSpan.seconds(2)
   /// The timers of the kind `maintenanceTimer`.
   private static let everySecond = SlotKey(index: 0, generation: 0)
   private static let nextSweepStep = SlotKey(index: 1, generation: 0)

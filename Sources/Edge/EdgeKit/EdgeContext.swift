@@ -24,6 +24,8 @@ open class EdgeState {
   /// Whether clients are restricted at all.
   public package(set) final var isAccessEnforced: Bool
   public package(set) final var isDraining = false
+  /// When the process last continued after a pause.
+  package final var resumedAt: Instant?
   public let refusals = RefusalLog()
   public private(set) final var observer: (any ClientObserver)?
   package final var outputs = OutputPool()
@@ -86,6 +88,10 @@ extension EdgeCommands {
     payer?.charge(for: operation, at: now)
     ask(shard, ticket, operation)
   }
+
+  /// After a pause of the process, timers fire before the waiting input is read. Ask this before you take a client's
+  /// silence for its end.
+  public func wasPaused(within span: TimeSpan) -> Bool { resumedAt.map { now - $0 < span } ?? false }
 
   /// Returns a number in `0 ..< bound`.
   public func randomNumber(below bound: Int) -> Int { Int((randomNumber() >> 11) % UInt64(bound)) }

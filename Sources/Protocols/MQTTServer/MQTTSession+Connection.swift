@@ -109,7 +109,9 @@ extension MQTTSession: ClientProtocol {
   func timerFired(_ client: Client) {
     if let end = pending.closesAt, edge.now >= end { return closeMQTT(client) }
     // The client cannot prove that it is alive while its input waits.
-    if client.isThrottled || client.isWaitingForTurn { return client.setTimer(after: .seconds(1)) }
+    if client.isThrottled || client.isWaitingForTurn || edge.wasPaused(within: .seconds(2)) {
+      return client.setTimer(after: .seconds(1))
+    }
     withChannel(client) { $0.tick(at: edge.now, into: &$1) }
     guard client.isMQTT else { return }
     releaseIdleMemory()

@@ -352,8 +352,10 @@ public final class PresenceService: ClientAttachment {
 
   fileprivate func timerFired() {
     isTimerScheduled = false
-    runDueChecks()
-    registry.endLingering(at: edge.now)
+    if !edge.wasPaused(within: PresenceLimits.grace) {
+      runDueChecks()
+      registry.endLingering(at: edge.now)
+    }
     let pendingConnections = registry.connectionsToUpdate
     registry.connectionsToUpdate.removeAll()
     for slot in pendingConnections {

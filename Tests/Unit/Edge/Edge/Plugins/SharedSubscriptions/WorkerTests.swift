@@ -47,7 +47,7 @@ import Testing
     shard.drainGroupRequests().compactMap {
       switch $0.operation {
       case .acknowledge(let offsets): "acknowledge \(offsets.map(\.value))"
-      case .release(_, let offsets): "release \(offsets.map(\.value))"
+      case .release(let offsets): "release \(offsets.map(\.value))"
       case .finish(let offsets): "finish \(offsets.map(\.value))"
       default: nil
       }
