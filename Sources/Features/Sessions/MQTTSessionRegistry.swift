@@ -38,8 +38,8 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
   public private(set) var urgentSaves: [Connection] = []
   /// Connections whose sessions must be saved soon, without duplicates.
   public private(set) var deferredSaves: [Connection] = []
-  /// By client.
-  private var closings = ByteKeyTable<[(at: Instant, shard: ShardID, closing: SessionClosing)]>()
+  /// By client: the closings that have no final answer, and when to send those again that were refused.
+  private var closings = ByteKeyTable<[(retryAt: Instant?, shard: ShardID, closing: SessionClosing)]>()
   /// When to save the sessions in which only the cursors have changed.
   public var nextIdleSave = Instant.zero
   public var isTicking = false
@@ -93,21 +93,39 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
     return due
   }
 
+  public func isClosing(_ client: Bytes) -> Bool { client.withUnsafeBytes { closings.index(of: $0) != nil } }
+
+  public mutating func beginClosing(_ shard: ShardID, _ closing: SessionClosing, retryAt: Instant? = nil) {
+    let index = closing.save.claim.client.withUnsafeBytes { closings.insert($0, default: []).index }
+    closings[at: index].append((retryAt, shard, closing))
+  }
+
+  public mutating func endClosing(_ claim: SessionClaim) {
+    claim.client.withUnsafeBytes { client in
+      guard let index = closings.index(of: client) else { return }
+      closings[at: index].removeAll { $0.closing.save.claim == claim }
+      if closings[at: index].isEmpty { closings.remove(client) }
+    }
+  }
+
   public mutating func retryClosing(_ shard: ShardID, _ closing: SessionClosing, at now: Instant) {
-    guard closings.count < Self.maximumClosings else { return }
-    let retry = (at: now + Self.closeRetryInterval, shard: shard, closing: closing)
-    closing.save.claim.client.withUnsafeBytes { closings[at: closings.insert($0, default: []).index].append(retry) }
+    if closings.count < Self.maximumClosings { beginClosing(shard, closing, retryAt: now + Self.closeRetryInterval) }
   }
 
-  /// Removes and returns the closings that must be sent again now.
+  /// Removes and returns the refused closings that must be sent again now.
   public mutating func removeDueClosings(at now: Instant) -> [(ShardID, SessionClosing)] {
-    let due = (0..<closings.count).map { closings[at: $0][0] }.filter { $0.at <= now }
-    return due.flatMap { removeClosings(of: $0.closing.save.claim.client) }
+    (0..<closings.count).reversed().flatMap { removeClosings(at: $0) { $0 <= now } }
   }
 
-  /// They must reach the leader before the client's next opening, which would otherwise publish its will.
-  public mutating func removeClosings(of client: Bytes) -> [(ShardID, SessionClosing)] {
-    client.withUnsafeBytes { closings.remove($0) }?.map { ($0.shard, $0.closing) } ?? []
+  /// Removes and returns the refused closings of a client that is back.
+  public mutating func removeRefusedClosings(of client: Bytes) -> [(ShardID, SessionClosing)] {
+    client.withUnsafeBytes { closings.index(of: $0) }.map { removeClosings(at: $0) { _ in true } } ?? []
+  }
+
+  private mutating func removeClosings(at index: Int, isDue: (Instant) -> Bool) -> [(ShardID, SessionClosing)] {
+    let due = closings[at: index].filter { $0.retryAt.map(isDue) == true }
+    for each in due { endClosing(each.closing.save.claim) }
+    return due.map { ($0.shard, $0.closing) }
   }
 
   public var isActive: Bool { !closings.isEmpty || !deferredSaves.isEmpty || shardEntries.contains { $0.sessions > 0 } }

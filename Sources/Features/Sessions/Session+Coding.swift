@@ -27,7 +27,7 @@ extension ShardRequest.Operation {
 extension SessionOperation: FeatureValue {
   public static let feature = FeatureTag.sessions
   public static let blanks: [Self] = [
-    .change(.blank), .returned(.blank), .claim([]), .search(.blank), .find(Bytes()),
+    .change(.blank), .unused(.blank), .claim([]), .search(.blank), .find(Bytes()),
   ]
 
   public var effect: FeatureEffect {
@@ -35,14 +35,14 @@ extension SessionOperation: FeatureValue {
     case .change(.open(let opening)): opening.will == nil && opening.expiry == 0 ? .releases : .writes
     case .change(.save(let save)): save.subscriptions == nil ? .releases : .writes
     case .change: .releases
-    case .returned, .claim, .search, .find: .reads
+    case .unused, .claim, .search, .find: .reads
     }
   }
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .change(let change): c.kind(0, .change(c.value(change)))
-    case .returned(let claim): c.kind(1, .returned(c.value(claim)))
+    case .unused(let claim): c.kind(1, .unused(c.value(claim)))
     case .claim(let claims): c.kind(2, .claim(c.claims(claims)))
     case .search(let search): c.kind(3, .search(c.value(search)))
     case .find(let client): c.kind(4, .find(c.client(client)))

@@ -30,8 +30,8 @@ public final class SessionFeature: ShardFeature {
         return ownership.addTakeover(opening, requester, at: shard.listeningTime)
       }
       propose(change, for: requester, shard)
-    case .returned(let claim):
-      ownership.markReturned(claim)
+    case .unused(let claim):
+      if let edge = requester.identity { closeUnused(claim, of: edge, shard) }
       reply(to: requester, .success(.done), shard)
     case .claim(let claims):
       guard let owner = requester.identity else { return reply(to: requester, .failure(.notAttached), shard) }
@@ -113,16 +113,30 @@ public final class SessionFeature: ShardFeature {
   }
 
   /// Asks the current owner to return the session, so that it resumes with its latest progress. Returns false if no
-  /// other edge owns it.
+  /// other connection has it.
   private func requestTakeover(for opening: SessionOpening, _ shard: Shard) -> Bool {
-    guard let session = shard.table[opening.client], let owner = session.owner, owner != opening.owner
+    guard let session = shard.table[opening.client], let owner = session.owner, session.nonce != opening.nonce
     else { return false }
     notifyTakeover(owner, of: SessionClaim(client: opening.client, epoch: session.epoch), shard)
     return true
   }
 
+  /// The edge gave up before the opening was stored. The client was never accepted, so its will does not count.
+  private func closeUnused(_ claim: SessionClaim, of edge: EdgeIdentity, _ shard: Shard) {
+    guard shard.table.holds(claim, edge), let expiry = shard.table[claim.client]?.expiry else { return }
+    let save = SessionSave(claim, number: 0, subscriptions: nil, progress: nil)
+    shard.propose(.close(SessionClosing(save, expiry: expiry, will: .discard)), for: .removal) { [self] result in
+      // The answer to a repeated opening may have reached the edge meanwhile.
+      if result.refusal == nil { notifyTakeover(edge, of: claim, shard) }
+    }
+  }
+
   /// Informs the previous owner that the client has connected elsewhere.
   private func notifyTakeover(_ holder: EdgeIdentity, of lost: SessionClaim, _ shard: Shard) {
+    // An edge that does not know the epoch yet would ignore the notice.
+    for held in ownership.removeReplies(to: lost.client) {
+      reply(to: held.requester, .success(.opened(held.opened)), shard)
+    }
     shard.push(SessionNotice.takenOver(shard.id, lost), to: holder)
   }
 

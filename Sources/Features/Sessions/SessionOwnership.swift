@@ -17,6 +17,8 @@ struct SessionOwnership {
   /// The same for an attached owner of a session with a will. Only the owner knows whether the client has disconnected
   /// cleanly.
   static let takeoverTimeoutWithWill = TimeSpan.seconds(4)
+  /// The same if that owner has not reached a new leader yet. It may have failed with the old one.
+  static let takeoverTimeoutAtNewLeader = TimeSpan.seconds(2)
   /// How many clients can wait for this. Beyond it, sessions are taken over immediately.
   static let maximumTakeovers = 10_000
 
@@ -38,8 +40,6 @@ struct SessionOwnership {
     var requester: Requester
     /// By `ShardContext.listeningTime`.
     var since: Instant
-    /// The epoch that its owner has given up.
-    var returnedEpoch: UInt64?
   }
 
   private(set) var takeovers: [Takeover] = []
@@ -50,24 +50,23 @@ struct SessionOwnership {
   var isProposing = false
 
   mutating func addTakeover(_ opening: SessionOpening, _ requester: Requester, at now: Instant) {
-    takeovers.append(Takeover(opening: opening, requester: requester, since: now))
-  }
-
-  mutating func markReturned(_ claim: SessionClaim) {
-    for index in takeovers.indices where takeovers[index].opening.client == claim.client {
-      takeovers[index].returnedEpoch = claim.epoch
+    // The request is repeated in each new attachment. A second copy could open the session again after its end.
+    if let index = takeovers.firstIndex(where: { $0.opening.nonce == opening.nonce }) {
+      takeovers[index].requester = requester
+      return
     }
+    takeovers.append(Takeover(opening: opening, requester: requester, since: now))
   }
 
   /// Removes and returns the takeovers that need not wait any longer, in the order of their arrival.
   mutating func removeReadyTakeovers(_ sessions: SessionTable, _ shard: SessionFeature.Shard) -> [Takeover] {
     func isReady(_ one: Takeover) -> Bool {
-      guard let session = sessions[one.opening.client], let owner = session.owner, session.epoch != one.returnedEpoch
+      guard let session = sessions[one.opening.client], let owner = session.owner
       else { return true }
       let timeout: TimeSpan =
         switch shard.contact(with: owner) {
         case .ready, .busy: session.will == nil ? Self.takeoverTimeout : Self.takeoverTimeoutWithWill
-        case .absent: Self.takeoverTimeout
+        case .absent: session.will == nil || shard.isSettled ? Self.takeoverTimeout : Self.takeoverTimeoutAtNewLeader
         case .lost: .zero
         }
       return shard.listeningTime - one.since >= timeout
@@ -90,9 +89,10 @@ struct SessionOwnership {
     return ready
   }
 
-  mutating func removeReplies() -> [DelayedReply] {
-    defer { delayedReplies.removeAll() }
-    return delayedReplies
+  /// Without a client, those of all.
+  mutating func removeReplies(to client: Bytes? = nil) -> [DelayedReply] {
+    defer { delayedReplies.removeAll { $0.client == client ?? $0.client } }
+    return delayedReplies.filter { $0.client == client ?? $0.client }
   }
 
   mutating func removeTakeovers() -> [Takeover] {

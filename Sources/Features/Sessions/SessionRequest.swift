@@ -5,8 +5,8 @@ public import Feeds
 public enum SessionOperation: Sendable {
   /// Is written to the log, and answered when it is committed.
   case change(SessionChange)
-  /// The answer to `SessionNotice.takenOver`. If the owner had anything to close, that came before.
-  case returned(SessionClaim)
+  /// The answer to `SessionNotice.takenOver` from an edge that has nothing to close.
+  case unused(SessionClaim)
   /// Asks which of these sessions no longer belong to the edge. Between two attachments, it may have missed notices.
   case claim([SessionClaim])
   /// For administrators. Both are answered with `found`.

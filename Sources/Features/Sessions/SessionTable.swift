@@ -168,6 +168,12 @@ public struct SessionTable: FeatureTable {
     }
     var session = byClient[at: index]
     guard session.owner != nil else {
+      if closing.will == .discard, session.will != nil {
+        // The owner had timed out, and the will still waits for its delay.
+        session.will = nil
+        session.willDue = nil
+        replace(index, session)
+      }
       // Either this request is repeated because the reply was lost, or the owner had timed out, and this save was never
       // stored.
       return closing.save.number <= session.lastSave ? .success(.done) : .failure(.sessionLost)

@@ -146,7 +146,13 @@ struct SessionChecker {
 
   private mutating func close(_ closing: SessionClosing, _ time: WallTime) {
     guard let client = Self.clientIndex(closing.save.claim.client) else { return }
-    guard let session = sessions[client], session.epoch == closing.save.claim.epoch, session.owner != nil else {
+    guard let session = sessions[client], session.epoch == closing.save.claim.epoch else { return }
+    guard session.owner != nil else {
+      // A clean disconnect that arrives after the loss of its edge saves the will, unless its delay has ended.
+      if closing.will == .discard, let will = session.will, willExpectations[will.message] == .delayed {
+        willExpectations[will.message] = will.delay >= Self.longDelay ? .mustNotBePublished : .undetermined
+        sessions[client]?.will = nil
+      }
       return
     }
     recordSave(closing.save)

@@ -72,15 +72,7 @@ extension MQTTSessionService {
     switch call {
     case .open(let key, let shard, let opening): handleOpenResult(key, shard, opening, reply.result)
     case .save(let key, let nonce): handleSaveResult(key, nonce, reply.result)
-    case .close(let shard, let closing):
-      switch reply.result {
-      case .success: mqtt.groups.handleTransferResult(closing, isKept: true)
-      case .failure(.sessionLost): mqtt.groups.handleTransferResult(closing, isKept: false)
-      case .failure:
-        registry.retryClosing(shard, closing, at: edge.now)
-        // The timer has stopped if this was the last session.
-        scheduleTimer()
-      }
+    case .close(let shard, let closing): handleCloseResult(shard, closing, reply.result.refusal)
     case .claim(let shard):
       guard case .success(.lost(let claims)) = reply.result else { return reportAgain(to: shard) }
       for claim in claims { takeOver(claim.client, upTo: claim.epoch) }
@@ -93,7 +85,7 @@ extension MQTTSessionService {
     switch notice {
     case .takenOver(let shard, let claim):
       takeOver(claim.client, upTo: claim.epoch)
-      request(shard, .returned(claim), for: .answerToLeader)
+      if !registry.isClosing(claim.client) { request(shard, .unused(claim), for: .answerToLeader) }
     case .willDue(let shard, let number, let record): publishWill(record, shard, number)
     }
   }

@@ -19,6 +19,8 @@ final class MQTTSessionService: AttachedService {
   var registry: MQTTSessionRegistry<SlotKey>
   /// Connected clients by client identifier.
   var clients: [CompactBytes: SlotKey] = [:]
+  /// By client identifier. An opening that overtook the closing of the client's last connection would publish its will.
+  private var openingsAfterClosing: [Bytes: (client: SlotKey, opening: SessionOpening)] = [:]
   /// Sessions without changes are also saved from time to time, a few in each tick.
   var idleSaves = Sweep()
   var timer: TimerKey!
@@ -29,6 +31,10 @@ final class MQTTSessionService: AttachedService {
   }
 
   // MARK: Opening
+
+  private func open(_ opening: SessionOpening, in shard: ShardID, _ client: Client) {
+    request(shard, .change(.open(opening)), for: .open(client.key, shard, opening), paidBy: client.access)
+  }
 
   /// Handles the shard's reply to opening a session.
   func handleOpenResult(
@@ -94,7 +100,7 @@ final class MQTTSessionService: AttachedService {
   /// Disconnects a client because another connection uses its client identifier ([MQTT-3.1.4-3]), or has done so since
   /// `epoch`.
   func takeOver(_ identifier: Bytes, upTo epoch: UInt64? = nil) {
-    for (shard, closing) in registry.removeClosings(of: identifier) { close(shard, closing) }
+    for (shard, closing) in registry.removeRefusedClosings(of: identifier) { close(shard, closing) }
     let name = CompactBytes(identifier)
     guard let key = clients[name], let client = edge.client(key), let session = client.mqttSession else { return }
     if let epoch {
@@ -116,7 +122,25 @@ final class MQTTSessionService: AttachedService {
   }
 
   func close(_ shard: ShardID, _ closing: SessionClosing, paidBy payer: ClientAccess? = nil) {
+    registry.beginClosing(shard, closing)
     request(shard, .change(.close(closing)), for: .close(shard, closing), paidBy: payer)
+  }
+
+  func handleCloseResult(_ shard: ShardID, _ closing: SessionClosing, _ refusal: ShardError?) {
+    let name = closing.save.claim.client
+    registry.endClosing(closing.save.claim)
+    if let refusal, refusal != .sessionLost {
+      registry.retryClosing(shard, closing, at: edge.now)
+      // The timer has stopped if this was the last session.
+      scheduleTimer()
+      guard refusal != .sessionDiffers, let (key, opening) = openingsAfterClosing.removeValue(forKey: name) else {
+        return
+      }
+      return handleOpenResult(key, shard, opening, .failure(refusal))
+    }
+    mqtt.groups.handleTransferResult(closing, isKept: refusal == nil)
+    guard !registry.isClosing(name), let (key, opening) = openingsAfterClosing.removeValue(forKey: name) else { return }
+    if let client = edge.client(key) { open(opening, in: shard, client) }
   }
 
   func request(
@@ -183,9 +207,11 @@ extension MQTTSessionService {
       client: stored, owner: registry.owner, nonce: persistence.nonce, isClean: connect.isCleanStart, expiry: expiry,
       will: will,
       terms: SessionTerms(version: connect.version.rawValue, keepAlive: mqtt.settings.channel.keepAlive(for: connect)))
-    request(
-      persistence.shard, .change(.open(opening)), for: .open(client.key, persistence.shard, opening),
-      paidBy: client.access)
+    if registry.isClosing(stored) {
+      openingsAfterClosing[stored] = (client.key, opening)
+    } else {
+      open(opening, in: persistence.shard, client)
+    }
   }
 
   /// `restore` runs after the CONNACK, and before the packets that the client has sent without waiting for it.

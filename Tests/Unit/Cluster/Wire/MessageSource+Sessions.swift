@@ -22,7 +22,7 @@ extension MessageSource {
       .change(.close(SessionClosing(save, expiry: 9, will: .publish))),
       .change(.close(SessionClosing(save, expiry: 9, will: .discard))), .change(.ownerLost(owner())),
       .change(.expire(claim())),
-      .change(.removeWill(random.next())), .returned(claim()), .claim([]),
+      .change(.removeWill(random.next())), .unused(claim()), .claim([]),
       .claim([claim(), claim()]),
       .search(SessionSearch(texts: [id()], isConnected: false, remaining: 9)), .find(id()),
     ]

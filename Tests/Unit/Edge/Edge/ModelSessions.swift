@@ -22,7 +22,7 @@ struct ModelSessions {
   mutating func handle(_ operation: SessionOperation) -> Result<SessionReply.Answer, ShardError> {
     if let refusal { return .failure(refusal) }
     switch operation {
-    case .returned: return .success(.done)
+    case .unused: return .success(.done)
     case .claim: return .success(.lost([]))
     case .search, .find: return .success(.found([], remaining: 0))
     case .change(let change):

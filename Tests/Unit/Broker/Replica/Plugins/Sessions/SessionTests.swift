@@ -102,6 +102,7 @@ import Testing
         .close(
           SessionClosing(
             SessionSave(claim("c", 1), number: 1, subscriptions: nil, progress: nil), expiry: 0, will: .publish))))
+    harness.settle()
     // These belong to other connections. The second one is not delayed.
     send(harness, opening("c", one, nonce: 10))
     send(harness, opening("d", one, nonce: 11))
@@ -166,6 +167,33 @@ import Testing
     harness.settle()
     #expect(harness.replica.state.sessions.owners == [:])
     #expect(harness.removeSessionReplies().last?.result == .success(.lost([claim("a", 1)])))
+  }
+
+  @Test("A connection that its edge never accepted has no will", arguments: [1, 2] as [UInt32])
+  func neverAccepted(nextEdge: UInt32) throws {
+    let harness = try Harness()
+    send(harness, opening("c", one, nonce: 9, will: "offline"))
+    harness.settle()
+    send(harness, opening("c", EdgeIdentity(UInt64(nextEdge)), nonce: 10), edge: nextEdge)
+    send(harness, .unused(claim("c", 1)))
+    wait(harness, seconds: 1)
+    #expect(harness.notices == [])
+    #expect(harness.replica.state.sessions[Bytes("c")]?.epoch == 2)
+  }
+
+  @Test("A clean disconnect that arrives after the loss of its edge cancels a delayed will")
+  func cancelsDelayedWill() throws {
+    let harness = try Harness()
+    let will = SessionWill(record: Bytes("offline"), delay: 5)
+    let opening = SessionOpening(client: Bytes("c"), owner: one, nonce: 9, isClean: false, expiry: 100, will: will)
+    send(harness, .change(.open(opening)))
+    harness.replica.removeEdge(EdgeReactorID(1))
+    wait(harness, seconds: 6)
+    #expect(harness.replica.state.sessions.owners.isEmpty)
+    let save = SessionSave(claim("c", 1), number: 1, subscriptions: nil, progress: nil)
+    send(harness, .change(.close(SessionClosing(save, expiry: 100, will: .discard))))
+    wait(harness, seconds: 6)
+    #expect(harness.notices == [])
   }
 
   @Test("A client that has disconnected cleanly can connect elsewhere before its slow edge has said so")
