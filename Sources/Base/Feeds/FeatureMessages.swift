@@ -53,6 +53,8 @@ public protocol FeatureValue: Coded {
   var isBulk: Bool { get }
   /// What a request does to the log. By default it `writes`, so a feature that says nothing is limited.
   var effect: FeatureEffect { get }
+  /// About the size of a push that can be large; see `Attachment.windowBytes`.
+  var pushedBytes: Int { get }
 }
 
 /// Decides how a request counts for the limit `writes` of its user.
@@ -70,6 +72,7 @@ public enum FeatureEffect: Sendable {
 extension FeatureValue {
   public var isBulk: Bool { false }
   public var effect: FeatureEffect { .writes }
+  public var pushedBytes: Int { 0 }
 }
 
 /// A request of an edge to a feature of a shard. It gets exactly one answer.

@@ -109,7 +109,7 @@ public struct FeatureGauge: Hashable, Sendable {
 
 extension FeatureTables {
   /// The empty tables of these features.
-  public init(of features: [any ShardFeature.Type]) { self.init(features.map { $0.tableType } + [EdgeRoster.self]) }
+  public init(of features: [any ShardFeature.Type]) { self.init(features.map { $0.tableType } + [EdgeList.self]) }
 }
 
 extension ShardFeature {

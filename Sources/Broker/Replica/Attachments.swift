@@ -4,19 +4,25 @@ internal import Feeds
 
 /// What a leader knows about one edge. All times are those of the `ListeningClock`.
 final class AttachedEdge {
+  private static let secondGrace = TimeSpan.milliseconds(400)
+
   /// Nil while the edge has no attachment.
   var address: EdgeReactorID?
   var nextRequest: Attachment.Stamp
   var nextPush: Attachment.Stamp
+  /// The size of the pushes that the edge has not confirmed, and of those that it was not asked to confirm yet.
   var unconfirmedBytes = 0
+  var unaskedBytes = 0
   var hasReported = false
   /// When its next heartbeat is due, or when its link has closed. The grace of each feature counts from here.
   var missedAt: Instant
   var lostFor: [FeatureTag] = []
   /// It was attached to an earlier leader, and has not reported to this one.
   var isAwaited = false
-  /// Whether it is in the `EdgeRoster`, or on its way there.
-  var isListed = false
+  /// The features for which an earlier leader had lost it.
+  var lostBefore: [FeatureTag] = []
+  /// What is in the `EdgeList`, or on its way there.
+  var listed: EdgeList.Entry?
 
   init(_ identity: EdgeIdentity, missedAt: Instant) {
     nextRequest = Attachment.Stamp(edge: identity)
@@ -25,6 +31,15 @@ final class AttachedEdge {
   }
 
   var identity: EdgeIdentity { nextRequest.edge }
+  var entry: EdgeList.Entry {
+    EdgeList.Entry(identity, lostFor: lostFor.count > lostBefore.count ? lostFor : lostBefore)
+  }
+
+  /// A node that was stopped must not make each transfer of a rolling restart wait. But the earlier leader may have been
+  /// the only one that the edge could not reach, so it gets a moment.
+  func isOverdue(for feature: FeatureTag, grace: TimeSpan, at now: Instant) -> Bool {
+    !lostFor.contains(feature) && now - missedAt >= (lostBefore.contains(feature) ? Self.secondGrace : grace)
+  }
 }
 
 /// The leader's ends of all attachments; see `Attachment`.
@@ -55,7 +70,7 @@ extension ReplicaFeatureHost {
 
   func contact(with identity: EdgeIdentity, for feature: FeatureTag) -> EdgeContact {
     guard let edge = replica.attachments[identity] else {
-      // An edge is missing in the roster if the disk was full when it attached.
+      // An edge is missing in the list if the disk was full when it attached.
       let grace = replica.features.graces.first { $0.tag == feature }?.grace ?? .zero
       return listeningTime - replica.attachments.leadsSince < grace ? .absent : .lost
     }
@@ -69,8 +84,13 @@ extension ReplicaFeatureHost {
 
   func push(_ value: some FeatureValue, pieces: [Bytes], to identity: EdgeIdentity) {
     guard let edge = replica.attachments[identity], let address = edge.address else { return }
-    edge.unconfirmedBytes += pieces.reduce(0) { $0 + $1.count }
     send(.push(value, pieces: pieces, from: shard, stamp: edge.nextPush.advance()), to: address)
+    let bytes = pieces.reduce(value.pushedBytes) { $0 + $1.count }
+    edge.unconfirmedBytes += bytes
+    edge.unaskedBytes += bytes
+    guard edge.unaskedBytes >= Attachment.windowBytes / 4 else { return }
+    let asked = UInt32(clamping: exchange(&edge.unaskedBytes, with: 0))
+    push(Attachment.Signal.heartbeat(receivedBytes: asked), pieces: [], to: identity)
   }
 
   // MARK: Requests
@@ -117,21 +137,23 @@ extension ReplicaFeatureHost {
     edge.nextRequest = stamp
     _ = edge.nextRequest.advance()
     edge.unconfirmedBytes = 0
+    edge.unaskedBytes = 0
     edge.hasReported = false
     edge.lostFor = []
+    edge.lostBefore = []
     func confirm() {
       guard replica.attachments[stamp.edge]?.nextPush.generation == stamp.generation else { return }
       push(Attachment.Signal.attach, pieces: [], to: stamp.edge)
     }
-    if edge.isListed, tables[EdgeRoster.self].edges.contains(stamp.edge) { return confirm() }
+    if edge.listed == edge.entry, tables[EdgeList.self].entries.contains(edge.entry) { return confirm() }
     // What this leader confirms to the edge, the next one must wait for. With a full disk, serving matters more.
     list(edge, then: confirm)
   }
 
   private func list(_ edge: AttachedEdge, then: @escaping () -> Void = {}) {
-    edge.isListed = true
-    _ = propose(.value(EdgeRoster.Command.add(edge.identity)), of: .attachment, for: .client) { result in
-      edge.isListed = result.refusal == nil
+    edge.listed = edge.entry
+    _ = propose(.value(EdgeList.Command.set(edge.entry)), of: .attachment, for: .client) { result in
+      if result.refusal != nil { edge.listed = nil }
       then()
     }
   }
@@ -142,10 +164,11 @@ extension ReplicaFeatureHost {
     let now = listeningTime
     replica.attachments.leadsSince = now
     replica.attachments.unsettled = replica.features.graces.map(\.tag)
-    for identity in tables[EdgeRoster.self].edges {
-      let edge = replica.attachments.add(identity, missedAt: now)
+    for entry in tables[EdgeList.self].entries {
+      let edge = replica.attachments.add(entry.edge, missedAt: now)
       edge.isAwaited = true
-      edge.isListed = true
+      edge.lostBefore = entry.lostFor
+      edge.listed = entry
     }
     announce(.leads)
     settle()
@@ -169,17 +192,17 @@ extension ReplicaFeatureHost {
   func tickAttachments() {
     let now = listeningTime
     for edge in replica.attachments.edges {
-      if !edge.isListed, mayPropose { list(edge) }
+      if edge.listed != edge.entry, mayPropose { list(edge) }
       if now - edge.missedAt >= Attachment.timeout { detach(edge, .electing) }
       guard edge.address == nil else { continue }
-      for (tag, grace) in replica.features.graces where now - edge.missedAt >= grace && !edge.lostFor.contains(tag) {
+      for (tag, grace) in replica.features.graces where edge.isOverdue(for: tag, grace: grace, at: now) {
         edge.lostFor.append(tag)
         tell(tag, .lost(edge.identity))
       }
       guard edge.lostFor.count == replica.features.graces.count else { continue }
       replica.attachments.remove(edge)
       // If this is refused, the next leader waits for the edge once more, and removes it.
-      _ = propose(.value(EdgeRoster.Command.remove(edge.identity)), of: .attachment, for: .client) { _ in }
+      _ = propose(.value(EdgeList.Command.remove(edge.identity)), of: .attachment, for: .client) { _ in }
     }
     settle()
   }

@@ -60,7 +60,8 @@ public final class Reporters<Row: ReportedRow>: AttachedService {
     guard shards[index].ticket == answer.ticket else { return nil }
     let refusal = answer.result.refusal
     let rows = self[answer.shard].finishReport(isAccepted: refusal == nil)
-    let pause = refusal != nil ? Self.retryDelay : isReporting(to: answer.shard) ? .zero : spacing
+    let isUrgent = isReporting(to: answer.shard) || self[answer.shard].isBehind
+    let pause = refusal != nil ? Self.retryDelay : isUrgent ? .zero : spacing
     shards[index].ticket = nil
     shards[index].pausedUntil = edge.now + pause
     let finished = refusal == nil ? self[answer.shard].confirmedCount : .max

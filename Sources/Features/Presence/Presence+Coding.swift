@@ -111,6 +111,8 @@ extension PresenceChange: FeatureValue {
   public static let feature = FeatureTag.presence
   public static let blanks = [Self(topic: .blank)]
 
+  public var pushedBytes: Int { joined.reduce(topic.bytes.count) { $0 + $1.id.count + $1.data.count + 32 } }
+
   public func coded(by c: Coder) -> Self {
     Self(
       topic: c.value(topic), begins: c.flag(begins), completes: c.flag(completes), isPartial: c.flag(isPartial),

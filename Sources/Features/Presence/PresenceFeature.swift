@@ -21,7 +21,11 @@ public final class PresenceFeature: ShardFeature {
   public func handle(_ operation: PresenceOperation, from requester: Requester, _ shard: ShardContext<NoTable>) {
     table.quota.memory = shard.memory.presence
     shard.reply(to: requester, answer(operation, from: requester.identity))
-    table.pushStates { shard.push($0, to: $1) }
+    pushStates(shard)
+  }
+
+  private func pushStates(_ shard: ShardContext<NoTable>) {
+    table.pushStates(isReady: { shard.contact(with: $0) == .ready }) { shard.push($0, to: $1) }
   }
 
   private func answer(_ operation: PresenceOperation, from edge: EdgeIdentity?) -> Result<PresenceAnswer, ShardError> {
@@ -35,12 +39,17 @@ public final class PresenceFeature: ShardFeature {
   public func handle(_ event: ShardEvent, _ shard: ShardContext<NoTable>) {
     switch event {
     case .steppedDown: table = PresenceTable()
-    case .tick: table.pushChanges { shard.push($0, to: $1) }
+    case .tick:
+      pushStates(shard)
+      table.pushChanges { shard.push($0, to: $1) }
     case .leads, .applied, .turnEnded, .maintenance: break
     }
   }
 
-  public func handle(_ event: EdgeEvent, _ shard: ShardContext<NoTable>) { table.handle(event) }
+  public func handle(_ event: EdgeEvent, _ shard: ShardContext<NoTable>) {
+    table.handle(event)
+    pushStates(shard)
+  }
 
   public func isIdle(_ shard: ShardContext<NoTable>) -> Bool { !table.hasPushes }
 

@@ -14,12 +14,12 @@ struct PresenceTable {
   /// Topics with changes that their watchers have not received yet.
   private var changedTopics: [PresenceTopic] = []
   /// Edges that need all members of a topic.
-  private var pendingStates: [(edge: EdgeIdentity, topic: Topic)] = []
+  private var pendingStates = ReportedTable<Topic>()
   /// A member of two topics counts twice.
   var quota = Quota(count: PresenceLimits.shardMembers, bytes: PresenceLimits.shardBytes, entryBytes: 256)
   var topicMembers = PresenceLimits.topicMembers
 
-  var hasPushes: Bool { !changedTopics.isEmpty || !pendingStates.isEmpty }
+  var hasPushes: Bool { !changedTopics.isEmpty || pendingStates.count > 0 }
 
   func topic(_ name: Bytes) -> PresenceTopic? { name.withUnsafeBytes { topics[$0] } }
 
@@ -34,7 +34,7 @@ struct PresenceTable {
         }
       case .watch(let topic):
         watches.set(topic.bytes, to: topic, count: count, by: edge)
-        if count > 0 { pendingStates.append((edge, topic)) }
+        pendingStates.set(topic.bytes, to: topic, count: count, by: edge)
         return nil
       }
     }
@@ -42,10 +42,11 @@ struct PresenceTable {
 
   mutating func handle(_ event: EdgeEvent) {
     watches.handle(event)
+    pendingStates.handle(event)
     for entry in reports.handle(event) { merge(entry, hasNewData: false) }
     guard case .settled = event else { return }
     isSettled = true
-    pendingStates = (0..<watches.count).flatMap { watches[at: $0] }.map { ($0.edge, $0.value) }
+    pendingStates = watches
   }
 
   private mutating func set(_ entry: PresenceEntry, count: UInt32, by edge: EdgeIdentity) -> PresenceRejection.Reason? {
@@ -111,15 +112,20 @@ struct PresenceTable {
 
   // MARK: Pushes
 
-  mutating func pushStates(_ push: (PresenceChange, EdgeIdentity) -> Void) {
-    for (edge, name) in exchange(&pendingStates, with: []) {
-      let topic = topic(name.bytes) ?? PresenceTopic(name: name)
-      for part in topic.fullState(isPartial: !isSettled) { push(part, edge) }
+  /// The members of a topic can have megabytes, so they wait until the edge is ready for more.
+  mutating func pushStates(
+    isReady: (EdgeIdentity) -> Bool = { _ in true }, _ push: (PresenceChange, EdgeIdentity) -> Void
+  ) {
+    for index in (0..<pendingStates.count).reversed() {
+      for pending in pendingStates[at: index] where isReady(pending.edge) {
+        let topic = topic(pending.value.bytes) ?? PresenceTopic(name: pending.value)
+        for part in topic.fullState(isPartial: !isSettled) { push(part, pending.edge) }
+        pendingStates.set(topic.name.bytes, to: topic.name, count: 0, by: pending.edge)
+      }
     }
   }
 
   mutating func pushChanges(_ push: (PresenceChange, EdgeIdentity) -> Void) {
-    pushStates(push)
     for topic in exchange(&changedTopics, with: []) {
       for part in topic.drainChanges(isPartial: !isSettled) {
         for watcher in watches[topic.name.bytes] { push(part, watcher.edge) }

@@ -136,7 +136,8 @@ public final class GroupFeature: ShardFeature {
     groups[index].assignments.join(edge, membership)
     if membership.members > 0 { answerLeaving(index, shard) }
     if isKnown || membership.members == 0 { return answer(requester, nil, shard) }
-    shard.propose(.open(name)) { [self] result in
+    // A stored group must go on under a new leader, also if its disk is nearly full.
+    shard.propose(.open(name), for: progress == nil ? .client : .removal) { [self] result in
       finishJoining(name, at: edge, isAccepted: result.refusal == nil, shard)
       answer(requester, result.refusal, shard)
     }

@@ -112,7 +112,7 @@ extension FeatureTables {
   /// The tables that a restore can move to other shards and offsets. A backup with any other one is refused.
   static var restorable: FeatureTables {
     FeatureTables([
-      EdgeRoster.self, ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self, WebhookTable.self,
+      EdgeList.self, ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self, WebhookTable.self,
       ListTable<StoredRevocation>.self, ListTable<Device>.self, ListTable<Sighting>.self,
     ])
   }

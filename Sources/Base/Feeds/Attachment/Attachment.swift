@@ -29,7 +29,7 @@ public enum Attachment {
   public static let heartbeatInterval = TimeSpan.seconds(1)
   /// A leader ends an attachment that is silent for this long. Usually the link has closed before.
   public static let timeout = TimeSpan.seconds(5)
-  /// The size of the pushed records that may be on their way. One large message can become a push for each of a
+  /// The size of the pushes that may be on their way. One large message can become a push for each of a
   /// thousand groups, which would overflow the link.
   public static let windowBytes = 512 << 10
 
@@ -63,7 +63,7 @@ public enum Attachment {
   /// The leader confirms the first two by pushing them back. A refusal ends the attachment.
   public enum Signal: FeatureValue, Equatable {
     case attach
-    /// Also confirms the records that have arrived since the last one.
+    /// The leader names the size of the pushes before it, and the edge returns that number at once.
     case heartbeat(receivedBytes: UInt32)
     case reportBegins
     case reportEnds

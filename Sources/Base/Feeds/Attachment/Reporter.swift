@@ -48,6 +48,8 @@ public struct Reporter<Row: ReportedRow> {
   public init() {}
 
   private var sentCount: Int { changeCount - changed.count }
+  /// Whether the last report had no room for all changes.
+  public private(set) var isBehind = false
   public var isReportingAgain: Bool { confirmedCount < completingChange }
 
   /// The held row with the same key.
@@ -86,6 +88,7 @@ public struct Reporter<Row: ReportedRow> {
       if entry.count == 0 { entry.row.key.withUnsafeBytes { _ = entries.remove($0, scope: entry.row.kind) } }
     }
     pending = report
+    isBehind = !changed.isEmpty
     return report
   }
 

@@ -59,7 +59,7 @@ extension ShardRouter {
     case .answer(let ticket, let result):
       handleReply(reply, index, ticket, result.refusal, from: broker, at: now, into: &output)
     case .push where feature.stamp == nil: output.replies.append(reply)
-    case .push(_, let pieces): receivePush(feature, bytes: pieces.reduce(0) { $0 + $1.count }, into: &output)
+    case .push: receivePush(feature, into: &output)
     }
   }
 

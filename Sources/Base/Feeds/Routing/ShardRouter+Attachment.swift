@@ -34,16 +34,16 @@ struct RouteAttachment {
 }
 
 extension ShardRouter {
-  mutating func receivePush(_ push: FeatureReply, bytes: Int, into output: inout RouterOutput) {
+  mutating func receivePush(_ push: FeatureReply, into output: inout RouterOutput) {
     let index = push.shard.index
     guard var attachment = routes[index].attachment, attachment.contains(push.stamp) else { return }
     guard push.stamp == attachment.nextPush.advance() else { return detach(index, into: &output) }
-    attachment.unconfirmedBytes += bytes
-    if attachment.unconfirmedBytes >= Attachment.windowBytes / 4 {
+    let signal = ShardReply.feature(push).pushed(as: Attachment.Signal.self)?.value
+    if case .heartbeat(let bytes) = signal, bytes > 0 {
+      attachment.unconfirmedBytes += Int(bytes)
       attachment.isHeartbeatDue = true
       schedule(index)
     }
-    let signal = ShardReply.feature(push).pushed(as: Attachment.Signal.self)?.value
     if signal == .attach {
       attachment.isOpen = true
       routes[index].clearLeaderless()

@@ -71,8 +71,9 @@ extension SharedSubscriptionService {
     case .claimUndecided where claim.isRedelivery: return postponedClaims.append(claim)
     // The shard had lost this edge in the meantime and has given the messages to another member.
     case .claimUndecided: applyResult(of: claim, .claimedByOther)
-    // The shard had no leader. The claim is repeated until one replies.
-    case .some: return send(claim)
+    case .electing: return send(claim)
+    // The shard had no leader, or no room. The claim is repeated until it is decided.
+    case .some: return postponedClaims.append(claim)
     }
     if claim.isRedelivery {
       return mqtt.redelivery.finishRedeliveryClaim(session, isGranted: refusal == nil, client, persistence)

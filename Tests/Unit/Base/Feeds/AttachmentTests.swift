@@ -101,8 +101,8 @@ extension RouterFixture {
   func heartbeats() {
     var fixture = RouterFixture.attached()
     fixture.wait(.seconds(4))
-    let records = Bytes([UInt8](repeating: 0, count: 200_000))
-    fixture.receive(a, .push(Ping(), pieces: [records], from: ShardID(0), stamp: stamp(0, 1)))
+    let question = Feeds.Attachment.Signal.heartbeat(receivedBytes: 200_000)
+    fixture.receive(a, .push(question, from: ShardID(0), stamp: stamp(0, 1)))
     #expect(fixture.sent(to: a) == ["0.3 heartbeat(receivedBytes: 0)", "0.4 heartbeat(receivedBytes: 200000)"])
   }
 }

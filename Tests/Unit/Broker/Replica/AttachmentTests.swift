@@ -30,7 +30,7 @@ private final class Witness: ShardFeature {
 
 @Suite("The attachment at the leader") struct AttachmentTests {
   private let harness: Harness
-  private var roster: [UInt64] { harness.replica.state.tables[EdgeRoster.self].edges.map(\.value) }
+  private var list: [UInt64] { harness.replica.state.tables[EdgeList.self].entries.map(\.edge.value) }
 
   init() throws {
     harness = try Harness { $0.features = [Witness.self] }
@@ -68,7 +68,7 @@ private final class Witness: ShardFeature {
     #expect(events(after: 1900) == [])
     if returns { ask(from: 1) }
     #expect(events(after: 200) == (returns ? ["attached", "request", "reported"] : ["lost"]))
-    #expect(roster == (returns ? [1] : []))
+    #expect(list == (returns ? [1] : []))
   }
 
   @Test("A silent edge is lost after the timeout, in which a pause of the leader does not count")

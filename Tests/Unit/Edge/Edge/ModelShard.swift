@@ -183,6 +183,7 @@ final class ModelShard {
     }
     let result: Result<PresenceReply.Answer, ShardError> = refusal.map { .failure($0) } ?? .success(answer)
     outbox.append(.answer(PresenceReply(shard: id, ticket: request.ticket, result: result)))
+    presence.pushStates { change, _ in outbox.append(.push(change, from: id)) }
     presence.pushChanges { change, _ in outbox.append(.push(change, from: id)) }
   }
 

@@ -68,6 +68,7 @@ struct PresenceWorld {
         _ = edges[edge].reporter.finishReport(isAccepted: true)
       }
     }
+    table.pushStates { edges[Int($1.value)].receive($0) }
     table.pushChanges { edges[Int($1.value)].receive($0) }
   }
 

@@ -291,6 +291,22 @@ extension Harness {
     #expect(groups == 0)
   }
 
+  @Test("A new leader waits only a moment for an edge that the old one had lost")
+  func lostBefore() throws {
+    let harness = try Harness()
+    _ = harness.join()
+    harness.settleTurns()
+    harness.publish([Draft("a/x", "1")])
+    harness.replica.removeEdge(EdgeReactorID(1))
+    for _ in 0..<25 { harness.tick() }
+    harness.settleTurns()
+    try harness.reopen()
+    _ = harness.join(edge: 2)
+    for _ in 0..<5 { harness.tick() }
+    harness.settleTurns()
+    #expect(harness.removeAssigned(edge: 2).map(\.payload) == ["1"])
+  }
+
   @Test("A group beyond the limit is refused, and nothing is stored about it")
   func noRoom() throws {
     let harness = try Harness()
