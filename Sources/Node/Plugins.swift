@@ -71,5 +71,7 @@ extension NodeConfiguration {
 
 let pluginTypes: [any Plugin.Type] = NodeConfiguration.defaultPlugins.map { type(of: $0) }
 
+let applicationProtocols = pluginTypes.compactMap { $0.applicationSettings }
+
 /// The protocols that have addresses of their own. Those of HTTP are options of the node itself.
 public let listenerProtocols: [ListenerProtocol] = [.http] + pluginTypes.flatMap { $0.listeners }

@@ -7,6 +7,8 @@ public enum Credentials: Sendable {
   case token(Bytes)
   /// The handshake of an encrypted connection has proved who the client is.
   case certificate(user: String, issuedAt: WallTime, expiresAt: WallTime)
+  /// See `ApplicationProof`.
+  case application(ApplicationIdentity)
 
   public var isDeviceSecret: Bool {
     if case .password(_, let password) = self { DeviceSecret.isSecret(password) } else { false }
@@ -52,6 +54,7 @@ public struct AccessControl: Sendable {
   }
 
   public var policy: AccessPolicy
+  public let applications: Applications
   let passwords: PasswordFile
   let tokens: TokenVerifier?
   /// Whether some keys for tokens are not there yet.
@@ -64,8 +67,9 @@ public struct AccessControl: Sendable {
   /// not know.
   public init(
     _ policy: AccessPolicy, passwords: PasswordFile = PasswordFile(), tokens: TokenVerifier? = nil,
-    isWaitingForKeys: Bool = false, asksApplication: Bool = false
+    isWaitingForKeys: Bool = false, asksApplication: Bool = false, applications: Applications = Applications()
   ) {
+    self.applications = applications
     self.isWaitingForKeys = isWaitingForKeys
     self.asksApplication = asksApplication
     self.policy = policy
@@ -91,6 +95,9 @@ public struct AccessControl: Sendable {
   public func examine(_ credentials: Credentials, at now: WallTime) -> Finding {
     switch credentials {
     case .token(let token): return examine(token, at: now)
+    case .application(let proven):
+      guard accepts(proven.identity) else { return .refused(SignInRefusal("The key is no longer in use.")) }
+      return accept(proven.identity, unlessRevoked: "Your access was revoked.")
     case .certificate(let user, let issuedAt, let expiresAt):
       guard expiresAt > now else { return .refused(SignInRefusal("Your certificate has expired.", user: user)) }
       var identity = Identity(user: user)
@@ -161,7 +168,8 @@ public struct AccessControl: Sendable {
   /// Whether the key of the client's token is still in use.
   public func accepts(_ identity: Identity) -> Bool {
     guard identity.isFromToken, let key = identity.key else { return true }
-    return tokens?.hasKey(key) ?? false || isWaitingForKeys
+    if applications.keys.contains(key) { return true }
+    return identity.application == nil && (tokens?.hasKey(key) ?? false || isWaitingForKeys)
   }
 
   /// Whether the user still has the password with which it has signed in.
@@ -218,6 +226,12 @@ public struct CredentialDigest: Hashable, Sendable {
     case .token(let token):
       message.append(littleEndian: UInt64.max)
       message.append(token)
+    case .application(let proven):
+      message.append(littleEndian: UInt64.max - 2)
+      for part in proven.parts {
+        message.append(littleEndian: UInt64(part.utf8.count))
+        message.append(text: part)
+      }
     case .certificate(let user, let issuedAt, let expiresAt):
       message.append(littleEndian: UInt64.max - 1)
       message.append(littleEndian: UInt64(bitPattern: issuedAt.milliseconds))

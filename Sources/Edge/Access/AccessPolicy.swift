@@ -29,6 +29,11 @@ public struct AccessPolicy: Sendable {
     otherRules.filter { $0.subject.includes(identity) } + (identity.user.flatMap { rulesOfUsers[Bytes($0)] } ?? [])
   }
 
+  /// A rule for all users must not open anything for the visitors of an application.
+  private func grantingRules(for identity: Identity) -> [AccessRule] {
+    identity.application == nil ? rules(for: identity) : []
+  }
+
   /// Why the client's token or password is no longer valid; nil if it is.
   public func revocation(of identity: Identity) -> Revocation? {
     file.revocations.first { $0.applies(to: identity) } ?? stored.revocation(of: identity)
@@ -42,7 +47,7 @@ public struct AccessPolicy: Sendable {
     var stamp: [String] = []
     var mayReadStatus = false
     var isAdmin = false
-    for grant in rules(for: identity).flatMap(\.grants) + identity.grants {
+    for grant in grantingRules(for: identity).flatMap(\.grants) + identity.grants {
       switch grant {
       case .publish(let filter): if let text = filter.filter(for: identity) { publish.append(text) }
       case .subscribe(let filter): if let text = filter.filter(for: identity) { subscribe.append(text) }
@@ -122,7 +127,7 @@ public struct AccessPolicy: Sendable {
   /// Names the first rule that allows the request.
   public func explain(_ request: Request, by identity: Identity) -> Explanation {
     if let revocation = revocation(of: identity) { return .revoked(revocation) }
-    for rule in rules(for: identity).sorted(by: { $0.line < $1.line }) {
+    for rule in grantingRules(for: identity).sorted(by: { $0.line < $1.line }) {
       for grant in rule.grants where allows(grant, request, identity) { return .rule(rule, grant) }
     }
     for grant in identity.grants where allows(grant, request, identity) { return .token(grant) }

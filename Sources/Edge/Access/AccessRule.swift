@@ -72,7 +72,7 @@ extension String {
 extension Identity {
   /// Whether the token or certificate is older. A token that does not say when it was issued could be.
   func wasIssued(before time: WallTime) -> Bool {
-    guard let issuedAt else { return isFromToken }
+    guard let issuedAt else { return isFromToken && application == nil }
     // Most tokens name only the second. They may be from its end, and a revocation must not hit what was made after it.
     let isWholeSecond = issuedAt.milliseconds % 1000 == 0
     return issuedAt.milliseconds < time.milliseconds - (isWholeSecond ? 999 : 0)

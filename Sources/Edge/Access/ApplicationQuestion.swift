@@ -29,7 +29,7 @@ public enum ApplicationQuestion {
     case .token(let token):
       guard let text = text(token) else { return nil }
       json.member("token", text, into: &buffer)
-    case .certificate: return nil
+    case .certificate, .application: return nil
     }
     json.endObject(into: &buffer)
     return buffer.freeze()

@@ -69,6 +69,12 @@ public struct FilterTemplate: Hashable, Sendable, CustomStringConvertible {
     _ = try Filter(parts.map { if case .text(let text) = $0 { text } else { "x" } }.joined())
   }
 
+  /// Braces in the filter have no meaning.
+  init(exactly filter: Filter) {
+    description = filter.description
+    parts = []
+  }
+
   /// Returns the filter for this client. Returns nil if the client lacks a property, or if its value could make the
   /// filter match more than the operator meant: a value is never more than a part of one level.
   func filter(for identity: Identity) -> String? {

@@ -11,6 +11,8 @@ public struct Identity: Hashable, Sendable {
   public var grants: [Grant] = []
   /// Whether the client has signed in with a token, not with a password.
   public var isFromToken = false
+  /// The name of the `Application` that vouches for the client. Rules then only set its limits.
+  public internal(set) var application: String?
   /// `Device.revision` when the device's identity was determined.
   var revision: UInt32 = 0
   /// Tells the tokens without a user apart. It is the same on all nodes.

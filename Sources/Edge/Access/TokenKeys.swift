@@ -13,6 +13,10 @@ public struct TokenKeys: Sendable {
 
   public init(secret: Bytes) throws(TokenError) { keys = [try TokenKey(secret: secret)] }
 
+  init(secret: Bytes, minimumBytes: Int) throws(TokenError) {
+    keys = [try TokenKey(secret: secret, minimumBytes: minimumBytes)]
+  }
+
   /// Parses public keys: a JSON Web Key Set (RFC 7517), or PEM files one after the other.
   public init(parsing text: Bytes) throws(TokenError) {
     let first = (0..<text.count).lazy.map { text[$0] }.first { $0 > 0x20 }
@@ -96,10 +100,10 @@ final class TokenKey: @unchecked Sendable {
   /// nil for a secret.
   private let key: OpaquePointer?
 
-  init(secret: Bytes) throws(TokenError) {
-    guard secret.count >= TokenKey.minimumSecretBytes else {
+  init(secret: Bytes, minimumBytes: Int = minimumSecretBytes) throws(TokenError) {
+    guard secret.count >= minimumBytes else {
       throw TokenError(
-        "the secret has \(secret.count) bytes; it needs at least \(TokenKey.minimumSecretBytes), such as the output of 'openssl rand -hex 32'"
+        "the secret has \(secret.count) bytes; it needs at least \(minimumBytes), such as the output of 'openssl rand -hex 32'"
       )
     }
     algorithm = .hs256

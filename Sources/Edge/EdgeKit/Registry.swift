@@ -1,3 +1,4 @@
+public import Access
 public import Clocks
 public import Core
 public import Feeds
@@ -10,6 +11,8 @@ public protocol Plugin: Sendable {
   /// Its options of `tidings serve`, apart from the addresses. It reads them from the `OptionValues` with which it is
   /// created.
   static var options: [Option] { get }
+  /// For a protocol with keys of its own: what it reads from the file of `--applications`.
+  static var applicationSettings: (any ApplicationSettings.Type)? { get }
   /// Creates what the plug-in needs on one event loop. The plug-ins that precede it in the node's list are installed
   /// already.
   func install(in registry: Registry)
@@ -18,6 +21,7 @@ public protocol Plugin: Sendable {
 extension Plugin {
   public static var listeners: [ListenerProtocol] { [] }
   public static var options: [Option] { [] }
+  public static var applicationSettings: (any ApplicationSettings.Type)? { nil }
 }
 
 /// What the plug-ins of one event loop offer, and what they do in its turns. The edge runs it in the order of

@@ -2,13 +2,14 @@ package import Access
 package import Core
 package import Disks
 
-/// What decides who may do what: the files of `--access`, `--password-file`, `--jwt-secret-file` and `--jwt-keys`, and
-/// the application of `--access-url`. Keys can also be at a URL.
+/// What decides who may do what: the files of `--access`, `--password-file`, `--applications`, `--jwt-secret-file` and
+/// `--jwt-keys`, and the application of `--access-url`. Keys can also be at a URL.
 package struct AccessFiles: Sendable {
   static let maximumBytes = 64 << 20
 
   package var rules: String?
   var passwords: String?
+  package var applications: String?
   package var tokenSecret: String?
   package var tokenKeys: [String] = []
   var issuer: String?
@@ -18,13 +19,13 @@ package struct AccessFiles: Sendable {
 
   package init() {}
 
-  private var all: [String] { [rules, passwords, tokenSecret].compactMap(\.self) + tokenKeys }
+  private var all: [String] { [rules, passwords, applications, tokenSecret].compactMap(\.self) + tokenKeys }
 
   /// Whether access is controlled at all.
   var isEmpty: Bool { all.isEmpty && application == nil }
 
   /// Whether clients can sign in with a password or a token.
-  var hasUsers: Bool { [passwords, tokenSecret, application].contains { $0 != nil } || !tokenKeys.isEmpty }
+  var hasUsers: Bool { [passwords, applications, tokenSecret, application].contains { $0 != nil } || !tokenKeys.isEmpty }
 
   var keyURLs: [String] { tokenKeys.filter(KeyDownloads.isURL) }
 
@@ -48,7 +49,7 @@ package struct AccessFiles: Sendable {
     }
     return [
       Fingerprint("--access", of: text([rules])), Fingerprint("--password-file", of: text([passwords])),
-      Fingerprint("--access-url", of: text([application])),
+      Fingerprint("--access-url", of: text([application])), Fingerprint("--applications", of: text([applications])),
       Fingerprint("the keys for tokens", of: text([tokenSecret, issuer, audience] + tokenKeys)),
     ]
   }
@@ -82,6 +83,12 @@ package struct AccessFiles: Sendable {
         throw AccessFiles.error("--password-file", file, error)
       }
     }
+    let applications = try applications.map { file throws(UsageError) in
+      let text = try Self.text(of: file, "--applications", in: files)
+      do throws(AccessFileError) { return try Applications(parsing: text, for: applicationProtocols) } catch {
+        throw AccessFiles.error("--applications", file, error)
+      }
+    }
     var keys = TokenKeys()
     if let tokenSecret {
       for secret in try AccessFiles.secrets(in: tokenSecret, option: "--jwt-secret-file", of: files) {
@@ -106,7 +113,8 @@ package struct AccessFiles: Sendable {
     let verifier = keys.isEmpty ? nil : TokenVerifier(keys, issuer: issuer, audience: audience)
     return AccessControl(
       AccessPolicy(access ?? AccessFile()), passwords: users ?? PasswordFile(), tokens: verifier,
-      isWaitingForKeys: isWaitingForKeys, asksApplication: application != nil)
+      isWaitingForKeys: isWaitingForKeys, asksApplication: application != nil,
+      applications: applications ?? Applications())
   }
 
   /// The secrets of a file: one in each line, or a single one of arbitrary bytes.

@@ -19,6 +19,7 @@ extension NodeConfiguration {
     case "https": https = text == "off" ? [] : try NodeConfiguration.endpoints(text, at: location)
     case "access": access.rules = try NodeConfiguration.fileName(text, at: location)
     case "password-file": access.passwords = try NodeConfiguration.fileName(text, at: location)
+    case "applications": access.applications = try NodeConfiguration.fileName(text, at: location)
     case "jwt-secret-file": access.tokenSecret = try NodeConfiguration.fileName(text, at: location)
     case "jwt-keys": access.tokenKeys = NodeConfiguration.splitList(text)
     case "access-url": access.application = text

@@ -146,6 +146,7 @@ public enum ServeOption {
     ),
     Option(
       "password-file", "FILE", .text, default: "none", "file with user names and passwords; 'tidings passwd' writes it"),
+    Option("applications", "FILE", .text, default: "none", "file with the keys of Pusher and Mercure applications"),
     Option("jwt-secret-file", "FILE", .text, default: "none", "file with the secret that signs tokens (HS256)"),
     Option(
       "jwt-keys", "FILE|URL,…", .list, default: "none",

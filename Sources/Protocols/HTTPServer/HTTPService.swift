@@ -94,6 +94,16 @@ public final class HTTPService {
     router.routes.append(Route(methods, pattern, traits, privilege, handler))
   }
 
+  /// Adds a route that does not take the node's usual credentials.
+  public func add(
+    _ methods: [HTTPMethod], _ pattern: String, _ traits: Route.Traits = [],
+    authenticator: @escaping Route.Authenticator, _ handler: @escaping Route.Handler
+  ) {
+    let route = Route(methods, pattern, traits, nil, handler)
+    route.authenticator = authenticator
+    router.routes.append(route)
+  }
+
   fileprivate func nodeFullResponse() -> Bytes {
     var problem = Problem(
       .unavailable, "This node has reached its connection limit. Try again later, or connect to another node.")

@@ -15,7 +15,7 @@ extension HTTPSession {
     guard edge.isAccessEnforced, !route.traits.contains(.isPublic) else { return }
     switch credentials(client) {
     case .success(let sent):
-      guard let found = sent ?? (isForeignPage ? nil : client.socketCredentials) else {
+      guard let found = sent ?? (route.authenticator != nil || isForeignPage ? nil : client.socketCredentials) else {
         client.use(nil)
         return
       }
@@ -35,7 +35,7 @@ extension HTTPSession {
     case .accepted(let access):
       signInProblem = client.use(access).map { Problem(.tooManyRequests, $0).asRecorded } ?? presentGrants(client)
     // Browsers keep sending a cookie that is no longer valid. What everybody may read must remain available.
-    case .refused where head.first(.authorization) == nil && head.first(.cookie) != nil: client.use(nil)
+    case .refused where route.authenticator == nil && head.first(.authorization) == nil && head.first(.cookie) != nil: client.use(nil)
     case .refused(let reason): signInProblem = Problem(.unauthorized, reason).asRecorded
     case .unavailable(let reason): signInProblem = Problem(.unavailable, reason).asRecorded
     }
@@ -71,6 +71,9 @@ extension HTTPSession {
 
   /// The credentials of the current request: the header `Authorization`, or else the cookie of `/v1/session`.
   func credentials(_ client: Client) -> Result<Credentials?, Problem> {
+    if let authenticator = route.authenticator {
+      return Result { () throws(Problem) in try authenticator(RequestHead(session: self, client: client)) }
+    }
     let span = headSpan
     if let field = head.first(.authorization) {
       let text = span.text(field)

@@ -148,7 +148,7 @@ extension HTTPSession {
       switch http.settings.origins.decide(origin: span.text(origin), host: head.authority.map { span.text($0) }) {
       case .noOrigin: break
       case .allowed(let value): options.origin = Bytes(value)
-      case .refused: isRefusedOrigin = true
+      case .refused: isRefusedOrigin = !traits.contains(.acceptsAnyOrigin)
       }
     }
     if edge.isDraining, traits.contains(.isLongLived) {

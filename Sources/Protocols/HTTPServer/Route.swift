@@ -1,3 +1,4 @@
+public import Access
 internal import Core
 public import EdgeKit
 internal import HTTP
@@ -23,16 +24,22 @@ public final class Route {
     public static var needsNoCluster: Traits { Traits(rawValue: 32) }
     /// It runs while earlier requests of the connection have no response, and later ones do not wait for its own.
     public static var isPipelined: Traits { Traits(rawValue: 64) }
+    /// Pages of all origins may use it. Only for a route that reads no credentials which browsers add by themselves.
+    public static var acceptsAnyOrigin: Traits { Traits(rawValue: 128) }
   }
 
   /// Must respond to the request, now or later. A problem that it throws is the response.
   public typealias Handler = (Request) throws(Problem) -> Void
+  /// Finds the credentials of a protocol that has its own, before the body arrives. It is only called on a node with
+  /// access control. With nil, the client is not signed in. A problem is recorded, and is the response.
+  public typealias Authenticator = (RequestHead) throws(Problem) -> Credentials?
 
   let methods: [HTTPMethod]
   let traits: Traits
   let privilege: Permissions.Privilege?
   /// Nil for publishes, which the session handles itself.
   let handler: Handler?
+  var authenticator: Authenticator?
   private let prefix: [UInt8]
   /// Nil if the path is exactly the prefix.
   private let suffix: [UInt8]?

@@ -15,8 +15,8 @@ extension MachineFacts {
     if let file = configuration.clusterSecretFile, let mode = mode(of: file) {
       facts.secretIsReadableByOthers = mode & (S_IRGRP | S_IROTH) != 0
     }
-    if let file = configuration.access.tokenSecret, let mode = mode(of: file), mode & S_IROTH != 0 {
-      facts.exposedKeys.append(file)
+    for case let file? in [configuration.access.tokenSecret, configuration.access.applications] {
+      if let mode = mode(of: file), mode & S_IROTH != 0 { facts.exposedKeys.append(file) }
     }
     if let files = CertificateFiles(configuration) {
       facts.now = SystemClock.wall()

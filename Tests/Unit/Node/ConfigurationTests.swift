@@ -61,7 +61,7 @@ struct ConfigurationTests {
       "write-timeout": "2m", "heartbeat": "5s", "drain-window": "0s", "replace-after": "90s", "rack": "b2",
       "max-connections": "7", "unstored": "a/#,b", "max-message": "2MiB", "redis-max-message": "3MiB",
       "https": "127.0.0.1:5", "mqtts": "127.0.0.1:6", "certificate": "c", "key": "k", "client-ca": "a", "access": "r",
-      "access-url": "http://app",
+      "access-url": "http://app", "applications": "ap",
       "password-file": "p", "cluster-certificate": "cc", "cluster-key": "ck", "cluster-ca": "ca",
       "jwt-secret-file": "t", "jwt-keys": "j", "jwt-issuer": "i", "jwt-audience": "u",
       "diagnostics": "on", "log-format": "json", "log-level": "debug",

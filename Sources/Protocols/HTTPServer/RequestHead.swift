@@ -1,0 +1,18 @@
+internal import Core
+public import EdgeKit
+public import HTTP
+
+/// What a `Route.Authenticator` sees of a request. It is valid during the call.
+public struct RequestHead {
+  let session: HTTPSession
+  public let client: Client
+
+  public var head: HTTPRequestHead { session.head }
+  public var headSpan: RawSpan { @_lifetime(immortal) get { session.headSpan } }
+
+  public func field(_ name: HTTPFieldName) -> String? { session.head.first(name).map { headSpan.text($0) } }
+}
+
+extension Request {
+  public var requestHead: RequestHead { RequestHead(session: session, client: client) }
+}
