@@ -9,8 +9,11 @@ internal import Security
 extension HTTPSession: ClientProtocol {
   var profile: ClientProfile { ClientProfile(http.transport) }
   func status(of client: Client) -> ClientStatus {
-    var status = ClientStatus(isIdle: isIdle(client), heldBytes: heldBytes)
+    var status = ClientStatus(isIdle: isIdle(client))
     status.onlyInspects = route.traits.contains(.needsNoCluster) && route.privilege != .admin
+    // A balancer keeps its connections, for the requests of any user or for its checks.
+    let isChecking = route.traits.isSuperset(of: [.isPublic, .isHealthCheck]) && bodyStarted == nil
+    status.needsNoGrant = proxy != nil || isChecking || !pendingResponses.isEmpty
     return status
   }
 
@@ -20,6 +23,8 @@ extension HTTPSession: ClientProtocol {
     case .inputHandled: inputHandled(client)
     case .timer: timerFired(client)
     case .signedIn(let result): signedIn(result, client)
+    case .signInExpired:
+      if decoder.isInsideMessage(pending: client.undecodedBytes) { timeOut(client) } else { client.closeWhenSent() }
     // Each request is checked. One that is being answered was allowed when it was made.
     case .accessEnded: break
     // A client in the middle of a request receives its response first; the connection then closes.
@@ -40,24 +45,25 @@ extension HTTPSession: ClientProtocol {
     client.setTimer(after: client.isFromReserve ? Self.reserveTimeout : http.settings.idleTimeout)
   }
 
-  func receive(_ input: UnsafeMutableRawBufferPointer, from client: Client) -> Int {
+  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
     lastInput = edge.now
     decoder.limitNextBody(to: edge.clusterSettings.maximumMessage)
-    if !hasReceivedInput, input.count >= 4 {
+    if !hasReceivedInput, input.byteCount >= 4 {
       hasReceivedInput = true
-      let isHTTP2 = client.applicationProtocol.map { $0 == "h2" } ?? input.starts(with: "PRI ".utf8)
-      if isHTTP2, !client.isCarried { return startHTTP2(input, client) }
+      let isHTTP2 =
+        client.applicationProtocol.map { $0 == "h2" } ?? input.withUnsafeBytes { $0.starts(with: "PRI ".utf8) }
+      if isHTTP2, !client.isCarried { return startHTTP2(&input, client) }
     }
-    return decode(UnsafeRawBufferPointer(input).bytes, client)
+    return decode(input.bytes, client)
   }
 
   /// The client has chosen HTTP/2 with ALPN or, without that, has begun with its preface (RFC 9113, section 3).
-  private func startHTTP2(_ input: UnsafeMutableRawBufferPointer, _ client: Client) -> Int {
+  private func startHTTP2(_ input: inout MutableRawSpan, _ client: Client) -> Int {
     let session = HTTP2Session(http)
     client.clearTimer()
     client.speak(session)
     session.handle(.started, client)
-    return session.receive(input, from: client)
+    return session.receive(&input, from: client)
   }
 
   func isInputPaused(_ client: Client) -> Bool {
@@ -66,9 +72,7 @@ extension HTTPSession: ClientProtocol {
   }
 
   /// The fields of an HTTP/2 request can be much larger than their compressed form.
-  var heldBytes: Int { headBytes.count + renderedBytes }
-
-  var unfinishedBytes: Int { body.count + (bodyPublisher?.unfinishedBytes ?? 0) }
+  func reserveMemory(_ client: Client) { client.reserve(headBytes.count + renderedBytes, in: &memory) }
 
   func inputHandled(_ client: Client) {
     if let bodyPublisher {
@@ -126,6 +130,12 @@ extension HTTPSession: ClientProtocol {
     }
   }
 
+  private func timeOut(_ client: Client) {
+    respondWithProblem(
+      client, reserveResponse(ResponseOptions(connection: .close)),
+      Problem(.requestTimeout, "The request did not arrive completely in time. Send it again on a new connection."))
+  }
+
   func timerFired(_ client: Client) {
     if client.isFromReserve { return client.refuse(as: .http) }
     if let publisher = bodyPublisher {
@@ -137,11 +147,7 @@ extension HTTPSession: ClientProtocol {
       let since = bodyStarted ?? unfinishedSince ?? edge.now
       let hasStopped = edge.now - lastInput >= http.settings.bodyPauseTimeout
       let allowed = bodyStarted == nil ? http.settings.headTimeout : http.settings.bodyTimeout
-      if edge.now - since >= allowed || hasStopped {
-        return respondWithProblem(
-          client, reserveResponse(ResponseOptions(connection: .close)),
-          Problem(.requestTimeout, "The request did not arrive completely in time. Send it again on a new connection."))
-      }
+      if edge.now - since >= allowed || hasStopped { return timeOut(client) }
       return client.setTimer(after: TimeSpan.seconds(1))
     }
     unfinishedSince = nil

@@ -18,30 +18,16 @@ struct RedisSignIn {
   var request: Request?
   /// Whether the client has sent GRANT. It then knows that it can lose a single channel.
   var usesGrants = false
-  var deadline = Instant.zero
 }
 
 /// AUTH, HELLO, GRANT and certificates.
 extension RedisSession {
-  func expectSignIn(_ client: Client) {
-    signIn = RedisSignIn(deadline: redis.edge.now + RequestLimits.signInTime)
-    isTimerSet = false
-    subscriptions.isReadingDelayed = false
-    if client.isStranger { client.setTimer(after: RequestLimits.signInTime) }
-  }
-
-  /// Disconnects a client that has not signed in, unless its credentials are being checked. Returns whether it stays.
-  func checkSignInTime(_ client: Client) -> Bool {
+  func signInExpired(_ client: Client) {
+    // A client with a certificate need not have sent anything.
     if !signIn.hasStarted { _ = start(client) }
-    guard !hasEnded, client.isStranger, signIn.request == nil else { return !hasEnded }
-    let left = signIn.deadline - redis.edge.now
-    if left <= .zero {
-      client.recordRefusal(.credentials, "The client has not signed in in time.")
-      end(with: RedisError(code: "NOAUTH", "Authentication required."), client)
-    } else if !isTimerSet {
-      client.setTimer(after: left)
-    }
-    return !hasEnded
+    guard !hasEnded, client.isStranger else { return }
+    client.recordRefusal(.credentials, "The client has not signed in in time.")
+    end(with: RedisError(code: "NOAUTH", "Authentication required."), client)
   }
 
   /// Runs before the first command, when the TLS handshake is complete. Returns whether the command can run now.
@@ -68,7 +54,7 @@ extension RedisSession {
 
   /// GRANT is no command of Redis. It presents the grant for the topic of one channel.
   func grant(_ request: RedisRequest, _ client: Client) throws(RedisError) {
-    if case .failure(let problem) = client.present(grant: Bytes(copying: request[1])) {
+    do { try client.present(grant: Bytes(copying: request[1])) } catch let problem {
       throw RedisError(code: problem.kind == .forbidden ? "NOPERM" : "ERR", problem.detail)
     }
     signIn.usesGrants = true
@@ -139,12 +125,12 @@ extension RedisSession {
 
   func signedIn(_ result: SignInResult, _ client: Client) {
     guard let request = signIn.request.take() else { return }
-    let refusal: RedisError? =
-      switch result {
-      case .accepted(let access): client.use(access).map { RedisError($0) }
-      case .refused: RedisError(code: "WRONGPASS", "invalid username-password pair or user is disabled.")
-      case .unavailable(let reason): RedisError(reason)
-      }
+    var refusal: RedisError?
+    switch result {
+    case .accepted(let access): do { try client.use(access) } catch { refusal = RedisError(error.detail) }
+    case .refused: refusal = RedisError(code: "WRONGPASS", "invalid username-password pair or user is disabled.")
+    case .unavailable(let reason): refusal = RedisError(reason)
+    }
     switch (request, refusal) {
     case (.certificate, let refusal?): return end(with: refusal, client)
     case (_, let refusal?): reply(client) { $0.append(error: refusal) }
@@ -154,6 +140,6 @@ extension RedisSession {
     }
     if refusal == nil { client.markConnected() }
     // The client may have become another user.
-    if checkSignInTime(client), !subscriptions.isEmpty { client.enforceAccess() }
+    if !hasEnded, !subscriptions.isEmpty { client.enforceAccess() }
   }
 }
