@@ -135,6 +135,10 @@ public protocol ClientCommands: ClientState {
   /// Verifies the proof of a `TopicGrant`. The client holds the grant until it expires or is revoked, or the client
   /// becomes another user. Another grant for the same topic replaces it. Without access control, the result is nil.
   @discardableResult func present(grant token: Bytes) throws(Problem) -> TopicGrant?
+  /// Holds a grant that comes from an `ApplicationProof`, in the same way.
+  func hold(_ grant: TopicGrant) throws(Problem)
+  /// Call this only when the client no longer uses the topic.
+  func dropGrant(for topic: Topic)
   /// Whether a `TopicGrant` of the client allows this. `allows` asks the rules and the token too.
   func holdsGrant(_ action: Permissions.Action, _ topic: RawSpan) -> Bool
   /// For a protocol in which each request brings its own grants.

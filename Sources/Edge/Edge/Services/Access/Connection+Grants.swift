@@ -52,6 +52,14 @@ extension Connection {
     return grant
   }
 
+  func hold(_ grant: TopicGrant) throws(Problem) {
+    let user = access.identity.user ?? ""
+    guard edge.access.control?.accepts(grant, of: user) != false else {
+      throw accessProblem("The grant was revoked.", topic: grant.topic)
+    }
+    try hold(grant, of: user)
+  }
+
   /// Adds a grant, however it was proved.
   private func hold(_ grant: TopicGrant, of user: String) throws(Problem) {
     let held = grants ?? HeldGrants(of: user)
@@ -76,6 +84,12 @@ extension Connection {
   @inline(never) func holdsGrant(_ action: Permissions.Action, _ topic: RawSpan) -> Bool {
     guard !access.isWithdrawn, let grant = grants?.byTopic[Bytes(copying: topic)] else { return false }
     return action == .subscribe || (action == .publish && grant.mayPublish)
+  }
+
+  func dropGrant(for topic: Topic) {
+    guard let held = grants, held.byTopic.removeValue(forKey: topic.bytes) != nil else { return }
+    held.weight -= HeldGrants.weight(of: topic.bytes)
+    edge.memory.charge(grants: held.weight, to: self)
   }
 
   func dropGrants() {
