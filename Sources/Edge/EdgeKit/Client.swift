@@ -195,6 +195,10 @@ public protocol ClientCommands: ClientState {
   /// What a client outside of a shared stream has been sent. With `onlyKnown`, subscriptions that do not know their
   /// start yet are left out.
   func positions(onlyKnown: Bool) -> [Position]
+  /// With `deliversItself`: messages with this `RecordDraft.publisher` always come to `deliver`, so that the protocol can
+  /// keep them from their sender while it shares a stream. Returns false if the number is in use. Release it at the end.
+  func claim(publisher: UInt32) -> Bool
+  func release(publisher: UInt32)
   /// Counts a message that the protocol has delivered itself.
   func countDelivery(of record: RecordView)
 

@@ -25,6 +25,8 @@ final class Fanout {
   private var clocks: [ShardClock]
   var isNodeTimeUsable = true
   var observer: (any ClientObserver)?
+  /// See `ClientCommands.claim(publisher:)`.
+  var publishers: [UInt32: Connection] = [:]
   var audiences: [Audience?] = []
   var vacantAudiences: [Int] = []
   /// Filters of abandoned audiences that are still registered. No other audience may get the index of such an audience.
@@ -218,6 +220,7 @@ final class Fanout {
       if let closed { recheckMembers(of: closed) }
       return feeds[shard.index].advance(to: record.offset)
     }
+    if !publishers.isEmpty { detachPublisher(of: record) }
     matched.clear()
     trie.match(record.topic, into: &matched)
     recordNumber += 1
@@ -260,6 +263,8 @@ final class Fanout {
     }
   }
 
+  @inline(never) private func detachPublisher(of record: RecordView) { publishers[record.publisher]?.leaveStream() }
+
   /// Until `endBurst`, the caller must detach the subscribers of `cutOffAudiences` after each message, and let no
   /// subscriber join or park.
   func beginBurst() { spareAppends = limits.appendsPerTurn }
@@ -294,6 +299,7 @@ final class Fanout {
 
   /// Renders an unstored message, and adds the matching audiences that have readers to `withReaders`.
   func deliver(unstored record: RecordView, _ shard: ShardID, withReaders: inout [Audience]) {
+    if !publishers.isEmpty { detachPublisher(of: record) }
     matched.clear()
     trie.match(record.topic, into: &matched)
     recordNumber += 1

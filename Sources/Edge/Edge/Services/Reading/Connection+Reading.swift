@@ -100,6 +100,22 @@ extension Connection {
     return least.keys.sorted().compactMap { shard in least[shard].map { Position(shard, $0) } }
   }
 
+  func claim(publisher: UInt32) -> Bool {
+    guard edge.fanout.publishers[publisher] == nil else { return false }
+    edge.fanout.publishers[publisher] = self
+    return true
+  }
+
+  func release(publisher: UInt32) { edge.fanout.publishers[publisher] = nil }
+
+  /// Lets the protocol decide about the next message. The client joins again when it has caught up.
+  func leaveStream() {
+    guard audience != nil else { return }
+    edge.reading.keepUnstored(self)
+    edge.reading.readIndividually(self)
+    edge.reading.findAudienceIfWanted(of: self)
+  }
+
   func countDelivery(of record: RecordView) {
     let transport = self.transport
     transport.deliveries += 1
