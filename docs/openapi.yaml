@@ -2729,6 +2729,7 @@ components:
         topics: {type: array, minItems: 1, maxItems: 32, items: {$ref: "#/components/schemas/Filter"}}
         since: {anyOf: [{enum: [latest, earliest]}, {$ref: "#/components/schemas/Span"}, {$ref: "#/components/schemas/Time"}], description: Where it starts or continues. Not together with `cursor`.}
         cursor: {$ref: "#/components/schemas/Cursor"}
+        format: {enum: [standard, pusher], default: standard, description: The form of bodies and signatures.}
         newSecret: {type: boolean, default: false, description: Replace the secret.}
     Webhook:
       type: object
@@ -2738,6 +2739,7 @@ components:
         name: {$ref: "#/components/schemas/ConsumerName"}
         url: {type: string}
         topics: {type: array, minItems: 1, items: {$ref: "#/components/schemas/Filter"}}
+        format: {type: string, description: Missing for the standard format.}
         cursor: {$ref: "#/components/schemas/Cursor"}
         created: {$ref: "#/components/schemas/Time"}
         updated: {$ref: "#/components/schemas/Time"}

@@ -11,10 +11,13 @@ public struct Webhook: Sendable {
   public static let maximumURLLength = 2048
   public static let maximumFilters = 32
   public static let secretLength = 32
+  public static let standardFormat = "standard"
 
   public var name: String
   public var url: String
   public var filters: [Filter]
+  /// See `WebhookFormats`.
+  public var format = standardFormat
   /// The key of the signatures.
   public var secret: Bytes
   /// A random number that changes with each change by an administrator.
@@ -127,6 +130,7 @@ extension Webhook: Coded {
       name: c.name(name), url: c.text(url, atMost: Self.maximumURLLength),
       filters: c.list(filters, atMost: Self.maximumFilters), secret: c.bytes(secret, atMost: Self.secretLength),
       revision: c.number(revision), progress: c.value(progress))
+    webhook.format = c.name(format)
     webhook.created = c.value(created)
     webhook.updated = c.value(updated)
     return webhook

@@ -56,6 +56,7 @@ extension Webhook: Row {
     if moves { progress.waitingSince = nil }
     url = new.url
     filters = new.filters
+    format = new.format
     secret = new.secret
     revision = new.revision
     updated = time

@@ -18,12 +18,13 @@ public struct WebhookAPIPlugin: Plugin {
 
   public func install(in registry: Registry) {
     let http: HTTPService = registry.service()
+    let formats: WebhookFormats = registry.service()
     http.add([.get, .head], "/v1/webhooks", for: .admin, Self.list)
     http.add([.get, .head], "/v1/webhooks/*", for: .admin) { request throws(Problem) in
       request.send(.show(name: try request.webhookName())) { request.respond(.ok, $0, withSecret: false) }
     }
-    http.add([.post], "/v1/webhooks/*", for: .admin, create)
-    http.add([.put], "/v1/webhooks/*", for: .admin, change)
+    http.add([.post], "/v1/webhooks/*", for: .admin) { request throws(Problem) in try create(request, formats) }
+    http.add([.put], "/v1/webhooks/*", for: .admin) { request throws(Problem) in try change(request, formats) }
     http.add([.delete], "/v1/webhooks/*", for: .admin) { request throws(Problem) in
       request.send(.delete(name: try request.webhookName())) { webhook in
         request.client.recordCommand("delete webhook \(webhook.name)")
@@ -71,16 +72,18 @@ public struct WebhookAPIPlugin: Plugin {
     return body
   }
 
-  private func create(_ request: Request) throws(Problem) {
+  private func create(_ request: Request, _ formats: WebhookFormats) throws(Problem) {
     let name = try request.webhookName()
     let body = try parseBody(request)
     guard let url = body.url, let filters = body.filters else {
       throw Problem(.badRequest, "A new webhook needs 'url' and 'topics'.")
     }
-    try request.findStart(of: body, filters) { progress in
-      let new = Webhook(
+    try request.findStart(of: body, filters) { progress throws(Problem) in
+      var new = Webhook(
         name: name, url: url, filters: filters, secret: request.newSecret(), revision: request.edge.randomNumber(),
         progress: progress)
+      new.format = body.format ?? Webhook.standardFormat
+      try formats.check(new)
       request.send(.create(new)) { webhook in
         request.client.recordCommand("create webhook \(name)")
         request.respond(.created, webhook, withSecret: true)
@@ -88,16 +91,18 @@ public struct WebhookAPIPlugin: Plugin {
     }
   }
 
-  private func change(_ request: Request) throws(Problem) {
+  private func change(_ request: Request, _ formats: WebhookFormats) throws(Problem) {
     let name = try request.webhookName()
     let body = try parseBody(request)
     request.send(.show(name: name)) { old throws(Problem) in
       let filters = body.filters ?? old.filters
-      try request.findStart(of: body, filters) { progress in
-        let new = Webhook(
+      try request.findStart(of: body, filters) { progress throws(Problem) in
+        var new = Webhook(
           name: name, url: body.url ?? old.url, filters: filters,
           secret: body.wantsNewSecret ? request.newSecret() : old.secret, revision: request.edge.randomNumber(),
           progress: progress)
+        new.format = body.format ?? old.format
+        try formats.check(new)
         request.send(.change(new, of: old.revision, moves: body.hasStart)) { webhook in
           request.client.recordCommand("change webhook \(name)")
           request.respond(.ok, webhook, withSecret: body.wantsNewSecret)
@@ -124,13 +129,13 @@ extension Request {
     Bytes((0..<Webhook.secretLength).map { _ in UInt8(truncatingIfNeeded: edge.randomNumber()) })
   }
 
-  fileprivate func findStart(of body: WebhookBody, _ filters: [Filter], then: @escaping (WebhookProgress) -> Void)
+  fileprivate func findStart(of body: WebhookBody, _ filters: [Filter], then: @escaping (WebhookProgress) throws(Problem) -> Void)
     throws(Problem)
   {
     let query = try body.query(filters, at: edge.wallTime)
     let settings = edge.settings
     guard case .cursor(let cursor) = query.start else {
-      let found = onSuccess { (start: Cursor) in then(WebhookProgress(cursor: start)) }
+      let found = onSuccess { (start: Cursor) throws(Problem) in try then(WebhookProgress(cursor: start)) }
       return client.findStart(of: query, then: found)
     }
     // It is stored as it is, so that the receiver is told if messages after it are gone.
@@ -138,7 +143,7 @@ extension Request {
       throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was changed.")
     }
     let positions = settings.shardMap.shards(of: filters).map { Position($0, cursor[$0]) }
-    then(WebhookProgress(cursor: Cursor(cluster: settings.cluster, positions: positions)))
+    try then(WebhookProgress(cursor: Cursor(cluster: settings.cluster, positions: positions)))
   }
 
   fileprivate func ask(_ operation: WebhookOperation, then: @escaping ([Webhook]) throws(Problem) -> Void) {
@@ -170,6 +175,7 @@ extension JSONBuilder {
     let progress = webhook.progress
     member("name", webhook.name)
     member("url", webhook.url)
+    if webhook.format != Webhook.standardFormat { member("format", webhook.format) }
     array("topics") { json in for filter in webhook.filters { json.member(nil, filter.description) } }
     member("cursor", progress.cursor.description)
     member("created", webhook.created)

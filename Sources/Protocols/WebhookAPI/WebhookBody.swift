@@ -9,6 +9,7 @@ internal import Webhooks
 /// The body of a request that creates or changes a webhook. What it does not mention is nil.
 struct WebhookBody {
   private(set) var url: String?
+  private(set) var format: String?
   private(set) var wantsNewSecret = false
   private(set) var hasStart = false
   private var parameters = ReadParameters()
@@ -50,12 +51,15 @@ struct WebhookBody {
         throw Problem(.badRequest, "Give either 'since' or 'cursor', as a string.")
       }
       if let problem = parameters.apply(name, text) { throw problem }
+    case "format":
+      guard let text = value.string else { throw Problem(.badRequest, "'format' must be a string.") }
+      format = text
     case "newSecret":
       guard let flag = value.boolean else { throw Problem(.badRequest, "'newSecret' must be true or false.") }
       wantsNewSecret = flag
     default:
       throw Problem(
-        .badRequest, "Unknown field '\(name.prefix(64))'. A webhook has url, topics, since, cursor and newSecret.")
+        .badRequest, "Unknown field '\(name.prefix(64))'. A webhook has url, topics, format, since, cursor and newSecret.")
     }
   }
 

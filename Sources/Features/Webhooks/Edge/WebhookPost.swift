@@ -44,29 +44,34 @@ struct WebhookPost {
 
 extension WebhookPost {
   /// A message that closes its topic is two events. Only the last one moves the cursor past it.
-  static func all(of record: RecordView, _ shard: ShardID, after cursor: Cursor, _ renderer: EventRenderer)
+  static func all(of record: RecordView, _ shard: ShardID, after cursor: Cursor, _ renderer: EventRenderer, _ format: (any WebhookFormat)?)
     -> [WebhookPost]
   {
     var posts: [WebhookPost] = []
     let message = (topic: Bytes(copying: record.topic), position: Position(shard, record.offset), time: record.time)
-    record.forEachEvent(isCurrent: false) { kind in
+    func body(of kind: EventKind) -> Bytes? {
+      if let format { return kind == .message ? format.body(of: record) : nil }
       var body = ByteBuffer(capacity: record.length + 128)
       renderer.appendEvent(kind, record, shard, into: &body)
+      return body.freeze()
+    }
+    record.forEachEvent(isCurrent: false) { kind in
+      guard let body = body(of: kind) else { return }
       let id = "\(kind == .closed ? "end" : "msg")_\(cursor.cluster)_\(shard.value)_\(record.offset.value)"
       posts.append(
-        WebhookPost(id: id, body: body.freeze(), message: message, cursor: cursor, traceHeaders: record.traceHeaders))
+        WebhookPost(id: id, body: body, message: message, cursor: cursor, traceHeaders: record.traceHeaders))
     }
     if !posts.isEmpty { posts[posts.count - 1].cursor[shard] = record.offset }
     return posts
   }
 
-  init(_ gap: SubscriptionGap, before cursor: Cursor) {
+  init(_ gap: SubscriptionGap, before cursor: Cursor, _ format: (any WebhookFormat)?) {
     let range = gap.shardGap.map { "_\($0.shard.value)_\($0.gap.from.value)_\($0.gap.to.value)" } ?? ""
     let body = Bytes.object { json in
       json.member("type", "tidings.gap")
       json.object("data") { $0.members(of: gap) }
     }
-    self.init(id: "gap_\(cursor.cluster)\(range)", body: body, message: nil, cursor: cursor)
+    self.init(id: "gap_\(cursor.cluster)\(range)", body: format?.bodyOfGap() ?? body, message: nil, cursor: cursor)
   }
 }
 

@@ -80,6 +80,7 @@ final class WebhookRunner: ClientProtocol {
 
   // MARK: Reading
 
+  private var format: (any WebhookFormat)? { service.formats[webhook.format] }
   private var maximumQueuedBytes: Int { service.requestsPerWebhook * Self.queuedBytesPerRequest }
 
   private func subscribe(_ client: Client) {
@@ -100,17 +101,17 @@ final class WebhookRunner: ClientProtocol {
       client.stopReading()
       return false
     }
-    for post in WebhookPost.all(of: record, shard, after: cursor(of: client), client.context.renderer) {
+    for post in WebhookPost.all(of: record, shard, after: cursor(of: client), client.context.renderer, format) {
       queue.append(post, at: client.context.now)
     }
     advance(client)
-    return true
+    return client.readingState != .nothing
   }
 
   func handle(_ event: SubscriptionEvent, _ client: Client) {
     switch event {
     case .gap(let gap):
-      queue.append(WebhookPost(gap, before: cursor(of: client)), at: client.context.now)
+      queue.append(WebhookPost(gap, before: cursor(of: client), format), at: client.context.now)
       advance(client)
     case .caughtUp:
       guard queue.isEmpty else { return }
@@ -145,7 +146,7 @@ final class WebhookRunner: ClientProtocol {
     }
     guard failure == nil, !isQueueStale(client) else { return }
     while runningRequests < min(window.size, service.requestsPerWebhook), let (number, post) = queue.nextReady() {
-      send(post, number, client)
+      do { try send(post, number, client) } catch { return fail(error, client) }
     }
   }
 
@@ -153,12 +154,13 @@ final class WebhookRunner: ClientProtocol {
     queue.oldestReadAt.map { client.context.now - $0 >= Self.longestQueued } ?? false
   }
 
-  private func send(_ post: WebhookPost, _ number: PostQueue.Number, _ client: Client) {
+  private func send(_ post: WebhookPost, _ number: PostQueue.Number, _ client: Client) throws(Problem) {
     let edge = client.context
+    let headers = try post.headers(signedWith: webhook.secret, at: edge.wallTime) + service.formats.headers(for: post.body, of: webhook)
     let poster = idlePosters.popLast()?.poster ?? edge.node.webPoster(to: webhook.url)
     let sentAt = edge.now
     runningRequests += 1
-    poster.post(post.body, headers: post.headers(signedWith: webhook.secret, at: edge.wallTime)) { [self] problem in
+    poster.post(post.body, headers: headers) { [self] problem in
       guard let client = self.client else { return poster.close() }
       runningRequests -= 1
       let now = client.context.now
@@ -183,7 +185,10 @@ final class WebhookRunner: ClientProtocol {
     } else {
       progress.delivered &+= 1
     }
+    let failures = progress.failures
     advance(client)
+    // A post that cannot be signed fails at once, and its timer subscribes again.
+    guard progress.failures == failures else { return }
     guard failure == nil else { return waitAfterFailure(client) }
     progress.failures = 0
     if isQueueStale(client) {

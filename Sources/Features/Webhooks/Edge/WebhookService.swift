@@ -21,6 +21,7 @@ final class WebhookService {
   unowned(unsafe) let edge: EdgeContext
   let authority: any NodeAuthority
   let transport: Transport
+  let formats: WebhookFormats
   var counters = (accepted: 0, failed: 0, gaps: 0)
   private var runners: [WebhookRunner] = []
   private var assignedAt = Instant.zero
@@ -29,6 +30,7 @@ final class WebhookService {
     edge = registry.edge
     authority = registry.actAsNode()
     transport = registry.transport("webhook")
+    formats = registry.add(WebhookFormats())
   }
 
   /// The webhooks have equal shares, so that receivers that hang take nothing from the others.

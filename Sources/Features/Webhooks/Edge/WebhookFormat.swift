@@ -1,0 +1,34 @@
+public import Core
+public import EdgeKit
+
+/// The bodies and signatures of a protocol that has webhooks of its own. Order, retries and takeovers stay the same.
+public protocol WebhookFormat {
+  /// JSON; nil if the message is not posted. It is made again for each attempt.
+  func body(of record: RecordView) -> Bytes?
+  func bodyOfGap() -> Bytes
+  /// Signs a body for a webhook with these filters. A problem counts as a failed attempt.
+  func headers(for body: Bytes, of filters: [Filter]) throws(Problem) -> [(name: String, value: String)]
+}
+
+/// The formats that plug-ins have added, by `Webhook.format`.
+public final class WebhookFormats {
+  private var formats: [String: any WebhookFormat] = [:]
+
+  public subscript(name: String) -> (any WebhookFormat)? {
+    get { formats[name] }
+    set { formats[name] = newValue }
+  }
+
+  /// Throws why this node could not post for the webhook.
+  public func check(_ webhook: Webhook) throws(Problem) { _ = try headers(for: Bytes("{}"), of: webhook) }
+
+  /// What a request has besides the headers of Standard Webhooks.
+  func headers(for body: Bytes, of webhook: Webhook) throws(Problem) -> [(name: String, value: String)] {
+    guard webhook.format != Webhook.standardFormat else { return [] }
+    guard let format = formats[webhook.format] else {
+      let known = [Webhook.standardFormat] + formats.keys.sorted()
+      throw Problem(.badRequest, "'format' must be \(known.joined(separator: " or ")).")
+    }
+    return try format.headers(for: body, of: webhook.filters)
+  }
+}
