@@ -117,6 +117,9 @@ public final class EdgeReactor: EdgeState {
     for notify in registry.settingsChanged { notify() }
   }
 
+  /// What a plug-in has added to the registry.
+  public func service<Service: AnyObject>(_ type: Service.Type) -> Service { registry.service(type) }
+
   /// Call this every second, and soon after the status of the cluster has changed.
   public func statusChanged() { for notify in registry.statusChanged { notify() } }
 
@@ -191,6 +194,7 @@ public final class EdgeReactor: EdgeState {
     case .newLeader, .unstoredAnswer: break
     case .history(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .owned(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
+    case .feature(let signal) where signal.feature == .attachment: registry.leaders.receive(signal)
     case .feature(let message):
       if case .answer(let ticket, _) = message.content, ticket == .none || ticket.owner.connectionSlot != nil {
         connection(of: ticket)?.answer(ticket.number, with: reply)
@@ -199,6 +203,8 @@ public final class EdgeReactor: EdgeState {
       }
     }
   }
+
+  public var identity: EdgeIdentity { registry.leaders.identity }
 
   private func route(_ results: [PublishResult], of shard: ShardID) {
     let publishing = publishing
@@ -253,6 +259,7 @@ public final class EdgeReactor: EdgeState {
       reading.advanceReaders()
     }
     if registry.requests.isDue { measured { registry.requests.flush() } }
+    registry.leaders.finishReports()
     if publishing.hasUnstored { publishing.unstored.flush { shards.send(.publish($1, from: id), to: $0) } }
     if publishing.hasMessages, publishWaitEnd == nil {
       publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) }

@@ -12,7 +12,7 @@ struct RouterFixture: ~Copyable {
   private let shard = ShardID(0)
 
   init(leader: NodeID? = nil, _ brokers: [NodeID] = [], settings: RouterSettings = RouterSettings(), seed: UInt64 = 1) {
-    router = ShardRouter(shards: 1, settings: settings, seed: seed)
+    router = ShardRouter(of: EdgeIdentity(1), shards: 1, settings: settings, seed: seed)
     for broker in brokers { router.brokerConnected(broker) }
     if let leader { router.setLeader(leader, of: shard, at: now, into: &output) }
   }
@@ -40,9 +40,8 @@ struct RouterFixture: ~Copyable {
   mutating func publishUnstored(_ number: Int, bytes: Int = 1) {
     let batch = PublishBatch()
     RecordDraft().encode(topic: "t", payload: [UInt8](repeating: 0, count: bytes), into: &batch.records)
-    (batch.entries, batch.isUnstored) = (
-      [PublishEntry(ticket: Ticket(UInt64(number)), length: batch.records.count)], true
-    )
+    batch.entries = [PublishEntry(ticket: Ticket(UInt64(number)), length: batch.records.count)]
+    batch.isUnstored = true
     submit(.publish(batch, from: EdgeReactorID(0)))
   }
 

@@ -55,18 +55,16 @@ struct NodeMessageTests {
     case .reply(_, .owned(let reply)):
       guard case .success(let page) = reply.result else { return "\(message)" }
       return "\(page.removed) \(page.hasMore) \(page.items.map { "\($0.id.array) \($0.consumer.hashValue)" })"
-    case .reply(let edge, let reply) where GroupReply(reply) != nil:
-      guard case .push(let push) = GroupReply(reply)!.content else { return "\(edge) \(GroupReply(reply)!)" }
-      return
-        "\(edge) \(fields(push.group)) \(push.opening) \(push.pieces.flatMap(\.array)) \(String(describing: push.gap))"
     case .reply(let edge, let reply):
-      guard case .feature = reply else { return "\(message)" }
+      guard case .feature(let feature) = reply else { return "\(message)" }
       let forms: [Any?] = [
-        ConsumerReply(reply), SessionReply(reply), PresenceReply(reply), PresencePush(reply), SessionNotice(reply),
+        ConsumerReply(reply), SessionReply(reply), PresenceReply(reply), reply.pushed(as: PresenceChange.self)?.value,
+        FeatureAnswer<GroupAnswer>(reply),
+        reply.pushed(as: GroupPush.self).map { ($0.value, $0.pieces.flatMap(\.array)) }, SessionNotice(reply),
         FeatureAnswer<StreamAnswer>(reply),
       ]
       #expect(forms.count { $0 != nil } == 1)
-      return "\(edge) \(fields(forms))"
+      return "\(edge) \(fields(forms)) \(fields(feature.stamp as Any))"
     default: return "\(message)"
     }
   }
@@ -192,7 +190,8 @@ struct NodeMessageTests {
 
   @Test("A read can have all filters of an MQTT session, and a reply all results of a commit")
   func longLists() throws {
-    let (shard, edge) = (ShardID(1 as UInt16), EdgeReactorID(1))
+    let shard = ShardID(1 as UInt16)
+    let edge = EdgeReactorID(1)
     let read = ReadRequest(filters: try (0..<10_000).map { try Filter("t/\($0)/#") }, start: .earliest, maximumBytes: 1)
     let results = [PublishResult](
       repeating: PublishResult(ticket: Ticket(1), outcome: .refused(.overloaded)), count: 70_000)
@@ -228,7 +227,7 @@ struct NodeMessageTests {
       (.request(shard, read), .outOfBounds), (.heartbeats([vote]), .contradiction),
       (.statusRequest(ticket: 1, Bytes([UInt8](repeating: 0, count: WireLimits.status + 1))), .tooLong),
       (share(.acknowledge([]), longGroup), .tooLong), (share(.acknowledge(manyOffsets), group), .tooMany),
-      (share(.join(GroupMembership(opening: 1, members: 1, credit: GroupLimits.credit + 1)), group), .outOfBounds),
+      (share(.join(GroupMembership(members: 1, credit: GroupLimits.credit + 1)), group), .outOfBounds),
       (.replica(ShardID(WireLimits.shards), .repair(.request(incident: 1))), .outOfBounds),
     ]
     for (message, refusal) in cases {
@@ -271,8 +270,14 @@ struct NodeMessageTests {
     vote[13] = 2
     #expect(decoded(vote).failure == .raft(.unknownVersion(2)))
     var message = try encoded(.formation(.confirm(ClusterID(1))))
-    message[9] = 77
-    #expect(decoded(message).failure == .placement(.unknownKind(77)))
+    message[8] = 77
+    #expect(decoded(message).failure == .unknownPart(77))
+  }
+
+  @Test("An order with a step for another shard is refused")
+  func foreignStep() throws {
+    let order = try encoded(.order(ShardID(1), .step(.remove(ShardID(2), NodeID(3)))))
+    #expect(decoded(order).failure == .contradiction)
   }
 
   @Test("Damaged records are refused, and so are unstamped records with inconsistent lengths")
@@ -295,8 +300,8 @@ struct NodeMessageTests {
         edge: EdgeReactorID(1),
         .push(FeedPush(shard: shard, pieces: [source.records(1, from: 6), row], upTo: Offset(9)))))
     #expect(decoded(back).failure == .contradiction)
-    let group = GroupPush(group: GroupName(name: Bytes("g"), filter: try Filter("#")), opening: 1, pieces: [row])
-    var given = try encoded(.reply(edge: EdgeReactorID(1), .group(GroupReply(shard: shard, .push(group)))))
+    let group = GroupPush.assigned(.blank, gap: nil)
+    var given = try encoded(.reply(edge: EdgeReactorID(1), .push(group, pieces: [row], from: shard)))
     given[given.count - 1] ^= 0x40
     #expect(decoded(given).failure == .damagedRecords)
     let batch = source.batch(2)

@@ -1,0 +1,57 @@
+internal import Access
+internal import Broker
+internal import Core
+internal import EdgeKit
+internal import Feeds
+internal import Hosting
+internal import Wire
+
+/// A message for a reactor of this node from another thread.
+enum ReactorMessage: Sendable {
+  case broker(BrokerMessage)
+  case localReplies([ShardReply])
+  /// Replies to this reactor's edge from a broker, which can be this node itself.
+  case brokerReplies([ShardReply], from: NodeID)
+  /// The link to a broker has opened or closed.
+  case brokerLink(NodeID, isUp: Bool)
+  /// The offset between the cluster's time and monotonic time, in milliseconds, and whether entries may get this time.
+  case setTime(offset: Int64, isUsable: Bool)
+  /// For another node. The first reactor sends them.
+  case toPeer(NodeID, [NodeMessage])
+  /// For a reactor of another node. The first reactor sends them.
+  case toRemoteEdge(EdgeReactorID, [ShardReply])
+  /// The addresses that the names in `--join` resolve to, and the errors for names that do not resolve.
+  case joinAddresses([SocketAddress], [String])
+  /// Every shard of every reactor is open: start to accept clients.
+  case startServing
+  /// Another reactor requests this reactor's report.
+  indirect case requestReport(ResponseTicket, withGauges: Bool)
+  indirect case report(ReactorReport, ResponseTicket)
+  /// A `ClusterQuestion` or an answer: on its way through the first reactor, and at its destination.
+  indirect case routeQuestion(QuestionMessage)
+  indirect case question(QuestionMessage)
+  /// Refuse new connections, ask clients to reconnect elsewhere, spread over this time, and transfer leaderships.
+  case drain(over: TimeSpan)
+  /// Ask clients to reconnect elsewhere, spread over this time, and transfer leaderships. Keep accepting connections,
+  /// and keep the shards.
+  case handOff(over: TimeSpan)
+  case resume
+  /// An operator's command for a node, sent to the first reactor, and the result.
+  indirect case adminCommand(AdminCommand, String, ResponseTicket)
+  indirect case adminResult(ResponseTicket, Result<Bytes, Problem>)
+  /// The rules, revocations or devices in `SharedAccess` have changed.
+  case accessChanged
+  /// `NodePlan.settings` has a newer version.
+  case settingsChanged
+  /// The data directory has this version of the settings, or why not.
+  indirect case settingsSaved(UInt64, problem: String?)
+  /// The result of a check with this number.
+  indirect case credentialsChecked(UInt32, CredentialResult)
+  /// A password that waited may be tried now.
+  indirect case passwordTurn(PasswordGate.Turn)
+  /// For the first reactor: this node has become the leader of a shard.
+  case announceLeadership(ShardID)
+  indirect case replaceToken(ofStream: UInt64, by: Bytes)
+  /// Stop: disconnect the clients and close the shards.
+  case close
+}
