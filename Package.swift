@@ -66,6 +66,7 @@ let modules: [Module] = [
   Module(
     path: "Sources/Features/Webhooks", kind: .plugin,
     imports: ["Core", "JSON", "Feeds", "Reading", "EdgeKit", "FeatureKit", "COpenSSL"]),
+  Module(path: "Sources/Features/Rosters", kind: .plugin, imports: ["Core", "Feeds", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
@@ -117,7 +118,7 @@ let modules: [Module] = [
     path: "Sources/Programs/Restore", kind: .pure,
     imports: [
       "Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions",
-      "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks",
+      "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks", "Rosters",
     ]),
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Raft", "Gossip", "Placement"]),
   Module(
@@ -134,7 +135,7 @@ let modules: [Module] = [
     path: "Sources/Node/Configuration", kind: .pure,
     imports: [
       "Core", "Hosting", "JSON", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Consumers", "Presence",
-      "SubscriberCounts", "SharedSubscriptions", "Sessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
+      "SubscriberCounts", "SharedSubscriptions", "Sessions", "Inspection", "Streams", "ManagedAccess", "Webhooks", "Rosters",
       "Sealing", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Links",
       "Broker", "Logging",
     ]),

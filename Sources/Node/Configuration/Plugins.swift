@@ -11,6 +11,7 @@ internal import MQTTServer
 internal import ManagedAccess
 internal import Presence
 internal import Redis
+internal import Rosters
 internal import Sessions
 internal import SharedSubscriptions
 internal import Streams
@@ -23,7 +24,7 @@ public let shardFeatures: [any ShardFeature.Type] = [
   ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
   StreamFeature.self, ListFeature<StoredRevocation>.self, ListFeature<Device>.self, ListFeature<Sighting>.self,
   inspectionFeature,
-  WebhookFeature.self,
+  WebhookFeature.self, RosterFeature.self,
 ]
 
 extension NodeConfiguration {
@@ -41,6 +42,7 @@ extension NodeConfiguration {
       InspectionPlugin(),
       PresencePlugin(),
       SubscriberCountPlugin(),
+      RosterPlugin(),
       ManagedAccessPlugin(),
       HTTPPlugin(httpSettings),
       APIPlugin(),

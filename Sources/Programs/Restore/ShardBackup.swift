@@ -1,3 +1,4 @@
+internal import Rosters
 internal import Access
 internal import Consumers
 public import Core
@@ -113,7 +114,7 @@ extension FeatureTables {
   static var restorable: FeatureTables {
     FeatureTables([
       EdgeRoster.self, ConsumerTable.self, SessionTable.self, GroupTable.self, StreamTable.self, WebhookTable.self,
-      ListTable<StoredRevocation>.self, ListTable<Device>.self, ListTable<Sighting>.self,
+      ListTable<StoredRevocation>.self, ListTable<Device>.self, ListTable<Sighting>.self, RosterTable.self,
     ])
   }
 }

@@ -39,7 +39,8 @@ extension HTTPSession {
         signInProblem = nil
       } catch { signInProblem = error }
     // Browsers keep sending a cookie that is no longer valid. What everybody may read must remain available.
-    case .refused where route.authenticator == nil && head.first(.authorization) == nil && head.first(.cookie) != nil: client.signOut()
+    case .refused where route.authenticator == nil && head.first(.authorization) == nil && head.first(.cookie) != nil:
+      client.signOut()
     case .refused(let reason): signInProblem = Problem(.unauthorized, reason).asRecorded
     case .unavailable(let reason): signInProblem = Problem(.unavailable, reason).asRecorded
     }

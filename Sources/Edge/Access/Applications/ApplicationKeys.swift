@@ -21,7 +21,8 @@ public struct ApplicationKeys: Sendable {
   public func sign(_ text: Bytes) -> [UInt8]? { text.withUnsafeBytes { secrets.first?.sign($0) } }
 
   /// Verifies the signature and the times of a JSON Web Token. The proof expires with it, and is revoked like it.
-  public func verify(token: Bytes, at now: WallTime) throws(TokenError) -> (claims: JSONValue, proof: ApplicationProof) {
+  public func verify(token: Bytes, at now: WallTime) throws(TokenError) -> (claims: JSONValue, proof: ApplicationProof)
+  {
     let (claims, _, key) = try TokenVerifier(keys).verify(token)
     guard var proof = proofs[key] else { preconditionFailure("each key has a proof") }
     proof.tokenID = claims["jti"]?.string

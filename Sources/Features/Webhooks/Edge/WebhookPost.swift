@@ -44,7 +44,10 @@ struct WebhookPost {
 
 extension WebhookPost {
   /// A message that closes its topic is two events. Only the last one moves the cursor past it.
-  static func all(of record: RecordView, _ shard: ShardID, after cursor: Cursor, _ renderer: EventRenderer, _ format: (any WebhookFormat)?)
+  static func all(
+    of record: RecordView, _ shard: ShardID, after cursor: Cursor, _ renderer: EventRenderer,
+    _ format: (any WebhookFormat)?
+  )
     -> [WebhookPost]
   {
     var posts: [WebhookPost] = []

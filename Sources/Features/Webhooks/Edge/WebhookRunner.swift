@@ -156,7 +156,9 @@ final class WebhookRunner: ClientProtocol {
 
   private func send(_ post: WebhookPost, _ number: PostQueue.Number, _ client: Client) throws(Problem) {
     let edge = client.context
-    let headers = try post.headers(signedWith: webhook.secret, at: edge.wallTime) + service.formats.headers(for: post.body, of: webhook)
+    let headers =
+      try post.headers(signedWith: webhook.secret, at: edge.wallTime)
+      + service.formats.headers(for: post.body, of: webhook)
     let poster = idlePosters.popLast()?.poster ?? edge.node.webPoster(to: webhook.url)
     let sentAt = edge.now
     runningRequests += 1

@@ -129,7 +129,9 @@ extension Request {
     Bytes((0..<Webhook.secretLength).map { _ in UInt8(truncatingIfNeeded: edge.randomNumber()) })
   }
 
-  fileprivate func findStart(of body: WebhookBody, _ filters: [Filter], then: @escaping (WebhookProgress) throws(Problem) -> Void)
+  fileprivate func findStart(
+    of body: WebhookBody, _ filters: [Filter], then: @escaping (WebhookProgress) throws(Problem) -> Void
+  )
     throws(Problem)
   {
     let query = try body.query(filters, at: edge.wallTime)

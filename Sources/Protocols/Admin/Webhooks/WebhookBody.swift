@@ -59,7 +59,8 @@ struct WebhookBody {
       wantsNewSecret = flag
     default:
       throw Problem(
-        .badRequest, "Unknown field '\(name.prefix(64))'. A webhook has url, topics, format, since, cursor and newSecret.")
+        .badRequest,
+        "Unknown field '\(name.prefix(64))'. A webhook has url, topics, format, since, cursor and newSecret.")
     }
   }
 

@@ -1,0 +1,102 @@
+internal import Core
+internal import FeatureKit
+internal import Feeds
+
+/// What the edges hold now, and which rows may differ from what was announced. Only the leader has it.
+struct ReportedRosters {
+  private var reported = ReportedTable<RosterEntry>()
+  private var rows = RosterRows()
+  private var changed = Queue<RosterEntry>()
+  /// They join `changed` once a second. Otherwise a crowd that subscribes would send each other one message each.
+  private var changedCounts: [RosterEntry] = []
+  private var changedNames: Set<Bytes> = []
+  /// How many entries have left `changed`.
+  private(set) var examinedCount = 0
+
+  var changeCount: Int { examinedCount + changed.count }
+  var hasChanges: Bool { !changed.isEmpty }
+
+  mutating func apply(_ report: Report<ReportedEntry>, of edge: EdgeIdentity, announced: RosterRows) {
+    for (row, count) in report.rows {
+      reported.set(row.key, to: row.entry, count: count, by: edge)
+      merge(row.entry, announced)
+    }
+  }
+
+  mutating func handle(_ event: EdgeEvent, announced: RosterRows) {
+    for entry in reported.handle(event) { merge(entry, announced) }
+    guard case .settled = event else { return }
+    // These have gone together with the previous leader, or while there was none.
+    let gone = announced.byTopic.values.joined().map(\.value).filter { rows[$0.entry] == nil }
+    for row in gone.sorted(by: { $0.precedes($1) }) { markChanged(row.entry) }
+  }
+
+  private mutating func merge(_ entry: RosterEntry, _ announced: RosterRows) {
+    let holders = reported[entry.name]
+    rows.set(RosterRow(entry: holders.last?.value ?? entry, count: holders.reduce(0) { $0 + Int($1.count) }))
+    if entry.announces != .nothing || announced[entry] != nil { markChanged(entry) }
+  }
+
+  mutating func markChanged(_ entry: RosterEntry) {
+    guard changedNames.insert(entry.name).inserted else { return }
+    if entry.announces == .count { changedCounts.append(entry) } else { changed.append(entry) }
+  }
+
+  mutating func releaseCounts() { for entry in exchange(&changedCounts, with: []) { changed.append(entry) } }
+
+  /// The rows for the next round.
+  mutating func removeDifferences(from announced: RosterRows) -> [RosterRow] {
+    var differences: [RosterRow] = []
+    while hasChanges, differences.count < RosterLimits.changesPerRound {
+      let entry = changed.removeFirst()
+      changedNames.remove(entry.name)
+      examinedCount += 1
+      let row = rows[entry] ?? RosterRow(entry: entry, count: 0)
+      let count = row.entry.announces == .presence ? min(row.count, 1) : row.count
+      if count != announced[entry]?.count ?? 0 { differences.append(RosterRow(entry: row.entry, count: count)) }
+    }
+    return differences
+  }
+
+  // MARK: Questions
+
+  /// Whether a list must wait for the rounds.
+  func announcesPresence(in filter: Filter, announced: RosterRows) -> Bool {
+    filter.hasWildcard
+      || [rows, announced].contains { rows in
+        rows.byTopic[Topic(trusting: filter.bytes)]?.values.contains { $0.entry.announces == .presence } == true
+      }
+  }
+
+  func list(_ filter: Filter, announced: RosterRows, at offset: Offset) -> Result<RosterAnswer, ShardError> {
+    let present = announced.matching(filter).filter { $0.entry.announces == .presence }
+    let all = present + rows.matching(filter).filter { $0.entry.announces != .presence }
+    guard all.reduce(0, { $0 + $1.entry.byteCount }) <= RosterLimits.answerBytes else {
+      return .failure(.rosterTooLarge)
+    }
+    return .success(.roster(Roster(rows: all.sorted { $0.precedes($1) }, offset: offset)))
+  }
+
+  func summarize(_ selection: RosterSelection) -> Result<RosterAnswer, ShardError> {
+    let topics =
+      switch selection {
+      case .topics(let topics): topics
+      case .prefix(let prefix):
+        prefix.withUnsafeBytes { prefix in
+          rows.byTopic.keys.filter { $0.bytes.withUnsafeBytes { $0.starts(with: prefix) } }
+        }
+      }
+    let summaries = topics.compactMap { topic in
+      rows.byTopic[topic].map { rows in
+        let subscribers = rows[Bytes()]?.count ?? 0
+        return RosterSummary(topic: topic, members: rows.count - min(subscribers, 1), subscribers: subscribers)
+      }
+    }
+    guard summaries.fitAnswer else { return .failure(.rosterTooLarge) }
+    return .success(.summaries(summaries.sorted { $0.topic.bytes.precedes($1.topic.bytes) }))
+  }
+}
+
+extension [RosterSummary] {
+  var fitAnswer: Bool { reduce(0) { $0 + $1.byteCount } <= RosterLimits.answerBytes }
+}

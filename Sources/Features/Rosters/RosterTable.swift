@@ -1,0 +1,104 @@
+public import Core
+public import FeatureKit
+public import Feeds
+
+/// Rows by their topics and keys.
+struct RosterRows {
+  private(set) var byTopic: [Topic: [Bytes: RosterRow]] = [:]
+
+  subscript(entry: RosterEntry) -> RosterRow? { byTopic[entry.topic]?[entry.key] }
+
+  var sorted: [RosterRow] { byTopic.values.flatMap(\.values).sorted { $0.precedes($1) } }
+
+  /// In no particular order.
+  func matching(_ filter: Filter) -> [RosterRow] {
+    guard filter.hasWildcard else { return Array(byTopic[Topic(trusting: filter.bytes), default: [:]].values) }
+    return byTopic.lazy.filter { $0.key.bytes.withUnsafeBytes(filter.matches) }.flatMap(\.value.values)
+  }
+
+  /// A count of 0 removes the row.
+  mutating func set(_ row: RosterRow) {
+    byTopic[row.topic, default: [:]][row.key] = row.count > 0 ? row : nil
+    if byTopic[row.topic]?.isEmpty == true { byTopic[row.topic] = nil }
+  }
+}
+
+/// The rows that were announced, or are being announced.
+public struct RosterTable: FeatureTable {
+  /// Begins a round. The leader proposes it only when the previous one is published.
+  public struct Command: Coded {
+    public static let blanks = [Command(rows: [])]
+
+    let rows: [RosterRow]
+
+    public func coded(by c: Coder) -> Self { Self(rows: c.list(rows, atMost: RosterLimits.changesPerRound)) }
+  }
+
+  public enum Item: Coded {
+    case row(RosterRow)
+    case change(RosterChange)
+
+    public static let blanks: [Self] = [.row(.blank), .change(.blank)]
+
+    public func coded(by c: Coder) -> Self {
+      switch self {
+      case .row(let row): c.kind(0, .row(c.value(row)))
+      case .change(let change): c.kind(1, .change(c.value(change)))
+      }
+    }
+  }
+
+  public static let feature = FeatureTag.rosters
+  private static let maximumRows = 200_000
+
+  private(set) var rows = RosterRows()
+  private(set) var lastRound: [RosterChange] = []
+  private var quota = Quota(count: maximumRows, entryBytes: 512)
+
+  public init() {}
+
+  /// A new row that exceeds the quota is left out. It is then neither announced nor listed.
+  public mutating func apply(_ command: Command, at offset: Offset, time: WallTime) -> Result<Void, ShardError> {
+    lastRound = []
+    for wanted in command.rows {
+      let old = rows[wanted.entry]
+      let before = old?.count ?? 0
+      let row = RosterRow(entry: old?.entry ?? wanted.entry, count: wanted.count)
+      let owner = row.entry.owner
+      guard row.count != before, before > 0 || quota.allows(row.amount, for: owner) else { continue }
+      if before == 0 { quota.add(row.amount, for: owner) }
+      if row.count == 0 { quota.remove(row.amount, for: owner) }
+      rows.set(row)
+      // A restore changes the offsets, and keeps the keys of messages.
+      let id = "\(time.milliseconds).\(offset.value).\(lastRound.count)"
+      lastRound.append(RosterChange(id: id, row: row, before: before))
+    }
+    return .success(())
+  }
+
+  public mutating func limit(to memory: ShardMemory) { quota.memory = memory.presence }
+
+  public func snapshot() -> (count: Int, item: (Int) -> Item) {
+    let items = rows.sorted.map(Item.row) + lastRound.map(Item.change)
+    return (items.count, { items[$0] })
+  }
+
+  public mutating func restore(_ item: Item) -> Bool {
+    switch item {
+    case .row(let row):
+      guard row.count > 0, rows[row.entry] == nil else { return false }
+      quota.add(row.amount, for: row.entry.owner)
+      rows.set(row)
+    case .change(let change): lastRound.append(change)
+    }
+    return lastRound.count <= RosterLimits.changesPerRound
+  }
+
+  /// Rows end with their connections, so administrators have nothing to remove.
+  public func list(into listing: inout OwnedListing) {}
+  public func remove(_ selection: OwnedSelection) -> (count: Int, removal: Void) { (0, ()) }
+}
+
+extension RosterRow {
+  fileprivate var amount: Quota.Amount { Quota.Amount(count: 1, bytes: entry.byteCount) }
+}
