@@ -105,6 +105,12 @@ let modules: [Module] = [
     path: "Sources/Protocols/Redis", kind: .plugin,
     imports: ["Core", "Security", "Access", "Feeds", "Reading", "EdgeKit", "SubscriberCounts"]),
   Module(
+    path: "Sources/Protocols/Pusher", kind: .plugin,
+    imports: [
+      "Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Rosters", "Webhooks", "HTTP", "WebSocket", "HTTPServer",
+      "COpenSSL",
+    ]),
+  Module(
     path: "Sources/Protocols/Admin", kind: .plugin,
     imports: [
       "Core", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Consumers", "Sessions", "SharedSubscriptions", "HTTP",
@@ -135,7 +141,8 @@ let modules: [Module] = [
     path: "Sources/Node/Configuration", kind: .pure,
     imports: [
       "Core", "Hosting", "JSON", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Consumers", "Presence",
-      "SubscriberCounts", "SharedSubscriptions", "Sessions", "Inspection", "Streams", "ManagedAccess", "Webhooks", "Rosters",
+      "SubscriberCounts", "SharedSubscriptions", "Sessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
+      "Rosters", "Pusher",
       "Sealing", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Links",
       "Broker", "Logging",
     ]),
@@ -151,7 +158,7 @@ let modules: [Module] = [
     imports: [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs",
       "Disks", "Shard", "Feeds", "Reading", "Raft", "Sealing", "Links", "EdgeKit", "MQTTServer", "Replica", "Broker",
-      "Logging", "Configuration", "Node", "Sessions", "CNGHTTP2",
+      "Logging", "Configuration", "Node", "Sessions", "CNGHTTP2", "COpenSSL",
     ]),
   Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),

@@ -44,6 +44,7 @@ public final class SimulatedCluster {
   var clients: [SimulatedMQTTClient] = []
   var redisClients: [SimulatedRedisClient] = []
   var members: [SimulatedMember] = []
+  var pusherClients: [SimulatedPusherClient] = []
   var streamWriters: [SimulatedStreamWriter] = []
   var streamReaders: [SimulatedStreamReader] = []
   private(set) var ticker: SimulatedTicker?
@@ -108,8 +109,10 @@ public final class SimulatedCluster {
     clients = SimulatedCluster.makeClients(plan)
     redisClients = (0..<plan.redisClients).map { SimulatedRedisClient(index: $0, seed: plan.seed) }
     members = (0..<plan.members).map { SimulatedMember(index: $0) }
+    pusherClients = (0..<plan.pusherClients).map(SimulatedPusherClient.init)
     streamWriters = (0..<plan.streamWriters).map { SimulatedStreamWriter(index: $0, seed: plan.seed) }
     streamReaders = streamWriters.map { SimulatedStreamReader(of: $0, seed: plan.seed) }
+    operatorFiles.write(SimulatedPusherClient.applications, to: SimulationPlan.applicationsPath)
     operatorFiles.write(SimulatedUsers.secret, to: SimulationPlan.tokenSecretPath)
     operatorFiles.write(SimulatedUsers.rules(admittingGuest: true), to: SimulationPlan.rulesPath)
     operatorFiles.write("the secret of the simulated cluster\n", to: SimulationPlan.secretPath)
@@ -176,6 +179,7 @@ public final class SimulatedCluster {
     for client in clients { soon { self.performNextAction(of: client) } }
     for client in redisClients { soon { client.performNextAction(self) } }
     for member in members { soon { self.performNextAction(of: member) } }
+    for client in pusherClients { soon { client.performNextAction(self) } }
     for writer in streamWriters { soon { self.performNextAction(of: writer) } }
     for reader in streamReaders { soon { self.performNextAction(of: reader) } }
     if plan.hasAccessRules {

@@ -333,11 +333,15 @@ public struct SimulationPlan: Sendable {
     filter.map { $0 == "#" ? "%23" : $0 == "+" ? "%2B" : "\($0)" }.joined()
   }
 
+  /// They need keys, and their topic must not reach the subscribers of the ledger's topics.
+  var pusherClients: Int { hasAccessRules && wildcard == "+" ? members : 0 }
+
   // MARK: The configuration of a node
 
   static let dataPath = "/data"
   static let secretPath = "/etc/secret"
   static let rulesPath = "/etc/rules"
+  static let applicationsPath = "/etc/applications"
   static let tokenSecretPath = "/etc/token-secret"
   static let brokersName = "brokers"
 
@@ -349,6 +353,7 @@ public struct SimulationPlan: Sendable {
       --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --redis \(machine.address(.redis))
       """
     text += hasAccessRules ? " --access \(Self.rulesPath) --jwt-secret-file \(Self.tokenSecretPath)" : " --auth none"
+    if hasAccessRules { text += " --applications \(Self.applicationsPath)" }
     if machine.isBroker { text += " " + brokerOptions }
     // Edges learn these from the brokers.
     if machine.isBroker, !shardMap.prefixes.isEmpty {

@@ -19,5 +19,7 @@ package struct AccessFiles: Sendable {
   package var isEmpty: Bool { all.isEmpty && application == nil }
 
   /// Whether clients can sign in with a password or a token.
-  package var hasUsers: Bool { [passwords, applications, tokenSecret, application].contains { $0 != nil } || !tokenKeys.isEmpty }
+  package var hasUsers: Bool {
+    [passwords, applications, tokenSecret, application].contains { $0 != nil } || !tokenKeys.isEmpty
+  }
 }

@@ -10,6 +10,7 @@ internal import Inspection
 internal import MQTTServer
 internal import ManagedAccess
 internal import Presence
+internal import Pusher
 internal import Redis
 internal import Rosters
 internal import Sessions
@@ -52,6 +53,7 @@ extension NodeConfiguration {
       RedisPlugin(pluginValues),
       clientAdmin,
       WebhookPlugin(),
+      PusherPlugin(),
       WebhookAPIPlugin(storesClientEvents: clientAdmin.storesEvents),
       AdminPlugin(),
     ]

@@ -96,7 +96,8 @@ class Description(NodeTest):
     def test_routes(self):
         """The document describes every route with exactly the methods that the node supports"""
         described = {re.sub(r"\{.*", "", path) for path in self.paths}
-        for route in routes_in_source():
+        # Pusher documents its own paths.
+        for route in routes_in_source() - {"/app/", "/apps/", "/users/"}:
             self.assertIn(route, described)
         for path in self.paths:
             allowed = set(self.fetch("OPTIONS", re.sub(r"\{.*?\}", "a", path))["Allow"].split(", "))

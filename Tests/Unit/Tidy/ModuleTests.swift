@@ -83,7 +83,7 @@ struct ModuleTests {
   func pluginNames() {
     let names = [
       "HTTP", "MQTT", "WebSocket", "SSE", "NDJSON", "LongPoll", "Redis", "Consumer", "Presence", "SharedSubscription",
-      "SharedGroup", "Webhook", "DurableStream", "SubscriberCount",
+      "SharedGroup", "Webhook", "DurableStream", "SubscriberCount", "Pusher",
     ]
     // Within an identifier, or at its beginning.
     let spellings = names.flatMap { name in

@@ -1,0 +1,80 @@
+internal import Core
+internal import EdgeKit
+internal import JSON
+internal import WebSocket
+
+/// Encodes the messages of all applications, because a topic says what its channel is.
+final class PusherEventEncoder: EventEncoder {
+  let endsWithTopics = false
+
+  func appendMessage(
+    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+  ) { append(record, into: &buffer) }
+
+  func append(_ record: RecordView, into buffer: inout ByteBuffer) {
+    guard record.flags.isDisjoint(with: [.noMessage, .clear]) else { return }
+    let sender = record.pusherSender
+    WebSocketEncoder.append(.text, sizeHint: record.length, into: &buffer) { buffer in
+      buffer.appendObject { json in
+        if record.type.isEmpty { json.member("event", "message") } else { json.member("event", text: record.type) }
+        json.plainText("channel") { Channel.appendName(ofTopic: record.topic, into: &$0) }
+        if sender != nil, record.flags.contains(.json) {
+          json.value("data") { $0.append(record.payload) }
+        } else if record.flags.contains(.text) {
+          json.member("data", text: record.payload)
+        } else {
+          json.plainText("data") { Base64.append(encoded: record.payload, into: &$0) }
+        }
+        if let member = sender?.member { json.member("user_id", text: member) }
+      }
+    }
+  }
+}
+
+/// Below 4100, a client must not connect again. Below 4200, it waits before it does.
+enum PusherCode: UInt16 {
+  case unknownApplication = 4001
+  case invalidVersion = 4006
+  case unsupportedVersion = 4007
+  case missingVersion = 4008
+  case unauthorized = 4009
+  case reconnectLater = 4100
+  case reconnect = 4200
+  case noPong = 4201
+  case rateLimit = 4301
+}
+
+/// What one client is sent alone.
+extension ClientCommands {
+  /// The data is an object within a string.
+  func send(_ event: String, channel: String? = nil, _ data: (inout JSONBuilder) -> Void = { _ in }) {
+    sendFrame { json in
+      json.member("event", event)
+      if let channel { json.member("channel", channel) }
+      json.member("data", text: Bytes.object(data))
+    }
+  }
+
+  func sendError(_ code: PusherCode?, _ message: String) {
+    sendFrame { json in
+      json.member("event", "pusher:error")
+      json.object("data") { json in
+        json.member("code", json: Bytes(code?.rawValue.description ?? "null"))
+        json.member("message", message)
+      }
+    }
+  }
+
+  /// Some clients look only at the event, and others only at the frame.
+  func close(with code: PusherCode, _ message: String) {
+    sendError(code, message)
+    Bytes(message).withUnsafeBytes {
+      WebSocketEncoder.append(close: WebSocketCloseCode(rawValue: code.rawValue), reason: $0, into: &output.own)
+    }
+    closeWhenSent()
+  }
+
+  private func sendFrame(_ fields: (inout JSONBuilder) -> Void) {
+    Bytes.object(fields).withUnsafeBytes { text in write { WebSocketEncoder.append(.text, text, into: &$0) } }
+  }
+}
