@@ -13,8 +13,10 @@ final class ChannelSubscription {
   fileprivate(set) var grant: TopicGrant?
   fileprivate(set) var memberID: String?
   fileprivate var entries: [RosterEntry] = []
-  fileprivate var isConfirmed = false
-  fileprivate var memory: Reservation?
+  fileprivate var isReading = false
+  /// What the client is told when the reading has started. `cached` is a record, or empty.
+  fileprivate var confirmation: (roster: Roster, cached: Bytes)?
+  fileprivate var confirmationMemory, memberMemory: Reservation?
 
   fileprivate init(_ channel: Channel, in application: PusherApplication) {
     self.channel = channel
@@ -23,7 +25,7 @@ final class ChannelSubscription {
 }
 
 /// ```
-///   signature ─▶ grant ─▶ enter the roster ─▶ its rows at an offset ─▶ the cached event ─▶ confirm, and read from there
+///   signature ─▶ grant ─▶ enter the roster ─▶ its rows at an offset ─▶ the cached event ─▶ read from there ─▶ confirm
 /// ```
 extension PusherSession: Subscriber {
   var namesSubscriptions: Bool { false }
@@ -34,7 +36,9 @@ extension PusherSession: Subscriber {
     to channel: Channel, _ auth: String?, _ channelData: String?, _ application: PusherApplication, _ client: Client
   ) throws(Problem) {
     if let existing = channels[channel] {
-      if existing.isConfirmed { client.sendError(nil, "Existing subscription to channel \(channel.name)") }
+      if existing.isReading, existing.confirmation == nil {
+        client.sendError(nil, "Existing subscription to channel \(channel.name)")
+      }
       return
     }
     let proof = try authorize(channel, auth, channelData, application)
@@ -42,7 +46,7 @@ extension PusherSession: Subscriber {
     let subscription = ChannelSubscription(channel, in: application)
     subscription.grant = proof?.grant(for: subscription.topic, mayPublish: channel.needsSignature, at: edge.wallTime)
     subscription.memberID = member?.id
-    subscription.memory = member.map { client.makeReservation(of: $0.info.count) }
+    subscription.memberMemory = member.map { client.makeReservation(of: $0.info.count) }
     channels[channel] = subscription
     do throws(Problem) {
       if let grant = subscription.grant { try client.hold(grant) }
@@ -59,7 +63,7 @@ extension PusherSession: Subscriber {
       if channel.isCached {
         readCache(of: subscription, roster, client)
       } else {
-        try confirm(subscription, roster, client)
+        try startReading(subscription, roster, cached: Bytes(), client)
       }
     }
     service.rosters.list(subscription.topic, client, then: listed)
@@ -106,7 +110,9 @@ extension PusherSession: Subscriber {
     }
   }
 
-  private func confirm(_ subscription: ChannelSubscription, _ roster: Roster, _ client: Client) throws(Problem) {
+  private func startReading(_ subscription: ChannelSubscription, _ roster: Roster, cached: Bytes, _ client: Client)
+    throws(Problem)
+  {
     if let id = subscription.memberID.map({ Bytes($0) }), !roster.rows.contains(where: { $0.key == id }) {
       throw Problem(.unavailable, "The cluster has no room for another member at the moment.")
     }
@@ -114,16 +120,29 @@ extension PusherSession: Subscriber {
     let start = Cursor(cluster: edge.settings.cluster, positions: [position])
     var request = client.subscriptions.makeRequest()
     try client.subscriptions.add(Filter(subscription.topic), from: .cursor(start), to: &request)
-    let name = subscription.channel.name
+    subscription.isReading = true
+    subscription.confirmation = (roster, cached)
+    // A client that receives nothing can leave many of these waiting.
+    let bytes = roster.rows.reduce(cached.count) { $0 + MemoryLayout<RosterRow>.stride + $1.key.count + $1.value.count }
+    client.reserve(bytes, in: &subscription.confirmationMemory)
+    client.subscriptions.subscribe(request, as: subscription.channel.name)
+  }
+
+  /// Only from now on does the client also get the events that are not stored.
+  func readingStarted(_ cursor: SubscriptionCursor, _ client: Client) {
+    let name = cursor.subscriptionID
+    guard let channel = try? Channel(name), let subscription = channels[channel],
+      let (roster, cached) = subscription.confirmation.take()
+    else { return }
+    subscription.confirmationMemory = nil
     client.send("pusher_internal:subscription_succeeded", channel: name) { json in
-      if subscription.channel.kind == .presence { json.object("presence") { $0.addMembers(of: roster) } }
+      if channel.kind == .presence { json.object("presence") { $0.addMembers(of: roster) } }
     }
     // The last count may have been announced before the start.
     if subscription.entries.first?.announces == .count, let count = roster.rows.first?.count {
       client.send(Announcements.count, channel: name) { $0.member("subscription_count", count) }
     }
-    subscription.isConfirmed = true
-    client.subscriptions.subscribe(request, as: name)
+    if channel.isCached { send(cached: cached, of: channel, upTo: roster.offset, client) }
   }
 
   func refuseSubscription(to name: String, _ problem: Problem, _ client: Client) {
@@ -145,21 +164,22 @@ extension PusherSession: Subscriber {
 
   private func readCache(of subscription: ChannelSubscription, _ roster: Roster, _ client: Client) {
     let found = step(of: subscription, client) { [self] (page: ReadReply.Page) throws(Problem) in
-      try confirm(subscription, roster, client)
-      guard let piece = page.pieces.first(where: { !$0.isEmpty }) else {
-        return reportMiss(subscription.channel, client)
-      }
-      piece.withUnsafeBytes { records in
-        // A newer one arrives with the subscription.
-        for record in RecordSequence(trusting: records) where record.offset <= roster.offset {
-          client.write { service.encoder.append(record, into: &$0) }
-          client.countDelivery(of: record)
-        }
-      }
+      try startReading(subscription, roster, cached: Bytes(joining: page.pieces), client)
     }
     let request = ReadRequest(
       filters: [Filter(subscription.topic)], start: .current, maximumBytes: PusherLimits.messageBytes)
     client.read(request, from: edge.shard(of: subscription.topic.bytes), then: found)
+  }
+
+  private func send(cached: Bytes, of channel: Channel, upTo start: Offset, _ client: Client) {
+    guard !cached.isEmpty else { return reportMiss(channel, client) }
+    cached.withUnsafeBytes { records in
+      // A newer one arrives with the subscription.
+      for record in RecordSequence(trusting: records) where record.offset <= start {
+        client.write { service.encoder.append(record, into: &$0) }
+        client.countDelivery(of: record)
+      }
+    }
   }
 
   private func reportMiss(_ channel: Channel, _ client: Client) {
@@ -178,7 +198,7 @@ extension PusherSession: Subscriber {
 
   func unsubscribe(from channel: Channel, _ client: Client) {
     guard let subscription = channels.removeValue(forKey: channel) else { return }
-    if subscription.isConfirmed { client.subscriptions.unsubscribe(from: [Filter(subscription.topic)]) }
+    if subscription.isReading { client.subscriptions.unsubscribe(from: [Filter(subscription.topic)]) }
     client.dropGrant(for: subscription.topic)
     for entry in subscription.entries { service.rosters.leave(entry, client) }
   }

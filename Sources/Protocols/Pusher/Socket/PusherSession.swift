@@ -194,6 +194,7 @@ final class PusherSession: ClientProtocol {
 
   func handle(_ event: SubscriptionEvent, _ client: Client) {
     switch event {
+    case .started(let cursors): for cursor in cursors { readingStarted(cursor, client) }
     case .failed(let error) where !error.isPermanent:
       // The client has no cursor, so it would miss messages if it were disconnected.
       isReadingDelayed = true
