@@ -66,6 +66,7 @@ let modules: [Module] = [
   Module(
     path: "Sources/Features/Webhooks", kind: .plugin,
     imports: ["Core", "JSON", "Feeds", "Reading", "EdgeKit", "FeatureKit", "COpenSSL"]),
+  Module(path: "Sources/Features/Rosters", kind: .plugin, imports: ["Core", "Feeds", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
@@ -104,6 +105,12 @@ let modules: [Module] = [
     path: "Sources/Protocols/Redis", kind: .plugin,
     imports: ["Core", "Security", "Access", "Feeds", "Reading", "EdgeKit", "SubscriberCounts"]),
   Module(
+    path: "Sources/Protocols/Pusher", kind: .plugin,
+    imports: [
+      "Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Rosters", "Webhooks", "HTTP", "WebSocket", "HTTPServer",
+      "COpenSSL",
+    ]),
+  Module(
     path: "Sources/Protocols/Admin", kind: .plugin,
     imports: [
       "Core", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Consumers", "Sessions", "SharedSubscriptions", "HTTP",
@@ -117,7 +124,7 @@ let modules: [Module] = [
     path: "Sources/Programs/Restore", kind: .pure,
     imports: [
       "Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions",
-      "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks",
+      "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks", "Rosters",
     ]),
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Raft", "Gossip", "Placement"]),
   Module(
@@ -135,6 +142,7 @@ let modules: [Module] = [
     imports: [
       "Core", "Hosting", "JSON", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Consumers", "Presence",
       "SubscriberCounts", "SharedSubscriptions", "Sessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
+      "Rosters", "Pusher",
       "Sealing", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Links",
       "Broker", "Logging",
     ]),
@@ -150,7 +158,7 @@ let modules: [Module] = [
     imports: [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs",
       "Disks", "Shard", "Feeds", "Reading", "Raft", "Sealing", "Links", "EdgeKit", "MQTTServer", "Replica", "Broker",
-      "Logging", "Configuration", "Node", "Sessions", "CNGHTTP2",
+      "Logging", "Configuration", "Node", "Sessions", "CNGHTTP2", "COpenSSL",
     ]),
   Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),

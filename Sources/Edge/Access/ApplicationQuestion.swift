@@ -28,7 +28,7 @@ public enum ApplicationQuestion {
     case .token(let token):
       guard let text = text(token) else { return nil }
       return Bytes.object { $0.member("token", text) }
-    case .certificate: return nil
+    case .certificate, .application: return nil
     }
   }
 

@@ -1,5 +1,5 @@
 internal import API
-internal import Access
+package import Access
 internal import Admin
 internal import Consumers
 internal import DurableStreams
@@ -10,7 +10,9 @@ internal import Inspection
 internal import MQTTServer
 internal import ManagedAccess
 internal import Presence
+internal import Pusher
 internal import Redis
+internal import Rosters
 internal import Sessions
 internal import SharedSubscriptions
 internal import Streams
@@ -23,7 +25,7 @@ public let shardFeatures: [any ShardFeature.Type] = [
   ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
   StreamFeature.self, ListFeature<StoredRevocation>.self, ListFeature<Device>.self, ListFeature<Sighting>.self,
   inspectionFeature,
-  WebhookFeature.self,
+  WebhookFeature.self, RosterFeature.self,
 ]
 
 extension NodeConfiguration {
@@ -41,6 +43,7 @@ extension NodeConfiguration {
       InspectionPlugin(),
       PresencePlugin(),
       SubscriberCountPlugin(),
+      RosterPlugin(),
       ManagedAccessPlugin(),
       HTTPPlugin(httpSettings),
       APIPlugin(),
@@ -50,6 +53,7 @@ extension NodeConfiguration {
       RedisPlugin(pluginValues),
       clientAdmin,
       WebhookPlugin(),
+      PusherPlugin(),
       WebhookAPIPlugin(storesClientEvents: clientAdmin.storesEvents),
       AdminPlugin(),
     ]
@@ -68,6 +72,8 @@ extension NodeConfiguration {
 }
 
 let pluginTypes: [any Plugin.Type] = NodeConfiguration.defaultPlugins.map { type(of: $0) }
+
+package let applicationProtocols = pluginTypes.compactMap { $0.applicationSettings }
 
 /// The protocols that have addresses of their own. Those of HTTP are options of the node itself.
 public let listenerProtocols: [ListenerProtocol] = [.http] + pluginTypes.flatMap { $0.listeners }

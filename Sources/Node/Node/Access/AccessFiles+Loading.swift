@@ -28,7 +28,7 @@ extension AccessFiles {
     }
     return [
       Fingerprint("--access", of: text([rules])), Fingerprint("--password-file", of: text([passwords])),
-      Fingerprint("--access-url", of: text([application])),
+      Fingerprint("--access-url", of: text([application])), Fingerprint("--applications", of: text([applications])),
       Fingerprint("the keys for tokens", of: text([tokenSecret, issuer, audience] + tokenKeys)),
     ]
   }
@@ -62,6 +62,12 @@ extension AccessFiles {
         throw AccessFiles.error("--password-file", file, error)
       }
     }
+    let applications = try applications.map { file throws(UsageError) in
+      let text = try Self.text(of: file, "--applications", in: files)
+      do throws(AccessFileError) { return try Applications(parsing: text, for: applicationProtocols) } catch {
+        throw AccessFiles.error("--applications", file, error)
+      }
+    }
     var keys = TokenKeys()
     if let tokenSecret {
       for secret in try AccessFiles.secrets(in: tokenSecret, option: "--jwt-secret-file", of: files) {
@@ -86,7 +92,8 @@ extension AccessFiles {
     let verifier = keys.isEmpty ? nil : TokenVerifier(keys, issuer: issuer, audience: audience)
     return AccessControl(
       AccessPolicy(access ?? AccessFile()), passwords: users ?? PasswordFile(), tokens: verifier,
-      isWaitingForKeys: isWaitingForKeys, asksApplication: application != nil)
+      isWaitingForKeys: isWaitingForKeys, asksApplication: application != nil,
+      applications: applications ?? Applications())
   }
 
   /// The secrets of a file: one in each line, or a single one of arbitrary bytes.
