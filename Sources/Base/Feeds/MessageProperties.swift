@@ -87,6 +87,16 @@ public struct MessageProperties: Sendable {
     }
   }
 
+  /// Passes the values with this name in their order, and copies nothing.
+  public static func forEachValue(named wanted: StaticString, in record: RecordView, _ body: (RawSpan) -> Void) {
+    guard areIn(record) else { return }
+    let field = record.properties
+    visit(field) { identifier, name, value in
+      guard identifier == .pair, wanted.withUTF8Buffer({ field[name].elementsEqual($0) }) else { return }
+      body(field.bytes.extracting(value))
+    }
+  }
+
   /// The properties as they appear in a PUBLISH packet; empty if there are none.
   public static func inMQTTFormat(_ record: RecordView) -> UnsafeRawBufferPointer {
     guard areIn(record) else { return UnsafeRawBufferPointer(start: nil, count: 0) }

@@ -4,10 +4,41 @@ public import Reading
 /// The wire format of messages, see `Registry.addFormat`.
 public struct EventFormat: Hashable, Sendable {
   package let index: UInt8
+  package private(set) var selection: MessageSelection?
+
   package init(index: UInt8) { self.index = index }
 
   /// For clients that have no shared stream, and a protocol that `deliversItself`.
   public static var individual: EventFormat { EventFormat(index: 0) }
+
+  /// The same format, without the messages that the selection does not accept. It is for streams that the edge writes:
+  /// not for polls, and not for a protocol that `deliversItself`.
+  public func selecting(_ selection: MessageSelection) -> EventFormat {
+    var format = self
+    format.selection = selection
+    return format
+  }
+
+  @inline(__always) package func includes(_ record: RecordView) -> Bool { selection?.accepts(record) ?? true }
+}
+
+/// Chooses among the messages that match a subscriber's filters, for a protocol whose rules filters cannot express.
+/// Subscribers with equal filters and selections share a stream, so it is asked once for all of them.
+public final class MessageSelection: Hashable, Sendable {
+  private let key: Bytes
+  package let weight: Int
+  package let accepts: @Sendable (RecordView) -> Bool
+
+  /// Selections with the same `key` must accept the same messages. `weight` is their memory, which counts like that of
+  /// filters.
+  public init(key: Bytes, weight: Int, accepts: @escaping @Sendable (RecordView) -> Bool) {
+    self.key = key
+    self.weight = key.count + weight
+    self.accepts = accepts
+  }
+
+  public static func == (one: MessageSelection, other: MessageSelection) -> Bool { one.key == other.key }
+  public func hash(into hasher: inout Hasher) { hasher.combine(key) }
 }
 
 /// Encodes the stream that the subscribers of one format share. A record is rendered once for each format that has

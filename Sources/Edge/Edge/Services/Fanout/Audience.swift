@@ -88,7 +88,10 @@ final class Audience: Hashable {
   }
 
   static func == (a: Audience, b: Audience) -> Bool { a.format == b.format && a.filters == b.filters }
-  func hash(into hasher: inout Hasher) { hasher.combine(filters) }
+  func hash(into hasher: inout Hasher) {
+    hasher.combine(filters)
+    hasher.combine(format.selection)
+  }
 
   var index: Int { Int(number) }
   var shards: [ShardID] { shardList.shards }

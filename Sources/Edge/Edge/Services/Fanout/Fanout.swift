@@ -240,6 +240,8 @@ final class Fanout {
         continue
       }
       let rendered = self[audience.format]
+      if let closed, rendered.encoder.endsWithTopics, audience.has(closed) { audiencesToRecheck.append(audience) }
+      guard audience.format.includes(record) else { continue }
       let shards = audience.shards
       if audience.stream.isEmpty {
         audience.stream.begin(shards: shards.count, arena: &rendered.arena) {
@@ -255,7 +257,6 @@ final class Fanout {
       audience.lastSent = now
       if rendered.carriesCursor { recordAnnouncedCursor(of: audience, now: now) }
       markDirty(audience)
-      if let closed, rendered.encoder.endsWithTopics, audience.has(closed) { audiencesToRecheck.append(audience) }
       if isOverloaded { cutOffAfterBurst(audience) }
     }
   }
@@ -307,6 +308,7 @@ final class Fanout {
         if isOverloaded, !audience.hasReaders { isFinished.withUnstored[Int(index)] = true }
         continue
       }
+      guard audience.format.includes(record) else { continue }
       let rendered = self[audience.format]
       let shards = audience.shards
       if audience.stream.isEmpty {

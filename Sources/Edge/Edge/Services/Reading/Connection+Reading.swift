@@ -161,8 +161,9 @@ extension Connection: ReaderClient {
     var count = 0
     var last = Offset.zero
     for record in RecordSequence(trusting: records) {
-      count += 1
       last = record.offset
+      guard format.includes(record) else { continue }
+      count += 1
       guard rendered.carriesCursor else {
         encoder.appendMessage(record, shard, at: time, isCurrent: false, into: &output.own)
         continue
@@ -176,7 +177,7 @@ extension Connection: ReaderClient {
     reader.move(cursors, to: last)
     rendered.transport.deliveries += count
     if let observer = edge.observer {
-      for record in RecordSequence(trusting: records) { observer.delivered(record, to: self) }
+      for record in RecordSequence(trusting: records) where format.includes(record) { observer.delivered(record, to: self) }
     }
     scheduleWrite()
     return true
@@ -190,6 +191,7 @@ extension Connection: ReaderClient {
     guard let format = reader.format, !deliversItself else {
       return session.deliver(record, shard, isCurrent: true, self)
     }
+    guard format.includes(record) else { return true }
     beginOutput(of: reader)
     let encoder = edge.fanout[format].encoder
     let time = edge.time(of: record, shard)

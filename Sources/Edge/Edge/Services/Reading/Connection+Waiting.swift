@@ -124,6 +124,7 @@ extension Connection {
   }
 
   private func append(unstored record: RecordView, _ shard: ShardID, as format: EventFormat) {
+    guard format.includes(record) else { return }
     let rendered = edge.fanout[format]
     write { rendered.encoder.appendMessage(record, shard, at: record.time, isCurrent: false, into: &$0) }
     rendered.transport.deliveries += 1
@@ -173,7 +174,7 @@ extension Connection {
       let shard = message.shard
       message.withRecord { record in
         if let poll = reader.poll { return edge.polls.append(record, shard, isCurrent: false, to: poll, self) }
-        guard let format = reader.format else { return }
+        guard let format = reader.format, format.includes(record) else { return }
         if record.isUnstored { return append(unstored: record, shard, as: format) }
         let rendered = edge.fanout[format]
         if let index = newest.positions.firstIndex(where: { $0.shard == shard }) {

@@ -30,7 +30,7 @@ extension ReadingService {
   private func sharedAudience(_ format: EventFormat, for reader: Reader, _ connection: Connection) -> Audience? {
     let filters = Set(reader.filters).sorted { $0.bytes.precedes($1.bytes) }
     let load = FilterLoad(filters)
-    let weight = load.weight
+    let weight = load.weight + (format.selection?.weight ?? 0)
     guard makeRoom(forShapes: load, connection) else { return nil }
     if !edge.memory.covers(filters: weight, of: connection), !fanout.hasAudience(format, filters) {
       // The client may have left an audience for this one.
@@ -57,7 +57,7 @@ extension ReadingService {
   }
 
   func remove(_ audience: Audience) {
-    audienceWeight -= audience.filters.weight
+    audienceWeight -= audience.filters.weight + (audience.format.selection?.weight ?? 0)
     usedAudienceWeight = min(usedAudienceWeight, audienceWeight)
     edge.memory.release(audience)
     shapes.release(audience: audience.index)

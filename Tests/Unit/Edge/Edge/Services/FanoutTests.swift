@@ -82,6 +82,18 @@ final class FanoutTests {
     #expect(fanout.counters.writes == 2)
   }
 
+  @Test("Subscribers get only what their selection accepts, and share a stream if their selections are equal")
+  func selections() throws {
+    func only(_ text: String) -> EventFormat {
+      .sseUntilClose.selecting(MessageSelection(key: Bytes(text), weight: 0) { $0.payload.elementsEqual(text.utf8) })
+    }
+    for format in [only("x"), only("x"), only("y"), .sseUntilClose] { try subscribe("a", as: format) }
+    for payload in ["x", "y", "x"] { push("a", payload) }
+    flush()
+    #expect(received == ["xx", "xx", "y", "xyx"])
+    #expect(fanout.audienceCount == 3 && fanout.renderings == 3)
+  }
+
   @Test("A message is rendered once for each format, whatever the filters are")
   func renderedOnce() throws {
     #expect(try subscribe("a") === subscribe("a"))
