@@ -39,7 +39,7 @@ public struct RemoteAddress: Hashable, Sendable {
 
   public var withoutPort: RemoteAddress { RemoteAddress(high: high, low: low, port: 0) }
   /// One machine or household: an IPv4 address, or an IPv6 /64, within which a machine can choose any address.
-  package var machine: RemoteAddress { RemoteAddress(high: high, low: high == 0 ? low : 0, port: 0) }
+  public var machine: RemoteAddress { RemoteAddress(high: high, low: high == 0 ? low : 0, port: 0) }
 
   package var payer: Payer { withUnsafeBytes(of: (high, low)) { Payer(name: $0) } }
 

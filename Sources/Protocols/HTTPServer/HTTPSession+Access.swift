@@ -63,7 +63,7 @@ extension HTTPSession {
 
   /// Whether a page has sent the request that may not act as the browser's user. Browsers add cookies, passwords and
   /// certificates by themselves.
-  private var isForeignPage: Bool {
+  var isForeignPage: Bool {
     guard let origin = head.first(.origin) else { return !route.traits.contains(.isForPeople) && isFromOtherSite }
     return !http.settings.origins.allowsUserCredentials(
       origin: headSpan.text(origin), host: head.authority.map { headSpan.text($0) })
@@ -105,7 +105,7 @@ extension HTTPSession {
     return .success(token.map { .token($0) })
   }
 
-  private func cookieValue(_ name: String) -> Bytes? {
+  func cookieValue(_ name: String) -> Bytes? {
     guard let cookies = head.first(.cookie) else { return nil }
     let start = Array("\(name)=".utf8)
     for part in Array(headSpan.text(cookies).utf8).split(separator: UInt8(ascii: ";")) {
@@ -155,6 +155,8 @@ extension HTTPSession {
   func appendChallenge(into buffer: inout ByteBuffer) {
     if route.traits.contains(.isForPeople), edge.accessControl?.hasPasswords == true {
       HTTPFieldEncoder.field("WWW-Authenticate", "Basic realm=\"Tidings\", charset=\"UTF-8\"", into: &buffer)
+    } else if route.authenticator != nil, signInProblem != nil {
+      HTTPFieldEncoder.field("WWW-Authenticate", "Bearer realm=\"Tidings\", error=\"invalid_token\"", into: &buffer)
     } else {
       HTTPFieldEncoder.field("WWW-Authenticate", "Bearer realm=\"Tidings\"", into: &buffer)
     }

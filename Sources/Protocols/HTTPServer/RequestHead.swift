@@ -1,4 +1,4 @@
-internal import Core
+public import Core
 public import EdgeKit
 public import HTTP
 
@@ -11,6 +11,9 @@ public struct RequestHead {
   public var headSpan: RawSpan { @_lifetime(immortal) get { session.headSpan } }
 
   public func field(_ name: HTTPFieldName) -> String? { session.head.first(name).map { headSpan.text($0) } }
+
+  /// Nil also if the request comes from a page that may not act as the browser's user.
+  public func cookie(_ name: String) -> Bytes? { session.isForeignPage ? nil : session.cookieValue(name) }
 }
 
 extension Request {
