@@ -94,6 +94,9 @@ let modules: [Module] = [
     path: "Sources/Protocols/DurableStreams", kind: .plugin,
     imports: ["Core", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "Streams", "HTTP", "SSE", "HTTPServer"]),
   Module(
+    path: "Sources/Protocols/Mercure", kind: .plugin,
+    imports: ["Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Rosters", "HTTP", "SSE", "HTTPServer"]),
+  Module(
     path: "Sources/Protocols/MQTTServer", kind: .plugin,
     imports: [
       "Core", "Clocks", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Sessions", "SharedSubscriptions",
@@ -143,6 +146,7 @@ let modules: [Module] = [
     imports: [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft",
       "Replica", "Gossip", "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer",
+      "Mercure",
       "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "FeatureKit", "Consumers", "Presence",
       "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts", "ManagedAccess", "Inspection", "ClientAdmin",
       "Webhooks", "WebhookAPI",
@@ -272,6 +276,7 @@ let testTargets: [Target] =
     tests("Unit/Protocols/Codecs/SSE", ["SSE"]),
     tests("Unit/Protocols/Codecs/WebSocket", ["WebSocket", "HTTP"]),
     tests("Unit/Protocols/Codecs/MQTT", ["MQTT"]),
+    tests("Unit/Protocols/Mercure", ["Mercure"]),
     tests("Unit/Edge/Security", ["Security"]),
     tests("Unit/Edge/Access", ["Access", "Security"]),
     tests("Unit/Base/Feeds", ["Feeds"]),

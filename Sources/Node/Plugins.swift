@@ -10,6 +10,7 @@ internal import HTTPServer
 internal import Inspection
 internal import MQTTServer
 internal import ManagedAccess
+internal import Mercure
 internal import Presence
 internal import Redis
 internal import Sessions
@@ -48,6 +49,7 @@ extension NodeConfiguration {
       APIPlugin(),
       WebSocketPlugin(hasEcho: diagnostics),
       DurableStreamsPlugin(),
+      MercurePlugin(),
       MQTTPlugin(pluginValues),
       RedisPlugin(pluginValues),
       clientAdmin,

@@ -47,6 +47,7 @@ public final class SimulatedCluster {
   var streamWriters: [SimulatedStreamWriter] = []
   var streamReaders: [SimulatedStreamReader] = []
   private(set) var ticker: SimulatedTicker?
+  private(set) var mercure: SimulatedMercureClients?
   private(set) var outcasts: SimulatedOutcasts?
   private(set) var lodgers: SimulatedLodgers?
   let receiver: SimulatedReceiver?
@@ -111,6 +112,7 @@ public final class SimulatedCluster {
     streamWriters = (0..<plan.streamWriters).map { SimulatedStreamWriter(index: $0, seed: plan.seed) }
     streamReaders = streamWriters.map { SimulatedStreamReader(of: $0, seed: plan.seed) }
     operatorFiles.write(SimulatedUsers.secret, to: SimulationPlan.tokenSecretPath)
+    operatorFiles.write("{\(SimulatedMercureClients.application)}", to: SimulationPlan.applicationsPath)
     operatorFiles.write(SimulatedUsers.rules(admittingGuest: true), to: SimulationPlan.rulesPath)
     operatorFiles.write("the secret of the simulated cluster\n", to: SimulationPlan.secretPath)
   }
@@ -194,6 +196,10 @@ public final class SimulatedCluster {
     if let administrator { soon { administrator.performNextAction(self) } }
     if plan.hasPoller { soon { SimulatedPoller().poll(self) } }
     if plan.hasPipeliningProducer { soon { PipeliningProducer().begin(self) } }
+    if plan.hasMercure {
+      mercure = SimulatedMercureClients(seed: plan.seed)
+      soon { self.mercure?.performNextAction(self) }
+    }
     if plan.hasTicker {
       ticker = SimulatedTicker()
       soon { self.ticker?.begin(self) }

@@ -59,6 +59,7 @@ public struct SimulationPlan: Sendable {
   var hasPipeliningProducer = false
   /// Unstored messages, and subscribers that want only the newest ones.
   var hasTicker = false
+  var wantsMercure = false
   /// How many of the connections for plain HTTP use HTTP/2.
   var http2Percent = 0
   /// The mean time between two actions of an MQTT client.
@@ -197,6 +198,7 @@ public struct SimulationPlan: Sendable {
     hasHostileClient = draw.one(in: 4)
     hasPoller = draw.one(in: 3)
     hasTicker = seed % 3 == 1
+    wantsMercure = seed % 3 == 2
     managesClients = seed % 4 == 2
     hasWebhook = seed % 5 < 2
     http2Percent = draw(0, 30, 100)
@@ -319,12 +321,16 @@ public struct SimulationPlan: Sendable {
   /// Whether retention deletes messages that subscribers have not read yet.
   var hasShortRetention: Bool { retentionAge != nil || sizes.logBytes != nil }
 
+  /// Its pages need all updates when they reconnect, and cannot return to the time of a backup.
+  var hasMercure: Bool { wantsMercure && hasAccessRules && !hasShortRetention && !hasOperator }
+
   func shard(ofTopic topic: Int) -> Int { shardMap.shard(of: Bytes("t\(topic)")).index }
 
   /// The filter for all numbered topics. Those of durable streams and of scripts have several levels, so `+` does not
   /// select them.
   var wildcard: String {
     duration == .zero || lasting != nil || streamWriters > 0 || hasHostileClient || hasPipeliningProducer || hasTicker
+      || hasMercure
       ? "+" : "#"
   }
 
@@ -339,6 +345,7 @@ public struct SimulationPlan: Sendable {
   static let secretPath = "/etc/secret"
   static let rulesPath = "/etc/rules"
   static let tokenSecretPath = "/etc/token-secret"
+  static let applicationsPath = "/etc/applications"
   static let brokersName = "brokers"
 
   /// The options of `tidings serve`.
@@ -359,6 +366,7 @@ public struct SimulationPlan: Sendable {
         " --topic-retention "
         + shardMap.pools.map { "\($0.filter)=\(poolLimits):\($0.shardCount)shards" }.joined(separator: ",")
     }
+    if hasMercure { text += " --applications \(Self.applicationsPath)" }
     if managesClients { text += " --client-events stored" }
     if hasTicker { text += " --unstored n/rule,\(redisPrefix)n/redis/+" }
     if redisPrefix.isEmpty { text += " --redis-prefix none" }

@@ -131,6 +131,7 @@ struct Ledger {
     guard entry.kind == .record, !CheckedStream.isTopic(entry.topic), entry.topic.first != UInt8(ascii: "$") else {
       return nil
     }
+    if entry.topic.starts(with: SimulatedMercureClients.prefix.utf8) { return nil }
     committedCount += 1
     let message = SimulatedMessage(entry)
     if forbiddenMessages.contains(message.number) {

@@ -29,6 +29,7 @@ extension SimulatedCluster {
     try checkSubscriberCounts()
     try checkLags()
     try ticker?.checkLastMessages(self)
+    try mercure?.finish(self)
     try outcasts?.checkAllAreOut(self)
     try lodgers?.checkAllAreOut(self)
     if plan.managesClients { try checkClientList() }

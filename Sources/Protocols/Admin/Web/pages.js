@@ -3,7 +3,7 @@
 import { NONE, age, byId, bytes, count, element, many, payload, rate, request, send } from "/common.js";
 import { actions, address, ask, badge, button, clock, facts, field, link, list, small, title, when } from "/widgets.js";
 
-export const TRANSPORTS = { websocket: "WebSocket", sse: "SSE", ndjson: "NDJSON", longpoll: "long-poll", mqtt: "MQTT", redis: "Redis", webhook: "webhook", http: "HTTP" };
+export const TRANSPORTS = { websocket: "WebSocket", sse: "SSE", ndjson: "NDJSON", longpoll: "long-poll", mercure: "Mercure", mqtt: "MQTT", redis: "Redis", webhook: "webhook", http: "HTTP" };
 
 const segment = encodeURIComponent;
 const lines = (text) => text.split("\n").map((line) => line.trim()).filter(Boolean);
@@ -51,7 +51,7 @@ const clients = (parameters) => [
   list(CLIENTS, parameters, {
     hint: "Search by client, user or address",
     choices: {
-      transport: { "": "All transports", ...Object.fromEntries(["mqtt", "websocket", "sse", "ndjson", "redis"].map((name) => [name, TRANSPORTS[name]])) },
+      transport: { "": "All transports", ...Object.fromEntries(["mqtt", "websocket", "sse", "ndjson", "mercure", "redis"].map((name) => [name, TRANSPORTS[name]])) },
       behind: { "": "Behind or not", true: "Only those behind" },
     },
   }),

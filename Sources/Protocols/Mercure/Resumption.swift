@@ -1,0 +1,105 @@
+internal import Core
+internal import EdgeKit
+internal import Feeds
+
+/// Finds the offset after which a subscriber starts.
+///
+/// An ID that contains no cursor has a record in the index, which is a fixed number of topics. The records of a topic
+/// point to each other, so the search reads only those with the same hash, newest first. The index is replicated and
+/// expires like the updates, and its memory does not grow with the history.
+struct Resumption {
+  /// Gets nil if the update is unknown, or if some after it have expired. The subscriber then starts with the oldest.
+  typealias Completion = (Result<Offset?, Problem>) -> Void
+
+  private static let indexPage = 16
+  private static let pageBytes = 16 << 10
+  /// The records of an update follow its record in the index at once, or when its edge has repeated them to a new
+  /// leader. Those that are not there after this time were lost with their edge.
+  private static let longestRepetition = TimeSpan.seconds(600)
+
+  let client: Client
+  let shard: ShardID
+  let topics: HubTopics
+  let interest: Interest
+  let then: Completion
+
+  /// Without an ID, the subscriber starts with the next update.
+  func find(_ id: Bytes?) {
+    guard let id else { return read(from: .latest) { then(.success($0.upTo)) } }
+    if let cursor = EventID.cursor(in: id), cursor.cluster == client.context.settings.cluster {
+      return read(from: .after(cursor[shard]), bytes: 1) { then(.success($0.gap == nil ? cursor[shard] : nil)) }
+    }
+    if EventID.isOfPublisher(id.bytes) { searchIndex(for: id, before: nil) } else { then(.success(nil)) }
+  }
+
+  private func searchIndex(for id: Bytes, before: Offset?) {
+    let request = HistoryRequest(topic: topics.index(of: id), before: before, limit: Self.indexPage)
+    client.ask(shard, .history(request)) { result in
+      switch result {
+      case .success(.history(let reply)): examine(reply, for: id)
+      case .success: then(.failure(Problem(.unknownOutcome)))
+      case .failure(let problem): then(.failure(problem))
+      }
+    }
+  }
+
+  private func examine(_ reply: HistoryReply, for id: Bytes) {
+    switch reply.result {
+    case .failure(.positionGone): then(.success(nil))
+    case .failure(let error): then(.failure(Problem(error)))
+    case .success(let records):
+      var oldest: Offset?
+      var found: Entry?
+      // If a publisher has repeated an ID, the earlier update counts: a duplicate is better than a loss.
+      forEachRecord(in: records) { record in
+        oldest = record.offset
+        if record.has(id: id) { found = entry(record, id) }
+      }
+      if let found { return findUpdate(found, after: found.offset) }
+      if let oldest { return searchIndex(for: id, before: oldest) }
+      // A broker that is cut off may lack the update, and the subscriber would get the whole history again.
+      then(reply.isBehind ? .failure(Problem(.noQuorum)) : .success(nil))
+    }
+  }
+
+  private struct Entry {
+    let id: Bytes
+    let offset: Offset
+    let time: WallTime
+    /// Whether the subscriber receives this update.
+    let isWanted: Bool
+  }
+
+  private func entry(_ record: RecordView, _ id: Bytes) -> Entry {
+    Entry(id: id, offset: record.offset, time: record.time, isWanted: interest.wants(indexed: record))
+  }
+
+  /// Finds the very record that the subscriber has received, because other updates can lie between those of one.
+  private func findUpdate(_ entry: Entry, after offset: Offset) {
+    guard entry.isWanted else { return then(.success(entry.offset)) }
+    read(from: .after(offset)) { page in
+      var found: Offset?
+      var isOver = page.upTo >= page.committed
+      forEachRecord(in: page.pieces) { record in
+        if found == nil, record.has(id: entry.id), interest.accepts(record) { found = record.offset }
+        if record.time.milliseconds - entry.time.milliseconds > Self.longestRepetition.milliseconds { isOver = true }
+      }
+      if let found { return then(.success(found)) }
+      guard isOver else { return findUpdate(entry, after: page.upTo) }
+      then(page.isBehind ? .failure(Problem(.noQuorum)) : .success(entry.offset))
+    }
+  }
+
+  private func read(from start: ReadStart, bytes: Int = pageBytes, _ use: @escaping (ReadReply.Page) -> Void) {
+    client.read(ReadRequest(filters: interest.filters, start: start, maximumBytes: bytes), from: shard) { result in
+      switch result {
+      case .success(let page): use(page)
+      case .failure(let problem): then(.failure(problem))
+      }
+    }
+  }
+
+  private func forEachRecord(in pieces: [Bytes], _ body: (RecordView) -> Void) {
+    for piece in pieces { piece.withUnsafeBytes { for record in RecordSequence(trusting: $0) { body(record) } } }
+  }
+}

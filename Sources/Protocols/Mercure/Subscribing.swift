@@ -1,0 +1,78 @@
+internal import Core
+internal import EdgeKit
+internal import HTTP
+internal import HTTPServer
+internal import Reading
+
+/// `GET /.well-known/mercure`. The response begins when the start is known, so a subscriber that has its head misses no
+/// later update.
+struct Subscribing {
+  private static let lastEventFields = ["last_event_id", "lastEventID", "Last-Event-ID"]
+
+  private let request: Request
+  private let caller: Caller
+  private let stream: UpdateStream
+  private let shard: ShardID
+  private let interest: Interest
+  private let lastEventID: Bytes?
+  private let isFromBrowser: Bool
+
+  init(_ request: Request, by caller: Caller, _ stream: UpdateStream) throws(Problem) {
+    self.request = request
+    self.caller = caller
+    self.stream = stream
+    var form = try request.requestHead.query()
+    if request.head.method == .query {
+      try request.requireForm()
+      let body = request.body
+      try form.add(body.bytes)
+    }
+    shard = try caller.hub.shard(in: request.edge)
+    interest = try Interest(form, granted: caller.claims.selectors, in: caller.hub.topics)
+    let header = request.field(.lastEventID) ?? ""
+    lastEventID = header.isEmpty ? Self.lastEventFields.compactMap { form[$0] }.first : Bytes(header)
+    isFromBrowser = request.field(.secFetchSite) != nil || request.field(.origin) != nil
+  }
+
+  func run(_ subscriptions: ActiveSubscriptions) {
+    if request.options.isHead { return stream.begin(request) }
+    let client = request.client
+    let resumption = Resumption(client: client, shard: shard, topics: caller.hub.topics, interest: interest) { result in
+      switch result {
+      case .failure(let problem): fail(problem)
+      case .success(let offset):
+        subscriptions.add(interest.selectors, of: caller, client) { refusal in
+          do throws(Problem) {
+            if let refusal { throw refusal }
+            try begin(after: offset)
+          } catch {
+            subscriptions.clientEnded(client)
+            fail(error)
+          }
+        }
+      }
+    }
+    resumption.find(lastEventID)
+  }
+
+  private func begin(after offset: Offset?) throws(Problem) {
+    let cluster = request.edge.settings.cluster
+    let position = offset.map { Position(shard, $0) }
+    let start = position.map { ReadQuery.Start.cursor(Cursor(cluster: cluster, positions: [$0])) } ?? .earliest
+    let format = stream.format.selecting(interest.selection)
+    try request.client.subscribe(to: ReadQuery(filters: interest.filters, start: start), as: format, advancing: nil)
+    stream.begin(request, lastEventID: offset == nil ? EventID.earliest : lastEventID)
+    // With it, a page misses nothing if it is disconnected before its first update. Some libraries would report an
+    // empty update.
+    if isFromBrowser, lastEventID == nil, let position {
+      stream.send(id: EventID.of(position, in: cluster), to: request.client)
+    }
+  }
+
+  /// An `EventSource` gives up for good at any error, but connects again when a stream ends.
+  private func fail(_ problem: Problem) {
+    guard isFromBrowser, problem.kind == .unavailable else { return request.respond(problem) }
+    stream.begin(request)
+    stream.askToReconnect(request.client)
+  }
+}

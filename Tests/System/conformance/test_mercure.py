@@ -1,0 +1,225 @@
+"""The Mercure protocol, 0.x and 1.0."""
+
+import json
+import pathlib
+import tempfile
+import urllib.parse
+
+from harness.access import create_token
+from harness.mercure import HUB, PATH, PUBLISHER_KEY, SUBSCRIBER_KEY, bearer, configure, publisher_token, subscriber_token
+from harness.node import until
+from harness.node_test import NodeTest
+from harness.sse import SSEStream
+from harness.wire import ConnectionEnded
+
+FORM = {"Content-Type": "application/x-www-form-urlencoded"}
+SUBSCRIPTIONS = f"{PATH}/subscriptions"
+OTHER_KEY = "the key of the other application"
+HUBS = {
+    "shop": HUB | {"subscriptions": True},
+    "other": {"protocol": "mercure", "hosts": ["localhost"], "publisherKeys": [OTHER_KEY], "subscriberKeys": [OTHER_KEY], "audiences": ["other"]},
+}
+
+
+def quoted(text):
+    return urllib.parse.quote(text, safe="")
+
+
+def access_token(key, user, action, *topics, **more):
+    detail = {"type": "https://mercure.rocks/authorization-detail", "actions": [action], "topics": topics, **more}
+    return create_token(key.encode(), user, 600, authorization_details=[detail])
+
+
+class MercureTest(NodeTest):
+    @classmethod
+    def setUpClass(cls):
+        cls.folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        cls.options = configure(cls.folder, **HUBS)
+        super().setUpClass()
+
+    def post(self, headers=None, host="127.0.0.1", **fields):
+        headers = bearer(publisher_token("*")) if headers is None else headers
+        return self.fetch("POST", PATH, FORM | headers, urllib.parse.urlencode(fields, doseq=True), host=host)
+
+    def update(self, topic, data, **fields):
+        response = self.post(topic=topic, data=data, **fields)
+        self.assertEqual((response.status, response["Content-Type"]), (200, "text/plain; charset=utf-8"), response)
+        return response.body.decode()
+
+    def subscribe(self, headers=(), **query):
+        stream = self.enterContext(SSEStream(self.port, f"{PATH}?{urllib.parse.urlencode(query, doseq=True)}", headers, timeout=10))
+        self.assertEqual(stream.status, 200, stream.buffer)
+        return stream
+
+    def assert_receives(self, stream, *data):
+        self.assertEqual([stream.message()[2] for _ in data], list(data))
+
+    def test_fields(self):
+        """An event has the ID that its publisher was told, and the type, data and delay of its update."""
+        stream = self.subscribe(topic="a b+c#d^")
+        generated = self.update("a b+c#d^", "")
+        self.assertEqual(self.update("a b+c#d^", "one\n\n  two", id='id-["é"]', type="change", retry=7), 'id-["é"]')
+        self.assertEqual([stream.message(), stream.message(), stream.retry], [(generated, None, ""), ('id-["é"]', "change", "one\n\n  two"), 7])
+
+    def test_several_topics_and_privacy(self):
+        """An update arrives once, and a private one only if the token allows one of its topics: live, and from the history."""
+        cases = [
+            ({}, ["public"]),
+            (bearer(subscriber_token("/users/ann/{?topic}")), ["public", "for Ann"]),
+            ({"Cookie": f"mercureAuthorization={subscriber_token('/books/2')}"}, ["public", "for 2"]),
+            (bearer(subscriber_token("*")), ["public", "for Ann", "for 2"]),
+            ({"Cookie": f"mercureAuthorization={subscriber_token('*')}", "Sec-Fetch-Site": "cross-site"}, ["public"]),
+        ]
+        selectors = ["/books/{id}", "/books/2"]
+        streams = [self.subscribe(headers, topic=selectors) for headers, _ in cases]
+        self.update(["/authors/1", "/books/1", "/books/2", "/books/1"], "public")
+        self.update("/books/1?draft", "no expansion of the template")
+        self.update(["/books/1", "/users/ann/?topic=1"], "for Ann", private="")
+        self.update(["/books/1", "/books/2"], "for 2", private="on")
+        self.update("/books/1", "end")
+        for stream, (headers, expected) in zip(streams, cases):
+            self.assert_receives(stream, *expected, "end")
+            self.assert_receives(self.subscribe(headers, topic=selectors, lastEventID="earliest"), *expected, "end")
+
+    def test_resuming(self):
+        """A subscriber resumes after any ID, also that of another topic, and is told if the ID is unknown."""
+        ids = [self.update("elsewhere", "", id="of another topic"), self.update("r/1", "0"), self.update(["x", "r/1", "r/2"], "1"),
+               self.update("r/2", "2", id="own")]
+        self.update("r/1", "3")
+        for index, id in enumerate(ids):
+            for stream in self.subscribe({"Last-Event-ID": id}, topic="r/{n}", lastEventID="earliest"), self.subscribe(topic="r/{n}", last_event_id=id):
+                self.assertEqual((stream.response_head["Last-Event-ID"], stream.response_head["Mercure-Last-Event-ID"]), (id, id))
+                self.assert_receives(stream, *"0123"[index:])
+        for id in "unknown", "urn:tidings:nonsense", ids[1] + "00000":
+            stream = self.subscribe(topic="r/{n}", lastEventID=id)
+            self.assertEqual(stream.response_head["Last-Event-ID"], "earliest")
+            self.assert_receives(stream, *"0123")
+
+    def test_old_id(self):
+        """An ID is found behind many later ones with the same hash, and after a restart."""
+        cursor = self.node.json("/v1/events?topic=@shop/ids/%23")["cursor"]
+        self.update("old", "first", id="old")
+        entry, = self.node.json(f"/v1/events?topic=@shop/ids/%23&cursor={cursor}")["events"]
+        for _ in range(40):
+            self.publish(entry["topic"], "another")
+        self.update("old", "second")
+        self.node.kill()
+        self.node.start()
+        self.assert_receives(self.subscribe(topic="old", lastEventID="old"), "second")
+
+    def test_first_id_of_page(self):
+        """A page can resume before it has received an update."""
+        id = self.subscribe({"Sec-Fetch-Site": "same-origin"}, topic="early").wait_for_start().id
+        self.update("early", "missed")
+        self.assert_receives(self.subscribe({"Last-Event-ID": id}, topic="early"), "missed")
+
+    def test_other_protocols(self):
+        """Updates are messages of ordinary topics, in both directions."""
+        stream = self.subscribe(match="sensors/1#a")
+        cursor = self.node.publish("@shop/public/sensors/1^23a", b"21.5")["cursor"]
+        self.assertEqual(stream.message(), (f"urn:tidings:{cursor}", None, "21.5"))
+        self.update(["x", "sensors/2"], "19")
+        events = self.node.json(f"/v1/events?topic=@shop/public/sensors/%23&cursor={cursor}")["events"]
+        self.assertEqual([(event["topic"], event["data"]) for event in events], [("@shop/public/sensors/2", "19")])
+        self.assertTrue(self.node.json("/v1/clients?transport=mercure")["items"])
+
+    def test_publishing_with_cookie(self):
+        """A page publishes with its cookie, as Laravel Echo whispers, but only from an allowed origin and to its own topics."""
+        cookie = {"Cookie": f"__Secure-mercure_access_token={access_token(PUBLISHER_KEY, 'ann', 'publish', {'match': 'whisper'})}"}
+        page = cookie | {"Origin": "http://localhost:8000"}
+        self.assertEqual(self.post(page, topic="whisper").status, 200)
+        self.assert_problem(self.post(cookie, topic="whisper"), 401)
+        self.assert_problem(self.post(cookie | {"Origin": "https://evil.example"}, topic="whisper"), 403)
+        response = self.post(page, topic=["whisper", "channel"])
+        self.assert_problem(response, 403)
+        self.assertIn("insufficient_scope", response["WWW-Authenticate"])
+
+    def test_presence(self):
+        """The subscription API and its events answer the requests of Laravel Echo's presence channels."""
+        channel = "https://laravel.alt/echo/channel/presence-room"
+        pattern = f"{SUBSCRIPTIONS}/:match_type/{quoted(channel)}"
+
+        def join(user):
+            topics = {"match": channel}, {"match": pattern + "{/:subscriber}?", "match_type": "urlpattern"}
+            headers = bearer(access_token(SUBSCRIBER_KEY, user, "subscribe", *topics, payload={"user_id": user}))
+            return self.subscribe(headers, match=channel, match_urlpattern=f"{pattern}/:subscriber"), headers
+
+        (ann, headers), (bob, _) = join("ann"), join("bob")
+        listed = self.node.json(f"{SUBSCRIPTIONS}/exact/{quoted(channel)}", headers)["subscriptions"]
+        listed.sort(key=lambda each: each["payload"]["user_id"])
+        self.assertEqual([(each["match"], each["match_type"], each["payload"]["user_id"]) for each in listed],
+                         [(channel, "exact", "ann"), (channel, "exact", "bob")])
+        bob.close()
+        for expected in *listed, listed[1] | {"active": False}:
+            _, kind, data = ann.message()
+            self.assertEqual((kind, json.loads(data)), ("mercure", expected))
+        self.assertEqual([self.fetch("GET", each["id"], headers).status for each in listed], [200, 404])
+        self.assert_problem(self.fetch("GET", SUBSCRIPTIONS, headers), 403)
+        self.assert_problem(self.fetch("GET", SUBSCRIPTIONS), 401)
+
+    def test_subscriptions_of_version_0(self):
+        """The events after the ID of a list continue that list. They are private."""
+        headers = bearer(subscriber_token(SUBSCRIPTIONS + "{/topic}{/subscriber}"))
+        events = f"{SUBSCRIPTIONS}/{quoted('/v0/{id}')}/{{subscriber}}"
+        outsider = self.subscribe(bearer(subscriber_token("v0")), topic=[events, "v0"])
+        stream = self.subscribe(topic="/v0/{id}", authorization=subscriber_token(payload={"name": "Ann"}))
+        document = self.node.json(SUBSCRIPTIONS, headers)
+        own, = [each for each in document["subscriptions"] if each.get("topic") == "/v0/{id}"]
+        self.assertEqual((document["type"], own["type"], own["payload"]), ("Subscriptions", "Subscription", {"name": "Ann"}))
+        stream.close()
+        _, kind, data = self.subscribe(headers, topic=events, lastEventID=document["lastEventID"]).message()
+        self.assertEqual((kind, json.loads(data)), (None, own | {"active": False}))
+        self.update("v0", "end")
+        self.assert_receives(outsider, "end")
+
+    def test_hubs_are_apart(self):
+        """The host name chooses the hub, which has its own keys, topics and settings."""
+        stream = self.subscribe(topic="apart")
+        token = create_token(OTHER_KEY.encode(), None, 600, aud=["other"], mercure={"publish": ["*"]})
+        self.assertEqual(self.post(bearer(token), "localhost", topic="apart", data="other").status, 200)
+        self.assert_problem(self.post(bearer(token), topic="apart"), 401)
+        self.assert_problem(self.post(bearer(publisher_token("*", key=OTHER_KEY)), "localhost", topic="apart"), 401)
+        self.assert_problem(self.fetch("GET", f"{PATH}?topic=apart", host="localhost"), 401)
+        self.update("apart", "own")
+        self.assert_receives(stream, "own")
+
+    def test_end_of_access(self):
+        """A stream ends when its token expires, or when its key is removed."""
+        expiring = self.subscribe(bearer(subscriber_token("*", lifetime=2)), topic="keys")
+        staying = self.subscribe(bearer(subscriber_token("*")), topic="keys")
+        headers = bearer(subscriber_token("*", key="a further key for subscribers"))
+        configure(self.folder, **HUBS | {"shop": HUBS["shop"] | {"subscriberKeys": [SUBSCRIBER_KEY, "a further key for subscribers"]}})
+        until(lambda: self.fetch("GET", SUBSCRIPTIONS, headers).status == 200)
+        removed = self.subscribe(headers, topic="keys")
+        configure(self.folder, **HUBS)
+        for stream in expiring, removed:
+            self.assertRaises(ConnectionEnded, stream.message)
+        self.update("keys", "still here", private="on")
+        self.assert_receives(staying, "still here")
+
+    def test_bad_updates(self):
+        """A bad update is refused with its reason, and no part of it is stored."""
+        stream = self.subscribe(topic="bad")
+        for status, reason, fields in [
+            (400, "'topic'", {"topic": []}), (400, "100", {"topic": ["bad"] * 101}), (400, "one character", {"topic": ["bad", ""]}),
+            (400, "1024", {"topic": ["bad", "x" * 1024]}), (400, "'id'", {"id": "#1"}), (400, "'id'", {"id": "a\ndata: b"}),
+            (400, "'id'", {"id": "earliest"}), (400, "single line", {"type": "a\rb"}), (400, "reserved", {"type": "mercure"}),
+            (400, "'retry'", {"retry": "-1"}), (400, "UTF-8", {"data": b"\xff"}), (403, "Only the hub", {"topic": ["bad", f"https://a{SUBSCRIPTIONS}/a/b"]}),
+            (413, "fewer topics", {"topic": ["bad", *range(99)], "data": "x" * 30_000}),
+            (401, "Send a token", {"headers": {}}), (401, "signature", {"headers": bearer(publisher_token("*", key=SUBSCRIBER_KEY))}),
+            (403, "does not allow", {"headers": bearer(publisher_token())}),
+        ]:
+            self.assertIn(reason, self.assert_problem(self.post(**{"topic": "bad"} | fields), status)["detail"])
+        self.update("bad", "good")
+        self.assert_receives(stream, "good")
+
+    def test_bad_subscriptions(self):
+        """A bad selector or token is refused with its reason, which administrators see too."""
+        for query, reason in [("", "at least once"), ("topic=%7Ba", "not closed"), ("topic=%7Ba%7D%7Bb%7D", "slow"), ("matchRegexp=a", "unknown"),
+                              ("match_urlpattern=/(a)", "regular expressions"), ("&".join(f"match={n}" for n in range(401)), "400")]:
+            self.assertIn(reason, self.assert_problem(self.fetch("GET", f"{PATH}?{query}"), 400)["detail"])
+        for token, reason in (subscriber_token(lifetime=-1), "expired"), (subscriber_token("{"), "not closed"):
+            response = self.fetch("GET", f"{PATH}?topic=a", bearer(token))
+            self.assertIn(reason, self.assert_problem(response, 401)["detail"])
+            self.assertIn("invalid_token", response["WWW-Authenticate"])
+        self.assertIn(b"not closed", self.fetch("GET", "/v1/refusals").body)
