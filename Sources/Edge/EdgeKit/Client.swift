@@ -93,8 +93,11 @@ public protocol ClientCommands: ClientState {
   var isWaitingForTurn: Bool { get }
   /// The input that `receive` has not consumed.
   var undecodedBytes: Int { get }
-  /// Call this when `ClientStatus.heldBytes` has changed.
-  func countMemory()
+  /// Within `receive`: the protocol keeps nothing that precedes this offset of its input, usually the end of a message.
+  /// A negative offset lies in earlier input.
+  func releaseInput(upTo offset: Int)
+  /// See `reserve(_:in:)`.
+  func makeReservation(of bytes: Int) -> Reservation
 
   /// Replaces the client's timer.
   func setTimer(after span: TimeSpan)
@@ -156,7 +159,8 @@ public protocol ClientCommands: ClientState {
   /// and the size of its record.
   func publish(_ message: inout NewMessage) throws(Problem)
   /// Checks the user's limits once for the messages that `body` publishes, so that they do not cut a request in two.
-  /// This covers `RequestLimits.admittedMessages`. Each is charged, and passes all other checks.
+  /// This covers `RequestLimits.admittedMessages`. Each is charged, and passes all other checks. `body` can leave the
+  /// rest to `runInTurn`.
   func admitRequest(topic: Bytes, _ body: () throws(Problem) -> Void) throws(Problem)
   /// Why the user's limit `messages` admits no new request now, or nil. `publish` looks at it itself. The problem is
   /// not recorded yet.
@@ -259,6 +263,9 @@ extension ClientCommands {
     context.isAccessEnforced && !access.identity.isSignedIn && access.permissions == .nothing
   }
 
+  /// The limit for a message after decompression, which the edge cannot see.
+  public var largestMessage: Int { isStranger ? RequestLimits.strangerBytes : context.clusterSettings.maximumMessage }
+
   /// The owner of what the client creates now.
   public var owner: Owner { context.isAccessEnforced ? access.owner : .implicit }
 
@@ -278,7 +285,9 @@ extension ClientCommands {
       ? nil : accessProblem("You may not publish to this topic.", topic: Bytes(copying: topic))
   }
 
-  public func admitRequest(_ body: () throws(Problem) -> Void) throws(Problem) { try admitRequest(topic: Bytes(), body) }
+  public func admitRequest(_ body: () throws(Problem) -> Void) throws(Problem) {
+    try admitRequest(topic: Bytes(), body)
+  }
 
   /// Why the user's limits admit no request to publish, or nil.
   public func limitProblem(topic: Bytes) -> Problem? {
@@ -304,7 +313,9 @@ extension ClientCommands {
     return number
   }
 
-  public func read(_ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void) {
+  public func read(
+    _ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void
+  ) {
     ask(shard, .read(request)) { (result: Result<ShardReply, Problem>) in then(result.flatMap(\.page)) }
   }
 

@@ -96,7 +96,8 @@ final class BodyPublisher {
   private var hasRoom: Bool {
     waiting.count < BodyPublisher.maximumWaiting && unansweredBytes < RequestLimits.unansweredBytes
   }
-  var unfinishedBytes: Int { pending.count + events.heldBytes }
+  /// The beginning of a line or an event. Chunks do not outlast their turn.
+  var unpublishedBytes: Int { split == .chunks ? 0 : pending.count + events.heldBytes }
   var isComplete: Bool { hasEnded && waiting.isEmpty }
 
   // MARK: Splitting
@@ -249,7 +250,8 @@ final class BodyPublisher {
   ) {
     let topic = topic
     var message = NewMessage(
-      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, properties: properties.bytes, payload: payload.bytes)
+      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, properties: properties.bytes,
+      payload: payload.bytes)
     message.draft = draft
     message.number = number
     do {

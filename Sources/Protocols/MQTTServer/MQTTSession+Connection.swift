@@ -16,7 +16,9 @@ internal import WebSocket
 ///                            └─ subscribe ─▶ Reader ─▶ Audience (plain QoS 0), or parked and served individually
 /// ```
 extension MQTTSession: ClientProtocol {
-  var profile: ClientProfile { ClientProfile(mqtt.transport, traits: [.deliversItself, .waitsForRate], subscriber: self) }
+  var profile: ClientProfile {
+    ClientProfile(mqtt.transport, traits: [.deliversItself, .waitsForRate], subscriber: self)
+  }
 
   func status(of client: Client) -> ClientStatus {
     guard sessionName != nil else { return ClientStatus(name: channel.requestedIdentifier ?? Bytes()) }
@@ -72,10 +74,9 @@ extension MQTTSession: ClientProtocol {
     let consumed =
       framing == nil ? processInput(UnsafeRawBufferPointer(input).bytes, client) : decodeFrames(input, client)
     mqtt.traffic.bytesReceived += consumed
+    if framing == nil { client.releaseInput(upTo: consumed) }
     return consumed
   }
-
-  var unfinishedBytes: Int { framing == nil ? 0 : framing!.receiver.heldBytes + framing!.input.count }
 
   func isInputPaused(_ client: Client) -> Bool {
     channel.isPaused || client.isThrottled || isClosing

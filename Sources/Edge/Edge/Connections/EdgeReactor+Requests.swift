@@ -11,7 +11,8 @@ struct Question {
 }
 
 extension Connection {
-  func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<ShardReply, Problem>) -> Void) {
+  func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<ShardReply, Problem>) -> Void)
+  {
     if let problem = refusal(of: operation) { return then(.failure(problem)) }
     // An administrator must be able to revoke a user, whatever it has written itself.
     if access.limits.writes != nil, operation.featureValue?.effect == .writes, !isAdministrator,
@@ -50,7 +51,8 @@ extension Connection {
     case .history(let request): refusal(of: [Filter(request.topic)])
     case .owned: refusalUnlessAdministrator()
     case .feature: nil
-    case .publish, .unstored, .interest: Problem(.internalError, "A protocol must use 'publish' or 'subscribe' for this.")
+    case .publish, .unstored, .interest:
+      Problem(.internalError, "A protocol must use 'publish' or 'subscribe' for this.")
     }
   }
 
@@ -76,7 +78,15 @@ extension Connection {
   }
 
   func runInTurn(_ work: @escaping () -> Void) {
-    if edge.turns.admits(self) { edge.measured(work) } else { postpone(holding: 0, work) }
+    if edge.turns.admits(self) { return edge.measured(work) }
+    let publishing = edge.publishing
+    // The admission moves instead of being copied, so more steps do not get more messages.
+    let admitted = publishing.admitted?.connection == key ? publishing.admitted.take() : nil
+    postpone(holding: 0) {
+      publishing.admitted = admitted
+      work()
+      publishing.admitted = nil
+    }
   }
 
   private func postpone(holding bytes: Int, _ work: @escaping () -> Void) {

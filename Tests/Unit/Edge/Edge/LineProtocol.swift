@@ -41,7 +41,7 @@ final class LineProtocol: ClientProtocol {
   private let format: EventFormat
 
   init(_ transport: Transport, _ format: EventFormat) {
-    profile = ClientProfile(transport)
+    profile = ClientProfile(transport, traits: .keepsNoInput)
     self.format = format
   }
 

@@ -10,7 +10,12 @@ extension Connection {
   var socketCredentials: Credentials? { edge.sockets.credentials(of: socket) }
   var isAccessCurrent: Bool { edge.access.isCurrent(access) }
 
-  func signIn(with credentials: Credentials) -> SignInResult? { edge.access.signIn(self, with: credentials) }
+  func signIn(with credentials: Credentials) -> SignInResult? {
+    let result = edge.access.signIn(self, with: credentials)
+    if result == nil { awaitCredentialCheck() }
+    return result
+  }
+
   func use(_ access: ClientAccess) throws(Problem) {
     try edge.access.apply(access, to: self)
     if access.identity.isDevice { edge.registry.deviceSignedIn?(self) }
@@ -40,6 +45,7 @@ extension Connection {
     }
     if new.digest != nil { new.connections.insert(key) }
     if new.identity.expiresAt != old.identity.expiresAt { watchExpiry() }
+    watchSignIn()
   }
 
   /// Whether the client may still do what its protocol does for it outside of subscriptions.
