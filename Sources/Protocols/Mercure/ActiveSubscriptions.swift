@@ -54,11 +54,11 @@ final class ActiveSubscriptions: ClientAttachment {
   }
 
   private static func event(for change: RosterChange) -> RosterMessage? {
-    guard let name = SubscriptionName(change.topic, subscriber: change.key) else { return nil }
+    guard let name = SubscriptionName(roster: change.topic, subscriber: change.key) else { return nil }
     var properties = MessageProperties()
     properties.pairs = [(Bytes(Update.Property.topic.description), Bytes(name.id))]
     return RosterMessage(
-      topic: change.topic.bytes, type: name.isOfVersion1 ? Update.reservedType : Bytes(),
+      topic: change.topic, type: name.isOfVersion1 ? Update.reservedType : Bytes(),
       properties: properties.encoded,
       payload: .object { name.describe(isActive: change.after > 0, payload: change.value, to: &$0) })
   }
@@ -102,6 +102,6 @@ final class ActiveSubscriptions: ClientAttachment {
   }
 
   private static func describe(_ row: RosterRow, to json: inout JSONBuilder) {
-    SubscriptionName(row.topic, subscriber: row.key)?.describe(isActive: true, payload: row.value, to: &json)
+    SubscriptionName(roster: row.topic.bytes, subscriber: row.key)?.describe(isActive: true, payload: row.value, to: &json)
   }
 }

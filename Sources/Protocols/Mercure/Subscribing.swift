@@ -36,26 +36,31 @@ struct Subscribing {
 
   func run(_ subscriptions: ActiveSubscriptions) {
     if request.options.isHead { return stream.begin(request) }
-    let client = request.client
-    let resumption = Resumption(client: client, shard: shard, topics: caller.hub.topics, interest: interest) { result in
-      switch result {
+    let resumption = Resumption(client: request.client, shard: shard, topics: caller.hub.topics, interest: interest) {
+      guard request.isWaiting else { return }
+      switch $0 {
+      case .success(let offset): enter(subscriptions, startingAfter: offset)
       case .failure(let problem): fail(problem)
-      case .success(let offset):
-        subscriptions.add(interest.selectors, of: caller, client) { refusal in
-          do throws(Problem) {
-            if let refusal { throw refusal }
-            try begin(after: offset)
-          } catch {
-            subscriptions.clientEnded(client)
-            fail(error)
-          }
-        }
       }
     }
     resumption.find(lastEventID)
   }
 
+  private func enter(_ subscriptions: ActiveSubscriptions, startingAfter offset: Offset?) {
+    subscriptions.add(interest.selectors, of: caller, request.client) { refusal in
+      guard request.isWaiting else { return }
+      do throws(Problem) {
+        if let refusal { throw refusal }
+        try begin(after: offset)
+      } catch {
+        subscriptions.clientEnded(request.client)
+        fail(error)
+      }
+    }
+  }
+
   private func begin(after offset: Offset?) throws(Problem) {
+    guard !request.edge.isDraining else { throw Problem(.unavailable, "This node is draining. Connect to another one.") }
     let cluster = request.edge.settings.cluster
     let position = offset.map { Position(shard, $0) }
     let start = position.map { ReadQuery.Start.cursor(Cursor(cluster: cluster, positions: [$0])) } ?? .earliest

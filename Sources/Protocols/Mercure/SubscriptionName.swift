@@ -34,8 +34,8 @@ struct SubscriptionName {
   }
 
   /// Reads the topic of a roster.
-  init?(_ topic: Topic, subscriber: Bytes) {
-    let levels = topic.bytes.array.split(separator: .slash, maxSplits: 2)
+  init?(roster topic: Bytes, subscriber: Bytes) {
+    let levels = topic.array.split(separator: .slash, maxSplits: 2)
     self.init(path: levels.last ?? [])
     self.subscriber = subscriber
   }
