@@ -1,4 +1,5 @@
 // swift-tools-version: 6.2
+import Foundation
 import PackageDescription
 
 // The table of all modules, each after the modules that it uses. A module may import only the modules in its row. The
@@ -48,7 +49,7 @@ let modules: [Module] = [
     imports: ["Core", "Clocks", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
   Module(
     path: "Sources/Features/SubscriberCounts", kind: .plugin,
-    imports: ["Core", "Clocks", "Security", "Feeds", "EdgeKit", "FeatureKit"]),
+    imports: ["Core", "Security", "Feeds", "EdgeKit", "FeatureKit"]),
   Module(
     path: "Sources/Features/SharedSubscriptions", kind: .plugin,
     imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
@@ -65,6 +66,7 @@ let modules: [Module] = [
   Module(
     path: "Sources/Features/Webhooks", kind: .plugin,
     imports: ["Core", "JSON", "Feeds", "Reading", "EdgeKit", "FeatureKit", "COpenSSL"]),
+  Module(path: "Sources/Features/Rosters", kind: .plugin, imports: ["Core", "Feeds", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
@@ -106,21 +108,17 @@ let modules: [Module] = [
     path: "Sources/Protocols/Redis", kind: .plugin,
     imports: ["Core", "Security", "Access", "Feeds", "Reading", "EdgeKit", "SubscriberCounts"]),
   Module(
+    path: "Sources/Protocols/Pusher", kind: .plugin,
+    imports: [
+      "Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Rosters", "Webhooks", "HTTP", "WebSocket", "HTTPServer",
+      "COpenSSL",
+    ]),
+  Module(
     path: "Sources/Protocols/Admin", kind: .plugin,
     imports: [
       "Core", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Consumers", "Sessions", "SharedSubscriptions", "HTTP",
-      "SSE", "HTTPServer", "API", "CWeb", "ManagedAccess", "FeatureKit", "Inspection",
-    ]),
-  Module(
-    path: "Sources/Protocols/ClientAdmin", kind: .plugin,
-    imports: [
-      "Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Sessions", "ManagedAccess", "MQTT", "HTTP",
-      "HTTPServer", "API",
-    ]),
-  Module(
-    path: "Sources/Protocols/WebhookAPI", kind: .plugin,
-    imports: [
-      "Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Webhooks", "HTTP", "HTTPServer", "API",
+      "SSE", "HTTPServer", "API", "CWeb", "ManagedAccess", "FeatureKit", "Inspection", "Clocks", "Reading", "MQTT",
+      "Webhooks",
     ]),
   Module(
     path: "Sources/Broker/Replica", kind: .pure,
@@ -129,7 +127,7 @@ let modules: [Module] = [
     path: "Sources/Programs/Restore", kind: .pure,
     imports: [
       "Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions",
-      "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks",
+      "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks", "Rosters",
     ]),
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Raft", "Gossip", "Placement"]),
   Module(
@@ -141,22 +139,29 @@ let modules: [Module] = [
       "Core", "Hosting", "Feeds", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks",
       "FeatureKit",
     ]),
+  Module(path: "Sources/Node/Logging", kind: .pure, imports: ["Core", "Hosting", "JSON"]),
   Module(
-    path: "Sources/Node", kind: .pure,
+    path: "Sources/Node/Configuration", kind: .pure,
     imports: [
-      "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "Journal", "GroupLogs", "Raft",
-      "Replica", "Gossip", "Placement", "Sealing", "Wire", "Disks", "Links", "Broker", "EdgeKit", "Edge", "HTTPServer",
-      "Mercure",
-      "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "FeatureKit", "Consumers", "Presence",
-      "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts", "ManagedAccess", "Inspection", "ClientAdmin",
-      "Webhooks", "WebhookAPI",
+      "Core", "Hosting", "JSON", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Consumers", "Presence",
+      "SubscriberCounts", "SharedSubscriptions", "Sessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
+      "Rosters", "Pusher", "Mercure",
+      "Sealing", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Links",
+      "Broker", "Logging",
+    ]),
+  Module(
+    path: "Sources/Node/Node", kind: .pure,
+    imports: [
+      "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Gossip",
+      "Sealing", "Placement", "Journal", "GroupLogs", "Raft", "Edge", "HTTPServer", "Replica", "Wire", "Links", "Disks",
+      "Broker", "Logging", "Configuration",
     ]),
   Module(
     path: "Tests/World", kind: .pure,
     imports: [
       "Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs",
       "Disks", "Shard", "Feeds", "Reading", "Raft", "Sealing", "Links", "EdgeKit", "MQTTServer", "Replica", "Broker",
-      "Node", "Sessions", "CNGHTTP2",
+      "Logging", "Configuration", "Node", "Sessions", "CNGHTTP2", "COpenSSL",
     ]),
   Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
@@ -166,20 +171,22 @@ let modules: [Module] = [
   Module(
     path: "Sources/System/Server", kind: .shell,
     imports: [
-      "Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "EdgeKit", "Node", "Linux", "TLS",
+      "Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "EdgeKit", "Logging", "Configuration",
+      "Node", "Linux", "TLS",
       "Client", "SecureLinks",
-    ]), Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
-  Module(path: "Sources/Programs/Terminal", kind: .shell, imports: ["Core", "Node"]),
+    ]),
+  Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
+  Module(path: "Sources/Programs/Terminal", kind: .shell, imports: ["Core", "Configuration"]),
   Module(
     path: "Sources/Programs/tidings", kind: .program,
     imports: [
       "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access",
-      "Security", "Node", "Client", "Terminal",
+      "Security", "Logging", "Configuration", "Node", "Client", "Terminal",
       "Restore", "EdgeKit", "COpenSSL",
     ]),
   Module(
     path: "Sources/Programs/tidings-lab", kind: .program,
-    imports: ["Core", "Linux", "Node", "Terminal", "Bench", "World"]),
+    imports: ["Core", "Linux", "Configuration", "Terminal", "Bench", "World"]),
 ]
 
 let strict: [SwiftSetting] = [
@@ -239,7 +246,7 @@ let moduleTargets: [Target] = modules.map { module in
     name: module.name,
     dependencies: dependencies(module.imports),
     path: module.path,
-    exclude: module.name == "Admin" ? ["README.md", "Web"] : ["README.md"],
+    exclude: module.name == "Admin" ? ["README.md", "Clients/README.md", "Webhooks/README.md", "Web"] : ["README.md"],
     packageAccess: module.kind != .plugin,
     swiftSettings: settings)
 }
@@ -283,6 +290,7 @@ let testTargets: [Target] =
     tests("Unit/Edge/Reading", ["Reading", "Feeds"]),
     tests("Unit/Features/Sessions", ["Sessions", "SharedSubscriptions", "MQTT", "Feeds"]),
     tests("Unit/Features/ManagedAccess", ["ManagedAccess", "Access", "Security", "Feeds", "FeatureKit"]),
+    tests("Unit/Features/Webhooks", ["Webhooks"]),
     tests("Unit/Cluster/Gossip", ["Gossip"], isOptimised: true),
     tests("Unit/Cluster/Sealing", ["Sealing", "Gossip"]),
     tests("Unit/System/TLS", ["TLS", "Sealing", "COpenSSL"]),
@@ -291,7 +299,7 @@ let testTargets: [Target] =
     tests("Unit/Broker/GroupLogs", ["GroupLogs", "Journal"], isOptimised: true),
     tests("Unit/Cluster/Raft", ["Raft"], exclude: ["Scenarios"], isOptimised: true),
     tests("Unit/Broker/Shard", ["Shard", "Feeds"] + features),
-    tests("Unit/Features/Presence", ["Presence", "Feeds"]),
+    tests("Unit/Features/Presence", ["Presence", "Feeds", "FeatureKit"]),
     tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "Feeds", "Placement"] + features),
     tests("Unit/Cluster/Wire", ["Wire", "Feeds", "Journal", "Raft", "Replica", "Placement"] + features),
     tests("Scenarios", ["World"]),
@@ -306,24 +314,40 @@ let testTargets: [Target] =
         "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin",
         "Access", "Clocks", "HTTP", "JSON", "MQTT",
         "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting",
-        "Linux", "Consumers", "SharedSubscriptions", "Streams", "SubscriberCounts", "Inspection",
+        "Linux", "Consumers", "SharedSubscriptions", "Streams", "SubscriberCounts", "Inspection", "FeatureKit",
       ]),
     tests(
       "Unit/Node",
-      ["Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting", "Linux", "Security", "Server"]),
+      [
+        "Logging", "Configuration", "Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting",
+        "Linux", "Security", "Server",
+      ]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
     tests("Unit/Programs/Bench", ["Bench", "JSON"]),
     tests("Unit/Tidy", []),
   ]
 
+/// Returns the target if it has tests of this module, without its other tests.
+///
+/// A plug-in is tested inside an edge, a replica or a shard, with their harnesses. A target for each pair would
+/// lengthen every build, so its tests are in the folder `Plugins/<name>` of theirs.
+func narrow(_ target: Target, to module: String) -> Target? {
+  if target.name == "About" + module { return target }
+  let files = FileManager.default.subpaths(atPath: "\(Context.packageDirectory)/\(target.path!)") ?? []
+  guard files.contains("Plugins/\(module)") else { return nil }
+  target.exclude += files.filter { $0.hasSuffix("Tests.swift") && !$0.hasPrefix("Plugins/\(module)/") }
+  return target
+}
+
 @MainActor func targets() -> [Target] {
   let all = cTargets + moduleTargets + testTargets
   guard let chosenModule else { return all }
-  guard let tests = testTargets.first(where: { $0.name == "About" + chosenModule }) else {
+  let tests = testTargets.compactMap { narrow($0, to: chosenModule) }
+  guard !tests.isEmpty else {
     fatalError("TIDINGS_MODULE=\(chosenModule): this module does not exist or has no tests")
   }
-  var wanted: Set<String> = [tests.name]
-  for dependency in tests.dependencies {
+  var wanted = Set(tests.map(\.name))
+  for dependency in tests.flatMap(\.dependencies) {
     if case .byNameItem(let name, _) = dependency { wanted.formUnion(closure(of: name)) }
   }
   return all.filter { wanted.contains($0.name) }

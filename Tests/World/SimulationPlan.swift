@@ -339,6 +339,9 @@ public struct SimulationPlan: Sendable {
     filter.map { $0 == "#" ? "%23" : $0 == "+" ? "%2B" : "\($0)" }.joined()
   }
 
+  /// They need keys, and their topic must not reach the subscribers of the ledger's topics.
+  var pusherClients: Int { hasAccessRules && wildcard == "+" ? members : 0 }
+
   // MARK: The configuration of a node
 
   static let dataPath = "/data"
@@ -356,6 +359,7 @@ public struct SimulationPlan: Sendable {
       --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --redis \(machine.address(.redis))
       """
     text += hasAccessRules ? " --access \(Self.rulesPath) --jwt-secret-file \(Self.tokenSecretPath)" : " --auth none"
+    if hasAccessRules { text += " --applications \(Self.applicationsPath)" }
     if machine.isBroker { text += " " + brokerOptions }
     // Edges learn these from the brokers.
     if machine.isBroker, !shardMap.prefixes.isEmpty {
@@ -366,7 +370,6 @@ public struct SimulationPlan: Sendable {
         " --topic-retention "
         + shardMap.pools.map { "\($0.filter)=\(poolLimits):\($0.shardCount)shards" }.joined(separator: ",")
     }
-    if hasMercure { text += " --applications \(Self.applicationsPath)" }
     if managesClients { text += " --client-events stored" }
     if hasTicker { text += " --unstored n/rule,\(redisPrefix)n/redis/+" }
     if redisPrefix.isEmpty { text += " --redis-prefix none" }

@@ -135,6 +135,10 @@ public protocol ClientCommands: ClientState {
   /// Verifies the proof of a `TopicGrant`. The client holds the grant until it expires or is revoked, or the client
   /// becomes another user. Another grant for the same topic replaces it. Without access control, the result is nil.
   @discardableResult func present(grant token: Bytes) throws(Problem) -> TopicGrant?
+  /// Holds a grant that comes from an `ApplicationProof`, in the same way.
+  func hold(_ grant: TopicGrant) throws(Problem)
+  /// Call this only when the client no longer uses the topic.
+  func dropGrant(for topic: Topic)
   /// Whether a `TopicGrant` of the client allows this. `allows` asks the rules and the token too.
   func holdsGrant(_ action: Permissions.Action, _ topic: RawSpan) -> Bool
   /// For a protocol in which each request brings its own grants.
@@ -191,6 +195,10 @@ public protocol ClientCommands: ClientState {
   /// What a client outside of a shared stream has been sent. With `onlyKnown`, subscriptions that do not know their
   /// start yet are left out.
   func positions(onlyKnown: Bool) -> [Position]
+  /// With `deliversItself`: messages with this `RecordDraft.publisher` always come to `deliver`, so that the protocol can
+  /// keep them from their sender while it shares a stream. Returns false if the number is in use. Release it at the end.
+  func claim(publisher: UInt32) -> Bool
+  func release(publisher: UInt32)
   /// Counts a message that the protocol has delivered itself.
   func countDelivery(of record: RecordView)
 

@@ -50,6 +50,7 @@ public final class Registry {
   }
 
   public unowned(unsafe) let edge: EdgeContext
+  public let leaders: Leaders
   public var listeners: [ListenerProtocol: Listener] = [:]
   /// Requests to the shards. They are sent before the publishes of the turn.
   public var requests: [Batch] = []
@@ -86,6 +87,7 @@ public final class Registry {
   package init(_ edge: EdgeContext, _ authority: any NodeAuthority) {
     self.edge = edge
     self.authority = authority
+    leaders = Leaders(edge)
   }
 
   /// Most plug-ins do not need this. `PluginAPITests` lists those that call it, each with its reason.

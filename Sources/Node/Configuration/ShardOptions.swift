@@ -8,11 +8,11 @@ public struct ShardOptions: Sendable {
   /// at least one.
   private static let defaultShardsPerRule = 4
 
-  private(set) var count: Int?
-  private(set) var prefixes: [Filter]?
-  private(set) var rules: [RetentionRule]?
+  package private(set) var count: Int?
+  package private(set) var prefixes: [Filter]?
+  package private(set) var rules: [RetentionRule]?
 
-  init() {}
+  package init() {}
 
   public init(_ arguments: Arguments) throws(UsageError) {
     for name in ["shards", "shard-by", "topic-retention"] {
@@ -21,7 +21,7 @@ public struct ShardOptions: Sendable {
   }
 
   /// Changes nothing if the text is wrong, or does not fit the other options.
-  mutating func set(_ name: String, to text: String, at location: String) throws(UsageError) {
+  package mutating func set(_ name: String, to text: String, at location: String) throws(UsageError) {
     let parts = text == "none" ? [] : NodeConfiguration.splitList(text)
     var changed = self
     switch name {
@@ -58,13 +58,13 @@ public struct ShardOptions: Sendable {
 }
 
 /// One rule of `--topic-retention`, such as `chat/#=365d:10GiB:100MiB/user:8shards`.
-struct RetentionRule: Sendable {
+package struct RetentionRule: Sendable {
   /// The limits of a rule that has those of `--retention`.
   static let withoutLimits = "default"
 
-  let filter: Filter
-  private(set) var retention = ClusterSettings.Limits()
-  private(set) var shardCount: Int?
+  package let filter: Filter
+  package private(set) var retention = ClusterSettings.Limits()
+  package private(set) var shardCount: Int?
 
   init(_ text: String, at location: String) throws(UsageError) {
     let hint = "write a topic filter and its limits: chat/#=365d, or chat/#=365d:10GiB:100MiB/user:8shards"

@@ -34,6 +34,10 @@ public final class Route {
   /// access control. With nil, the client is not signed in. A problem is recorded, and is the response.
   public typealias Authenticator = (RequestHead) throws(Problem) -> Credentials?
 
+  /// The commands of administrators are no messages, so they can have this size however low `max-message` is. It is
+  /// several times what all settings can need.
+  public static let adminBodyBytes = 64 << 10
+
   let methods: [HTTPMethod]
   let traits: Traits
   let privilege: Permissions.Privilege?
@@ -66,6 +70,8 @@ public final class Route {
       $0[path].starts(with: prefix) && $0[name.upperBound..<path.upperBound].elementsEqual(suffix ?? [])
     } ? name : nil
   }
+
+  var bodyAllowance: Int { privilege == .admin ? Self.adminBodyBytes : 0 }
 
   /// Of several patterns that match, the longest counts.
   var patternLength: Int { prefix.count + (suffix?.count ?? 0) }

@@ -287,7 +287,8 @@ extension MQTTSession {
     message.draft = draft
     message.encode(key: key.bytes, into: &record)
     if access.identity.isSignedIn {
-      AbsentSender(access.identity, password: access.password, topic: will.topic.text).encode(into: &record)
+      let sender = AbsentSender(access.identity, password: access.password, topic: will.topic.text)
+      record.append(sender.encodedWithinLimits())
     }
     return SessionWill(record: record.freeze(), delay: will.properties.willDelay ?? 0)
   }

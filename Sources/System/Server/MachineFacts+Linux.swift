@@ -1,9 +1,10 @@
+public import Configuration
 internal import Core
 internal import Disks
 internal import Glibc
 internal import Hosting
 internal import Linux
-public import Node
+internal import Node
 
 extension MachineFacts {
   /// Collects the facts without changing anything.

@@ -3,7 +3,7 @@
 import { NONE, age, byId, bytes, count, element, many, payload, rate, request, send } from "/common.js";
 import { actions, address, ask, badge, button, clock, facts, field, link, list, small, title, when } from "/widgets.js";
 
-export const TRANSPORTS = { websocket: "WebSocket", sse: "SSE", ndjson: "NDJSON", longpoll: "long-poll", mercure: "Mercure", mqtt: "MQTT", redis: "Redis", webhook: "webhook", http: "HTTP" };
+export const TRANSPORTS = { websocket: "WebSocket", sse: "SSE", ndjson: "NDJSON", longpoll: "long-poll", mqtt: "MQTT", redis: "Redis", pusher: "Pusher", mercure: "Mercure", webhook: "webhook", http: "HTTP" };
 
 const segment = encodeURIComponent;
 const lines = (text) => text.split("\n").map((line) => line.trim()).filter(Boolean);
@@ -51,7 +51,7 @@ const clients = (parameters) => [
   list(CLIENTS, parameters, {
     hint: "Search by client, user or address",
     choices: {
-      transport: { "": "All transports", ...Object.fromEntries(["mqtt", "websocket", "sse", "ndjson", "mercure", "redis"].map((name) => [name, TRANSPORTS[name]])) },
+      transport: { "": "All transports", ...Object.fromEntries(["mqtt", "websocket", "sse", "ndjson", "redis", "pusher", "mercure"].map((name) => [name, TRANSPORTS[name]])) },
       behind: { "": "Behind or not", true: "Only those behind" },
     },
   }),
@@ -500,12 +500,13 @@ const changeSetting = (name, { version, settings }) => ask(`Change ${name}`, MEA
   fields: field("Value", "value", { value: settings[name], required: true }), verb: "Review",
   run: async ({ value }) => {
     const post = (parameters) => request("POST", "/v1/settings", { version, ...parameters }, { json: { [name]: value.trim() } });
-    const { changes, deletes } = await post({ "dry-run": true });
+    const { changes, deletes, risk } = await post({ "dry-run": true });
     if (changes.length === 0) throw new Error("This is the current value.");
-    const isDangerous = deletes > 0;
-    return () => ask(`Change ${name}?`, isDangerous ? `This deletes about ${many(deletes, "message")}, and cannot be undone.` : "All nodes use it within seconds.", {
+    const warning = deletes > 0 ? `This deletes about ${many(deletes, "message")}, and cannot be undone.` : risk && `Be careful: ${risk}.`;
+    const isDangerous = warning !== undefined;
+    return () => ask(`Change ${name}?`, warning ?? "All nodes use it within seconds.", {
       fields: changes.map(({ name, from, to }) => payload(`${name}: ${from} → ${to}`)),
-      verb: isDangerous ? "Apply and delete" : "Apply", isDangerous, run: () => post({ confirm: isDangerous || undefined }), done: `Changed ${name}.`,
+      verb: deletes > 0 ? "Apply and delete" : "Apply", isDangerous, run: () => post({ confirm: isDangerous || undefined }), done: `Changed ${name}.`,
     });
   },
 });

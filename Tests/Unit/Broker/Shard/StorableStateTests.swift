@@ -46,7 +46,7 @@ private struct CommandSource {
   }
 
   mutating func sessionChange() -> SessionChange {
-    let owner = SessionOwner(high: 1, low: UInt64(random.below(2)))
+    let owner = EdgeIdentity(UInt64(random.below(2)))
     switch random.below(7) {
     case 0, 1:
       var will = ByteBuffer()
@@ -96,7 +96,9 @@ private struct CommandSource {
   func reachableStates() throws {
     let seed = UInt64.random(in: 0...UInt64.max)
     var source = CommandSource(random: SeededGenerator(seed: seed))
-    var (log, state, refused) = (LogWriter(), ShardState(tables: .ofFeatures), 0)
+    var log = LogWriter()
+    var state = ShardState(tables: .ofFeatures)
+    var refused = 0
     for step in 0..<600 {
       var entry = CommandEntry()
       for _ in 0..<3 where entry.add(try source.command(), for: state.tables) != nil { refused += 1 }

@@ -1,0 +1,75 @@
+internal import Core
+internal import Feeds
+
+/// Sends the requests of one reactor's edge to the right broker.
+final class EdgeRouting {
+  private var router: ShardRouter
+  private var output = RouterOutput()
+  private let send: (RoutedSend) -> Void
+
+  init(
+    of identity: EdgeIdentity, shards: Int, settings: RouterSettings, seed: UInt64, send: @escaping (RoutedSend) -> Void
+  ) {
+    router = ShardRouter(of: identity, shards: shards, settings: settings, seed: seed)
+    self.send = send
+  }
+
+  var hasReachableBroker: Bool { router.hasReachableBroker }
+
+  var needsFlush: Bool { router.needsFlush }
+
+  var heldBytes: Int { router.heldBytes }
+
+  var counters: RouterCounters { router.counters }
+
+  func submit(_ shard: ShardID, _ request: ShardRequest, at now: Instant) {
+    router.submit(shard, request, at: now, into: &output)
+    collectOutput()
+  }
+
+  func receive(_ replies: [ShardReply], from broker: NodeID, at now: Instant) {
+    for reply in replies { router.receive(reply, from: broker, at: now, into: &output) }
+    collectOutput()
+  }
+
+  func pausePages(_ isPaused: Bool) { router.pausePages(isPaused) }
+
+  func brokerConnected(_ broker: NodeID) { router.brokerConnected(broker) }
+
+  func brokerDisconnected(_ broker: NodeID, at now: Instant) {
+    router.brokerDisconnected(broker, at: now, into: &output)
+    collectOutput()
+  }
+
+  func setLeader(_ leader: NodeID, of shard: ShardID, at now: Instant) {
+    router.setLeader(leader, of: shard, at: now, into: &output)
+    collectOutput()
+  }
+
+  func tick(at now: Instant) {
+    router.tick(at: now, into: &output)
+    collectOutput()
+  }
+
+  func flush(at now: Instant) {
+    router.flush(at: now, into: &output)
+    collectOutput()
+  }
+
+  /// Moves the replies for the edge into an empty array, whose memory is used for the next ones.
+  func moveReplies(into replies: inout [ShardReply]) { swap(&replies, &output.replies) }
+
+  func removeTopic(ofRefused ticket: Ticket) -> Bytes? { output.refusedTopics.removeValue(forKey: ticket) }
+
+  var hasReplies: Bool { !output.replies.isEmpty }
+
+  private func collectOutput() {
+    guard !output.sends.isEmpty else { return }
+    // Sending can produce more output within the same call.
+    var sends: [RoutedSend] = []
+    swap(&sends, &output.sends)
+    for each in sends { send(each) }
+    sends.clear()
+    if output.sends.isEmpty { output.sends = sends }
+  }
+}

@@ -1,0 +1,46 @@
+import Client
+import Configuration
+import Core
+import JSON
+import Terminal
+
+extension TopicsCommand {
+  /// Deletes all messages and current values of the topics that match.
+  static var delete: Action {
+    let options = [
+      OptionDescription(switch: "dry-run", "only print the topics"),
+      OptionDescription(switch: "yes", letter: "y", "do not ask"),
+    ]
+    return Action("delete", "FILTER…", options: options, run: deleteTopics)
+  }
+
+  /// How many topics the question names.
+  private static let namedTopics = 10
+
+  private static func deleteTopics(_ arguments: Arguments, _ filters: [String]) throws -> Int32 {
+    let deletion = TopicDeletion(client: try NodeConnection.client(arguments))
+    let topics = try deletion.topics(matching: filters)
+    if arguments.has("dry-run") {
+      for topic in topics { Output.result(topic.printable() + "\n", arguments) { $0.member("topic", topic) } }
+      return ExitCode.ok
+    }
+    if Console.isInteractive, !arguments.has("yes"), !topics.isEmpty {
+      let size = try deletion.size(of: filters).map {
+        "up to \(ValueText.counted($0.messages, "message")) (\(ByteSize.rounded($0.bytes)))"
+      }
+      for topic in topics.prefix(namedTopics) { Console.printNotice("  " + topic.printable()) }
+      if topics.count > namedTopics { Console.printNotice("  and \(topics.count - namedTopics) more") }
+      guard
+        Console.confirm(
+          "Delete \(ValueText.counted(topics.count, "topic")) with \(size ?? "all their messages")? You cannot undo this."
+        )
+      else {
+        Console.printNotice("nothing was deleted")
+        return ExitCode.failed
+      }
+    }
+    var count = 0
+    for topic in topics { if try deletion.delete(topic) { count += 1 } }
+    return Output.done("\(ValueText.counted(count, "topic")) deleted", arguments) { $0.member("deleted", count) }
+  }
+}
