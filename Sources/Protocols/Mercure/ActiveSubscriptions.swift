@@ -84,7 +84,9 @@ final class ActiveSubscriptions: ClientAttachment {
     let isOfVersion1 = name?.isOfVersion1 ?? caller.claims.isOfVersion1
     let respond = request.onSuccess { (roster: Roster) throws(Problem) in
       let single = roster.rows.first { $0.key == name?.subscriber }
-      guard single != nil || name?.subscriber == nil else { throw Problem(.notFound, "This subscription is not active.") }
+      guard single != nil || name?.subscriber == nil else {
+        throw Problem(.notFound, "This subscription is not active.")
+      }
       let last = EventID.of(Position(shard, roster.offset), in: request.edge.settings.cluster)
       let document = Bytes.object { json in
         json.member(isOfVersion1 ? "last_event_id" : "lastEventID", text: last)
@@ -102,6 +104,7 @@ final class ActiveSubscriptions: ClientAttachment {
   }
 
   private static func describe(_ row: RosterRow, to json: inout JSONBuilder) {
-    SubscriptionName(roster: row.topic.bytes, subscriber: row.key)?.describe(isActive: true, payload: row.value, to: &json)
+    SubscriptionName(roster: row.topic.bytes, subscriber: row.key)?.describe(
+      isActive: true, payload: row.value, to: &json)
   }
 }

@@ -54,7 +54,9 @@ enum EventID {
 extension RecordView {
   func has(id: Bytes) -> Bool {
     var isFound = false
-    MessageProperties.forEachValue(named: Update.Property.id, in: self) { if $0.isSame(as: id.bytes) { isFound = true } }
+    MessageProperties.forEachValue(named: Update.Property.id, in: self) {
+      if $0.isSame(as: id.bytes) { isFound = true }
+    }
     return isFound
   }
 }

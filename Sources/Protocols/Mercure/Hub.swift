@@ -58,7 +58,8 @@ struct Hub: ApplicationSettings {
     let shards = edge.settings.shardMap.shards(of: topics.all)
     guard shards.count == 1 else {
       throw Problem(
-        .internalError, "A retention rule covers only a part of '\(topics.all)'. A Mercure hub needs one for all of it.")
+        .internalError, "A retention rule covers only a part of '\(topics.all)'. A Mercure hub needs one for all of it."
+      )
     }
     return shards[0]
   }

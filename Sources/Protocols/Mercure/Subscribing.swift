@@ -60,7 +60,9 @@ struct Subscribing {
   }
 
   private func begin(after offset: Offset?) throws(Problem) {
-    guard !request.edge.isDraining else { throw Problem(.unavailable, "This node is draining. Connect to another one.") }
+    guard !request.edge.isDraining else {
+      throw Problem(.unavailable, "This node is draining. Connect to another one.")
+    }
     let cluster = request.edge.settings.cluster
     let position = offset.map { Position(shard, $0) }
     let start = position.map { ReadQuery.Start.cursor(Cursor(cluster: cluster, positions: [$0])) } ?? .earliest

@@ -53,12 +53,15 @@ struct SelectorList {
   var isEmpty: Bool { all.isEmpty }
   var weight: Int { all.flatMap(\.patterns).reduce(0) { $0 + $1.weight } }
   /// The same for equal lists, in any order. No selector contains a line break.
-  var key: Bytes { Bytes(joining: all.map { Bytes("\($0.kind.rawValue) \($0.text.text)\n") }.sorted { $0.precedes($1) }) }
+  var key: Bytes {
+    Bytes(joining: all.map { Bytes("\($0.kind.rawValue) \($0.text.text)\n") }.sorted { $0.precedes($1) })
+  }
 
   mutating func add(_ selector: TopicSelector) throws(TopicError) {
     patternCount += selector.patterns.count
     guard patternCount <= MercureLimits.patterns else {
-      throw TopicError("there are more than \(MercureLimits.patterns) selectors; one with variables counts several times")
+      throw TopicError(
+        "there are more than \(MercureLimits.patterns) selectors; one with variables counts several times")
     }
     byteCount += selector.text.count
     guard byteCount <= MercureLimits.selectorBytes else {

@@ -40,7 +40,8 @@ struct Update {
   }
 
   static func isDelay(_ text: RawSpan) -> Bool {
-    (1...MercureLimits.retryDigits).contains(text.byteCount) && text.endOfRun(from: 0, \.isDecimalDigit) == text.byteCount
+    (1...MercureLimits.retryDigits).contains(text.byteCount)
+      && text.endOfRun(from: 0, \.isDecimalDigit) == text.byteCount
   }
 
   /// Whether the topic is below the hub's own path, with any scheme and host.

@@ -12,7 +12,9 @@ struct TopicSelectorTests {
     for name in matches + others {
       let topic = Bytes(name)
       let isMatch = selector.matches(topic.bytes)
-      let isFound = try hub.topic(topic, in: .public).bytes.withUnsafeBytes { own in filters.contains { $0.matches(own) } }
+      let isFound = try hub.topic(topic, in: .public).bytes.withUnsafeBytes { own in
+        filters.contains { $0.matches(own) }
+      }
       #expect(isMatch == matches.contains(name), "\(text) and \(name)")
       #expect(isFound || !isMatch, "\(filters) lack \(name)")
     }
@@ -22,7 +24,8 @@ struct TopicSelectorTests {
   func templates() throws {
     try check(.template, "*", matches: ["a", "/", "a/b#c"], not: [])
     try check(.template, "a+b#c^}", matches: ["a+b#c^}"], not: ["a", "a+b#c^}d"])
-    try check(.template, "/b/{id}", matches: ["/b/1", "/b/a%2Fb", "/b/", "/b/{id}"], not: ["/b", "/b/1/2", "/b/1?a=b"])
+    try check(
+      .template, "/b/{id}", matches: ["/b/1", "/b/a%2Fb", "/b/", "/b/{id}"], not: ["/b", "/b/1/2", "/b/1?a=b"])
     try check(.template, "/{a}/x{b}.json", matches: ["/1/x2.3.json"], not: ["/1/2.json", "/1/x.jso", "/1/x2.jsonp"])
     try check(.template, "/u/1/{?topic}", matches: ["/u/1/", "/u/1/?topic=%2Fb"], not: ["/u/1/x", "/u/1/?other=1"])
     try check(.template, "/s{?a,b}", matches: ["/s?a=1&b=2", "/s?b=2"], not: ["/s&b=2"])
@@ -36,8 +39,10 @@ struct TopicSelectorTests {
     try check(.urlPattern, "/b/:id", matches: ["/b/a:b", "/b/1?a=/", "/b/1#x"], not: ["/b/", "/b/1/2"])
     try check(.urlPattern, "/b/:id?", matches: ["/b", "/b/1"], not: ["/b/"])
     try check(.urlPattern, "/b/:rest+", matches: ["/b/1/2"], not: ["/b"])
-    try check(.urlPattern, "/:type/a%2Fb{/:who}?", matches: ["/x/a%2Fb", "/x/a%2Fb/y"], not: ["/x/a%2Fbc", "/x/a%2Fb/y/z"])
-    try check(.urlPattern, "https://a.b:80/*", matches: ["https://a.b:80/", "https://a.b:80/c/d"], not: ["https://a.b:81/"])
+    try check(
+      .urlPattern, "/:type/a%2Fb{/:who}?", matches: ["/x/a%2Fb", "/x/a%2Fb/y"], not: ["/x/a%2Fbc", "/x/a%2Fb/y/z"])
+    try check(
+      .urlPattern, "https://a.b:80/*", matches: ["https://a.b:80/", "https://a.b:80/c/d"], not: ["https://a.b:81/"])
     try check(.urlPattern, "https://*.b/c", matches: ["https://a.b/c"], not: ["https://evil/a.b/c"])
     try check(.urlPattern, "https://a.b", matches: ["https://a.b/c"], not: ["https://a.bc"])
   }

@@ -193,7 +193,9 @@ extension Connection: ReaderClient {
     reader.move(cursors, to: last)
     rendered.transport.deliveries += count
     if let observer = edge.observer {
-      for record in RecordSequence(trusting: records) where format.includes(record) { observer.delivered(record, to: self) }
+      for record in RecordSequence(trusting: records) where format.includes(record) {
+        observer.delivered(record, to: self)
+      }
     }
     scheduleWrite()
     return true
