@@ -136,7 +136,7 @@ extension HTTPSession {
       .forbidden, "This node does not answer to the name in the header Host. To allow the name, add it to --hosts.")
   }
 
-  private var isFromBrowser: Bool {
+  var isFromBrowser: Bool {
     let span = headSpan
     guard let agent = head.fields.first(named: "user-agent", in: span) else { return head.fields.contains(.origin) }
     return head.fields.contains(.origin) || span.text(agent).utf8.starts(with: "Mozilla/".utf8)

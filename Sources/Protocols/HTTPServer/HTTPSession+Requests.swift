@@ -177,7 +177,8 @@ extension HTTPSession {
   func requestArrived(_ client: Client, body: RawSpan) {
     let (options, problem) = examineRequest(client)
     if let problem {
-      return respondWithProblem(client, reserveResponse(options), record(problem, topic: requestedTopic, client))
+      let request = Request(self, route, options, body: Bytes(), client)
+      return request.respond(record(problem, topic: requestedTopic, client))
     }
     guard route.handler != nil else { return publish(client, options, body: body) }
     let body = Bytes(copying: body)

@@ -14,6 +14,7 @@ public final class Request {
   /// The number of the response.
   let number: UInt32
   private let nameRange: Range<Int>
+  private let keepsEventSource: Bool
 
   init(_ session: HTTPSession, _ route: Route, _ options: ResponseOptions, body: Bytes, _ client: Client) {
     self.session = session
@@ -22,6 +23,7 @@ public final class Request {
     self.body = body
     number = session.reserveResponse(options)
     nameRange = route.name(in: session.head.path, session.headSpan) ?? 0..<0
+    keepsEventSource = route.traits.contains(.keepsEventSources) && session.isFromBrowser
   }
 
   public var http: HTTPService { session.http }
@@ -34,6 +36,8 @@ public final class Request {
   public var headSpan: RawSpan { @_lifetime(immortal) get { session.headSpan } }
 
   public func field(_ name: HTTPFieldName) -> String? { session.head.first(name).map { headSpan.text($0) } }
+
+  public var isFromBrowser: Bool { session.isFromBrowser }
 
   /// What the `*` of the route stands for.
   public func name() throws(Problem) -> Bytes {
@@ -175,6 +179,10 @@ public final class Request {
 
   public func respond(_ problem: Problem, fields: (inout ByteBuffer) -> Void = { _ in }) {
     if session.pendingIndex(number) != nil { session.record(problem, client) }
+    if keepsEventSource, problem.kind == .unavailable {
+      let body = Bytes("retry: \(edge.reconnectMilliseconds())\n")
+      return respond(.ok, type: "text/event-stream", body) { $0.appendNoStoreField() }
+    }
     respond(raw: { session.append(problem, options, into: &$0, fields: fields) })
   }
 }

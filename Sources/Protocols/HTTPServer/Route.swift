@@ -7,8 +7,8 @@ internal import Security
 /// What a node does for some methods of a path. Plug-ins add their routes to the `HTTPService`.
 public final class Route {
   public struct Traits: OptionSet, Sendable {
-    public let rawValue: UInt8
-    public init(rawValue: UInt8) { self.rawValue = rawValue }
+    public let rawValue: UInt16
+    public init(rawValue: UInt16) { self.rawValue = rawValue }
 
     /// It is the same for everybody, so credentials do not matter.
     public static var isPublic: Traits { Traits(rawValue: 1) }
@@ -26,6 +26,9 @@ public final class Route {
     public static var isPipelined: Traits { Traits(rawValue: 64) }
     /// Pages of all origins may use it. Only for a route that reads no credentials which browsers add by themselves.
     public static var acceptsAnyOrigin: Traits { Traits(rawValue: 128) }
+    /// A browser's `EventSource` gives up for good at any error, but connects again when a stream ends. So instead of
+    /// the status 503, it gets a stream without events.
+    public static var keepsEventSources: Traits { Traits(rawValue: 256) }
   }
 
   /// Must respond to the request, now or later. A problem that it throws is the response.
