@@ -20,7 +20,9 @@ public struct MercurePlugin: Plugin {
     http.add([.post], Hub.path, authenticator: publishers.credentials) { request throws(Problem) in
       try Publication.run(request, by: publishers.caller(of: request))
     }
-    http.add([.get, .head, .query], Hub.path, .isLongLived, authenticator: subscribers.credentials) {
+    http.add(
+      [.get, .head, .query], Hub.path, [.isLongLived, .keepsEventSources], authenticator: subscribers.credentials
+    ) {
       request throws(Problem) in
       let stream = request.isChunked ? chunked : untilClose
       try Subscribing(request, by: subscribers.caller(of: request), stream).run(subscriptions)

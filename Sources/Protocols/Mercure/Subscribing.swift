@@ -15,7 +15,6 @@ struct Subscribing {
   private let shard: ShardID
   private let interest: Interest
   private let lastEventID: Bytes?
-  private let isFromBrowser: Bool
 
   init(_ request: Request, by caller: Caller, _ stream: UpdateStream) throws(Problem) {
     self.request = request
@@ -31,7 +30,6 @@ struct Subscribing {
     interest = try Interest(form, granted: caller.claims.selectors, in: caller.hub.topics)
     let header = request.field(.lastEventID) ?? ""
     lastEventID = header.isEmpty ? Self.lastEventFields.compactMap { form[$0] }.first : Bytes(header)
-    isFromBrowser = request.field(.secFetchSite) != nil || request.field(.origin) != nil
   }
 
   func run(_ subscriptions: ActiveSubscriptions) {
@@ -40,7 +38,7 @@ struct Subscribing {
       guard request.isWaiting else { return }
       switch $0 {
       case .success(let offset): enter(subscriptions, startingAfter: offset)
-      case .failure(let problem): fail(problem)
+      case .failure(let problem): request.respond(problem)
       }
     }
     resumption.find(lastEventID)
@@ -54,7 +52,7 @@ struct Subscribing {
         try begin(after: offset)
       } catch {
         subscriptions.clientEnded(request.client)
-        fail(error)
+        request.respond(error)
       }
     }
   }
@@ -71,15 +69,8 @@ struct Subscribing {
     stream.begin(request, lastEventID: offset == nil ? EventID.earliest : lastEventID)
     // With it, a page misses nothing if it is disconnected before its first update. Some libraries would report an
     // empty update.
-    if isFromBrowser, lastEventID == nil, let position {
+    if request.isFromBrowser, lastEventID == nil, let position {
       stream.send(id: EventID.of(position, in: cluster), to: request.client)
     }
-  }
-
-  /// An `EventSource` gives up for good at any error, but connects again when a stream ends.
-  private func fail(_ problem: Problem) {
-    guard isFromBrowser, problem.kind == .unavailable else { return request.respond(problem) }
-    stream.begin(request)
-    stream.askToReconnect(request.client)
   }
 }

@@ -43,7 +43,7 @@ final class UpdateStream: ClientProtocol {
     }
   }
 
-  func askToReconnect(_ client: Client) {
+  private func askToReconnect(_ client: Client) {
     let delay = client.context.reconnectMilliseconds()
     client.write(asChunk: isChunked) { SSEEncoder.append(retryMilliseconds: delay, into: &$0) }
     client.closeWhenSent()

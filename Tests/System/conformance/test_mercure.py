@@ -1,18 +1,21 @@
 """The Mercure protocol, 0.x and 1.0."""
 
+import contextlib
 import json
 import pathlib
 import tempfile
 import urllib.parse
 
 from harness.access import create_token
+from harness.cluster import Cluster
 from harness.mercure import HUB, PATH, PUBLISHER_KEY, SUBSCRIBER_KEY, bearer, configure, publisher_token, subscriber_token
 from harness.node import until
 from harness.node_test import NodeTest
 from harness.sse import SSEStream
-from harness.wire import ConnectionEnded
+from harness.wire import ConnectionEnded, fetch
 
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
+BROWSER = {"User-Agent": "Mozilla/5.0"}
 SUBSCRIPTIONS = f"{PATH}/subscriptions"
 OTHER_KEY = "the key of the other application"
 HUBS = {
@@ -109,9 +112,25 @@ class MercureTest(NodeTest):
 
     def test_first_id_of_page(self):
         """A page can resume before it has received an update."""
-        id = self.subscribe({"Sec-Fetch-Site": "same-origin"}, topic="early").wait_for_start().id
+        id = self.subscribe(BROWSER, topic="early").wait_for_start().id
         self.update("early", "missed")
         self.assert_receives(self.subscribe({"Last-Event-ID": id}, topic="early"), "missed")
+
+    def test_node_is_not_ready(self):
+        """A page is told to come back, because its EventSource would give up at an error."""
+        cluster = Cluster(options=self.options)
+        self.addCleanup(cluster.stop)
+        edge = cluster.edges[0]
+        edge.start(wait=False)
+
+        def status():
+            with contextlib.suppress(ConnectionRefusedError):
+                return fetch(edge.port, "GET", f"{PATH}?topic=a").status
+
+        self.assertEqual(until(status), 503)
+        response = fetch(edge.port, "GET", f"{PATH}?topic=a", BROWSER)
+        self.assertEqual((response.status, response["Content-Type"]), (200, "text/event-stream"))
+        self.assertRegex(response.body, rb"^retry: \d+\n$")
 
     def test_other_protocols(self):
         """Updates are messages of ordinary topics, in both directions."""
