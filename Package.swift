@@ -96,6 +96,9 @@ let modules: [Module] = [
     path: "Sources/Protocols/DurableStreams", kind: .plugin,
     imports: ["Core", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "Streams", "HTTP", "SSE", "HTTPServer"]),
   Module(
+    path: "Sources/Protocols/Mercure", kind: .plugin,
+    imports: ["Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Rosters", "HTTP", "SSE", "HTTPServer"]),
+  Module(
     path: "Sources/Protocols/MQTTServer", kind: .plugin,
     imports: [
       "Core", "Clocks", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Sessions", "SharedSubscriptions",
@@ -142,7 +145,7 @@ let modules: [Module] = [
     imports: [
       "Core", "Hosting", "JSON", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Consumers", "Presence",
       "SubscriberCounts", "SharedSubscriptions", "Sessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
-      "Rosters", "Pusher",
+      "Rosters", "Pusher", "Mercure",
       "Sealing", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Links",
       "Broker", "Logging",
     ]),
@@ -280,6 +283,7 @@ let testTargets: [Target] =
     tests("Unit/Protocols/Codecs/SSE", ["SSE"]),
     tests("Unit/Protocols/Codecs/WebSocket", ["WebSocket", "HTTP"]),
     tests("Unit/Protocols/Codecs/MQTT", ["MQTT"]),
+    tests("Unit/Protocols/Mercure", ["Mercure"]),
     tests("Unit/Edge/Security", ["Security"]),
     tests("Unit/Edge/Access", ["Access", "Security"]),
     tests("Unit/Base/Feeds", ["Feeds"]),

@@ -48,6 +48,7 @@ public final class SimulatedCluster {
   var streamWriters: [SimulatedStreamWriter] = []
   var streamReaders: [SimulatedStreamReader] = []
   private(set) var ticker: SimulatedTicker?
+  private(set) var mercure: SimulatedMercureClients?
   private(set) var outcasts: SimulatedOutcasts?
   private(set) var lodgers: SimulatedLodgers?
   let receiver: SimulatedReceiver?
@@ -112,7 +113,8 @@ public final class SimulatedCluster {
     pusherClients = (0..<plan.pusherClients).map(SimulatedPusherClient.init)
     streamWriters = (0..<plan.streamWriters).map { SimulatedStreamWriter(index: $0, seed: plan.seed) }
     streamReaders = streamWriters.map { SimulatedStreamReader(of: $0, seed: plan.seed) }
-    operatorFiles.write(SimulatedPusherClient.applications, to: SimulationPlan.applicationsPath)
+    let applications = "{\(SimulatedPusherClient.application), \(SimulatedMercureClients.application)}"
+    operatorFiles.write(applications, to: SimulationPlan.applicationsPath)
     operatorFiles.write(SimulatedUsers.secret, to: SimulationPlan.tokenSecretPath)
     operatorFiles.write(SimulatedUsers.rules(admittingGuest: true), to: SimulationPlan.rulesPath)
     operatorFiles.write("the secret of the simulated cluster\n", to: SimulationPlan.secretPath)
@@ -198,6 +200,10 @@ public final class SimulatedCluster {
     if let administrator { soon { administrator.performNextAction(self) } }
     if plan.hasPoller { soon { SimulatedPoller().poll(self) } }
     if plan.hasPipeliningProducer { soon { PipeliningProducer().begin(self) } }
+    if plan.hasMercure {
+      mercure = SimulatedMercureClients(seed: plan.seed)
+      soon { self.mercure?.performNextAction(self) }
+    }
     if plan.hasTicker {
       ticker = SimulatedTicker()
       soon { self.ticker?.begin(self) }

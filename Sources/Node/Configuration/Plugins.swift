@@ -9,6 +9,7 @@ internal import HTTPServer
 internal import Inspection
 internal import MQTTServer
 internal import ManagedAccess
+internal import Mercure
 internal import Presence
 internal import Pusher
 internal import Redis
@@ -49,6 +50,7 @@ extension NodeConfiguration {
       APIPlugin(),
       WebSocketPlugin(hasEcho: diagnostics),
       DurableStreamsPlugin(),
+      MercurePlugin(),
       MQTTPlugin(pluginValues),
       RedisPlugin(pluginValues),
       clientAdmin,

@@ -5,7 +5,7 @@ internal import JSON
 /// A page in a presence channel, which sends client events. Each change of the members must fit the list that it has,
 /// and it must get no event twice, and none of its own.
 final class SimulatedPusherClient: SimulatedClient {
-  static let applications = "{w: {protocol: 'pusher', id: '1', key: 'key', secrets: '\(secret)', clientEvents: true}}"
+  static let application = "w: {protocol: 'pusher', id: '1', key: 'key', secrets: '\(secret)', clientEvents: true}"
   /// The ledger ignores topics whose first level is one letter.
   static let topic = "w/presence/room"
   private static let secret = "the secret of the application"
