@@ -18,7 +18,9 @@ struct GroupScenarios {
       let members = try [0, 0, 1].enumerated().map {
         try ScriptedMQTTClient("member-\($0)", at: cluster.edges[$1], window: 10, cluster).subscribe(Self.filter)
       }
-      let (holding, dying, other) = (members[0], members[1], members[2])
+      let holding = members[0]
+      let dying = members[1]
+      let other = members[2]
       holding.workTime = nil
       try cluster.publish(jobs(0..<400))
       try cluster.wait(until: "all have messages") { members.allSatisfy { $0.messages.count >= 10 } }
@@ -90,7 +92,8 @@ struct GroupScenarios {
   @Test("A member receives messages if its leader steps down while it joins, and is elected again")
   func joinAcrossTerms() {
     scenario { cluster in
-      let (edge, leader) = (cluster.edges[0], try cluster.requireLeader(ofTopic: "h/0"))
+      let edge = cluster.edges[0]
+      let leader = try cluster.requireLeader(ofTopic: "h/0")
       let followers = cluster.brokers.filter { $0 !== leader }
       let member = try ScriptedMQTTClient("member", at: edge, cluster)
       // The edge can ask nobody else, and only the leader has the longest log.
@@ -143,7 +146,10 @@ struct GroupScenarios {
     "Busy workers without sessions lose no QoS 1 message, and only a killed edge can make a QoS 2 message arrive twice",
     arguments: [true, false])
   func busyWorkers(isEdgeKilled: Bool) {
-    scenario(with: { ($0.edges, $0.shards) = (3, 4) }) { cluster in
+    scenario(with: {
+      $0.edges = 3
+      $0.shards = 4
+    }) { cluster in
       var workers: [(qos: MQTTQoS, edge: Int, client: ScriptedMQTTClient)] = []
       func addWorkers(_ name: String, at edge: Int) throws {
         for (number, qos) in [MQTTQoS.atLeastOnce, .atLeastOnce, .exactlyOnce, .exactlyOnce].enumerated() {

@@ -9,7 +9,8 @@ struct PresenceScenarios {
   @Test("The members of a killed edge leave after ten seconds, and those that are connected elsewhere never do")
   func membersOfKilledEdge() {
     scenario { cluster in
-      let (lost, other) = (cluster.edges[0], cluster.edges[1])
+      let lost = cluster.edges[0]
+      let other = cluster.edges[1]
       for (name, edge) in [("lost", lost), ("back", lost), ("stays", other), ("both", lost), ("both", other)] {
         try cluster.enter(name, at: edge)
       }
@@ -119,7 +120,8 @@ extension ScriptedEventSource {
         if event.data.contains("\"partial\":true") { return (before.members.union(listed), before.joined, before.left) }
         return (listed, before.joined, before.left + before.members.subtracting(listed).sorted())
       }
-      let (joined, left) = (try ids("joined", in: event.data), try ids("left", in: event.data))
+      let joined = try ids("joined", in: event.data)
+      let left = try ids("left", in: event.data)
       return (before.members.union(joined).subtracting(left), before.joined + joined, before.left + left)
     }
   }

@@ -12,7 +12,9 @@ struct SharingScenarios {
     arguments: ["c/#", "m/#"])
   func busyNeighbour(rule: String) {
     scenario(with: { plan in
-      (plan.shards, plan.sizes.logBytes, plan.poolLimits) = (1, 128 << 10, "30d")
+      plan.shards = 1
+      plan.sizes.logBytes = 128 << 10
+      plan.poolLimits = "30d"
       plan.divide(pools: [rule])
     }) { cluster in
       try cluster.require(200, "POST", "/v1/topics/c/1", body: "hello")
@@ -32,7 +34,9 @@ struct SharingScenarios {
   @Test("A user's limit holds through a power cut of all brokers, and expiry makes room again")
   func bytesOfUser() {
     scenario(with: { plan in
-      (plan.hasAccessRules, plan.retentionAge, plan.poolLimits) = (true, "1h", "20s:4KiB/user")
+      plan.hasAccessRules = true
+      plan.retentionAge = "1h"
+      plan.poolLimits = "20s:4KiB/user"
       plan.divide(pools: ["c/#"])
     }) { cluster in
       func publish() throws -> Int {
@@ -51,9 +55,8 @@ struct SharingScenarios {
     "An edge lists all nodes of a large cluster, and the traffic of a broker grows with the edges, not with their square"
   )
   func manyEdges() throws {
-    let (some, twice) = (
-      try ScaleReport(brokers: 3, edges: 17, shards: 2), try ScaleReport(brokers: 3, edges: 33, shards: 2)
-    )
+    let some = try ScaleReport(brokers: 3, edges: 17, shards: 2)
+    let twice = try ScaleReport(brokers: 3, edges: 33, shards: 2)
     #expect(twice.broker.linkBytes < some.broker.linkBytes * 5 / 2)
     #expect(twice.failover < .seconds(3))
   }

@@ -123,7 +123,8 @@ final class ModelShard {
 
   /// In the model, every topic is a durable stream of text.
   private func streamStatus(of topic: Topic) -> StreamStatus {
-    let (properties, name) = (StreamProperties(contentType: Bytes("text/plain")), topic.description)
+    let properties = StreamProperties(contentType: Bytes("text/plain"))
+    let name = topic.description
     return StreamStatus(
       properties: properties, isClosed: closed.contains(name), start: .zero, newest: heads[name] ?? .zero)
   }
@@ -159,7 +160,9 @@ final class ModelShard {
   }
 
   private func answer(_ operation: CountOperation) -> CountAnswer {
-    var (position, steps, found) = (0, 0, [UInt32]())
+    var position = 0
+    var steps = 0
+    var found = [UInt32]()
     // Encoding checks the limits.
     switch try! CountOperation(decoding: operation.encoded()) {
     case .report(let report):

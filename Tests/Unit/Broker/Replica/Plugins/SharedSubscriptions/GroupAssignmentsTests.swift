@@ -17,7 +17,9 @@ import Testing
     arguments: [false, true])
   func lateClaim(byNewLeader: Bool) {
     var assignments = GroupAssignments()
-    let (message, first, second) = (Offset(5), EdgeIdentity(1), EdgeIdentity(2))
+    let message = Offset(5)
+    let first = EdgeIdentity(1)
+    let second = EdgeIdentity(2)
     assignments.join(first, GroupMembership(members: 1, credit: 9, holding: [message]))
     assignments.release(first, [message])
     var owner: UInt64?

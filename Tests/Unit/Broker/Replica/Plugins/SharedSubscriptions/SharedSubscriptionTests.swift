@@ -415,7 +415,8 @@ extension Harness {
     harness.run(milliseconds: 100)
     for number in 0..<6 { _ = try harness.publishUntilAccepted("\(number)") }
     harness.run(milliseconds: 100)
-    let (one, two) = (harness.given(EdgeReactorID(1), by: old), harness.given(EdgeReactorID(2), by: old))
+    let one = harness.given(EdgeReactorID(1), by: old)
+    let two = harness.given(EdgeReactorID(2), by: old)
     #expect((one + two).map(\.payload).sorted() == ["0", "1", "2", "3", "4", "5"] && one.count == 3)
     harness.share(.acknowledge([Offset(one[0].offset)]), at: old)
     harness.run { harness.isLevel }

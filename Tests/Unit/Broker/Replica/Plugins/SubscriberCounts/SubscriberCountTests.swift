@@ -61,7 +61,8 @@ import Testing
   @Test("The subscribers of a stored message are those at its commit")
   func atCommit() throws {
     let cluster = try Cluster()
-    let (early, late) = (cluster.ask(["a"]), cluster.ask(["a"], awaitsCommit: true))
+    let early = cluster.ask(["a"])
+    let late = cluster.ask(["a"], awaitsCommit: true)
     let message = cluster.harness.publish("x", at: cluster.leader)
     cluster.harness.step()
     #expect(cluster.harness.outcome(of: message, at: cluster.leader) == nil)
@@ -74,7 +75,8 @@ import Testing
   @Test("A leader that has stepped down before the commit does not answer that there are no subscribers")
   func commitInLaterTerm() throws {
     let cluster = try Cluster()
-    let (harness, leader) = (cluster.harness, cluster.leader)
+    let harness = cluster.harness
+    let leader = cluster.leader
     cluster.reporters[0].change(channel("a"), by: 1)
     cluster.report(0)
     harness.stop(try #require(harness.members.first { $0 !== leader }))
@@ -114,7 +116,8 @@ import Testing
   @Test("A new leader answers when the edges have reported again, and the old one tells them to")
   func newLeader() throws {
     let cluster = try Cluster()
-    let (harness, first) = (cluster.harness, cluster.leader)
+    let harness = cluster.harness
+    let first = cluster.leader
     for number in 0..<1500 { cluster.reporters[0].change(channel("t\(number)"), by: 1) }
     cluster.reporters[1].change(channel("t0"), by: 1)
     for edge in 0..<2 { cluster.report(edge) }
@@ -139,8 +142,11 @@ import Testing
 
   @Test("Whichever reports are lost or repeated, a confirmed change is counted")
   func unreliableReports() throws {
-    var (random, table, reporter) = (SeededGenerator(seed: 1), CountTable(), Reporter<CountedSubscription>())
-    var (expected, confirmations) = ([Int](repeating: 0, count: 1800), 0)
+    var random = SeededGenerator(seed: 1)
+    var table = CountTable()
+    var reporter = Reporter<CountedSubscription>()
+    var expected = [Int](repeating: 0, count: 1800)
+    var confirmations = 0
     let channels = expected.indices.map { channel("t\($0)") }
     for _ in 0..<12 {
       for _ in 0..<1 + random.below(2000) {

@@ -314,11 +314,13 @@ import Testing
   func lateRefusalOfClose() throws {
     let scene = try Setup()
     let client = try scene.connect("last", will: "w")
-    (scene.shard.sessions.refusal, scene.shard.delaysSessionReplies) = (.noQuorum, true)
+    scene.shard.sessions.refusal = .noQuorum
+    scene.shard.delaysSessionReplies = true
     client.close()
     scene.harness.settle()
     scene.harness.advance(by: .seconds(8))
-    (scene.shard.sessions.refusal, scene.shard.delaysSessionReplies) = (nil, false)
+    scene.shard.sessions.refusal = nil
+    scene.shard.delaysSessionReplies = false
     scene.shard.releaseDelayedReplies()
     scene.harness.settle()
     scene.harness.advance(by: .seconds(3))

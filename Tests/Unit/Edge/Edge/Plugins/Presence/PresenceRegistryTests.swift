@@ -43,7 +43,8 @@ struct PresenceRegistryTests {
 
   @Test("When watchers leave in any order, exactly the others remain, also on another topic")
   func crowd() {
-    let (all, other) = ((0..<200).map(client), Topic(trusting: Bytes("hall")))
+    let all = (0..<200).map(client)
+    let other = Topic(trusting: Bytes("hall"))
     for watcher in all { registry.watch(member.topic, watcher) }
     for watcher in all.reversed() { registry.watch(other, watcher) }
     var random = SeededGenerator(seed: 1)

@@ -136,7 +136,8 @@ private struct Device {
     #expect(joined.map(\.members) == [1, 2] && joined[1].credit == 256)
     (_, _) = (one.receivePackets(), two.receivePackets())
     let offsets = push((1...8).map(String.init), of: "a/x", harness)
-    let (first, second) = (one.messages(), two.messages())
+    let first = one.messages()
+    let second = two.messages()
     #expect(
       first.count == 2 && first.allSatisfy { $0.qos == 1 } && second.count == 6 && second.allSatisfy { $0.qos == 0 })
     #expect(Set((first + second).map(\.payload)).count == 8)
@@ -163,7 +164,8 @@ private struct Device {
     let shard = harness.shard(of: "a/x")
     #expect(!joins(shard).isEmpty)
     let offsets = push(["1", "2", "3", "4", "5"], of: "a/x", harness)
-    let (first, second) = (one.messages(), two.messages())
+    let first = one.messages()
+    let second = two.messages()
     #expect(first.count == 2 && second.count == 2)
     one.client.close()
     harness.settle()
@@ -385,7 +387,8 @@ private struct Device {
     shard.push(.assigned(group, gap: gap))
     harness.settle()
     let requests = one.messages() + two.messages()
-    let (from, to) = (harness.cursor([Position(shard.id, Offset(3))]), harness.cursor([Position(shard.id, Offset(9))]))
+    let from = harness.cursor([Position(shard.id, Offset(3))])
+    let to = harness.cursor([Position(shard.id, Offset(9))])
     #expect(requests.map(\.payload) == ["{\"reason\":\"expired\",\"from\":\"\(from)\",\"to\":\"\(to)\",\"skipped\":6}"])
   }
 }

@@ -125,7 +125,8 @@ import Testing
 
   @Test("Nothing reaches a shard without a user, a grant and valid parameters, and a full shard refuses the worker")
   func refusals() throws {
-    let (writer, ack) = (try fixture.bearer("writer"), "/v1/groups/g/ack?topic=orders/1")
+    let writer = try fixture.bearer("writer")
+    let ack = "/v1/groups/g/ack?topic=orders/1"
     let other = #"{"positions":["\#((shard.id.index + 1) % 4).1"]}"#
     let requests = [
       request("/v1/events?group=g&topic=news/1"), request(Self.path, writer), post(ack, other, writer),

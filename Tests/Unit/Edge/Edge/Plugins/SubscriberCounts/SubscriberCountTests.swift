@@ -42,7 +42,9 @@ import Testing
 
   @Test("A user gets counts, channels and patterns only as far as its grants reach")
   func grants() throws {
-    let (root, reader, writer) = (try client("root"), try client("reader"), try client("writer"))
+    let root = try client("root")
+    let reader = try client("reader")
+    let writer = try client("writer")
     let all = [
       channel("orders/1"), channel("x%23"), channel("y%shard"), pattern("orders/*", "orders/#"), pattern("*", "#"),
     ]
@@ -68,7 +70,8 @@ import Testing
 
   @Test("Only a user who may subscribe to every channel gets the totals, and only if all shards answer")
   func totals() throws {
-    let (root, reader) = (try client("root"), try client("reader"))
+    let root = try client("root")
+    let reader = try client("reader")
     func totals(_ client: Client) throws -> [Int]? {
       try result { then in counts.countTotals(client) { then(.success($0)) } }.map {
         [$0.channels, $0.shardChannels, $0.patterns]
@@ -88,7 +91,8 @@ import Testing
 
   @Test("A change is confirmed when all its shards have it, and is reported again after a failure")
   func confirmation() throws {
-    let (root, all) = (try client("root"), pattern("*", "#"))
+    let root = try client("root")
+    let all = pattern("*", "#")
     var confirmations: [ShardError?] = []
     harness.shards[2].refusal = .noQuorum
     _ = counts.add(all, root)
@@ -119,7 +123,8 @@ import Testing
 
   @Test("The listings of a user wait for each other, and not for those of other users")
   func listings() throws {
-    let (root, reader) = (try client("root"), try client("reader"))
+    let root = try client("root")
+    let reader = try client("reader")
     var order: [Int] = []
     // This one needs all shards, and the others only the first.
     counts.listChannels(sharded: false, matching: nil, root) { _ in order.append(0) }
@@ -135,7 +140,8 @@ import Testing
 
   @Test("A user's patterns may take a tenth of the time for matching, which leaves room for others")
   func patternQuota() throws {
-    let (root, reader) = (try client("root"), try client("reader"))
+    let root = try client("root")
+    let reader = try client("reader")
     let costly = (0..<2).map { pattern("orders/*\(String(repeating: "a", count: 60))*\($0)", "orders/#") }
     var refusals = [counts.add(costly[0], reader), counts.add(costly[1], reader), counts.add(costly[1], root)]
     for subscription in costly { counts.remove(subscription) }
