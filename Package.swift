@@ -36,115 +36,124 @@ let modules: [Module] = [
   Module(path: "Sources/Protocols/Codecs/MQTT", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Edge/Security", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Edge/Access", kind: .pure, imports: ["Core", "JSON", "Security", "COpenSSL"]),
-  Module(path: "Sources/Base/Feeds", kind: .pure, imports: ["Core"]),
-  Module(path: "Sources/Edge/Reading", kind: .pure, imports: ["Core", "Feeds"]),
+  Module(path: "Sources/Base/ShardAPI", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Edge/Routing", kind: .pure, imports: ["Core", "ShardAPI"]),
+  Module(path: "Sources/Edge/Reading", kind: .pure, imports: ["Core", "ShardAPI"]),
   Module(
     path: "Sources/Edge/EdgeKit", kind: .pure,
-    imports: ["Core", "Clocks", "Hosting", "JSON", "Security", "Access", "Feeds", "Reading"]),
-  Module(path: "Sources/Broker/FeatureKit", kind: .pure, imports: ["Core", "Feeds"]),
+    imports: ["Core", "Clocks", "Hosting", "JSON", "Security", "Access", "ShardAPI", "Reading"]),
+  Module(path: "Sources/Broker/FeatureKit", kind: .pure, imports: ["Core", "ShardAPI"]),
   Module(
-    path: "Sources/Features/Consumers", kind: .plugin, imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
+    path: "Sources/Features/Consumers", kind: .plugin,
+    imports: ["Core", "ShardAPI", "Reading", "EdgeKit", "FeatureKit"]),
   Module(
     path: "Sources/Features/Presence", kind: .plugin,
-    imports: ["Core", "Clocks", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
+    imports: ["Core", "Clocks", "JSON", "Security", "ShardAPI", "Reading", "EdgeKit", "FeatureKit"]),
   Module(
     path: "Sources/Features/SubscriberCounts", kind: .plugin,
-    imports: ["Core", "Security", "Feeds", "EdgeKit", "FeatureKit"]),
+    imports: ["Core", "Security", "ShardAPI", "EdgeKit", "FeatureKit"]),
   Module(
     path: "Sources/Features/SharedSubscriptions", kind: .plugin,
-    imports: ["Core", "Feeds", "Reading", "EdgeKit", "FeatureKit"]),
+    imports: ["Core", "ShardAPI", "Reading", "EdgeKit", "FeatureKit"]),
   Module(
-    path: "Sources/Features/Sessions", kind: .plugin,
-    imports: ["Core", "Feeds", "FeatureKit", "MQTT", "SharedSubscriptions"]),
+    path: "Sources/Protocols/MQTTSessions", kind: .plugin,
+    imports: ["Core", "ShardAPI", "FeatureKit", "MQTT", "SharedSubscriptions"]),
   Module(
     path: "Sources/Features/Inspection", kind: .plugin,
-    imports: ["Core", "Clocks", "Feeds", "Reading", "EdgeKit", "FeatureKit", "Consumers", "SharedSubscriptions"]),
-  Module(path: "Sources/Features/Streams", kind: .plugin, imports: ["Core", "Feeds", "FeatureKit"]),
+    imports: ["Core", "Clocks", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "Consumers", "SharedSubscriptions"]),
+  Module(path: "Sources/Features/Streams", kind: .plugin, imports: ["Core", "ShardAPI", "FeatureKit"]),
   Module(
     path: "Sources/Features/ManagedAccess", kind: .plugin,
-    imports: ["Core", "Clocks", "JSON", "Access", "Feeds", "EdgeKit", "FeatureKit"]),
+    imports: ["Core", "Clocks", "JSON", "Access", "ShardAPI", "EdgeKit", "FeatureKit"]),
   Module(
     path: "Sources/Features/Webhooks", kind: .plugin,
-    imports: ["Core", "JSON", "Feeds", "Reading", "EdgeKit", "FeatureKit", "COpenSSL"]),
-  Module(path: "Sources/Features/Rosters", kind: .plugin, imports: ["Core", "Feeds", "EdgeKit", "FeatureKit"]),
+    imports: ["Core", "JSON", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "COpenSSL"]),
+  Module(path: "Sources/Features/Rosters", kind: .plugin, imports: ["Core", "ShardAPI", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/Journal", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/GroupLogs", kind: .pure, imports: ["Core", "Journal"]),
   Module(path: "Sources/Cluster/Raft", kind: .pure, imports: ["Core"]),
-  Module(path: "Sources/Broker/Shard", kind: .pure, imports: ["Core", "Feeds", "FeatureKit", "COpenSSL"]),
+  Module(path: "Sources/Broker/Shard", kind: .pure, imports: ["Core", "ShardAPI", "FeatureKit", "COpenSSL"]),
   Module(
     path: "Sources/Edge/Edge", kind: .pure,
-    imports: ["Core", "Clocks", "Security", "Access", "Feeds", "Reading", "EdgeKit"]),
+    imports: ["Core", "Clocks", "Security", "Access", "ShardAPI", "Reading", "EdgeKit"]),
   Module(
     path: "Sources/Protocols/HTTPServer", kind: .plugin,
-    imports: ["Core", "Clocks", "JSON", "Security", "Access", "Feeds", "EdgeKit", "HTTP", "HTTP2", "SSE", "WebSocket"]),
+    imports: [
+      "Core", "Clocks", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "HTTP", "HTTP2", "SSE", "WebSocket",
+    ]),
   Module(
     path: "Sources/Protocols/API", kind: .plugin,
     imports: [
-      "Core", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence",
+      "Core", "JSON", "Security", "Access", "ShardAPI", "Reading", "EdgeKit", "Consumers", "Presence",
       "SharedSubscriptions", "SubscriberCounts", "HTTP", "SSE", "HTTPServer",
     ]),
   Module(
     path: "Sources/Protocols/WebSocketAPI", kind: .plugin,
     imports: [
-      "Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Consumers", "Presence", "SharedSubscriptions", "HTTP",
+      "Core", "JSON", "Access", "ShardAPI", "Reading", "EdgeKit", "Consumers", "Presence", "SharedSubscriptions",
+      "HTTP",
       "WebSocket", "HTTPServer", "API",
     ]),
   Module(
     path: "Sources/Protocols/DurableStreams", kind: .plugin,
-    imports: ["Core", "JSON", "Security", "Feeds", "Reading", "EdgeKit", "Streams", "HTTP", "SSE", "HTTPServer"]),
+    imports: ["Core", "JSON", "Security", "ShardAPI", "Reading", "EdgeKit", "Streams", "HTTP", "SSE", "HTTPServer"]),
   Module(
     path: "Sources/Protocols/Mercure", kind: .plugin,
-    imports: ["Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Rosters", "HTTP", "SSE", "HTTPServer"]),
+    imports: ["Core", "JSON", "Access", "ShardAPI", "Reading", "EdgeKit", "Rosters", "HTTP", "SSE", "HTTPServer"]),
   Module(
     path: "Sources/Protocols/MQTTServer", kind: .plugin,
     imports: [
-      "Core", "Clocks", "JSON", "Security", "Access", "Feeds", "Reading", "EdgeKit", "Sessions", "SharedSubscriptions",
+      "Core", "Clocks", "JSON", "Security", "Access", "ShardAPI", "Reading", "EdgeKit", "MQTTSessions",
+      "SharedSubscriptions",
       "MQTT", "HTTP", "WebSocket", "HTTPServer",
     ]),
   Module(
     path: "Sources/Protocols/Redis", kind: .plugin,
-    imports: ["Core", "Security", "Access", "Feeds", "Reading", "EdgeKit", "SubscriberCounts"]),
+    imports: ["Core", "Security", "Access", "ShardAPI", "Reading", "EdgeKit", "SubscriberCounts"]),
   Module(
     path: "Sources/Protocols/Pusher", kind: .plugin,
     imports: [
-      "Core", "JSON", "Access", "Feeds", "Reading", "EdgeKit", "Rosters", "Webhooks", "HTTP", "WebSocket", "HTTPServer",
+      "Core", "JSON", "Access", "ShardAPI", "Reading", "EdgeKit", "Rosters", "Webhooks", "HTTP", "WebSocket",
+      "HTTPServer",
       "COpenSSL",
     ]),
   Module(
     path: "Sources/Protocols/Admin", kind: .plugin,
     imports: [
-      "Core", "JSON", "Security", "Access", "Feeds", "EdgeKit", "Consumers", "Sessions", "SharedSubscriptions", "HTTP",
+      "Core", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "Consumers", "MQTTSessions", "SharedSubscriptions",
+      "HTTP",
       "SSE", "HTTPServer", "API", "CWeb", "ManagedAccess", "FeatureKit", "Inspection", "Clocks", "Reading", "MQTT",
       "Webhooks",
     ]),
   Module(
     path: "Sources/Broker/Replica", kind: .pure,
-    imports: ["Core", "Clocks", "Journal", "Shard", "Feeds", "Raft", "FeatureKit", "Placement"]),
+    imports: ["Core", "Clocks", "Journal", "Shard", "ShardAPI", "Raft", "FeatureKit", "Placement"]),
   Module(
     path: "Sources/Programs/Restore", kind: .pure,
     imports: [
-      "Core", "Feeds", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "Sessions",
+      "Core", "ShardAPI", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "MQTTSessions",
       "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks", "Rosters",
     ]),
-  Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "Feeds", "Raft", "Gossip", "Placement"]),
+  Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "ShardAPI", "Raft", "Gossip", "Placement"]),
   Module(
     path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
   Module(path: "Sources/Broker/Disks", kind: .pure, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
   Module(
     path: "Sources/Broker/Broker", kind: .pure,
     imports: [
-      "Core", "Hosting", "Feeds", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks",
+      "Core", "Hosting", "ShardAPI", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks",
       "FeatureKit",
     ]),
   Module(path: "Sources/Node/Logging", kind: .pure, imports: ["Core", "Hosting", "JSON"]),
   Module(
     path: "Sources/Node/Configuration", kind: .pure,
     imports: [
-      "Core", "Hosting", "JSON", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Consumers", "Presence",
-      "SubscriberCounts", "SharedSubscriptions", "Sessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
+      "Core", "Routing", "Hosting", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "FeatureKit", "Consumers",
+      "Presence",
+      "SubscriberCounts", "SharedSubscriptions", "MQTTSessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
       "Rosters", "Pusher", "Mercure",
       "Sealing", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Links",
       "Broker", "Logging",
@@ -152,16 +161,18 @@ let modules: [Module] = [
   Module(
     path: "Sources/Node/Node", kind: .pure,
     imports: [
-      "Core", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "Feeds", "EdgeKit", "FeatureKit", "Gossip",
+      "Core", "Routing", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "ShardAPI", "EdgeKit", "FeatureKit",
+      "Gossip",
       "Sealing", "Placement", "Journal", "GroupLogs", "Raft", "Edge", "HTTPServer", "Replica", "Wire", "Links", "Disks",
       "Broker", "Logging", "Configuration",
     ]),
   Module(
     path: "Tests/World", kind: .pure,
     imports: [
-      "Core", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal", "GroupLogs",
-      "Disks", "Shard", "Feeds", "Reading", "Raft", "Sealing", "Links", "EdgeKit", "MQTTServer", "Replica", "Broker",
-      "Logging", "Configuration", "Node", "Sessions", "CNGHTTP2", "COpenSSL",
+      "Core", "Routing", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal",
+      "GroupLogs",
+      "Disks", "Shard", "ShardAPI", "Reading", "Raft", "Sealing", "Links", "EdgeKit", "MQTTServer", "Replica", "Broker",
+      "Logging", "Configuration", "Node", "MQTTSessions", "CNGHTTP2", "COpenSSL",
     ]),
   Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
@@ -180,7 +191,7 @@ let modules: [Module] = [
   Module(
     path: "Sources/Programs/tidings", kind: .program,
     imports: [
-      "CLinux", "Core", "JSON", "HTTP", "Feeds", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access",
+      "CLinux", "Core", "JSON", "HTTP", "ShardAPI", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access",
       "Security", "Logging", "Configuration", "Node", "Client", "Terminal",
       "Restore", "EdgeKit", "COpenSSL",
     ]),
@@ -255,7 +266,7 @@ let moduleTargets: [Target] = modules.map { module in
 let testSupport = ["Core", "TestSupport"]
 /// The tests of shards, replicas and the wire run with all features.
 let features = [
-  "FeatureKit", "Consumers", "Presence", "Sessions", "SharedSubscriptions", "Streams", "SubscriberCounts",
+  "FeatureKit", "Consumers", "Presence", "MQTTSessions", "SharedSubscriptions", "Streams", "SubscriberCounts",
 ]
 
 /// Optimising the tests themselves only pays if they run long simulations.
@@ -286,10 +297,11 @@ let testTargets: [Target] =
     tests("Unit/Protocols/Mercure", ["Mercure"]),
     tests("Unit/Edge/Security", ["Security"]),
     tests("Unit/Edge/Access", ["Access", "Security"]),
-    tests("Unit/Base/Feeds", ["Feeds"]),
-    tests("Unit/Edge/Reading", ["Reading", "Feeds"]),
-    tests("Unit/Features/Sessions", ["Sessions", "SharedSubscriptions", "MQTT", "Feeds"]),
-    tests("Unit/Features/ManagedAccess", ["ManagedAccess", "Access", "Security", "Feeds", "FeatureKit"]),
+    tests("Unit/Base/ShardAPI", ["ShardAPI"]),
+    tests("Unit/Edge/Routing", ["Routing", "ShardAPI"]),
+    tests("Unit/Edge/Reading", ["Reading", "ShardAPI"]),
+    tests("Unit/Protocols/MQTTSessions", ["MQTTSessions", "SharedSubscriptions", "MQTT", "ShardAPI"]),
+    tests("Unit/Features/ManagedAccess", ["ManagedAccess", "Access", "Security", "ShardAPI", "FeatureKit"]),
     tests("Unit/Features/Webhooks", ["Webhooks"]),
     tests("Unit/Cluster/Gossip", ["Gossip"], isOptimised: true),
     tests("Unit/Cluster/Sealing", ["Sealing", "Gossip"]),
@@ -298,22 +310,25 @@ let testTargets: [Target] =
     tests("Unit/Broker/Journal", ["Journal"]),
     tests("Unit/Broker/GroupLogs", ["GroupLogs", "Journal"], isOptimised: true),
     tests("Unit/Cluster/Raft", ["Raft"], exclude: ["Scenarios"], isOptimised: true),
-    tests("Unit/Broker/Shard", ["Shard", "Feeds"] + features),
-    tests("Unit/Features/Presence", ["Presence", "Feeds", "FeatureKit"]),
-    tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "Feeds", "Placement"] + features),
-    tests("Unit/Cluster/Wire", ["Wire", "Feeds", "Journal", "Raft", "Replica", "Placement"] + features),
+    tests("Unit/Broker/Shard", ["Shard", "ShardAPI"] + features),
+    tests("Unit/Features/Presence", ["Presence", "ShardAPI", "FeatureKit"]),
+    tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "ShardAPI", "Placement"] + features),
+    tests("Unit/Cluster/Wire", ["Wire", "ShardAPI", "Journal", "Raft", "Replica", "Placement"] + features),
     tests("Scenarios", ["World"]),
     tests("Unit/System/Linux", ["Hosting", "Linux", "Clocks"]),
     tests(
       "Unit/Cluster/Links",
-      ["Links", "Clocks", "Wire", "Feeds", "Placement", "Gossip", "Sealing", "Hosting", "Linux", "TLS", "SecureLinks"]),
+      [
+        "Links", "Clocks", "Wire", "ShardAPI", "Placement", "Gossip", "Sealing", "Hosting", "Linux", "TLS",
+        "SecureLinks",
+      ]),
     tests("Unit/Broker/Disks", ["Disks", "Hosting", "Linux", "GroupLogs", "Journal"]),
     tests(
       "Unit/Edge/Edge",
       [
         "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin",
         "Access", "Clocks", "HTTP", "JSON", "MQTT",
-        "WebSocket", "SSE", "Feeds", "Reading", "Presence", "Security", "Sessions", "Hosting",
+        "WebSocket", "SSE", "ShardAPI", "Reading", "Presence", "Security", "MQTTSessions", "Hosting",
         "Linux", "Consumers", "SharedSubscriptions", "Streams", "SubscriberCounts", "Inspection", "FeatureKit",
       ]),
     tests(

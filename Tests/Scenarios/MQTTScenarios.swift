@@ -129,6 +129,8 @@ struct MQTTScenarios {
         if fault == "pause" { cluster.pause(leader, for: .seconds(6)) }
         if fault == "pause edge" { cluster.pause(cluster.edges[0], for: .milliseconds(1500)) }
         for client in clients { client.send(MQTTDisconnect()) }
+        // Two connections have no order, so the packet must have reached the machine of the edge.
+        try cluster.wait(.milliseconds(200))
         if fault == "kill all" { try cluster.wait(.milliseconds(9000 + 250 * round)) }
         for broker in killed { cluster.start(broker) }
         for (number, name) in names.enumerated() {

@@ -1,10 +1,10 @@
 public import Core
 public import Disks
-public import Feeds
 public import Journal
 public import Placement
 public import Raft
 public import Replica
+public import ShardAPI
 
 /// The mailbox messages for a reactor's shards.
 public enum BrokerMessage: Sendable {

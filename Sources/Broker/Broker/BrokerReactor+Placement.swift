@@ -1,10 +1,10 @@
 internal import Core
 internal import Disks
-internal import Feeds
 internal import Hosting
 internal import Placement
 internal import Raft
 internal import Replica
+internal import ShardAPI
 
 /// Creates and deletes replicas while the node runs. That takes up to a dozen syncs. On a slow disk, an event loop that
 /// waited for them would lose the leadership of its other shards, so another thread does.

@@ -1,12 +1,12 @@
 public import Core
 public import Disks
 internal import FeatureKit
-public import Feeds
 internal import Hosting
 internal import Journal
 public import Placement
 public import Raft
 public import Replica
+public import ShardAPI
 
 /// Runs the shards of one reactor: passes requests and completions to their replicas, and carries out the output of the
 /// replicas.

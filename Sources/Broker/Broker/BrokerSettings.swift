@@ -1,9 +1,9 @@
 public import Core
 public import FeatureKit
-public import Feeds
 package import GroupLogs
 public import Journal
 package import Replica
+public import ShardAPI
 
 /// The settings for all shards of a node.
 public struct BrokerSettings: Sendable {

@@ -1,5 +1,5 @@
 package import Core
-package import Feeds
+package import ShardAPI
 
 /// The edges that are attached to a shard. It is in the log, so that a new leader knows when it has heard from all.
 package struct EdgeList: FeatureTable {

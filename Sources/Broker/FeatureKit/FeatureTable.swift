@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// The replicated state of a feature in one shard. It is a value, changes only by entries of the log, and is the same
 /// on all replicas.

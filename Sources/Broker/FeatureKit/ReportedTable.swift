@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// What the edges have reported to a leader with their `Reporter`s. It is only in the leader's memory.
 public struct ReportedTable<Value> {

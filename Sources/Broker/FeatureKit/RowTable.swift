@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// Something that a client has created under a name, such as a consumer.
 public protocol Row: Coded {

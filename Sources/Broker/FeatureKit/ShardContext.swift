@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// All that a feature sees of its replica. The closures that it passes here may keep the context, and each is called
 /// once.

@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// A feature in one replica of one shard. The object contains what only the leader knows, in memory. What all replicas
 /// know is in its `Table`.

@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// A table with a row for some topics. Records change it instead of commands, and it takes part in deciding whether
 /// they may be appended.

@@ -1,6 +1,6 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// What a leader knows about one edge. All times are those of the `ListeningClock`.
 final class AttachedEdge {

@@ -1,4 +1,4 @@
-internal import Feeds
+internal import ShardAPI
 
 /// Keeps the batches of each edge in order when a replica begins to accept them, for example at the end of an election.
 ///

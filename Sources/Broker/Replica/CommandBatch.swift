@@ -1,6 +1,6 @@
 internal import FeatureKit
-internal import Feeds
 internal import Shard
+internal import ShardAPI
 
 /// Receives the outcome of a command, or its refusal.
 typealias CommandCompletion = (CommandOutcome) -> Void

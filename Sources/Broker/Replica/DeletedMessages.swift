@@ -1,7 +1,7 @@
 public import Core
-internal import Feeds
 public import Journal
 internal import Shard
+internal import ShardAPI
 
 /// Which messages in a shard's log were deleted or never became valid, for programs that read the log without a
 /// replica.

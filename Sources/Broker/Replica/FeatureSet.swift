@@ -1,8 +1,8 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Raft
 internal import Shard
+internal import ShardAPI
 
 /// The features of one replica, and what they have asked for. `ShardReplica.processEvents` carries that out, so a
 /// feature is never called from within its own request for a read.

@@ -1,5 +1,5 @@
 internal import Core
-internal import Feeds
+internal import ShardAPI
 
 /// The feeds of all edges. Each committed record is matched once against the filters of all feeds. Adjacent matching
 /// records of a batch are pushed as one slice.

@@ -1,8 +1,8 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Journal
 internal import Shard
+internal import ShardAPI
 
 /// A read of a shard's log that examines every entry after an offset and collects the messages that match the filters.
 struct LogScan {

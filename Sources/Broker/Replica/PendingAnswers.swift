@@ -1,7 +1,7 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Shard
+internal import ShardAPI
 
 /// Answers the publishers and features that wait for entries of the log.
 ///

@@ -1,6 +1,6 @@
 internal import Core
-internal import Feeds
 internal import Shard
+internal import ShardAPI
 
 /// The entries of one append, stored until they are committed. Nobody may learn about them before.
 struct PendingAppend {

@@ -1,7 +1,7 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Journal
+internal import ShardAPI
 
 /// Reads that wait for the disk. Equal reads are combined.
 struct PendingReads {

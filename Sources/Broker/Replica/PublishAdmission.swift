@@ -1,8 +1,8 @@
 internal import Core
-internal import Feeds
 internal import Journal
 internal import Raft
 internal import Shard
+internal import ShardAPI
 
 /// Turns the records that a leader receives into entries of its log: asks the gate about each, and gives it its offset
 /// and its time.

@@ -1,7 +1,7 @@
 public import Core
-public import Feeds
 public import Journal
 public import Raft
+public import ShardAPI
 
 /// What a replica wants to be done. Its methods add to this value, and its owner empties and reuses it.
 ///

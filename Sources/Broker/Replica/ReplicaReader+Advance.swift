@@ -1,8 +1,8 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Journal
 internal import Shard
+internal import ShardAPI
 
 /// How reads continue through the log: in memory first, then on the disk.
 extension ReplicaReader {

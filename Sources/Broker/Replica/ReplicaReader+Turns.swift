@@ -1,8 +1,8 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Journal
 internal import Shard
+internal import ShardAPI
 
 /// How reads take turns, so that no reader keeps an event loop from its other work. In the queue, payers take turns, so
 /// more reads do not get a payer more time.

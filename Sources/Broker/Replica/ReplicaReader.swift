@@ -1,8 +1,8 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Journal
 internal import Shard
+internal import ShardAPI
 
 /// What a read depends on besides the data: the time, and the replica's role in its shard.
 struct ReadContext {

@@ -1,7 +1,7 @@
 public import Core
 public import FeatureKit
-public import Feeds
 public import Raft
+public import ShardAPI
 
 /// The settings of a replica.
 public struct ReplicaSettings: Sendable {

@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// A request about the settings of the cluster, for the leader of a shard.
 public enum SettingsRequest: FeatureValue {

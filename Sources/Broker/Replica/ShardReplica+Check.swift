@@ -1,7 +1,7 @@
 public import Core
-internal import Feeds
 public import Journal
 internal import Raft
+internal import ShardAPI
 
 /// The results of reads from the disk, the check of the files, and what follows from damage that either finds.
 extension ShardReplica {

@@ -1,9 +1,9 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Journal
 internal import Raft
 internal import Shard
+internal import ShardAPI
 
 /// Commands: the changes to the state that are not messages.
 extension ShardReplica {

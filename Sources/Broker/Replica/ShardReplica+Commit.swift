@@ -1,8 +1,8 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Journal
 internal import Shard
+internal import ShardAPI
 
 /// Committing. Appended entries have no visible effect before this.
 extension ShardReplica {

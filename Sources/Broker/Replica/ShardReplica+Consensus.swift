@@ -1,8 +1,8 @@
 internal import Clocks
 public import Core
-internal import Feeds
 internal import Journal
 public import Raft
+internal import ShardAPI
 
 /// Consensus: handles the messages of other replicas, and does what Raft requests.
 extension ShardReplica {

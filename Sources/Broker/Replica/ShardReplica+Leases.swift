@@ -1,7 +1,7 @@
 internal import Core
-internal import Feeds
 internal import Journal
 internal import Shard
+internal import ShardAPI
 
 /// Measures how long a leader has accepted messages without a break. Only this time counts against a lease: an
 /// election, a full disk, a paused process or an unreachable leader is not the producer's fault.

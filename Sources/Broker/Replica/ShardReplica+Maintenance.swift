@@ -1,9 +1,9 @@
 public import Core
 internal import FeatureKit
-public import Feeds
 public import Journal
 internal import Raft
 internal import Shard
+public import ShardAPI
 
 /// Runs the regular work, and appends the entries that it needs.
 extension ShardReplica {

@@ -1,8 +1,8 @@
 internal import Core
-internal import Feeds
 internal import Journal
 internal import Raft
 internal import Shard
+internal import ShardAPI
 
 /// Publishing: checks the records, stamps copies of them, and appends these.
 extension ShardReplica {

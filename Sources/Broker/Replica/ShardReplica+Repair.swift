@@ -1,9 +1,9 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Journal
 internal import Raft
 internal import Shard
+internal import ShardAPI
 
 /// Stops the replica for a repair or after a failure, and starts it again with a new log.
 extension ShardReplica {

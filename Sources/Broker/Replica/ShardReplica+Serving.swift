@@ -1,9 +1,9 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Journal
 internal import Raft
 internal import Shard
+internal import ShardAPI
 
 /// Which replica answers which requests. Only the leader handles publishes, features and feeds. If no leader is known,
 /// any replica with the log answers single reads. Committed messages remain valid, but other replicas may have newer

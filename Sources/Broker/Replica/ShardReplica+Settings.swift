@@ -1,9 +1,9 @@
 public import Core
 internal import FeatureKit
-internal import Feeds
 internal import Journal
 internal import Raft
 internal import Shard
+internal import ShardAPI
 
 /// The settings of the cluster in one shard. The leader acts on the newest ones that it knows, and tells its followers
 /// through the log.

@@ -1,9 +1,9 @@
 internal import Core
 public import FeatureKit
-internal import Feeds
 internal import Journal
 internal import Raft
 internal import Shard
+internal import ShardAPI
 
 extension ShardReplica {
   public var status: ReplicaStatus {

@@ -1,10 +1,10 @@
 internal import Clocks
 public import Core
 internal import FeatureKit
-public import Feeds
 public import Journal
 internal import Raft
 public import Shard
+public import ShardAPI
 
 /// One replica of one shard. It connects the journal, consensus, the state and the feeds, and delays every reply until
 /// the data is committed.

@@ -1,8 +1,8 @@
 internal import Core
-internal import Feeds
 internal import Journal
 internal import Raft
 internal import Shard
+internal import ShardAPI
 
 /// What a replica knows about the disks of its shard, and what the shard refuses when they are full.
 ///

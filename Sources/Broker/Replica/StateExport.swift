@@ -1,6 +1,6 @@
 internal import Core
-internal import Feeds
 internal import Shard
+internal import ShardAPI
 
 /// A copy of the state that a backup is reading. It is encoded page by page, as the backup asks for it, so a large
 /// state delays no client.

@@ -1,7 +1,7 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Journal
+internal import ShardAPI
 
 /// A read that follows topics back from record to record. The newest record of all topics comes first.
 struct TopicChainRead {

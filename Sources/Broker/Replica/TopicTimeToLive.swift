@@ -1,5 +1,5 @@
 internal import Core
-internal import Feeds
+internal import ShardAPI
 
 extension [TopicTimeToLive] {
   /// Whether a topic whose newest record is from `time` has reached the end of its time to live.

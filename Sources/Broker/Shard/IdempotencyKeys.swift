@@ -1,5 +1,5 @@
 public import Core
-internal import Feeds
+internal import ShardAPI
 
 /// The recently used idempotency keys. A publisher that repeats a key receives the position of the first message.
 ///

@@ -1,5 +1,5 @@
 internal import Core
-internal import Feeds
+internal import ShardAPI
 
 /// The records of requests whose last record is not in the log. Nobody may read them.
 ///

@@ -1,5 +1,5 @@
 public import Core
-internal import Feeds
+internal import ShardAPI
 
 /// The topics whose producers have a lease. A lease that begins before its topic costs as much as the topic, which its
 /// end will create.

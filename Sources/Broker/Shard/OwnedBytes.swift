@@ -1,5 +1,5 @@
 internal import Core
-internal import Feeds
+internal import ShardAPI
 
 /// How many bytes of the log each owner has published, so that a leader can limit them.
 ///

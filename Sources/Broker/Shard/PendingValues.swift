@@ -1,5 +1,5 @@
 internal import Core
-internal import Feeds
+internal import ShardAPI
 
 /// What records that are appended, but not applied yet, do to the current values, and to the memory of topics.
 ///

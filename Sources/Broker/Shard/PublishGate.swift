@@ -1,6 +1,6 @@
 public import Core
 internal import FeatureKit
-public import Feeds
+public import ShardAPI
 
 /// Decides whether a record may be appended. Everything that was appended before counts as committed, so two publishes
 /// with the same key in one turn become one message.

@@ -1,5 +1,5 @@
 internal import Core
-internal import Feeds
+internal import ShardAPI
 
 /// The keys of publishers, in the order of their use.
 ///

@@ -1,5 +1,5 @@
 public import Core
-internal import Feeds
+internal import ShardAPI
 
 /// Which records in the log nobody may read: deleted messages, and the parts of incomplete requests.
 public struct RecordVisibility {

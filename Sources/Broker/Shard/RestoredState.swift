@@ -1,6 +1,6 @@
 package import Core
 package import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// Builds the state of a new shard from the messages and the states in a backup. The caller decides on shards and
 /// offsets.

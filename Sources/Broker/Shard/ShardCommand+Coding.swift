@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-public import Feeds
+public import ShardAPI
 
 extension ShardCommand: Coded {
   public static let blanks: [Self] = [

@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// A change to a shard's state that is not a message. The `command` entries of the log contain these.
 public enum ShardCommand: Sendable {

@@ -1,6 +1,6 @@
 public import Core
 internal import FeatureKit
-public import Feeds
+public import ShardAPI
 
 /// What an administrator has removed.
 public struct OwnedRemoval {

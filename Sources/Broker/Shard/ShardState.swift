@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-public import Feeds
+public import ShardAPI
 
 /// The state machine of a shard. It is identical on all replicas that have applied the same log.
 ///

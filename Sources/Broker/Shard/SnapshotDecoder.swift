@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// Decodes a snapshot from pieces of any size. Invalid data throws an error.
 public struct SnapshotDecoder: ~Copyable {

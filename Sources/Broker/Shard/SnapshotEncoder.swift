@@ -1,6 +1,6 @@
 public import Core
 internal import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// Encodes a state as a snapshot, a limited amount per turn. The encoder works on a copy, so the shard continues in the
 /// meantime.

@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// What a shard stores for each topic: the newest offset and its time, the number, size and rate of its messages, the
 /// current value, and whether it is closed.

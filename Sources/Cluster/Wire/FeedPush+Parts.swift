@@ -1,5 +1,5 @@
 internal import Core
-public import Feeds
+public import ShardAPI
 
 extension FeedPush {
   /// Splits the push for transfer over links. Each part has about `limit` bytes or one larger record, and an `upTo` of

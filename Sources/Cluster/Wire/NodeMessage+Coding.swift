@@ -1,6 +1,6 @@
 public import Core
-internal import Feeds
 internal import Placement
+internal import ShardAPI
 
 extension NodeMessage {
   /// Appends the complete frame. If the message exceeds a limit, this throws an error and appends nothing.

@@ -1,7 +1,7 @@
 public import Core
-public import Feeds
 public import Placement
 public import Raft
+public import ShardAPI
 
 /// All messages that nodes send to each other over a link.
 public enum NodeMessage: Sendable {

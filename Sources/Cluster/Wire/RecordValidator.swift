@@ -1,6 +1,6 @@
 internal import Core
-internal import Feeds
 internal import Raft
+internal import ShardAPI
 
 /// Validates records that arrive from other nodes, so that malformed ones get no further.
 enum RecordValidator {

@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 extension ShardError: Coded {
   public static let blanks: [Self] = [

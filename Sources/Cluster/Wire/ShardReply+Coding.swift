@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 // u8 part, then
 //   1 published   u32 count, then u64 ticket, u8 outcome, and either u64 offset and i64 time or an error, each

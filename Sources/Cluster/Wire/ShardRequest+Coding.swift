@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 // A request is u32 edge and u8 part, then u64 ticket and the operation, or unstored records, or a batch. A batch is
 // coded by hand:

@@ -1,7 +1,7 @@
 internal import Core
-internal import Feeds
 internal import Gossip
 internal import Placement
+internal import ShardAPI
 
 /// The limits of all messages between nodes. Encoders and decoders refuse larger ones.
 public enum WireLimits {

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Security
+internal import ShardAPI
 
 /// It is not the reactor itself, so that a plug-in cannot get it by casting its `EdgeContext`.
 final class Authority: NodeAuthority {

@@ -1,8 +1,8 @@
 internal import Clocks
 public import Core
 public import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// The counters and gauges of one edge reactor.
 public struct EdgeReport: Sendable {

@@ -2,8 +2,8 @@ public import Access
 public import Clocks
 public import Core
 public import EdgeKit
-public import Feeds
 internal import Reading
+public import ShardAPI
 
 /// The clients of one event loop. It passes on what happens to their sockets, the replies of the shards, and the
 /// timers, and ends each turn.

@@ -1,7 +1,7 @@
 public import Access
 internal import Core
 public import EdgeKit
-public import Feeds
+public import ShardAPI
 
 /// What the edge needs from the whole node to find out who its clients are.
 public protocol NodeServices: NodeControl {

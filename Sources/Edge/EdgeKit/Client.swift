@@ -1,8 +1,8 @@
 public import Access
 public import Core
-public import Feeds
 public import Reading
 public import Security
+public import ShardAPI
 
 /// A connected client, as its protocol sees it. The commands check grants, limits and budgets themselves, so a protocol
 /// cannot forget them. A command that is refused throws a `Problem`.

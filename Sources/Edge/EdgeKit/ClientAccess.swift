@@ -1,7 +1,7 @@
 public import Access
 public import Core
-public import Feeds
 public import Security
+public import ShardAPI
 
 /// Who a client is and what it may do. All connections with the same credentials use the same object.
 public final class ClientAccess {

@@ -1,7 +1,7 @@
 public import Core
-public import Feeds
 public import Reading
 public import Security
+public import ShardAPI
 
 /// A protocol that clients speak. Each client has an object of its own, unless the protocol keeps no state.
 ///

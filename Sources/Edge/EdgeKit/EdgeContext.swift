@@ -1,8 +1,8 @@
 public import Access
 public import Clocks
 public import Core
-public import Feeds
 public import Reading
+public import ShardAPI
 
 /// The edge of one event loop, as the services of protocols and features see it. It cannot publish: that needs a
 /// `Client`, or the `NodeAuthority`.

@@ -1,7 +1,7 @@
 internal import Access
 public import Core
-internal import Feeds
 public import Reading
+internal import ShardAPI
 
 /// The configuration of the edge, with defaults for limits and timeouts.
 public struct EdgeSettings: Sendable {

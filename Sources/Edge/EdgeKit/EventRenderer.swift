@@ -1,7 +1,7 @@
 public import Core
-internal import Feeds
 public import JSON
 public import Reading
+internal import ShardAPI
 
 /// Renders what several protocols have in common: cursors, and the JSON members of events.
 public final class EventRenderer {

@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// A service that holds something which the leaders of shards must know. It sends that with `Routing.attached`.
 public protocol AttachedService: AnyObject {

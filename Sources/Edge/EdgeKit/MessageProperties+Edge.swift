@@ -1,6 +1,6 @@
 public import Core
-public import Feeds
 public import JSON
+public import ShardAPI
 
 /// The rules for properties, in all protocols.
 extension MessageProperties {

@@ -1,6 +1,6 @@
 public import Core
-public import Feeds
 internal import JSON
+public import ShardAPI
 
 /// A message that a client publishes. Its parts stay where they are, until `publish` copies them into the record.
 public struct NewMessage: ~Copyable, ~Escapable {

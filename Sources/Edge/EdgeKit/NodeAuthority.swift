@@ -1,6 +1,6 @@
 public import Core
-public import Feeds
 public import Security
+public import ShardAPI
 
 /// What the node does in its own name, beyond the grants and limits of any client. A plug-in gets it from
 /// `Registry.actAsNode`, and must bound its use itself. For what a client requests, use the commands of the `Client`.

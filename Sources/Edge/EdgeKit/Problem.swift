@@ -1,5 +1,5 @@
 internal import Core
-public import Feeds
+public import ShardAPI
 
 /// Why a request was refused. The detail says what went wrong and what to do.
 public struct Problem: Error {

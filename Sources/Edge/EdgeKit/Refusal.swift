@@ -1,6 +1,6 @@
 internal import Access
 public import Core
-internal import Feeds
+internal import ShardAPI
 
 /// Why something was refused, in all protocols.
 public enum RefusalReason: UInt8, CaseIterable, Sendable {

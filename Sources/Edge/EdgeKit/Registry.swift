@@ -1,7 +1,7 @@
 public import Access
 public import Clocks
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// A protocol, or the part of a feature that runs in the edge. One value serves all event loops of a node.
 public protocol Plugin: Sendable {
@@ -67,7 +67,7 @@ public final class Registry {
   public var receive: [Ticket.Owner: (ShardReply) -> Bool] = [:]
   /// Whether a plug-in calls `NodeControl.share`. Until it does, clients that sign in wait.
   public var providesStoredAccess = false
-  public var attachments: [any ClientAttachment] = []
+  public var topicHolders: [any TopicHolder] = []
   public var clientChanged: [(Client, ClientChange) -> Void] = []
   /// Called when a client has signed in with the secret of a device. With HTTP, that is every request.
   public var deviceSignedIn: ((Client) -> Void)?
@@ -182,7 +182,7 @@ public final class Transport {
 }
 
 /// A feature that keeps something for clients, for topics that they need a grant for.
-public protocol ClientAttachment: AnyObject {
+public protocol TopicHolder: AnyObject {
   /// The topics that the client uses, but could not now. It may also have become another user.
   func forbiddenTopics(of client: Client) -> [Topic]
   func remove(_ topics: [Topic], of client: Client)

@@ -1,7 +1,7 @@
 package import Access
 public import Core
-package import Feeds
 package import Hosting
+package import ShardAPI
 
 /// Where a client connects from. Each connection keeps one, so it is smaller than a `SocketAddress`.
 public struct RemoteAddress: Hashable, Sendable {

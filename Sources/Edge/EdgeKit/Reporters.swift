@@ -1,6 +1,6 @@
 internal import Clocks
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// Runs a feature's `Reporter` for each shard: it sends the changes at the end of the turn, and everything again in
 /// each new attachment.

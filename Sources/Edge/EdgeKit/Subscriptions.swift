@@ -1,6 +1,6 @@
 public import Core
-internal import Feeds
 public import Reading
+internal import ShardAPI
 
 public typealias SubscriptionCursor = LogReader.SubscriptionCursor
 

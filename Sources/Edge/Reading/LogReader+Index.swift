@@ -1,5 +1,5 @@
 internal import Core
-public import Feeds
+internal import ShardAPI
 
 /// A client with many subscriptions has a cursor only for each new one. The others are in the `SubscriptionIndex` of
 /// its first cursor.

@@ -1,5 +1,5 @@
 internal import Core
-internal import Feeds
+internal import ShardAPI
 
 /// Reads several shards together, so that a client receives their messages in the order in which they were published.
 ///

@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 extension LogReader {
   /// Whether this is the number of a read whose page the reader waits for.

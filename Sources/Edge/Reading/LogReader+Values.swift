@@ -1,5 +1,5 @@
 public import Core
-internal import Feeds
+internal import ShardAPI
 
 /// Delivers the current values with which a subscription starts, at the client's pace.
 extension LogReader {

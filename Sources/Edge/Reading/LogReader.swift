@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// Reads messages for one client at the client's own pace.
 ///

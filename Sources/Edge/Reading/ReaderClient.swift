@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+internal import ShardAPI
 
 /// The client that a `LogReader` reads for. It provides what the reader must know, and carries out what the reader
 /// requests.

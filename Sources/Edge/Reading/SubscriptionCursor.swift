@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 extension LogReader {
   /// How far one subscription has been read, in each of its shards.

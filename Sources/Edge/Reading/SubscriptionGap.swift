@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// Some messages of a subscription no longer exist, or its cursor is not valid here.
 public struct SubscriptionGap {

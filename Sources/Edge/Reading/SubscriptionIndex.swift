@@ -1,5 +1,5 @@
 public import Core
-internal import Feeds
+internal import ShardAPI
 
 /// Subscriptions of one client that are at the same offsets, and share one cursor. Adding one, removing one and
 /// matching a topic cost the same however many there are.

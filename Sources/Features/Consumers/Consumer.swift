@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// Reads and changes durable consumers. A consumer is a named cursor with filters. The hash of its name selects the
 /// shard that stores it, regardless of its filters. All names begin with their `Owner`.

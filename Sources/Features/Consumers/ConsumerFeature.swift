@@ -1,6 +1,6 @@
 internal import Core
 public import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// Consumers at the leader of a shard: read from the table, and changed through the log.
 public final class ConsumerFeature: ShardFeature {

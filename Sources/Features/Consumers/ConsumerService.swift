@@ -1,7 +1,7 @@
 public import Core
 public import EdgeKit
-public import Feeds
 public import Reading
+public import ShardAPI
 
 public struct ConsumerPlugin: Plugin {
   public init() {}

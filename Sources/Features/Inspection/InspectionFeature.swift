@@ -1,7 +1,7 @@
 internal import Consumers
 internal import Core
 public import FeatureKit
-internal import Feeds
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// The part of the feature that runs in a shard. It needs the features of consumers and groups.

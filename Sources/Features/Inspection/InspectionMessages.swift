@@ -1,6 +1,6 @@
 public import Consumers
 public import Core
-public import Feeds
+public import ShardAPI
 public import SharedSubscriptions
 
 extension FeatureTag {

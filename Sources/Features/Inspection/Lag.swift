@@ -1,6 +1,6 @@
 public import Core
 internal import FeatureKit
-internal import Feeds
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// The messages that wait for a consumer or a group.

@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// Selects topics, or the branches at one level of their tree.
 public struct TopicQuery: Coded {

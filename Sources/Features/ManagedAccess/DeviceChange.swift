@@ -1,8 +1,8 @@
 public import Access
 public import Core
 public import FeatureKit
-public import Feeds
 public import JSON
+public import ShardAPI
 
 /// Only the stored form of a secret leaves the edge that has generated it.
 public enum DeviceChange: Coded {

@@ -1,7 +1,7 @@
 internal import Access
 internal import Core
 public import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// One list at the leader of its shard. The leader changes it through the log, and tells each node what has changed.
 public final class ListFeature<Row: ListedRow>: ShardFeature {

@@ -1,7 +1,7 @@
 public import Access
 public import Core
 public import FeatureKit
-public import Feeds
+public import ShardAPI
 
 /// A row of a list that one shard stores and every node copies.
 public protocol ListedRow: NamedRow, Coded {

@@ -1,7 +1,7 @@
 public import Access
 public import Core
 public import FeatureKit
-public import Feeds
+public import ShardAPI
 
 /// One list in the state of a shard.
 public struct ListTable<Row: ListedRow>: FeatureTable {

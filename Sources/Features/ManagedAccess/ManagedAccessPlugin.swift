@@ -2,7 +2,7 @@ internal import Access
 internal import Clocks
 internal import Core
 public import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// Keeps the `StoredAccess` of a node current. The first event loop copies the lists for all.
 public struct ManagedAccessPlugin: Plugin {

@@ -1,7 +1,7 @@
 public import Access
 public import Core
 public import FeatureKit
-public import Feeds
+public import ShardAPI
 
 public enum RevocationChange: Coded {
   case add(StoredRevocation)

@@ -2,7 +2,7 @@ internal import Access
 public import Core
 public import EdgeKit
 public import FeatureKit
-public import Feeds
+public import ShardAPI
 
 /// Where and how a client was connected.
 public struct ConnectionFacts: Coded {

@@ -2,7 +2,7 @@ internal import Access
 internal import Clocks
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// Tells the shard when one event loop has seen a device. It keeps at most one sighting of each device, and has one
 /// request on its way.

@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// Presence at a shard: only the leader knows who is present, and stores it in memory.
 public final class PresenceFeature: ShardFeature {

@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// A leader's reply to a presence report or query.
 public typealias PresenceReply = FeatureAnswer<PresenceAnswer>

@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// An edge's report or query about presence, for the leader of a shard.
 public enum PresenceOperation: Sendable {

@@ -1,6 +1,6 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// The members that are present on the topics of one shard. A member is present while at least one edge reports it.
 ///

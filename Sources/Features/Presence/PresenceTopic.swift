@@ -1,5 +1,5 @@
 internal import Core
-internal import Feeds
+internal import ShardAPI
 
 /// The members of one topic, merged from the reports of all edges.
 final class PresenceTopic {

@@ -1,6 +1,6 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// What the edges hold now, and which rows may differ from what was announced. Only the leader has it.
 struct ReportedRosters {

@@ -1,5 +1,5 @@
 public import Core
-internal import Feeds
+internal import ShardAPI
 
 public enum RosterLimits {
   public static let keyBytes = 256

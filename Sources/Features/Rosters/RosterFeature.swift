@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// Rosters at the leader of their shard. It runs the rounds, and answers questions between them.
 public final class RosterFeature: ShardFeature {

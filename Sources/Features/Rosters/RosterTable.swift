@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-public import Feeds
+public import ShardAPI
 
 /// Rows by their topics and keys.
 struct RosterRows {

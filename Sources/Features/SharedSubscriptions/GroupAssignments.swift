@@ -1,6 +1,6 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// Which edge has which message of one group. Only the leader knows this, and stores it in memory.
 ///

@@ -1,6 +1,6 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// The groups whose members the leader knows, and the messages that it will assign to them.
 struct GroupCoordinator {

@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// Groups at a shard: their progress is stored in the log, and the leader remembers which edge has which message.
 public final class GroupFeature: ShardFeature {

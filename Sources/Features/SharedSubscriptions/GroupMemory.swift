@@ -1,6 +1,6 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// The bytes that the groups of one shard have read and not finished, by owner.
 ///

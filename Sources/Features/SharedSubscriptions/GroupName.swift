@@ -1,5 +1,5 @@
 public import Core
-internal import Feeds
+internal import ShardAPI
 
 /// Identifies a group, which is the members of a shared subscription. The same name with another filter is another
 /// group. The name begins with the `Owner`.

@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// What a leader tells an edge about a group.
 public enum GroupPush: Sendable {

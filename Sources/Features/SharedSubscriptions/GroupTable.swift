@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-public import Feeds
+public import ShardAPI
 
 /// The progress of one group in a shard. A group is the members of a shared subscription.
 public struct GroupProgress: Sendable, Hashable {

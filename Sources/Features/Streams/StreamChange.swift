@@ -1,5 +1,5 @@
 public import Core
-internal import Feeds
+internal import ShardAPI
 
 /// What a record does to the durable stream of its topic. In a request with several messages, the last record contains
 /// the change.

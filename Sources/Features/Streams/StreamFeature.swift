@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-public import Feeds
+public import ShardAPI
 
 extension FeatureTag {
   public static let streams = FeatureTag(7)

@@ -1,4 +1,4 @@
-internal import Feeds
+internal import ShardAPI
 
 /// The limits of durable streams. Edges, shards and all decoders use the same ones.
 public enum StreamLimits {

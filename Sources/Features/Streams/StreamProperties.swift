@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// How a durable stream was created.
 public struct StreamProperties: Sendable, Hashable {

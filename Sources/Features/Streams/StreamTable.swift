@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-public import Feeds
+public import ShardAPI
 
 /// The durable streams of one shard.
 public struct StreamTable: TopicTable {

@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 extension FeatureTag {
   public static let subscriberCounts = FeatureTag(5)

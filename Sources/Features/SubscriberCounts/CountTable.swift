@@ -1,6 +1,6 @@
 internal import Core
 internal import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// What the edges have reported to the leader of one shard: the subscriptions to its channels, and to all patterns.
 struct CountTable {

@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// Subscriber counts at a shard. Only the leader knows them, and stores them in memory.
 public final class SubscriberCountFeature: ShardFeature {

@@ -1,5 +1,5 @@
 public import Core
-public import Feeds
+public import ShardAPI
 
 /// A consumer whose far end is a URL.
 public struct Webhook: Sendable {

@@ -1,6 +1,6 @@
 internal import Core
 public import FeatureKit
-internal import Feeds
+internal import ShardAPI
 
 /// Webhooks at the leader of their shard. It answers administrators, and tells the edge of its own node to run them.
 public final class WebhookFeature: ShardFeature {

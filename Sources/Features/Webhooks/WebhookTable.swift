@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-public import Feeds
+public import ShardAPI
 
 /// The webhooks of the cluster. It is empty in all shards but `Webhook.shard`.
 public struct WebhookTable: RowTable {

@@ -1,4 +1,4 @@
-package import Feeds
+package import ShardAPI
 
 /// Divides a node's memory. Without that, the limits of a large machine would apply in a small container, and the
 /// kernel would end the node.

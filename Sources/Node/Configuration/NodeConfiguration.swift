@@ -1,11 +1,12 @@
 package import Broker
 public import Core
 package import EdgeKit
-package import Feeds
 internal import HTTPServer
 package import Links
 public import Logging
+package import Routing
 public import Security
+internal import ShardAPI
 
 /// The configuration of a node: every option of `tidings serve`, parsed and checked.
 public struct NodeConfiguration: Sendable {

@@ -8,13 +8,13 @@ public import FeatureKit
 internal import HTTPServer
 internal import Inspection
 internal import MQTTServer
+internal import MQTTSessions
 internal import ManagedAccess
 internal import Mercure
 internal import Presence
 internal import Pusher
 internal import Redis
 internal import Rosters
-internal import Sessions
 internal import SharedSubscriptions
 internal import Streams
 internal import SubscriberCounts

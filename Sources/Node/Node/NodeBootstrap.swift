@@ -4,7 +4,6 @@ internal import Core
 internal import Disks
 internal import Edge
 internal import EdgeKit
-internal import Feeds
 internal import GroupLogs
 internal import HTTPServer
 internal import Hosting
@@ -13,6 +12,7 @@ internal import Logging
 internal import Placement
 internal import Sealing
 internal import Security
+internal import ShardAPI
 
 /// Why a node cannot start, in the form of a log line.
 struct NodeStartError: Error {

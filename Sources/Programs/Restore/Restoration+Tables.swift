@@ -2,11 +2,11 @@ internal import Access
 internal import Consumers
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import MQTT
+internal import MQTTSessions
 internal import ManagedAccess
-internal import Sessions
 internal import Shard
+internal import ShardAPI
 internal import SharedSubscriptions
 internal import Streams
 internal import Webhooks

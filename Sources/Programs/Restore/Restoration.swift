@@ -1,10 +1,10 @@
 public import Core
 internal import FeatureKit
-internal import Feeds
 public import Journal
+internal import MQTTSessions
 internal import Replica
-internal import Sessions
 internal import Shard
+internal import ShardAPI
 
 /// Writes the shards of a new cluster, with one node as their only member, from the shards of a backup.
 public final class Restoration {

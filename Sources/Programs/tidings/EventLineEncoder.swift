@@ -1,7 +1,7 @@
 import Core
 import EdgeKit
-import Feeds
 import JSON
+import ShardAPI
 
 /// Encodes stored messages as lines of JSON, which `tidings pub --events` and `/v1/publish` accept.
 struct EventLineEncoder {

@@ -1,9 +1,9 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
+internal import ShardAPI
 
 /// `POST /v1/publish`: a JSON array of events, or one event per line. Each event is published or fails on its own.
 final class Batch {

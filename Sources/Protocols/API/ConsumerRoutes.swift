@@ -1,10 +1,10 @@
 public import Consumers
 public import Core
 public import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 public import JSON
+internal import ShardAPI
 
 /// `/v1/consumers/{name}`.
 struct ConsumerRoutes {

@@ -1,9 +1,9 @@
 public import Core
 public import EdgeKit
-public import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
+public import ShardAPI
 
 /// A message to publish that was received as JSON, in a batch or over a WebSocket.
 public struct EventDraft {

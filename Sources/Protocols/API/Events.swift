@@ -1,11 +1,11 @@
 internal import Consumers
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import Presence
 internal import Reading
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// `/v1/events`: the header `Accept` selects a stream, a poll or a long-poll.

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import JSON
+internal import ShardAPI
 
 /// The properties of an event that a client publishes as JSON.
 extension MessageProperties {

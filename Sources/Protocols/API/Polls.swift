@@ -1,12 +1,12 @@
 internal import Consumers
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
 internal import Presence
 internal import Reading
+internal import ShardAPI
 
 /// Polls and long-polls: one response with the available messages. A long-poll waits for the first one.
 final class Polls {

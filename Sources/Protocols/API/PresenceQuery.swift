@@ -1,11 +1,11 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTPServer
 internal import JSON
 internal import Presence
 internal import Reading
 internal import Security
+internal import ShardAPI
 
 /// The parameters of `GET /v1/presence`.
 struct PresenceParameters {

@@ -1,11 +1,11 @@
 internal import Consumers
 public import Core
 public import EdgeKit
-internal import Feeds
 internal import HTTPServer
 internal import JSON
 public import Presence
 public import Reading
+internal import ShardAPI
 public import SharedSubscriptions
 
 /// The parameters of a read request, from the query or from a JSON body. Each one is validated as it is parsed, and

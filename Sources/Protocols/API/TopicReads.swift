@@ -1,12 +1,12 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
 internal import Presence
 internal import Reading
 internal import Security
+internal import ShardAPI
 
 /// The requests that one page of one shard answers.
 final class TopicReads {

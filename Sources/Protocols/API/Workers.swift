@@ -1,11 +1,11 @@
 public import Core
 public import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
 internal import Reading
 internal import Security
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// Workers of groups: `/v1/events?group=NAME` and `/v1/groups/{name}`.

@@ -1,10 +1,10 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTPServer
 internal import JSON
 internal import ManagedAccess
+internal import ShardAPI
 
 /// What the routes for revocations and for devices have in common.
 enum AccessLists<Row: ListedRow> {

@@ -1,9 +1,9 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
+internal import ShardAPI
 
 enum Backup {
   /// All topics except `$tidings/cluster`, which describes nodes that a restored cluster does not have.

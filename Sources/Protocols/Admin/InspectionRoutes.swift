@@ -3,10 +3,10 @@ internal import Consumers
 internal import Core
 internal import EdgeKit
 internal import FeatureKit
-internal import Feeds
 internal import HTTPServer
 internal import Inspection
 internal import JSON
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// The lists of topics, consumers and groups.

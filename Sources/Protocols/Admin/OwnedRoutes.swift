@@ -2,10 +2,10 @@ internal import API
 internal import Consumers
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTPServer
 internal import JSON
-internal import Sessions
+internal import MQTTSessions
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// `/v1/owned`: administrators list and remove what clients have created.

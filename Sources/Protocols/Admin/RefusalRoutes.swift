@@ -1,10 +1,10 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
 internal import Security
+internal import ShardAPI
 
 /// `GET /v1/refusals`: the `RefusalLog` of all event loops as one list, newest first.
 enum RefusalRoutes {

@@ -1,9 +1,9 @@
 internal import Core
 public import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import Security
+internal import ShardAPI
 
 /// The Durable Streams protocol: another view of the same topics. What is written here is read over every other
 /// protocol, and the reverse.

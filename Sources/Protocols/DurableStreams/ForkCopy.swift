@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 internal import Streams
 
 /// The memory that the forks in progress use on one event loop, by owner. A short request can copy much, so their

@@ -1,5 +1,5 @@
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 internal import Streams
 
 extension Problem {

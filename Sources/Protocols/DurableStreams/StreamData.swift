@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import JSON
+internal import ShardAPI
 internal import Streams
 
 /// Collects the data of a stream for a response. It never has enough in the middle of what was appended together.

@@ -1,8 +1,8 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import Security
+internal import ShardAPI
 internal import Streams
 
 /// The headers of a request to create, extend or close a durable stream.

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
+internal import ShardAPI
 internal import Streams
 
 /// The parameters of a read or a deletion.

@@ -1,8 +1,8 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import Security
+internal import ShardAPI
 internal import Streams
 
 /// Forks. A fork is an ordinary stream that is created with a copy of another one, so nothing that happens to its

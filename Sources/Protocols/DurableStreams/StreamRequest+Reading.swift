@@ -1,9 +1,9 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import Reading
+internal import ShardAPI
 internal import Streams
 
 /// Reading durable streams: what is available, or also what follows.

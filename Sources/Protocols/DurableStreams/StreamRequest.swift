@@ -1,10 +1,10 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
 internal import Security
+internal import ShardAPI
 internal import Streams
 
 /// One request to a durable stream. It lives from the request until its response, and waits for one answer of the

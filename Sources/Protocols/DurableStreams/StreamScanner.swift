@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 internal import Streams
 
 /// Receives the records that a `StreamScanner` reads.

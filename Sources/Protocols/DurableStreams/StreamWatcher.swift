@@ -1,12 +1,12 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
 internal import Reading
 internal import SSE
 internal import Security
+internal import ShardAPI
 internal import Streams
 
 /// A client that waits for new data of a durable stream, in a long-poll or with server-sent events.

@@ -1,8 +1,8 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import JSON
+internal import ShardAPI
 internal import Streams
 
 /// A message for a durable stream.

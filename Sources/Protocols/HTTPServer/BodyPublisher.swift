@@ -1,10 +1,10 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import JSON
 internal import SSE
 internal import Security
+internal import ShardAPI
 
 /// Publishes the body of one request as messages, while it arrives. At its end the topic is closed.
 ///

@@ -1,9 +1,9 @@
 public import Core
 public import EdgeKit
-internal import Feeds
 public import HTTP
 public import JSON
 public import Security
+internal import ShardAPI
 public import WebSocket
 
 /// HTTP/1.1 and HTTP/2, with the routes that publish to a topic. Other plug-ins add their routes to its `HTTPService`.

@@ -1,9 +1,9 @@
 internal import Clocks
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import Security
+internal import ShardAPI
 
 /// How HTTP reacts to what happens on its connection.
 extension HTTPSession: ClientProtocol {

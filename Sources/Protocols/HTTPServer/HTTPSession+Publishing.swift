@@ -1,9 +1,9 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import JSON
 internal import Security
+internal import ShardAPI
 
 /// What the headers of a publish have resulted in. It also applies to later requests with the same headers.
 struct RepeatablePublish {

@@ -1,7 +1,7 @@
 public import Core
 public import EdgeKit
-internal import Feeds
 public import JSON
+internal import ShardAPI
 
 /// The parameters that all lists for administrators have.
 public struct ListQuery {

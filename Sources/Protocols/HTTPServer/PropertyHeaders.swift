@@ -1,7 +1,7 @@
 public import Core
 public import EdgeKit
-public import Feeds
 internal import HTTP
+public import ShardAPI
 
 /// The properties of a message as HTTP headers.
 enum PropertyHeaders {

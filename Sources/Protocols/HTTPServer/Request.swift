@@ -1,8 +1,8 @@
 public import Core
 public import EdgeKit
-public import Feeds
 public import HTTP
 public import JSON
+public import ShardAPI
 
 /// One request, from the call of its route until its response.
 public final class Request {

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
+internal import ShardAPI
 internal import WebSocket
 
 /// Encodes messages as MQTT PUBLISH packets with QoS 0.

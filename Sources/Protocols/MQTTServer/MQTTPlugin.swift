@@ -1,11 +1,11 @@
 internal import Clocks
 public import Core
 public import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 public import MQTT
-internal import Sessions
+internal import MQTTSessions
+internal import ShardAPI
 internal import SharedSubscriptions
 internal import Synchronization
 

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
+internal import ShardAPI
 
 /// What MQTT adds to the `MessageProperties` of a record.
 enum MQTTRecordProperties {

@@ -1,10 +1,10 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
+internal import MQTTSessions
 internal import Security
-internal import Sessions
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// User names, passwords and tokens: in CONNECT, and while the client is connected.

@@ -1,10 +1,10 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
+internal import MQTTSessions
 internal import Reading
 internal import Security
-internal import Sessions
+internal import ShardAPI
 internal import WebSocket
 
 /// MQTT connections. Their input goes to an `MQTTChannel`, which returns output and actions.

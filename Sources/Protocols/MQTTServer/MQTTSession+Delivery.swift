@@ -1,10 +1,10 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import JSON
 internal import MQTT
+internal import MQTTSessions
 internal import Reading
-internal import Sessions
+internal import ShardAPI
 
 /// Messages that are sent to MQTT clients individually: to clients without a shared stream, and while a client catches
 /// up.

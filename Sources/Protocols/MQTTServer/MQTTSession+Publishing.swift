@@ -1,11 +1,11 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import MQTT
+internal import MQTTSessions
 internal import Security
-internal import Sessions
+internal import ShardAPI
 
 /// Messages that MQTT clients publish.
 extension MQTTService {

@@ -1,10 +1,10 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
+internal import MQTTSessions
 internal import Reading
 internal import Security
-internal import Sessions
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// Handles the SUBSCRIBE and UNSUBSCRIBE packets of MQTT clients.

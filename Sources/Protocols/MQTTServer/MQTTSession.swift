@@ -1,9 +1,9 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
+internal import MQTTSessions
 internal import Reading
-internal import Sessions
+internal import ShardAPI
 internal import SharedSubscriptions
 internal import WebSocket
 

@@ -1,9 +1,9 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
+internal import MQTTSessions
 internal import Reading
-internal import Sessions
+internal import ShardAPI
 
 extension MQTTSessionPersistence {
   /// Converts the cursors to their stored form. It omits QoS 0 subscriptions, and those that have not been announced to

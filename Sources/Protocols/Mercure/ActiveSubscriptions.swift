@@ -1,16 +1,16 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
 internal import Rosters
+internal import ShardAPI
 
 /// The subscription API and its events.
 ///
 /// Each selector has a roster, whose rows are the subscribers with their payloads. The events are stored under the
 /// roster's topic: one for each subscriber would stay in the shard's memory long after its connection.
-final class ActiveSubscriptions: ClientAttachment {
+final class ActiveSubscriptions: TopicHolder {
   private static let rosterKind: UInt8 = 2
 
   private let rosters: RosterService
@@ -19,7 +19,7 @@ final class ActiveSubscriptions: ClientAttachment {
   init(_ registry: Registry) {
     rosters = registry.service()
     rosters.announcers[Self.rosterKind] = Self.event
-    registry.attachments.append(self)
+    registry.topicHolders.append(self)
   }
 
   /// Calls `then` when all nodes list the subscriptions, because a page asks for the list as soon as its stream opens.

@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// The ID of an update is its publisher's, or else `urn:tidings:` and the cursor after it. An update with several
 /// topics has no single position, and gets a random one.

@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// What a subscriber receives: the filters that find the records, and the choice among those.
 struct Interest {

@@ -1,8 +1,8 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
+internal import ShardAPI
 
 /// `POST /.well-known/mercure`: stores an update once for each of its topics, so that every protocol finds it there.
 struct Publication {

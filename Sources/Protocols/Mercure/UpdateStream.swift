@@ -1,9 +1,9 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import SSE
+internal import ShardAPI
 
 /// The endless response to a subscriber. It keeps no state, so all of them share one object.
 final class UpdateStream: ClientProtocol {

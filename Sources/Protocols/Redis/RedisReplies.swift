@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 internal import SubscriberCounts
 
 /// The version of the wire format. A client chooses it with HELLO.

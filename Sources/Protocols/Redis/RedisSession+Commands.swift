@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 internal import SubscriberCounts
 
 /// The commands with which clients set up and check their connections, and PUBSUB.

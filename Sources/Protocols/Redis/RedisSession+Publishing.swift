@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 internal import SubscriberCounts
 
 /// The publishes of one client that have no reply yet, in their order.

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Security
+internal import ShardAPI
 
 /// The connection of one Redis client. It runs commands in their order, and replies in the same order.
 ///

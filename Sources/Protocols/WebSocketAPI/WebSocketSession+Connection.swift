@@ -1,9 +1,9 @@
 internal import Consumers
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTPServer
 internal import JSON
+internal import ShardAPI
 internal import SharedSubscriptions
 internal import WebSocket
 

@@ -2,10 +2,10 @@ internal import API
 internal import Consumers
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTPServer
 internal import JSON
 internal import Reading
+internal import ShardAPI
 internal import WebSocket
 
 extension WebSocketSession {

@@ -1,8 +1,8 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import JSON
 internal import Presence
+internal import ShardAPI
 
 /// The operation `{"op":"presence","topic":…}`: `member` enters, `leave` leaves, and `events` turns notifications on or
 /// off.

@@ -2,11 +2,11 @@ internal import API
 internal import Consumers
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTPServer
 internal import JSON
 internal import Presence
 internal import Reading
+internal import ShardAPI
 internal import SharedSubscriptions
 internal import WebSocket
 

@@ -1,9 +1,9 @@
 internal import API
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import JSON
 internal import Reading
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// Subscriptions with `group`. Their events carry the `id`, which the acknowledgement needs.

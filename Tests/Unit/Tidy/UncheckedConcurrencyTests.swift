@@ -10,7 +10,7 @@ struct UncheckedConcurrencyTests {
     "Sources/Clients/Swift/Sources/Tidings/Sessions.swift":
       "a lock protects all variables; Mutex would need newer systems of Apple",
     "Sources/Base/Core/CompactBytes.swift": "nothing writes to the memory once it is shared",
-    "Sources/Base/Feeds/ShardRequest.swift": "a batch is passed on, never shared",
+    "Sources/Base/ShardAPI/ShardRequest.swift": "a batch is passed on, never shared",
     "Sources/Broker/Broker/BrokerMessage.swift": "a new replica is passed on, never shared",
     "Sources/Protocols/Codecs/HTTP2/HTTP2Server.swift":
       "nghttp2's table of functions is complete before it is shared, and never changes",

@@ -1,11 +1,11 @@
 internal import Broker
 internal import Core
-internal import Feeds
 internal import Journal
+internal import MQTTSessions
 internal import Node
 internal import Raft
 internal import Replica
-internal import Sessions
+internal import ShardAPI
 
 /// Watches the replicas of one process, and compares what they commit and answer with the ledger.
 final class BrokerChecker: BrokerObserver, @unchecked Sendable {

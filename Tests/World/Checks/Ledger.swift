@@ -1,9 +1,9 @@
 internal import Core
-internal import Feeds
 internal import MQTT
+internal import MQTTSessions
 internal import Replica
-internal import Sessions
 internal import Shard
+internal import ShardAPI
 
 /// A committed message, as reported by the first replica that committed it.
 struct LedgerRecord {

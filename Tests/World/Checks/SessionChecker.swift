@@ -1,6 +1,6 @@
 internal import Core
-internal import Feeds
-internal import Sessions
+internal import MQTTSessions
+internal import ShardAPI
 
 /// Checks MQTT sessions and wills. From the committed log, it computes independently who owns each session, which saves
 /// are valid, and which wills must be published.

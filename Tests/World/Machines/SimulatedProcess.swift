@@ -3,7 +3,6 @@ internal import Configuration
 internal import Core
 internal import Disks
 internal import EdgeKit
-internal import Feeds
 internal import Hosting
 internal import Links
 internal import Logging
@@ -11,7 +10,9 @@ internal import MQTT
 internal import MQTTServer
 internal import Node
 internal import Replica
+internal import Routing
 internal import Sealing
+internal import ShardAPI
 
 /// The process of a node, and the only `Host` that this node knows. All its threads run on the simulator's thread, so
 /// nothing is really shared.

@@ -2,8 +2,8 @@ internal import Access
 internal import Clocks
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// One client's socket and its state. It is confined to its reactor.
 ///

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// What a connection needs only while it is busy, and what only few connections need.
 final class ConnectionExtras {

@@ -231,7 +231,7 @@ extension EdgeReactor {
     let closing = closingProtocols[connection.transportIndex]
     guard connection.session !== closing else { return }
     connection.reportDisconnect()
-    for attachment in registry.attachments { attachment.clientEnded(connection) }
+    for attachment in registry.topicHolders { attachment.clientEnded(connection) }
     // The protocol may need the current cursors of its subscriptions.
     connection.notify(.ended)
     connection.connectedAt = nil

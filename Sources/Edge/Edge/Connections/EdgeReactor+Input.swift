@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// How input gets from a socket to a protocol. This is the only way, so all input is measured and counted here.
 ///

@@ -1,8 +1,8 @@
 internal import Access
 public import Core
 internal import EdgeKit
-public import Feeds
 internal import Security
+public import ShardAPI
 
 /// A request of one client to a shard.
 struct Question {

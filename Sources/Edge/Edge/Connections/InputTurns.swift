@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// Limits the time that clients take in one turn, for their input, the answers to it, and their readers, and shares it
 /// between those who pay for it.

@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// A part of an `EdgeReactor` that owns its state. It reaches the connections, the shards and the other parts through
 /// the reactor.

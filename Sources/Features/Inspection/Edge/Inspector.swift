@@ -3,8 +3,8 @@ internal import Consumers
 public import Core
 public import EdgeKit
 public import FeatureKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 internal import SharedSubscriptions
 
 public struct InspectionPlugin: Plugin {

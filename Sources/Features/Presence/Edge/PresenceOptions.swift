@@ -1,7 +1,7 @@
 public import Core
 public import EdgeKit
-internal import Feeds
 internal import JSON
+internal import ShardAPI
 
 /// The presence parameters of a read request: the topics to enter, the member, and the topics to watch. Each one is
 /// validated as it is parsed.

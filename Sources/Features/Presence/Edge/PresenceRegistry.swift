@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// A member of a topic.
 struct PresenceMemberKey: Hashable {

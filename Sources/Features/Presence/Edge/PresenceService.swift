@@ -1,10 +1,10 @@
 internal import Clocks
 public import Core
 public import EdgeKit
-internal import Feeds
 public import JSON
 internal import Reading
 internal import Security
+internal import ShardAPI
 
 public struct PresencePlugin: Plugin {
   public init() {}
@@ -12,13 +12,13 @@ public struct PresencePlugin: Plugin {
   public func install(in registry: Registry) {
     let service = registry.add(PresenceService(registry))
     service.timer = registry.addTimer(service.timerFired)
-    registry.attachments.append(service)
+    registry.topicHolders.append(service)
     registry.receive[.presence] = service.receive
   }
 }
 
 /// Presence of clients on topics, and notifications about it.
-public final class PresenceService: ClientAttachment {
+public final class PresenceService: TopicHolder {
   /// Is told that the client has entered a topic, or why not.
   public typealias Answer = (_ refusal: String?) -> Void
 

@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// Publishes the rounds of the leaders on this event loop. A leader repeats its round until it is told that all is stored.
 final class RosterPublisher {

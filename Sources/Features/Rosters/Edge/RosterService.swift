@@ -1,6 +1,6 @@
 public import Core
 public import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 public struct RosterPlugin: Plugin {
   public init() {}

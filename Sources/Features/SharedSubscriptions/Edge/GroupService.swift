@@ -1,7 +1,7 @@
 public import Core
 public import EdgeKit
-public import Feeds
 internal import Reading
+public import ShardAPI
 
 public struct GroupPlugin: Plugin {
   public init() {}

@@ -1,7 +1,7 @@
 public import Core
 public import EdgeKit
-public import Feeds
 public import Reading
+public import ShardAPI
 
 /// A member of a group for protocols that have no acknowledgements of their own. It has each message for a limited
 /// time, as a lease. The acknowledgement names the message's position, so it can arrive on another connection and at

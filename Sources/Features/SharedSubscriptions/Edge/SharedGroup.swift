@@ -1,6 +1,6 @@
 public import Core
 internal import EdgeKit
-public import Feeds
+public import ShardAPI
 
 /// The members of one group at one edge, and the messages that the shards have assigned to them.
 ///

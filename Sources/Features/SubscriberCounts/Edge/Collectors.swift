@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Security
+internal import ShardAPI
 
 /// Collects the counts of several topics for one client.
 final class CountCollector: CountReceiver {

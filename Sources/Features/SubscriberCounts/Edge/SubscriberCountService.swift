@@ -1,7 +1,7 @@
 public import Core
 public import EdgeKit
-public import Feeds
 internal import Security
+public import ShardAPI
 
 public struct SubscriberCountPlugin: Plugin {
   public init() {}

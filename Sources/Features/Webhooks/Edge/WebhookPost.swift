@@ -1,9 +1,9 @@
 internal import COpenSSL
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import JSON
 internal import Reading
+internal import ShardAPI
 
 /// One request to a receiver, as Standard Webhooks specifies it.
 struct WebhookPost {

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// Runs one revision of a webhook. To the edge it is a subscriber without a socket.
 ///

@@ -1,6 +1,6 @@
 internal import Core
 public import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 public struct WebhookPlugin: Plugin {
   public init() {}

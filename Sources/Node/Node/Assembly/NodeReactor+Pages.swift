@@ -4,12 +4,12 @@ internal import Configuration
 internal import Core
 internal import Edge
 internal import EdgeKit
-internal import Feeds
 internal import Hosting
 internal import Logging
 internal import Placement
 internal import Raft
 internal import Replica
+internal import ShardAPI
 internal import Wire
 
 /// The reports of a reactor, and the pages that combine the reports of all reactors.

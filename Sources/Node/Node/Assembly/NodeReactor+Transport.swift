@@ -1,8 +1,9 @@
 internal import Broker
 internal import Core
 internal import Edge
-internal import Feeds
 internal import Hosting
+internal import Routing
+internal import ShardAPI
 internal import Wire
 
 /// The way from this event loop to all shards, and back.

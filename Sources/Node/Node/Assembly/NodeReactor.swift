@@ -4,13 +4,14 @@ internal import Configuration
 internal import Core
 internal import Edge
 internal import EdgeKit
-internal import Feeds
 internal import Hosting
 internal import Links
 internal import Logging
 internal import Placement
 internal import Raft
 internal import Replica
+internal import Routing
+internal import ShardAPI
 internal import Wire
 
 /// One reactor of a node: an edge, and the shards that this reactor owns. They call each other directly on the same

@@ -2,8 +2,8 @@ internal import Access
 internal import Broker
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Hosting
+internal import ShardAPI
 internal import Wire
 
 /// A message for a reactor of this node from another thread.

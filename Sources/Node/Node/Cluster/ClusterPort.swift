@@ -1,12 +1,12 @@
 internal import Clocks
 internal import Configuration
 internal import Core
-internal import Feeds
 internal import Gossip
 internal import Hosting
 internal import Links
 internal import Logging
 internal import Sealing
+internal import ShardAPI
 internal import Wire
 
 /// The sockets through which a node talks to other nodes: links over TCP, and gossip over UDP.

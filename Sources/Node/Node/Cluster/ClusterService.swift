@@ -2,7 +2,6 @@ internal import Broker
 internal import Clocks
 internal import Core
 internal import FeatureKit
-internal import Feeds
 internal import Gossip
 internal import Hosting
 internal import Links
@@ -10,6 +9,7 @@ internal import Logging
 internal import Placement
 internal import Raft
 internal import Replica
+internal import ShardAPI
 internal import Wire
 
 /// The part of a node that connects it to its cluster. It keeps links to the brokers that gossip finds, and passes what

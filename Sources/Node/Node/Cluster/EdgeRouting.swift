@@ -1,5 +1,6 @@
 internal import Core
-internal import Feeds
+internal import Routing
+internal import ShardAPI
 
 /// Sends the requests of one reactor's edge to the right broker.
 final class EdgeRouting {

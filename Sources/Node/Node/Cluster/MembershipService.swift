@@ -1,12 +1,12 @@
 internal import Configuration
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Gossip
 internal import JSON
 internal import Links
 internal import Logging
 internal import Placement
+internal import ShardAPI
 
 /// Operators' commands for nodes. They change the cluster's membership state, which shard 0 stores. Every node reads
 /// this state, and the node concerned executes the command.

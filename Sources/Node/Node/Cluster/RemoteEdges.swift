@@ -1,6 +1,6 @@
 internal import Core
-internal import Feeds
 internal import Links
+internal import ShardAPI
 
 /// Gives a local number to each reactor of another node that uses this node's shards. So shards do not need to know on
 /// which node an edge runs.

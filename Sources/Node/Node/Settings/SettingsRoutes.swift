@@ -1,12 +1,12 @@
 internal import Configuration
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
 internal import Replica
 internal import Security
+internal import ShardAPI
 
 /// `/v1/settings`: administrators read and change the settings of the cluster.
 struct SettingsRoutes: Plugin {

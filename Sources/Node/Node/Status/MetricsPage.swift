@@ -3,13 +3,14 @@ internal import Core
 internal import Edge
 internal import EdgeKit
 internal import FeatureKit
-internal import Feeds
 internal import Gossip
 internal import Hosting
 internal import Links
 internal import Placement
 internal import Raft
 internal import Replica
+internal import Routing
+internal import ShardAPI
 internal import Wire
 
 /// `GET /metrics`: all counters of the node, in Prometheus' names and units.

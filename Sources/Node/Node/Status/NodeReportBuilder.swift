@@ -2,12 +2,12 @@ internal import Configuration
 internal import Core
 internal import Edge
 internal import EdgeKit
-internal import Feeds
 internal import Hosting
 internal import JSON
 internal import Placement
 internal import Raft
 internal import Replica
+internal import ShardAPI
 
 /// Creates this node's report from the reports of its reactors.
 struct NodeReportBuilder {

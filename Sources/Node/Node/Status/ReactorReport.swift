@@ -1,10 +1,11 @@
 internal import Core
 internal import Edge
-internal import Feeds
 internal import Gossip
 internal import Hosting
 internal import Links
 internal import Replica
+internal import Routing
+internal import ShardAPI
 
 /// The state and counters of one reactor.
 struct ReactorReport: Sendable {

@@ -1,10 +1,10 @@
 import Client
 import Configuration
 import Core
-import Feeds
 import Glibc
 import HTTP
 import JSON
+import ShardAPI
 import Terminal
 
 /// `tidings backup`: copies the state and the messages of all shards from a running cluster.

@@ -1,9 +1,9 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import JSON
 internal import ManagedAccess
+internal import ShardAPI
 
 /// Answers questions about the clients of one event loop.
 final class ClientDirectory {

@@ -1,8 +1,8 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTPServer
+internal import ShardAPI
 
 /// Identifies one connection in the cluster. Lists are in this order.
 struct ClientID: Coded, Comparable, CustomStringConvertible {

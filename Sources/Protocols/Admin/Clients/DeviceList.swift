@@ -1,9 +1,9 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTPServer
 internal import JSON
+internal import ShardAPI
 
 /// `GET /v1/devices`: a row for each stored device, and for each other MQTT client that is connected or has a session.
 ///

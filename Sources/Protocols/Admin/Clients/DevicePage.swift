@@ -2,11 +2,11 @@ internal import API
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTPServer
 internal import JSON
 internal import MQTT
-internal import Sessions
+internal import MQTTSessions
+internal import ShardAPI
 
 /// `GET /v1/devices/{name}`: the row of a device, with its connections and its sessions.
 ///

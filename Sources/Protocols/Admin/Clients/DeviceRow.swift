@@ -1,11 +1,11 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import JSON
 internal import MQTT
+internal import MQTTSessions
 internal import ManagedAccess
-internal import Sessions
+internal import ShardAPI
 
 /// The state of one device, merged from the findings about it. Their order does not matter.
 final class DeviceRow {

@@ -1,10 +1,10 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTPServer
+internal import MQTTSessions
 internal import ManagedAccess
-internal import Sessions
+internal import ShardAPI
 
 /// Collects what the cluster knows about devices: connections from all event loops, sessions from all shards, and then
 /// the stored devices.

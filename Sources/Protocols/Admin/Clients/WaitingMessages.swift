@@ -1,8 +1,8 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
-internal import Sessions
+internal import MQTTSessions
+internal import ShardAPI
 
 /// Counts the messages that the client of a stored session receives when it returns. The session has only cursors, so
 /// they are read from the log.

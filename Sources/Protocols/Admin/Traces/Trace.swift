@@ -1,7 +1,7 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 enum TraceLimits {
   /// A new trace replaces one that has ended, or is refused.

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTPServer
+internal import ShardAPI
 
 enum TraceQuestion: ClusterQuestion {
   typealias Answer = TraceAnswer

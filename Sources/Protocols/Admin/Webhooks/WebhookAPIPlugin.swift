@@ -2,12 +2,12 @@ internal import API
 internal import Access
 internal import Core
 public import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
 internal import Reading
 internal import Security
+internal import ShardAPI
 internal import Webhooks
 
 /// `/v1/webhooks`.

@@ -2,9 +2,9 @@ internal import Access
 internal import Clocks
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
-internal import Sessions
+internal import MQTTSessions
+internal import ShardAPI
 
 /// Saves sessions: before any output that depends on the save, and otherwise periodically.
 extension MQTTSessionService {

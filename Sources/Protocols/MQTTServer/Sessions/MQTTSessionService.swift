@@ -1,11 +1,11 @@
 internal import Clocks
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
+internal import MQTTSessions
 internal import Reading
 internal import Security
-internal import Sessions
+internal import ShardAPI
 
 /// Sessions of clients. A session is opened in its shard when the client connects, and closed when it disconnects.
 ///

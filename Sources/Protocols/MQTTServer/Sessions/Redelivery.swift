@@ -1,9 +1,9 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
+internal import MQTTSessions
 internal import Security
-internal import Sessions
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// Messages that were in flight when a session ended. They are read from the log again and sent in their original order

@@ -1,8 +1,8 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
-internal import Sessions
+internal import MQTTSessions
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// An MQTT client in a group.

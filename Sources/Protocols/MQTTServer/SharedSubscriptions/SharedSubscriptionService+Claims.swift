@@ -1,8 +1,8 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
-internal import Sessions
+internal import MQTTSessions
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// QoS 2 delivery through a shared subscription, for sessions that are stored. A message is sent to a client only after

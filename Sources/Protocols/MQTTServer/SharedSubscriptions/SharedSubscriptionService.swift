@@ -1,8 +1,8 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import MQTT
-internal import Sessions
+internal import MQTTSessions
+internal import ShardAPI
 internal import SharedSubscriptions
 
 /// What is special about MQTT clients as members of groups: their packets, and QoS 2. `GroupService` does the rest.

@@ -1,10 +1,10 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import HTTP
 internal import HTTPServer
 internal import JSON
 internal import Rosters
+internal import ShardAPI
 
 /// One request to the HTTP API, whose signature is valid.
 struct APICall {

@@ -1,10 +1,10 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import JSON
 internal import Reading
 internal import Rosters
+internal import ShardAPI
 
 /// One channel of one client, from its request on.
 final class ChannelSubscription {

@@ -1,7 +1,7 @@
 // max_len: 512
 import Core
-import Feeds
 import JSON
+import ShardAPI
 
 @testable import Mercure
 

@@ -2,9 +2,9 @@
 // max_len: 2048
 import Consumers
 import Core
-import Feeds
+import MQTTSessions
 import Presence
-import Sessions
+import ShardAPI
 import SharedSubscriptions
 import Streams
 import SubscriberCounts

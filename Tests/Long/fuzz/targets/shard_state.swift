@@ -2,9 +2,9 @@
 import Consumers
 import Core
 import FeatureKit
-import Feeds
-import Sessions
+import MQTTSessions
 import Shard
+import ShardAPI
 import SharedSubscriptions
 import Streams
 

@@ -1,7 +1,7 @@
 import Core
 import FeatureKit
-import Feeds
 import Shard
+import ShardAPI
 import Testing
 
 @testable import Replica
@@ -37,7 +37,7 @@ private final class Witness: ShardFeature {
     ask(from: 1)
     #expect(harness.replies.isEmpty, "the next leader would not know the edge yet")
     harness.settle()
-    #expect(harness.replies.map { $0.reply.pushed(as: Feeds.Attachment.Signal.self)?.value } == [.attach])
+    #expect(harness.replies.map { $0.reply.pushed(as: ShardAPI.Attachment.Signal.self)?.value } == [.attach])
     #expect(events() == ["settled", "attached", "request", "reported"])
   }
 

@@ -1,6 +1,6 @@
 import Core
 import FeatureKit
-import Feeds
+import ShardAPI
 
 /// The request of an edge, and the command in the log.
 struct Increment: FeatureValue {

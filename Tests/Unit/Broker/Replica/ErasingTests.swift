@@ -1,7 +1,7 @@
 import Core
-import Feeds
 import Journal
 import Shard
+import ShardAPI
 import Testing
 
 @testable import Replica

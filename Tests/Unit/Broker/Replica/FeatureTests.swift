@@ -1,7 +1,7 @@
 import Core
 import FeatureKit
-import Feeds
 import Replica
+import ShardAPI
 import Testing
 
 /// What every feature gets from its replica, shown with the example of `docs/internals/adding-a-feature.md`.

@@ -1,10 +1,10 @@
 import Consumers
 import Core
 import FeatureKit
-import Feeds
 import Journal
+import MQTTSessions
 import Presence
-import Sessions
+import ShardAPI
 import SharedSubscriptions
 import Streams
 import SubscriberCounts

@@ -1,6 +1,6 @@
 import Core
-import Feeds
 import Journal
+import ShardAPI
 import Testing
 
 @testable import Replica

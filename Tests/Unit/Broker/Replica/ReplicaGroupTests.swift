@@ -1,8 +1,8 @@
 import Core
-import Feeds
 import Journal
 import Placement
 import Raft
+import ShardAPI
 import Testing
 
 @testable import Replica

@@ -1,5 +1,5 @@
 import Core
-import Feeds
+import ShardAPI
 
 @testable import Replica
 

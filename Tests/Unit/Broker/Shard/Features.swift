@@ -1,8 +1,8 @@
 import Consumers
 import Core
 import FeatureKit
-import Feeds
-import Sessions
+import MQTTSessions
+import ShardAPI
 import SharedSubscriptions
 import Streams
 

@@ -1,5 +1,5 @@
 import Core
-import Feeds
+import ShardAPI
 import Testing
 
 @testable import Shard

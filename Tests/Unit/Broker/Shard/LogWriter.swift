@@ -1,6 +1,6 @@
 import Core
-import Feeds
 import Shard
+import ShardAPI
 import Streams
 
 /// Writes the log entries that drive a state machine, and stores them.

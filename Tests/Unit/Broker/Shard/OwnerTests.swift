@@ -1,11 +1,11 @@
 import Consumers
 import Core
 import FeatureKit
-import Feeds
+import ShardAPI
 import SharedSubscriptions
 import Testing
 
-@testable import Sessions
+@testable import MQTTSessions
 @testable import Shard
 
 /// What one owner creates does not use up or displace what another one needs.

@@ -1,7 +1,7 @@
 import Consumers
 import Core
 import FeatureKit
-import Feeds
+import ShardAPI
 import Testing
 
 @testable import Shard

@@ -1,7 +1,7 @@
 import Consumers
 import Core
-import Feeds
-import Sessions
+import MQTTSessions
+import ShardAPI
 import SharedSubscriptions
 import Testing
 

@@ -1,6 +1,6 @@
 import Core
-import Feeds
 import Links
+import ShardAPI
 import Testing
 import Wire
 

@@ -1,13 +1,13 @@
 import Clocks
 import Core
-import Feeds
 import Gossip
-import Links
-import Placement
 import Hosting
+import Links
 import Linux
+import Placement
 import Sealing
 import SecureLinks
+import ShardAPI
 import TLS
 import Testing
 import Wire

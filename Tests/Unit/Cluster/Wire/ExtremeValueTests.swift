@@ -1,7 +1,7 @@
 import Core
-import Feeds
 import Raft
 import Replica
+import ShardAPI
 import SharedSubscriptions
 import Testing
 

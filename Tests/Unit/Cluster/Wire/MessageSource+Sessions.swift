@@ -1,6 +1,6 @@
 import Core
-import Feeds
-import Sessions
+import MQTTSessions
+import ShardAPI
 import Wire
 
 extension MessageSource {

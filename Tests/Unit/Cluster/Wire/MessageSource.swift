@@ -1,12 +1,12 @@
 import Consumers
 import Core
-import Feeds
 import Journal
+import MQTTSessions
 import Placement
 import Presence
 import Raft
 import Replica
-import Sessions
+import ShardAPI
 import SharedSubscriptions
 import Streams
 import Wire

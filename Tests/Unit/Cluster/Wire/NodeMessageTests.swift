@@ -1,11 +1,11 @@
 import Consumers
 import Core
-import Feeds
+import MQTTSessions
 import Placement
 import Presence
 import Raft
 import Replica
-import Sessions
+import ShardAPI
 import SharedSubscriptions
 import Streams
 import Testing

@@ -1,6 +1,6 @@
 import Core
 import EdgeKit
-import Sessions
+import MQTTSessions
 import SharedSubscriptions
 import Testing
 

@@ -1,9 +1,9 @@
 import Access
 import Core
 import EdgeKit
-import Feeds
 import MQTT
 import MQTTServer
+import ShardAPI
 import Testing
 
 @testable import Edge

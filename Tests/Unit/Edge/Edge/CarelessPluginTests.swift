@@ -2,7 +2,7 @@ import Access
 import Consumers
 import Core
 import EdgeKit
-import Feeds
+import ShardAPI
 import Testing
 
 @testable import Edge

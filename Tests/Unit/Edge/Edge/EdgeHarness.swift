@@ -5,14 +5,14 @@ import Consumers
 import Core
 import DurableStreams
 import EdgeKit
-import Feeds
 import Glibc
 import HTTPServer
 import Inspection
 import Presence
+import Redis
+import ShardAPI
 import SharedSubscriptions
 import SubscriberCounts
-import Redis
 import Testing
 import WebSocketAPI
 

@@ -1,7 +1,7 @@
 import Core
 import EdgeKit
-import Feeds
 import Reading
+import ShardAPI
 
 /// A protocol for scripts and simple devices. Every command is one line of text.
 ///

@@ -1,8 +1,8 @@
 import Access
 import Core
 import EdgeKit
-import Feeds
 import Glibc
+import ShardAPI
 import Testing
 
 @testable import Edge

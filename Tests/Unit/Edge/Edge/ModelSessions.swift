@@ -1,6 +1,6 @@
 import Core
-import Feeds
-import Sessions
+import MQTTSessions
+import ShardAPI
 
 /// The sessions that a shard stores, as an edge sees them.
 struct ModelSessions {

@@ -1,5 +1,5 @@
 import Core
-import Feeds
+import ShardAPI
 
 extension ShardRequest {
   /// Nil unless this is a request of that feature.

@@ -1,9 +1,9 @@
 import Core
 import EdgeKit
-import Feeds
 import Hosting
 import Linux
 import Reading
+import ShardAPI
 import Testing
 
 @testable import Edge

@@ -1,8 +1,8 @@
 import Core
 import EdgeKit
-import Feeds
 import Hosting
 import Linux
+import ShardAPI
 import Testing
 
 @testable import Edge

@@ -1,7 +1,7 @@
 import Access
 import Core
 import EdgeKit
-import Feeds
+import ShardAPI
 import Testing
 
 @testable import Edge

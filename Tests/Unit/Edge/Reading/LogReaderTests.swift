@@ -1,6 +1,6 @@
 import Core
-import Feeds
 import Reading
+import ShardAPI
 import Testing
 
 /// The reader alone, without an edge, a connection or a protocol.

@@ -1,6 +1,6 @@
 import Core
-import Feeds
 import Reading
+import ShardAPI
 
 /// Some shards with their feeds, and one client that reads from them. The test decides how much the client accepts.
 final class ReadingWorld: ReaderClient {

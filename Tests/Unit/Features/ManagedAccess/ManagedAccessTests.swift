@@ -1,8 +1,8 @@
 import Access
 import Core
 import FeatureKit
-import Feeds
 import Security
+import ShardAPI
 import Testing
 
 @testable import ManagedAccess

@@ -1,8 +1,8 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Security
+internal import ShardAPI
 
 /// What clients lose while they are connected: the operator has changed the rules, or their credentials expire.
 extension AccessService {

@@ -1,7 +1,7 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// Refusals, changes and commands: as counters, in the `RefusalLog`, and on a topic for administrators.
 extension AccessService {

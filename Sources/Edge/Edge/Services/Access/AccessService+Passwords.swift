@@ -1,7 +1,7 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// A password that has passed the node's `PasswordGate`, which must be told the result.
 struct AdmittedPassword {

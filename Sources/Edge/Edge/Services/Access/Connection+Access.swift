@@ -1,9 +1,9 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
 internal import Security
+internal import ShardAPI
 
 extension Connection {
   var isEncrypted: Bool { edge.sockets.isEncrypted(socket) }
@@ -64,13 +64,13 @@ extension Connection {
   var usesOnlyAllowedTopics: Bool {
     let filters = subscriptionSet?.filters ?? audience?.filters ?? (reader ?? waitingPoll)?.filters ?? []
     return filters.allSatisfy { allows(.subscribe, $0.bytes) }
-      && edge.registry.attachments.allSatisfy { $0.forbiddenTopics(of: self).isEmpty }
+      && edge.registry.topicHolders.allSatisfy { $0.forbiddenTopics(of: self).isEmpty }
   }
 
   /// Tells the client that it has lost these filters, and ends what features may no longer keep for it.
   func reportRevoked(_ filters: [Filter]) {
     var lost = filters
-    for attachment in edge.registry.attachments {
+    for attachment in edge.registry.topicHolders {
       let topics = attachment.forbiddenTopics(of: self)
       attachment.remove(topics, of: self)
       lost += topics.map { Filter($0) }

@@ -1,6 +1,6 @@
 internal import Core
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// The offsets of audiences.
 extension Fanout {

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// The filters of an audience that belongs to one client. Unlike those of a shared audience, they change one by one.
 final class OwnFilters {

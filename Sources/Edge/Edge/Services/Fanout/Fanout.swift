@@ -1,8 +1,8 @@
 internal import Clocks
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// Delivers the messages that shards push to all subscribers on this reactor.
 ///

@@ -1,8 +1,8 @@
 internal import Access
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Security
+internal import ShardAPI
 
 extension Connection {
   func publish(_ message: inout NewMessage) throws(Problem) {

@@ -1,6 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import Reading
+internal import ShardAPI
 
 /// Collects the messages that clients publish, in batches for each shard. They are sent at the end of the turn, unless
 /// more are about to arrive.

@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// Collects the unstored messages of one turn, in batches for each shard. They wait for nothing, because no sync
 /// follows that they could share.

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// What a reader has collected for a client that wants only the newest messages.
 final class NewestMessages {

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// Reads for a client until the client can join its audience, or receives its response. The module `Reading` decides
 /// what to read and deliver.

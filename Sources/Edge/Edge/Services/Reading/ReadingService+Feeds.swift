@@ -1,8 +1,8 @@
 internal import Clocks
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// Delivers what the shards push. After an interruption, the feeds read what is missing, and subscribers do not notice
 /// it.

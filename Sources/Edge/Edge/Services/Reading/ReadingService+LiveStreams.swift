@@ -1,8 +1,8 @@
 internal import Clocks
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 extension ReadingService {
   // MARK: Live subscribers

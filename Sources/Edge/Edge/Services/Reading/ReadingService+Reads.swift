@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// Sends the reads of readers to the shards, and returns the pages.
 extension ReadingService {

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// The subscriptions of all clients. A new subscriber reads from the log, at its own pace, until it can join a live
 /// stream.

@@ -1,6 +1,6 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
+internal import ShardAPI
 
 /// Limits the `FilterShape`s to which each owner subscribes on an event loop, and with them the time that its filters
 /// add to every message.

@@ -1,5 +1,5 @@
 internal import Core
-internal import Feeds
+internal import ShardAPI
 
 /// Combines identical reads of several subscribers into one request to the shard.
 ///

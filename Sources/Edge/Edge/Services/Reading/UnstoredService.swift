@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// Delivers the unstored messages that shards push, each at its place among the stored ones of its shard.
 ///

@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
+internal import ShardAPI
 
 /// Advances the stored cursors that are acknowledged automatically. A message counts as acknowledged when it has been
 /// written to the socket.

@@ -1,8 +1,8 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
 internal import Security
+internal import ShardAPI
 
 /// What happens to subscriptions without a command.
 extension Subscriptions {

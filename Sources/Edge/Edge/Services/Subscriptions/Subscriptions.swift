@@ -1,8 +1,8 @@
 internal import Core
 internal import EdgeKit
-internal import Feeds
 internal import Reading
 internal import Security
+internal import ShardAPI
 
 /// The subscriptions of one `Subscriber`. Its commands check grants, limits and budgets.
 ///

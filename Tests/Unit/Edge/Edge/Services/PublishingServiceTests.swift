@@ -3,7 +3,7 @@ import EdgeKit
 import Testing
 
 @testable import Edge
-@testable import Feeds
+@testable import ShardAPI
 
 @Suite("Publishing, without an edge")
 struct PublishingServiceTests {

@@ -1,9 +1,9 @@
 import Consumers
 import Core
 import FeatureKit
-import Feeds
 import Journal
 import Shard
+import ShardAPI
 import Testing
 
 @testable import Replica

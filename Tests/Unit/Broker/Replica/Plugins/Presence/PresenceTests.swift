@@ -1,6 +1,6 @@
 import Consumers
 import Core
-import Feeds
+import ShardAPI
 import Testing
 
 @testable import Presence

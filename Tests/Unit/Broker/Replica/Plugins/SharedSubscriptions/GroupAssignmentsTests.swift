@@ -1,11 +1,11 @@
 import Core
 import FeatureKit
 import FeatureKit
-import Feeds
+import ShardAPI
 import Testing
 
-@testable import SharedSubscriptions
 @testable import Shard
+@testable import SharedSubscriptions
 
 @Suite("Assignment of a group's messages") struct GroupAssignmentsTests {
   private func join(_ members: Int = 1, credit: Int = 256, holding: [UInt64] = []) -> GroupMembership {

@@ -1,7 +1,7 @@
 import Core
 import FeatureKit
-import Feeds
 import Journal
+import ShardAPI
 import SharedSubscriptions
 import Testing
 

@@ -1,7 +1,7 @@
 import Core
-import Feeds
 import Journal
 import Raft
+import ShardAPI
 import Streams
 import Testing
 

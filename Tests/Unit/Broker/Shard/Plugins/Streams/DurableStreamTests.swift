@@ -1,6 +1,6 @@
 import Core
 import FeatureKit
-import Feeds
+import ShardAPI
 import Testing
 
 @testable import Shard

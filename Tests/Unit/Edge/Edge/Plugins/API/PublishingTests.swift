@@ -1,9 +1,9 @@
 import Core
 import EdgeKit
-import Feeds
 import HTTP
 import Hosting
 import Linux
+import ShardAPI
 import Testing
 
 @testable import Edge

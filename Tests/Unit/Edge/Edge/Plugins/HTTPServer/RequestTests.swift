@@ -1,7 +1,7 @@
 import Core
 import EdgeKit
-import Feeds
 import HTTP
+import ShardAPI
 import Testing
 
 @testable import Edge

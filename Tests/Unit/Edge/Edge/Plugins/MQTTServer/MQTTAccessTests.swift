@@ -1,8 +1,8 @@
 import Access
 import Core
-import Feeds
 import MQTT
-import Sessions
+import MQTTSessions
+import ShardAPI
 import Testing
 
 @testable import Edge

@@ -1,9 +1,9 @@
 import Core
 import EdgeKit
-import Feeds
 import MQTT
 import MQTTServer
-import Sessions
+import MQTTSessions
+import ShardAPI
 import Testing
 
 @testable import Edge

@@ -1,8 +1,8 @@
 import Core
 import EdgeKit
-import Feeds
 import Reading
 import Redis
+import ShardAPI
 import Testing
 
 @testable import Edge

@@ -1,7 +1,7 @@
 import Core
 import EdgeKit
-import Feeds
 import Reading
+import ShardAPI
 import SharedSubscriptions
 import Testing
 

@@ -1,6 +1,6 @@
 import Core
 import EdgeKit
-import Feeds
+import ShardAPI
 import Testing
 
 @testable import Edge

@@ -1,7 +1,7 @@
 import Access
 import Core
-import Feeds
 import MQTT
+import ShardAPI
 import Testing
 
 @testable import Edge

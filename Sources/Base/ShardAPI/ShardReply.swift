@@ -1,0 +1,248 @@
+public import Core
+
+/// Everything that a shard sends to an edge. The replies and pushes of one shard arrive in the order in which they were
+/// sent, so "live from offset N" arrives before the first push after N.
+///
+/// Only the replies that each publish causes are stored inline, so that a copy is cheap.
+public enum ShardReply: Sendable {
+  case published(ShardID, [PublishResult])
+  indirect case read(ReadReply)
+  indirect case history(HistoryReply)
+  indirect case interest(InterestReply)
+  indirect case owned(OwnedReply)
+  case push(FeedPush)
+  /// Unstored messages. They follow the stored ones up to `upTo`, and move no feed.
+  case unstored(FeedPush)
+  /// Why the broker wants no unstored messages; nil if it leads the shard and has pushed all earlier ones. With
+  /// `electing`, it leads, but edges may still be opening their feeds.
+  indirect case unstoredAnswer(ShardID, ShardError?)
+  /// The feed and all its filters have ended. The edge must open it again, at the leader that the error names.
+  indirect case feedEnded(ShardID, ShardError)
+  indirect case feature(FeatureReply)
+  /// A new leader tells all edges about itself, so that they do not wait for an old one that hangs.
+  indirect case newLeader(NodeID, of: ShardID)
+
+  /// Whether this is the notice that `broker` leads.
+  public func isNewLeader(_ broker: NodeID) -> Bool { if case .newLeader(broker, _) = self { true } else { false } }
+
+  /// The shard that sent this.
+  public var shard: ShardID {
+    switch self {
+    case .published(let shard, _), .feedEnded(let shard, _), .newLeader(_, let shard), .unstoredAnswer(let shard, _):
+      shard
+    case .read(let reply): reply.shard
+    case .history(let reply): reply.shard
+    case .interest(let reply): reply.shard
+    case .owned(let reply): reply.shard
+    case .push(let push), .unstored(let push): push.shard
+    case .feature(let reply): reply.shard
+    }
+  }
+}
+
+/// The result of one publish.
+public struct PublishResult: Sendable {
+  public var ticket: Ticket
+  public var outcome: Outcome
+
+  public enum Outcome: Sendable, Equatable {
+    /// Committed, at this offset and time. An unstored message has the offset 0, and has only been sent to the leader.
+    case accepted(Offset, WallTime)
+    /// The key was used before. This is the position of the first message.
+    case duplicate(Offset, WallTime)
+    indirect case refused(ShardError)
+  }
+
+  public init(ticket: Ticket, outcome: Outcome) {
+    self.ticket = ticket
+    self.outcome = outcome
+  }
+}
+
+/// Why a shard did not execute a request.
+public enum ShardError: Error, Sendable, Equatable {
+  /// `If-Match` named another offset than the newest one of the topic, which is given here. 0 means that the topic has
+  /// no messages.
+  case headMoved(Offset)
+  /// The topic is closed, and accepts no more messages. Its last record has this offset.
+  case topicClosed(Offset)
+  /// The records of a request have not arrived together. Nothing was appended.
+  case incomplete
+  /// The disk is full, and nothing was written. Requests succeed again when there is space.
+  case diskFull
+  /// The shard has no memory for another topic or a larger current value, or none for the publisher's owner. Nothing
+  /// was written.
+  case memoryFull
+  /// The publisher's owner has as many bytes in the log as its retention rule allows. Nothing was written.
+  case ownerFull
+  /// The shard can no longer write. The text gives the cause.
+  case journalFailed(String)
+  /// The requested data is in a damaged part of the log. The text says where.
+  case damaged(String)
+  /// The request exceeds a limit of what a shard can store. The text says which. Nothing was appended.
+  case invalid(String)
+  /// Too many requests are waiting.
+  case overloaded
+  /// This replica does not lead the shard. The given node does, as far as the replica knows. Nothing was appended.
+  case notLeader(NodeID?)
+  /// A new leader is about to start serving. Retry in a moment. Nothing was appended.
+  case electing
+  /// The leader cannot reach a majority of the replicas. Nothing was appended.
+  case noQuorum
+  /// The outcome is unknown here. Repeat the request with the same key.
+  case unknownOutcome
+  /// A refusal that only this feature knows. Its module gives the code a name, and the number a meaning.
+  case feature(FeatureTag, code: UInt8, number: UInt64 = 0)
+  /// The owner has used its share of a table, or the table is full. See `Quota`.
+  case quotaExceeded
+  /// An edge has sent a message again, so late that the shard no longer knows whether it has stored it.
+  case retryTooLate
+  /// From a broker: the link had no room for the page. From a router: the read has waited too long behind others.
+  case tooManyReads
+}
+
+extension ShardError {
+  /// Whether the same request may succeed later, or at another broker.
+  public var isRetryable: Bool {
+    switch self {
+    case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
+    case .invalid, .memoryFull, .ownerFull: false
+    case .headMoved, .topicClosed, .incomplete, .diskFull, .damaged, .overloaded, .feature: false
+    case .quotaExceeded, .retryTooLate, .tooManyReads: false
+    }
+  }
+}
+
+/// The reply to a read.
+public struct ReadReply: Sendable {
+  public var shard: ShardID
+  public var ticket: Ticket
+  public var result: Result<Page, ShardError>
+
+  public struct Page: Sendable {
+    /// The matching records in order. Each piece contains complete records.
+    public var pieces: [Bytes]
+    /// Everything up to this offset was examined. The next read starts here.
+    public var upTo: Offset
+    /// The newest committed offset at the time of the read. The read is complete when `upTo` has reached it.
+    public var committed: Offset
+    /// Set if reading could not continue exactly at the start of the read.
+    public var gap: ReadGap?
+    /// True if `pieces` contains current values and not a range of the log.
+    public var isCurrentValues: Bool
+    /// Further current values follow those of this page. `ReadStart.values` reads them.
+    public var hasMoreValues = false
+    /// The page comes from a replica that is not the leader, because no leader is known. Other replicas may have newer
+    /// messages.
+    public var isBehind: Bool
+    /// Nothing that matches the filters can follow, because they name only topics that are closed.
+    public var isLast: Bool
+
+    public var byteCount: Int { pieces.reduce(0) { $0 + $1.count } }
+
+    public init(
+      pieces: [Bytes], upTo: Offset, committed: Offset, gap: ReadGap? = nil, isCurrentValues: Bool = false,
+      isBehind: Bool = false, isLast: Bool = false
+    ) {
+      self.isBehind = isBehind
+      self.isLast = isLast
+      self.pieces = pieces
+      self.upTo = upTo
+      self.committed = committed
+      self.gap = gap
+      self.isCurrentValues = isCurrentValues
+    }
+  }
+
+  public init(shard: ShardID, ticket: Ticket, result: Result<Page, ShardError>) {
+    self.shard = shard
+    self.ticket = ticket
+    self.result = result
+  }
+}
+
+/// A range of one shard that a subscriber has requested and cannot receive.
+public struct ReadGap: Sendable, Equatable {
+  public enum Reason: String, Sendable, CaseIterable {
+    /// Retention has deleted the messages.
+    case expired
+    /// The cursor belongs to another cluster.
+    case foreign
+    /// The cursor is beyond the newest committed message.
+    case future
+  }
+
+  public var reason: Reason
+  /// The offset in the subscriber's cursor.
+  public var from: Offset
+  /// Reading continues after this offset.
+  public var to: Offset
+  /// The number of messages in the range that match the filters, or nil if it is unknown.
+  public var skipped: UInt64?
+
+  public init(reason: Reason, from: Offset, to: Offset, skipped: UInt64? = nil) {
+    self.reason = reason
+    self.from = from
+    self.to = to
+    self.skipped = skipped
+  }
+}
+
+extension ReadGap: Coded {
+  public static let blanks = [ReadGap(reason: .expired, from: .zero, to: .zero)]
+
+  public func coded(by c: Coder) -> ReadGap {
+    let reasons = Reason.allCases
+    return ReadGap(
+      reason: reasons[c.number(reasons.prefix { $0 != reason }.count, atMost: reasons.count - 1)],
+      from: Offset(c.number(from.value)), to: c.value(to),
+      skipped: c.optional(skipped, blank: 0, c.number))
+  }
+}
+
+public struct HistoryReply: Sendable {
+  public var shard: ShardID
+  public var ticket: Ticket
+  /// Single records, newest first.
+  public var result: Result<[Bytes], ShardError>
+  /// See `ReadReply.Page.isBehind`.
+  public var isBehind: Bool
+
+  public init(shard: ShardID, ticket: Ticket, result: Result<[Bytes], ShardError>, isBehind: Bool = false) {
+    self.isBehind = isBehind
+    self.shard = shard
+    self.ticket = ticket
+    self.result = result
+  }
+}
+
+/// From now on, all messages after `liveFrom` that match the added filters are pushed.
+public struct InterestReply: Sendable {
+  public var shard: ShardID
+  public var ticket: Ticket
+  public var liveFrom: Offset
+  /// Those of the added filters that name a single topic which is closed.
+  public var closed: [Filter]
+
+  public init(shard: ShardID, ticket: Ticket, liveFrom: Offset, closed: [Filter] = []) {
+    self.shard = shard
+    self.ticket = ticket
+    self.liveFrom = liveFrom
+    self.closed = closed
+  }
+}
+
+/// Committed records that match a feed's filters, and how far the shard has come.
+public struct FeedPush: Sendable {
+  public var shard: ShardID
+  /// The matching records in order. Each piece contains complete records.
+  public var pieces: [Bytes]
+  /// All matching records up to this offset have been pushed.
+  public var upTo: Offset
+
+  public init(shard: ShardID, pieces: [Bytes], upTo: Offset) {
+    self.shard = shard
+    self.pieces = pieces
+    self.upTo = upTo
+  }
+}

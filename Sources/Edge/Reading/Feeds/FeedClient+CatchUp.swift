@@ -1,0 +1,139 @@
+public import Core
+public import ShardAPI
+
+/// What a feed must read after an interruption, until it reaches the offset from which the shard pushes again.
+struct FeedCatchUp {
+  /// Everything up to this offset must be read.
+  var target: Offset
+  /// The read in progress.
+  var pendingRead: Ticket?
+  /// Filters that are live afterwards, each with the offset from which the shard pushes for it.
+  var pendingFilters: [(filter: Filter, liveFrom: Offset)] = []
+  /// Pushes that arrived in the meantime.
+  var heldPushes: [FeedPush] = []
+  var heldBytes = 0
+
+  /// Above this size, held pushes are discarded and read again later.
+  static let maximumHeldBytes = 1 << 20
+  /// With more filters than this, the feed reads all topics and skips what no subscriber wants.
+  static let maximumFilters = 256
+}
+
+/// After an interruption, a feed reads the messages that its subscribers have missed, once for all of them.
+///
+/// ```
+///  reopen ─▶ change ─▶ handle(reply): upTo ··········▶ liveFrom ── pushes ──▶
+///                                      └─ read, as if pushed ─┘      held meanwhile
+/// ```
+extension FeedClient {
+  /// Whether everything up to `upTo` that matches the filter was pushed, from some offset on.
+  public func isCovered(_ filter: Filter) -> Bool {
+    filterStates[filter].map { $0.liveFrom != nil || $0.resumesFrom != nil } ?? false
+  }
+
+  /// Whether filters were live before the interruption, so that the feed must continue at `upTo`.
+  func canResume(at liveFrom: Offset) -> Bool {
+    wasInterrupted && liveFrom >= upTo && filterStates.values.contains { $0.resumesFrom != nil }
+  }
+
+  mutating func beginCatchUp(_ filters: [Filter], liveFrom: Offset) {
+    var catching = catchUp.take() ?? FeedCatchUp(target: liveFrom)
+    catching.target = max(catching.target, liveFrom)
+    for filter in filters where filterStates[filter] != nil { catching.pendingFilters.append((filter, liveFrom)) }
+    self.catchUp = catching
+  }
+
+  /// Returns whether a push can be delivered now. Otherwise the push is held, or read again later.
+  public mutating func acceptOrHold(_ push: FeedPush) -> Bool {
+    // Without live filters, the push belongs to an earlier opening of the feed. Its messages will be read.
+    guard catchUp != nil else { return liveFilterCount > 0 }
+    catchUp!.heldPushes.append(FeedPush(shard: shard, pieces: push.pieces.compacted, upTo: push.upTo))
+    for piece in push.pieces { catchUp!.heldBytes += piece.count }
+    if catchUp!.heldBytes > FeedCatchUp.maximumHeldBytes {
+      for each in catchUp!.heldPushes { catchUp!.target = max(catchUp!.target, each.upTo) }
+      catchUp!.heldPushes.removeAll()
+      catchUp!.heldBytes = 0
+    }
+    return false
+  }
+
+  public var needsCatchUpRead: Bool { catchUp.map { $0.pendingRead == nil && upTo < $0.target } ?? false }
+
+  /// The next read to send to the shard, if one is needed.
+  public mutating func nextCatchUpRead(for edge: EdgeReactorID, maximumBytes: Int) -> ShardRequest? {
+    guard needsCatchUpRead else { return nil }
+    var filters = Array(
+      filterStates.lazy.filter { $0.value.resumesFrom != nil }.map(\.key).prefix(FeedCatchUp.maximumFilters + 1))
+    filters.sort { $0.bytes.precedes($1.bytes) }
+    if filters.count > FeedCatchUp.maximumFilters || filters.isEmpty { filters = [FeedClient.allTopics] }
+    let ticket = nextTicket()
+    catchUp?.pendingRead = ticket
+    return ShardRequest(
+      edge: edge, ticket: ticket, .read(ReadRequest(filters: filters, start: .after(upTo), maximumBytes: maximumBytes)))
+  }
+
+  private static let allTopics = try! Filter("#")
+
+  public enum CatchUpStep: Sendable {
+    /// The reply belongs to another read.
+    case unrelated
+    /// The read failed and is repeated in the next turn.
+    case failed
+    /// The missed messages, to be delivered like a push.
+    case page(FeedPush)
+    /// Some of the messages have expired. Each subscriber reads on from its own cursor and receives a gap notice.
+    case expired
+  }
+
+  /// Handles the reply to a catch-up read.
+  public mutating func handleCatchUpReply(_ reply: ReadReply) -> CatchUpStep {
+    guard let asked = catchUp?.pendingRead, asked == reply.ticket else {
+      return reply.ticket.owner == .feed ? .failed : .unrelated
+    }
+    catchUp?.pendingRead = nil
+    switch reply.result {
+    case .failure: return .failed
+    case .success(let page):
+      return page.gap == nil ? .page(FeedPush(shard: shard, pieces: page.pieces, upTo: page.upTo)) : .expired
+    }
+  }
+
+  /// Skips the missed messages. The feed starts again at the offset from which the shard pushes.
+  public mutating func abandonCatchUp() {
+    guard let missed = catchUp else { return }
+    cache.restart(at: missed.target)
+    upTo = missed.target
+    for filter in filterStates.keys { filterStates[filter]!.abandonResuming() }
+  }
+
+  /// Ends the catch-up and returns the held pushes, or nil while earlier messages are missing. All filters are live
+  /// afterwards.
+  public mutating func finishCatchUp() -> [FeedPush]? {
+    guard let done = catchUp, pendingChanges.isEmpty, upTo >= done.target else { return nil }
+    catchUp = nil
+    for (filter, liveFrom) in done.pendingFilters
+    where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil {
+      // The reads included only the filters that were live before. A new filter is live from here.
+      let start = filterStates[filter]!.resumesFrom ?? max(liveFrom, upTo)
+      makeLive(filter, from: start)
+    }
+    return done.heldPushes.compactMap { push in
+      guard push.upTo > upTo else { return nil }
+      return FeedPush(shard: shard, pieces: push.pieces.compactMap { $0.records(after: upTo) }, upTo: push.upTo)
+    }
+  }
+}
+
+extension Bytes {
+  /// The records after an offset, or nil if there are none.
+  func records(after offset: Offset) -> Bytes? {
+    var start = 0
+    withUnsafeBytes { memory in
+      for record in RecordSequence(trusting: memory) {
+        if record.offset > offset { break }
+        start += record.length
+      }
+    }
+    return start < count ? slice(start..<count) : nil
+  }
+}

@@ -1,0 +1,41 @@
+public import Core
+internal import ShardAPI
+
+/// The feeds of all shards on one event loop.
+public final class FeedClients {
+  public let shardMap: ShardMap
+  /// Change their filters through `changeFilters`.
+  public var feeds: [FeedClient]
+  /// Whether no feed has anything to send until its filters change. It saves looking at all of them in every turn.
+  private var areSettled = false
+
+  public init(shardMap: ShardMap, cacheBytes: Int) {
+    self.shardMap = shardMap
+    feeds = (0..<shardMap.count).map { FeedClient(shard: ShardID($0), cacheBytes: cacheBytes) }
+  }
+
+  public subscript(shard: ShardID) -> FeedClient {
+    _read { yield feeds[shard.index] }
+    _modify { yield &feeds[shard.index] }
+  }
+
+  /// For `hold`, `release` and `reopen`.
+  public func changeFilters(of shard: ShardID, _ change: (inout FeedClient) -> Void) {
+    areSettled = false
+    change(&feeds[shard.index])
+  }
+
+  public var needsCatchUpRead: Bool {
+    if areSettled { return false }
+    for index in feeds.indices where feeds[index].catchUp != nil { if feeds[index].needsCatchUpRead { return true } }
+    return false
+  }
+
+  /// Whether a feed may have something to send. This is asked in every turn, and is nearly always false.
+  public var hasRequests: Bool {
+    if areSettled { return false }
+    for index in feeds.indices where feeds[index].hasChange { return true }
+    areSettled = feeds.indices.allSatisfy { feeds[$0].pendingChanges.isEmpty && feeds[$0].catchUp == nil }
+    return needsCatchUpRead
+  }
+}

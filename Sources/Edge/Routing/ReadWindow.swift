@@ -1,0 +1,77 @@
+internal import ShardAPI
+
+/// How many requests with large answers a router has in progress for one shard. The others wait in the router, where
+/// they need little memory.
+///
+/// Each kind has its own number, so that one cannot delay another. With answers of the usual maximum size, pages and
+/// histories each take 64 MiB.
+public struct ReadWindow: Sendable {
+  public var pages = 256
+  public var histories = 8
+  /// The bulk requests of features, such as lists.
+  public var lists = 64
+  /// Further places of each kind, for payers that have none. Without them, a request would wait behind all those of a
+  /// payer that fills the window.
+  public var spare = 16
+
+  public init() {}
+
+  /// The window while the link is full. The broker would read more pages only to refuse them.
+  var narrowed: ReadWindow {
+    var window = self
+    window.pages = max(1, pages / 8)
+    window.histories = max(1, histories / 8)
+    window.spare = spare / 8
+    return window
+  }
+}
+
+/// Gives the places of a `ReadWindow` to the requests of a shard, the oldest first.
+struct ReadAdmission {
+  private struct Places {
+    private var free: Int
+    private var spare: Int
+    /// Nil if there is a place for each request.
+    private var holders: Set<Payer>?
+
+    init(_ count: Int, spare: Int, requests: Int) {
+      free = count
+      self.spare = spare
+      holders = requests > count ? [] : nil
+    }
+
+    mutating func take(for payer: Payer) -> Bool {
+      if free > 0 {
+        free -= 1
+      } else {
+        guard spare > 0, holders?.contains(payer) == false else { return false }
+        spare -= 1
+      }
+      holders?.insert(payer)
+      return true
+    }
+  }
+
+  private var pages: Places
+  private var histories: Places
+  private var lists: Places
+
+  init(_ window: ReadWindow, requests: Int) {
+    pages = Places(window.pages, spare: window.spare, requests: requests)
+    histories = Places(window.histories, spare: window.spare, requests: requests)
+    lists = Places(window.lists, spare: window.spare, requests: requests)
+  }
+
+  /// The pages of a feed are still admitted, because live messages wait for them.
+  var admitsPagesOfReaders = true
+
+  /// Takes a place for the request, if it needs one. Returns false if none is left.
+  mutating func admit(_ request: ShardRequest) -> Bool {
+    switch request.operation {
+    case .read: (admitsPagesOfReaders || request.ticket.owner == .feed) && pages.take(for: request.payer)
+    case .history: histories.take(for: request.payer)
+    case .feature(let feature): !feature.isBulk || lists.take(for: request.payer)
+    case .publish, .unstored, .interest, .owned: true
+    }
+  }
+}

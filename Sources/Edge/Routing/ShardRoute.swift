@@ -1,0 +1,318 @@
+internal import Core
+internal import ShardAPI
+
+/// The unanswered requests of one edge to one shard, and what is known about the shard's leader.
+struct ShardRoute {
+  enum ReadState {
+    case sent
+    /// Some are outside of the `ReadWindow`.
+    case waiting
+    /// The link had no room for a page. The window is narrow until no read waits.
+    case paced
+  }
+
+  let shard: ShardID
+  var leader: NodeID?
+  /// Until this time, the router waits for a connection to the known leader.
+  var leaderReachableBy = Instant.zero
+  var nextAttemptAt = Instant.zero
+  /// The brokers that have refused requests since the last success.
+  var refusedBy: [NodeID] = []
+  /// The broker at which the feed is open. Feed replies and pushes of other brokers are ignored.
+  var feedBroker: NodeID?
+  var attachment: RouteAttachment?
+  /// Since when no leader is known.
+  var leaderlessSince: Instant?
+  /// Changes of filters that have not been sent.
+  var changes: [ShardRequest] = []
+  /// Unanswered publishes, in the order of their arrival.
+  var publishes: [RoutedBatch] = []
+  var heldBytes = 0
+  var requests: [RoutedRequest] = []
+  var reads = ReadState.sent
+  var unstored = UnstoredRoute()
+  var isScheduled = false
+
+  init(shard: ShardID) { self.shard = shard }
+
+  var isBusy: Bool {
+    !publishes.isEmpty || !requests.isEmpty || !changes.isEmpty || unstored.isWaiting || attachment?.hasSignal == true
+  }
+  var hasUnsent: Bool {
+    !changes.isEmpty || publishes.indices.contains { publishes[$0].sentTo == nil }
+      || requests.contains { $0.sentTo == nil } || unstored.isWaiting || attachment?.hasSignal == true
+  }
+
+  func requestCount(of payer: Payer) -> Int { requests.count { $0.request.payer == payer } }
+
+  mutating func markLeaderless(at now: Instant) {
+    if leaderlessSince == nil { leaderlessSince = now }
+  }
+
+  mutating func clearLeaderless() {
+    leaderlessSince = nil
+    refusedBy.clear()
+  }
+
+  /// Whether the shard has had no leader for longer than an election takes.
+  func isLeaderless(at now: Instant, _ settings: RouterSettings) -> Bool {
+    leaderlessSince.map { now - $0 >= settings.electionTimeout } ?? false
+  }
+
+  /// Marks everything that was sent to this broker to be sent again.
+  mutating func requeueAll(from broker: NodeID) {
+    _ = requeuePublishes(from: broker)
+    for index in requests.indices where requests[index].sentTo == broker { requests[index].sentTo = nil }
+  }
+
+  /// Marks the batches that were sent to this broker to be sent again. Returns their number.
+  mutating func requeuePublishes(from broker: NodeID) -> Int {
+    var count = 0
+    for index in publishes.indices where publishes[index].sentTo == broker {
+      publishes[index].requeue()
+      count += 1
+    }
+    return count
+  }
+
+  mutating func requeueAll(except leader: NodeID) -> Int {
+    var count = 0
+    for index in publishes.indices {
+      guard let other = publishes[index].sentTo, other != leader else { continue }
+      publishes[index].requeue()
+      count += 1
+    }
+    for index in requests.indices where requests[index].sentTo != leader { requests[index].sentTo = nil }
+    return count
+  }
+
+  /// The batch and the entry of an unanswered publish. Replies arrive in order, so the first entry nearly always
+  /// matches.
+  mutating func find(_ ticket: Ticket) -> (batch: Int, entry: Int)? {
+    for batch in publishes.indices {
+      if let entry = publishes[batch].find(ticket) { return (batch, entry) }
+    }
+    return nil
+  }
+
+  /// Handles the usual results without a search: those that accept the oldest batches completely. Returns their number.
+  mutating func dropAccepted(by results: [PublishResult]) -> Int {
+    var batches = 0
+    var count = 0
+    while batches < publishes.count, publishes[batches].isAccepted(by: results, from: count) {
+      count += publishes[batches].unansweredCount
+      heldBytes -= publishes[batches].bytes
+      batches += 1
+    }
+    if batches == publishes.count { publishes.clear() } else { publishes.removeFirst(batches) }
+    return count
+  }
+
+  mutating func dropAnswered() {
+    for batch in publishes where batch.isAnswered { heldBytes -= batch.bytes }
+    publishes.removeAll { $0.isAnswered }
+  }
+
+  /// Refuses requests that were not answered in time. With `resends`, requests that one broker did not answer in time
+  /// are marked to be sent again.
+  mutating func refuseExpired(at now: Instant, resends: Bool, _ settings: RouterSettings) -> [ShardReply] {
+    var refused: [ShardReply] = []
+    unstored.refuseExpired(shard, at: now, settings, into: &refused)
+    let timeout = isLeaderless(at: now, settings) ? settings.probeTimeout : settings.requestTimeout
+    for index in publishes.indices {
+      if resends, publishes[index].sentTo != nil, now - publishes[index].sentAt >= settings.brokerTimeout {
+        publishes[index].requeue()
+      }
+      if now - publishes[index].requestedAt >= timeout {
+        refused.append(.published(shard, publishes[index].refuseAll()))
+      }
+    }
+    dropAnswered()
+    let hasLeader = leaderlessSince == nil
+    requests.removeAll { pending in
+      guard now - pending.requestedAt >= timeout, !pending.isSignal else { return false }
+      let isBehindOthers = hasLeader && pending.hasWaited && pending.failure != .unknownOutcome
+      refused.append(pending.request.refused(isBehindOthers ? .tooManyReads : pending.failure, by: shard))
+      return true
+    }
+    for index in requests.indices
+    where resends && requests[index].sentTo != nil && now - requests[index].sentAt >= settings.brokerTimeout {
+      // An attachment notices by itself that a request is missing.
+      if !requests[index].isAttached { requests[index].sentTo = nil }
+    }
+    return refused
+  }
+
+  /// Refuses all requests that are not in transit, because the shard has no quorum.
+  mutating func refuseUnsent() -> [ShardReply] {
+    var refused: [ShardReply] = []
+    for index in publishes.indices where publishes[index].sentTo == nil {
+      refused.append(.published(shard, publishes[index].refuseAll()))
+    }
+    dropAnswered()
+    requests.removeAll { pending in
+      guard pending.sentTo == nil, !pending.isSignal else { return false }
+      refused.append(pending.request.refused(pending.failure, by: shard))
+      return true
+    }
+    return refused
+  }
+}
+
+/// A batch with unanswered publishes.
+struct RoutedBatch {
+  let edge: EdgeReactorID
+  let requestedAt: Instant
+  let bytes: Int
+  /// Stored until the last reply, because any part of it may have to be sent again.
+  private let batch: PublishBatch
+  /// All entries before this one are answered. Its record begins at `firstPosition`.
+  private var firstOpen = 0
+  private var firstPosition = 0
+  /// Later entries that are answered. There are nearly never any, because results arrive in order.
+  private var answeredEarly: Set<Int> = []
+  /// Entries whose last attempt certainly had no effect.
+  private var refusedCount = 0
+  /// An attempt may have succeeded without a reply.
+  private var isUncertain = false
+  private(set) var sentTo: NodeID?
+  var sentAt = Instant.zero
+
+  /// `lastTicket` numbers the entries whose publishers do not wait. The broker still answers them to the router, so
+  /// that they can be sent again if necessary.
+  init(_ batch: PublishBatch, from edge: EdgeReactorID, lastTicket: inout UInt32, at now: Instant) {
+    self.edge = edge
+    self.batch = batch
+    requestedAt = now
+    bytes = batch.records.count
+    for index in batch.entries.indices where !batch.entries[index].wantsAnswer {
+      lastTicket &+= 1
+      batch.entries[index].ticket = Ticket(.router, lastTicket)
+      batch.entries[index].wantsAnswer = true
+    }
+  }
+
+  var isAnswered: Bool { firstOpen == batch.entries.count }
+  var unansweredCount: Int { batch.entries.count - firstOpen - answeredEarly.count }
+
+  mutating func send(to broker: NodeID, at now: Instant) -> ShardRequest {
+    refusedCount = 0
+    sentTo = broker
+    sentAt = now
+    if unansweredCount == batch.entries.count { return .publish(batch, from: edge) }
+    let rest = PublishBatch(capacity: bytes)
+    var position = firstPosition
+    for index in firstOpen..<batch.entries.count {
+      let entry = batch.entries[index]
+      position += entry.length
+      guard !answeredEarly.contains(index) else { continue }
+      batch.records.withUnsafeBytes {
+        rest.records.append(UnsafeRawBufferPointer(rebasing: $0[position - entry.length..<position]))
+      }
+      rest.entries.append(entry)
+    }
+    return .publish(rest, from: edge)
+  }
+
+  func find(_ ticket: Ticket) -> Int? {
+    for index in firstOpen..<batch.entries.count where batch.entries[index].ticket == ticket {
+      if index == firstOpen || !answeredEarly.contains(index) { return index }
+    }
+    return nil
+  }
+
+  /// Counts an entry that was refused and must be sent again.
+  mutating func countRefusal(_ refusal: ShardError) {
+    if refusal != .unknownOutcome { refusedCount += 1 }
+  }
+
+  /// Marks the unanswered entries to be sent again.
+  mutating func requeue() {
+    if refusedCount < unansweredCount { isUncertain = true }
+    sentTo = nil
+  }
+
+  /// Returns the result for the publisher, or nil if the publisher does not wait.
+  mutating func complete(_ entry: Int, _ result: PublishResult) -> PublishResult? {
+    defer { markAnswered(entry) }
+    if result.ticket.owner == .router { return nil }
+    if result.outcome == .refused(.retryTooLate) {
+      return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome))
+    }
+    // This attempt has written nothing, but another one may have succeeded, or may still succeed.
+    if case .refused = result.outcome, isUncertain {
+      return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome))
+    }
+    guard case .duplicate(let offset, let time) = result.outcome, isUncertain, hasOwnKey(entry) else { return result }
+    // The first message is an earlier attempt of this router, because no one else knows the key.
+    return PublishResult(ticket: result.ticket, outcome: .accepted(offset, time))
+  }
+
+  /// Whether `results`, from `start` on, accept all entries in their order, and none was answered before.
+  func isAccepted(by results: [PublishResult], from start: Int) -> Bool {
+    let entries = batch.entries
+    guard unansweredCount == entries.count, results.count - start >= entries.count else { return false }
+    for index in entries.indices {
+      guard case .accepted = results[start + index].outcome, results[start + index].ticket == entries[index].ticket,
+        entries[index].ticket.owner != .router
+      else { return false }
+    }
+    return true
+  }
+
+  private mutating func markAnswered(_ entry: Int) {
+    guard entry == firstOpen else { return answeredEarly.formUnion([entry]) }
+    repeat {
+      firstPosition += batch.entries[firstOpen].length
+      firstOpen += 1
+    } while !answeredEarly.isEmpty && answeredEarly.remove(firstOpen) != nil
+  }
+
+  private func hasOwnKey(_ entry: Int) -> Bool { EdgeKey.isEdgeKey(record(entry).messageKey) }
+
+  /// The record of an unanswered entry.
+  func record(_ entry: Int) -> RecordView {
+    RecordView(
+      trusting: batch.records.readPointer + batch.entries[firstOpen..<entry].reduce(firstPosition) { $0 + $1.length })
+  }
+
+  /// Refuses all unanswered entries.
+  mutating func refuseAll() -> [PublishResult] {
+    var refused: [PublishResult] = []
+    while !isAnswered {
+      let ticket = batch.entries[firstOpen].ticket
+      markAnswered(firstOpen)
+      if ticket.owner == .router { continue }
+      refused.append(
+        PublishResult(ticket: ticket, outcome: .refused(isUncertain || sentTo != nil ? .unknownOutcome : .noQuorum)))
+    }
+    return refused
+  }
+}
+
+/// An unanswered request that is not a publish.
+struct RoutedRequest {
+  /// Neither a publish nor an interest change. Those are stored separately.
+  var request: ShardRequest
+  var requestedAt: Instant
+  var sentTo: NodeID?
+  var sentAt = Instant.zero
+  /// The attempts that no broker has refused with certainty.
+  var openAttempts = 0
+  /// Whether other reads have delayed it.
+  var hasWaited = false
+
+  var isAttached: Bool { request.feature?.routing == .attached }
+  /// A signal waits here only to keep its place among the requests. It gets no answer.
+  var isSignal: Bool { request.ticket == .none && request.feature?.feature == .attachment }
+
+  /// The answer if the router gives up. A client must not believe that a change has failed if it may have been stored.
+  /// The edge repeats its own requests in any case.
+  var failure: ShardError {
+    switch request.operation {
+    case .feature(let request) where request.routing != .forClient: .noQuorum
+    case .feature, .owned: openAttempts > 0 ? .unknownOutcome : .noQuorum
+    default: .noQuorum
+    }
+  }
+}

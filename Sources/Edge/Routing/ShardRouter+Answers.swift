@@ -1,0 +1,226 @@
+public import Core
+public import ShardAPI
+
+extension ShardRouter {
+  /// Handles a reply or a push from a broker.
+  public mutating func receive(
+    _ reply: ShardReply, from broker: NodeID, at now: Instant, into output: inout RouterOutput
+  ) {
+    switch reply {
+    case .push(let push), .unstored(let push):
+      if routes[push.shard.index].feedBroker == broker { output.replies.append(reply) }
+    case .interest(let answer):
+      guard routes[answer.shard.index].feedBroker == broker else { return }
+      routes[answer.shard.index].clearLeaderless()
+      output.replies.append(reply)
+    case .unstoredAnswer(let shard, nil):
+      guard routes[shard.index].unstored.confirm(broker) else { return }
+      routes[shard.index].clearLeaderless()
+      schedule(shard.index)
+    case .unstoredAnswer(let shard, let refusal?):
+      routes[shard.index].unstored.distrust(broker)
+      // A new leader that waits for the feeds accepts everything else. The next tick asks it again.
+      if refusal != .electing { redirect(shard.index, refusal, from: broker, at: now, into: &output) }
+    case .newLeader(let leader, let shard):
+      guard leader == broker else { return }
+      // What the route has learned before the election is void, also if this broker has led before.
+      routes[shard.index].clearLeaderless()
+      routes[shard.index].unstored.distrust(broker)
+      routes[shard.index].nextAttemptAt = now
+      setLeader(leader, of: shard, at: now, into: &output)
+      schedule(shard.index)
+    case .feedEnded(let shard, let refusal):
+      guard routes[shard.index].feedBroker == broker else { return }
+      endFeed(shard.index, refusal, into: &output)
+      redirect(shard.index, refusal, from: broker, at: now, into: &output)
+    case .published(let shard, let results):
+      handlePublishResults(results, shard.index, from: broker, at: now, into: &output)
+    case .read(let answer):
+      handleReply(
+        reply, answer.shard.index, answer.ticket, answer.result.refusal, from: broker, at: now, into: &output)
+    case .history(let answer):
+      handleReply(
+        reply, answer.shard.index, answer.ticket, answer.result.refusal, from: broker, at: now, into: &output)
+    case .owned(let answer):
+      handleReply(
+        reply, answer.shard.index, answer.ticket, answer.result.refusal, from: broker, at: now, into: &output)
+    case .feature(let feature): handle(feature, reply, from: broker, at: now, into: &output)
+    }
+  }
+
+  private mutating func handle(
+    _ feature: FeatureReply, _ reply: ShardReply, from broker: NodeID, at now: Instant, into output: inout RouterOutput
+  ) {
+    let index = feature.shard.index
+    switch feature.content {
+    case .answer(_, .failure(let refusal)) where feature.feature == .attachment:
+      guard routes[index].attachment?.contains(feature.stamp) == true else { return }
+      detach(index, into: &output)
+      redirect(index, refusal, from: broker, at: now, into: &output)
+    case .answer(let ticket, let result):
+      handleReply(reply, index, ticket, result.refusal, from: broker, at: now, into: &output)
+    case .push where feature.stamp == nil: output.replies.append(reply)
+    case .push: receivePush(feature, into: &output)
+    }
+  }
+
+  /// A broker whose journal has failed does not recover. If there is no other one to ask, the client learns the reason
+  /// at once.
+  private func isWorthRetrying(_ refusal: ShardError) -> Bool {
+    if case .journalFailed = refusal { brokers.count > 1 } else { refusal.isRetryable }
+  }
+
+  // MARK: Publishes
+
+  private mutating func handlePublishResults(
+    _ results: [PublishResult], _ index: Int, from broker: NodeID, at now: Instant, into output: inout RouterOutput
+  ) {
+    let accepted = routes[index].dropAccepted(by: results)
+    if accepted > 0, accepted == results.count {
+      routes[index].clearLeaderless()
+      return output.replies.append(.published(ShardID(index), results))
+    }
+    var answers = Array(results[..<accepted])
+    var later: ShardError?
+    var isDone = accepted > 0
+    for result in results[accepted...] {
+      guard let (batch, entry) = routes[index].find(result.ticket) else { continue }
+      if case .refused(let refusal) = result.outcome, isWorthRetrying(refusal) {
+        // This is the reply to an earlier attempt, and does not apply to the last one.
+        guard routes[index].publishes[batch].sentTo == broker else { continue }
+        routes[index].publishes[batch].countRefusal(refusal)
+        later = refusal
+        continue
+      }
+      if case .refused = result.outcome, result.ticket.owner.connectionSlot != nil {
+        output.refusedTopics[result.ticket] = Bytes(copying: routes[index].publishes[batch].record(entry).topic)
+      }
+      if let answer = routes[index].publishes[batch].complete(entry, result) { answers.append(answer) }
+      isDone = true
+    }
+    if let later {
+      counters.resent += UInt64(routes[index].requeuePublishes(from: broker))
+      redirect(index, later, from: broker, at: now, into: &output)
+    } else if isDone {
+      routes[index].clearLeaderless()
+    }
+    routes[index].dropAnswered()
+    if !answers.isEmpty { output.replies.append(.published(ShardID(index), answers)) }
+  }
+
+  // MARK: Other requests
+
+  private mutating func handleReply(
+    _ reply: ShardReply, _ index: Int, _ ticket: Ticket, _ refusal: ShardError?, from broker: NodeID, at now: Instant,
+    into output: inout RouterOutput
+  ) {
+    guard let position = routes[index].requests.firstIndex(where: { $0.request.ticket == ticket && !$0.isSignal })
+    else {
+      // No request waits for this reply.
+      return
+    }
+    if let refusal, isWorthRetrying(refusal) {
+      guard routes[index].requests[position].sentTo == broker else { return }
+      routes[index].requests[position].sentTo = nil
+      if refusal != .unknownOutcome { routes[index].requests[position].openAttempts -= 1 }
+      // Repeated alone, it would follow later requests.
+      if routes[index].requests[position].isAttached { detach(index, into: &output) }
+      return redirect(index, refusal, from: broker, at: now, into: &output)
+    }
+    if refusal == .tooManyReads {
+      guard routes[index].requests[position].sentTo == broker else { return }
+      // The next answer or tick sends it again.
+      routes[index].requests[position].sentTo = nil
+      routes[index].requests[position].hasWaited = true
+      routes[index].reads = .paced
+      return
+    }
+    let pending = routes[index].requests.remove(at: position)
+    if routes[index].reads != .sent { schedule(index) }
+    if !reply.isFromNonLeader {
+      routes[index].clearLeaderless()
+    } else if routes[index].leader == broker {
+      // The replica knows no leader, and may have been separated from the others for long. The next request tries
+      // another broker.
+      routes[index].leader = nil
+    }
+    // A broker that has no room has not looked at the request, so it says nothing about an earlier attempt.
+    let isUncertain =
+      (refusal == .diskFull || refusal == .overloaded) && pending.openAttempts > 1 && pending.failure == .unknownOutcome
+    output.replies.append(isUncertain ? pending.request.refused(.unknownOutcome, by: ShardID(index)) : reply)
+  }
+
+  // MARK: Leaders
+
+  /// Selects the next broker after a refusal that is temporary, or that applies only to the broker that sent it.
+  private mutating func redirect(
+    _ index: Int, _ refusal: ShardError, from broker: NodeID, at now: Instant, into output: inout RouterOutput
+  ) {
+    schedule(index)
+    guard routes[index].leader == nil || routes[index].leader == broker else { return }
+    routes[index].nextAttemptAt = nextAttempt(after: now)
+    switch refusal {
+    case .notLeader(let leader?) where leader != broker:
+      routes[index].leaderReachableBy = now + settings.linkTimeout
+      // A known leader is tried immediately, unless two brokers refer to each other.
+      if !routes[index].refusedBy.contains(leader) { routes[index].nextAttemptAt = now }
+      remember(broker, index)
+      changeLeader(index, to: leader, into: &output)
+    case .electing, .overloaded, .tooManyReads, .invalid, .memoryFull, .ownerFull: break
+    case .noQuorum:
+      remember(broker, index)
+      // If all connected brokers report this, waiting does not help.
+      routes[index].markLeaderless(at: now)
+      if brokers.allSatisfy({ routes[index].refusedBy.contains($0) }) {
+        routes[index].refusedBy.removeAll()
+        output.replies += routes[index].refuseUnsent()
+      }
+      changeLeader(index, to: other(than: broker), into: &output)
+    case .notLeader:
+      routes[index].markLeaderless(at: now)
+      changeLeader(index, to: other(than: broker), into: &output)
+    case .journalFailed, .damaged, .unknownOutcome, .diskFull, .headMoved, .topicClosed, .incomplete, .feature,
+      .quotaExceeded, .retryTooLate:
+      changeLeader(index, to: other(than: broker), into: &output)
+    }
+  }
+
+  private mutating func remember(_ broker: NodeID, _ index: Int) {
+    if !routes[index].refusedBy.contains(broker) { routes[index].refusedBy.append(broker) }
+  }
+
+  private mutating func nextAttempt(after now: Instant) -> Instant {
+    now + settings.retryInterval + TimeSpan(nanoseconds: Int64(random.below(Int(settings.retryInterval.nanoseconds))))
+  }
+
+  private mutating func other(than broker: NodeID) -> NodeID {
+    let others = brokers.filter { $0 != broker }
+    return others.isEmpty ? broker : others[random.below(others.count)]
+  }
+
+  mutating func changeLeader(_ index: Int, to leader: NodeID, into output: inout RouterOutput) {
+    guard routes[index].leader != leader else { return }
+    routes[index].leader = leader
+    counters.leaderChanges += 1
+    counters.resent += UInt64(routes[index].requeueAll(except: leader))
+    if let feedOn = routes[index].feedBroker, feedOn != leader { endFeed(index, .notLeader(leader), into: &output) }
+    detach(index, unlessAt: leader, into: &output)
+    schedule(index)
+  }
+
+  /// Ends the feed. The edge opens it again from its last offset. That includes the changes that were not sent.
+  mutating func endFeed(_ index: Int, _ refusal: ShardError, into output: inout RouterOutput) {
+    routes[index].feedBroker = nil
+    routes[index].changes.removeAll()
+    output.replies.append(.feedEnded(ShardID(index), refusal))
+  }
+}
+
+extension ShardReply {
+  /// Whether this is a page from a replica that answers only because there is no leader.
+  fileprivate var isFromNonLeader: Bool {
+    if case .history(let answer) = self { return answer.isBehind }
+    guard case .read(let answer) = self, case .success(let page) = answer.result else { return false }
+    return page.isBehind
+  }
+}

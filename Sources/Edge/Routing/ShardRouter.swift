@@ -1,0 +1,327 @@
+public import Core
+public import ShardAPI
+
+/// Sends the requests of one edge reactor to the leader of each shard, and returns the replies.
+///
+/// ```
+///  edge ── submit ─▶ ┌───────────┐ ── sends ──▶ broker      new leader, lost link or no reply:
+///                    │ per shard │                          sent again, elsewhere, with the same key
+///  edge ◀─ replies ─ └───────────┘ ◀─ receive ─ broker
+/// ```
+///
+/// Each request gets exactly one reply. A publish that is sent again does not change: its record has a key by which the
+/// shard recognises the duplicate. Waiting requests are limited in size, number and time, and refused beyond these
+/// limits.
+///
+/// The router belongs to its edge's reactor and uses no clock and no socket.
+public struct ShardRouter: ~Copyable {
+  let settings: RouterSettings
+  let identity: EdgeIdentity
+  private var nextHeartbeat = Instant.zero
+  var routes: [ShardRoute]
+  /// The connected brokers.
+  var brokers: [NodeID] = []
+  var random: SeededGenerator
+  private var lastSilentTicket: UInt32 = 0
+  private var arePagesPaused = false
+  /// Shards that may have something to send.
+  var scheduled: [Int] = []
+  public internal(set) var counters = RouterCounters()
+
+  public init(of identity: EdgeIdentity, shards: Int, settings: RouterSettings = RouterSettings(), seed: UInt64) {
+    self.identity = identity
+    self.settings = settings
+    routes = (0..<shards).map { ShardRoute(shard: ShardID($0)) }
+    random = SeededGenerator(seed: seed)
+  }
+
+  /// Whether `flush(at:into:)` may have something to send.
+  public var needsFlush: Bool { !scheduled.isEmpty }
+
+  /// Whether a broker is connected.
+  public var hasReachableBroker: Bool { !brokers.isEmpty }
+
+  /// The presumed leader of a shard.
+  public func leader(of shard: ShardID) -> NodeID? { routes[shard.index].leader }
+
+  /// See `ShardTransport.pausePages`.
+  public mutating func pausePages(_ isPaused: Bool) {
+    arePagesPaused = isPaused
+    for index in routes.indices where !isPaused && routes[index].reads != .sent { schedule(index) }
+  }
+
+  // MARK: Brokers
+
+  /// Adds a broker that is now connected.
+  public mutating func brokerConnected(_ broker: NodeID) {
+    guard !brokers.contains(broker) else { return }
+    brokers.append(broker)
+    for index in routes.indices {
+      // The broker may complete a quorum, so publishes wait for an election again.
+      routes[index].clearLeaderless()
+      schedule(index)
+    }
+  }
+
+  /// Removes a broker whose connection was lost. It will not answer the requests that it has received.
+  public mutating func brokerDisconnected(_ broker: NodeID, at now: Instant, into output: inout RouterOutput) {
+    guard let position = brokers.firstIndex(of: broker) else { return }
+    brokers.remove(at: position)
+    for index in routes.indices {
+      routes[index].requeueAll(from: broker)
+      routes[index].unstored.distrust(broker)
+      if routes[index].feedBroker == broker { endFeed(index, .notLeader(nil), into: &output) }
+      if routes[index].attachment?.broker == broker { detach(index, into: &output) }
+      if routes[index].leader == broker { routes[index].leader = nil }
+      schedule(index)
+    }
+  }
+
+  /// Sets the leader of a shard, as reported by a reliable source.
+  public mutating func setLeader(_ leader: NodeID, of shard: ShardID, at now: Instant, into output: inout RouterOutput)
+  {
+    routes[shard.index].leaderReachableBy = now + settings.linkTimeout
+    changeLeader(shard.index, to: leader, into: &output)
+  }
+
+  // MARK: Requests
+
+  /// Accepts a request of the edge to a shard.
+  public mutating func submit(
+    _ shard: ShardID, _ request: ShardRequest, at now: Instant, into output: inout RouterOutput
+  ) {
+    let index = shard.index
+    schedule(index)
+    switch request.operation {
+    case .publish(let batch): enqueue(batch, of: request, index, at: now, into: &output)
+    case .unstored: preconditionFailure("an edge submits unstored messages as a batch")
+    case .interest(let change):
+      if change.restarts { routes[index].changes.removeAll() }
+      routes[index].changes.append(request)
+    case .feature(let signal) where signal.feature == .attachment:
+      guard routes[index].attachment?.contains(signal.stamp) == true else { return }
+      routes[index].requests.append(RoutedRequest(request: request, requestedAt: now))
+    case .feature(let feature) where feature.routing == .attached && routes[index].attachment == nil:
+      routes[index].attachment = RouteAttachment(Attachment.Stamp(edge: identity), address: request.edge)
+      enqueue(request, index, at: now, into: &output)
+    case .read, .history, .owned, .feature: enqueue(request, index, at: now, into: &output)
+    }
+  }
+
+  private mutating func enqueue(
+    _ batch: PublishBatch, of request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput
+  ) {
+    if batch.isUnstored { return enqueueUnstored(batch, of: request, index, at: now, into: &output) }
+    if let refusal = refusal(of: batch.records.count, index, at: now) {
+      output.replies.append(request.refused(refusal, by: ShardID(index)))
+      return
+    }
+    routes[index].heldBytes += batch.records.count
+    routes[index].publishes.append(RoutedBatch(batch, from: request.edge, lastTicket: &lastSilentTicket, at: now))
+  }
+
+  private mutating func enqueueUnstored(
+    _ batch: PublishBatch, of request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput
+  ) {
+    guard routes[index].unstored.waitingBytes >= settings.maximumHeldBytes else {
+      return routes[index].unstored.append(batch, of: request, at: now)
+    }
+    counters.overloads += 1
+    output.replies.append(request.refused(.overloaded, by: ShardID(index)))
+  }
+
+  /// The size of the published records of all shards that have no result yet.
+  public var heldBytes: Int { routes.indices.reduce(0) { $0 + routes[$1].heldBytes } }
+
+  private mutating func refusal(of bytes: Int, _ index: Int, at now: Instant) -> ShardError? {
+    // A single message can be larger than the limit.
+    if routes[index].heldBytes > 0, routes[index].heldBytes + bytes > settings.maximumHeldBytes {
+      counters.overloads += 1
+      return .overloaded
+    }
+    // One publish at a time tests whether there is a leader again.
+    if routes[index].isLeaderless(at: now, settings), !routes[index].publishes.isEmpty { return .noQuorum }
+    return nil
+  }
+
+  private mutating func enqueue(_ request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput)
+  {
+    let hasRoom = Payer.hasRoom(
+      used: routes[index].requests.count, own: routes[index].requestCount(of: request.payer),
+      limit: settings.maximumRequests)
+    guard hasRoom else {
+      counters.overloads += 1
+      output.replies.append(request.refused(.overloaded, by: ShardID(index)))
+      return
+    }
+    routes[index].requests.append(RoutedRequest(request: request, requestedAt: now))
+  }
+
+  mutating func schedule(_ index: Int) {
+    guard !routes[index].isScheduled else { return }
+    routes[index].isScheduled = true
+    scheduled.append(index)
+  }
+
+  // MARK: Sending
+
+  /// Sends all requests that can be sent. Call this at the end of each turn.
+  public mutating func flush(at now: Instant, into output: inout RouterOutput) {
+    for index in scheduled {
+      flush(index, at: now, into: &output)
+      routes[index].isScheduled = false
+    }
+    scheduled.clear()
+  }
+
+  private mutating func flush(_ index: Int, at now: Instant, into output: inout RouterOutput) {
+    guard routes[index].hasUnsent, now >= routes[index].nextAttemptAt, let leader = target(index, at: now) else {
+      return
+    }
+    let shard = ShardID(index)
+    // After a correct guess, nobody names the leader. And the earlier one does not report the end of a feed that has no
+    // filters.
+    if let feedOn = routes[index].feedBroker, feedOn != leader { endFeed(index, .notLeader(leader), into: &output) }
+    if routes[index].feedBroker == nil, !routes[index].changes.isEmpty { routes[index].feedBroker = leader }
+    if routes[index].feedBroker == leader {
+      for change in routes[index].changes { output.sends.append(RoutedSend(to: leader, shard: shard, request: change)) }
+      routes[index].changes.clear()
+    }
+    if routes[index].unstored.isWaiting {
+      routes[index].unstored.flush(to: leader, shard, at: now, settings, into: &output)
+    }
+    for batch in routes[index].publishes.indices {
+      // The messages must stay in the order in which they were published.
+      if let other = routes[index].publishes[batch].sentTo, other != leader { break }
+      guard routes[index].publishes[batch].sentTo == nil else { continue }
+      var request = routes[index].publishes[batch].send(to: leader, at: now)
+      request.followsUnanswered = batch > 0
+      output.sends.append(RoutedSend(to: leader, shard: shard, request: request))
+    }
+    detach(index, unlessAt: leader, into: &output)
+    if let signal = routes[index].attachment?.takeSignal(for: leader) {
+      output.sends.append(RoutedSend(to: leader, shard: shard, request: signal))
+    }
+    if !routes[index].requests.isEmpty { flushRequests(index, to: leader, at: now, into: &output) }
+  }
+
+  private mutating func flushRequests(_ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput)
+  {
+    let isPaced = routes[index].reads == .paced
+    var admission = ReadAdmission(
+      isPaced ? settings.reads.narrowed : settings.reads, requests: routes[index].requests.count)
+    admission.admitsPagesOfReaders = !arePagesPaused
+    routes[index].reads = .sent
+    var hasSentSignal = false
+    for position in routes[index].requests.indices {
+      guard admission.admit(routes[index].requests[position].request) else {
+        routes[index].requests[position].hasWaited = true
+        routes[index].reads = isPaced ? .paced : .waiting
+        continue
+      }
+      guard routes[index].requests[position].sentTo == nil else { continue }
+      if routes[index].unstored.isWaiting, routes[index].unstored.delays(routes[index].requests[position]) { continue }
+      var request = routes[index].requests[position].request
+      if routes[index].requests[position].isAttached {
+        guard routes[index].attachment?.isOpen == true, let stamp = routes[index].attachment?.nextRequest.advance()
+        else { continue }
+        request = request.stamped(stamp)
+        if routes[index].requests[position].isSignal { hasSentSignal = true }
+      }
+      routes[index].requests[position].sentTo = leader
+      routes[index].requests[position].sentAt = now
+      routes[index].requests[position].openAttempts += 1
+      output.sends.append(RoutedSend(to: leader, shard: ShardID(index), request: request))
+    }
+    if hasSentSignal { routes[index].requests.removeAll { $0.isSignal } }
+  }
+
+  /// The broker to use: the leader if it is known and connected, or any other broker, which will name the leader.
+  private mutating func target(_ index: Int, at now: Instant) -> NodeID? {
+    if let leader = routes[index].leader, brokers.contains(leader) { return leader }
+    if routes[index].leader != nil, now < routes[index].leaderReachableBy { return nil }
+    guard !brokers.isEmpty else {
+      routes[index].markLeaderless(at: now)
+      return nil
+    }
+    let guess = brokers[random.below(brokers.count)]
+    routes[index].leader = guess
+    return guess
+  }
+
+  // MARK: Timeouts
+
+  /// Handles timeouts. Call this every 20 to 100 ms.
+  public mutating func tick(at now: Instant, into output: inout RouterOutput) {
+    if now >= nextHeartbeat {
+      nextHeartbeat = now + Attachment.heartbeatInterval
+      for index in routes.indices { routes[index].attachment?.isHeartbeatDue = true }
+    }
+    for index in routes.indices where routes[index].isBusy {
+      // A link loses nothing, so the only broker is just slow.
+      for refused in routes[index].refuseExpired(at: now, resends: brokers.count > 1, settings) {
+        counters.timedOut += 1
+        output.replies.append(refused)
+      }
+      schedule(index)
+    }
+    flush(at: now, into: &output)
+  }
+}
+
+/// The messages that a router wants to send.
+public struct RouterOutput {
+  /// To the brokers, in this order for each of them.
+  public var sends: [RoutedSend] = []
+  /// To the edge, in this order.
+  public var replies: [ShardReply] = []
+  /// The topics of the messages of clients that `replies` refuses for a reason of the shard. The edge removes them.
+  public var refusedTopics: [Ticket: Bytes] = [:]
+
+  public init() {}
+
+  public mutating func removeAll() {
+    sends.clear()
+    replies.clear()
+  }
+}
+
+public struct RoutedSend {
+  public var to: NodeID
+  public var shard: ShardID
+  public var request: ShardRequest
+}
+
+public struct RouterSettings: Sendable {
+  /// The maximum size of the unanswered records of one shard. Beyond it, publishes are refused.
+  public var maximumHeldBytes = 16 << 20
+  /// The maximum number of other unanswered requests of one shard; see `Payer.hasRoom`.
+  public var maximumRequests = 16_384
+  public var reads = ReadWindow()
+  /// How long a request may remain unanswered, including elections.
+  public var requestTimeout = TimeSpan.seconds(8)
+  /// How long publishes wait for a shard without a leader, so that an election can finish. After that they are refused
+  /// immediately, except for one at a time.
+  public var electionTimeout = TimeSpan.milliseconds(2500)
+  /// How long that one publish waits.
+  public var probeTimeout = TimeSpan.milliseconds(500)
+  /// How long one broker has to answer before another one is tried.
+  public var brokerTimeout = TimeSpan.seconds(3)
+  /// How long the router waits for a connection to a leader that other brokers have named.
+  public var linkTimeout = TimeSpan.seconds(1)
+  /// The minimum time between two attempts. A random time up to the same length is added.
+  public var retryInterval = TimeSpan.milliseconds(20)
+
+  public init() {}
+}
+
+public struct RouterCounters: Sendable {
+  /// Batches of publishes that were sent again.
+  public var resent: UInt64 = 0
+  /// How often the leader was another broker than expected.
+  public var leaderChanges: UInt64 = 0
+  public var overloads: UInt64 = 0
+  public var timedOut: UInt64 = 0
+
+  public init() {}
+}

@@ -1,0 +1,96 @@
+internal import Core
+internal import ShardAPI
+
+/// Sends the unstored messages of one edge to the leader of one shard. Each is sent once, and the leader does not
+/// answer it.
+///
+/// The leader already knows the filters of all edges; sending from edge to edge would need a second table.
+///
+/// The route asks for an answer only in two cases: before it trusts a broker to be the leader, and when a part of its
+/// window is used. So a publisher that is faster than the leader waits for its results, and no queue between them
+/// grows.
+struct UnstoredRoute {
+  /// Messages wait while this many bytes are not known to have arrived.
+  static let window = 1 << 20
+
+  private var waiting = Queue<(request: ShardRequest, batch: PublishBatch, since: Instant)>()
+  private(set) var waitingBytes = 0
+  /// The broker that has confirmed that it leads.
+  private var leader: NodeID?
+  private var unconfirmedBytes = 0
+  /// The open question, with the bytes that were sent before it.
+  private var question: (broker: NodeID, at: Instant, bytes: Int)?
+
+  var isWaiting: Bool { !waiting.isEmpty }
+
+  /// Whether the request must wait for messages. Later messages do not delay it.
+  func delays(_ routed: RoutedRequest) -> Bool {
+    guard let first = waiting.first, case .feature(let request) = routed.request.operation else { return false }
+    return request.routing == .afterUnstored && first.since <= routed.requestedAt
+  }
+
+  mutating func append(_ batch: PublishBatch, of request: ShardRequest, at now: Instant) {
+    waiting.append((request, batch, now))
+    waitingBytes += batch.records.count
+  }
+
+  /// Sends what the window allows, and gives the publishers their results.
+  mutating func flush(
+    to broker: NodeID, _ shard: ShardID, at now: Instant, _ settings: RouterSettings, into output: inout RouterOutput
+  ) {
+    guard let edge = waiting.first?.request.edge else { return }
+    func send(_ records: Bytes) {
+      output.sends.append(
+        RoutedSend(to: broker, shard: shard, request: ShardRequest(edge: edge, ticket: .none, .unstored(records))))
+    }
+    if leader != broker {
+      leader = nil
+      unconfirmedBytes = 0
+    }
+    while leader != nil, unconfirmedBytes < Self.window, isWaiting {
+      let batch = waiting.removeFirst().batch
+      let records = exchange(&batch.records, with: ByteBuffer()).freeze()
+      waitingBytes -= records.count
+      unconfirmedBytes += records.count
+      send(records)
+      let outcome = PublishResult.Outcome.accepted(
+        .zero, records.withUnsafeBytes { RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).time })
+      var results: [PublishResult] = []
+      results.reserveCapacity(batch.entries.count)
+      for entry in batch.entries where entry.wantsAnswer {
+        results.append(PublishResult(ticket: entry.ticket, outcome: outcome))
+      }
+      if !results.isEmpty { output.replies.append(.published(shard, results)) }
+    }
+    guard leader == nil || unconfirmedBytes >= Self.window / 4 else { return }
+    if let question, question.broker == broker, now - question.at < settings.linkTimeout { return }
+    question = (broker, now, unconfirmedBytes)
+    send(Bytes())
+  }
+
+  /// The broker has answered that it leads. Returns false if it was not asked.
+  mutating func confirm(_ broker: NodeID) -> Bool {
+    guard let asked = question, asked.broker == broker else { return false }
+    leader = broker
+    question = nil
+    unconfirmedBytes = max(0, unconfirmedBytes - asked.bytes)
+    return true
+  }
+
+  /// The broker has refused messages or does not confirm yet, or its link was lost.
+  mutating func distrust(_ broker: NodeID) {
+    if leader == broker { leader = nil }
+    if question?.broker == broker { question = nil }
+  }
+
+  /// Refuses the messages that have waited for longer than an election takes.
+  mutating func refuseExpired(
+    _ shard: ShardID, at now: Instant, _ settings: RouterSettings, into refused: inout [ShardReply]
+  ) {
+    while let first = waiting.first, now - first.since >= settings.electionTimeout {
+      waiting.removeFirst()
+      waitingBytes -= first.batch.records.count
+      refused.append(first.request.refused(leader == nil ? .noQuorum : .overloaded, by: shard))
+    }
+  }
+}
