@@ -122,31 +122,22 @@ extension JSONBuilder {
   /// Adds `properties`, `responseTopic` and `correlationData`. A repeated name has an array of values.
   @inline(never) public mutating func members(ofPropertiesIn record: RecordView) {
     let properties = MessageProperties(record)
-    if !properties.pairs.isEmpty { value("properties") { $0.appendObject(properties.pairs) } }
+    if !properties.pairs.isEmpty { object("properties") { $0.members(grouping: properties.pairs) } }
     if let topic = properties.responseTopic { member("responseTopic", text: topic) }
     properties.correlationData?.withUnsafeBytes { data in
       if UTF8Validator.isValid(data) { return member("correlationData", text: data) }
       plainText("correlationData_base64") { Base64.append(encoded: data, into: &$0) }
     }
   }
-}
 
-extension ByteBuffer {
-  fileprivate mutating func appendObject(_ pairs: [(name: Bytes, value: Bytes)]) {
+  private mutating func members(grouping pairs: [(name: Bytes, value: Bytes)]) {
     var unwritten = Dictionary(grouping: pairs, by: \.name)
-    var separator = UInt8(ascii: "{")
     for pair in pairs {
       guard let same = unwritten.removeValue(forKey: pair.name) else { continue }
-      append(separator)
-      separator = UInt8(ascii: ",")
-      pair.name.withUnsafeBytes { append(jsonString: $0) }
-      append(same.count > 1 ? ":[" : ":")
-      for index in same.indices {
-        if index > 0 { append(separator) }
-        same[index].value.withUnsafeBytes { append(jsonString: $0) }
+      member(named: pair.name.text) { json in
+        guard same.count > 1 else { return json.member(nil, text: pair.value) }
+        json.array(nil) { list in for (_, value) in same { list.member(nil, text: value) } }
       }
-      if same.count > 1 { append(UInt8(ascii: "]")) }
     }
-    append(UInt8(ascii: "}"))
   }
 }
