@@ -45,6 +45,12 @@ open class ClientState {
     set { connectedTime = newValue?.milliseconds ?? .min }
   }
 
+  /// Whether the client may do nothing but sign in.
+  public final var isStranger: Bool { access.permissions.isEmpty && loop.isAccessEnforced && !access.identity.isSignedIn }
+
+  /// The limit for a message after decompression, which the edge cannot see.
+  public final var largestMessage: Int { isStranger ? RequestLimits.strangerBytes : loop.clusterSettings.maximumMessage }
+
   /// Append to it, and call `scheduleWrite`. Do not send or close during an access, because that can return the queue
   /// to its pool.
   @inlinable public final var output: OutputQueue {
@@ -265,14 +271,6 @@ extension ClientCommands {
     }
     try present(grants: tokens.map { Bytes(Array($0)) })
   }
-
-  /// Whether the client may do nothing but sign in.
-  @inline(__always) public var isStranger: Bool {
-    context.isAccessEnforced && !access.identity.isSignedIn && access.permissions == .nothing
-  }
-
-  /// The limit for a message after decompression, which the edge cannot see.
-  public var largestMessage: Int { isStranger ? RequestLimits.strangerBytes : context.clusterSettings.maximumMessage }
 
   /// The owner of what the client creates now.
   public var owner: Owner { context.isAccessEnforced ? access.owner : .implicit }

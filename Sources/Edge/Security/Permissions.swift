@@ -35,7 +35,7 @@ public struct Permissions: Sendable, Hashable {
       self.stamped = stamped
     }
 
-    private var all: [Scope] { [publishing, subscribing, enteringAsAnyone, stamped] }
+    var all: [Scope] { [publishing, subscribing, enteringAsAnyone, stamped] }
     static func == (one: Scopes, other: Scopes) -> Bool { one.all == other.all }
     func hash(into hasher: inout Hasher) { hasher.combine(all) }
   }
@@ -45,6 +45,8 @@ public struct Permissions: Sendable, Hashable {
   @usableFromInline let mayPublishAnywhere: Bool
   private var mayReadStatus: Bool
   private var isAdmin: Bool
+  /// Whether this equals `nothing`. The comparison allocates, and some protocols ask for each message.
+  public let isEmpty: Bool
 
   /// Full access, for nodes without authentication.
   public static let everything = Permissions(
@@ -72,6 +74,7 @@ public struct Permissions: Sendable, Hashable {
     mayPublishAnywhere = publishing == .everything
     self.mayReadStatus = mayReadStatus
     self.isAdmin = isAdmin
+    isEmpty = !mayReadStatus && scopes.all.allSatisfy { $0 == .filters([]) }
   }
 
   /// Whether the action is allowed. `text` must be a valid filter for `.subscribe`, and otherwise a valid topic.

@@ -101,8 +101,9 @@ extension HTTPSession {
         topic = known.topic
       } else {
         let topicStart = topics.count
-        if let problem = decodeTopic(path, in: rest) {
-          refusePublish(problem, topic: topicStart..<topics.count, options, client)
+        // The edge checks the topic itself.
+        if !PercentCoding.decode(path, in: rest, into: &topics) {
+          refusePublish(Self.invalidEncoding, topic: topicStart..<topics.count, options, client)
           isValid = false
         }
         topic = topicStart..<topics.count
@@ -180,15 +181,15 @@ extension HTTPSession {
   }
 
   /// Decodes the topic in the path, and appends it to the session's `topics`.
-  func decodeTopic() -> Problem? { decodeTopic(head.path.dropFirst(Router.topicsPath.utf8CodeUnitCount), in: headSpan) }
-
-  private func decodeTopic(_ range: Range<Int>, in span: RawSpan) -> Problem? {
+  func decodeTopic() -> Problem? {
     let start = topics.count
-    guard PercentCoding.decode(range, in: span, into: &topics) else {
-      return Problem(.badRequest, "The topic in the path has invalid percent-encoding.")
-    }
-    let problem = topics.withUnsafeBytes { Topic.validationError(UnsafeRawBufferPointer(rebasing: $0[start...])) }
-    if let problem { return Problem(.badRequest, "Invalid topic: \(problem.description).") }
-    return nil
+    let path = head.path.dropFirst(Router.topicsPath.utf8CodeUnitCount)
+    guard PercentCoding.decode(path, in: headSpan, into: &topics) else { return Self.invalidEncoding }
+    let error = topics.withUnsafeBytes { Topic.validationError(UnsafeRawBufferPointer(rebasing: $0[start...])) }
+    return error.map { Problem(.badRequest, "Invalid topic: \($0.description).") }
+  }
+
+  private static var invalidEncoding: Problem {
+    Problem(.badRequest, "The topic in the path has invalid percent-encoding.")
   }
 }

@@ -188,4 +188,12 @@ struct UncheckedRequestTests {
       #expect(node.harness.edge.connectionCount == connections)
     }
   }
+
+  @Test("A request that repeats the headers of a publish has its topic checked")
+  func repeatedHeaders() throws {
+    let harness = try EdgeHarness()
+    let requests = ["a", "a/%23", "a/%23", "a%0Ab", "b"].map { post("/v1/topics/\($0)", "x") }
+    let client = try harness.connect(sending: requests.joined())
+    #expect(client.responses().map(\.status) == [200, 400, 400, 400, 200])
+  }
 }
