@@ -8,6 +8,8 @@ extension HTTPSession {
   func decode(_ input: RawSpan, _ client: Client) -> Int {
     var offset = 0
     defer { client.releaseInput(upTo: offset - (bodyPublisher?.unpublishedBytes ?? body.count)) }
+    // Credentials can expire within a body. The edge would then close the connection without an answer.
+    if body.count > Self.uncheckedBodyBytes, client.isStranger { checkLargeBody(client) }
     while !isInputPaused(client) {
       let rest = input.extracting(offset..<input.byteCount)
       if rest.byteCount > 0, bodyStarted == nil, case let consumed = publishRepeated(rest, client), consumed > 0 {
@@ -71,19 +73,23 @@ extension HTTPSession {
     return offset
   }
 
-  /// Keeps a large body only if the client may make the request. The response follows the body in any case, because
-  /// many clients cannot read it earlier.
+  /// What the edge lets a stranger keep, less room for the lines between two chunks.
+  private static var uncheckedBodyBytes: Int { RequestLimits.strangerBytes - 2 * HTTPLimits.standard.chunkLine }
+
   private func keepBody(_ piece: RawSpan, _ client: Client) {
     guard bodyRefusal == nil else { return }
-    let limit = RequestLimits.strangerBytes
-    if wasAccessEnforced, body.count <= limit, body.count + piece.byteCount > limit {
-      let (options, problem) = examineRequest(client)
-      if let problem = problem ?? refusalOfLargeBody(client) {
-        bodyRefusal = (options, record(problem, topic: requestedTopic, client))
-        return discardBody()
-      }
-    }
-    body.append(piece)
+    let limit = Self.uncheckedBodyBytes
+    if wasAccessEnforced, body.count <= limit, body.count + piece.byteCount > limit { checkLargeBody(client) }
+    if bodyRefusal == nil { body.append(piece) }
+  }
+
+  /// Keeps a large body only if the client may make the request. The response follows the body in any case, because
+  /// many clients cannot read it earlier.
+  private func checkLargeBody(_ client: Client) {
+    let (options, problem) = examineRequest(client)
+    guard let problem = problem ?? refusalOfLargeBody(client) else { return }
+    bodyRefusal = (options, record(problem, topic: requestedTopic, client))
+    discardBody()
   }
 
   private func refusalOfLargeBody(_ client: Client) -> Problem? {

@@ -95,4 +95,23 @@ struct StrangerTests {
     #expect(user.responses().map(\.status) == [200] && !user.hasEnded)
     #expect(harness.edge.connectionCount == 10)
   }
+
+  @Test("A large body gets its answer, wherever its chunks end", arguments: [100, 512, 1024])
+  func chunks(size: Int) throws {
+    let head = "POST /v1/topics/a HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
+    let chunk = "\(String(size, radix: 16))\r\n\(String(repeating: "x", count: size))\r\n"
+    let body = String(repeating: chunk, count: 2 * RequestLimits.strangerBytes / size)
+    #expect(try fixture.status(head + body + "0\r\n\r\n") == 401)
+  }
+
+  @Test("A client whose token expires within a large body is told to sign in")
+  func expiry() throws {
+    let body = String(repeating: "x", count: 3 * RequestLimits.strangerBytes)
+    let text = post("/v1/topics/a", body, try fixture.bearer("writer", expiresIn: 2))
+    let client = try harness.connect(sending: String(text.dropLast()))
+    harness.advance(by: .seconds(4))
+    client.send("x")
+    harness.settle()
+    #expect(client.responses().map(\.status) == [401])
+  }
 }
