@@ -11,6 +11,8 @@ public final class UserMeter: Sendable {
     /// The memory that the user's clients hold for their filters, and for their unfinished input and unsent output.
     public var filterBytes = 0
     public var outputBytes = 0
+    /// How many requests with several messages were admitted.
+    public private(set) var admissions = 0
 
     /// Counts a new connection unless the user has as many as it may have.
     public mutating func connect(atMost limit: Int?) -> Bool {
@@ -20,6 +22,12 @@ public final class UserMeter: Sendable {
     }
 
     public mutating func disconnect() { connections -= 1 }
+
+    /// Returns the number of a new admission.
+    public mutating func admit() -> Int {
+      admissions += 1
+      return admissions
+    }
   }
 
   private let usage = Mutex(Usage())

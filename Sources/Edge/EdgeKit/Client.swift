@@ -170,7 +170,7 @@ public protocol ClientCommands: ClientState {
   func publish(_ message: inout NewMessage) throws(Problem)
   /// Checks the user's limits once for the messages that `body` publishes, so that they do not cut a request in two.
   /// This covers `RequestLimits.admittedMessages`. Each is charged, and passes all other checks. `body` can leave the
-  /// rest to `runInTurn`.
+  /// rest to `runInTurn`; `writes` can refuse that rest if a later request of the user was admitted.
   func admitRequest(topic: Bytes, _ body: () throws(Problem) -> Void) throws(Problem)
   /// Why the user's limit `messages` admits no new request now, or nil. `publish` looks at it itself. The problem is
   /// not recorded yet.

@@ -82,8 +82,8 @@ extension Connection {
     let publishing = edge.publishing
     // The admission moves instead of being copied, so more steps do not get more messages.
     let admitted = publishing.admitted?.connection == key ? publishing.admitted.take() : nil
-    postpone(holding: 0) {
-      publishing.admitted = admitted
+    postpone(holding: 0) { [unowned self] in
+      if let admitted, keepsAdmission(admitted.number) { publishing.admitted = admitted }
       work()
       publishing.admitted = nil
     }

@@ -198,4 +198,17 @@ struct InputCostTests {
         "Sec-Fetch-Site: cross-site"))
     #expect(client.responses().map(\.status) == [401])
   }
+
+  @Test("Batches that begin together cannot each overdraw a limit")
+  func concurrentBatches() throws {
+    let harness = try AccessFixture("anyone publish a, writes 1kB/day").harness
+    let clients = try (0..<5).map { _ in try harness.connect() }
+    harness.loop.timeOfWork = .milliseconds(5)
+    // The first steps write nothing, so each batch is admitted.
+    let events = Array(repeating: "{}", count: 1024) + Array(repeating: #"{"topic":"a","data":1}"#, count: 100)
+    for client in clients { client.send(post("/v1/publish", "[\(events.joined(separator: ","))]")) }
+    harness.advance(by: .seconds(3))
+    // One uses up the limit, and the newest is completed.
+    #expect((1...2).contains(clients.count { $0.responses().first?.body.contains(#""published":0,"#) == false }))
+  }
 }

@@ -12,10 +12,15 @@ extension Connection {
 
   func admitRequest(topic: Bytes, _ body: () throws(Problem) -> Void) throws(Problem) {
     if let problem = limitProblem(topic: topic) { throw problem }
-    edge.publishing.admitted = (key, RequestLimits.admittedMessages)
+    let number = access.meter.update { $0.admit() }
+    edge.publishing.admitted = (key, number, RequestLimits.admittedMessages)
     defer { edge.publishing.admitted = nil }
     try body()
   }
+
+  /// Only the newest request of a user can overdraw `writes` in a later turn. Otherwise each of its connections could
+  /// begin one while something is left.
+  func keepsAdmission(_ number: Int) -> Bool { writeProblem == nil || access.meter.update { $0.admissions == number } }
 
   /// Checks everything but the user's limits, and sets the sender.
   @inline(__always) func check(_ message: inout NewMessage, requiring grant: Permissions.Action) throws(Problem) {

@@ -41,8 +41,8 @@ final class PublishingService {
   /// Whether that input contained a message.
   private var hasReceivedMessage = false
   private var bytesBeforeInput = 0
-  /// During `admitRequest`: how many more messages it covers.
-  var admitted: (connection: SlotKey, messages: Int)?
+  /// During `admitRequest`: its number among those of the user, and how many more messages it covers.
+  var admitted: (connection: SlotKey, number: Int, messages: Int)?
   private(set) var returning = ReturningPublishers()
 
   init(shardMap: ShardMap, key: EdgeKey) {
