@@ -188,7 +188,7 @@ public final class EdgeReactor: EdgeState {
     switch reply {
     case .push(let push): reading.receive(push)
     case .unstored(let push): reading.receive(unstored: push)
-    case .published(let shard, let results): route(results, of: shard)
+    case .published(let shard, let results): measured { route(results, of: shard) }
     case .read(let reply): if !reading.handleFeedCatchUp(reply) { reading.handle(reply) }
     case .interest(let reply): reading.receive(reply)
     case .feedEnded(let shard, _): reading.feedEnded(shard)

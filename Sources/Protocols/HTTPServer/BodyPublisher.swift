@@ -376,11 +376,16 @@ extension HTTPSession {
     guard let publisher = bodyPublisher else { return false }
     let wasFull = publisher.isFull
     guard publisher.receive(outcome, number, shard) else { return false }
-    publisher.resume(client)
+    // One reply of a shard can make room for megabytes in each of many bodies.
+    if wasFull { client.runInTurn { self.resumeBody(client) } } else { finishPublishingBody(client) }
+    return true
+  }
+
+  private func resumeBody(_ client: Client) {
+    bodyPublisher?.resume(client)
     finishPublishingBody(client)
     // The decoder may have stopped just before the end of the body, which needs no further input.
-    if wasFull, bodyPublisher != nil, !publisher.isFull { client.resumeInput(evenIfEmpty: true) }
-    return true
+    if bodyPublisher?.isFull == false { client.resumeInput(evenIfEmpty: true) }
   }
 
   /// Responds when everything is stored, or when the rest of the body is no longer wanted.

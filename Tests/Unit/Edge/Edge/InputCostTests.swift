@@ -211,4 +211,14 @@ struct InputCostTests {
     // One uses up the limit, and the newest is completed.
     #expect((1...2).contains(clients.count { $0.responses().first?.body.contains(#""published":0,"#) == false }))
   }
+
+  @Test("A split body that continues in later turns loses no line")
+  func splitBody() throws {
+    let harness = try EdgeHarness(shards: 1)
+    harness.loop.timeOfWork = .milliseconds(5)
+    let path = "/v1/topics/" + String(repeating: "a", count: 1000)
+    let client = try harness.connect(sending: post(path, String(repeating: "x\n", count: 5000), "Tidings-Split: lines"))
+    harness.advance(by: .seconds(3))
+    #expect(client.responses().first?.body.contains(#""messages":5000"#) == true)
+  }
 }

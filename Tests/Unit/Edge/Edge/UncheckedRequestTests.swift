@@ -11,6 +11,7 @@ private final class TrustingProtocol: ClientProtocol {
   let profile: ClientProfile
   var status = ClientStatus()
   var request: (Client) throws -> Void = { _ in }
+  var finished: (Client) -> Void = { _ in }
   var problem: Problem?
 
   init(_ profile: ClientProfile) { self.profile = profile }
@@ -22,6 +23,10 @@ private final class TrustingProtocol: ClientProtocol {
       do { try request(client) } catch { problem = error as? Problem }
     }
     return input.byteCount
+  }
+
+  func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {
+    finished(client)
   }
 }
 
@@ -195,5 +200,17 @@ struct UncheckedRequestTests {
     let requests = ["a", "a/%23", "a/%23", "a%0Ab", "b"].map { post("/v1/topics/\($0)", "x") }
     let client = try harness.connect(sending: requests.joined())
     #expect(client.responses().map(\.status) == [200, 400, 400, 400, 200])
+  }
+
+  @Test("What a protocol does with the result of a publish counts for the time of the turn")
+  func results() throws {
+    let node = try TrustingNode()
+    var mustYield = false
+    node.session.finished = { [loop = node.harness.loop] client in
+      loop.timeOfWork = .milliseconds(5)
+      mustYield = client.yieldTurn()
+    }
+    _ = node.run { _ = try $0.publish(Bytes(), to: Bytes("a")) }
+    #expect(mustYield)
   }
 }
