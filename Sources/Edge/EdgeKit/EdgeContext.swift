@@ -4,8 +4,8 @@ public import Core
 public import Reading
 public import ShardAPI
 
-/// The edge of one event loop, as the services of protocols and features see it. It cannot publish: that needs a
-/// `Client`, or the `NodeAuthority`.
+/// The edge of one event loop, as the services of protocols and features see it. It cannot publish or read: that
+/// needs a `Client`, or the `NodeAuthority`.
 public typealias EdgeContext = any EdgeCommands
 
 /// The part of an edge that is read without a call.
@@ -66,7 +66,7 @@ public protocol EdgeCommands: EdgeState, EdgeClock {
   /// All slots, divided into steps.
   func makeSweep() -> Sweep
 
-  /// Sends a request of a service, which must not contain messages. The reply comes to `Registry.receive`.
+  /// Sends a request of a service to a feature; any other traps. The reply comes to `Registry.receive`.
   func ask(_ shard: ShardID, _ request: ShardRequest)
   /// Whether records of this size join the shard's earlier ones in one batch. A shard refuses each batch on its own.
   func hasRoom(for bytes: Int, in shard: ShardID) -> Bool

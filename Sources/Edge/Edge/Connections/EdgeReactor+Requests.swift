@@ -41,8 +41,8 @@ extension Connection {
     changeExtras { $0.questions.append(question) }
     if case .read = operation { edge.counters.reads += 1 }
     access.charge(for: operation, at: edge.now)
-    edge.ask(
-      shard, ShardRequest(edge: edge.id, ticket: edge.ticket(question.number, of: self), payer: payer, operation))
+    let ticket = edge.ticket(question.number, of: self)
+    edge.send(ShardRequest(edge: edge.id, ticket: ticket, payer: payer, operation), to: shard)
   }
 
   private func refusal(of operation: ShardRequest.Operation) -> Problem? {
@@ -109,12 +109,13 @@ extension ShardReply {
 }
 
 extension EdgeReactor {
-  /// Sends a request to a shard. The reply comes to the owner of the ticket.
   public func ask(_ shard: ShardID, _ request: ShardRequest) {
-    switch request.operation {
-    case .publish, .unstored: preconditionFailure("messages need a client, or the authority of the node")
-    default: break
-    }
+    precondition(request.feature != nil, "reading and publishing need a client, or the authority of the node")
+    send(request, to: shard)
+  }
+
+  /// Checks nothing. The reply comes to the owner of the ticket.
+  func send(_ request: ShardRequest, to shard: ShardID) {
     hasLateRequests = true
     shards.send(request, to: shard)
   }

@@ -22,5 +22,5 @@ extension EdgeService {
     _modify { yield &edge.counters }
   }
 
-  func ask(_ shard: ShardID, _ request: ShardRequest) { edge.ask(shard, request) }
+  func ask(_ shard: ShardID, _ request: ShardRequest) { edge.send(request, to: shard) }
 }

@@ -213,4 +213,13 @@ struct UncheckedRequestTests {
     _ = node.run { _ = try $0.publish(Bytes(), to: Bytes("a")) }
     #expect(mustYield)
   }
+
+  @Test("A service cannot read without a client")
+  func service() async {
+    await #expect(processExitsWith: .failure) {
+      let harness = try EdgeHarness()
+      let read = ReadRequest(filters: [try Filter("a")], start: .after(.zero), maximumBytes: 4096)
+      harness.edge.ask(ShardID(0), .none, .read(read))
+    }
+  }
 }
