@@ -381,6 +381,14 @@ class DiskTests(HostileTestCase):
         client = connect()
         self.assertEqual({client.message().topic for _ in range(2)}, {filters[8], "news/a"})
 
+    def test_held_messages(self):
+        """Messages with QoS 2 that wait together for their session to be saved end at the limit of writes"""
+        self.start(rules="user eve writes 20kB/day\n")
+        client = wire.Client(self.mqtt, "eve", clean=False, session_expiry=3600, user="eve", password=create_token(SECRET, "eve", 600))
+        self.addCleanup(client.socket.close)
+        client.send(b"".join(wire.publish("eve/1", b"x" * 3000, qos=2, mid=number) for number in range(1, 10)))
+        self.assertEqual([b"used up the limit" in client.packet().bytes for _ in range(9)], [False] * 7 + [True] * 2)
+
     def test_wills(self):
         """Wills count for the limit of messages"""
         self.start(rules="user eve messages 5/s\n")
