@@ -51,7 +51,7 @@ extension Connection {
 
   func checkSignInTime() {
     guard let deadline = signInDeadline, isStranger, acceptsProtocol else { return }
-    guard deadline.at <= edge.now, !deadline.isChecking else {
+    guard deadline.at <= edge.now, !deadline.isChecking, !edge.wasPaused(within: EdgeReactor.shortestPause) else {
       return edge.visits.request(Int(key.index), at: deadline.at)
     }
     if status.needsNoGrant { return startSignInTime() }

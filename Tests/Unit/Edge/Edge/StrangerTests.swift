@@ -114,4 +114,15 @@ struct StrangerTests {
     harness.settle()
     #expect(client.responses().map(\.status) == [401])
   }
+
+  @Test("A pause of the node does not use up its time")
+  func pause() throws {
+    let client = try harness.connect()
+    harness.advance(by: .seconds(1))
+    harness.loop.move(by: .seconds(20))
+    harness.settle()
+    client.send(post("/v1/topics/a", "x", try fixture.bearer("writer")))
+    harness.settle()
+    #expect(client.responses().map(\.status) == [200])
+  }
 }
