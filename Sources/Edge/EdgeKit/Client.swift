@@ -46,10 +46,14 @@ open class ClientState {
   }
 
   /// Whether the client may do nothing but sign in.
-  public final var isStranger: Bool { access.permissions.isEmpty && loop.isAccessEnforced && !access.identity.isSignedIn }
+  public final var isStranger: Bool {
+    access.permissions.isEmpty && loop.isAccessEnforced && !access.identity.isSignedIn
+  }
 
   /// The limit for a message after decompression, which the edge cannot see.
-  public final var largestMessage: Int { isStranger ? RequestLimits.strangerBytes : loop.clusterSettings.maximumMessage }
+  public final var largestMessage: Int {
+    isStranger ? RequestLimits.strangerBytes : loop.clusterSettings.maximumMessage
+  }
 
   /// Append to it, and call `scheduleWrite`. Do not send or close during an access, because that can return the queue
   /// to its pool.
