@@ -1,5 +1,6 @@
 import Core
 import EdgeKit
+import Reading
 import ShardAPI
 import Testing
 
