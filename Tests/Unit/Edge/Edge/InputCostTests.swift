@@ -198,4 +198,27 @@ struct InputCostTests {
         "Sec-Fetch-Site: cross-site"))
     #expect(client.responses().map(\.status) == [401])
   }
+
+  @Test("Batches that begin together cannot each overdraw a limit")
+  func concurrentBatches() throws {
+    let harness = try AccessFixture("anyone publish a, writes 1kB/day").harness
+    let clients = try (0..<5).map { _ in try harness.connect() }
+    harness.loop.timeOfWork = .milliseconds(5)
+    // The first steps write nothing, so each batch is admitted.
+    let events = Array(repeating: "{}", count: 1024) + Array(repeating: #"{"topic":"a","data":1}"#, count: 100)
+    for client in clients { client.send(post("/v1/publish", "[\(events.joined(separator: ","))]")) }
+    harness.advance(by: .seconds(3))
+    // One uses up the limit, and the newest is completed.
+    #expect((1...2).contains(clients.count { $0.responses().first?.body.contains(#""published":0,"#) == false }))
+  }
+
+  @Test("A split body that continues in later turns loses no line")
+  func splitBody() throws {
+    let harness = try EdgeHarness(shards: 1)
+    harness.loop.timeOfWork = .milliseconds(5)
+    let path = "/v1/topics/" + String(repeating: "a", count: 1000)
+    let client = try harness.connect(sending: post(path, String(repeating: "x\n", count: 5000), "Tidings-Split: lines"))
+    harness.advance(by: .seconds(3))
+    #expect(client.responses().first?.body.contains(#""messages":5000"#) == true)
+  }
 }
