@@ -23,6 +23,7 @@ EVERYTHING = {
     "serviceMonitor": {"enabled": True, "tokenSecret": "token"}, "prometheusRule": {"enabled": True},
     "extraEnv": [PROXY], "extraVolumes": [{"name": "keys", "configMap": {"name": "keys"}}], "extraVolumeMounts": [MOUNT]}
 MISTAKES = {
+    "access.enabled": {"access": {"enabled": False, "applications": True}},
     "ingress.tlsSecret": {"ingress": {"host": "events.example.com"}},
     "backup.to": {"backup": {"schedule": "@daily"}},
     "serviceMonitor.enabled": {"prometheusRule": {"enabled": True}},
@@ -112,6 +113,14 @@ def check_settings():
     assert first == {"TIDINGS_BOOTSTRAP_EXPECT": "5", "TIDINGS_REPLICAS": "5", "TIDINGS_MAX_MESSAGE": "2000000", "TIDINGS_UNSTORED": "a/#,b/+"}, first
 
 
+def check_applications():
+    """Brokers get the file too, because they sign the webhooks."""
+    objects = render({"access": {"applications": True}})
+    for kind in ("StatefulSet", "Deployment"):
+        [container] = only(objects, kind)["template"]["spec"]["containers"]
+        assert {"name": "TIDINGS_APPLICATIONS", "value": "/run/secrets/access/applications"} in container["env"], kind
+
+
 def main():
     run("helm", "lint", "--strict", CHART)
     for values, peers in (({}, None), (EVERYTHING | {"access": {"enabled": False}}, [APPLICATION]), (EVERYTHING, [APPLICATION])):
@@ -122,6 +131,7 @@ def main():
     check_extras(objects)
     check_alerts(objects)
     check_settings()
+    check_applications()
     for advice, values in MISTAKES.items():
         done = helm(values)
         assert done.returncode != 0 and advice in done.stderr, f"{values}: {done.stderr}"

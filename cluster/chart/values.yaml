@@ -18,6 +18,8 @@ access:
   secret: tidings-access
   # Whether the Secret also has the key 'passwords', as 'tidings passwd' writes it.
   passwords: false
+  # Whether it also has the key 'applications', with the keys for Pusher and Mercure.
+  applications: false
 
 tls:
   # A Secret of type kubernetes.io/tls. With it, the Service offers only HTTPS, and MQTT and Redis pub/sub with TLS.

@@ -80,7 +80,15 @@ cluster:
 {{- if .Values.access.enabled }}
 access:
   secret: {{ .Values.access.secret | quote }}
-  keys: {rules: TIDINGS_ACCESS, token-secret: TIDINGS_JWT_SECRET_FILE{{ if .Values.access.passwords }}, passwords: TIDINGS_PASSWORD_FILE{{ end }}}
+  keys:
+    rules: TIDINGS_ACCESS
+    token-secret: TIDINGS_JWT_SECRET_FILE
+    {{- if .Values.access.passwords }}
+    passwords: TIDINGS_PASSWORD_FILE
+    {{- end }}
+    {{- if .Values.access.applications }}
+    applications: TIDINGS_APPLICATIONS
+    {{- end }}
 {{- end }}
 {{- if .Values.tls.secret }}
 tls:

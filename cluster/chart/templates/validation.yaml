@@ -33,6 +33,9 @@
 {{- if and .Values.prometheusRule.enabled (not .Values.serviceMonitor.enabled) }}
 {{- fail "The alerts need the metrics. Set serviceMonitor.enabled too." }}
 {{- end }}
+{{- if and .Values.access.applications (not .Values.access.enabled) }}
+{{- fail "Applications need access control. Set access.enabled." }}
+{{- end }}
 {{- if and .Values.ingress.host (not .Values.ingress.tlsSecret) (not .Values.ingress.withoutTLS) }}
 {{- fail "Without TLS, the Ingress would expose tokens and passwords. Set ingress.tlsSecret, or ingress.withoutTLS if something else encrypts." }}
 {{- end }}
@@ -53,7 +56,7 @@
 {{- if eq $option "config" }}
 {{- fail "The chart cannot see the settings in a configuration file, and would undo them. Move the file's content to settings and options." }}
 {{- end }}
-{{- if has $option (splitList " " "role node http https mqtt mqtts redis redis-tls cluster advertise join bootstrap-expect data drain-window auth access jwt-secret-file password-file cluster-secret-file certificate key client-ca") }}
+{{- if has $option (splitList " " "role node http https mqtt mqtts redis redis-tls cluster advertise join bootstrap-expect data drain-window auth access applications jwt-secret-file password-file cluster-secret-file certificate key client-ca") }}
 {{- fail (printf "The chart sets the option '%s' itself. Remove it from the options and extraEnv; values.yaml describes the values to use instead." $option) }}
 {{- end }}
 {{- end }}
