@@ -89,6 +89,8 @@ public struct AccessPolicy: Sendable {
       }
     }
     for case .limit(.writes) in general + own { return false }
+    // Anybody can become the client of an application, and even its subscriptions can cause messages.
+    if identity.application != nil { return !identity.speaksForApplication }
     func allowsPublishing(_ grant: Grant) -> Bool {
       if case .publish(let filter) = grant { filter.filter(for: identity) != nil } else { false }
     }

@@ -13,6 +13,8 @@ public struct Identity: Hashable, Sendable {
   public var isFromToken = false
   /// The name of the `Application` that vouches for the client. Rules then only set its limits.
   public internal(set) var application: String?
+  /// Whether it may publish to all topics of its application, as a server does.
+  var speaksForApplication = false
   /// `Device.revision` when the device's identity was determined.
   var revision: UInt32 = 0
   /// Tells the tokens without a user apart. It is the same on all nodes.

@@ -40,6 +40,7 @@ public struct ApplicationProof: Sendable {
     case .visitor(let text): identity.tokenDigest = Identity.digest(of: Array((application.prefix + text).utf8))
     }
     identity.application = application.name
+    identity.speaksForApplication = publish.contains { $0.bytes == Bytes(application.prefix + "#") }
     identity.claims[Bytes("application")] = [application.name]
     identity.grants = templates(publish).map(Grant.publish) + templates(subscribe).map(Grant.subscribe)
     identity.isFromToken = true

@@ -50,6 +50,17 @@ struct ApplicationsTests {
     #expect(proof.grant(for: try Topic("blog/a"), mayPublish: false, at: now) == nil)
   }
 
+  @Test("Only who may publish to the whole application writes without a limit", arguments: ["shop/#", "shop/a/+"])
+  func writes(filter: String) throws {
+    let control = try control(secrets: old)
+    let credentials = try proof(by: control).credentials(of: .user("ann"), publish: [Filter(filter)])
+    guard case .identity(let identity) = control.examine(credentials, at: now) else {
+      Issue.record("the credentials are refused")
+      return
+    }
+    #expect((control.policy.limits(of: identity).writes == nil) == (filter == "shop/#"))
+  }
+
   @Test("A grant lasts for as long as its application has the secret") func rotation() throws {
     let proof = try proof(by: control(secrets: old))
     let grant = try #require(proof.grant(for: try Topic("shop/a"), mayPublish: false, at: now))
