@@ -23,6 +23,23 @@ struct PusherScenarios {
     }
   }
 
+  @Test("A subscription does not wait for an edge that has died together with the leader")
+  func subscribingAfterBothDied() {
+    scenario(with: oneShard) { cluster in
+      let gone = SimulatedPusherClient(index: 1)
+      let late = SimulatedPusherClient(index: 2)
+      gone.connect(to: cluster.edges[1], cluster)
+      try cluster.wait(until: "it has subscribed") { gone.members != nil }
+      try cluster.wait(.seconds(1))
+      cluster.kill(try cluster.requireLeader())
+      cluster.kill(cluster.edges[1])
+      late.connect(to: cluster.edges[0], cluster)
+      try cluster.wait(until: "it has subscribed", within: .seconds(4)) { late.members != nil }
+      try cluster.wait(.seconds(15))
+      #expect(late.changes == ["-u1"])
+    }
+  }
+
   @Test("A member is announced once, whenever the leader dies during its round", arguments: [2, 5, 10, 20, 40])
   func leaderKilledDuringRound(milliseconds: Int) {
     scenario(with: oneShard) { cluster in

@@ -10,6 +10,8 @@ struct ReportedRosters {
   /// They join `changed` once a second. Otherwise a crowd that subscribes would send each other one message each.
   private var changedCounts: [RosterEntry] = []
   private var changedNames: Set<Bytes> = []
+  /// Until then, a row can be missing only because its edge has not reported yet.
+  private var isComplete = false
   /// How many entries have left `changed`.
   private(set) var examinedCount = 0
 
@@ -26,6 +28,7 @@ struct ReportedRosters {
   mutating func handle(_ event: EdgeEvent, announced: RosterRows) {
     for entry in reported.handle(event) { merge(entry, announced) }
     guard case .settled = event else { return }
+    isComplete = true
     // These have gone together with the previous leader, or while there was none.
     let gone = announced.byTopic.values.joined().map(\.value).filter { rows[$0.entry] == nil }
     for row in gone.sorted(by: { $0.precedes($1) }) { markChanged(row.entry) }
@@ -42,7 +45,10 @@ struct ReportedRosters {
     if entry.announces == .count { changedCounts.append(entry) } else { changed.append(entry) }
   }
 
-  mutating func releaseCounts() { for entry in exchange(&changedCounts, with: []) { changed.append(entry) } }
+  mutating func releaseCounts() {
+    guard isComplete else { return }
+    for entry in exchange(&changedCounts, with: []) { changed.append(entry) }
+  }
 
   /// The rows for the next round.
   mutating func removeDifferences(from announced: RosterRows) -> [RosterRow] {
@@ -51,6 +57,7 @@ struct ReportedRosters {
       let entry = changed.removeFirst()
       changedNames.remove(entry.name)
       examinedCount += 1
+      guard isComplete || rows[entry] != nil else { continue }
       let row = rows[entry] ?? RosterRow(entry: entry, count: 0)
       let count = row.entry.announces == .presence ? min(row.count, 1) : row.count
       if count != announced[entry]?.count ?? 0 { differences.append(RosterRow(entry: row.entry, count: count)) }
@@ -59,6 +66,8 @@ struct ReportedRosters {
   }
 
   // MARK: Questions
+
+  func contains(_ member: Bytes, in topic: Topic) -> Bool { rows.byTopic[topic]?[member] != nil }
 
   /// Whether a list must wait for the rounds.
   func announcesPresence(in filter: Filter, announced: RosterRows) -> Bool {
@@ -70,33 +79,30 @@ struct ReportedRosters {
 
   func list(_ filter: Filter, announced: RosterRows, at offset: Offset) -> Result<RosterAnswer, ShardError> {
     let present = announced.matching(filter).filter { $0.entry.announces == .presence }
-    let all = present + rows.matching(filter).filter { $0.entry.announces != .presence }
+    let counted = (isComplete ? rows : announced).matching(filter).filter { $0.entry.announces != .presence }
+    let all = present + counted
     guard all.reduce(0, { $0 + $1.entry.byteCount }) <= RosterLimits.answerBytes else {
       return .failure(.rosterTooLarge)
     }
     return .success(.roster(Roster(rows: all.sorted { $0.precedes($1) }, offset: offset)))
   }
 
-  func summarize(_ selection: RosterSelection) -> Result<RosterAnswer, ShardError> {
-    let topics =
-      switch selection {
-      case .topics(let topics): topics
-      case .prefix(let prefix):
-        prefix.withUnsafeBytes { prefix in
-          rows.byTopic.keys.filter { $0.bytes.withUnsafeBytes { $0.starts(with: prefix) } }
-        }
-      }
-    let summaries = topics.compactMap { topic in
-      rows.byTopic[topic].map { rows in
-        let subscribers = rows[Bytes()]?.count ?? 0
-        return RosterSummary(topic: topic, members: rows.count - min(subscribers, 1), subscribers: subscribers)
-      }
-    }
-    guard summaries.fitAnswer else { return .failure(.rosterTooLarge) }
-    return .success(.summaries(summaries.sorted { $0.topic.bytes.precedes($1.topic.bytes) }))
+  func summary(of topic: Topic) -> RosterSummary? {
+    guard let rows = rows.byTopic[topic] else { return nil }
+    let subscribers = rows[Bytes()]?.count ?? 0
+    return RosterSummary(topic: topic, members: rows.count - min(subscribers, 1), subscribers: subscribers)
   }
-}
 
-extension [RosterSummary] {
-  var fitAnswer: Bool { reduce(0) { $0 + $1.byteCount } <= RosterLimits.answerBytes }
+  /// It goes backwards, because a removal moves the last row. So it can find a row twice, but misses none that stays.
+  func search(_ prefix: Bytes, from place: RosterPlace?, term: UInt64) -> RosterAnswer {
+    var end = reported.count
+    if let place, place.term == term { end = min(end, place.remainingRows) }
+    let start = max(0, end - RosterLimits.rowsPerStep)
+    let wanted = prefix.array
+    let summaries = (start..<end).compactMap { index -> RosterSummary? in
+      guard let entry = reported[at: index].first?.value, entry.key.isEmpty else { return nil }
+      return entry.topic.bytes.withUnsafeBytes { $0.starts(with: wanted) } ? summary(of: entry.topic) : nil
+    }
+    return .summaries(summaries, next: start > 0 ? RosterPlace(term: term, remainingRows: start) : nil)
+  }
 }

@@ -7,6 +7,8 @@ public enum RosterLimits {
   /// About the size of a list, and of the summaries of all shards together. A larger one is refused.
   static let answerBytes = 4 << 20
   static let changesPerRound = 256
+  /// The rows that a leader examines for one request of a search.
+  static let rowsPerStep = 1024
   /// Questions that wait at a leader. Further ones are refused.
   static let waitingQuestions = 16_384
   /// What a row or a summary counts besides its texts.
@@ -40,6 +42,9 @@ public struct RosterEntry: Sendable {
     self.announces = announces
   }
 
+  /// About what the tables of an edge and a leader need for it. A protocol reserves this for its client.
+  public var memory: Int { 1024 + 3 * byteCount }
+
   var byteCount: Int { RosterLimits.rowBytes + topic.bytes.count + key.count + value.count }
   /// No topic contains a zero.
   var name: Bytes { Bytes(joining: [topic.bytes, Bytes([0]), key]) }
@@ -48,8 +53,15 @@ public struct RosterEntry: Sendable {
   /// the other rows can come from clients that have proved nothing.
   var owner: Owner {
     let level = topic.description.prefix { $0 != "/" }
-    return Owner(key.isEmpty ? "subscribers:\(level)" : "members:\(level)") ?? .implicit
+    return Owner(Self.ownerPrefix + (key.isEmpty ? "subscribers:" : "members:") + level) ?? .implicit
   }
+
+  fileprivate static let ownerPrefix = "roster-"
+}
+
+extension RecordView {
+  /// No client can forge this, because the key of a message begins with its owner.
+  public var isFromRoster: Bool { key.starts(with: RosterEntry.ownerPrefix.utf8) }
 }
 
 public struct RosterRow: Sendable {
@@ -84,9 +96,10 @@ public struct RosterSummary: Sendable {
   var byteCount: Int { RosterLimits.rowBytes + topic.bytes.count }
 }
 
-public enum RosterSelection: Sendable {
-  case topics([Topic])
-  case prefix(Bytes)
+/// Where a search continues. Another leader has another order, and begins again.
+public struct RosterPlace: Sendable {
+  let term: UInt64
+  let remainingRows: Int
 }
 
 /// A change of a row's `count`, which is 0 if there is no row.

@@ -14,7 +14,7 @@ public final class RosterFeature: ShardFeature {
   private static let publishRetryDelay = TimeSpan.seconds(1)
 
   private var reported = ReportedRosters()
-  /// Questions that wait until the leader has heard from all edges.
+  /// Questions that wait until the leader has heard from more edges.
   private var early: [(operation: RosterOperation, requester: Requester)] = []
   /// Lists that wait until so many changes are announced.
   private var lists = Queue<(filter: Filter, requester: Requester, changeCount: Int)>()
@@ -43,15 +43,24 @@ public final class RosterFeature: ShardFeature {
       if id == shard.table.lastRound.first?.id { publishedRound = id }
       return .success(.done)
     case _ where early.count + lists.count >= RosterLimits.waitingQuestions: return .failure(.overloaded)
+    case .start(let topic, let member) where member.isEmpty || reported.contains(member, in: topic):
+      return listBetweenRounds(Filter(topic), for: requester, shard)
     case _ where !shard.isSettled:
       early.append((operation, requester))
       return nil
-    case .summarize(let selection): return reported.summarize(selection)
-    case .list(let filter):
-      guard reported.announcesPresence(in: filter, announced: shard.table.rows) else { return list(filter, shard) }
-      lists.append((filter, requester, reported.changeCount))
-      return nil
+    case .start(let topic, _): return listBetweenRounds(Filter(topic), for: requester, shard)
+    case .list(let filter): return listBetweenRounds(filter, for: requester, shard)
+    case .summarize(let topics): return .success(.summaries(topics.compactMap(reported.summary), next: nil))
+    case .search(let prefix, let place): return .success(reported.search(prefix, from: place, term: shard.term))
     }
+  }
+
+  private func listBetweenRounds(_ filter: Filter, for requester: Requester, _ shard: ShardContext<RosterTable>)
+    -> Result<RosterAnswer, ShardError>?
+  {
+    guard reported.announcesPresence(in: filter, announced: shard.table.rows) else { return list(filter, shard) }
+    lists.append((filter, requester, reported.changeCount))
+    return nil
   }
 
   private func list(_ filter: Filter, _ shard: ShardContext<RosterTable>) -> Result<RosterAnswer, ShardError> {
@@ -60,8 +69,11 @@ public final class RosterFeature: ShardFeature {
 
   public func handle(_ event: EdgeEvent, _ shard: ShardContext<RosterTable>) {
     reported.handle(event, announced: shard.table.rows)
-    guard case .settled = event else { return }
-    for (operation, requester) in exchange(&early, with: []) { handle(operation, from: requester, shard) }
+    switch event {
+    case .reported, .settled:
+      for (operation, requester) in exchange(&early, with: []) { handle(operation, from: requester, shard) }
+    case .attached, .lost: break
+    }
   }
 
   public func handle(_ event: ShardEvent, _ shard: ShardContext<RosterTable>) {
@@ -93,7 +105,7 @@ public final class RosterFeature: ShardFeature {
   // MARK: Rounds
 
   private func advance(_ shard: ShardContext<RosterTable>) {
-    guard !isProposing, !isIdle(shard), shard.isSettled, shard.meets(.leading) else { return }
+    guard !isProposing, !isIdle(shard), shard.meets(.leading) else { return }
     let lastRound = shard.table.lastRound
     if let id = lastRound.first?.id, id != publishedRound {
       if let pushedRound, pushedRound.id == id, shard.now - pushedRound.at < Self.publishRetryDelay { return }

@@ -24,12 +24,18 @@ public struct ReportedEntry: ReportedRow {
 public enum RosterOperation: FeatureValue {
   case report(Report<ReportedEntry>)
   case list(Filter)
-  case summarize(RosterSelection)
+  /// The list with which a subscriber begins. `member` is its key, or empty.
+  case start(Topic, member: Bytes)
+  case summarize([Topic])
+  case search(prefix: Bytes, from: RosterPlace?)
   /// The messages of the round that begins with this change are stored.
   case published(String)
 
   public static let feature = FeatureTag.rosters
-  public static let blanks: [Self] = [.report(.blank), .list(.blank), .summarize(.blank), .published("")]
+  public static let blanks: [Self] = [
+    .report(.blank), .list(.blank), .summarize([]), .published(""), .start(.blank, member: Bytes()),
+    .search(prefix: Bytes(), from: nil),
+  ]
 
   /// `RosterService.enter` charges for the messages.
   public var effect: FeatureEffect { .reads }
@@ -38,8 +44,12 @@ public enum RosterOperation: FeatureValue {
     switch self {
     case .report(let report): c.kind(0, .report(c.value(report)))
     case .list(let filter): c.kind(1, .list(c.value(filter)))
-    case .summarize(let selection): c.kind(2, .summarize(c.value(selection)))
+    case .summarize(let topics): c.kind(2, .summarize(c.rows(topics)))
     case .published(let id): c.kind(3, .published(c.changeID(id)))
+    case .start(let topic, let member):
+      c.kind(4, .start(c.value(topic), member: c.bytes(member, atMost: RosterLimits.keyBytes)))
+    case .search(let prefix, let place):
+      c.kind(5, .search(prefix: c.bytes(prefix, atMost: Topic.maximumLength), from: c.optional(place)))
     }
   }
 }
@@ -47,16 +57,16 @@ public enum RosterOperation: FeatureValue {
 public enum RosterAnswer: FeatureValue {
   case done
   case roster(Roster)
-  case summaries([RosterSummary])
+  case summaries([RosterSummary], next: RosterPlace?)
 
   public static let feature = FeatureTag.rosters
-  public static let blanks: [Self] = [.done, .roster(Roster(rows: [], offset: .zero)), .summaries([])]
+  public static let blanks: [Self] = [.done, .roster(Roster(rows: [], offset: .zero)), .summaries([], next: nil)]
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .done: c.kind(0, .done)
     case .roster(let roster): c.kind(1, .roster(Roster(rows: c.rows(roster.rows), offset: c.value(roster.offset))))
-    case .summaries(let summaries): c.kind(2, .summaries(c.rows(summaries)))
+    case .summaries(let summaries, let next): c.kind(2, .summaries(c.rows(summaries), next: c.optional(next)))
     }
   }
 }
@@ -101,14 +111,11 @@ extension RosterSummary: Coded {
   }
 }
 
-extension RosterSelection: Coded {
-  public static let blanks: [Self] = [.topics([]), .prefix(Bytes())]
+extension RosterPlace: Coded {
+  public static let blanks = [RosterPlace(term: 0, remainingRows: 0)]
 
   public func coded(by c: Coder) -> Self {
-    switch self {
-    case .topics(let topics): c.kind(0, .topics(c.rows(topics)))
-    case .prefix(let prefix): c.kind(1, .prefix(c.bytes(prefix, atMost: Topic.maximumLength)))
-    }
+    Self(term: c.number(term), remainingRows: Int(c.number(UInt32(clamping: remainingRows))))
   }
 }
 

@@ -76,6 +76,12 @@ class Page(WebSocket):
         self.emit("pusher:subscribe", channel=channel, **proof)
         return json.loads(self.expect("pusher_internal:subscription_succeeded")["data"])
 
+    def join_public(self, channels):
+        for channel in channels:
+            self.emit("pusher:subscribe", channel=channel)
+        for _ in channels:
+            self.expect("pusher_internal:subscription_succeeded")
+
     def refusal(self, channel, **proof):
         """Returns the status with which a subscription is refused."""
         self.emit("pusher:subscribe", channel=channel, **proof)

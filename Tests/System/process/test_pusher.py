@@ -205,6 +205,27 @@ def test_other_protocols(node):
     assert (event["type"], event["data"]) == ("shipped", {"order": 42})
 
 
+def test_many_channels(tmp_path):
+    """A list that needs several steps is complete"""
+    names = [f"c{number}" for number in range(1200)]
+    with Node("--shards", "1", *configure(tmp_path)) as node:
+        pages = [Page(node) for _ in range(12)]
+        for first, page in enumerate(pages):
+            page.join_public(names[first::12])
+        assert set(server(node).channels_info()["channels"]) == set(names)
+        assert set(server(node).channels_info("c0")["channels"]) == {"c0"}
+
+
+def test_rosters_are_charged(tmp_path):
+    """A visitor pays for the memory of its rosters, which is several times that of its filters"""
+    with Node("--shards", "1", "--user-memory", "1MiB", *configure(tmp_path)) as node:
+        first, second = Page(node), Page(node)
+        first.join_public([f"a{number}" for number in range(500)])
+        second.join_public([f"b{number}" for number in range(500)])
+        with pytest.raises(ConnectionError):
+            first.receive()
+
+
 def test_rotation(tmp_path):
     """Two secrets are valid at once. Removing one ends what it has opened, and nothing else"""
     new = "the new secret of the shop"

@@ -81,17 +81,25 @@ public final class RosterService {
 
   // MARK: Questions
 
-  public func list(_ topic: Topic, _ client: Client, then: @escaping (Result<Roster, Problem>) -> Void) {
-    list(Filter(topic), client, then: then)
+  /// The list with which a subscriber begins, after it has entered as `member`. A new leader answers this before it has
+  /// heard from all edges, because the subscriber is told of the changes that follow.
+  public func start(in topic: Topic, as member: Bytes?, _ client: Client, then: @escaping (Result<Roster, Problem>) -> Void) {
+    askForList(edge.shard(of: topic.bytes), .start(topic, member: member ?? Bytes()), client, then)
   }
 
   /// The list contains what this event loop has entered before.
   public func list(_ filter: Filter, _ client: Client, then: @escaping (Result<Roster, Problem>) -> Void) {
     let shards = Array(edge.settings.shardMap.shards(of: filter))
     guard shards.count == 1 else { return then(.failure(Problem(.conflict, "These topics are in several shards."))) }
-    confirm(shards[0], until: edge.now + Self.patience, client) { [self] problem in
+    askForList(shards[0], .list(filter), client, then)
+  }
+
+  private func askForList(
+    _ shard: ShardID, _ operation: RosterOperation, _ client: Client, _ then: @escaping (Result<Roster, Problem>) -> Void
+  ) {
+    confirm(shard, until: edge.now + Self.patience, client) { [self] problem in
       if let problem { return then(.failure(problem)) }
-      ask(shards[0], .list(filter), client) { result in
+      ask(shard, operation, client) { result in
         then(
           result.flatMap {
             if case .roster(let roster) = $0 { .success(roster) } else { .failure(Problem(.unknownOutcome)) }
@@ -100,28 +108,34 @@ public final class RosterService {
     }
   }
 
-  public func summarize(
-    _ selection: RosterSelection, _ client: Client, then: @escaping (Result<[RosterSummary], Problem>) -> Void
+  public func summarize(_ topics: [Topic], _ client: Client, then: @escaping (Result<[RosterSummary], Problem>) -> Void) {
+    let shards = Set(topics.map { edge.shard(of: $0.bytes) }).sorted()
+    let search = Search(in: shards, asking: { _ in .summarize(topics) }, convert: { $0 })
+    advance(search, from: nil, client, then)
+  }
+
+  /// Finds the topics with subscribers. Clients choose how many there are, so this takes steps, and `convert` runs in them.
+  public func search<Item>(
+    prefix: Bytes, _ client: Client, convert: @escaping (RosterSummary) -> Item?,
+    then: @escaping (Result<[Item], Problem>) -> Void
   ) {
-    let shards =
-      switch selection {
-      case .topics(let topics): Set(topics.map { edge.shard(of: $0.bytes) }).sorted()
-      case .prefix: (0..<edge.settings.shardCount).map { ShardID($0) }
-      }
-    summarize(selection, in: shards[...], after: [], client, then)
+    let shards = (0..<edge.settings.shardCount).map { ShardID($0) }
+    let search = Search(in: shards, asking: { .search(prefix: prefix, from: $0) }, convert: convert)
+    advance(search, from: nil, client, then)
   }
 
   /// Asks one shard after the other, so that only one answer is on its way.
-  private func summarize(
-    _ selection: RosterSelection, in shards: ArraySlice<ShardID>, after found: [RosterSummary], _ client: Client,
-    _ then: @escaping (Result<[RosterSummary], Problem>) -> Void
+  private func advance<Item>(
+    _ search: Search<Item>, from place: RosterPlace?, _ client: Client, _ then: @escaping (Result<[Item], Problem>) -> Void
   ) {
-    guard found.fitAnswer else { return then(.failure(Self.tooLarge)) }
-    guard let shard = shards.first else { return then(.success(found)) }
-    ask(shard, .summarize(selection), client) { [self] result in
+    guard search.byteCount <= RosterLimits.answerBytes else { return then(.failure(Self.tooLarge)) }
+    guard let shard = search.shards.last else { return then(.success(search.items)) }
+    ask(shard, search.operation(place), client) { [self] result in
       switch result {
-      case .success(.summaries(let more)):
-        summarize(selection, in: shards.dropFirst(), after: found + more, client, then)
+      case .success(.summaries(let summaries, let next)):
+        search.add(summaries)
+        if next == nil { search.shards.removeLast() }
+        advance(search, from: next, client, then)
       case .success: then(.failure(Problem(.unknownOutcome)))
       case .failure(let problem): then(.failure(problem))
       }
@@ -139,5 +153,34 @@ public final class RosterService {
 
   private static var tooLarge: Problem {
     Problem(.contentTooLarge, "The list would have more than \(RosterLimits.answerBytes) bytes.")
+  }
+}
+
+/// Collects the summaries of several answers, each topic once.
+private final class Search<Item> {
+  /// Those that have more to say.
+  var shards: [ShardID]
+  let operation: (RosterPlace?) -> RosterOperation
+  private(set) var items: [Item] = []
+  private(set) var byteCount = 0
+  private let convert: (RosterSummary) -> Item?
+  private var found: Set<Topic> = []
+
+  init(
+    in shards: [ShardID], asking operation: @escaping (RosterPlace?) -> RosterOperation,
+    convert: @escaping (RosterSummary) -> Item?
+  ) {
+    self.shards = shards
+    self.operation = operation
+    self.convert = convert
+  }
+
+  func add(_ summaries: [RosterSummary]) {
+    for summary in summaries where !found.contains(summary.topic) {
+      guard let item = convert(summary) else { continue }
+      found.insert(summary.topic)
+      items.append(item)
+      byteCount += summary.byteCount
+    }
   }
 }

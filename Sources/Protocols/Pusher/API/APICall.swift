@@ -69,7 +69,7 @@ struct APICall {
   private func respond(to triggers: [Trigger], isBatch: Bool) {
     let wanted = triggers.filter { $0.info != nil }.map { topic(of: $0.event.channel) }
     guard !wanted.isEmpty else { return request.respond(json: { _ in }) }
-    summarize(.topics(wanted)) { summaries, json in
+    summarize(wanted) { summaries, json in
       func add(_ trigger: Trigger, to json: inout JSONBuilder) {
         let channel = trigger.event.channel
         let topic = topic(of: channel)
@@ -85,10 +85,10 @@ struct APICall {
 
   // MARK: Channels
 
-  private func summarize(_ selection: RosterSelection, _ render: @escaping ([RosterSummary], inout JSONBuilder) -> Void)
+  private func summarize(_ topics: [Topic], _ render: @escaping ([RosterSummary], inout JSONBuilder) -> Void)
   {
     let found = request.onSuccess { (summaries: [RosterSummary]) in request.respond(json: { render(summaries, &$0) }) }
-    rosters.summarize(selection, request.client, then: found)
+    rosters.summarize(topics, request.client, then: found)
   }
 
   private func info(isPresence: Bool) throws(Problem) -> ChannelInfo {
@@ -103,19 +103,23 @@ struct APICall {
     let start = query["filter_by_prefix"] ?? ""
     let info = try info(isPresence: start.hasPrefix("presence-"))
     let prefix = start.isEmpty ? Bytes(application.prefix) : topic(of: try Channel(start)).bytes
-    summarize(.prefix(prefix)) { summaries, json in
-      json.object("channels") { json in
-        for summary in summaries {
-          guard let channel = Channel(topic: summary.topic.bytes) else { continue }
-          json.member(named: channel.name) { json in json.object { info.add(summary, of: channel, to: &$0) } }
-        }
+    func describe(_ summary: RosterSummary) -> Bytes? {
+      guard let channel = Channel(topic: summary.topic.bytes) else { return nil }
+      return .object { json in
+        json.member(named: channel.name) { json in json.object { info.add(summary, of: channel, to: &$0) } }
       }
     }
+    let found = request.onSuccess { (channels: [Bytes]) in
+      request.respond(json: { json in
+        json.object("channels") { json in for channel in channels { json.members(of: channel) } }
+      })
+    }
+    rosters.search(prefix: prefix, request.client, convert: describe, then: found)
   }
 
   private func show(_ channel: Channel) throws(Problem) {
     let info = try info(isPresence: channel.kind == .presence)
-    summarize(.topics([topic(of: channel)])) { summaries, json in
+    summarize([topic(of: channel)]) { summaries, json in
       json.member("occupied", !summaries.isEmpty)
       info.add(summaries.first, of: channel, to: &json)
     }
@@ -131,7 +135,7 @@ struct APICall {
         }
       })
     }
-    rosters.list(topic(of: channel), request.client, then: found)
+    rosters.list(Filter(topic(of: channel)), request.client, then: found)
   }
 
   private func terminate(user: String) {

@@ -16,7 +16,7 @@ final class ChannelSubscription {
   fileprivate var isReading = false
   /// What the client is told when the reading has started. `cached` is a record, or empty.
   fileprivate var confirmation: (roster: Roster, cached: Bytes)?
-  fileprivate var confirmationMemory, memberMemory: Reservation?
+  fileprivate var confirmationMemory, rosterMemory: Reservation?
 
   fileprivate init(_ channel: Channel, in application: PusherApplication) {
     self.channel = channel
@@ -46,7 +46,6 @@ extension PusherSession: Subscriber {
     let subscription = ChannelSubscription(channel, in: application)
     subscription.grant = proof?.grant(for: subscription.topic, mayPublish: channel.needsSignature, at: edge.wallTime)
     subscription.memberID = member?.id
-    subscription.memberMemory = member.map { client.makeReservation(of: $0.info.count) }
     channels[channel] = subscription
     do throws(Problem) {
       if let grant = subscription.grant { try client.hold(grant) }
@@ -59,6 +58,7 @@ extension PusherSession: Subscriber {
       unsubscribe(from: channel, client)
       throw error
     }
+    subscription.rosterMemory = client.makeReservation(of: subscription.entries.reduce(0) { $0 + $1.memory })
     let listed = step(of: subscription, client) { [self] (roster: Roster) throws(Problem) in
       if channel.isCached {
         readCache(of: subscription, roster, client)
@@ -66,7 +66,7 @@ extension PusherSession: Subscriber {
         try startReading(subscription, roster, cached: Bytes(), client)
       }
     }
-    service.rosters.list(subscription.topic, client, then: listed)
+    service.rosters.start(in: subscription.topic, as: member.map { Bytes($0.id) }, client, then: listed)
   }
 
   /// Returns nil if the channel needs no proof.
