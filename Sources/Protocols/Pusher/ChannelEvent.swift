@@ -1,5 +1,6 @@
 internal import Core
 internal import EdgeKit
+internal import Rosters
 internal import ShardAPI
 
 /// Identifies a connection, as `123.456`. Signatures contain it, so it is random.
@@ -48,11 +49,15 @@ struct ChannelEvent {
   let data: Bytes
   let source: Source
 
+  static func isReserved(_ name: some Collection<UInt8>) -> Bool {
+    name.starts(with: "pusher:".utf8) || name.starts(with: "pusher_internal:".utf8)
+  }
+
   func check(for application: PusherApplication) throws(Problem) {
     guard (1...PusherLimits.nameLength).contains(name.utf8.count) else {
       throw Problem(.badRequest, "The name of an event must have 1 to \(PusherLimits.nameLength) bytes.")
     }
-    guard !name.hasPrefix("pusher:"), !name.hasPrefix("pusher_internal:") else {
+    guard !Self.isReserved(name.utf8) else {
       throw Problem(.badRequest, "Events that begin with pusher: or pusher_internal: are reserved.")
     }
     let type = Bytes(name)
@@ -99,6 +104,9 @@ struct ChannelEvent {
 }
 
 extension RecordView {
+  /// Clients of other protocols can publish any type. They must not invent members, or errors that disconnect pages.
+  var isForged: Bool { ChannelEvent.isReserved(type) && !isFromRoster }
+
   /// Nil unless this is the event of a client.
   var pusherSender: (socket: Bytes, member: Bytes?)? {
     guard publisher != 0, flags.contains(.text), type.starts(with: "client-".utf8) else { return nil }

@@ -12,7 +12,7 @@ final class PusherEventEncoder: EventEncoder {
   ) { append(record, into: &buffer) }
 
   func append(_ record: RecordView, into buffer: inout ByteBuffer) {
-    guard record.flags.isDisjoint(with: [.noMessage, .clear]) else { return }
+    guard record.flags.isDisjoint(with: [.noMessage, .clear]), !record.isForged else { return }
     let sender = record.pusherSender
     WebSocketEncoder.append(.text, sizeHint: record.length, into: &buffer) { buffer in
       buffer.appendObject { json in

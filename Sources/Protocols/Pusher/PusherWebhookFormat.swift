@@ -55,7 +55,7 @@ struct PusherWebhookFormat: WebhookFormat {
         if let member = sender.member { json.member("user_id", text: member) }
       }
     }
-    // Clients of other protocols can publish these types with any payload.
+    guard !record.isForged else { return nil }
     var data: JSONValue? { try? JSONValue(object: Bytes(copying: record.payload), called: "") }
     switch type {
     case Announcements.memberAdded, Announcements.memberRemoved:

@@ -226,6 +226,20 @@ def test_rosters_are_charged(tmp_path):
             first.receive()
 
 
+def test_forged_events(node):
+    """Who may publish to a channel's topic cannot invent members or errors"""
+    with webhook(node) as posted:
+        ann, bob = Page(node), Page(node)
+        ann.join("presence-forged", {"user_id": "ann"})
+        for name in ADDED, "pusher:error":
+            headers = {"Tidings-Event": name, "Idempotency-Key": f"roster-{name}"}
+            assert node.request("POST", "/v1/topics/shop/presence/forged", '{"user_id": "eve"}', headers)[0] == 200
+        bob.join("presence-forged", {"user_id": "bob"})
+        assert json.loads(ann.expect(ADDED)["data"])["user_id"] == "bob"
+        until(lambda: len(posted("member_added")) >= 2)
+        assert [event["user_id"] for event in posted("member_added")] == ["ann", "bob"]
+
+
 def test_rotation(tmp_path):
     """Two secrets are valid at once. Removing one ends what it has opened, and nothing else"""
     new = "the new secret of the shop"
@@ -243,6 +257,7 @@ def test_rotation(tmp_path):
 @pytest.mark.parametrize("status, reason, fields, changes", [
     (401, "this key", EVENT, {"auth_key": "wrong"}), (401, "Invalid signature", EVENT, {"secret": "wrong"}), (401, "Timestamp", EVENT, {"age": 700}),
     (401, "body_md5", EVENT, {"body_md5": "0" * 32}), (401, "another id", EVENT, {"path": "/apps/2/events"}),
+    (401, "auth_version", EVENT, {"auth_version": "2.0"}),
     (413, "10240 bytes", EVENT | {"data": "x" * 50_000}, {}), (400, "Invalid channel", EVENT | {"channel": "private/a"}, {}),
     (400, "100 names", EVENT | {"channels": ["a"] * 101}, {}), (400, "10 events", {"batch": [EVENT] * 11}, {"path": "/apps/1/batch_events"}),
     (400, "socket_id", EVENT | {"socket_id": "1"}, {}), (400, "reserved", EVENT | {"name": ADDED}, {}), (400, "JSON object", [], {}),
