@@ -15,6 +15,7 @@ import time
 
 from harness.access import create_token
 from harness.node import BINARY, Node, free_port
+from harness.pusher_clients import SHOP
 from harness.websocket import WebSocket
 from protocols import DEEP, LARGE, PROTOCOLS, STREAM
 from sequences import encode
@@ -38,10 +39,9 @@ IDLE_SECONDS = 0.001
 
 
 @functools.cache
-def memory_options():
-    """Old programs, on which the fuzzer must find the faults that they had, know only the memory of a user."""
-    usage = "".join(subprocess.run([BINARY, "serve", flag], capture_output=True, text=True).stdout for flag in ("--help", "--help-all"))
-    return ("--memory", "256MiB") if "--memory " in usage else ("--user-memory", "16MiB")
+def has_option(name):
+    """The fuzzer also runs on old programs, where it must find the faults that they had."""
+    return any(f"{name} " in subprocess.run([BINARY, "serve", flag], capture_output=True, text=True).stdout for flag in ("--help", "--help-all"))
 
 
 def token(user):
@@ -67,7 +67,10 @@ class Target(Node):
         rules.write_text(RULES + "anyone subscribe data/#\n" * is_public)
         (folder / "secret").write_bytes(SECRET)
         listeners = [word for name, port in self.ports.items() for word in (f"--{name}", f"127.0.0.1:{port}")]
-        super().__init__(*OPTIONS, *memory_options(), *listeners, "--access", str(rules), "--jwt-secret-file", str(folder / "secret"), *options)
+        (folder / "applications").write_text(json.dumps({"shop": SHOP | {"subscriptionCounts": True}}))
+        applications = ("--applications", str(folder / "applications")) * has_option("--applications")
+        memory = ("--memory", "256MiB") if has_option("--memory") else ("--user-memory", "16MiB")
+        super().__init__(*OPTIONS, *memory, *applications, *listeners, "--access", str(rules), "--jwt-secret-file", str(folder / "secret"), *options)
         self.ports["http"] = self.port
         if (folder / "state").exists():
             shutil.copytree(folder / "state", self.data, dirs_exist_ok=True)

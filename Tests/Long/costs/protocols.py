@@ -1,11 +1,15 @@
 """The ordinary requests of each protocol, and their bytes. Nothing here is an attack: sequences.py makes them large."""
 
+import hashlib
+import hmac
 import json
 import struct
+import time
 import urllib.parse
 
 from harness import frames
 from harness import mqtt_packets as mqtt
+from harness.pusher_clients import SECRET, SHOP
 
 # The node has many topics below DEEP, a long history in LARGE, and a durable stream.
 DEEP, LARGE, STREAM = "data/a/a/a/a/a/a/a/a", "data/large", "data/stream"
@@ -81,6 +85,22 @@ REDIS = {
     "PUBSUB CHANNELS": ({"arguments": [PATTERN]}, {}),
     "PUBSUB NUMSUB": ({"arguments": [TOPIC]}, {}),
     "ECHO": ({"arguments": ["x"]}, {}),
+}
+# A sequence is encoded before it has a socket ID, so its signatures for channels are wrong.
+CHANNEL = OneOf(["{new}-{i}", "{new}", "cache-{new}", "presence-{new}"])
+PUSHER = {
+    "pusher:subscribe": ({"channel": CHANNEL}, {"auth": f"{SHOP['key']}:00", "channel_data": "{}"}),
+    "pusher:unsubscribe": ({"channel": CHANNEL}, {}),
+    "pusher:signin": ({"auth": f"{SHOP['key']}:00", "user_data": "{}"}, {}),
+    "pusher:ping": ({"data": DATA}, {}),
+    "client-event": ({"channel": CHANNEL, "data": DATA}, {}),
+}
+PUSHER_API = {
+    "POST events": ({"name": "e", "channel": CHANNEL, "data": "x"}, {"socket_id": "1.1", "info": "subscription_count"}),
+    "POST batch_events": ({"batch": [{"name": "e", "channel": CHANNEL, "data": "x"}]}, {}),
+    "GET channels": ({}, {"filter_by_prefix": "n", "info": "subscription_count"}),
+    "GET channels/presence-a/users": ({}, {}),
+    "POST users/eve/terminate_connections": ({}, {}),
 }
 
 
@@ -167,11 +187,12 @@ class HTTP2(HTTP1):
 
 class WebSocket(Protocol):
     templates = WEBSOCKET
+    path = "/v1/ws"
     last = (None, None)
 
     def greeting(self):
         lines = [
-            "GET /v1/ws HTTP/1.1", "Host: localhost", "Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13",
+            f"GET {self.path} HTTP/1.1", "Host: localhost", "Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13",
             "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==", "Sec-WebSocket-Protocol: tidings.v1"]
         lines += ["Sec-WebSocket-Extensions: permessage-deflate"] * self.compress + [f"Authorization: Bearer {self.token}"] * bool(self.token)
         return "\r\n".join([*lines, "", ""]).encode()
@@ -184,6 +205,46 @@ class WebSocket(Protocol):
             payload = frames.deflated(data) if self.compress else data
             self.last = (data, frames.frame(frames.TEXT, payload, reserved=4 * self.compress, mask=bytes(4)))
         return self.last[1]
+
+
+class Pusher(WebSocket):
+    """All roles know the public key."""
+
+    templates = PUSHER
+    path = f"/app/{SHOP['key']}?protocol=7"
+
+    def __init__(self, token, compress):
+        super().__init__(None, False)
+
+    def greeting(self):
+        return super().greeting().replace(b"Sec-WebSocket-Protocol: tidings.v1\r\n", b"")
+
+    def encode(self, operation, fields):
+        return text({"event": operation} | ({"data": fields} if operation.startswith("pusher:") else fields)).encode()
+
+
+class PusherAPI(Protocol):
+    """Only a user knows the secret. A request is signed when it has its number."""
+
+    templates = PUSHER_API
+    last = (None, None)
+
+    def encode(self, operation, fields):
+        return f"{operation} {text(fields)}".encode()
+
+    def on_wire(self, data, place):
+        if data is not self.last[0]:
+            self.last = (data, self.signed(*data.decode().split(" ", 2)))
+        return self.last[1]
+
+    def signed(self, method, name, fields):
+        path = f"/apps/{SHOP['id']}/{name}"
+        body = fields if method == "POST" else ""
+        query = {"body_md5": hashlib.md5(body.encode()).hexdigest()} if body else json.loads(fields)
+        query |= {"auth_key": SHOP["key"], "auth_timestamp": int(time.time()), "auth_version": "1.0"}
+        signed = f"{method}\n{path}\n" + "&".join(f"{key}={query[key]}" for key in sorted(query))
+        query["auth_signature"] = hmac.new(SECRET.encode() if self.token else b"", signed.encode(), "sha256").hexdigest()
+        return f"{method} {path}?{urllib.parse.urlencode(query)} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
 
 
 class MQTT5(Protocol):
@@ -241,4 +302,4 @@ class Redis(Protocol):
         return (f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)).encode()
 
 
-PROTOCOLS = {"http": HTTP1, "http2": HTTP2, "websocket": WebSocket, "mqtt3": MQTT3, "mqtt5": MQTT5, "redis": Redis}
+PROTOCOLS = {"http": HTTP1, "http2": HTTP2, "websocket": WebSocket, "mqtt3": MQTT3, "mqtt5": MQTT5, "redis": Redis, "pusher": Pusher, "http-pusher": PusherAPI}

@@ -213,7 +213,7 @@ class Generator:
     def create(self):
         """Returns a few ordinary requests, after a few changes."""
         choose = self.random.choice
-        name = choose(["http", "http", "http", "websocket", "websocket", "websocket", "mqtt5", "mqtt5", "mqtt3", "http2", "redis"])
+        name = choose(["http", "http", "http", "websocket", "websocket", "websocket", "mqtt5", "mqtt5", "mqtt3", "http2", "redis", "pusher", "http-pusher"])
         first = PROTOCOLS[name].first
         requests = [self.request(name, first)] * bool(first) + [self.request(name) for _ in range(choose([1, 1, 2]))]
         sequence = {
@@ -337,8 +337,8 @@ class Generator:
         connections["repeat"] = min(connections["repeat"], CONNECTIONS)
         for request in requests_of(sequence):
             shrink(request, lambda: total(request, length) > REQUEST_BYTES or count_distinct(request) > DISTINCT_VALUES)
-        # Each stream of HTTP/2 has its own frames, so connections cannot share equal requests.
-        most_bytes = DISTINCT_BYTES if sequence["protocol"] == "http2" else TOTAL_BYTES
+        # Each stream of HTTP/2 has its own frames, and each signed request its own head, so connections cannot share equal requests.
+        most_bytes = DISTINCT_BYTES if sequence["protocol"] in ("http2", "http-pusher") else TOTAL_BYTES
         shrink(connections, lambda: (
             total(connections, length) > most_bytes or count_requests(connections) > REQUESTS
             or total(connections, length, True) > DISTINCT_BYTES or overlaps(connections) and count_distinct(connections) > DISTINCT_VALUES))
