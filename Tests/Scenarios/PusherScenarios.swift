@@ -34,8 +34,9 @@ struct PusherScenarios {
       cluster.kill(try cluster.requireLeader())
       cluster.kill(cluster.edges[1])
       late.connect(to: cluster.edges[0], cluster)
-      try cluster.wait(until: "it has subscribed", within: .seconds(4)) { late.members != nil }
+      try cluster.wait(until: "it has subscribed") { late.members != nil }
       try cluster.wait(.seconds(15))
+      // So its list is from before the leader gave up the edge.
       #expect(late.changes == ["-u1"])
     }
   }

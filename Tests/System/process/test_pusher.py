@@ -218,7 +218,7 @@ def test_many_channels(tmp_path):
 
 def test_rosters_are_charged(tmp_path):
     """A visitor pays for the memory of its rosters, which is several times that of its filters"""
-    with Node("--shards", "1", "--user-memory", "1MiB", *configure(tmp_path)) as node:
+    with Node("--shards", "1", "--reactors", "1", "--user-memory", "1MiB", *configure(tmp_path)) as node:
         first, second = Page(node), Page(node)
         first.join_public([f"a{number}" for number in range(500)])
         second.join_public([f"b{number}" for number in range(500)])

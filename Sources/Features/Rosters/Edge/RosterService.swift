@@ -83,7 +83,9 @@ public final class RosterService {
 
   /// The list with which a subscriber begins, after it has entered as `member`. A new leader answers this before it has
   /// heard from all edges, because the subscriber is told of the changes that follow.
-  public func start(in topic: Topic, as member: Bytes?, _ client: Client, then: @escaping (Result<Roster, Problem>) -> Void) {
+  public func start(
+    in topic: Topic, as member: Bytes?, _ client: Client, then: @escaping (Result<Roster, Problem>) -> Void
+  ) {
     askForList(edge.shard(of: topic.bytes), .start(topic, member: member ?? Bytes()), client, then)
   }
 
@@ -95,7 +97,8 @@ public final class RosterService {
   }
 
   private func askForList(
-    _ shard: ShardID, _ operation: RosterOperation, _ client: Client, _ then: @escaping (Result<Roster, Problem>) -> Void
+    _ shard: ShardID, _ operation: RosterOperation, _ client: Client,
+    _ then: @escaping (Result<Roster, Problem>) -> Void
   ) {
     confirm(shard, until: edge.now + Self.patience, client) { [self] problem in
       if let problem { return then(.failure(problem)) }
@@ -108,7 +111,8 @@ public final class RosterService {
     }
   }
 
-  public func summarize(_ topics: [Topic], _ client: Client, then: @escaping (Result<[RosterSummary], Problem>) -> Void) {
+  public func summarize(_ topics: [Topic], _ client: Client, then: @escaping (Result<[RosterSummary], Problem>) -> Void)
+  {
     let shards = Set(topics.map { edge.shard(of: $0.bytes) }).sorted()
     let search = Search(in: shards, asking: { _ in .summarize(topics) }, convert: { $0 })
     advance(search, from: nil, client, then)
@@ -126,7 +130,8 @@ public final class RosterService {
 
   /// Asks one shard after the other, so that only one answer is on its way.
   private func advance<Item>(
-    _ search: Search<Item>, from place: RosterPlace?, _ client: Client, _ then: @escaping (Result<[Item], Problem>) -> Void
+    _ search: Search<Item>, from place: RosterPlace?, _ client: Client,
+    _ then: @escaping (Result<[Item], Problem>) -> Void
   ) {
     guard search.byteCount <= RosterLimits.answerBytes else { return then(.failure(Self.tooLarge)) }
     guard let shard = search.shards.last else { return then(.success(search.items)) }

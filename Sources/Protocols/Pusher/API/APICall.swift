@@ -85,8 +85,7 @@ struct APICall {
 
   // MARK: Channels
 
-  private func summarize(_ topics: [Topic], _ render: @escaping ([RosterSummary], inout JSONBuilder) -> Void)
-  {
+  private func summarize(_ topics: [Topic], _ render: @escaping ([RosterSummary], inout JSONBuilder) -> Void) {
     let found = request.onSuccess { (summaries: [RosterSummary]) in request.respond(json: { render(summaries, &$0) }) }
     rosters.summarize(topics, request.client, then: found)
   }
