@@ -25,12 +25,18 @@ final class ActiveSubscriptions: TopicHolder {
   /// Calls `then` when all nodes list the subscriptions, because a page asks for the list as soon as its stream opens.
   func add(_ selectors: SelectorList, of caller: Caller, _ client: Client, then: @escaping (Problem?) -> Void) {
     guard caller.hub.tracksSubscriptions else { return then(nil) }
+    let payloads = selectors.all.map { caller.claims.payload(for: $0) ?? Bytes() }
+    guard payloads.reduce(0, { $0 + $1.count }) <= MercureLimits.payloadBytes else {
+      let detail =
+        "The token's payload is kept for each selector, up to \(MercureLimits.payloadBytes) bytes in all. Use fewer selectors."
+      return then(Problem(.badRequest, detail))
+    }
     let subscriber = EventID.makeUUID(client.context)
     do throws(Problem) {
-      for selector in selectors.all {
+      for (selector, payload) in zip(selectors.all, payloads) {
         let entry = RosterEntry(
           kind: Self.rosterKind, topic: try Self.topic(of: SubscriptionName(selector), caller.hub), key: subscriber,
-          value: caller.claims.payload(for: selector) ?? Bytes(), announces: .presence)
+          value: payload, announces: .presence)
         try rosters.enter(entry, client)
         entries[client.key, default: []].append(entry)
       }

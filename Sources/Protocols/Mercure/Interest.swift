@@ -4,6 +4,8 @@ internal import ShardAPI
 
 /// What a subscriber receives: the filters that find the records, and the choice among those.
 struct Interest {
+  private static let eventStart = Array("\(SubscriptionName.root)/".utf8)
+
   let selectors: SelectorList
   private(set) var filters: [Filter] = []
   /// The topics of the private updates that it may receive; nil if the token allows all that it has selected. Then
@@ -49,7 +51,8 @@ struct Interest {
 
   var selection: MessageSelection {
     let key = Bytes(joining: [selectors.key, Bytes("\n"), granted?.key ?? Bytes("all")])
-    return MessageSelection(key: key, weight: selectors.weight + (granted?.weight ?? 0), accepts: accepts)
+    let weight = selectors.weight + selectors.surcharge + (granted?.weight ?? 0)
+    return MessageSelection(key: key, weight: weight, accepts: accepts)
   }
 
   /// Of the records of one update, it accepts that of the first selected topic. This needs no memory of the others, so
@@ -62,15 +65,29 @@ struct Interest {
     guard isPublic || topic.has(privateStart, at: 0) else { return acceptsEvent(record) }
     let start = isPublic ? publicStart.count : privateStart.count
     return TopicEscape.withUnescaped(topic.extracting(droppingFirst: start)) { own in
-      guard selectors.matches(own) else { return false }
-      var isFirst: Bool?
-      var isAllowed = isPublic || isGranted(own)
-      MessageProperties.forEachValue(named: Update.Property.topic, in: record) { other in
-        if isFirst == nil, selectors.matches(other) { isFirst = other.isSame(as: own) }
-        if isFirst != false, !isAllowed { isAllowed = isGranted(other) }
-      }
-      return isFirst != false && isAllowed
+      guard selectors.matches(own), !imitatesEvent(record, topic: own) else { return false }
+      guard !selectsTopic(before: own, of: record) else { return false }
+      return isPublic || isGranted(own) || record.hasTopic(where: isGranted)
     }
+  }
+
+  /// Other protocols do not refuse the topics and the type that are reserved for the events of subscriptions.
+  private func imitatesEvent(_ record: RecordView, topic: RawSpan) -> Bool {
+    let type = record.type
+    let reserved = Update.reservedType
+    return topic.has(Self.eventStart, at: 0) || type.bytes.isSame(as: reserved.bytes)
+  }
+
+  /// It looks back in growing steps. From the front, each record of an update would match the same topics again.
+  private func selectsTopic(before own: RawSpan, of record: RecordView) -> Bool {
+    var rest = 0..<(record.indexOfTopic { $0.isSame(as: own) } ?? 0)
+    var step = 1
+    while !rest.isEmpty {
+      if record.indexOfTopic(in: rest.suffix(step), where: selectors.matches) != nil { return true }
+      rest = rest.dropLast(step)
+      step *= 4
+    }
+    return false
   }
 
   /// Whether it accepts a record of the update that this record of the index stands for. Its payload is the topic of
@@ -78,26 +95,34 @@ struct Interest {
   func wants(indexed record: RecordView) -> Bool {
     let payload = record.payload
     let isPublic = payload.bytes.has(publicStart, at: 0)
-    var isSelected = false
-    var isAllowed = isPublic
-    func examine(_ topic: RawSpan) {
-      if selectors.matches(topic) { isSelected = true }
-      if isGranted(topic) { isAllowed = true }
-    }
     let start = isPublic ? publicStart.count : privateStart.count
-    TopicEscape.withUnescaped(payload.bytes.extracting(droppingFirst: start), examine)
-    MessageProperties.forEachValue(named: Update.Property.topic, in: record, examine)
-    return isSelected && isAllowed
+    return TopicEscape.withUnescaped(payload.bytes.extracting(droppingFirst: start)) { first in
+      guard selectors.matches(first) || record.hasTopic(where: selectors.matches) else { return false }
+      return isPublic || isGranted(first) || record.hasTopic(where: isGranted)
+    }
   }
 
   /// The event of a subscription is private, and has its topic only as a property.
   private func acceptsEvent(_ record: RecordView) -> Bool {
-    var isWanted = false
-    MessageProperties.forEachValue(named: Update.Property.topic, in: record) { topic in
-      if selectors.matches(topic) { isWanted = isGranted(topic) }
-    }
-    return isWanted
+    record.hasTopic { isGranted($0) && selectors.matches($0) }
   }
 
   private func isGranted(_ topic: RawSpan) -> Bool { granted?.matches(topic) ?? true }
+}
+
+/// The topics in the properties. Other protocols can send more than an update has; those do not count.
+extension RecordView {
+  fileprivate func hasTopic(where condition: (RawSpan) -> Bool) -> Bool { indexOfTopic(where: condition) != nil }
+
+  fileprivate func indexOfTopic(in range: Range<Int> = 0..<MercureLimits.topics, where condition: (RawSpan) -> Bool)
+    -> Int?
+  {
+    var found: Int?
+    var index = 0
+    MessageProperties.forEachValue(named: Update.Property.topic, in: self) { topic in
+      if found == nil, range.contains(index), condition(topic) { found = index }
+      index += 1
+    }
+    return found
+  }
 }

@@ -47,4 +47,9 @@ enum MercureLimits {
   /// Patterns of one request, and of one token. Laravel's 100 channels need up to 400.
   static let patterns = 400
   static let selectorBytes = 32 << 10
+  /// See `SelectorList.surcharge`.
+  static let cheapPatterns = 16
+  static let patternSurcharge = 4 << 10
+  /// The payloads of all subscriptions of one request. Each is kept and announced separately.
+  static let payloadBytes = 128 << 10
 }

@@ -12,6 +12,9 @@ struct Resumption {
   typealias Completion = (Result<Offset?, Problem>) -> Void
 
   private static let indexPage = 16
+  /// If an ID was repeated, the first update counts, as in Mercure's hub: a duplicate is better than a loss. The search
+  /// for an earlier one ends after this many other entries, so that its cost does not grow with the history.
+  private static let lookBack = 32
   private static let pageBytes = 16 << 10
   /// The records of an update follow its record in the index at once, or when its edge has repeated them to a new
   /// leader. Those that are not there after this time were lost with their edge.
@@ -29,37 +32,51 @@ struct Resumption {
     if let cursor = EventID.cursor(in: id), cursor.cluster == client.context.settings.cluster {
       return read(from: .after(cursor[shard]), bytes: 1) { then(.success($0.gap == nil ? cursor[shard] : nil)) }
     }
-    if EventID.isOfPublisher(id.bytes) { searchIndex(for: id, before: nil) } else { then(.success(nil)) }
+    if EventID.isOfPublisher(id.bytes) { searchIndex(Search(id: id)) } else { then(.success(nil)) }
   }
 
-  private func searchIndex(for id: Bytes, before: Offset?) {
-    let request = HistoryRequest(topic: topics.index(of: id), before: before, limit: Self.indexPage)
+  private struct Search {
+    let id: Bytes
+    var before: Offset?
+    var found: Entry?
+    var entriesSinceFound = 0
+  }
+
+  private func searchIndex(_ search: Search) {
+    let request = HistoryRequest(topic: topics.index(of: search.id), before: search.before, limit: Self.indexPage)
     client.ask(shard, .history(request)) { result in
       switch result {
-      case .success(.history(let reply)): examine(reply, for: id)
+      case .success(.history(let reply)): examine(reply, for: search)
       case .success: then(.failure(Problem(.unknownOutcome)))
       case .failure(let problem): then(.failure(problem))
       }
     }
   }
 
-  private func examine(_ reply: HistoryReply, for id: Bytes) {
+  private func examine(_ reply: HistoryReply, for search: Search) {
     switch reply.result {
-    case .failure(.positionGone): then(.success(nil))
+    case .failure(.positionGone): finish(search, isBehind: false)
     case .failure(let error): then(.failure(Problem(error)))
     case .success(let records):
-      var oldest: Offset?
-      var found: Entry?
-      // If a publisher has repeated an ID, the earlier update counts: a duplicate is better than a loss.
+      var next = search
       forEachRecord(in: records) { record in
-        oldest = record.offset
-        if record.has(id: id) { found = entry(record, id) }
+        next.before = record.offset
+        if record.has(id: search.id) {
+          next.found = entry(record, search.id)
+          next.entriesSinceFound = 0
+        } else if next.found != nil {
+          next.entriesSinceFound += 1
+        }
       }
-      if let found { return findUpdate(found, after: found.offset) }
-      if let oldest { return searchIndex(for: id, before: oldest) }
-      // A broker that is cut off may lack the update, and the subscriber would get the whole history again.
-      then(reply.isBehind ? .failure(Problem(.noQuorum)) : .success(nil))
+      let isOver = next.before == search.before || next.entriesSinceFound >= Self.lookBack
+      if isOver { finish(next, isBehind: reply.isBehind) } else { searchIndex(next) }
     }
+  }
+
+  private func finish(_ search: Search, isBehind: Bool) {
+    if let found = search.found { return findUpdate(found, after: found.offset) }
+    // A broker that is cut off may lack the update, and the subscriber would get the whole history again.
+    then(isBehind ? .failure(Problem(.noQuorum)) : .success(nil))
   }
 
   private struct Entry {

@@ -62,17 +62,18 @@ struct TopicPattern {
     }
   }
 
+  var hasVariables: Bool { !steps.isEmpty }
   /// About the memory that it takes.
   var weight: Int { steps.reduce(128 + start.count) { $0 + 64 + $1.textAfter.count } }
 
   func matches(_ whole: RawSpan) -> Bool {
     guard whole.has(start, at: 0) else { return false }
-    let end = ignoresQuery ? whole.endOfRun(from: start.count) { !$0.isOne(of: "?#") } : whole.byteCount
+    let end = ignoresQuery ? whole.endOfRun(from: start.count) { !$0.endsPath } : whole.byteCount
     let topic = whole.extracting(0..<end)
     var at = start.count
     for index in steps.indices {
       let step = steps[index]
-      var stop = topic.endOfRun(from: at, step.alphabet.contains)
+      var stop = step.alphabet == .anything ? end : topic.endOfRun(from: at, step.alphabet.contains)
       if index == steps.count - 1 { stop = min(stop, end - step.textAfter.count) }
       guard stop >= at + (step.mayBeEmpty ? 0 : 1), topic.has(step.textAfter, at: stop) else { return false }
       at = stop + step.textAfter.count
@@ -120,6 +121,7 @@ extension UInt8 {
   static var slash: UInt8 { UInt8(ascii: "/") }
 
   var isDecimalDigit: Bool { (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(self) }
+  var endsPath: Bool { self == UInt8(ascii: "?") || self == UInt8(ascii: "#") }
   var isLetterOrDigit: Bool { isDecimalDigit || (UInt8(ascii: "a")...UInt8(ascii: "z")).contains(self | 0x20) }
 
   func isOne(of characters: StaticString) -> Bool { characters.withUTF8Buffer { $0.contains(self) } }

@@ -52,6 +52,12 @@ struct SelectorList {
 
   var isEmpty: Bool { all.isEmpty }
   var weight: Int { all.flatMap(\.patterns).reduce(0) { $0 + $1.weight } }
+  /// A pattern with variables can read the topic of every update. Many of them weigh more than their memory, so that
+  /// the budget of a user also limits this work.
+  var surcharge: Int {
+    let count = all.flatMap(\.patterns).count(where: \.hasVariables)
+    return max(0, count - MercureLimits.cheapPatterns) * MercureLimits.patternSurcharge
+  }
   /// The same for equal lists, in any order. No selector contains a line break.
   var key: Bytes {
     Bytes(joining: all.map { Bytes("\($0.kind.rawValue) \($0.text.text)\n") }.sorted { $0.precedes($1) })

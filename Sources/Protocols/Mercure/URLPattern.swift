@@ -56,7 +56,7 @@ struct URLPattern {
   private mutating func character() throws(TopicError) -> TopicPattern.Part {
     let isEscaped = skip("\\")
     guard let byte = rest.popFirst() else { throw TopicError("it ends within a group or after a backslash") }
-    guard !byte.isOne(of: "?#") else { throw TopicError("a query or a fragment is not supported; leave it out") }
+    guard !byte.endsPath else { throw TopicError("a query or a fragment is not supported; leave it out") }
     guard isEscaped || !byte.isOne(of: "()") else {
       throw TopicError("regular expressions are not supported, because they can be slow; use ':name' or '*'")
     }

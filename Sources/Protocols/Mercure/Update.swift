@@ -46,7 +46,7 @@ struct Update {
 
   /// Whether the topic is below the hub's own path, with any scheme and host.
   static func isReserved(_ topic: Bytes) -> Bool {
-    let url = topic.array.prefix { !$0.isOne(of: "?#") }
+    let url = topic.array.prefix { !$0.endsPath }
     let levels = url.split(separator: .slash, omittingEmptySubsequences: false)
     let hasHost = levels.count > 2 && levels[1].isEmpty
     guard hasHost || url.first == .slash else { return false }

@@ -6,10 +6,12 @@ import pathlib
 import tempfile
 import urllib.parse
 
+import paho.mqtt.publish
+
 from harness.access import create_token
 from harness.cluster import Cluster
 from harness.mercure import HUB, PATH, PUBLISHER_KEY, SUBSCRIBER_KEY, bearer, configure, publisher_token, subscriber_token
-from harness.node import until
+from harness.node import free_port, until
 from harness.node_test import NodeTest
 from harness.sse import SSEStream
 from harness.wire import ConnectionEnded, fetch
@@ -37,7 +39,8 @@ class MercureTest(NodeTest):
     @classmethod
     def setUpClass(cls):
         cls.folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.options = configure(cls.folder, **HUBS)
+        cls.mqtt = free_port()
+        cls.options = (*configure(cls.folder, **HUBS), "--mqtt", f"127.0.0.1:{cls.mqtt}")
         super().setUpClass()
 
     def post(self, headers=None, host="127.0.0.1", **fields):
@@ -84,10 +87,19 @@ class MercureTest(NodeTest):
             self.assert_receives(stream, *expected, "end")
             self.assert_receives(self.subscribe(headers, topic=selectors, lastEventID="earliest"), *expected, "end")
 
+    def test_many_topics(self):
+        """An update arrives once, however far apart the selected ones of its topics are."""
+        topics = [f"many/{n}" for n in range(100)]
+        streams = [self.subscribe(topic=topics[::-distance]) for distance in (1, 2, 5, 6, 21, 22, 85, 86, 99, 100)]
+        self.update(topics, "once")
+        self.update(topics[-1], "end")
+        for stream in streams:
+            self.assert_receives(stream, "once", "end")
+
     def test_resuming(self):
         """A subscriber resumes after any ID, also that of another topic, and is told if the ID is unknown."""
         ids = [self.update("elsewhere", "", id="of another topic"), self.update("r/1", "0"), self.update(["x", "r/1", "r/2"], "1"),
-               self.update("r/2", "2", id="own")]
+               self.update("r/2", "2", id="own é")]
         self.update("r/1", "3")
         for index, id in enumerate(ids):
             for stream in self.subscribe({"Last-Event-ID": id}, topic="r/{n}", lastEventID="earliest"), self.subscribe(topic="r/{n}", last_event_id=id):
@@ -110,6 +122,15 @@ class MercureTest(NodeTest):
         self.node.start()
         self.assert_receives(self.subscribe(topic="old", lastEventID="old"), "second")
 
+    def test_repeated_id(self):
+        """The first update with an ID counts, so a publisher that repeats it makes nobody skip updates."""
+        self.update("repeated", "first", id="again")
+        self.update("repeated", "second")
+        for _ in range(100):
+            self.update("whispers", "", id="again")
+        self.update("repeated", "third")
+        self.assert_receives(self.subscribe(topic="repeated", lastEventID="again"), "second", "third")
+
     def test_first_id_of_page(self):
         """A page can resume before it has received an update."""
         id = self.subscribe(BROWSER, topic="early").wait_for_start().id
@@ -118,7 +139,7 @@ class MercureTest(NodeTest):
 
     def test_node_is_not_ready(self):
         """A page is told to come back, because its EventSource would give up at an error."""
-        cluster = Cluster(options=self.options)
+        cluster = Cluster(options=configure(self.folder, **HUBS))
         self.addCleanup(cluster.stop)
         edge = cluster.edges[0]
         edge.start(wait=False)
@@ -141,6 +162,24 @@ class MercureTest(NodeTest):
         events = self.node.json(f"/v1/events?topic=@shop/public/sensors/%23&cursor={cursor}")["events"]
         self.assertEqual([(event["topic"], event["data"]) for event in events], [("@shop/public/sensors/2", "19")])
         self.assertTrue(self.node.json("/v1/clients?transport=mercure")["items"])
+
+    def test_device(self):
+        """An MQTT message is an update that can be private and be resumed. It cannot add fields to the stream."""
+        anonymous, allowed = self.subscribe(topic="doors/{n}"), self.subscribe(bearer(subscriber_token("doors/1")), topic="doors/{n}")
+        for area, payload in ("public", "open\rid: forged"), ("private", "code"), ("public", b"\xff"):
+            paho.mqtt.publish.single(f"@shop/{area}/doors/1", payload, qos=1, hostname="127.0.0.1", port=self.mqtt)
+        self.assert_receives(allowed, "open\nid: forged", "code", "/w==")
+        id, _, _ = anonymous.message()
+        for stream in anonymous, self.subscribe(topic="doors/1", lastEventID=id):
+            self.assert_receives(stream, "/w==")
+
+    def test_forged_subscription_event(self):
+        """No other protocol can use the type or the topics of the hub's own events, which pages take for members."""
+        stream = self.subscribe(topic=["forged", f"{SUBSCRIPTIONS}/forged/{{subscriber}}"])
+        self.publish("@shop/public/forged", "{}", {"Tidings-Event": "mercure"})
+        self.publish(f"@shop/public/{SUBSCRIPTIONS}/forged/eve", "{}")
+        self.update("forged", "end")
+        self.assert_receives(stream, "end")
 
     def test_publishing_with_cookie(self):
         """A page publishes with its cookie, as Laravel Echo whispers, but only from an allowed origin and to its own topics."""
@@ -191,6 +230,13 @@ class MercureTest(NodeTest):
         self.update("v0", "end")
         self.assert_receives(outsider, "end")
 
+    def test_copies_of_payload(self):
+        """One request cannot have its payload stored hundreds of times."""
+        headers = bearer(subscriber_token(payload="x" * 4000))
+        self.subscribe(headers, topic=range(32))
+        response = self.fetch("GET", f"{PATH}?" + "&".join(f"topic={n}" for n in range(33)), headers)
+        self.assertIn("fewer selectors", self.assert_problem(response, 400)["detail"])
+
     def test_hubs_are_apart(self):
         """The host name chooses the hub, which has its own keys, topics and settings."""
         stream = self.subscribe(topic="apart")
@@ -199,6 +245,7 @@ class MercureTest(NodeTest):
         self.assert_problem(self.post(bearer(token), topic="apart"), 401)
         self.assert_problem(self.post(bearer(publisher_token("*", key=OTHER_KEY)), "localhost", topic="apart"), 401)
         self.assert_problem(self.fetch("GET", f"{PATH}?topic=apart", host="localhost"), 401)
+        self.assert_problem(self.fetch("GET", "/v1/events?topic=@shop/private/apart", bearer(subscriber_token("*"))), 401)
         self.update("apart", "own")
         self.assert_receives(stream, "own")
 

@@ -37,7 +37,8 @@ def create_token(secret, user, lifetime, **claims):
     """Signs a token for a user, or for none. It has no grants of its own unless `claims` has. The lifetime is in seconds; a negative one has passed."""
     def encode(data):
         return base64.urlsafe_b64encode(data).rstrip(b"=")
-    text = encode(b'{"alg":"HS256"}') + b"." + encode(json.dumps({"exp": time.time() + lifetime, **claims} | ({} if user is None else {"sub": user})).encode())
+    expiry = {} if lifetime is None else {"exp": time.time() + lifetime}
+    text = encode(b'{"alg":"HS256"}') + b"." + encode(json.dumps(expiry | claims | ({} if user is None else {"sub": user})).encode())
     return (text + b"." + encode(hmac.digest(secret, text, hashlib.sha256))).decode()
 
 

@@ -17,8 +17,8 @@ def configure(folder, **hubs):
     return "--access", str(folder / "rules"), "--applications", str(folder / "applications")
 
 
-def publisher_token(*selectors, key=PUBLISHER_KEY):
-    return create_token(key.encode(), None, 600, mercure={"publish": selectors})
+def publisher_token(*selectors, key=PUBLISHER_KEY, lifetime=600):
+    return create_token(key.encode(), None, lifetime, mercure={"publish": selectors})
 
 
 def subscriber_token(*selectors, key=SUBSCRIBER_KEY, lifetime=600, payload=None):

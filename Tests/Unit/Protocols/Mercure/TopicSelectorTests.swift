@@ -57,6 +57,16 @@ struct TopicSelectorTests {
     }
   }
 
+  @Test("Only many patterns with variables weigh more than their memory")
+  func surcharge() throws {
+    var list = SelectorList()
+    for number in 0..<100 { try list.add(TopicSelector(.exact, Bytes("/\(number)"))) }
+    for number in 0..<MercureLimits.cheapPatterns { try list.add(TopicSelector(.template, Bytes("{+a}\(number)"))) }
+    #expect(list.surcharge == 0)
+    try list.add(TopicSelector(.urlPattern, Bytes("/*x")))
+    #expect(list.surcharge == MercureLimits.patternSurcharge)
+  }
+
   @Test("A grant for the text of a selector does not cover what that selects")
   func covering() throws {
     let grant = try TopicSelector(.urlPattern, Bytes(":name"))
