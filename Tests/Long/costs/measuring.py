@@ -13,6 +13,7 @@ import socket
 import subprocess
 import time
 
+from harness import mercure
 from harness.access import create_token
 from harness.node import BINARY, Node, free_port
 from harness.websocket import WebSocket
@@ -23,6 +24,7 @@ SECRET = b"0123456789abcdef" * 2
 RULES = "user root publish #\nuser ann publish #, subscribe #\nusers publish data/#, subscribe data/#\n"
 OPTIONS = ("--reactors", "1", "--shards", "4", "--redis-prefix", "none")
 TOPICS = 40_000
+UPDATES = f"@hub/public/{DEEP}"
 
 # A sequence is cut off after this much processor time of the node, and after this much real time.
 PROCESSOR_SECONDS = 1.0
@@ -38,10 +40,13 @@ IDLE_SECONDS = 0.001
 
 
 @functools.cache
+def usage():
+    return "".join(subprocess.run([BINARY, "serve", flag], capture_output=True, text=True).stdout for flag in ("--help", "--help-all"))
+
+
 def memory_options():
     """Old programs, on which the fuzzer must find the faults that they had, know only the memory of a user."""
-    usage = "".join(subprocess.run([BINARY, "serve", flag], capture_output=True, text=True).stdout for flag in ("--help", "--help-all"))
-    return ("--memory", "256MiB") if "--memory " in usage else ("--user-memory", "16MiB")
+    return ("--memory", "256MiB") if "--memory " in usage() else ("--user-memory", "16MiB")
 
 
 def token(user):
@@ -66,6 +71,10 @@ class Target(Node):
         rules = folder / f"rules-{is_public}"
         rules.write_text(RULES + "anyone subscribe data/#\n" * is_public)
         (folder / "secret").write_bytes(SECRET)
+        applications = folder / f"applications-{is_public}"
+        applications.write_text(json.dumps({"hub": mercure.HUB | {"anonymous": is_public, "subscriptions": True}}))
+        if "--applications " in usage():
+            options = ("--applications", str(applications), *options)
         listeners = [word for name, port in self.ports.items() for word in (f"--{name}", f"127.0.0.1:{port}")]
         super().__init__(*OPTIONS, *memory_options(), *listeners, "--access", str(rules), "--jwt-secret-file", str(folder / "secret"), *options)
         self.ports["http"] = self.port
@@ -78,6 +87,8 @@ class Target(Node):
             assert status < 300, answer
         for first in range(0, TOPICS, 1000):
             send("POST", "/v1/publish", json.dumps([{"topic": f"{DEEP}/{number}", "data": 1, "retain": True} for number in range(first, first + 1000)]))
+        for _ in range(5):
+            send("POST", "/v1/publish", json.dumps([{"topic": f"{UPDATES}/{number}", "data": 1} for number in range(1000)]))
         for _ in range(30):
             send("POST", f"/v1/topics/{LARGE}", b"\1" * 300_000, "text/plain")
         send("PUT", f"/v1/streams/{STREAM}", json.dumps([0] * 1000))
@@ -178,7 +189,7 @@ class Run:
 
     def play(self, sequence, new):
         protocol = PROTOCOLS[sequence["protocol"]]
-        self.cost.asks_for_copies = any(field in str(sequence) for field in ("Stream-Forked-From", "Tidings-Split", "POST /v1/streams/"))
+        self.cost.asks_for_copies = any(field in str(sequence) for field in ("Stream-Forked-From", "Tidings-Split", "POST /v1/streams/", " hub"))
         scripts = encode(sequence, token("eve") if sequence["role"] == "user" else None, new)
         # This resets the highest resident memory.
         pathlib.Path(f"/proc/{self.node.process.pid}/clear_refs").write_text("5")
@@ -186,13 +197,14 @@ class Run:
         written = self.node.written_bytes()
         try:
             for units in scripts:
-                connection = Connection(self.node.ports[protocol.listener], units, sequence["pace"], not sequence["protocol"].startswith("http"))
+                connection = Connection(self.node.ports[protocol.listener], units, sequence["pace"], protocol.has_handshake)
                 self.connections[connection.socket.fileno()] = connection
             self.until_idle()
             if self.is_idle:
                 # What the client has left in the node can make the messages of others expensive, and so can its end.
                 for number in range(10):
                     self.probe.publish(f"{DEEP}/{number}")
+                    self.probe.publish(f"{UPDATES}/{number}")
                 self.until_idle(share=0.3)
             self.disconnect(*self.connections)
             self.until_idle(share=0.3)

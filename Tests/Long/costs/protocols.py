@@ -4,8 +4,9 @@ import json
 import struct
 import urllib.parse
 
-from harness import frames
+from harness import frames, mercure
 from harness import mqtt_packets as mqtt
+from harness.access import create_token
 
 # The node has many topics below DEEP, a long history in LARGE, and a durable stream.
 DEEP, LARGE, STREAM = "data/a/a/a/a/a/a/a/a", "data/large", "data/stream"
@@ -82,6 +83,14 @@ REDIS = {
     "PUBSUB NUMSUB": ({"arguments": [TOPIC]}, {}),
     "ECHO": ({"arguments": ["x"]}, {}),
 }
+SELECTOR = OneOf([f"{DEEP}/{{id}}", "data/{+rest}x", "data{/a,b,c}/x", "data/{new}", "*"])
+EVENT_ID = OneOf(["earliest", "known", "{new}"])
+MERCURE = {
+    "POST hub": ({"topic": [TOPIC], "data": "x"}, {"id": OneOf(["known", "{new}"]), "private": "on", "type": "t"}),
+    "GET hub": ({"topic": [SELECTOR]}, {"lastEventID": EVENT_ID}),
+    "QUERY hub": ({"match_urlpattern": [OneOf(["data/*x", "data/:a/:b?", f"{mercure.PATH}/*"])]}, {"match": [TOPIC], "last_event_id": EVENT_ID}),
+    "GET subscriptions": ({"path": OneOf(["/subscriptions", "/subscriptions/*"])}, {}),
+}
 
 
 def text(value):
@@ -94,6 +103,8 @@ class Protocol:
     listener = "http"
     # The request with which each sequence begins, if there is one.
     first = None
+    # Whether a client waits for an answer before it sends more than its first bytes.
+    has_handshake = True
 
     def __init__(self, token, compress):
         self.token = token
@@ -113,6 +124,7 @@ class Protocol:
 
 class HTTP1(Protocol):
     templates = HTTP
+    has_handshake = False
 
     def parts(self, operation, fields):
         method, target = operation.split()[:2]
@@ -163,6 +175,21 @@ class HTTP2(HTTP1):
         return b"".join(
             [self.frame(9 if index else 1, 4 * (index == len(heads) - 1), stream, each) for index, each in enumerate(heads)]
             + [self.frame(0, index == len(bodies) - 1, stream, each) for index, each in enumerate(bodies)])
+
+
+class Mercure(HTTP1):
+    templates = MERCURE
+    CLAIM = {"publish": ["*"], "subscribe": ["data/{id}", mercure.PATH + "{+rest}"], "payload": "x" * 200}
+
+    def parts(self, operation, fields):
+        method = operation.split()[0]
+        target = mercure.PATH + urllib.parse.quote(fields.pop("path", ""))
+        form = urllib.parse.urlencode(fields, doseq=True, safe="/")
+        key = mercure.PUBLISHER_KEY if method == "POST" else mercure.SUBSCRIBER_KEY
+        headers = mercure.bearer(create_token(key.encode(), "eve", None, mercure=self.CLAIM)) if self.token else {}
+        if method == "GET":
+            return method, f"{target}?{form}", headers, b""
+        return method, target, headers | {"Content-Length": str(len(form))}, form.encode()
 
 
 class WebSocket(Protocol):
@@ -241,4 +268,4 @@ class Redis(Protocol):
         return (f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)).encode()
 
 
-PROTOCOLS = {"http": HTTP1, "http2": HTTP2, "websocket": WebSocket, "mqtt3": MQTT3, "mqtt5": MQTT5, "redis": Redis}
+PROTOCOLS = {"http": HTTP1, "http2": HTTP2, "websocket": WebSocket, "mqtt3": MQTT3, "mqtt5": MQTT5, "redis": Redis, "mercure": Mercure}

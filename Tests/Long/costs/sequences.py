@@ -187,7 +187,7 @@ def extremes():
     def is_filters(key, _):
         return key in ("filters", "topics")
 
-    for name in ("http", "websocket", "mqtt5"):
+    for name in ("http", "websocket", "mqtt5", "mercure"):
         protocol = PROTOCOLS[name]
         for operation, (required, optional) in protocol.templates.items():
             request = ordinary({"op": operation, **required, **{key: optional[key] for key in optional.keys() & {"retain"}}})
@@ -201,6 +201,10 @@ def extremes():
             if long := changed(request, is_filters, lambda _: [{"repeat": 1000, "of": {"repeat": 200, "text": "data/{i}/", "pad": "x"}}]):
                 # Large once, and then small very often.
                 yield sequence("reader", [long, {"repeat": 200, "of": changed(request, is_filters, lambda _: [TOPIC[0]])}])
+            if operation == "GET hub":
+                # Many selectors that are tried on each topic of the history, and match none.
+                selectors = [{"repeat": 200, "of": "data/{+a}x{i}"}]
+                yield sequence("reader", [request | {"topic": selectors, "lastEventID": "earliest"}], connections=20)
 
 
 # -- Changing
@@ -213,7 +217,7 @@ class Generator:
     def create(self):
         """Returns a few ordinary requests, after a few changes."""
         choose = self.random.choice
-        name = choose(["http", "http", "http", "websocket", "websocket", "websocket", "mqtt5", "mqtt5", "mqtt3", "http2", "redis"])
+        name = choose(["http", "http", "http", "websocket", "websocket", "websocket", "mqtt5", "mqtt5", "mqtt3", "http2", "redis", "mercure"])
         first = PROTOCOLS[name].first
         requests = [self.request(name, first)] * bool(first) + [self.request(name) for _ in range(choose([1, 1, 2]))]
         sequence = {
