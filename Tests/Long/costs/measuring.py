@@ -16,6 +16,7 @@ import time
 from harness import mercure
 from harness.access import create_token
 from harness.node import BINARY, Node, free_port
+from harness.pusher_clients import SHOP
 from harness.websocket import WebSocket
 from protocols import DEEP, LARGE, PROTOCOLS, STREAM
 from sequences import encode
@@ -40,13 +41,9 @@ IDLE_SECONDS = 0.001
 
 
 @functools.cache
-def usage():
-    return "".join(subprocess.run([BINARY, "serve", flag], capture_output=True, text=True).stdout for flag in ("--help", "--help-all"))
-
-
-def memory_options():
-    """Old programs, on which the fuzzer must find the faults that they had, know only the memory of a user."""
-    return ("--memory", "256MiB") if "--memory " in usage() else ("--user-memory", "16MiB")
+def has_option(name):
+    """The fuzzer also runs on old programs, where it must find the faults that they had."""
+    return any(f"{name} " in subprocess.run([BINARY, "serve", flag], capture_output=True, text=True).stdout for flag in ("--help", "--help-all"))
 
 
 def token(user):
@@ -71,12 +68,13 @@ class Target(Node):
         rules = folder / f"rules-{is_public}"
         rules.write_text(RULES + "anyone subscribe data/#\n" * is_public)
         (folder / "secret").write_bytes(SECRET)
-        applications = folder / f"applications-{is_public}"
-        applications.write_text(json.dumps({"hub": mercure.HUB | {"anonymous": is_public, "subscriptions": True}}))
-        if "--applications " in usage():
-            options = ("--applications", str(applications), *options)
         listeners = [word for name, port in self.ports.items() for word in (f"--{name}", f"127.0.0.1:{port}")]
-        super().__init__(*OPTIONS, *memory_options(), *listeners, "--access", str(rules), "--jwt-secret-file", str(folder / "secret"), *options)
+        file = folder / f"applications-{is_public}"
+        hub = mercure.HUB | {"anonymous": is_public, "subscriptions": True}
+        file.write_text(json.dumps({"shop": SHOP | {"subscriptionCounts": True}, "hub": hub}))
+        applications = ("--applications", str(file)) * has_option("--applications")
+        memory = ("--memory", "256MiB") if has_option("--memory") else ("--user-memory", "16MiB")
+        super().__init__(*OPTIONS, *memory, *applications, *listeners, "--access", str(rules), "--jwt-secret-file", str(folder / "secret"), *options)
         self.ports["http"] = self.port
         if (folder / "state").exists():
             shutil.copytree(folder / "state", self.data, dirs_exist_ok=True)

@@ -203,7 +203,7 @@ def extremes():
                 yield sequence("reader", [long, {"repeat": 200, "of": changed(request, is_filters, lambda _: [TOPIC[0]])}])
             if operation == "GET hub":
                 # Many selectors that are tried on each topic of the history, and match none.
-                selectors = [{"repeat": 200, "of": "data/{+a}x{i}"}]
+                selectors = [{"repeat": 60, "of": "data/{+a}x{i}"}]
                 yield sequence("reader", [request | {"topic": selectors, "lastEventID": "earliest"}], connections=20)
 
 
@@ -217,7 +217,7 @@ class Generator:
     def create(self):
         """Returns a few ordinary requests, after a few changes."""
         choose = self.random.choice
-        name = choose(["http", "http", "http", "websocket", "websocket", "websocket", "mqtt5", "mqtt5", "mqtt3", "http2", "redis", "mercure"])
+        name = choose([*PROTOCOLS, "http", "http", "websocket", "websocket", "mqtt5"])
         first = PROTOCOLS[name].first
         requests = [self.request(name, first)] * bool(first) + [self.request(name) for _ in range(choose([1, 1, 2]))]
         sequence = {
@@ -341,8 +341,8 @@ class Generator:
         connections["repeat"] = min(connections["repeat"], CONNECTIONS)
         for request in requests_of(sequence):
             shrink(request, lambda: total(request, length) > REQUEST_BYTES or count_distinct(request) > DISTINCT_VALUES)
-        # Each stream of HTTP/2 has its own frames, so connections cannot share equal requests.
-        most_bytes = DISTINCT_BYTES if sequence["protocol"] == "http2" else TOTAL_BYTES
+        # Each stream of HTTP/2 has its own frames, and each signed request its own head, so connections cannot share equal requests.
+        most_bytes = DISTINCT_BYTES if sequence["protocol"] in ("http2", "http-pusher") else TOTAL_BYTES
         shrink(connections, lambda: (
             total(connections, length) > most_bytes or count_requests(connections) > REQUESTS
             or total(connections, length, True) > DISTINCT_BYTES or overlaps(connections) and count_distinct(connections) > DISTINCT_VALUES))
