@@ -7,6 +7,7 @@ struct Interest {
   private static let eventStart = Array("\(SubscriptionName.root)/".utf8)
 
   let selectors: SelectorList
+  private let selected: SelectorIndex
   private(set) var filters: [Filter] = []
   /// The topics of the private updates that it may receive; nil if the token allows all that it has selected. Then
   /// users with different tokens share a stream.
@@ -18,6 +19,7 @@ struct Interest {
     privateStart = Array(topics.start(of: .private).utf8)
     do throws(TopicError) {
       selectors = try Self.selectors(in: form)
+      selected = try SelectorIndex(selectors)
       self.granted = granted.covers(selectors) ? nil : granted
       var found: Set<Filter> = []
       for levels in selectors.all.flatMap(\.patterns).map(\.filterLevels) {
@@ -65,7 +67,7 @@ struct Interest {
     guard isPublic || topic.has(privateStart, at: 0) else { return acceptsEvent(record) }
     let start = isPublic ? publicStart.count : privateStart.count
     return TopicEscape.withUnescaped(topic.extracting(droppingFirst: start)) { own in
-      guard selectors.matches(own), !imitatesEvent(record, topic: own) else { return false }
+      guard selected.matches(own), !imitatesEvent(record, topic: own) else { return false }
       guard !selectsTopic(before: own, of: record) else { return false }
       return isPublic || isGranted(own) || record.hasTopic(where: isGranted)
     }
@@ -83,7 +85,7 @@ struct Interest {
     var rest = 0..<(record.indexOfTopic { $0.isSame(as: own) } ?? 0)
     var step = 1
     while !rest.isEmpty {
-      if record.indexOfTopic(in: rest.suffix(step), where: selectors.matches) != nil { return true }
+      if record.indexOfTopic(in: rest.suffix(step), where: selected.matches) != nil { return true }
       rest = rest.dropLast(step)
       step *= 4
     }
@@ -97,14 +99,14 @@ struct Interest {
     let isPublic = payload.bytes.has(publicStart, at: 0)
     let start = isPublic ? publicStart.count : privateStart.count
     return TopicEscape.withUnescaped(payload.bytes.extracting(droppingFirst: start)) { first in
-      guard selectors.matches(first) || record.hasTopic(where: selectors.matches) else { return false }
+      guard selected.matches(first) || record.hasTopic(where: selected.matches) else { return false }
       return isPublic || isGranted(first) || record.hasTopic(where: isGranted)
     }
   }
 
   /// The event of a subscription is private, and has its topic only as a property.
   private func acceptsEvent(_ record: RecordView) -> Bool {
-    record.hasTopic { isGranted($0) && selectors.matches($0) }
+    record.hasTopic { isGranted($0) && selected.matches($0) }
   }
 
   private func isGranted(_ topic: RawSpan) -> Bool { granted?.matches(topic) ?? true }

@@ -47,6 +47,8 @@ enum MercureLimits {
   /// Patterns of one request, and of one token. Laravel's 100 channels need up to 400.
   static let patterns = 400
   static let selectorBytes = 32 << 10
+  /// Patterns of one request that are tried on one topic.
+  static let patternsPerTopic = 64
   /// See `SelectorList.surcharge`.
   static let cheapPatterns = 16
   static let patternSurcharge = 4 << 10

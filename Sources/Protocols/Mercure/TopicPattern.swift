@@ -39,7 +39,8 @@ struct TopicPattern {
     var textAfter: [UInt8] = []
   }
 
-  private var start: [UInt8] = []
+  /// The text before the first variable.
+  private(set) var start: [UInt8] = []
   private var steps: [Step] = []
   /// Whether the query and the fragment of a topic are left out of the comparison.
   private var ignoresQuery = false

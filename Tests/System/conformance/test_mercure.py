@@ -282,7 +282,8 @@ class MercureTest(NodeTest):
     def test_bad_subscriptions(self):
         """A bad selector or token is refused with its reason, which administrators see too."""
         for query, reason in [("", "at least once"), ("topic=%7Ba", "not closed"), ("topic=%7Ba%7D%7Bb%7D", "slow"), ("matchRegexp=a", "unknown"),
-                              ("match_urlpattern=/(a)", "regular expressions"), ("&".join(f"match={n}" for n in range(401)), "400")]:
+                              ("match_urlpattern=/(a)", "regular expressions"), ("&".join(f"match={n}" for n in range(401)), "400"),
+                              ("&".join(f"match_urlpattern=/*x{n}" for n in range(65)), "begin alike")]:
             self.assertIn(reason, self.assert_problem(self.fetch("GET", f"{PATH}?{query}"), 400)["detail"])
         for token, reason in (subscriber_token(lifetime=-1), "expired"), (subscriber_token("{"), "not closed"):
             response = self.fetch("GET", f"{PATH}?topic=a", bearer(token))

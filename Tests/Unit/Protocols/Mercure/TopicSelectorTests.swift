@@ -57,6 +57,24 @@ struct TopicSelectorTests {
     }
   }
 
+  @Test("An index matches what its list does")
+  func index() throws {
+    let texts = ["{+x}z", "a", "a/{x}", "a/{x}/c", "a/b", "a/b/{x}/d", "é"]
+    let topics = ["0", "0z", "a", "a/", "a/b", "a/b/c", "a/b/c/d", "a/b/d", "a/c", "a/~/c", "ab", "é", "éz"]
+    for choice in 0..<1 << texts.count {
+      var list = SelectorList()
+      for (bit, text) in texts.enumerated() where choice >> bit & 1 == 1 {
+        try list.add(TopicSelector(.template, Bytes(text)))
+      }
+      let index = try SelectorIndex(list)
+      for name in topics {
+        let topic = Bytes(name)
+        let agrees = index.matches(topic.bytes) == list.matches(topic.bytes)
+        #expect(agrees, "\(list.key.text) and \(name)")
+      }
+    }
+  }
+
   @Test("Only many patterns with variables weigh more than their memory")
   func surcharge() throws {
     var list = SelectorList()

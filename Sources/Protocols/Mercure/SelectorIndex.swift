@@ -1,0 +1,52 @@
+internal import Core
+
+/// Matches like a `SelectorList`, but tries only a bounded number of patterns. A subscriber chooses its selectors
+/// itself, and they are tried on every update that its filters find.
+struct SelectorIndex {
+  private struct Entry {
+    let pattern: TopicPattern
+    /// The nearest earlier entry with whose start this one begins.
+    let parent: Int?
+    let depth: Int
+  }
+
+  /// Sorted by the start of their patterns.
+  private var entries: [Entry] = []
+
+  init(_ list: SelectorList) throws(TopicError) {
+    for pattern in list.all.flatMap(\.patterns).sorted(by: { $0.start.lexicographicallyPrecedes($1.start) }) {
+      var parent = entries.indices.last
+      while let index = parent, !pattern.start.starts(with: entries[index].pattern.start) {
+        parent = entries[index].parent
+      }
+      let depth = parent.map { entries[$0].depth + 1 } ?? 1
+      guard depth <= MercureLimits.patternsPerTopic else {
+        throw TopicError(
+          "more than \(MercureLimits.patternsPerTopic) selectors begin alike up to their first variable, so matching would be slow; use fewer and wider ones"
+        )
+      }
+      entries.append(Entry(pattern: pattern, parent: parent, depth: depth))
+    }
+  }
+
+  /// Whatever begins the topic also begins the last start that does not sort after it.
+  func matches(_ topic: RawSpan) -> Bool {
+    var next = lastEntry(notAfter: topic)
+    while let index = next {
+      if entries[index].pattern.matches(topic) { return true }
+      next = entries[index].parent
+    }
+    return false
+  }
+
+  private func lastEntry(notAfter topic: RawSpan) -> Int? {
+    var low = 0
+    var high = entries.count
+    while low < high {
+      let middle = (low + high) / 2
+      let isAfter = topic.withUnsafeBytes { $0.lexicographicallyPrecedes(entries[middle].pattern.start) }
+      if isAfter { high = middle } else { low = middle + 1 }
+    }
+    return low > 0 ? low - 1 : nil
+  }
+}
