@@ -13,6 +13,7 @@ import socket
 import subprocess
 import time
 
+from harness import mercure
 from harness.access import create_token
 from harness.node import BINARY, Node, free_port
 from harness.pusher_clients import SHOP
@@ -24,6 +25,7 @@ SECRET = b"0123456789abcdef" * 2
 RULES = "user root publish #\nuser ann publish #, subscribe #\nusers publish data/#, subscribe data/#\n"
 OPTIONS = ("--reactors", "1", "--shards", "4", "--redis-prefix", "none")
 TOPICS = 40_000
+UPDATES = f"@hub/public/{DEEP}"
 
 # A sequence is cut off after this much processor time of the node, and after this much real time.
 PROCESSOR_SECONDS = 1.0
@@ -67,8 +69,10 @@ class Target(Node):
         rules.write_text(RULES + "anyone subscribe data/#\n" * is_public)
         (folder / "secret").write_bytes(SECRET)
         listeners = [word for name, port in self.ports.items() for word in (f"--{name}", f"127.0.0.1:{port}")]
-        (folder / "applications").write_text(json.dumps({"shop": SHOP | {"subscriptionCounts": True}}))
-        applications = ("--applications", str(folder / "applications")) * has_option("--applications")
+        file = folder / f"applications-{is_public}"
+        hub = mercure.HUB | {"anonymous": is_public, "subscriptions": True}
+        file.write_text(json.dumps({"shop": SHOP | {"subscriptionCounts": True}, "hub": hub}))
+        applications = ("--applications", str(file)) * has_option("--applications")
         memory = ("--memory", "256MiB") if has_option("--memory") else ("--user-memory", "16MiB")
         super().__init__(*OPTIONS, *memory, *applications, *listeners, "--access", str(rules), "--jwt-secret-file", str(folder / "secret"), *options)
         self.ports["http"] = self.port
@@ -81,6 +85,8 @@ class Target(Node):
             assert status < 300, answer
         for first in range(0, TOPICS, 1000):
             send("POST", "/v1/publish", json.dumps([{"topic": f"{DEEP}/{number}", "data": 1, "retain": True} for number in range(first, first + 1000)]))
+        for _ in range(5):
+            send("POST", "/v1/publish", json.dumps([{"topic": f"{UPDATES}/{number}", "data": 1} for number in range(1000)]))
         for _ in range(30):
             send("POST", f"/v1/topics/{LARGE}", b"\1" * 300_000, "text/plain")
         send("PUT", f"/v1/streams/{STREAM}", json.dumps([0] * 1000))
@@ -181,7 +187,7 @@ class Run:
 
     def play(self, sequence, new):
         protocol = PROTOCOLS[sequence["protocol"]]
-        self.cost.asks_for_copies = any(field in str(sequence) for field in ("Stream-Forked-From", "Tidings-Split", "POST /v1/streams/"))
+        self.cost.asks_for_copies = any(field in str(sequence) for field in ("Stream-Forked-From", "Tidings-Split", "POST /v1/streams/", " hub"))
         scripts = encode(sequence, token("eve") if sequence["role"] == "user" else None, new)
         # This resets the highest resident memory.
         pathlib.Path(f"/proc/{self.node.process.pid}/clear_refs").write_text("5")
@@ -189,13 +195,14 @@ class Run:
         written = self.node.written_bytes()
         try:
             for units in scripts:
-                connection = Connection(self.node.ports[protocol.listener], units, sequence["pace"], not sequence["protocol"].startswith("http"))
+                connection = Connection(self.node.ports[protocol.listener], units, sequence["pace"], protocol.has_handshake)
                 self.connections[connection.socket.fileno()] = connection
             self.until_idle()
             if self.is_idle:
                 # What the client has left in the node can make the messages of others expensive, and so can its end.
                 for number in range(10):
                     self.probe.publish(f"{DEEP}/{number}")
+                    self.probe.publish(f"{UPDATES}/{number}")
                 self.until_idle(share=0.3)
             self.disconnect(*self.connections)
             self.until_idle(share=0.3)

@@ -57,6 +57,34 @@ struct TopicSelectorTests {
     }
   }
 
+  @Test("An index matches what its list does")
+  func index() throws {
+    let texts = ["{+x}z", "a", "a/{x}", "a/{x}/c", "a/b", "a/b/{x}/d", "é"]
+    let topics = ["0", "0z", "a", "a/", "a/b", "a/b/c", "a/b/c/d", "a/b/d", "a/c", "a/~/c", "ab", "é", "éz"]
+    for choice in 0..<1 << texts.count {
+      var list = SelectorList()
+      for (bit, text) in texts.enumerated() where choice >> bit & 1 == 1 {
+        try list.add(TopicSelector(.template, Bytes(text)))
+      }
+      let index = try SelectorIndex(list)
+      for name in topics {
+        let topic = Bytes(name)
+        let agrees = index.matches(topic.bytes) == list.matches(topic.bytes)
+        #expect(agrees, "\(list.key.text) and \(name)")
+      }
+    }
+  }
+
+  @Test("Only many patterns with variables weigh more than their memory")
+  func surcharge() throws {
+    var list = SelectorList()
+    for number in 0..<100 { try list.add(TopicSelector(.exact, Bytes("/\(number)"))) }
+    for number in 0..<MercureLimits.cheapPatterns { try list.add(TopicSelector(.template, Bytes("{+a}\(number)"))) }
+    #expect(list.surcharge == 0)
+    try list.add(TopicSelector(.urlPattern, Bytes("/*x")))
+    #expect(list.surcharge == MercureLimits.patternSurcharge)
+  }
+
   @Test("A grant for the text of a selector does not cover what that selects")
   func covering() throws {
     let grant = try TopicSelector(.urlPattern, Bytes(":name"))
