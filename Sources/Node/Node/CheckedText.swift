@@ -12,7 +12,7 @@ enum CheckedText {
   /// nil if the text is damaged.
   static func bytes(in text: String) -> Bytes? {
     let digits = Array(text.utf8.dropLast())
-    guard text.hasSuffix("\n"), digits.count.isMultiple(of: 2), digits.count >= 12 else { return nil }
+    guard text.hasSuffix("\n"), digits.count.isMultiple(of: 2), digits.count >= 10 else { return nil }
     var bytes: [UInt8] = []
     for index in stride(from: 0, to: digits.count, by: 2) {
       guard let byte = UInt8(String(decoding: digits[index...index + 1], as: UTF8.self), radix: 16) else { return nil }
