@@ -5,14 +5,17 @@ internal import EdgeKit
 /// What the edge does once a second.
 extension EdgeReactor {
   static let maintenanceInterval = TimeSpan.seconds(1)
-  /// A longer time without any timer was a pause of the process.
+  /// A longer time without maintenance was a pause of the process.
   static let shortestPause = TimeSpan.seconds(2)
   /// The timers of the kind `maintenanceTimer`.
   private static let everySecond = SlotKey(index: 0, generation: 0)
   private static let nextSweepStep = SlotKey(index: 1, generation: 0)
   static let nextRulesStep = SlotKey(index: 2, generation: 0)
 
-  func scheduleMaintenance() { schedule(maintenance: Self.everySecond, after: Self.maintenanceInterval) }
+  func scheduleMaintenance() {
+    lastMaintenanceAt = now
+    schedule(maintenance: Self.everySecond, after: Self.maintenanceInterval)
+  }
 
   func schedule(maintenance timer: SlotKey, after span: TimeSpan) {
     _ = host.schedule(TimerKey(PollToken(kind: Self.maintenanceTimer, timer).rawValue), at: now + span)

@@ -65,7 +65,7 @@ public final class EdgeReactor: EdgeState {
   var visits = VisitSchedule()
   /// The slots that are visited in this second, and the indices of those that remain.
   var dueSlots: [Int] = []
-  private var lastTimerAt: Instant?
+  var lastMaintenanceAt = Instant.zero
   var sweep = Sweep()
   /// What the sweep has found so far, and the last complete result.
   var sweptGauges = ClientGauges()
@@ -168,7 +168,7 @@ public final class EdgeReactor: EdgeState {
   }
 
   public func timerFired(_ timer: TimerKey) {
-    if let last = exchange(&lastTimerAt, with: now), now - last > Self.shortestPause { resumedAt = now }
+    if now - lastMaintenanceAt > Self.shortestPause { resumedAt = now }
     let token = PollToken(rawValue: timer.rawValue)
     switch token.kind {
     case Self.connectionTimer:

@@ -179,13 +179,13 @@ final class ModelShard {
   }
 
   private func handlePresence(_ operation: PresenceOperation, _ request: ShardRequest) {
+    if let refusal { return outbox.append(request.refused(refusal, by: id)) }
     let answer: PresenceReply.Answer
     switch operation {
     case .report(let report): answer = .reported(refused: presence.apply(report, of: .blank))
     case .query(let question): answer = .list(presence.query(question))
     }
-    let result: Result<PresenceReply.Answer, ShardError> = refusal.map { .failure($0) } ?? .success(answer)
-    outbox.append(.answer(PresenceReply(shard: id, ticket: request.ticket, result: result)))
+    outbox.append(.answer(PresenceReply(shard: id, ticket: request.ticket, result: .success(answer))))
     presence.pushStates { change, _ in outbox.append(.push(change, from: id)) }
     presence.pushChanges { change, _ in outbox.append(.push(change, from: id)) }
   }

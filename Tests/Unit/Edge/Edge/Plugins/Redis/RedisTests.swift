@@ -138,6 +138,7 @@ struct RedisTests {
     harness.advance(by: .seconds(9))
     late.send("AUTH reader secret\r\nPING\r\n")
     wrong.send("AUTH writer guess\r\n")
+    harness.settle()
     harness.advance(by: .seconds(2))
     harness.pages.checkPasswords()
     harness.advance(by: .seconds(30))
