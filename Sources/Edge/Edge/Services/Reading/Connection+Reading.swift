@@ -133,7 +133,7 @@ extension Connection: ReaderClient {
   var cluster: ClusterID { edge.settings.cluster }
   var readingLimits: ReadingLimits { edge.settings.reading }
   var feeds: FeedClients { edge.fanout.feedClients }
-  var isFull: Bool { isClosed || output.pendingBytes >= edge.settings.reading.window }
+  var isFull: Bool { isClosed || output.pendingBytes >= edge.settings.reading.window || reader?.hasYielded == true }
 
   func time(of record: RecordView, _ shard: ShardID) -> WallTime { edge.time(of: record, shard) }
 
@@ -192,6 +192,11 @@ extension Connection: ReaderClient {
     _ = consume shardCursors
     reader.move(cursors, to: last)
     rendered.transport.deliveries += count
+    // Messages that a selection leaves out take time, and never fill the output.
+    if count == 0, edge.turns.isUsedUp {
+      reader.hasYielded = true
+      edge.reading.scheduleReader(of: self)
+    }
     if let observer = edge.observer {
       for record in RecordSequence(trusting: records) where format.includes(record) {
         observer.delivered(record, to: self)

@@ -21,6 +21,8 @@ final class Reader: LogReader {
   /// Whether the reader is in `readersWithPages`, and its progress when it was last checked there.
   var isPageWatched = false
   var watchedProgress: UInt64 = 0
+  /// Its turn is over, although the client accepts more.
+  var hasYielded = false
   /// Only for the only subscription of a client.
   @OnDemand var storedCursor: StoredCursor?
   /// Whether the reader has everything and is served individually. Its audience then keeps its offsets.

@@ -103,6 +103,7 @@ extension ReadingService {
   func advanceReader(of connection: Connection) {
     connection.isReaderScheduled = false
     guard let reader = connection.reader, !connection.isClosed else { return }
+    reader.hasYielded = false
     advance(reader, of: connection)
     if connection.unstoredBacklog != nil { connection.leaveRecentUnstoredIfStuck() }
   }
