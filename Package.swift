@@ -303,6 +303,8 @@ let testTargets: [Target] =
     tests("Unit/Protocols/MQTTSessions", ["MQTTSessions", "SharedSubscriptions", "MQTT", "ShardAPI"]),
     tests("Unit/Features/ManagedAccess", ["ManagedAccess", "Access", "Security", "ShardAPI", "FeatureKit"]),
     tests("Unit/Features/Webhooks", ["Webhooks"]),
+    tests("Unit/Features/Rosters", ["Rosters"]),
+    tests("Unit/Protocols/Pusher", ["Pusher", "EdgeKit"]),
     tests("Unit/Cluster/Gossip", ["Gossip"], isOptimised: true),
     tests("Unit/Cluster/Sealing", ["Sealing", "Gossip"]),
     tests("Unit/System/TLS", ["TLS", "Sealing", "COpenSSL"]),

@@ -1,0 +1,41 @@
+import Core
+import Testing
+
+@testable import Rosters
+
+extension RosterTable {
+  fileprivate mutating func announce(_ counts: KeyValuePairs<String, Int>, at offset: UInt64) throws {
+    let rows = try counts.map { name, count in
+      RosterRow(
+        entry: RosterEntry(kind: 1, topic: try Topic("a/room"), key: Bytes(name), announces: .presence), count: count)
+    }
+    try apply(Command(rows: rows), at: Offset(offset), time: WallTime(milliseconds: 1)).get()
+  }
+}
+
+@Suite("What rosters have announced") struct RosterTableTests {
+  private var table = RosterTable()
+
+  init() throws {
+    try table.announce(["ann": 1, "bob": 1], at: 1)
+    try table.announce(["ann": 1, "bob": 0, "cid": 1, "dan": 0], at: 2)
+  }
+
+  @Test("A round announces only what differs")
+  func differences() {
+    #expect(table.lastRound.map { "\($0.key.text) \($0.before) \($0.after)" } == ["bob 1 0", "cid 0 1"])
+  }
+
+  @Test("After a restart, the last round has the same idempotency keys")
+  func snapshot() throws {
+    var restored = RosterTable()
+    let snapshot = table.snapshot()
+    for index in 0..<snapshot.count {
+      let isValid = restored.restore(try RosterTable.Item(decoding: snapshot.item(index).encoded()))
+      #expect(isValid)
+    }
+    #expect(restored.rows.sorted.map(\.key.text) == ["ann", "cid"])
+    #expect(restored.lastRound.map(\.id) == table.lastRound.map(\.id))
+    #expect(Set(restored.lastRound.map(\.id)).count == 2)
+  }
+}
