@@ -16,6 +16,7 @@ import unittest
 
 from harness import frames, http2
 from harness.access import create_token
+from harness.cluster import Cluster
 from harness.mqtt import wire
 from harness.node import Node, free_port, until
 from harness.websocket import DeflatingSocket, WebSocket, WebSocketClosed
@@ -104,6 +105,35 @@ class HostileTestCase(unittest.TestCase):
         # The disk can be slow too, so a single delivery proves nothing.
         self.assertLessEqual(sum(delay for delay in least if delay > 0.25), sum(most) / 2, "most of the time, ann had to wait")
         return result
+
+
+class ConsensusTests(unittest.TestCase):
+    def test_no_election(self):
+        """Expensive reads, large batches and compressed messages at a leader's only event loop cause no election"""
+        cluster = self.enterContext(Cluster(edges=0, shards=1, options=("--reactors", "1")))
+        leader = cluster.leader_of(0)
+        kind = {"Content-Type": "application/json"}
+
+        def elections():
+            return [re.search(r"^tidings_shard_elections_total\S* (\d+)", node.get("/metrics")[2].decode(), re.M)[1] for node in cluster.brokers]
+
+        def write(first):
+            events = [{"topic": f"eve/a/a/a/a/a/a/a/a/a/{number}", "data": 1} for number in range(first, first + 10_000)]
+            return leader.request("POST", "/v1/publish", json.dumps(events), kind, timeout=120)[0]
+
+        def read(last_level):
+            query = json.dumps({"topics": overlapping_filters(last_level), "last": 1})
+            return leader.request("POST", "/v1/events", query, kind, timeout=120)[0]
+
+        before = elections()
+        self.assertEqual([write(first) for first in range(0, 40_000, 10_000)], [200] * 4)
+        client = DeflatingSocket(leader.port)
+        self.addCleanup(client.socket.close)
+        client.send({"op": "ping", "padding": [0] * 300_000}, count=200)
+        self.assertEqual(read("+"), 200)
+        for _ in range(200):
+            client.message("pong")
+        self.assertEqual(elections(), before)
 
 
 class TimeTests(HostileTestCase):
