@@ -21,7 +21,7 @@ public final class PresenceFeature: ShardFeature {
   public func handle(_ operation: PresenceOperation, from requester: Requester, _ shard: ShardContext<NoTable>) {
     table.quota.memory = shard.memory.presence
     shard.reply(to: requester, answer(operation, from: requester.identity))
-    pushStates(shard)
+    if requester.identity.map(shard.contact) == .ready { pushStates(shard) }
   }
 
   private func pushStates(_ shard: ShardContext<NoTable>) {

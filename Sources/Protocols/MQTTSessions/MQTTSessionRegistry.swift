@@ -26,9 +26,6 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
   public static var tickInterval: TimeSpan { .milliseconds(100) }
   /// How long to wait before a refused closing is sent again.
   static var closeRetryInterval: TimeSpan { .seconds(1) }
-  /// The maximum number of closings that wait to be sent again. Beyond it a closing is dropped, and its session
-  /// remains owned until the client connects again or this node stops.
-  static var maximumClosings: Int { 100_000 }
 
   public let owner: EdgeIdentity
   private var pendingRequests: [Ticket: PendingRequest] = [:]
@@ -38,7 +35,8 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
   public private(set) var urgentSaves: [Connection] = []
   /// Connections whose sessions must be saved soon, without duplicates.
   public private(set) var deferredSaves: [Connection] = []
-  /// By client: the closings that have no final answer, and when to send those again that were refused.
+  /// By client: the closings that have no final answer, and when to send those again that were refused. Each
+  /// is for a session in a shard's table, which bounds their number.
   private var closings = ByteKeyTable<[(retryAt: Instant?, shard: ShardID, closing: SessionClosing)]>()
   /// When to save the sessions in which only the cursors have changed.
   public var nextIdleSave = Instant.zero
@@ -109,7 +107,7 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
   }
 
   public mutating func retryClosing(_ shard: ShardID, _ closing: SessionClosing, at now: Instant) {
-    if closings.count < Self.maximumClosings { beginClosing(shard, closing, retryAt: now + Self.closeRetryInterval) }
+    beginClosing(shard, closing, retryAt: now + Self.closeRetryInterval)
   }
 
   /// Removes and returns the refused closings that must be sent again now.

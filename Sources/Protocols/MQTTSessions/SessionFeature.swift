@@ -18,6 +18,8 @@ public final class SessionFeature: ShardFeature {
 
   private var ownership = SessionOwnership()
   private var patches = SessionPatches()
+  /// The clients whose opening with a will is on its way into the log. For lookups only.
+  private var openingWithWill: Set<Bytes> = []
 
   public init() {}
 
@@ -89,6 +91,16 @@ public final class SessionFeature: ShardFeature {
   }
 
   private func propose(_ change: SessionChange, for requester: Requester, _ shard: Shard) {
+    if case .open(let opening) = change {
+      // The earlier connection may never be accepted. Its edge must be asked, or this opening would publish its will.
+      guard !openingWithWill.contains(opening.client) else {
+        return shard.afterProposals { [self] refusal in
+          if let refusal { return reply(to: requester, .failure(refusal), shard) }
+          handle(.change(change), from: requester, shard)
+        }
+      }
+      if opening.will != nil { openingWithWill.insert(opening.client) }
+    }
     let patched = patches.patch(change, of: shard.table)
     let purpose: Proposal.Purpose =
       switch change {
@@ -97,6 +109,7 @@ public final class SessionFeature: ShardFeature {
       default: .client
       }
     shard.propose(patched?.change ?? change, for: purpose) { [self] result in
+      if case .open(let opening) = change, opening.will != nil { openingWithWill.remove(opening.client) }
       if let patched { patches.finished(patched.client) }
       guard case .success(.opened(let opened, let client, let ended, let holder)) = result else {
         return reply(to: requester, result.map { _ in .done }, shard)
@@ -134,7 +147,7 @@ public final class SessionFeature: ShardFeature {
   /// Informs the previous owner that the client has connected elsewhere.
   private func notifyTakeover(_ holder: EdgeIdentity, of lost: SessionClaim, _ shard: Shard) {
     // An edge that does not know the epoch yet would ignore the notice.
-    for held in ownership.removeReplies(to: lost.client) {
+    for held in ownership.removeReplies(where: { $0.opened.epoch == lost.epoch && $0.client == lost.client }) {
       reply(to: held.requester, .success(.opened(held.opened)), shard)
     }
     shard.push(SessionNotice.takenOver(shard.id, lost), to: holder)

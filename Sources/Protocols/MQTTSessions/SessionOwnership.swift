@@ -83,16 +83,13 @@ struct SessionOwnership {
 
   /// Removes and returns the replies that need not wait any longer, in the order of their arrival.
   mutating func removeReadyReplies(_ sessions: SessionTable, at now: Instant) -> [DelayedReply] {
-    func isReady(_ one: DelayedReply) -> Bool { now >= one.until || !sessions.hasPendingWill(of: one.client) }
-    let ready = delayedReplies.filter(isReady)
-    if !ready.isEmpty { delayedReplies.removeAll(where: isReady) }
-    return ready
+    removeReplies { now >= $0.until || !sessions.hasPendingWill(of: $0.client) }
   }
 
-  /// Without a client, those of all.
-  mutating func removeReplies(to client: Bytes? = nil) -> [DelayedReply] {
-    defer { delayedReplies.removeAll { $0.client == client ?? $0.client } }
-    return delayedReplies.filter { $0.client == client ?? $0.client }
+  mutating func removeReplies(where isDue: (DelayedReply) -> Bool = { _ in true }) -> [DelayedReply] {
+    let due = delayedReplies.filter(isDue)
+    if !due.isEmpty { delayedReplies.removeAll(where: isDue) }
+    return due
   }
 
   mutating func removeTakeovers() -> [Takeover] {

@@ -184,7 +184,8 @@ public struct SessionTable: FeatureTable {
     let isSaved = mayReplace(index, session)
     if !isSaved { session = byClient[at: index] }
     session.expiry = closing.expiry
-    session.isExact = isSaved
+    // Without a save, the opening was never used, and the session is as exact as before it.
+    session.isExact = isSaved && (closing.save.number > 0 || session.wasExact)
     let willDelay: UInt32
     switch closing.will {
     case .discard:

@@ -75,11 +75,10 @@ final class MQTTSessionService: AttachedService {
 
   func closeUnusedSession(_ shard: ShardID, _ opening: SessionOpening, _ opened: SessionOpened) {
     let claim = SessionClaim(client: opening.client, epoch: opened.epoch)
-    // The session was not resumed, so its stored state remains exact.
     close(
       shard,
       SessionClosing(
-        SessionSave(claim, number: 1, subscriptions: nil, progress: nil), expiry: opening.expiry, will: .discard))
+        SessionSave(claim, number: 0, subscriptions: nil, progress: nil), expiry: opening.expiry, will: .discard))
   }
 
   // MARK: Resuming

@@ -173,12 +173,29 @@ import Testing
   func neverAccepted(nextEdge: UInt32) throws {
     let harness = try Harness()
     send(harness, opening("c", one, nonce: 9, will: "offline"))
-    harness.settle()
     send(harness, opening("c", EdgeIdentity(UInt64(nextEdge)), nonce: 10), edge: nextEdge)
+    harness.settle()
     send(harness, .unused(claim("c", 1)))
     wait(harness, seconds: 1)
     #expect(harness.notices == [])
     #expect(harness.replica.state.sessions[Bytes("c")]?.epoch == 2)
+  }
+
+  @Test("The will of a client whose edge has died precedes its next connection, and its session is not exact")
+  func willOfDeadEdge() throws {
+    let harness = try Harness()
+    send(harness, opening("c", one, nonce: 9, will: "offline"))
+    harness.settle()
+    harness.replies = []
+    harness.replica.removeEdge(EdgeReactorID(1))
+    send(harness, opening("c", two, nonce: 10), edge: 2)
+    wait(harness, seconds: 1)
+    #expect(harness.notices.count == 1)
+    #expect(harness.removeSessionReplies().isEmpty)
+    send(harness, .unused(claim("c", 2)), edge: 2)
+    harness.settle()
+    #expect(harness.replica.state.sessions[Bytes("c")]?.owner == nil)
+    #expect(harness.replica.state.sessions[Bytes("c")]?.isExact == false)
   }
 
   @Test("A clean disconnect that arrives after the loss of its edge cancels a delayed will")
