@@ -1,9 +1,9 @@
 import Core
-import MQTTSessions
 import Shard
 import ShardAPI
 import Testing
 
+@testable import MQTTSessions
 @testable import Replica
 
 /// What the leader of a shard does for the shard's sessions.
