@@ -154,7 +154,7 @@ struct GroupScenarios {
       func addWorkers(_ name: String, at edge: Int) throws {
         for (number, qos) in [MQTTQoS.atLeastOnce, .atLeastOnce, .exactlyOnce, .exactlyOnce].enumerated() {
           let client = try ScriptedMQTTClient("\(name)\(number)", .v311, at: cluster.edges[edge], cluster)
-          client.workTime = .milliseconds(30)
+          client.workTime = .milliseconds(150)
           workers.append((qos, edge, try client.subscribe("$share/group-\(qos.rawValue)/h/#", qos)))
         }
       }

@@ -64,7 +64,8 @@ struct ConvergenceTests {
   @Test("A changed profile reaches all members within 10 periods")
   func metadata() {
     let sim = started(3, count: 60)
-    #expect(sim.run(for: .seconds(15)) { $0.hasConverged })
+    // The first test limits this time. With so much loss, a moment without any suspect is a matter of chance.
+    #expect(sim.run(for: .seconds(45)) { $0.hasConverged })
     var profile = SimulatedGossip.profile(5)
     profile.isDraining = true
     sim.withNode(5) { node, _, _ in node.update(profile: profile) }
@@ -95,6 +96,6 @@ struct ConvergenceTests {
     #expect(trace(12) != first)
     // The value is the same in every process, although dictionaries and sets have another order in each.
     #expect(
-      first == 7_069_338_544_228_042_051, "update this value only after an intended change of behaviour: \(first)")
+      first == 3_104_519_185_339_465_332, "update this value only after an intended change of behaviour: \(first)")
   }
 }

@@ -364,13 +364,13 @@ private struct Device {
     let shard = harness.shard(of: "a")
     shard.repliesToGroups = false
     var device = try Device(harness, "one")
-    for number in 0..<40 { device.subscribe([("$share/\(number)/a", 1)], harness) }
+    for packet in 0..<8 { device.subscribe((0..<5).map { ("$share/\(packet)\($0)/a", 1) }, harness) }
     let first = shard.drainGroupRequests()
     #expect(first.count == 32)
     shard.repliesToGroups = true
     for request in first { shard.answerGroup(request.ticket, nil) }
     harness.settle()
-    #expect(device.receivePackets().count == 40)
+    #expect(device.receivePackets().count == 8)
   }
 
   @Test("One member of the group is notified of a gap")
