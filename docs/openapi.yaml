@@ -208,7 +208,7 @@ paths:
     summary: A topic as a durable stream
     description: >-
       The [Durable Streams protocol](https://github.com/durable-streams/durable-streams). Its own documentation describes all headers, and
-      [durable-streams.md](guides/durable-streams.md) what is special here.
+      [durable-streams.md](guides/durable-streams.md) what is special here. `/v1/stream/{topic}` is the same.
     parameters:
       - $ref: "#/components/parameters/topicInPath"
     put:

@@ -12,7 +12,10 @@ public struct DurableStreamsPlugin: Plugin {
 
   public func install(in registry: Registry) {
     let (http, service): (HTTPService, StreamService) = (registry.service(), StreamService(registry))
-    http.add([.get, .head, .post, .put, .delete], "/v1/streams/*", [], service.handle)
+    // The protocol's own examples use `/v1/stream/`.
+    for pattern in ["/v1/streams/*", "/v1/stream/*"] {
+      http.add([.get, .head, .post, .put, .delete], pattern, [], service.handle)
+    }
     http.allowedHeaders += [
       "Stream-Closed", "Stream-Expires-At", "Stream-Fork-Offset", "Stream-Fork-Sub-Offset", "Stream-Forked-From",
       "Stream-Seq", "Stream-TTL", "Producer-Epoch", "Producer-Id", "Producer-Seq",

@@ -126,6 +126,6 @@ struct StreamHeaders {
 enum StreamPath {
   /// The topic in a path, still percent-encoded.
   static func topic(in path: Range<Int>, _ span: RawSpan) -> Range<Int>? {
-    HTTPPath.rest(of: path, in: span, after: "/v1/streams/")
+    HTTPPath.rest(of: path, in: span, after: "/v1/streams/") ?? HTTPPath.rest(of: path, in: span, after: "/v1/stream/")
   }
 }
