@@ -71,6 +71,8 @@ class NodeTests(unittest.TestCase):
             subscriber = PresenceSubscriber(node, "room/1")
             until(lambda: subscriber.states == 1, what="the initial list")
             ann = SSEStream(node.port, {"topic": "x", "enter": ["room/1", "room/2"], "member": "ann", "memberData": '{"seat":4}'}).wait_for_start()
+            # Only a WebSocket is told when it has entered. The first member of an event loop waits for an entry in the shard's log.
+            until(lambda: ids(node, "room/1") == ids(node, "room/2") == ["ann"], what="the member of the stream")
             bob = Socket(node.port)
             bob.send_operation(op="presence", ref=1, topic="room/1", member={"id": "bob"}, events=True)
             self.assertEqual(bob.wait_for_operation("entered"), {"op": "entered", "ref": 1, "topic": "room/1", "member": "bob"})
