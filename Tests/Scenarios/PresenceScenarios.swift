@@ -87,6 +87,22 @@ struct PresenceScenarios {
     }
   }
 
+  @Test("Nobody sees a member leave while shards split, and a later change arrives")
+  func presenceAcrossSplits() {
+    scenario(with: { $0.shards = 1 }) { cluster in
+      let rooms = (0..<8).map { "r/\($0)" }
+      try cluster.enter("ann", rooms, at: cluster.edges[0])
+      let watchers = try rooms.map { try cluster.watch($0, at: cluster.edges[1], until: ["ann"]) }
+      try cluster.splitIntoEight()
+      try cluster.enter("bob", rooms, at: cluster.edges[0])
+      try cluster.wait(.seconds(12))
+      for presence in try watchers.map({ try $0.presence() }) {
+        #expect(presence.members == ["ann", "bob"] && presence.left == [])
+        #expect(Set(presence.joined).count == presence.joined.count)
+      }
+    }
+  }
+
   @Test("A member that stays connected never leaves while one broker after the other is killed")
   func presenceThroughRestarts() {
     scenario(with: { $0.shards = 4 }) { cluster in

@@ -57,6 +57,26 @@ struct PusherScenarios {
     }
   }
 
+  @Test("Splits announce nothing, and lose no event")
+  func membersAcrossSplits() {
+    scenario(with: oneShard) { cluster in
+      let clients = (1...3).map(SimulatedPusherClient.init)
+      for (client, edge) in zip(clients, cluster.edges) {
+        client.connect(to: edge, cluster)
+        try cluster.wait(until: "it has subscribed") { client.members != nil }
+      }
+      var sent = 0
+      try cluster.splitIntoEight {
+        if sent == 0 { clients[2].connect(to: cluster.edges[1], cluster) }
+        clients[1].whisper(cluster)
+        sent += 1
+        try cluster.wait(.milliseconds(200))
+      }
+      try cluster.wait(.seconds(7))
+      #expect(clients[0].changes == ["+u2", "+u3"] && clients[0].events.count == sent)
+    }
+  }
+
   @Test("A client that answers no ping is disconnected, and is no longer a member")
   func silentMember() {
     scenario(with: oneShard) { cluster in

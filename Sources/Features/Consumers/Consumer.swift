@@ -69,6 +69,12 @@ extension ConsumerOperation: FeatureValue {
     .delete(name: ""),
   ]
 
+  public var home: RequestHome? {
+    switch self {
+    case .show(let name), .open(let name, _, _), .acknowledge(let name, _, _), .delete(let name): .name(Bytes(name))
+    }
+  }
+
   public var effect: FeatureEffect {
     switch self {
     case .show: .reads

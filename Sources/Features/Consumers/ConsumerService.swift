@@ -25,7 +25,7 @@ public final class ConsumerService {
   init(_ edge: EdgeContext) { self.edge = edge }
 
   /// A consumer is stored in the shard that its name selects, whatever topics it reads.
-  fileprivate func shard(of name: String) -> ShardID { edge.settings.shardMap.shard(storing: Bytes(name)) }
+  fileprivate func shard(of name: String) -> ShardID { edge.shardMap.shard(storing: Bytes(name)) }
 
   /// Sends a request about the consumer with this stored name. The caller has checked that the client may use it.
   public func request(
@@ -43,7 +43,9 @@ public final class ConsumerService {
   }
 
   public func isFromThisCluster(_ cursor: Cursor) -> Bool {
-    cursor.cluster == edge.settings.cluster && cursor.positions.allSatisfy { $0.shard.index < edge.settings.shardCount }
+    // Another edge may have learned of a split first.
+    let count = max(edge.shardMap.count, edge.clusterSettings.plannedMap.count)
+    return cursor.cluster == edge.settings.cluster && cursor.positions.allSatisfy { $0.shard.index < count }
   }
 
   /// Finds the client's own consumer with this name, or creates it from the query.

@@ -8,7 +8,7 @@ public struct ConsumerTable: RowTable {
 
   public static let feature = FeatureTag.consumers
   /// The maximum number of consumers per shard, and the maximum of their total size.
-  public static let maximumCount = 10_000
+  public static let maximumCount = 160_000
   public static let maximumBytes = 64 << 20
 
   public var rows = Rows<Consumer>()
@@ -37,6 +37,8 @@ public struct ConsumerTable: RowTable {
     case .delete(let name): return rows.remove(name).map { .success($0) } ?? .failure(.noSuchConsumer)
     }
   }
+
+  public mutating func keep(_ half: ShardHalf) { rows.keep { half.has(name: Bytes($0.name)) } }
 
   func find(_ name: String) -> Result<Consumer, ShardError> {
     rows[name].map { .success($0) } ?? .failure(.noSuchConsumer)

@@ -65,6 +65,8 @@ public enum ListOperation<Row: ListedRow>: FeatureValue {
     [.change(.blank), .page(after: Bytes(), search: Bytes(), limit: 0), .follow(.blank)]
   }
 
+  public var home: RequestHome? { .sameShard }
+
   public func coded(by c: Coder) -> Self {
     switch self {
     case .change(let change): c.kind(0, .change(c.value(change)))

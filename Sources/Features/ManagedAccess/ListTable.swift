@@ -57,6 +57,8 @@ public struct ListTable<Row: ListedRow>: FeatureTable {
     version = ListVersion(number: version.number &+ 1, offset: offset)
   }
 
+  public mutating func keep(_ half: ShardHalf) { if half.shard != ListLimits.shard { self = Self() } }
+
   // MARK: Reading
 
   func changes(after known: ListVersion) -> ListAnswer<Row> {

@@ -18,8 +18,10 @@ public final class PresenceFeature: ShardFeature {
 
   public init() {}
 
+  public var memory: Int { table.quota.usedMemory }
+
   public func handle(_ operation: PresenceOperation, from requester: Requester, _ shard: ShardContext<NoTable>) {
-    table.quota.memory = shard.memory.presence
+    table.quota.memory = shard.memory.limit(.presence, for: Self.tag)
     shard.reply(to: requester, answer(operation, from: requester.identity))
     if requester.identity.map(shard.contact) == .ready { pushStates(shard) }
   }

@@ -11,13 +11,13 @@ public enum PresenceLimits {
   public static let dataBytes = 1024
   /// Members on one topic, and in one shard.
   public static let topicMembers = 10_000
-  public static let shardMembers = 100_000
+  public static let shardMembers = 1_600_000
   /// Bytes of all names and data in one shard.
-  public static let shardBytes = 32 << 20
+  public static let shardBytes = 512 << 20
   /// Topics that one connection can enter, and topics that it can watch.
   public static let connectionTopics = 256
   /// Topics of one shard that one edge can watch.
-  public static let watchedTopics = 10_000
+  public static let watchedTopics = 160_000
   /// Members in one reply, and in one state that a client receives.
   public static let listed = 1000
   /// Topics in one reply.

@@ -32,8 +32,7 @@ public struct PresenceEntry: Sendable, Hashable {
   /// A new member counts towards the quota of this owner.
   var owner = Owner.implicit
 
-  /// No topic contains a zero.
-  var key: Bytes { Bytes(joining: [topic.bytes, Bytes("\0"), id]) }
+  var key: Bytes { topic.key(ofMember: id) }
 }
 
 /// What the clients of an edge hold.
@@ -53,6 +52,8 @@ public enum PresenceRow: ReportedRow, Hashable {
   public var kind: UInt32 { member == nil ? 1 : 0 }
   public var byteCount: Int { key.count + (member?.data.count ?? 0) }
   var member: PresenceEntry? { if case .member(let entry) = self { entry } else { nil } }
+
+  public func belongs(to half: ShardHalf) -> Bool { half.has(topic: member?.topic.bytes ?? key) }
 }
 
 /// Requests the members that are present on some topics.

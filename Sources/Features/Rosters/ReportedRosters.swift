@@ -30,8 +30,7 @@ struct ReportedRosters {
     guard case .settled = event else { return }
     isComplete = true
     // These have gone together with the previous leader, or while there was none.
-    let gone = announced.byTopic.values.joined().map(\.value).filter { rows[$0.entry] == nil }
-    for row in gone.sorted(by: { $0.precedes($1) }) { markChanged(row.entry) }
+    for row in announced.all where rows[row.entry] == nil { markChanged(row.entry) }
   }
 
   private mutating func merge(_ entry: RosterEntry, _ announced: RosterRows) {
@@ -67,13 +66,14 @@ struct ReportedRosters {
 
   // MARK: Questions
 
-  func contains(_ member: Bytes, in topic: Topic) -> Bool { rows.byTopic[topic]?[member] != nil }
+  func contains(_ member: Bytes, in topic: Topic) -> Bool { rows[topic, member] != nil }
 
   /// Whether a list must wait for the rounds.
   func announcesPresence(in filter: Filter, announced: RosterRows) -> Bool {
     filter.hasWildcard
       || [rows, announced].contains { rows in
-        rows.byTopic[Topic(trusting: filter.bytes)]?.values.contains { $0.entry.announces == .presence } == true
+        rows.byTopic[Topic(trusting: filter.bytes)]?.values.contains { rows.all[$0].entry.announces == .presence }
+          == true
       }
   }
 
@@ -88,9 +88,9 @@ struct ReportedRosters {
   }
 
   func summary(of topic: Topic) -> RosterSummary? {
-    guard let rows = rows.byTopic[topic] else { return nil }
-    let subscribers = rows[Bytes()]?.count ?? 0
-    return RosterSummary(topic: topic, members: rows.count - min(subscribers, 1), subscribers: subscribers)
+    guard let count = rows.byTopic[topic]?.count else { return nil }
+    let subscribers = rows[topic, Bytes()]?.count ?? 0
+    return RosterSummary(topic: topic, members: count - min(subscribers, 1), subscribers: subscribers)
   }
 
   /// It goes backwards, because a removal moves the last row. So it can find a row twice, but misses none that stays.

@@ -46,8 +46,7 @@ public struct RosterEntry: Sendable {
   public var memory: Int { 1024 + 3 * byteCount }
 
   var byteCount: Int { RosterLimits.rowBytes + topic.bytes.count + key.count + value.count }
-  /// No topic contains a zero.
-  var name: Bytes { Bytes(joining: [topic.bytes, Bytes([0]), key]) }
+  var name: Bytes { topic.key(ofMember: key) }
 
   /// Many users can hold a row, so the first level of its topic pays for it. Members have a share of their own, because
   /// the other rows can come from clients that have proved nothing.

@@ -16,7 +16,7 @@ public final class RosterFeature: ShardFeature {
   private var reported = ReportedRosters()
   /// Questions that wait until the leader has heard from more edges.
   private var early: [(operation: RosterOperation, requester: Requester)] = []
-  /// Lists that wait until so many changes are announced.
+  /// Each list waits until the rounds have examined its `changeCount` changes.
   private var lists = Queue<(filter: Filter, requester: Requester, changeCount: Int)>()
   private var isProposing = false
   /// A round is known by its first change.

@@ -18,6 +18,7 @@ public struct ReportedEntry: ReportedRow {
   public var kind: UInt32 { 0 }
   public var byteCount: Int { entry.byteCount }
 
+  public func belongs(to half: ShardHalf) -> Bool { half.has(topic: entry.topic.bytes) }
   public func coded(by c: Coder) -> Self { Self(entry: c.value(entry)) }
 }
 
@@ -39,6 +40,7 @@ public enum RosterOperation: FeatureValue {
 
   /// `RosterService.enter` charges for the messages.
   public var effect: FeatureEffect { .reads }
+  public var home: RequestHome? { if case .published = self { .sameShard } else { nil } }
 
   public func coded(by c: Coder) -> Self {
     switch self {

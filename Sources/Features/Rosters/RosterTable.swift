@@ -4,22 +4,38 @@ public import ShardAPI
 
 /// Rows by their topics and keys.
 struct RosterRows {
-  private(set) var byTopic: [Topic: [Bytes: RosterRow]] = [:]
+  /// Their order depends only on the changes, so a snapshot need not sort them.
+  private(set) var all: [RosterRow] = []
+  /// Indices in `all`.
+  private(set) var byTopic: [Topic: [Bytes: Int]] = [:]
 
-  subscript(entry: RosterEntry) -> RosterRow? { byTopic[entry.topic]?[entry.key] }
-
-  var sorted: [RosterRow] { byTopic.values.flatMap(\.values).sorted { $0.precedes($1) } }
+  subscript(topic: Topic, key: Bytes) -> RosterRow? { byTopic[topic]?[key].map { all[$0] } }
+  subscript(entry: RosterEntry) -> RosterRow? { self[entry.topic, entry.key] }
 
   /// In no particular order.
   func matching(_ filter: Filter) -> [RosterRow] {
-    guard filter.hasWildcard else { return Array(byTopic[Topic(trusting: filter.bytes), default: [:]].values) }
-    return byTopic.lazy.filter { $0.key.bytes.withUnsafeBytes(filter.matches) }.flatMap(\.value.values)
+    guard filter.hasWildcard else { return byTopic[Topic(trusting: filter.bytes), default: [:]].values.map { all[$0] } }
+    return byTopic.lazy.filter { $0.key.bytes.withUnsafeBytes(filter.matches) }.flatMap(\.value.values).map { all[$0] }
   }
 
   /// A count of 0 removes the row.
   mutating func set(_ row: RosterRow) {
-    byTopic[row.topic, default: [:]][row.key] = row.count > 0 ? row : nil
+    guard row.count > 0 else { return remove(row) }
+    if let index = byTopic[row.topic]?[row.key] {
+      all[index] = row
+    } else {
+      byTopic[row.topic, default: [:]][row.key] = all.count
+      all.append(row)
+    }
+  }
+
+  mutating func remove(_ row: RosterRow) {
+    guard let index = byTopic[row.topic]?.removeValue(forKey: row.key) else { return }
     if byTopic[row.topic]?.isEmpty == true { byTopic[row.topic] = nil }
+    let last = all.removeLast()
+    guard index < all.count else { return }
+    all[index] = last
+    byTopic[last.topic]?[last.key] = index
   }
 }
 
@@ -49,7 +65,7 @@ public struct RosterTable: FeatureTable {
   }
 
   public static let feature = FeatureTag.rosters
-  private static let maximumRows = 200_000
+  private static let maximumRows = 3_200_000
 
   private(set) var rows = RosterRows()
   private(set) var lastRound: [RosterChange] = []
@@ -76,11 +92,22 @@ public struct RosterTable: FeatureTable {
     return .success(())
   }
 
-  public mutating func limit(to memory: ShardMemory) { quota.memory = memory.presence }
+  public mutating func limit(to memory: ShardMemory) { quota.memory = memory.limit(.presence, for: Self.feature) }
+  public var memory: Int { quota.usedMemory }
+
+  /// Both halves publish their part of the last round again. The changes keep their keys, so nothing is stored twice.
+  public mutating func keep(_ half: ShardHalf) {
+    for row in rows.all where !half.has(topic: row.topic.bytes) {
+      quota.remove(row.amount, for: row.entry.owner)
+      rows.remove(row)
+    }
+    lastRound.removeAll { !half.has(topic: $0.topic) }
+  }
 
   public func snapshot() -> (count: Int, item: (Int) -> Item) {
-    let items = rows.sorted.map(Item.row) + lastRound.map(Item.change)
-    return (items.count, { items[$0] })
+    let rows = rows.all
+    let changes = lastRound
+    return (rows.count + changes.count, { $0 < rows.count ? .row(rows[$0]) : .change(changes[$0 - rows.count]) })
   }
 
   public mutating func restore(_ item: Item) -> Bool {

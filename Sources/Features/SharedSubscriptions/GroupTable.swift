@@ -86,6 +86,9 @@ public struct GroupTable: RowTable {
     return .success(())
   }
 
+  /// Both halves can keep a group. Each finds only its own messages in the shared history, and passes over the others.
+  public mutating func keep(_ half: ShardHalf) { rows.keep { half.overlaps($0.group.filter) } }
+
   public mutating func restore(_ progress: GroupProgress) -> Bool {
     count < GroupLimits.perShard && progress.isValid && rows.restore(progress)
   }

@@ -93,6 +93,15 @@ public struct StreamTable: TopicTable {
     }
   }
 
+  public mutating func keep(_ half: ShardHalf) {
+    for topic in rows.topics(outside: half) {
+      topic.withUnsafeBytes { topic in
+        addStreams(-1, of: rows[topic]?.creator)
+        remove(topic)
+      }
+    }
+  }
+
   private mutating func remove(_ topic: UnsafeRawBufferPointer) {
     producerCount -= rows.remove(topic)?.furtherProducers ?? 0
   }

@@ -22,6 +22,11 @@ public enum CountedSubscription: ReportedRow {
   public var byteCount: Int { key.count }
   public var kind: UInt32 { if case .pattern = self { 1 } else { 0 } }
 
+  /// Every shard has all patterns.
+  public func belongs(to half: ShardHalf) -> Bool {
+    if case .channel(let topic) = self { half.has(topic: topic.bytes) } else { true }
+  }
+
   var filter: Filter {
     switch self {
     case .channel(let topic): Filter(topic)

@@ -163,6 +163,8 @@ extension WebhookOperation: FeatureValue {
     .save(name: "", revision: 0, term: 0, .blank),
   ]
 
+  public var home: RequestHome? { .sameShard }
+
   public func coded(by c: Coder) -> Self {
     switch self {
     case .list: c.kind(0, .list)

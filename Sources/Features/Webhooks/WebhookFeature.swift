@@ -42,6 +42,8 @@ public final class WebhookFeature: ShardFeature {
   public func handle(_ event: ShardEvent, _ shard: ShardContext<WebhookTable>) {
     switch event {
     case .leads: assign(shard.table.all, shard)
+    // It leads again at once. New runners would repeat the posts since the last save.
+    case .steppedDown(.split): break
     case .steppedDown: assign([], shard)
     case .tick, .applied, .turnEnded, .maintenance: break
     }

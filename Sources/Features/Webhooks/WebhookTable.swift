@@ -37,6 +37,8 @@ public struct WebhookTable: RowTable {
     }
   }
 
+  public mutating func keep(_ half: ShardHalf) { rows.keep { _ in half.shard == Webhook.shard } }
+
   func find(_ name: String) -> Result<WebhookAnswer, ShardError> {
     rows[name].map { .success(WebhookAnswer(webhooks: [$0])) } ?? .failure(.noSuchWebhook)
   }

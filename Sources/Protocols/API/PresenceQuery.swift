@@ -87,30 +87,28 @@ enum PresenceQuery {
     try request.parameters { parameters.apply($0, $1) }
     if let problem = parameters.problem { throw problem }
     let client = request.client
-    let shardMap = request.edge.settings.shardMap
     for filter in parameters.filters where !client.allows(.subscribe, filter.bytes) {
       throw client.accessProblem("You may not subscribe to '\(filter)' or see its members.", topic: filter.bytes)
     }
-    let shards = shardMap.shards(of: parameters.filters)
-    var all = PresenceList(topics: [], count: 0)
-    var remaining = shards.count
-    for shard in shards {
+    request.edge.gather { map in
+      map.shards(of: parameters.filters)
+    } asking: { (shard, reply: @escaping (Result<PresenceAnswer, ShardError>) -> Void) in
       let query = PresenceListRequest(
-        filters: shardMap.filters(parameters.filters, in: shard), limit: parameters.limit, after: parameters.after,
-        wantsCountOnly: parameters.wantsCountOnly)
-      client.ask(shard, .presence(.query(query))) { (result: Result<PresenceReply.Answer, ShardError>) in
-        switch result {
-        case .failure(let error): request.respond(Problem(error))
-        case .success(.reported): request.respond(Problem(.unknownOutcome))
-        case .success(.list(let list)):
-          all.topics += list.topics
-          all.count += list.count
-          all.isTruncated = all.isTruncated || list.isTruncated
-          all.isPartial = all.isPartial || list.isPartial
-          remaining -= 1
-          if remaining == 0 { respond(with: all, parameters, request) }
+        filters: request.edge.shardMap.filters(parameters.filters, in: shard), limit: parameters.limit,
+        after: parameters.after, wantsCountOnly: parameters.wantsCountOnly)
+      client.ask(shard, .presence(.query(query)), then: reply)
+    } then: { results in
+      var all = PresenceList(topics: [], count: 0)
+      for (_, result) in results {
+        guard case .success(.list(let list)) = result else {
+          return request.respond(Problem(result.refusal ?? .unknownOutcome))
         }
+        all.topics += list.topics
+        all.count += list.count
+        all.isTruncated = all.isTruncated || list.isTruncated
+        all.isPartial = all.isPartial || list.isPartial
       }
+      respond(with: all, parameters, request)
     }
   }
 

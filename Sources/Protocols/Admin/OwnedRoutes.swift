@@ -51,16 +51,20 @@ enum OwnedRoutes {
     _ operation: OwnedOperation, limit: Int, _ request: Request,
     _ write: @escaping (OwnedPage, inout JSONBuilder) -> Void
   ) {
-    var page = OwnedPage()
-    var remaining = request.edge.settings.shardCount
-    let merge = request.onSuccess { (reply: ShardReply) throws(Problem) in
-      guard case .owned(let reply) = reply else { throw Problem(.unknownOutcome) }
-      page.merge(try reply.result.mapError { Problem($0) }.get(), limit: limit)
-      remaining -= 1
-      if remaining == 0 { request.respond(json: { write(page, &$0) }) }
-    }
-    for shard in 0..<request.edge.settings.shardCount {
-      request.client.ask(ShardID(shard), .owned(operation), then: merge)
+    request.edge.gather(from: \.all) { (shard, reply: @escaping (Result<OwnedPage, ShardError>) -> Void) in
+      let answered = request.onSuccess { (answer: ShardReply) throws(Problem) in
+        guard case .owned(let answer) = answer else { throw Problem(.unknownOutcome) }
+        reply(answer.result)
+      }
+      request.client.ask(shard, .owned(operation), then: answered)
+    } then: { results in
+      var page = OwnedPage()
+      for (_, result) in results {
+        do throws(ShardError) { page.merge(try result.get(), limit: limit) } catch {
+          return request.respond(Problem(error))
+        }
+      }
+      request.respond(json: { write(page, &$0) })
     }
   }
 }

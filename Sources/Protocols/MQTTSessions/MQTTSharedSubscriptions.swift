@@ -130,16 +130,16 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
   }
 
   /// Combines saved messages into one claim for each group and shard.
-  public static func claims(of holdings: [Delivery]) -> [(group: SharedGroup, shardIndex: Int, offsets: [Offset])] {
-    var claims: [(group: SharedGroup, shardIndex: Int, offsets: [Offset])] = []
+  public static func claims(of holdings: [Delivery]) -> [(group: SharedGroup, messages: [SharedGroup.Message])] {
+    var claims: [(group: SharedGroup, messages: [SharedGroup.Message])] = []
     for holding in holdings {
       if let index = claims.firstIndex(where: {
-        $0.group === holding.group && $0.shardIndex == holding.message.shardIndex
-          && $0.offsets.count < GroupLimits.offsets
+        $0.group === holding.group && $0.group.shard(of: $0.messages[0]) == $0.group.shard(of: holding.message)
+          && $0.messages.count < GroupLimits.offsets
       }) {
-        claims[index].offsets.append(holding.message.offset)
+        claims[index].messages.append(holding.message)
       } else {
-        claims.append((holding.group, holding.message.shardIndex, [holding.message.offset]))
+        claims.append((holding.group, [holding.message]))
       }
     }
     return claims

@@ -107,9 +107,11 @@ extension RecordView {
   /// Clients of other protocols can publish any type. They must not invent members, or errors that disconnect pages.
   var isForged: Bool { ChannelEvent.isReserved(type) && !isFromRoster }
 
-  /// Nil unless this is the event of a client.
+  /// Nil unless this is the event of a client. Only Pusher and MQTT set `publisher`, and a client of MQTT can choose
+  /// all properties.
   var pusherSender: (socket: Bytes, member: Bytes?)? {
     guard publisher != 0, flags.contains(.text), type.starts(with: "client-".utf8) else { return nil }
+    guard MessageProperties.areIn(self), self.properties[1] == MessageProperties.noQoS else { return nil }
     let properties = MessageProperties(self)
     return properties[ChannelEvent.senderProperty].map { ($0, properties[ChannelEvent.memberProperty]) }
   }

@@ -8,8 +8,11 @@ import http.server
 import json
 import time
 
+import paho.mqtt.client
 import paho.mqtt.publish
 import pytest
+from paho.mqtt.packettypes import PacketTypes
+from paho.mqtt.properties import Properties
 
 from harness.clients import running
 from harness.cluster import Cluster
@@ -238,6 +241,17 @@ def test_forged_events(node):
         assert json.loads(ann.expect(ADDED)["data"])["user_id"] == "bob"
         until(lambda: len(posted("member_added")) >= 2)
         assert [event["user_id"] for event in posted("member_added")] == ["ann", "bob"]
+
+
+def test_forged_sender(node):
+    """A client of MQTT cannot send an event in the name of a member"""
+    ann = Page(node)
+    ann.join("presence-sender", {"user_id": "ann"})
+    properties = Properties(PacketTypes.PUBLISH)
+    properties.UserProperty = [("tidings-event", "client-wave"), ("pusher-socket", "1.2"), ("pusher-member", "bob")]
+    message = {"topic": "shop/presence/sender", "payload": "hello", "qos": 1, "properties": properties}
+    paho.mqtt.publish.multiple([message], "127.0.0.1", node.mqtt, protocol=paho.mqtt.client.MQTTv5)
+    assert "user_id" not in ann.expect("client-wave")
 
 
 def test_rotation(tmp_path):

@@ -24,7 +24,7 @@ public struct InspectedPage<Item> {
 /// Asks the shards about their contents, for one event loop. It checks no grants.
 public final class Inspector {
   private unowned(unsafe) let edge: EdgeContext
-  private var pending: [Ticket: (InspectionAnswer?) -> Void] = [:]
+  private var pending: [Ticket: (Result<InspectionAnswer, ShardError>) -> Void] = [:]
   private var lastRequest: UInt32 = 0
   /// Each list and each round has at most one step here.
   private var steps = Queue<() -> Void>()
@@ -43,8 +43,9 @@ public final class Inspector {
   public func listTopics(
     _ query: TopicQuery, for client: SlotKey, then: @escaping (InspectedPage<TopicRow>, TopicSummary) -> Void
   ) {
-    var listing = TopicListing(query: query, client: client, began: edge.now, then: then)
-    askAll(shards(of: query.filters), { _ in .countSteps(query) }) { [self] answers in
+    var listing = TopicListing(
+      query: query, client: client, began: edge.now, shardCount: edge.shardMap.count, then: then)
+    askAll({ $0.shards(of: query.filters) }, { _ in .countSteps(query) }) { [self] answers in
       for (shard, answer) in answers {
         guard case .steps(let count)? = answer else {
           listing.missing.append(shard)
@@ -60,6 +61,7 @@ public final class Inspector {
     var query: TopicQuery
     let client: SlotKey
     let began: Instant
+    let shardCount: Int
     let then: (InspectedPage<TopicRow>, TopicSummary) -> Void
     var remaining: [(shard: ShardID, steps: Range<Int>)] = []
     var page = TopicPage()
@@ -68,6 +70,12 @@ public final class Inspector {
 
   private func continueListing(_ listing: TopicListing) {
     guard edge.client(listing.client) != nil else { return }
+    // A split moves topics to other shards and steps, so they would be missed or counted twice.
+    guard edge.shardMap.count == listing.shardCount else {
+      var query = listing.query
+      query.bound = nil
+      return listTopics(query, for: listing.client, then: listing.then)
+    }
     guard let (shard, steps) = listing.remaining.last else {
       let rows = Array(listing.page.rows.prefix(listing.query.limit))
       let hasNext = listing.query.order == .name && listing.page.rows.count > rows.count
@@ -79,7 +87,7 @@ public final class Inspector {
       ask(shard, .topics(listing.query, step: steps.lowerBound, of: steps.upperBound)) { [self] answer in
         var listing = listing
         listing.remaining.removeLast()
-        if case .topics(let page)? = answer {
+        if case .success(.topics(let page)) = answer {
           listing.page.merge(page, listing.query)
           listing.query.bound = listing.page.bound(of: listing.query)
           if steps.count > 1 { listing.remaining.append((shard, steps.dropFirst())) }
@@ -97,7 +105,7 @@ public final class Inspector {
   // MARK: Consumers and groups
 
   public func listConsumers(_ query: LagQuery, then: @escaping (InspectedPage<MeasuredConsumer>) -> Void) {
-    askAll(allShards, { _ in .consumers(query) }) { [self] answers in
+    askAll(\.all, { _ in .consumers(query) }) { [self] answers in
       var merged = OwnedPage()
       var page = InspectedPage<MeasuredConsumer>()
       for (shard, answer) in answers {
@@ -115,7 +123,7 @@ public final class Inspector {
   }
 
   public func listGroups(_ query: LagQuery, then: @escaping (InspectedPage<MeasuredGroup>) -> Void) {
-    askAll(allShards, { _ in .groups(query) }) { [self] answers in
+    askAll(\.all, { _ in .groups(query) }) { [self] answers in
       var groups = [GroupName: MeasuredGroup]()
       var page = InspectedPage<MeasuredGroup>()
       for (shard, answer) in answers {
@@ -128,7 +136,7 @@ public final class Inspector {
       let all = query.sorted(groups.values).filter { query.after.precedes($0.key(in: query)) }
       page.items = Array(all.prefix(query.limit))
       for index in page.items.indices
-      where shards(of: [page.items[index].name.filter]).contains(where: page.missing.contains) {
+      where edge.shardMap.shards(of: page.items[index].name.filter).contains(where: page.missing.contains) {
         page.items[index].lag = nil
       }
       if all.count > query.limit, !query.isByLag { page.next = page.items.last?.key(in: query) }
@@ -161,12 +169,14 @@ public final class Inspector {
 
   /// The messages after a cursor that match up to `Consumer.maximumFilters` filters. Nil if a shard has not answered.
   public func lag(of filters: [Filter], after cursor: Cursor, then: @escaping (Lag?) -> Void) {
-    addLags(of: shards(of: filters), { .lag(filters, after: min(cursor[$0], .largestAssigned)) }, then: then)
+    addLags(of: filters, then: then) { [self] shard in
+      .lag(filters, after: min(edge.shardMap.offset(of: shard, in: cursor), .largestAssigned))
+    }
   }
 
   fileprivate func measure(_ consumer: Consumer, then: @escaping (Lag?) -> Void) {
     lag(of: consumer.filters, after: consumer.cursor) { [self] lag in
-      let shard = edge.settings.shardMap.shard(storing: Bytes(consumer.name))
+      let shard = edge.shardMap.shard(storing: Bytes(consumer.name))
       // If the report is lost, the next round repeats it.
       if let lag { ask(shard, .report(consumer: consumer.name, lag)) { _ in } }
       then(lag)
@@ -174,12 +184,13 @@ public final class Inspector {
   }
 
   fileprivate func measure(_ group: GroupName, then: @escaping (Lag?) -> Void) {
-    addLags(of: shards(of: [group.filter]), { _ in .lagOfGroup(group) }, then: then)
+    addLags(of: [group.filter], then: then) { _ in .lagOfGroup(group) }
   }
 
-  private func addLags(of shards: [ShardID], _ request: (ShardID) -> InspectionRequest, then: @escaping (Lag?) -> Void)
-  {
-    askAll(shards, request) { [self] answers in
+  private func addLags(
+    of filters: [Filter], then: @escaping (Lag?) -> Void, asking request: @escaping (ShardID) -> InspectionRequest
+  ) {
+    askAll({ $0.shards(of: filters) }, request) { [self] answers in
       var sum = Lag(measured: edge.wallTime)
       for (_, answer) in answers {
         guard case .lag(let lag)? = answer else { return then(nil) }
@@ -194,8 +205,8 @@ public final class Inspector {
     afterPause { [self] in
       ask(shard, .next) { [self] answer in
         switch answer {
-        case .consumer(let consumer)?: measure(consumer) { [self] _ in continueRound(of: shard) }
-        case .group(let name)?: ask(shard, .lagOfGroup(name)) { [self] _ in continueRound(of: shard) }
+        case .success(.consumer(let consumer)): measure(consumer) { [self] _ in continueRound(of: shard) }
+        case .success(.group(let name)): ask(shard, .lagOfGroup(name)) { [self] _ in continueRound(of: shard) }
         default: break
         }
       }
@@ -204,35 +215,30 @@ public final class Inspector {
 
   // MARK: Requests
 
-  private var allShards: [ShardID] { (0..<edge.settings.shardCount).map { ShardID($0) } }
-
-  private func shards(of filters: [Filter]) -> [ShardID] { edge.settings.shardMap.shards(of: filters) }
-
-  /// The answer is nil if the shard has refused the request, or has not answered in time.
-  private func ask(_ shard: ShardID, _ request: InspectionRequest, then: @escaping (InspectionAnswer?) -> Void) {
+  private func ask(
+    _ shard: ShardID, _ request: InspectionRequest, then: @escaping (Result<InspectionAnswer, ShardError>) -> Void
+  ) {
     lastRequest &+= 1
     let ticket = Ticket(.feature(.inspection), lastRequest)
     pending[ticket] = then
     edge.ask(shard, ticket, .feature(FeatureRequest(request, .forClient)))
   }
 
+  /// An answer is nil if the shard has refused the request, or has not answered in time.
   private func askAll(
-    _ shards: [ShardID], _ request: (ShardID) -> InspectionRequest,
+    _ shards: @escaping (ShardMap) -> [ShardID], _ request: @escaping (ShardID) -> InspectionRequest,
     then: @escaping ([(ShardID, InspectionAnswer?)]) -> Void
   ) {
-    guard !shards.isEmpty else { return then([]) }
-    var answers: [(ShardID, InspectionAnswer?)] = []
-    for shard in shards {
-      ask(shard, request(shard)) { answer in
-        answers.append((shard, answer))
-        if answers.count == shards.count { then(answers.sorted { $0.0 < $1.0 }) }
-      }
+    edge.gather(from: shards) { [self] shard, reply in
+      ask(shard, request(shard), then: reply)
+    } then: { results in
+      then(results.map { ($0.shard, try? $0.result.get()) })
     }
   }
 
   private func receive(_ reply: ShardReply) -> Bool {
     if let answer = FeatureAnswer<InspectionAnswer>(reply) {
-      pending.removeValue(forKey: answer.ticket)?(try? answer.result.get())
+      pending.removeValue(forKey: answer.ticket)?(answer.result)
       return true
     }
     guard case .roundIsDue? = reply.pushed(as: InspectionAnswer.self)?.value, case .feature(let push) = reply else {

@@ -76,18 +76,19 @@ final class PresenceRegistry {
   /// Connections that must receive a full list.
   var connectionsToUpdate: [SlotKey] = []
 
-  private let shardMap: ShardMap
+  private unowned(unsafe) let edge: EdgeContext
 
   init(_ registry: Registry) {
-    shardMap = registry.edge.settings.shardMap
+    edge = registry.edge
     // A client that watches a topic again and again makes the leader send all its members each time.
     reporters = Reporters(in: registry, spacing: Self.timerInterval, operation: PresenceOperation.report)
-    watchQuotas = Array(repeating: Quota(count: PresenceLimits.watchedTopics), count: shardMap.count)
+    watchQuotas = Array(repeating: Quota(count: PresenceLimits.watchedTopics), count: edge.shardMap.count)
+    registry.shardSplit.append { [unowned self] in moveWatches(from: $0, to: $1) }
   }
 
   var isActive: Bool { !deadlines.isEmpty || !connectionsToUpdate.isEmpty }
 
-  private func shard(of topic: Topic) -> ShardID { shardMap.shard(of: topic.bytes) }
+  private func shard(of topic: Topic) -> ShardID { edge.shard(of: topic.bytes) }
 
   // MARK: Members
 
@@ -176,6 +177,14 @@ final class PresenceRegistry {
     watchQuotas[shard(of: topic).index].remove(Quota.Amount(count: 1), for: owner)
     reporters[shard(of: topic)].remove(.watch(topic))
     mirror.unwatch(topic)
+  }
+
+  private func moveWatches(from parent: ShardID, to child: ShardID) {
+    watchQuotas.append(Quota(count: PresenceLimits.watchedTopics))
+    for (topic, owner) in firstWatchers where shard(of: topic) == child {
+      watchQuotas[parent.index].remove(Quota.Amount(count: 1), for: owner)
+      watchQuotas[child.index].add(Quota.Amount(count: 1), for: owner)
+    }
   }
 
   /// Whether this reactor can watch the topic without exceeding the owner's quota.

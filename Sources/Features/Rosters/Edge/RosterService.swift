@@ -67,14 +67,21 @@ public final class RosterService {
 
   /// Calls `then`, possibly at once, when lists on all nodes contain the entries that this event loop has in the topic.
   public func confirm(_ topic: Topic, _ client: Client, then: @escaping (Problem?) -> Void) {
-    confirm(edge.shard(of: topic.bytes), until: edge.now + Self.patience, client, then)
+    confirm(Filter(topic), until: edge.now + Self.patience, client, then)
   }
 
-  private func confirm(_ shard: ShardID, until end: Instant, _ client: Client, _ then: @escaping (Problem?) -> Void) {
+  /// Nil if the topics are in several shards.
+  private func shard(of filter: Filter) -> ShardID? {
+    let shards = edge.shardMap.shards(of: filter)
+    return shards.count == 1 ? shards[0] : nil
+  }
+
+  private func confirm(_ filter: Filter, until end: Instant, _ client: Client, _ then: @escaping (Problem?) -> Void) {
+    guard let shard = shard(of: filter) else { return then(Self.divided) }
     let isWaiting = reporters.awaitConfirmation(from: shard) { [self] error in
       guard !client.isClosed else { return }
       guard let error else { return then(nil) }
-      if edge.now < end { confirm(shard, until: end, client, then) } else { then(Problem(error)) }
+      if edge.now < end { confirm(filter, until: end, client, then) } else { then(Problem(error)) }
     }
     if !isWaiting { then(nil) }
   }
@@ -86,23 +93,25 @@ public final class RosterService {
   public func start(
     in topic: Topic, as member: Bytes?, _ client: Client, then: @escaping (Result<Roster, Problem>) -> Void
   ) {
-    askForList(edge.shard(of: topic.bytes), .start(topic, member: member ?? Bytes()), client, then)
+    askForList(Filter(topic), .start(topic, member: member ?? Bytes()), client, then)
   }
 
   /// The list contains what this event loop has entered before.
   public func list(_ filter: Filter, _ client: Client, then: @escaping (Result<Roster, Problem>) -> Void) {
-    let shards = Array(edge.settings.shardMap.shards(of: filter))
-    guard shards.count == 1 else { return then(.failure(Problem(.conflict, "These topics are in several shards."))) }
-    askForList(shards[0], .list(filter), client, then)
+    askForList(filter, .list(filter), client, then)
   }
 
   private func askForList(
-    _ shard: ShardID, _ operation: RosterOperation, _ client: Client,
+    _ filter: Filter, _ operation: RosterOperation, _ client: Client,
     _ then: @escaping (Result<Roster, Problem>) -> Void
   ) {
-    confirm(shard, until: edge.now + Self.patience, client) { [self] problem in
+    confirm(filter, until: edge.now + Self.patience, client) { [self] problem in
       if let problem { return then(.failure(problem)) }
-      ask(shard, operation, client) { result in
+      guard let shard = shard(of: filter) else { return then(.failure(Self.divided)) }
+      ask(shard, operation, client) { [self] result in
+        if case .failure(let problem) = result, problem.cause == .split {
+          return askForList(filter, operation, client, then)
+        }
         then(
           result.flatMap {
             if case .roster(let roster) = $0 { .success(roster) } else { .failure(Problem(.unknownOutcome)) }
@@ -113,9 +122,9 @@ public final class RosterService {
 
   public func summarize(_ topics: [Topic], _ client: Client, then: @escaping (Result<[RosterSummary], Problem>) -> Void)
   {
-    let shards = Set(topics.map { edge.shard(of: $0.bytes) }).sorted()
+    let shards = { (map: ShardMap) in Set(topics.map { map.shard(of: $0.bytes) }).sorted() }
     let search = Search(in: shards, asking: { _ in .summarize(topics) }, convert: { $0 })
-    advance(search, from: nil, client, then)
+    begin(search, client, then)
   }
 
   /// Finds the topics with subscribers. Clients choose how many there are, so this takes steps, and `convert` runs in them.
@@ -123,8 +132,14 @@ public final class RosterService {
     prefix: Bytes, _ client: Client, convert: @escaping (RosterSummary) -> Item?,
     then: @escaping (Result<[Item], Problem>) -> Void
   ) {
-    let shards = (0..<edge.settings.shardCount).map { ShardID($0) }
-    let search = Search(in: shards, asking: { .search(prefix: prefix, from: $0) }, convert: convert)
+    let search = Search(in: \.all, asking: { .search(prefix: prefix, from: $0) }, convert: convert)
+    begin(search, client, then)
+  }
+
+  private func begin<Item>(
+    _ search: Search<Item>, _ client: Client, _ then: @escaping (Result<[Item], Problem>) -> Void
+  ) {
+    search.shards = search.select(edge.shardMap)
     advance(search, from: nil, client, then)
   }
 
@@ -135,7 +150,9 @@ public final class RosterService {
   ) {
     guard search.byteCount <= RosterLimits.answerBytes else { return then(.failure(Self.tooLarge)) }
     guard let shard = search.shards.last else { return then(.success(search.items)) }
-    ask(shard, search.operation(place), client) { [self] result in
+    ask(shard, search.operation(place), client) { [self, shardCount = edge.shardMap.count] result in
+      // A split moves rows to another shard, and changes the order of the others.
+      guard edge.shardMap.count == shardCount else { return begin(search, client, then) }
       switch result {
       case .success(.summaries(let summaries, let next)):
         search.add(summaries)
@@ -156,6 +173,8 @@ public final class RosterService {
     }
   }
 
+  private static var divided: Problem { Problem(.conflict, "These topics are in several shards.") }
+
   private static var tooLarge: Problem {
     Problem(.contentTooLarge, "The list would have more than \(RosterLimits.answerBytes) bytes.")
   }
@@ -163,8 +182,9 @@ public final class RosterService {
 
 /// Collects the summaries of several answers, each topic once.
 private final class Search<Item> {
+  let select: (ShardMap) -> [ShardID]
   /// Those that have more to say.
-  var shards: [ShardID]
+  var shards: [ShardID] = []
   let operation: (RosterPlace?) -> RosterOperation
   private(set) var items: [Item] = []
   private(set) var byteCount = 0
@@ -172,10 +192,10 @@ private final class Search<Item> {
   private var found: Set<Topic> = []
 
   init(
-    in shards: [ShardID], asking operation: @escaping (RosterPlace?) -> RosterOperation,
+    in select: @escaping (ShardMap) -> [ShardID], asking operation: @escaping (RosterPlace?) -> RosterOperation,
     convert: @escaping (RosterSummary) -> Item?
   ) {
-    self.shards = shards
+    self.select = select
     self.operation = operation
     self.convert = convert
   }

@@ -11,6 +11,7 @@ public struct GroupPlugin: Plugin {
     registry.requests.append(Registry.Batch(isDue: { !service.scheduled.isEmpty }, flush: service.flush))
     registry.receive[.groups] = service.receive
     registry.leaders.services.append(service)
+    registry.shardSplit.append(service.split)
     registry.everySecond.append(service.runMaintenance)
   }
 }
@@ -67,7 +68,7 @@ public final class GroupService: AttachedService {
 
   init(_ edge: EdgeContext) {
     self.edge = edge
-    joins = Array(repeating: (0, FairQueue()), count: edge.settings.shardCount)
+    joins = Array(repeating: (0, FairQueue()), count: edge.shardMap.count)
   }
 
   // MARK: Members
@@ -110,18 +111,16 @@ public final class GroupService: AttachedService {
     scheduled.append(group)
   }
 
-  func shards(of name: GroupName) -> [ShardID] { edge.settings.shardMap.shards(of: [name.filter]) }
-
   /// The shards would refuse further groups, but thousands of such joins make a long turn. The factor leaves room for
   /// groups that are ending.
   private func hasRoom(for owner: Owner) -> Bool {
     let share = owner.isImplicit ? GroupLimits.perShard : Quota.share(of: GroupLimits.perShard, total: 0)
-    return memberships[owner, default: 0] < 2 * share * edge.settings.shardMap.count
+    return memberships[owner, default: 0] < 2 * share * edge.shardMap.count
   }
 
   private func group(_ name: GroupName) -> SharedGroup {
     if let group = byName[name] { return group }
-    let group = SharedGroup(name, shards: shards(of: name))
+    let group = SharedGroup(name, in: edge.shardMap)
     byName[name] = group
     memberships[Owner(of: name.name), default: 0] += group.memberships.count
     all.append(group)
@@ -162,7 +161,7 @@ public final class GroupService: AttachedService {
       let (key, member) = group.members[group.nextMember]
       if let client = edge.client(key) { delivery = member.deliver(message, record, of: group, to: client) }
     }
-    if delivery == .held { group.memberships[message.shardIndex].held.insert(message.offset) }
+    if delivery == .held { group.hold(message) }
     if delivery == .done { group.acknowledge(message) }
     return delivery != .refused
   }
@@ -177,8 +176,26 @@ public final class GroupService: AttachedService {
 
   // MARK: Shards
 
+  /// Claims up to `GroupLimits.offsets` messages for a stored session. `then` gets the refusal, or nil.
+  public func claim(
+    _ messages: [SharedGroup.Message], of name: GroupName, for session: UInt64, then: @escaping (ShardError?) -> Void
+  ) {
+    edge.gather { map in
+      Set(messages.map { $0.shard(in: map) }).sorted()
+    } asking: { [self] (shard, reply: @escaping (Result<Void, ShardError>) -> Void) in
+      let group = group(name)
+      guard let shardIndex = group.shardIndex(of: shard) else { preconditionFailure("they are for another filter") }
+      let offsets = messages.filter { $0.shard(in: edge.shardMap) == shard }.map(\.offset)
+      send(.claim(session: session, offsets), group, shardIndex) { reply($0.map { .failure($0) } ?? .success(())) }
+    } then: { results in
+      let refusals = results.compactMap(\.result.refusal)
+      // A shard that has not examined its part must be asked again.
+      then(refusals.first { $0 != .claimedByOther && $0 != .claimUndecided } ?? refusals.first)
+    }
+  }
+
   /// Sends an operation to one of the group's shards. `then` gets the refusal, or nil.
-  public func send(
+  private func send(
     _ operation: GroupOperation, _ group: SharedGroup, _ shardIndex: Int, then: ((ShardError?) -> Void)? = nil
   ) {
     lastRequest &+= 1
@@ -248,7 +265,7 @@ public final class GroupService: AttachedService {
       schedule(group)
     case .finished(let name, let offsets):
       guard let group = byName[name] else { break }
-      for offset in offsets { endLease(of: Position(shard, offset), in: group, .finishedElsewhere) }
+      for offset in offsets { endLease(of: edge.shardMap.position(shard, offset), in: group, .finishedElsewhere) }
       let finished = Set(offsets)
       group.queue = group.queue.filter { !finished.contains($0.offset) || group.shard(of: $0) != shard }
     case .ended(let name):
@@ -258,6 +275,20 @@ public final class GroupService: AttachedService {
       schedule(group)
     }
     return true
+  }
+
+  fileprivate func split(_ parent: ShardID, _ child: ShardID) {
+    joins[parent.index].waiting = FairQueue()
+    joins.append((0, FairQueue()))
+    let open = pendingRequests.filter { $0.value.group.memberships[$0.value.shardIndex].shard == parent }
+    let byGroup = Dictionary(grouping: open.sorted { $0.key.number < $1.key.number }.map(\.value), by: \.group.name)
+    for group in all {
+      schedule(group)
+      guard let added = group.split(parent, child, in: edge.shardMap) else { continue }
+      memberships[Owner(of: group.name.name), default: 0] += 1
+      // The router refuses these requests next, so the parent gets them again. The child needs them too.
+      for request in byGroup[group.name] ?? [] { _ = group.handleReply(request.operation, added, .split) }
+    }
   }
 
   public func detached(from shard: ShardID) {

@@ -62,15 +62,15 @@ public final class GroupWorker: GroupMember {
     group?.waitingMembers.insert(key)
   }
 
-  fileprivate var hasLeft: Bool { group == nil }
+  var hasLeft: Bool { group == nil }
   fileprivate var hasRoom: Bool { hasStarted && !isPaused && positions.count < options.limit }
 
   /// Its messages go to other members at once, or with `keepingMessages` when their leases end.
   public func leave(keepingMessages: Bool = false) {
     guard let group else { return }
     if !keepingMessages { for position in positions.inOrder { service.endLease(of: position, in: group, .released) } }
-    for position in positions {
-      if let index = group.shardIndex(of: position.shard) { group.memberships[index].leasedToAbsent += 1 }
+    for lease in positions.compactMap({ group.leases[$0] }) {
+      group.memberships[group.shardIndex(of: lease.message)].leasedToAbsent += 1
     }
     self.group = nil
     handler = nil
@@ -93,12 +93,11 @@ public final class GroupWorker: GroupMember {
     -> GroupDelivery
   {
     guard hasRoom, client.hasRoomForGroupMessage else { return .refused }
-    let position = Position(group.shard(of: message), message.offset)
-    group.leases[position] = WorkerLease(
-      worker: self, shardIndex: message.shardIndex, end: service.edge.now + options.ackWait)
+    let position = group.position(of: message)
+    group.leases[position] = WorkerLease(worker: self, message: message, end: service.edge.now + options.ackWait)
     positions.insert(position)
     client.countDelivery(of: record)
-    handler?(.message(record, position.shard), client)
+    handler?(.message(record, group.shard(of: message)), client)
     return .held
   }
 
@@ -129,7 +128,7 @@ struct WorkerLease {
   enum End { case acknowledged, finishedElsewhere, released }
 
   let worker: GroupWorker
-  let shardIndex: Int
+  let message: SharedGroup.Message
   let end: Instant
 }
 
@@ -162,42 +161,63 @@ extension GroupService {
   public func acknowledge(
     _ positions: [Position], of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
   ) {
-    let offsets = Dictionary(grouping: positions, by: \.shard).mapValues { $0.map(\.offset) }
-    let requests = shards(of: name).compactMap { shard in offsets[shard].map { (shard, GroupOperation.finish($0)) } }
-    guard (1...GroupLimits.offsets).contains(positions.count), requests.count == offsets.count else {
-      return then(
-        .failure(
-          Problem(
-            .badRequest, "Acknowledge 1 to \(GroupLimits.offsets) positions of messages that this group has received."))
-      )
+    let planned = edge.clusterSettings.plannedMap.count
+    guard positions.contains(where: { $0.shard.index >= edge.shardMap.count && $0.shard.index < planned }) else {
+      return finish(positions, of: name, client, then: then)
     }
-    ask(requests, about: name, client, then: then)
+    // The worker's edge has learned of a split first. A shard that has split answers only edges that know it.
+    ask(about: name, client) { [self] result in
+      if case .success = result { finish(positions, of: name, client, then: then) } else { then(result) }
+    } operation: { _, _ in
+      .finish([])
+    }
+  }
+
+  private func finish(
+    _ positions: [Position], of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
+  ) {
+    let byAuthor = Dictionary(grouping: positions, by: \.shard)
+    // A position from before a split does not say which half has its topic, so both are told.
+    func part(of shard: ShardID, in map: ShardMap) -> [Position] {
+      map.ancestry(of: shard).flatMap { byAuthor[$0] ?? [] }.filter { map.holds($0, in: shard) }
+    }
+    let map = edge.shardMap
+    guard (1...GroupLimits.offsets).contains(positions.count),
+      Set(map.shards(of: name.filter).lazy.flatMap { part(of: $0, in: map) }) == Set(positions)
+    else {
+      let detail = "Acknowledge 1 to \(GroupLimits.offsets) positions of messages that this group has received."
+      return then(.failure(Problem(.badRequest, detail)))
+    }
+    ask(about: name, client, then: then) { shard, map in
+      let offsets = part(of: shard, in: map).map(\.offset)
+      return offsets.isEmpty ? nil : .finish(offsets)
+    }
   }
 
   /// Ends a group that has no members, and discards its progress.
   public func delete(_ name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void) {
-    ask(shards(of: name).map { ($0, .delete) }, about: name, client, then: then)
+    ask(about: name, client, then: then) { _, _ in .delete }
   }
 
   /// Lets a group that has no members continue after a cursor.
   public func reset(
     _ name: GroupName, to cursor: Cursor, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
   ) {
-    ask(shards(of: name).map { ($0, .reset(cursor[$0])) }, about: name, client, then: then)
+    ask(about: name, client, then: then) { shard, map in .reset(map.offset(of: shard, in: cursor)) }
   }
 
+  /// Asks each shard of the group for which there is an operation.
   private func ask(
-    _ requests: [(ShardID, GroupOperation)], about name: GroupName, _ client: Client,
-    then: @escaping (Result<Void, Problem>) -> Void
+    about name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void,
+    operation: @escaping (ShardID, ShardMap) -> GroupOperation?
   ) {
-    var remaining = requests.count
-    var refusal: ShardError?
-    for (shard, operation) in requests {
-      client.ask(shard, .group(name, operation, routing: .forClient)) { (result: Result<GroupAnswer, ShardError>) in
-        remaining -= 1
-        refusal = refusal ?? result.refusal
-        if remaining == 0 { then(refusal.map { .failure(Problem(ofGroup: $0)) } ?? .success(())) }
-      }
+    edge.gather { map in
+      map.shards(of: name.filter)
+    } asking: { [self] (shard, reply: @escaping (Result<GroupAnswer, ShardError>) -> Void) in
+      guard let operation = operation(shard, edge.shardMap) else { return reply(.success(GroupAnswer())) }
+      client.ask(shard, .group(name, operation, routing: .forClient), then: reply)
+    } then: { results in
+      then(results.compactMap(\.result.refusal).first.map { .failure(Problem(ofGroup: $0)) } ?? .success(()))
     }
   }
 
@@ -206,10 +226,11 @@ extension GroupService {
   func endLease(of position: Position, in group: SharedGroup, _ end: WorkerLease.End) {
     guard let lease = group.leases.removeValue(forKey: position) else { return }
     lease.worker.positions.remove(position)
-    if lease.worker.hasLeft { group.memberships[lease.shardIndex].leasedToAbsent -= 1 } else { group.isStalled = false }
-    group.memberships[lease.shardIndex].held.remove(position.offset)
-    if end == .acknowledged { group.memberships[lease.shardIndex].acknowledged.append(position.offset) }
-    if end == .released { group.memberships[lease.shardIndex].released.append(position.offset) }
+    let index = group.shardIndex(of: lease.message)
+    if lease.worker.hasLeft { group.memberships[index].leasedToAbsent -= 1 } else { group.isStalled = false }
+    group.memberships[index].held[position.offset] = nil
+    if end == .acknowledged { group.memberships[index].acknowledged.append(position.offset) }
+    if end == .released { group.memberships[index].released.append(position.offset) }
     schedule(group)
   }
 

@@ -11,14 +11,19 @@ public import ShardAPI
 /// ```
 public final class SharedGroup {
   public struct Message {
-    public let shardIndex: Int
     public let offset: Offset
     public let record: Bytes
+    /// The membership that has received it. That is valid while the map has this many shards.
+    fileprivate var source: (shardIndex: Int, shardCount: Int)?
+
+    func shard(in map: ShardMap) -> ShardID {
+      record.withUnsafeBytes { map.shard(of: RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).topic) }
+    }
   }
 
   /// This edge's membership in the group at one shard.
   struct ShardMembership {
-    let shard: ShardID
+    var shard: ShardID
     /// The leader has answered, and assigns messages to this edge.
     var isJoined = false
     /// The numbers that the leader received last; nil if it is not known what the leader has.
@@ -33,7 +38,7 @@ public final class SharedGroup {
     /// The leader has refused the membership. The request is repeated later.
     var isRefused = false
     /// Messages that clients have received and not acknowledged.
-    var held: Set<Offset> = []
+    var held: [Offset: Message] = [:]
     /// Those that were held between two attachments. Another edge may have had them too.
     var doubtful: Set<Offset> = []
     /// How many of them are leased to workers that have left. They must not use the credit of the members.
@@ -65,6 +70,8 @@ public final class SharedGroup {
   public let name: GroupName
   /// Who is charged for the requests of the group: the member that joined last. All members have the same owner.
   var payer: ClientAccess?
+  private var map: ShardMap
+  /// A split keeps their indices.
   var memberships: [ShardMembership]
   /// All members. They take turns.
   var members: [(key: SlotKey, member: any GroupMember)] = []
@@ -88,9 +95,10 @@ public final class SharedGroup {
   private var idleRounds = 0
   var isScheduled = false
 
-  init(_ name: GroupName, shards: [ShardID]) {
+  init(_ name: GroupName, in map: ShardMap) {
     self.name = name
-    memberships = shards.map { ShardMembership(shard: $0) }
+    self.map = map
+    memberships = map.shards(of: name.filter).map { ShardMembership(shard: $0) }
   }
 
   /// Whether a member will receive each message that is published from now on, even while the stored sessions here are
@@ -98,8 +106,16 @@ public final class SharedGroup {
   public var isLive: Bool { memberships.allSatisfy { $0.isJoined && $0.confirmedExpiry >= expiry } }
   var isFinished: Bool { members.isEmpty && queue.isEmpty && memberships.allSatisfy(\.isIdle) }
 
-  public func shardIndex(of shard: ShardID) -> Int? { memberships.firstIndex { $0.shard == shard } }
-  public func shard(of message: Message) -> ShardID { memberships[message.shardIndex].shard }
+  func shardIndex(of shard: ShardID) -> Int? { memberships.firstIndex { $0.shard == shard } }
+  public func shard(of message: Message) -> ShardID { memberships[shardIndex(of: message)].shard }
+  /// Unlike its shard, it stays the same when that splits.
+  public func position(of message: Message) -> Position { map.position(shard(of: message), message.offset) }
+
+  func shardIndex(of message: Message) -> Int {
+    if let source = message.source, source.shardCount == map.count { return source.shardIndex }
+    guard let index = shardIndex(of: message.shard(in: map)) else { preconditionFailure("it is for another filter") }
+    return index
+  }
 
   /// Adds a member. It may accept messages that no other one did.
   func join(_ key: SlotKey, as member: any GroupMember) {
@@ -120,8 +136,8 @@ public final class SharedGroup {
   /// The shard's leader may not know this edge any more. It assigns the messages in the queue again.
   func detach(_ index: Int) {
     memberships[index].isJoined = false
-    memberships[index].doubtful = memberships[index].held
-    queue.removeAll { $0.shardIndex == index }
+    memberships[index].doubtful = Set(memberships[index].held.keys)
+    queue.removeAll { shardIndex(of: $0) == index }
   }
 
   func reportAgain(_ index: Int) {
@@ -137,16 +153,16 @@ public final class SharedGroup {
   func receive(_ pieces: [Bytes], gap: ReadGap?, from shard: ShardID) {
     guard let shardIndex = shardIndex(of: shard) else { return }
     if let gap { gaps.append((shard, gap)) }
-    let queued = Set(queue.lazy.filter { $0.shardIndex == shardIndex }.map(\.offset))
+    let queued = Set(queue.lazy.filter { self.shardIndex(of: $0) == shardIndex }.map(\.offset))
     for piece in pieces {
       var start = 0
       piece.withUnsafeBytes { memory in
         for record in RecordSequence(trusting: memory) {
           // After a lost contact, a leader assigns messages again that are still here. No client must receive them
           // twice.
-          if !memberships[shardIndex].held.contains(record.offset), !queued.contains(record.offset) {
+          if memberships[shardIndex].held[record.offset] == nil, !queued.contains(record.offset) {
             let whole = piece.slice(start..<start + record.length)
-            queue.append(Message(shardIndex: shardIndex, offset: record.offset, record: whole))
+            queue.append(Message(offset: record.offset, record: whole, source: (shardIndex, map.count)))
             memberships[shardIndex].doubtful.remove(record.offset)
           }
           start += record.length
@@ -166,47 +182,79 @@ public final class SharedGroup {
     idleRounds = 0
   }
 
+  func hold(_ message: Message) { memberships[shardIndex(of: message)].held[message.offset] = message }
+
   /// The message is done. No other member receives it.
   public func acknowledge(_ message: Message) {
-    memberships[message.shardIndex].held.remove(message.offset)
-    memberships[message.shardIndex].acknowledged.append(message.offset)
+    memberships[shardIndex(of: message)].held[message.offset] = nil
+    memberships[shardIndex(of: message)].acknowledged.append(message.offset)
   }
 
   /// The shard's leader must assign the message to another member.
   public func release(_ message: Message) {
-    memberships[message.shardIndex].held.remove(message.offset)
-    memberships[message.shardIndex].released.append(message.offset)
+    memberships[shardIndex(of: message)].held[message.offset] = nil
+    memberships[shardIndex(of: message)].released.append(message.offset)
   }
 
   /// The client that had the message is gone, so another one can receive the message. If the contact to the leader was
   /// lost since, another edge may have had the message too, and only the leader knows.
   public func requeue(_ message: Message) {
-    let membership = memberships[message.shardIndex]
+    let membership = memberships[shardIndex(of: message)]
     guard membership.isJoined, !membership.doubtful.contains(message.offset), !members.isEmpty else {
       return release(message)
     }
-    memberships[message.shardIndex].held.remove(message.offset)
+    memberships[shardIndex(of: message)].held[message.offset] = nil
     queue.insert(message, at: 0)
   }
 
   /// Handles the reply to the claim of a session.
-  public func handleClaimReply(_ offsets: [Offset], _ shardIndex: Int, _ refusal: ShardError?) {
-    memberships[shardIndex].held.subtract(offsets)
+  public func handleClaimReply(_ messages: [Message], _ refusal: ShardError?) {
+    for message in messages { memberships[shardIndex(of: message)].held[message.offset] = nil }
     switch refusal {
-    // The result is in the log. The shard may have assigned the messages to this edge before it received the claim.
-    case nil: queue.removeAll { $0.shardIndex == shardIndex && offsets.contains($0.offset) }
+    case nil:
+      // The result is in the log. The shard may have assigned the messages to this edge before it received the claim.
+      let claimed = Set(messages.map(position))
+      queue.removeAll { claimed.contains(position(of: $0)) }
     case .claimedByOther: break
     // There was no leader. The session has the messages, and repeats the claim when it resumes.
-    case .some: memberships[shardIndex].released += offsets
+    case .some: messages.forEach(release)
     }
   }
 
   private func releaseQueue() {
-    for message in queue { memberships[message.shardIndex].released.append(message.offset) }
+    for message in queue { memberships[shardIndex(of: message)].released.append(message.offset) }
     queue.removeAll()
   }
 
   // MARK: Shards
+
+  /// Follows the newest split of the map. Each half is joined like a new leader, with the messages of its own topics.
+  /// Returns the index of the child's membership if that is an additional one.
+  ///
+  /// Acknowledgements no longer have their topics, so both halves get them. No other message has the same offset in the
+  /// history that they share.
+  func split(_ parent: ShardID, _ child: ShardID, in newMap: ShardMap) -> Int? {
+    defer { map = newMap }
+    guard let index = shardIndex(of: parent) else { return nil }
+    detach(index)
+    reportAgain(index)
+    memberships[index].isWaitingToJoin = false
+    memberships[index].released = []
+    guard newMap.overlaps(name.filter, child) else { return nil }
+    guard newMap.overlaps(name.filter, parent) else {
+      memberships[index].shard = child
+      return nil
+    }
+    var added = memberships[index]
+    added.shard = child
+    added.pendingRequests = 0
+    added.held = added.held.filter { $0.value.shard(in: newMap) == child }
+    added.leasedToAbsent = leases.values.count { $0.worker.hasLeft && $0.message.shard(in: newMap) == child }
+    for offset in added.held.keys { memberships[index].held[offset] = nil }
+    memberships[index].leasedToAbsent -= added.leasedToAbsent
+    memberships.append(added)
+    return memberships.count - 1
+  }
 
   /// The operations to send to the shard's leader now, in this order. `credit` is how many messages the members accept
   /// at once, or nil if none. Without `mayJoin`, a request to join stays for later, and sets `isWaitingToJoin`.
@@ -225,7 +273,7 @@ public final class SharedGroup {
       }
       membership.mustReport = false
       if members > 0 { membership.reported = (members, credit) }
-      let holding = Array(membership.held.sorted().prefix(GroupLimits.offsets))
+      let holding = Array(membership.held.keys.sorted().prefix(GroupLimits.offsets))
       operations.append(.join(GroupMembership(members: members, credit: credit, holding: holding)))
     }
     if isMember, expiry > membership.reportedExpiry {
@@ -253,6 +301,8 @@ public final class SharedGroup {
   /// Handles a leader's reply to an operation. The reply to a claim is handled by the sender of the claim.
   func handleReply(_ operation: GroupOperation, _ shardIndex: Int, _ refusal: ShardError?) -> Answer {
     switch operation {
+    // The next request to join replaces them.
+    case .join where refusal == .split, .release where refusal == .split: break
     case .join(let membership):
       guard membership.members > 0 else { break }
       guard refusal == nil else {
@@ -297,4 +347,9 @@ public final class SharedGroup {
     releaseQueue()
     return true
   }
+}
+
+extension SharedGroup.Message {
+  /// For a message that a session has received at another edge.
+  public init(_ record: RecordView) { self.init(offset: record.offset, record: Bytes(copying: record.encoded)) }
 }

@@ -41,16 +41,14 @@ final class NameCollector {
   /// What must be asked next.
   private(set) var next: (shard: Int, page: CountListing)
   private let listing: CountListing
-  private let shardCount: Int
   private let then: (Result<[Bytes], Problem>) -> Void
   private var names: [Bytes] = []
   /// Pages can repeat a name.
   private var known: Set<Bytes> = []
   private var bytes = 0
 
-  init(_ listing: CountListing, shardCount: Int, _ client: Client, then: @escaping (Result<[Bytes], Problem>) -> Void) {
+  init(_ listing: CountListing, _ client: Client, then: @escaping (Result<[Bytes], Problem>) -> Void) {
     self.listing = listing
-    self.shardCount = shardCount
     self.client = client
     self.then = then
     owner = client.owner
@@ -58,6 +56,9 @@ final class NameCollector {
   }
 
   func fail(_ error: ShardError) { if !client.isClosed { then(.failure(Problem(counting: error))) } }
+
+  /// After a split, the same leader has its entries in another order.
+  func restartShard() { next.page = listing }
 
   /// Returns whether it needs another page.
   func add(_ found: [CountedSubscription], next page: CountListing?) -> Bool {
@@ -75,6 +76,8 @@ final class NameCollector {
       return false
     }
     next = page.map { (next.shard, $0) } ?? (next.shard + 1, listing)
+    // Every shard has all patterns. A split moves channels only to a higher shard, so none is missed.
+    let shardCount = listing.subject == .patterns ? 1 : client.context.shardMap.count
     if next.shard == shardCount { then(.success(names)) }
     return next.shard < shardCount
   }

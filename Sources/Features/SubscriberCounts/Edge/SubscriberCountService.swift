@@ -9,6 +9,7 @@ public struct SubscriberCountPlugin: Plugin {
   public func install(in registry: Registry) {
     let service = registry.add(SubscriberCountService(registry))
     registry.receive[SubscriberCountService.ticketOwner] = service.receive
+    registry.shardSplit.append(service.split)
     registry.requests.append(Registry.Batch(isDue: { service.isDue }, flush: service.flush))
   }
 }
@@ -50,16 +51,29 @@ public final class SubscriberCountService {
     var awaitsCommit = false
     var lastQuestion = (topic: 0..<0, withPatterns: false)
     var askers: [Asker] = []
-    var unanswered = Queue<(number: UInt32, askers: [Asker])>()
+    var unanswered = Queue<(number: UInt32, questions: CountQuestions, askers: [Asker])>()
 
     init(_ id: ShardID) { self.id = id }
+
+    /// Moves the questions of this turn to `unanswered`.
+    func finishRequest(_ number: UInt32) -> CountQuestions {
+      let request = CountQuestions(
+        packed: Bytes(copying: questions.bytes), awaitsCommit: exchange(&awaitsCommit, with: false))
+      let waiting = exchange(&askers, with: [])
+      // The next turn probably has as many.
+      askers.reserveCapacity(min(waiting.count, CountLimits.messageNames))
+      unanswered.append((number, request, waiting))
+      questions.removeAll()
+      questionCount = 0
+      return request
+    }
   }
 
   fileprivate static let ticketOwner = Ticket.Owner.feature(.subscriberCounts)
 
   private unowned(unsafe) let edge: EdgeContext
   private let reporters: Reporters<CountedSubscription>
-  private lazy var shards = (0..<edge.settings.shardCount).map { ShardState(ShardID($0)) }
+  private var shards: [ShardState]
   private var scheduled: [ShardState] = []
   /// Results that needed no request.
   private var results: [() -> Void] = []
@@ -74,6 +88,7 @@ public final class SubscriberCountService {
 
   init(_ registry: Registry) {
     edge = registry.edge
+    shards = edge.shardMap.all.map(ShardState.init)
     reporters = Reporters(in: registry, operation: CountOperation.report)
   }
 
@@ -127,7 +142,7 @@ public final class SubscriberCountService {
       failure = failure ?? error
       if remaining == 0, !client.isClosed { then(failure) }
     }
-    for subscription in subscriptions where seen.count < edge.settings.shardCount {
+    for subscription in subscriptions where seen.count < edge.shardMap.count {
       for shard in shards(of: subscription)
       where seen.insert(shard).inserted && reporters.awaitConfirmation(from: shard, then: confirmed) { remaining += 1 }
     }
@@ -163,7 +178,7 @@ public final class SubscriberCountService {
     _ topic: UnsafeRawBufferPointer, withPatterns: Bool, awaitsCommit: Bool = false, number: UInt32,
     _ receiver: any CountReceiver, _ client: SlotKey
   ) {
-    let shard = state(of: edge.settings.shardMap.shard(of: topic))
+    let shard = state(of: edge.shardMap.shard(of: topic))
     let last = shard.lastQuestion
     let isRepeated =
       shard.questionCount > 0 && last.withPatterns == withPatterns
@@ -188,35 +203,30 @@ public final class SubscriberCountService {
     sharded: Bool, matching glob: Glob?, _ client: Client, then: @escaping (Result<[Bytes], Problem>) -> Void
   ) {
     let listing = CountListing(subject: sharded ? .shardChannels : .channels, glob: glob)
-    enqueue(NameCollector(listing, shardCount: edge.settings.shardCount, client, then: then))
+    enqueue(NameCollector(listing, client, then: then))
   }
 
   /// Returns the number of distinct patterns that have subscribers, as far as the client may subscribe to them.
   public func countPatterns(_ client: Client, then: @escaping (Result<Int, Problem>) -> Void) {
-    // Every shard has all of them.
-    enqueue(NameCollector(CountListing(subject: .patterns), shardCount: 1, client) { then($0.map(\.count)) })
+    enqueue(NameCollector(CountListing(subject: .patterns), client) { then($0.map(\.count)) })
   }
 
   /// It takes each leader one step. There is no result if a shard does not answer, or if the client may not subscribe
   /// to every channel.
   public func countTotals(_ client: Client, then: @escaping (SubscriptionTotals?) -> Void) {
     guard client.allows(.subscribe, Bytes("#")) else { return results.append { if !client.isClosed { then(nil) } } }
-    var totals = SubscriptionTotals?.some(SubscriptionTotals())
-    var remaining = edge.settings.shardCount
-    for shard in 0..<remaining {
-      client.ask(ShardID(shard), .feature(FeatureRequest(CountOperation.totals, .repeated))) {
-        (result: Result<CountAnswer, ShardError>) in
-        if case .success(.counts(let counts)) = result, counts.count == 3 {
-          totals?.channels += Int(counts[0])
-          totals?.shardChannels += Int(counts[1])
-          // Every shard has all of them.
-          totals?.patterns = Int(counts[2])
-        } else {
-          totals = nil
-        }
-        remaining -= 1
-        if remaining == 0 { then(totals) }
+    edge.gather(from: \.all) { (shard, reply: @escaping (Result<CountAnswer, ShardError>) -> Void) in
+      client.ask(shard, .feature(FeatureRequest(CountOperation.totals, .repeated)), then: reply)
+    } then: { results in
+      var totals = SubscriptionTotals()
+      for (_, result) in results {
+        guard case .success(.counts(let counts)) = result, counts.count == 3 else { return then(nil) }
+        totals.channels += Int(counts[0])
+        totals.shardChannels += Int(counts[1])
+        // Every shard has all of them.
+        totals.patterns = Int(counts[2])
       }
+      then(totals)
     }
   }
 
@@ -239,6 +249,10 @@ public final class SubscriberCountService {
   }
 
   private func handle(_ result: Result<CountAnswer, ShardError>, for listing: NameCollector) {
+    if result.refusal == .split {
+      listing.restartShard()
+      return askForPage(of: listing)
+    }
     guard case .success(.page(let found, let next)) = result else {
       let error = if case .failure(let error) = result { error } else { ShardError.unknownOutcome }
       // The others would each wait for the same error.
@@ -271,18 +285,33 @@ public final class SubscriberCountService {
   }
 
   private func sendQuestions(to shard: ShardState) {
-    let questions = CountQuestions(
-      packed: Bytes(copying: shard.questions.bytes), awaitsCommit: exchange(&shard.awaitsCommit, with: false))
     let number = edge.requestNumbers.next()
-    // The next turn probably has as many.
-    let askers = exchange(&shard.askers, with: [])
-    shard.askers.reserveCapacity(min(askers.count, CountLimits.messageNames))
-    shard.unanswered.append((number, askers))
-    shard.questions.removeAll()
-    shard.questionCount = 0
+    let questions = shard.finishRequest(number)
     edge.ask(
       shard.id, Ticket(Self.ticketOwner, number),
       .feature(FeatureRequest(CountOperation.count(questions), .afterUnstored)))
+  }
+
+  /// Asks the parent's open questions again, each at the shard of its topic. Nothing waits for the old requests then.
+  fileprivate func split(_ parent: ShardID, _ child: ShardID) {
+    shards.append(ShardState(child))
+    let shard = state(of: parent)
+    _ = shard.finishRequest(edge.requestNumbers.next())
+    var open = exchange(&shard.unanswered, with: Queue())
+    while !open.isEmpty {
+      let (_, request, askers) = open.removeFirst()
+      var questions: [(topic: Bytes, withPatterns: Bool)] = []
+      var position = 0
+      while let next = request.read(at: &position, { (Bytes(copying: $0), $1) }) { questions.append(next) }
+      for asker in askers {
+        let (topic, withPatterns) = questions[asker.question]
+        topic.withUnsafeBytes {
+          ask(
+            $0, withPatterns: withPatterns, awaitsCommit: request.awaitsCommit, number: asker.number, asker.receiver,
+            asker.client)
+        }
+      }
+    }
   }
 
   fileprivate func receive(_ message: ShardReply) -> Bool {

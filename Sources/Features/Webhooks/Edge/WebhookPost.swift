@@ -45,26 +45,27 @@ struct WebhookPost {
 extension WebhookPost {
   /// A message that closes its topic is two events. Only the last one moves the cursor past it.
   static func all(
-    of record: RecordView, _ shard: ShardID, after cursor: Cursor, _ renderer: EventRenderer,
+    of record: RecordView, _ shard: ShardID, after cursor: Cursor, _ edge: EdgeContext,
     _ format: (any WebhookFormat)?
   )
     -> [WebhookPost]
   {
     var posts: [WebhookPost] = []
-    let message = (topic: Bytes(copying: record.topic), position: Position(shard, record.offset), time: record.time)
+    let position = edge.shardMap.position(shard, record.offset)
+    let message = (topic: Bytes(copying: record.topic), position: position, time: record.time)
     func body(of kind: EventKind) -> Bytes? {
       if let format { return kind == .message ? format.body(of: record) : nil }
       var body = ByteBuffer(capacity: record.length + 128)
-      renderer.appendEvent(kind, record, shard, into: &body)
+      edge.renderer.appendEvent(kind, record, shard, into: &body)
       return body.freeze()
     }
     record.forEachEvent(isCurrent: false) { kind in
       guard let body = body(of: kind) else { return }
-      let id = "\(kind == .closed ? "end" : "msg")_\(cursor.cluster)_\(shard.value)_\(record.offset.value)"
+      let id = "\(kind == .closed ? "end" : "msg")_\(cursor.cluster)_\(position.shard.value)_\(record.offset.value)"
       posts.append(
         WebhookPost(id: id, body: body, message: message, cursor: cursor, traceHeaders: record.traceHeaders))
     }
-    if !posts.isEmpty { posts[posts.count - 1].cursor[shard] = record.offset }
+    if !posts.isEmpty { posts[posts.count - 1].cursor.advance(to: position) }
     return posts
   }
 

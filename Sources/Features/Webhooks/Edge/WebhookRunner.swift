@@ -89,7 +89,8 @@ final class WebhookRunner: ClientProtocol {
   }
 
   private func cursor(of client: Client) -> Cursor {
-    Cursor(cluster: client.context.settings.cluster, positions: client.positions(onlyKnown: false))
+    let positions = client.context.shardMap.cursorPositions(client.positions(onlyKnown: false))
+    return Cursor(cluster: client.context.settings.cluster, positions: positions)
   }
 
   func receive(_ input: inout MutableRawSpan, from client: Client) -> Int { input.byteCount }
@@ -101,7 +102,7 @@ final class WebhookRunner: ClientProtocol {
       client.stopReading()
       return false
     }
-    for post in WebhookPost.all(of: record, shard, after: cursor(of: client), client.context.renderer, format) {
+    for post in WebhookPost.all(of: record, shard, after: cursor(of: client), client.context, format) {
       queue.append(post, at: client.context.now)
     }
     advance(client)

@@ -74,7 +74,15 @@ final class DeviceList {
     policy = request.edge.accessControl?.policy
   }
 
-  func start() { DeviceScan(request, search: query.search, findsAll: false, visit: add, then: respond).start() }
+  func start() {
+    DeviceScan(request, search: query.search, findsAll: false, visit: add, forget: forget, then: respond).start()
+  }
+
+  private func forget() {
+    unfinished = [:]
+    first = []
+    counts = [:]
+  }
 
   private func add(_ finding: DeviceScan.Finding) {
     let owner = finding.owner

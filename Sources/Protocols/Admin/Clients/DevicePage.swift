@@ -48,7 +48,7 @@ final class DevicePage {
   private let request: Request
   private let name: Bytes
   private let owner: Owner?
-  private let user: Subject
+  private var user: Subject
   /// One for each owner that uses the name as a client identifier.
   private var clients: [Subject] = []
   private var missing: Set<String> = []
@@ -72,7 +72,14 @@ final class DevicePage {
 
   private static var notFound: Problem { Problem(.notFound, "No device, connected client or session has this name.") }
 
-  func start() { DeviceScan(request, search: name, findsAll: true, visit: add, then: chooseSubject).start() }
+  func start() {
+    DeviceScan(request, search: name, findsAll: true, visit: add, forget: forget, then: chooseSubject).start()
+  }
+
+  private func forget() {
+    user = Subject(name: name, owner: user.row.owner)
+    clients = []
+  }
 
   private func add(_ finding: DeviceScan.Finding) {
     let found = finding.owner
@@ -111,7 +118,7 @@ final class DevicePage {
 
   private func describeNextSession(of subject: Subject) {
     guard let name = subject.sessions.popLast() else { return respond(subject) }
-    let shard = request.edge.settings.shardMap.shard(storing: name)
+    let shard = request.edge.shardMap.shard(storing: name)
     request.client.ask(shard, .sessionQuery(.find(name))) { [self] (result: Result<SessionAnswer, ShardError>) in
       if case .failure = result { missing.insert("shard \(shard.index)") }
       guard case .success(.found(let sessions, _)) = result, let session = sessions.first else {

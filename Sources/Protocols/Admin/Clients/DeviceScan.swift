@@ -27,28 +27,32 @@ final class DeviceScan {
   /// Also finds the sessions of connected clients, and the connections of all transports.
   private let findsAll: Bool
   private let visit: (Finding) -> Void
+  /// Discards all findings, because the scan starts over.
+  private let forget: () -> Void
   private let finish: (_ missing: [String]) -> Void
   private var missing: Set<String> = []
   private var unfinishedSources = 0
+  private var shardCount = 0
 
   init(
     _ request: Request, search: Bytes, findsAll: Bool, visit: @escaping (Finding) -> Void,
-    then finish: @escaping ([String]) -> Void
+    forget: @escaping () -> Void, then finish: @escaping ([String]) -> Void
   ) {
     self.request = request
     self.search = search
     self.findsAll = findsAll
     self.visit = visit
+    self.forget = forget
     self.finish = finish
   }
 
   func start() {
-    let shards = request.edge.settings.shardCount
-    unfinishedSources = shards + 1
+    shardCount = request.edge.shardMap.count
+    unfinishedSources = shardCount + 1
     // The name of a session contains its user as an owner, which has escapes.
     let escaped = Bytes(Owner.escaped(search.text))
     let texts = escaped == search || escaped.count > Owner.maximumLength ? [search] : [search, escaped]
-    for shard in 0..<shards {
+    for shard in 0..<shardCount {
       findSessions(SessionSearch(texts: texts, isConnected: findsAll ? nil : false, remaining: nil), in: ShardID(shard))
     }
     findConnections(after: [], of: nil)
@@ -56,7 +60,12 @@ final class DeviceScan {
 
   private func sourceFinished() {
     unfinishedSources -= 1
-    if unfinishedSources == 0 { findStoredDevices(after: Bytes()) }
+    guard unfinishedSources == 0 else { return }
+    guard request.edge.shardMap.count > shardCount else { return findStoredDevices(after: Bytes()) }
+    // A split has moved sessions, so some were missed.
+    missing = []
+    forget()
+    start()
   }
 
   private func findConnections(after places: [ClientID], of nodes: Set<String>?) {

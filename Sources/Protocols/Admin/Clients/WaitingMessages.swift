@@ -15,11 +15,12 @@ final class WaitingMessages {
   private(set) var messages = 0
   /// Of the payloads that were read.
   private(set) var bytes = 0
-  /// Whether counting has stopped early, or a shard has not answered.
+  /// Whether counting has stopped early, or a shard has not answered or has split meanwhile.
   private(set) var isIncomplete = false
 
   private let client: Client
   private let deadline: Instant
+  private let map: ShardMap
   private var reads: [(shard: ShardID, after: Offset, filters: [Filter])] = []
   private var bytesRead = 0
   /// Several subscriptions can match the same message.
@@ -27,6 +28,7 @@ final class WaitingMessages {
 
   init(of session: SessionSummary, _ client: Client) {
     self.client = client
+    map = client.context.shardMap
     deadline = client.context.now + Self.longestCount
     guard let progress = try? MQTTSessionProgress(decoding: session.progress.bytes) else { return }
     // They are before the cursors, and are sent again.
@@ -34,15 +36,15 @@ final class WaitingMessages {
     let saved = session.filters
     for cursor in progress.cursors {
       let filters = cursor.subscriptions.filter(saved.indices.contains).compactMap { try? Filter(saved[$0]) }
-      for place in cursor.shardCursors where !filters.isEmpty && place.shard < client.context.settings.shardCount {
-        reads.append((ShardID(place.shard), Offset(place.offset), filters))
+      for shard in map.shards(of: filters) {
+        if let place = cursor.cursor(of: shard, in: map) { reads.append((shard, Offset(place.offset), filters)) }
       }
     }
   }
 
   func count(then: @escaping (WaitingMessages) -> Void) {
     guard bytesRead < Self.maximumBytes, client.context.now < deadline, let read = reads.popLast() else {
-      isIncomplete = isIncomplete || !reads.isEmpty
+      isIncomplete = isIncomplete || !reads.isEmpty || client.context.shardMap.count > map.count
       return then(self)
     }
     let request = ReadRequest(filters: read.filters, start: .after(read.after), maximumBytes: Self.pageBytes)

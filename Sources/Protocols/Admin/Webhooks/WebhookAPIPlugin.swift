@@ -96,7 +96,10 @@ public struct WebhookAPIPlugin: Plugin {
     let body = try parseBody(request)
     request.send(.show(name: name)) { old throws(Problem) in
       let filters = body.filters ?? old.filters
-      try request.findStart(of: body, filters) { progress throws(Problem) in
+      try request.findStart(of: body, filters) { start throws(Problem) in
+        // The old cursor can be from before a split, and then does not list all shards that it counts for.
+        let kept = Set(body.hasStart ? [] : request.edge.shardMap.shards(of: old.filters))
+        let progress = request.progress(of: filters) { kept.contains($0) ? old.progress.cursor : start.cursor }
         var new = Webhook(
           name: name, url: body.url ?? old.url, filters: filters,
           secret: body.wantsNewSecret ? request.newSecret() : old.secret, revision: request.edge.randomNumber(),
@@ -144,8 +147,17 @@ extension Request {
     guard cursor.cluster == settings.cluster else {
       throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was changed.")
     }
-    let positions = settings.shardMap.shards(of: filters).map { Position($0, cursor[$0]) }
-    try then(WebhookProgress(cursor: Cursor(cluster: settings.cluster, positions: positions)))
+    guard !edge.shardMap.isOlder(than: cursor) || !edge.clusterSettings.isSplitting(edge.shardMap) else {
+      throw Problem(.electing)
+    }
+    try then(progress(of: filters) { _ in cursor })
+  }
+
+  /// Lists each shard of the filters, with the offset that the chosen cursor means for it.
+  fileprivate func progress(of filters: [Filter], after cursor: (ShardID) -> Cursor) -> WebhookProgress {
+    let map = edge.shardMap
+    let offsets = map.shards(of: filters).map { Position($0, map.offset(of: $0, in: cursor($0))) }
+    return WebhookProgress(cursor: Cursor(cluster: edge.settings.cluster, positions: map.cursorPositions(offsets)))
   }
 
   fileprivate func ask(_ operation: WebhookOperation, then: @escaping ([Webhook]) throws(Problem) -> Void) {

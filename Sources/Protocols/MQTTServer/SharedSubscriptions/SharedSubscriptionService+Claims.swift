@@ -18,8 +18,7 @@ internal import SharedSubscriptions
 extension SharedSubscriptionService {
   struct Claim {
     let group: SharedGroup
-    let shardIndex: Int
-    let offsets: [Offset]
+    let messages: [SharedGroup.Message]
     /// The identity of the session, and its client unless the session has been closed.
     let session: UInt64
     let claimant: SlotKey?
@@ -28,7 +27,7 @@ extension SharedSubscriptionService {
   }
 
   func send(_ claim: Claim) {
-    service.send(.claim(session: claim.session, claim.offsets), claim.group, claim.shardIndex) { [unowned self] in
+    service.claim(claim.messages, of: claim.group.name, for: claim.session) { [unowned self] in
       handleResult(of: claim, $0)
     }
   }
@@ -39,8 +38,8 @@ extension SharedSubscriptionService {
     _ deliveries: [MQTTSharedSubscriptions.Delivery], for session: UInt64, at claimant: SlotKey?
   ) -> Int {
     let claims = MQTTSharedSubscriptions.claims(of: deliveries)
-    for (group, shardIndex, offsets) in claims {
-      send(Claim(group: group, shardIndex: shardIndex, offsets: offsets, session: session, claimant: claimant))
+    for (group, messages) in claims {
+      send(Claim(group: group, messages: messages, session: session, claimant: claimant))
     }
     return claims.count
   }
@@ -90,7 +89,7 @@ extension SharedSubscriptionService {
   }
 
   private func applyResult(of claim: Claim, _ refusal: ShardError?) {
-    claim.group.handleClaimReply(claim.offsets, claim.shardIndex, refusal)
+    claim.group.handleClaimReply(claim.messages, refusal)
     service.schedule(claim.group)
   }
 }

@@ -9,6 +9,7 @@ struct Increment: FeatureValue {
   static let blanks = [Increment(name: Bytes())]
 
   var name: Bytes
+  var home: RequestHome? { .name(name) }
 
   func coded(by c: Coder) -> Self { Self(name: c.bytes(name, atMost: Self.maximumNameLength)) }
 }
@@ -38,6 +39,8 @@ struct CounterTable: FeatureTable {
     values[command.name] = value
     return .success(Counter(name: command.name, value: value))
   }
+
+  mutating func keep(_ half: ShardHalf) { values = values.filter { half.has(name: $0.key) } }
 
   func snapshot() -> (count: Int, item: (Int) -> Counter) {
     let sorted = values.sorted { $0.key.precedes($1.key) }

@@ -26,6 +26,21 @@ extension RosterTable {
     #expect(table.lastRound.map { "\($0.key.text) \($0.before) \($0.after)" } == ["bob 1 0", "cid 0 1"])
   }
 
+  @Test("Rows and the last round move with their topic", arguments: [0, 1])
+  mutating func split(shard: Int) throws {
+    let round = table.lastRound.map(\.id)
+    let map = try ShardMap(1).adding(.init(ShardID(0), by: .filter(Filter("a/#")), at: Offset(3)))
+    table.keep(ShardHalf(ShardID(shard), in: map))
+    #expect(table.rows.all.map(\.key.text) == (shard == 1 ? ["ann", "cid"] : []))
+    #expect(table.lastRound.map(\.id) == (shard == 1 ? round : []))
+  }
+
+  @Test("The row that takes the place of a removed one is still found")
+  mutating func removal() throws {
+    try table.announce(["ann": 0, "eve": 1, "cid": 2], at: 3)
+    #expect(table.rows.all.map { "\($0.key.text) \($0.count)" } == ["cid 2", "eve 1"])
+  }
+
   @Test("After a restart, the last round has the same idempotency keys")
   func snapshot() throws {
     var restored = RosterTable()
@@ -34,7 +49,7 @@ extension RosterTable {
       let isValid = restored.restore(try RosterTable.Item(decoding: snapshot.item(index).encoded()))
       #expect(isValid)
     }
-    #expect(restored.rows.sorted.map(\.key.text) == ["ann", "cid"])
+    #expect(restored.rows.all.map(\.key.text) == ["ann", "cid"])
     #expect(restored.lastRound.map(\.id) == table.lastRound.map(\.id))
     #expect(Set(restored.lastRound.map(\.id)).count == 2)
   }

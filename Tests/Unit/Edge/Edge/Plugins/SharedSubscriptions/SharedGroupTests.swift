@@ -21,13 +21,13 @@ extension SharedGroup {
 @Suite struct SharedGroupTests {
   private let name: GroupName
 
-  init() throws { name = GroupName(name: Bytes("g"), filter: try Filter("a")) }
+  init() throws { name = GroupName(name: Bytes("g"), filter: try Filter("+")) }
 
-  private func makeGroup() -> SharedGroup { SharedGroup(name, shards: [ShardID(0)]) }
+  private func makeGroup() -> SharedGroup { SharedGroup(name, in: ShardMap(1)) }
 
-  private func push(_ offset: UInt64) -> [Bytes] {
+  private func push(_ offset: UInt64, _ topic: String = "a") -> [Bytes] {
     var draft = ByteBuffer()
-    RecordDraft().encode(topic: "a", payload: [1], into: &draft)
+    RecordDraft().encode(topic: topic, payload: [1], into: &draft)
     draft.withUnsafeMutableBytes {
       RecordStamp(offset: Offset(offset), previous: .zero, time: WallTime(milliseconds: 1), term: 1).stamp(
         $0.baseAddress!)
@@ -70,7 +70,7 @@ extension SharedGroup {
       given.append($0)
       return true
     }
-    group.memberships[0].held.insert(Offset(5))
+    given.forEach(group.hold)
     if wasContactLost {
       // Meanwhile, the leader may have given the message to another edge.
       group.detach(0)
@@ -102,10 +102,34 @@ extension SharedGroup {
   @Test("An edge without members tells a new leader which messages its clients still have")
   func reportWithoutMembers() {
     let group = makeGroup()
-    group.memberships[0].held.insert(Offset(5))
+    group.hold(push(5)[0].withUnsafeBytes { SharedGroup.Message(RecordView(trusting: $0.baseAddress!)) })
     group.reportAgain(0)
     let expected = [GroupOperation.join(GroupMembership(members: 0, credit: 0, holding: [Offset(5)]))]
     #expect("\(group.nextOperations(for: 0, credit: 0))" == "\(expected)")
+  }
+
+  @Test("After splits, each shard is told of the held messages of its topics, and these keep their positions")
+  func splits() throws {
+    let group = makeGroup()
+    group.join(1)
+    group.receive(push(4) + push(5) + push(6, "b"), gap: nil, from: ShardID(0))
+    let given = exchange(&group.queue, with: [])
+    given.forEach(group.hold)
+    group.acknowledge(given[0])
+    var map = ShardMap(1)
+    // The second split leaves the parent nothing that the group reads.
+    for (filter, added) in [("b", 1), ("+", nil)] {
+      map = try map.adding(.init(ShardID(0), by: .filter(Filter(filter)), at: Offset(UInt64(10 * map.count))))
+      #expect(group.split(ShardID(0), ShardID(map.count - 1), in: map) == added)
+    }
+    #expect(given.map { group.shard(of: $0).index } == [2, 2, 1])
+    #expect(given.allSatisfy { group.position(of: $0) == Position(ShardID(0), $0.offset) })
+    for (index, message) in given.dropFirst().enumerated() {
+      let join = GroupOperation.join(GroupMembership(members: 1, credit: 9, holding: [message.offset]))
+      #expect("\(group.nextOperations(for: index, credit: 9))" == "\([.acknowledge([Offset(4)]), join])")
+    }
+    group.acknowledge(given[2])
+    #expect(group.memberships.map(\.acknowledged) == [[], [Offset(6)]])
   }
 
   @Test("The edge leaves a group that it may have joined without an answer")
