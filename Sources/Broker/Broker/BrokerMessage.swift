@@ -15,12 +15,15 @@ public enum BrokerMessage: Sendable {
   indirect case order(ShardID, PlacementOrder)
   /// See `ShardReplica.fitterBrokers`.
   case fitterBrokers([[NodeID]])
-  /// The share of each shard in the memory of the smallest broker.
-  case smallestMemory(ShardMemory)
+  indirect case usage(ClusterUsage)
   /// See `FitnessJudge.isReachable`.
   case reachable(Bool)
-  /// The files of a new replica were created, or that failed.
-  indirect case created(ShardID, Result<CreatedReplica, BrokerError>)
+  /// The files of a new replica were created, or that failed. There is no replica if it was born meanwhile.
+  indirect case created(ShardID, Result<CreatedReplica?, BrokerError>)
+  /// A split has created a replica for this event loop.
+  indirect case born(CreatedReplica, campaigns: Bool)
+  /// The files of the parent are no longer in use for this birth.
+  indirect case birthEnded(ShardID, parent: ShardID, BrokerError?)
   /// A deleted replica was removed from the disk, or the removal failed.
   indirect case removed(ShardID, DataDirectoryError?)
   /// These edges are gone. Nothing more is sent to them.

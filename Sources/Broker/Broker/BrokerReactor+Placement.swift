@@ -17,28 +17,29 @@ extension BrokerReactor {
   /// Creates a replica for a shard that this node does not have, when its leader sends the first message. This is how a
   /// new member learns that it is one. The leader repeats its messages until the replica exists.
   func createReplica(_ id: ShardID, for message: ReplicaMessage, at now: Instant) {
-    guard case .raft(let raft, _) = message, raft.isFromLeader, !isClosing else { return }
+    guard case .raft(let raft, _) = message, !isClosing, needsEmptyReplica(of: id, for: raft, at: now) else { return }
     guard creationRetries[id]?.isDue(at: now) ?? true else { return }
     guard shardsWaitingForFiles.insert(id).inserted else { return }
+    let isLeftOver = deletionRetries[id] != nil
     store.folders.perform { [postToSelf, store, settings, seed] in
       guard !store.isStopping else { return }
-      let result = Result { () throws(BrokerError) in
-        var output = ReplicaOutput()
-        let shard = try HostedShard(
-          opening: id, isNewHere: true, in: store, settings, seed: seed, at: now, into: &output)
-        do throws(DataDirectoryError) { try store.heldShards?.add(id) } catch { throw .directory(error) }
-        return CreatedReplica(shard: shard, output: output)
+      let result = Result { () throws(BrokerError) -> CreatedReplica? in
+        guard isLeftOver || store.heldShards?.contains(id) != true else { return nil }
+        do throws(DataDirectoryError) { try store.heldShards?.removeLeftovers(of: id) } catch {
+          throw .directory(error)
+        }
+        return try store.addReplica(of: id, settings, seed: seed, at: now)
       }
       postToSelf(.created(id, result))
     }
   }
 
-  func finishCreating(_ id: ShardID, _ result: Result<CreatedReplica, BrokerError>, at now: Instant) {
+  func finishCreating(_ id: ShardID, _ result: Result<CreatedReplica?, BrokerError>, at now: Instant) {
     shardsWaitingForFiles.remove(id)
     switch result {
     case .success(let created):
       // The next start finds the empty replica.
-      guard !isClosing else { return }
+      guard let created, !isClosing else { return }
       output = created.output
       register(created.shard)
       creationRetries[id] = nil
@@ -60,11 +61,13 @@ extension BrokerReactor {
     case .dismiss(let node):
       let status = shard.replica.status
       guard status.isServing, !status.raft.membership.isJoint, !status.raft.membership.contains(node) else { return }
+      guard !shard.replica.isSplitting else { return }
       postOrder(node, id, .deleteReplica(term: status.raft.term, last: status.raft.last))
     case .deleteReplica(let term, let last):
       let status = shard.replica.status
       // No other replica has its diverged messages, so an operator must decide.
       if case .diverged = status.condition { return }
+      guard !shard.replica.isLogNeededForBirth else { return }
       // If this replica knows of a newer term or entry, it may be a member again.
       guard !status.isServing, status.raft.term <= term, status.raft.term < term || status.raft.last <= last else {
         return
@@ -77,6 +80,7 @@ extension BrokerReactor {
     let id = shard.id
     hosted.removeAll { $0 === shard }
     shardsByNumber[id.index] = nil
+    store.share(nil, of: shard)
     changedShards.removeAll { $0 === shard }
     journalBatches.removeAll { $0.journal == id.index }
     shardsWaitingForFiles.insert(id)
@@ -89,9 +93,9 @@ extension BrokerReactor {
   }
 
   private func deletion(of id: ShardID) -> @Sendable () -> Void {
-    { [postToSelf, store] in
+    { [postToSelf, store, map = settings.shardMap] in
       do throws(DataDirectoryError) {
-        try store.heldShards?.remove(id)
+        try store.heldShards?.remove(id, isChild: map.inherited(by: id) > .zero)
         try store.directory.remove(id)
         postToSelf(.removed(id, nil))
       } catch {
@@ -116,10 +120,28 @@ extension BrokerReactor {
   }
 }
 
+extension BrokerStore {
+  /// Opens a replica that is new here, and adds it to the held shards. Call this on the thread for folders.
+  func addReplica(of id: ShardID, _ settings: BrokerSettings, seed: UInt64, at now: Instant) throws(BrokerError)
+    -> CreatedReplica
+  {
+    var output = ReplicaOutput()
+    let shard = try HostedShard(opening: id, isNewHere: true, in: self, settings, seed: seed, at: now, into: &output)
+    do throws(DataDirectoryError) {
+      // The next start needs the map to open the replica.
+      if settings.shardMap.inherited(by: id) > .zero { try directory.save(settings.shardMap) }
+      try heldShards?.add(id)
+    } catch { throw .directory(error) }
+    return CreatedReplica(shard: shard, output: output)
+  }
+}
+
 /// A change to a replica on this node, for the log.
 public enum ReplicaChange: Hashable, Sendable {
   /// Created empty. It copies all data from the leader.
   case created
+  /// Created by a split, from the replica of its parent.
+  case born
   /// No longer a member. Its data is deleted.
   case deleted
   case failed(String)

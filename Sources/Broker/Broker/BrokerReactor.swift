@@ -22,6 +22,7 @@ public final class BrokerReactor {
   let store: BrokerStore
   private(set) var settings: BrokerSettings
   let postToSelf: @Sendable (BrokerMessage) -> Void
+  let postToSlot: @Sendable (Int, BrokerMessage) -> Void
   private let postToEdge: (EdgeReactorID, [ShardReply]) -> Void
   private let postToPeer: (NodeID, ShardID, ReplicaMessage) -> Void
   let postOrder: (NodeID, ShardID, PlacementOrder) -> Void
@@ -60,8 +61,7 @@ public final class BrokerReactor {
   public var isNodeStarting = true
   private var isReachable = true
   private var fitterBrokers: [[NodeID]] = []
-  /// A leader accepts only what every broker can load.
-  private var smallestMemory: ShardMemory
+  private var usage: ClusterUsage
   private static let tickMilliseconds = 50
   /// Called on this reactor's thread when a replica is created or deleted while the node runs.
   public var onReplicaChange: (ShardID, ReplicaChange) -> Void = { _, _ in }
@@ -69,6 +69,8 @@ public final class BrokerReactor {
   var shardsWaitingForFiles: Set<ShardID> = []
   /// Replicas that could not be created.
   var creationRetries: [ShardID: RetrySchedule] = [:]
+  /// Since when other replicas have been calling for children that may still be born here.
+  var awaitedBirths: [ShardID: Instant] = [:]
   /// Replicas whose files could not be deleted.
   var deletionRetries: [ShardID: RetrySchedule] = [:]
 
@@ -77,6 +79,7 @@ public final class BrokerReactor {
   /// - Parameters:
   ///   - shards: The shards of this reactor.
   ///   - postToSelf: Adds a message to this reactor's mailbox. Called on disk threads.
+  ///   - postToSlot: The same for the reactor that has the shards of a slot.
   ///   - postToEdge: Called on this reactor's thread, at most once per edge and turn.
   ///   - postToPeer: Called on this reactor's thread, in order for each peer.
   ///   - postOrder: Sends a placement order to another node. Called on this reactor's thread.
@@ -84,6 +87,7 @@ public final class BrokerReactor {
   public init(
     shards: [ShardID], store: BrokerStore, settings: BrokerSettings, seed: UInt64,
     postToSelf: @escaping @Sendable (BrokerMessage) -> Void,
+    postToSlot: @escaping @Sendable (Int, BrokerMessage) -> Void,
     postToEdge: @escaping (EdgeReactorID, [ShardReply]) -> Void,
     postToPeer: @escaping (NodeID, ShardID, ReplicaMessage) -> Void,
     postOrder: @escaping (NodeID, ShardID, PlacementOrder) -> Void,
@@ -93,8 +97,9 @@ public final class BrokerReactor {
     self.store = store
     self.settings = settings
     self.seed = seed
-    smallestMemory = settings.memory
+    usage = ClusterUsage(memoryBytes: settings.memoryBytes)
     self.postToSelf = postToSelf
+    self.postToSlot = postToSlot
     self.postToEdge = postToEdge
     self.postToPeer = postToPeer
     self.postOrder = postOrder
@@ -118,11 +123,20 @@ public final class BrokerReactor {
     for shard in hosted { shard.replica.learn(cluster) }
   }
 
+  public func use(_ map: ShardMap) {
+    guard map.version > settings.shardMap.version else { return }
+    settings.shardMap = map
+    for shard in hosted { shard.replica.learn(map) }
+  }
+
   func register(_ shard: HostedShard) {
     journals.attach(shard.directory, as: shard.id.index)
     shard.replica.limitReads(to: readAllowance)
-    shard.replica.memory = smallestMemory
+    shard.replica.use(usage)
     shard.replica.learn(settings.cluster)
+    shard.replica.learn(settings.shardMap)
+    awaitedBirths[shard.id] = nil
+    store.share(shard.replica.birthProspect, of: shard)
     hosted.append(shard)
     while shardsByNumber.count <= shard.id.index { shardsByNumber.append(nil) }
     shardsByNumber[shard.id.index] = shard
@@ -146,11 +160,13 @@ public final class BrokerReactor {
       collectOutput(of: shard)
     case .order(let id, let order): execute(order, for: id, at: now)
     case .fitterBrokers(let brokers): fitterBrokers = brokers
-    case .smallestMemory(let memory):
-      smallestMemory = memory
-      for shard in hosted { shard.replica.memory = memory }
+    case .usage(let usage):
+      self.usage = usage
+      for shard in hosted { shard.replica.use(usage) }
     case .reachable(let isReachable): self.isReachable = isReachable
     case .created(let id, let result): finishCreating(id, result, at: now)
+    case .born(let created, let campaigns): adopt(created, campaigns: campaigns, at: now)
+    case .birthEnded(let child, let parent, let problem): endBirth(of: child, from: parent, problem, at: now)
     case .removed(let id, let problem): finishDeleting(id, problem, at: now)
     case .edgesRemoved(let edges):
       for shard in hosted { for edge in edges { shard.replica.removeEdge(edge) } }
@@ -219,6 +235,7 @@ public final class BrokerReactor {
       shard.replica.endTurn(at: now, wall: wall, into: &output)
       collectOutput(of: shard)
       if !shard.reads.isEmpty { submitReads(of: shard) }
+      if shard.replica.hasUnbornChild { beginBirth(from: shard, at: now) }
       let appended = shard.replica.appendedCount
       entries += Int(appended - exchange(&shard.submittedEntries, with: appended))
       shard.isDirty = false
@@ -254,6 +271,7 @@ public final class BrokerReactor {
       shard.replica.fitterBrokers = fitterBrokers
       shard.countTick()
       shard.replica.tick(at: now, wall: wall, into: &output)
+      store.share(shard.replica.birthProspect, of: shard)
       if shard.replica.isErasing { erasing = shard.id }
       if !isEncoding, shard.replica.isEncodingSnapshot {
         isEncoding = true
@@ -301,9 +319,14 @@ public final class BrokerReactor {
     hosted.map { shard in
       var status = shard.replica.status
       status.diskWait = .milliseconds(max(shard.ticksWithoutWrite, shard.ticksWithoutRead) * Self.tickMilliseconds)
+      status.usage = shard.replica.usage
       if withGauges { status.gauges = shard.replica.gauges }
       return status
     }
+  }
+
+  public func busiestPrefixes(of id: ShardID) -> [(name: String, percent: Int)] {
+    shard(id)?.replica.busiestPrefixes ?? []
   }
 
   package func status(of id: ShardID) -> ReplicaStatus? { shard(id)?.replica.status }

@@ -10,8 +10,8 @@ public struct BrokerSettings: Sendable {
   /// The newest that the node knows.
   public var cluster = ClusterSettings()
   public var shardMap = ShardMap(1)
-  /// The share of each shard in this broker's memory.
-  public var memory = ShardMemory.largest
+  /// The memory of this broker.
+  public var memoryBytes = Int.max
   public var features: [any ShardFeature.Type] = []
   /// See `ReadAllowance`. This is one to three milliseconds.
   package var readStepsPerTurn = 1 << 14

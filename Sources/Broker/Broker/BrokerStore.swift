@@ -1,3 +1,4 @@
+internal import Replica
 public import Core
 public import Disks
 internal import GroupLogs
@@ -15,9 +16,11 @@ public final class BrokerStore: Sendable {
   let folders: Worker
   private let watch: DiskWatch
   public let probe: DiskProbe
-  /// Nil on a standalone node, and before the node joins a cluster. Only in a cluster can shards be added and removed.
-  private let heldShardsIfClustered = Mutex<HeldShards?>(nil)
+  /// Nil before the node joins a cluster, and on a standalone node until a shard splits.
+  private let openedHeldShards = Mutex<HeldShards?>(nil)
   private let stopping = Atomic(false)
+  /// Those of all replicas, because a child can belong to another event loop than its parent.
+  let birthProspects = Mutex<[ShardID: BirthProspect]>([:])
 
   /// Starts the threads. `onGroupLogError` is called on any thread when journals have to continue without a group log,
   /// and `onShortage` while writes wait for file descriptors.
@@ -46,13 +49,13 @@ public final class BrokerStore: Sendable {
     self.probe = probe
   }
 
-  var heldShards: HeldShards? { heldShardsIfClustered.withLock { $0 } }
+  var heldShards: HeldShards? { openedHeldShards.withLock { $0 } }
 
   /// Starts to use the list of shards in the directory. If there is none yet, it is created with `first`.
   public func openHeldShards(initial first: [ShardID]) throws(DataDirectoryError) -> HeldShards {
     if let heldShards { return heldShards }
     let made = try HeldShards(in: directory, first: first)
-    heldShardsIfClustered.withLock { $0 = made }
+    openedHeldShards.withLock { $0 = made }
     return made
   }
 
@@ -65,6 +68,14 @@ public final class BrokerStore: Sendable {
   ) {
     folders.perform { [directory] in
       do throws(DataDirectoryError) { try directory.write(file, text) } catch { return done(error) }
+      done(nil)
+    }
+  }
+
+  /// The same for the map, unless a newer one is stored.
+  public func save(_ map: ShardMap, then done: @escaping @Sendable (DataDirectoryError?) -> Void) {
+    folders.perform { [directory] in
+      do throws(DataDirectoryError) { try directory.save(map) } catch { return done(error) }
       done(nil)
     }
   }

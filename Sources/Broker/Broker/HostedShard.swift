@@ -3,6 +3,7 @@ internal import Disks
 internal import Journal
 internal import Raft
 internal import Replica
+internal import ShardAPI
 
 /// One shard on its reactor: the replica, and its reads until the end of the turn. It must only be used on
 /// its reactor's thread.
@@ -24,6 +25,8 @@ final class HostedShard {
   /// Whether it is in the line of shards whose reads wait for their turn.
   var isReading = false
   var hasClosed = false
+  /// What the other event loops were told last.
+  var birthProspect: BirthProspect?
 
   init(id: ShardID, replica: ShardReplica, directory: DirectoryHandle) {
     self.id = id
@@ -43,9 +46,10 @@ final class HostedShard {
     var disk = JournalDisk(directory: directory)
     var replicaSettings = ReplicaSettings(shard: id, node: store.directory.identity.node)
     replicaSettings.cluster = settings.cluster
-    replicaSettings.pool = settings.shardMap.pool(of: id)
-    replicaSettings.fitBuffers(into: settings.memory)
-    replicaSettings.members = Membership(voters: isNewHere ? [] : settings.firstVoters(id))
+    replicaSettings.shardMap = settings.shardMap
+    replicaSettings.fitBuffers(into: ShardMemory(bytes: settings.memoryBytes, shards: settings.shardMap.count))
+    let isChild = settings.shardMap.inherited(by: id) > .zero
+    replicaSettings.members = Membership(voters: isNewHere || isChild ? [] : settings.firstVoters(id))
     replicaSettings.isClustered = settings.isClustered
     replicaSettings.features = settings.features
     replicaSettings.reportsCommits = settings.observer != nil
@@ -53,7 +57,7 @@ final class HostedShard {
     var journal = settings.journal
     journal.segmentBytes = min(journal.segmentBytes, store.directory.reserve.segmentBytes)
     journal.firstReserveBytes = min(journal.firstReserveBytes, store.directory.reserve.firstGrowthBytes)
-    if isNewHere { journal.allowsNewLog = true }
+    if isNewHere || isChild { journal.allowsNewLog = isNewHere }
     let replica: ShardReplica
     do throws(ReplicaOpenError) {
       replica = try ReplicaOpener.open(

@@ -15,6 +15,8 @@ extension DataDirectory {
     case brokerCount = "brokers"
     /// The newest settings of the cluster that this node knows.
     case settings
+    /// The newest map of the shards that this node knows.
+    case map
   }
 
   /// Where the shards of a directory take their members from.

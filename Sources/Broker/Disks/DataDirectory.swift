@@ -1,3 +1,4 @@
+internal import Synchronization
 public import Core
 package import GroupLogs
 public import Journal
@@ -5,12 +6,13 @@ public import Journal
 /// The data directory of a node, checked and locked.
 ///
 /// ```
-/// format      "tidings 9": see `DataFormat`
+/// format      "tidings 10": see `DataFormat`
 /// identity    the identity of this node
 /// lock        the process that uses the directory
 /// birth       what this node agreed to while the cluster was formed
 /// made        exists once all initial shards were created; says whether the node has always been standalone
-/// holds       the shards stored here
+/// holds       the shards stored here, and the children of splits that were stored here earlier
+/// map         the newest map of the shards that this node knows, once a shard has split
 /// life        the incarnation of the last start
 /// settings    the newest settings of the cluster that this node knows
 /// reserve     disk space for the time when the disk is full: see `DiskReserve`
@@ -28,6 +30,8 @@ public final class DataDirectory: Sendable {
   public let reserve: DiskReserve
   let root: DirectoryHandle
   private let lock: DirectoryLock
+  /// The version of the map that this process has made durable.
+  let savedMapVersion = Mutex(0)
 
   static let formatName = "format"
   static let identityName = "identity"
@@ -169,6 +173,8 @@ public enum DataDirectoryError: Error, Hashable, Sendable {
   case damagedIdentity(String)
   /// The list of shards is not readable.
   case damagedShardList(String)
+  /// The map of the shards is not readable, or lacks a shard that is stored here.
+  case damagedMap(String)
   /// A newer release wrote this file.
   case newerFile(String, String)
   /// The operating system reports an error.
@@ -200,6 +206,9 @@ extension DataDirectoryError: CustomStringConvertible {
     case .damagedShardList(let path):
       "the file 'holds' in data directory \(path) is missing or damaged; nothing was changed; write the numbers of the folders in 'shards' into it,"
         + " in one line, separated by spaces"
+    case .damagedMap(let path):
+      "the file 'map' in data directory \(path) is missing or damaged; nothing was changed; copy it from another broker of the cluster,"
+        + " or from a copy of the directory that was made after the last split"
     case .newerFile(let path, let name):
       "\(name) in data directory \(path) was written by a newer release; nothing was changed; start that release"
     case .unusable(let path, let error):

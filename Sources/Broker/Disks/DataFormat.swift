@@ -1,13 +1,13 @@
 /// The file `format` of a data directory. It has one version number for everything in the directory.
 ///
 /// ```
-/// tidings 9
+/// tidings 10
 /// needs release 0.2.0 or newer
 /// ```
 ///
-/// Formats 1 to 8 belong to versions that were never released.
+/// Formats 1 to 9 belong to versions that were never released.
 enum DataFormat {
-  static let newest = 9
+  static let newest = 10
   /// The oldest release that supports the newest format.
   private static let release = "0.2.0"
   static let text = "tidings \(newest)\nneeds release \(release) or newer\n"

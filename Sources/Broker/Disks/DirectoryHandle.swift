@@ -17,7 +17,7 @@ public final class DirectoryHandle: Sendable {
 
   public static let temporarySuffix = ".new"
   /// Much larger than any of the text files.
-  private static let maximumTextBytes = 64 << 10
+  private static let maximumTextBytes = 256 << 10
 
   /// Opens an existing directory.
   public convenience init(path: String, in files: any FileSystem, shard: ShardID? = nil, reserve: DiskReserve? = nil)

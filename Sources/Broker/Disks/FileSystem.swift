@@ -32,6 +32,9 @@ public protocol Directory: AnyObject, Sendable {
   func list() throws(DiskError) -> [(name: String, size: Int?)]
   func open(_ name: String, _ mode: FileMode) throws(DiskError) -> any File
   func rename(_ old: String, to new: String) throws(DiskError)
+  /// Adds a hard link to the file with this name in the directory at `source`. Returns false if the file system cannot
+  /// do that.
+  func link(_ name: String, from source: String) throws(DiskError) -> Bool
   /// Does nothing if the file does not exist.
   func remove(_ name: String) throws(DiskError)
   /// Makes the creation, renaming and removal of its entries durable.
@@ -81,6 +84,12 @@ extension File {
   func read(at position: Int, count: Int, into buffer: inout ByteBuffer) throws(DiskError) {
     let length = try read(at: position, count: count, into: buffer.reserve(count))
     buffer.advance(length)
+  }
+
+  func readAll() throws(DiskError) -> Bytes {
+    var buffer = ByteBuffer()
+    try read(at: 0, count: size(), into: &buffer)
+    return buffer.freeze()
   }
 
   func write(_ bytes: Bytes, at position: Int) throws(DiskError) {

@@ -78,11 +78,7 @@ struct GroupLogDirectory: GroupLogFiles, Sendable {
 struct GroupLogHandle: GroupLogFile {
   let file: any File
 
-  func readAll() throws(DiskError) -> Bytes {
-    var buffer = ByteBuffer()
-    try file.read(at: 0, count: file.size(), into: &buffer)
-    return buffer.freeze()
-  }
+  func readAll() throws(DiskError) -> Bytes { try file.readAll() }
 
   func write(_ bytes: UnsafeRawBufferPointer, at position: Int) throws(DiskError) {
     try file.write(bytes, at: position)

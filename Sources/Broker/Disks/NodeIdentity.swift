@@ -5,7 +5,7 @@ public struct NodeIdentity: Hashable, Sendable {
   public var node: NodeID
   /// Nil until the node belongs to a cluster.
   public var cluster: ClusterID?
-  /// The shards of the cluster. They have no meaning until the node belongs to one.
+  /// The shards that the cluster had when this node became a member. They have no meaning before.
   public var shards: ShardMap
 
   public init(node: NodeID, cluster: ClusterID? = nil, shards: ShardMap = .blank) {
@@ -16,7 +16,7 @@ public struct NodeIdentity: Hashable, Sendable {
 
   /// Readable text with a checksum.
   var text: String {
-    let lines = "node \(node)\ncluster \(cluster?.description ?? "none")\nshards \(shards.text)\n"
+    let lines = "node \(node)\ncluster \(cluster?.description ?? "none")\nshards \(shards.checkedText)"
     return lines + "checksum \(Self.checksum(of: lines))\n"
   }
 
@@ -29,7 +29,7 @@ public struct NodeIdentity: Hashable, Sendable {
       values.append(String(line.dropFirst(name.count)))
     }
     guard values[3] == Self.checksum(of: lines[..<3].map { $0 + "\n" }.joined()) else { return nil }
-    guard let node = NodeID(values[0]), let shards = try? ShardMap(text: values[2]) else { return nil }
+    guard let node = NodeID(values[0]), let shards = ShardMap.decode(checkedText: values[2] + "\n") else { return nil }
     let cluster = ClusterID(values[1])
     guard cluster != nil || values[1] == "none" else { return nil }
     self.init(node: node, cluster: cluster, shards: shards)

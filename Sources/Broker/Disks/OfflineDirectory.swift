@@ -39,12 +39,17 @@ public final class OfflineDirectory {
     try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in try root.text(of: file.rawValue) }
   }
 
-  /// The shards that have a directory here, sorted.
+  /// See `DataDirectory.shardMap`.
+  public func shardMap() throws(DataDirectoryError) -> ShardMap? {
+    try DataDirectory.shardMap(in: read(.map), of: path)
+  }
+
+  /// The shards that have a directory here, sorted. Those that a node was just creating or deleting are left out.
   public func shards() throws(DataDirectoryError) -> [ShardID] {
     let folder = "\(path)/\(DataDirectory.shardsName)"
-    return try DataDirectory.mappingDiskErrors(folder) { () throws(DiskError) in
-      try root.shards()
-    }
+    let found = try DataDirectory.mappingDiskErrors(folder) { () throws(DiskError) in try root.shards() }
+    guard let list = try read(.heldShards).flatMap(ShardList.init(text:)) else { return found }
+    return found.filter(list.held.contains)
   }
 
   /// A shard's files, as the next start would find them.

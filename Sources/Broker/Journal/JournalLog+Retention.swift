@@ -60,9 +60,7 @@ extension JournalLog {
   /// Closes the active segment if it starts at or before `offset`, so that entries can be erased from it. Call this
   /// again until it is done.
   public mutating func closeActiveSegment(ifStartsBy offset: Offset, into output: inout JournalOutput) {
-    guard failure == nil, damage == nil, startOfActiveSegment <= offset, canCloseActiveSegment else { return }
-    segments.append(Segment(first: next))
-    submitHeldWrites(into: &output)
+    if startOfActiveSegment <= offset, canCloseActiveSegment { endSegment(into: &output) }
   }
 
   private var canCloseActiveSegment: Bool {
@@ -79,20 +77,32 @@ extension JournalLog {
       now.milliseconds - active.firstTime.milliseconds
       >= max(1, retention.ageMilliseconds / Int64(Retention.segmentsPerLimit))
     let isLarge =
-      active.sizes.messages >= max(Retention.smallestSegmentBytes, retention.bytes / Retention.segmentsPerLimit)
+      active.sizes.messages >= max(Retention.smallestSegmentBytes, retention.equalShare / Retention.segmentsPerLimit)
     if isOld || isLarge { closeActiveSegment(ifStartsBy: active.first, into: &output) }
   }
 
   private func removableSegmentCount(at now: WallTime, _ retention: Retention, limit: Offset) -> Int {
     var count = 0
-    var kept = segments.reduce(0) { $0 + $1.sizes.messages }
+    var kept = segments.reduce(0) { $0 + $1.messageBytes(except: retention.uncounted) }
     while count + 1 < segments.count, segments[count + 1].isCreated {
       let oldest = segments[count]
       let isOld = now.milliseconds - oldest.latestTime.milliseconds >= retention.ageMilliseconds
-      guard oldest.last < limit, isOld || kept > retention.bytes else { break }
-      kept -= oldest.sizes.messages
+      let isDisplaced = kept > retention.bytes || oldest.latestTime < retention.displacedBefore ?? .distantPast
+      guard oldest.last < limit, isOld || isDisplaced else { break }
+      kept -= oldest.messageBytes(except: retention.uncounted)
       count += 1
     }
     return count
+  }
+
+  /// For each segment, the time of its newest entry, and what it counts for the size. See `Retention.uncounted`.
+  public func messageSizes(except uncounted: ClosedRange<Offset>?) -> [(time: WallTime, bytes: Int)] {
+    segments.map { ($0.latestTime, $0.messageBytes(except: uncounted)) }
+  }
+}
+
+extension Segment {
+  fileprivate func messageBytes(except uncounted: ClosedRange<Offset>?) -> Int {
+    if let uncounted, first <= uncounted.upperBound, last >= uncounted.lowerBound { 0 } else { sizes.messages }
   }
 }

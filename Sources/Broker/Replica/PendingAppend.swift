@@ -24,6 +24,8 @@ struct PendingAppend {
   /// The memory that the append uses.
   var cost: Int
   var pendingReplies: PendingReplies
+  /// Whether its only entry splits the shard.
+  var isSplit = false
 
   /// The position in `bytes` at which an entry starts.
   func byteIndex(of offset: Offset) -> Int {
@@ -34,6 +36,30 @@ struct PendingAppend {
         at += entry.length
       }
       return at
+    }
+  }
+}
+
+extension Bytes {
+  /// Divides entries so that each split is alone in its part.
+  func forEachPart<Failure>(_ body: (Bytes, _ isSplit: Bool) throws(Failure) -> Void) throws(Failure) {
+    var rest = self
+    while let split = rest.firstSplit {
+      if split.lowerBound > 0 { try body(rest.slice(0..<split.lowerBound), false) }
+      try body(rest.slice(split), true)
+      rest = rest.slice(split.upperBound..<rest.count)
+    }
+    if !rest.isEmpty { try body(rest, false) }
+  }
+
+  private var firstSplit: Range<Int>? {
+    withUnsafeBytes { memory in
+      var at = 0
+      for entry in RecordSequence(trusting: memory) {
+        if entry.kind == .command, ShardSplit(in: entry) != nil { return at..<at + entry.length }
+        at += entry.length
+      }
+      return nil
     }
   }
 }

@@ -58,13 +58,8 @@ package final class ReplicaBuilder<Storage: Disk> {
     try flush()
 
     let outline = LogMetadata(after: start, term: Self.term, membership: Membership(voters: [node]))
-    var body = ByteBuffer()
-    ReplicaSnapshot.begin(outline, into: &body)
-    var encoder = SnapshotEncoder(state)
-    _ = encoder.encode(into: &body, limit: .max)
-    ReplicaSnapshot.end(&body)
     log.note(committed: last)
-    log.writeSnapshot(Snapshot(offset: last, body: body.freeze()), into: &output)
+    log.writeSnapshot(Snapshot(offset: last, body: ReplicaSnapshot.encode(outline, state)), into: &output)
     try perform()
     // When the journal has been idle, it writes down how far it is durable.
     for now in [Instant.zero, Instant.zero + .seconds(60)] {

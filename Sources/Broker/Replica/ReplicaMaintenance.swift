@@ -64,7 +64,9 @@ final class ReplicaMaintenance {
       finishClosing(into: &output)
       return false
     }
-    if allowance.mayBeginSnapshot, store.snapshots.isDue(at: now, store.retention, isSending: group.isSendingSnapshot) {
+    if allowance.mayBeginSnapshot, store.births.isEmpty,
+      store.snapshots.isDue(at: now, store.retention, isSending: group.isSendingSnapshot)
+    {
       beginSnapshot(group, at: now)
     }
     if !store.snapshots.isIdle { continueSnapshot(into: &output.disk) }
@@ -73,15 +75,19 @@ final class ReplicaMaintenance {
       continueClosing(group, at: now, into: &output)
       return false
     }
-    if let plan = eraser.nextRead(
-      maximumBytes: settings.examinedBytesPerErasure, mayBegin: allowance.mayErase, at: now, into: &output.disk)
+    if store.births.isEmpty,
+      let plan = eraser.nextRead(
+        maximumBytes: settings.examinedBytesPerErasure, mayBegin: allowance.mayErase, at: now, into: &output.disk)
     {
       transfers.read(plan, for: .erasure, into: &output)
     }
     guard allowance.mayTrim, now - lastTrimAt >= settings.trimEvery else { return false }
     lastTrimAt = now
+    store.updateRetention(undivided: eraser.undivided)
     eraser.measureBookkeeping(settings)
-    if let expiry { trim(at: expiry, isUrgent: diskLevel != .ample || now < hurriesUntil, into: &output.disk) }
+    if let expiry, store.births.allowsTrimming(at: diskLevel) {
+      trim(at: expiry, isUrgent: diskLevel != .ample || now < hurriesUntil, into: &output.disk)
+    }
     if store.beforeFirst > group.base.offset { group.compacted(upTo: store.beforeFirst) }
     return true
   }
@@ -148,7 +154,7 @@ final class ReplicaMaintenance {
     // Without the other replicas, the outcome of the waiting requests may never be known.
     if !store.queue.isEmpty, store.isOnlyReplica(of: group) { return }
     guard store.log.durable == store.lastAppended, store.snapshots.isIdle, !hasClosed else { return }
-    if store.committed > store.snapshots.lastOffset, store.snapshots.entriesSince > 0 {
+    if store.committed > store.snapshots.lastOffset, store.snapshots.entriesSince > 0, store.births.isEmpty {
       beginSnapshot(group, at: now)
       return continueSnapshot(into: &output.disk)
     }

@@ -62,7 +62,9 @@ public enum ReplicaOpener {
     let verdict = opening.verdict
     var history = try LogReplay(settings, opening)
     do {
-      while let entries = try opening.replay.next(disk: &disk) { try history.replay(entries) }
+      while let entries = try opening.replay.next(disk: &disk) {
+        try entries.forEachPart { try history.replay($0, isSplit: $1) }
+      }
     } catch let error as ReplicaOpenError {
       throw error
     } catch ReplayError.disk(let error) {
@@ -94,10 +96,14 @@ public enum ReplicaOpener {
     let group = RaftGroup(settings.raft, hardState: hardState, log: history.summary, seed: random.next(), at: now)
     let store = ReplicaStore(settings, log: log, state: history.state, tail: history.tail, at: now)
     for index in 0..<history.queue.count { store.enqueue(history.queue[index]) }
+    store.births.children = history.children
+    // The last run can have ended before it created the next segment.
+    if history.endsWithSplit, history.damage == nil { store.log.endSegment(into: &output.disk) }
     let replica = ShardReplica(settings, store, group: group, seed: random.next(), at: now)
     output.commits += history.commits
     output.facts.append(.opened(verdict, first: store.log.first, committed: store.committed))
 
+    replica.learnMapOfLog(into: &output)
     let isAlone = replica.isOnlyReplica || (!settings.isClustered && replica.group.membership.voters.isEmpty)
     if let divergence = store.log.divergence {
       replica.beginRepair(.diverged(divergence), isStored: true, into: &output)
@@ -126,20 +132,25 @@ private struct LogReplay {
   /// Entries that are not known to be committed.
   var queue = Queue<PendingAppend>()
   var damage: String?
+  /// Those of the applied splits. The broker knows which of them were born.
+  private(set) var children: [UnbornChild] = []
+  private(set) var endsWithSplit = false
   /// What was applied, if the settings ask for it.
   private(set) var commits: [Bytes] = []
   private let reportsCommits: Bool
   private let countsOwners: Bool
   private let node: NodeID
   private let committed: Offset
+  private let inherited: Offset
   private var outcomes: [CommandOutcome] = []
 
   init(_ settings: ReplicaSettings, _ opening: borrowing OpenedJournal) throws(ReplicaOpenError) {
     state = ShardState(tables: settings.emptyTables)
     node = settings.node
-    countsOwners = settings.cluster.limits(ofPool: settings.pool).bytesPerUser != nil
+    countsOwners = settings.cluster.limits(of: settings.shard, in: settings.shardMap).bytesPerUser != nil
     reportsCommits = settings.reportsCommits
     committed = opening.committed
+    inherited = settings.inherited
     tail = RecentTail(limit: settings.recentTailBytes)
     summary = LogSummary(membership: settings.members, time: WallTime(milliseconds: 0))
     defer { summary.provenCommitted = opening.log.provenCommitted }
@@ -162,11 +173,15 @@ private struct LogReplay {
     damage = "\(problem)"
   }
 
-  mutating func replay(_ entries: Bytes) throws(ReplicaOpenError) {
+  mutating func replay(_ entries: Bytes, isSplit: Bool) throws(ReplicaOpenError) {
     guard damage == nil else { return }
     let begins = entries.withUnsafeBytes { RecordView(trusting: $0.baseAddress!).offset }
     guard begins == summary.last.next else {
       damage = "the log starts at offset \(begins), and no snapshot contains what was before"
+      return
+    }
+    guard state.applied >= inherited else {
+      damage = "no intact snapshot contains the state after the split at offset \(inherited)"
       return
     }
     if let erased = entries.firstErasedOffset {
@@ -175,10 +190,11 @@ private struct LogReplay {
     }
     let first = summary.last.next
     summary.add(entries)
+    endsWithSplit = isSplit
     // Everything in the log of a single replica is committed.
     let limit = summary.decidesAlone(node) ? summary.last : committed
     let appended = PendingAppend(
-      first: first, last: summary.last, bytes: entries, cost: entries.count, pendingReplies: .noReply)
+      first: first, last: summary.last, bytes: entries, cost: entries.count, pendingReplies: .noReply, isSplit: isSplit)
     if first <= limit, limit < summary.last {
       // Only the first part of these entries is known to be committed.
       let end = appended.byteIndex(of: limit.next)
@@ -198,6 +214,7 @@ private struct LogReplay {
   }
 
   private mutating func apply(_ appended: PendingAppend) throws(ReplicaOpenError) {
+    let child = appended.isSplit ? UnbornChild(of: state, at: appended) : nil
     let problem: ShardStateError? = appended.bytes.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) where entry.offset > state.applied {
         do throws(ShardStateError) {
@@ -207,6 +224,7 @@ private struct LogReplay {
       return nil
     }
     if let problem { return try stop(at: problem) }
+    if let child { children.append(child) }
     outcomes.removeAll(keepingCapacity: true)
     // Perhaps no replica has applied these entries before: a leader applies a batch only when all of it is committed,
     // and may stop before that.

@@ -114,4 +114,6 @@ public enum ReplicaFact: Sendable, Equatable {
   case closed
   /// The log has newer settings than the node has given to this replica.
   indirect case settingsLearned(ClusterSettings)
+  /// The same for the map: the shard has split, or has completed the split that has created it.
+  case mapLearned(ShardMap)
 }

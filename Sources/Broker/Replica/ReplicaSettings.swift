@@ -15,11 +15,11 @@ public struct ReplicaSettings: Sendable {
   public var raft: RaftSettings
   /// What the node knows when it opens the replica. Later ones come through `ShardReplica.learn`.
   public var cluster = ClusterSettings()
-  /// See `ShardMap.pool`.
-  public var pool: Int?
+  /// The same for the map. It contains the shard.
+  public var shardMap: ShardMap { didSet { raft.inherited = shardMap.inherited(by: shard) } }
   /// The maximum size of entries that are not committed, or not on this replica's disk. Beyond it, publishes are
   /// refused as overloaded.
-  public var maximumPendingBytes = 64 << 20
+  public var maximumPendingBytes = 256 << 20
   /// The memory for recent batches, for subscribers that are only slightly behind.
   public var recentTailBytes = 4 << 20
   /// The size of one read from the disk.
@@ -39,7 +39,7 @@ public struct ReplicaSettings: Sendable {
   /// The maximum number of records that are examined for such a request.
   public var maximumChainSteps = 100_000
   /// The maximum number of reads and histories that wait for the disk. Beyond it, they are refused as overloaded.
-  public var maximumWaitingReads = 1024
+  public var maximumWaitingReads = 8192
   /// A snapshot is taken after this many new bytes.
   public var snapshotEveryBytes = 64 << 20
   /// A snapshot is also taken after this many new entries, which limits what must be replayed at the next start.
@@ -79,11 +79,13 @@ public struct ReplicaSettings: Sendable {
   package var reportsCommits = false
 
   public var node: NodeID { raft.node }
+  var inherited: Offset { raft.inherited }
   var emptyTables: FeatureTables { FeatureTables(of: features) }
 
   /// The settings of a shard that has its only replica on `node`.
   public init(shard: ShardID, node: NodeID) {
     self.shard = shard
+    shardMap = ShardMap(shard.index + 1)
     members = Membership(voters: [node])
     raft = RaftSettings(node: node)
     // This leaves time for the election itself, so that a leader that hangs is replaced within a second.

@@ -27,10 +27,12 @@ struct ReplicaSnapshot {
   }
 
   /// The snapshot of a shard without entries, which records its first members.
-  static func first(of members: Membership) -> Bytes {
+  static func first(of members: Membership) -> Bytes { encode(LogMetadata(membership: members), ShardState()) }
+
+  static func encode(_ outline: LogMetadata, _ state: ShardState) -> Bytes {
     var body = ByteBuffer()
-    begin(LogMetadata(membership: members), into: &body)
-    var encoder = SnapshotEncoder(ShardState())
+    begin(outline, into: &body)
+    var encoder = SnapshotEncoder(state)
     _ = encoder.encode(into: &body, limit: .max)
     end(&body)
     return body.freeze()

@@ -17,10 +17,17 @@ final class ReplicaStore {
   var tail: RecentTail
   /// The newest settings that this replica knows, from its node or from its log.
   var cluster: ClusterSettings
-  private let pool: Int?
+  /// The same for the map.
+  var map: ShardMap
+  var births = PendingBirths()
+  let shard: ShardID
+  var usage = ClusterUsage(memoryBytes: .max)
+  /// See `updateRetention`, which runs before anything is deleted.
+  var retention: Retention
   /// Uncommitted appends, oldest first.
   private(set) var queue = Queue<PendingAppend>()
   private(set) var pendingBytes = 0
+  private(set) var pendingSplits = 0
   /// The newest message that was applied since the shard was opened. Before the first one, this is the end of the log
   /// at the start.
   var newestMessage: Offset
@@ -34,11 +41,12 @@ final class ReplicaStore {
     self.state = state
     self.tail = tail
     cluster = settings.cluster
-    pool = settings.pool
+    map = settings.shardMap
+    shard = settings.shard
+    retention = Retention(settings.cluster.limits(of: settings.shard, in: settings.shardMap))
     newestMessage = state.applied
   }
 
-  var retention: Retention { Retention(cluster.limits(ofPool: pool)) }
   var committed: Offset { state.applied }
   var beforeFirst: Offset { Offset(log.first.value - 1) }
   var lastAppended: Offset { Offset(log.next.value - 1) }
@@ -50,12 +58,14 @@ final class ReplicaStore {
 
   func enqueue(_ appended: consuming PendingAppend) {
     pendingBytes += appended.cost
+    if appended.isSplit { pendingSplits += 1 }
     queue.append(appended)
   }
 
   func dequeue() -> PendingAppend {
     let oldest = queue.removeFirst()
     pendingBytes -= oldest.cost
+    if oldest.isSplit { pendingSplits -= 1 }
     assert(!queue.isEmpty || pendingBytes == 0, "bytes that stay counted would block publishes for good")
     return oldest
   }
@@ -73,13 +83,27 @@ final class ReplicaStore {
 
   /// Appends entries from the leader, or from consensus itself.
   func append(_ write: LogWrite, into output: inout JournalOutput) {
+    write.entries.forEachPart { part, isSplit in
+      var entries = ByteBuffer(capacity: part.count + ReplicaStore.footerRoom)
+      entries.append(part)
+      append(entries, isSplit: isSplit, replies: .noReply, into: &output)
+    }
+    precondition(lastAppended == write.last, "the entries do not continue the log")
+  }
+
+  /// A split ends its segment, so that the child can share whole files.
+  @discardableResult func append(
+    _ entries: consuming ByteBuffer, isSplit: Bool, replies: PendingAppend.PendingReplies,
+    into output: inout JournalOutput
+  ) -> Bytes {
     let first = log.next
-    var entries = ByteBuffer(capacity: write.entries.count + ReplicaStore.footerRoom)
-    entries.append(write.entries)
     let cost = entries.capacity
     let bytes = log.append(entries, into: &output)
-    precondition(lastAppended == write.last, "the entries do not continue the log")
-    enqueue(PendingAppend(first: first, last: write.last, bytes: bytes, cost: cost, pendingReplies: .noReply))
+    if isSplit { log.endSegment(into: &output) }
+    enqueue(
+      PendingAppend(
+        first: first, last: lastAppended, bytes: bytes, cost: cost, pendingReplies: replies, isSplit: isSplit))
+    return bytes
   }
 
   /// Removes entries that the new leader does not have. Returns the replies that have waited for them, newest first.
@@ -91,6 +115,7 @@ final class ReplicaStore {
       let item = queue.removeLast()
       waiting.append(item.pendingReplies)
       pendingBytes -= item.cost
+      if item.isSplit { pendingSplits -= 1 }
       guard !item.bytes.isEmpty, item.first < cut else { continue }
       let kept = item.bytes.slice(0..<item.byteIndex(of: cut))
       enqueue(
@@ -167,6 +192,7 @@ final class ReplicaStore {
   func restart(with state: ShardState, _ settings: ReplicaSettings, at now: Instant) {
     let isSnapshotWanted = snapshots.isWanted
     self.state = state
+    births = PendingBirths(mapWhileCopying: map)
     tail = RecentTail(limit: settings.recentTailBytes)
     snapshots = SnapshotScheduler(settings, lastOffset: state.applied, applied: state.applied, at: now)
     snapshots.isWanted = isSnapshotWanted

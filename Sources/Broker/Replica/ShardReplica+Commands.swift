@@ -69,18 +69,13 @@ extension ShardReplica {
 
   /// Appends one entry that is not a message.
   func appendNonMessage(
-    _ kind: EntryKind, body: borrowing ByteBuffer, _ completions: [[CommandCompletion]], wall: WallTime,
-    into output: inout ReplicaOutput
+    _ kind: EntryKind, body: borrowing ByteBuffer, _ completions: [[CommandCompletion]], isSplit: Bool = false,
+    wall: WallTime, into output: inout ReplicaOutput
   ) {
     var entry = ByteBuffer(capacity: RecordLayout.entryHeaderSize + body.count)
     let stamp = RecordStamp(offset: store.log.next, previous: .zero, time: admission.stamp(wall), term: group.term)
     body.withUnsafeBytes { ControlEntry.append(kind, body: $0, stamp: stamp, into: &entry) }
-    let cost = entry.capacity
-    let first = store.log.next
-    let bytes = store.log.append(entry, into: &output.disk)
-    store.enqueue(
-      PendingAppend(
-        first: first, last: store.lastAppended, bytes: bytes, cost: cost, pendingReplies: .commands(completions)))
+    let bytes = store.append(entry, isSplit: isSplit, replies: .commands(completions), into: &output.disk)
     propose(bytes)
   }
 }

@@ -8,9 +8,20 @@ internal import ShardAPI
 extension ShardReplica {
   /// Commits everything up to `offset`: applies it to the state, answers the waiting requests, and pushes to the feeds.
   func commit(upTo offset: Offset, into output: inout ReplicaOutput) {
+    commitUntilSplit(upTo: offset, into: &output)
+    while hasUnappliedSplit, store.queue[0].isSplit, store.queue[0].last <= offset {
+      let appended = store.dequeue()
+      let child = UnbornChild(of: state, at: appended)
+      guard apply(appended, into: &output) else { return }
+      if let child { splitApplied(child, into: &output) }
+      commitUntilSplit(upTo: offset, into: &output)
+    }
+  }
+
+  private func commitUntilSplit(upTo offset: Offset, into output: inout ReplicaOutput) {
     var moved = false
     var hasCommands = false
-    while !store.queue.isEmpty, store.queue[0].last <= offset {
+    while !store.queue.isEmpty, store.queue[0].last <= offset, !store.queue[0].isSplit {
       moved = true
       let appended = store.dequeue()
       guard appended.bytes.isEmpty || apply(appended, into: &output) else { return }
@@ -29,7 +40,8 @@ extension ShardReplica {
   private func apply(_ appended: PendingAppend, into output: inout ReplicaOutput) -> Bool {
     answers.outcomes.clear()
     let before = committed
-    let problem = applyEntries(appended.bytes)
+    // Inherited entries would result in the state of the parent.
+    let problem = before < settings.inherited ? .erased(before.next) : applyEntries(appended.bytes)
     if let problem {
       if case .erased = problem {
         answers.refuse(appended.pendingReplies, .unknownOutcome)

@@ -23,6 +23,7 @@ extension ShardReplica {
       if case .append(let append) = message, !compare(append, from: node, incarnation: incarnation, into: &output) {
         break
       }
+      if case .snapshotChunk = message, isLogNeededForBirth { break }
       if case .timeoutNow(let term) = message, term == group.term, group.membership.voters.isEmpty {
         // Only a voter with the whole log is asked to lead. If no entry names the members, its first snapshot did. This
         // replica has lost that, or has never had it, because its broker was stopped while the cluster was formed.
@@ -36,7 +37,7 @@ extension ShardReplica {
     case .repair(.damageFound):
       if group.membership.contains(node) { damagedMembers.note(node, at: now) }
     case .repair(.startOver(let term)):
-      guard term == group.term, group.leader == node, store.log.isFull else { break }
+      guard term == group.term, group.leader == node, store.log.isFull, !isLogNeededForBirth else { break }
       beginRepair(.outdated("the disk is full, and the log of the leader is smaller"), into: &output)
     case .repair(.request(let incident)):
       damagedMembers.remove(node)
@@ -52,7 +53,7 @@ extension ShardReplica {
         "the log ends at offset \(store.lastAppended), but entries up to \(upTo) were acknowledged", into: &output)
     case .repair(.begin(let term, let incident, let last)):
       // The journal resets itself only once at a time. The request for the repair is repeated.
-      if !transfers.isInstalling,
+      if !transfers.isInstalling, !isLogNeededForBirth,
         let divergence = repair.wipeLog(
           term, after: last, under: node, incident, ownTerm: group.term, into: &output.disk)
       {
@@ -169,7 +170,8 @@ extension ShardReplica {
       if isLast { check.verifySoon(snapshot: part.state) }
     case .erasure:
       if read.hasFailed { maintenance.eraser.pause(at: clock) }
-      maintenance.eraser.erase(from: read.entries, into: &output.disk)
+      // An unborn child needs the segments as they are.
+      maintenance.eraser.erase(from: store.births.isEmpty ? read.entries : nil, into: &output.disk)
     case .comparison(let held):
       // Without its own entry, this replica can acknowledge nothing more, so it has no reason to keep its vote.
       if case .damaged(let reason, _) = read.outcome { handleDamage(reason, into: &output) }

@@ -13,7 +13,7 @@ extension ShardReplica {
   /// Performs a placement step as the leader of the shard. Refusals are not reported, because the placement controller
   /// examines the shard again and makes a new plan.
   public func perform(_ step: PlacementStep, at now: Instant, into output: inout ReplicaOutput) {
-    guard isServing, !group.membership.isJoint else { return }
+    guard isServing, !group.membership.isJoint, !isSplitting else { return }
     if case .transferLeadership(_, let node) = step, node != settings.node {
       _ = transferLeadership(to: node, at: now, into: &output)
     }

@@ -59,6 +59,7 @@ extension ShardReplica {
     if let failure { return .journalFailed(failure) }
     if maintenance.isClosing { return .notLeader(nil) }
     if repair.isActive { return readRefusal }
+    if hasUnappliedSplit { return consensusRefusal() ?? .electing }
     switch store.log.admission {
     // The followers can commit without this replica. What its own disk lacks stays in memory.
     case .accepting:

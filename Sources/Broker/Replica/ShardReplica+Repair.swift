@@ -45,6 +45,8 @@ extension ShardReplica {
     maintenance.eraser = Eraser(store)
     let snapshot = transfers.endInstalling()
     store.restart(with: snapshot?.state ?? ShardState(tables: settings.emptyTables), settings, at: clock)
+    learnMapOfLog(into: &output)
+    endEpochIfSplit(into: &output)
     if let snapshot {
       return group.snapshotInstalled(snapshot.mark, time: snapshot.state.time, at: clock, into: &consensus)
     }

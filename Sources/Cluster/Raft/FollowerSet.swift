@@ -50,6 +50,7 @@ struct FollowerSet: ~Copyable {
     guard let index = index(of: node) else { return false }
     let match = progress[index].match
     return match.value + settings.promotionLagEntries >= log.last.value && match > log.erasedUpTo
+      && match >= settings.inherited
   }
 
   /// The voter with the longest log. Of two, the one that answered last.
@@ -81,7 +82,7 @@ struct FollowerSet: ~Copyable {
       let previous = Offset(next.value - 1)
       let needsState =
         previous == .zero && !progress[index].hasSnapshot
-        && (log.erasedUpTo > .zero || mayHaveVoted(progress[index].node, in: log))
+        && (max(log.erasedUpTo, settings.inherited) > .zero || mayHaveVoted(progress[index].node, in: log))
       guard !needsState, let previousTerm = log.term(at: previous) else {
         return beginSnapshot(index, from: log, at: now, &counters, into: &output)
       }

@@ -111,6 +111,11 @@ extension RaftGroup {
     checkMembershipChange(into: &output)
   }
 
+  /// As a leader: tells the followers what is committed, without waiting for the next heartbeat.
+  public mutating func announceCommit(into output: inout RaftOutput) {
+    if role == .leader { sendHeartbeats(into: &output) }
+  }
+
   mutating func sendHeartbeats(into output: inout RaftOutput) {
     lastHeartbeatInterval = clock.nanoseconds / settings.heartbeatInterval.nanoseconds
     followers.sendHeartbeats(committed: committed, at: clock, into: &output)

@@ -50,6 +50,8 @@ public struct RaftGroup: ~Copyable {
   /// The time of the current event.
   var clock: Instant
   var electionDeadline: Instant
+  /// Until then, this replica asks for the first votes of a new group in every tick.
+  var hurriesUntil: Instant?
   /// The elections in which this replica has voted since it last knew a leader.
   var electionsWithoutLeader = 0
   /// When the last message from a leader was received. Initially, this is the start of the replica, because it may have
@@ -152,13 +154,24 @@ public struct RaftGroup: ~Copyable {
     } else if now >= electionDeadline + (campaignsLast ? settings.maximumElectionTimeout : .zero), isHardStateDurable {
       // While the vote of one term is not saved, the next term would only put more work before it.
       if canCampaign { campaign(.preVote, into: &output) } else { resetElectionTimer() }
+    } else if let hurriesUntil, now < hurriesUntil, term == log.term(at: settings.inherited), canCampaign {
+      campaign(.preVote, into: &output)
     }
+  }
+
+  /// Shortens the first election after a split. Call it only for a replica that has never run before, and so has
+  /// promised no lease.
+  public mutating func beginAfterSplit(campaigns: Bool, at now: Instant) {
+    clock = now
+    leaderHeardAt = Instant(nanoseconds: now.nanoseconds - settings.minimumElectionTimeout.nanoseconds)
+    resetElectionTimer()
+    if campaigns { hurriesUntil = now + settings.maximumElectionTimeout }
   }
 
   var isHardStateDurable: Bool { savingSince == nil }
 
   var canCampaign: Bool {
-    mayLead && !abstains && incomingSnapshot?.isInstalling != true
+    mayLead && !abstains && incomingSnapshot?.isInstalling != true && log.last >= settings.inherited
       && log.memberships.allowsCampaign(by: node, committed: committed)
   }
 

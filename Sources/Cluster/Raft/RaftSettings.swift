@@ -4,6 +4,9 @@ public import Core
 public struct RaftSettings: Sendable {
   /// The ID of this replica.
   public var node: NodeID
+  /// The entries up to this offset were committed by the group from which this one was split. Every leader must have
+  /// them, although a majority of this group may not. Their result comes only from a snapshot.
+  public var inherited = Offset.zero
   /// The interval between heartbeats. They are sent at multiples of it, so that all groups of a node send them
   /// together.
   public var heartbeatInterval = TimeSpan.milliseconds(100)
@@ -33,7 +36,7 @@ public struct RaftSettings: Sendable {
   /// The size of the entries that are kept in memory for followers, in addition to those that are not durable.
   public var entryCacheBytes = 4 << 20
   /// The maximum size of proposals that are not committed yet. Further proposals are rejected.
-  public var maximumUncommittedBytes = 64 << 20
+  public var maximumUncommittedBytes = 256 << 20
   /// The size of one chunk of a snapshot.
   public var snapshotChunkBytes = 256 << 10
   /// The maximum number of missing entries with which a node can become a voter, so that the group waits only briefly

@@ -85,6 +85,15 @@ private final class LinuxDirectory: Directory {
     guard result == 0 else { throw DiskError(errno: Int32(-result), "rename", new) }
   }
 
+  func link(_ name: String, from source: String) throws(DiskError) -> Bool {
+    let result = outlastingShortage { resultOrError(linkat(AT_FDCWD, "\(source)/\(name)", descriptor, name, 0)) }
+    switch Int32(-result) {
+    case 0: return true
+    case EPERM, EOPNOTSUPP, ENOSYS, EXDEV, EMLINK: return false
+    case let code: throw DiskError(errno: code, "link", name)
+    }
+  }
+
   func remove(_ name: String) throws(DiskError) {
     let result = outlastingShortage { resultOrError(unlinkat(descriptor, name, 0)) }
     guard result == 0 || result == -Int(ENOENT) else { throw DiskError(errno: Int32(-result), "delete", name) }

@@ -3,6 +3,7 @@ internal import Core
 /// A file or a directory of a `SimulatedDisk`.
 protocol DiskEntry: AnyObject {
   var size: Int { get }
+  func size(without counted: inout Set<ObjectIdentifier>) -> Int
   func copy() -> Self
   /// About `share` percent of what was not synced remain.
   func losePower(keeping share: Int, _ random: inout SeededGenerator)
@@ -17,7 +18,15 @@ final class DiskFolder: DiskEntry {
   var files: [(name: String, file: DiskContent)] {
     sorted.compactMap { name, entry in (entry as? DiskContent).map { (name, $0) } }
   }
-  var size: Int { entries.values.reduce(0) { $0 + $1.size } }
+  var size: Int {
+    var counted: Set<ObjectIdentifier> = []
+    return size(without: &counted)
+  }
+
+  /// A file with several names takes its space once.
+  func size(without counted: inout Set<ObjectIdentifier>) -> Int {
+    entries.values.reduce(0) { $0 + $1.size(without: &counted) }
+  }
 
   func change(_ body: (inout [String: any DiskEntry]) -> Void) {
     earlier.append(entries)
@@ -46,6 +55,7 @@ final class DiskContent: DiskEntry {
   private(set) var size = 0
   /// The generation of the disk in which the file was locked.
   var lockedIn: Int?
+  var wasLinked = false
   /// The page cache, up to the last byte that was written. The rest of the file is zero.
   private var bytes: [UInt8] = []
   private var syncedSize = 0
@@ -55,6 +65,10 @@ final class DiskContent: DiskEntry {
   private var unsyncable: [Sector] = []
 
   var text: String { String(decoding: bytes.prefix(size), as: UTF8.self) }
+
+  func size(without counted: inout Set<ObjectIdentifier>) -> Int {
+    !wasLinked || counted.insert(ObjectIdentifier(self)).inserted ? size : 0
+  }
 
   func read(at position: Int, count: Int, into start: UnsafeMutableRawPointer) -> Int {
     let length = max(0, min(count, size - position))

@@ -12,6 +12,7 @@ final class SimulatedDisk: @unchecked Sendable {
 
   private(set) var root = DiskFolder()
   var capacity: Int
+  var hasHardLinks = true
   /// What other programs have taken.
   var foreignBytes = 0
   /// The next sync of a file fails. A power cut can then lose what it did not sync.
@@ -196,6 +197,19 @@ private final class OpenFolder: Directory, @unchecked Sendable {
       throw DiskError(.missing, operation: "rename", file: JournalFileName(new), code: 2)
     }
     try disk.perform(atomically: { folder.change { $0[new] = $0.removeValue(forKey: old) } })
+  }
+
+  func link(_ name: String, from source: String) throws(DiskError) -> Bool {
+    guard let file = disk.folder(at: source)?.entries[name] else {
+      throw DiskError(.missing, operation: "link", file: JournalFileName(name), code: 2)
+    }
+    guard folder.entries[name] == nil else {
+      throw DiskError(.failed, operation: "link", file: JournalFileName(name), code: 17)
+    }
+    guard disk.hasHardLinks else { return false }
+    try disk.perform(atomically: { folder.change { $0[name] = file } })
+    (file as? DiskContent)?.wasLinked = true
+    return true
   }
 
   func remove(_ name: String) throws(DiskError) { try disk.perform(atomically: { folder.change { $0[name] = nil } }) }

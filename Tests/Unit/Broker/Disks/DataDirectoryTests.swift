@@ -40,19 +40,33 @@ import Testing
   func newDirectory() throws {
     let temporary = TemporaryDirectory()
     let path = temporary.path + "/x/y/data"
+    let map = try ShardMap(32, together: [Filter("a b/+")])
     do {
       let first = try open(path)
       #expect(first.isNew && first.identity == Self.fresh)
       var changed = first.identity
-      changed.shards = try ShardMap(text: "32\tby=users/+\t2=a b/#")
+      changed.shards = map
       try first.save(changed)
     }
     let again = try DataDirectory(path: path, in: LinuxFiles(), fresh: NodeIdentity(node: NodeID(1)), holder: "node c")
     #expect(!again.isNew)
-    #expect(again.identity.node == NodeID(0xabc) && again.identity.shards.text == "32\tby=users/+\t2=a b/#")
+    #expect(again.identity.node == NodeID(0xabc) && again.identity.shards == map)
     #expect(again.identity.cluster == ClusterID(0x123))
     let shard = try again.shard(ShardID(3))
     #expect(shard.path == path + "/shards/3")
+  }
+
+  @Test("The stored map never goes back, also after a restart, and damage to it is reported")
+  func storedMap() throws {
+    let temporary = TemporaryDirectory()
+    let split = try ShardMap(1).adding(ShardMap.Split(ShardID(0), by: .hash(together: []), at: Offset(7)))
+    #expect(try open(temporary.path).shardMap() == nil)
+    try open(temporary.path).save(split.completed())
+    let directory = try open(temporary.path)
+    try directory.save(split)
+    #expect(try directory.shardMap() == split.completed())
+    try directory.write(.map, "0000000000\n")
+    #expect(throws: DataDirectoryError.damagedMap(temporary.path)) { try directory.shardMap() }
   }
 
   @Test("A second node gets an error with the holder of the directory, until the first one stops")
@@ -80,7 +94,7 @@ import Testing
   func refusals() throws {
     let temporary = TemporaryDirectory()
     _ = try open(temporary.path)
-    let newer = "tidings 10\nneeds release 3.1.0 or newer\n"
+    let newer = "tidings 11\nneeds release 3.1.0 or newer\n"
     write(newer, to: temporary.path + "/format")
     let refusal = try #require(failure(temporary.path))
     #expect(refusal == .unsupportedFormat(temporary.path, found: newer))
@@ -88,7 +102,7 @@ import Testing
     #expect(text(temporary.path + "/format") == newer)
     write("tidings 2\n", to: temporary.path + "/format")
     #expect(try "\(#require(failure(temporary.path)))".contains("tidings export"))
-    write("tidings 9\n", to: temporary.path + "/format")
+    write("tidings 10\n", to: temporary.path + "/format")
     write("node 0000000000000abd\ncluster none\nshards 16\nchecksum 00000000\n", to: temporary.path + "/identity")
     #expect(failure(temporary.path) == .damagedIdentity(temporary.path))
     unlink(temporary.path + "/identity")

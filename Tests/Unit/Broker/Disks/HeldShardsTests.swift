@@ -31,6 +31,20 @@ import Testing
     #expect(!emptied.contains(ShardID(0)))
   }
 
+  @Test("The child of a split is remembered after its removal and a restart, and half a birth is deleted")
+  func children() throws {
+    let temporary = TemporaryDirectory()
+    let directory = try open(temporary)
+    try HeldShards(in: directory, first: [ShardID(0), ShardID(1)]).remove(ShardID(1), isChild: true)
+    let held = try HeldShards(in: directory, first: [])
+    #expect(held.hasEverHeld(ShardID(1)) && !held.contains(ShardID(1)) && !held.hasEverHeld(ShardID(2)))
+    for shard in [ShardID(0), ShardID(2)] {
+      _ = try directory.shard(shard)
+      try held.removeLeftovers(of: shard)
+    }
+    #expect(try directory.shards() == [ShardID(0)])
+  }
+
   @Test("An abandoned copy of a shard that was not deleted before a crash is deleted at the next start")
   func abandonedCopies() throws {
     let temporary = TemporaryDirectory()

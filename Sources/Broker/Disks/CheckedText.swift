@@ -1,8 +1,8 @@
-internal import Core
+package import Core
 
 /// Bytes with a checksum, as one line of a small file in the data directory.
-enum CheckedText {
-  static func text(of body: Bytes) -> String {
+package enum CheckedText {
+  package static func text(of body: Bytes) -> String {
     var buffer = ByteBuffer()
     buffer.append(body)
     buffer.append(littleEndian: body.withUnsafeBytes { CRC32C.of($0) })
@@ -10,7 +10,7 @@ enum CheckedText {
   }
 
   /// nil if the text is damaged.
-  static func bytes(in text: String) -> Bytes? {
+  package static func bytes(in text: String) -> Bytes? {
     let digits = Array(text.utf8.dropLast())
     guard text.hasSuffix("\n"), digits.count.isMultiple(of: 2), digits.count >= 10 else { return nil }
     var bytes: [UInt8] = []
@@ -21,5 +21,15 @@ enum CheckedText {
     let body = Bytes(Array(bytes.dropLast(4)))
     let sum = bytes.suffix(4).enumerated().reduce(UInt32(0)) { $0 | UInt32($1.element) << UInt32(8 * $1.offset) }
     return body.withUnsafeBytes { CRC32C.of($0) } == sum ? body : nil
+  }
+}
+
+extension ShardMap {
+  var checkedText: String { CheckedText.text(of: encodedWithinLimits()) }
+
+  /// nil if the text is damaged.
+  static func decode(checkedText text: String) -> ShardMap? {
+    guard let bytes = CheckedText.bytes(in: text) else { return nil }
+    do throws(CodingError) { return try ShardMap(decoding: bytes) } catch { return nil }
   }
 }

@@ -1,0 +1,102 @@
+internal import Core
+internal import Disks
+internal import Hosting
+internal import Raft
+internal import Replica
+internal import Synchronization
+
+/// Creates the replica of a new shard from that of its parent. The thread for folders does the work. It also creates
+/// the empty replicas, so only one of the two ways can succeed.
+///
+/// ```
+///   parent's loop ─▶ link the segments ─▶ write a snapshot ─▶ open ─▶ save the map ─▶ hold ─▶ child's loop
+/// ```
+extension BrokerReactor {
+  /// How long the replica of a parent may take to catch up, before the child is copied instead.
+  private static let birthPatience = TimeSpan.seconds(10)
+
+  func beginBirth(from parent: HostedShard, at now: Instant) {
+    // A loop that is still opening the held shards would open the child a second time.
+    guard !isNodeStarting, let birth = parent.replica.beginBirth(at: now) else { return }
+    var settings = settings
+    settings.shardMap = birth.map
+    settings.cluster = birth.settings
+    store.folders.perform { [postToSelf, postToSlot, store, settings, seed, id = parent.id, files = parent.directory] in
+      guard !store.isStopping else { return }
+      do throws(BrokerError) {
+        if try store.createFiles(for: birth, from: files) {
+          let created = try store.addReplica(of: birth.child, settings, seed: seed, at: now)
+          // Until the child's loop has it, a shard that was split from the child would not wait for its own birth.
+          store.share(created.shard.replica.birthProspect, of: created.shard)
+          postToSlot(birth.map.slot(of: birth.child), .born(created, campaigns: birth.campaigns))
+        }
+        postToSelf(.birthEnded(birth.child, parent: id, nil))
+      } catch {
+        postToSelf(.birthEnded(birth.child, parent: id, store.abandonBirth(of: birth.child, after: error)))
+      }
+    }
+  }
+
+  func endBirth(of child: ShardID, from parent: ShardID, _ problem: BrokerError?, at now: Instant) {
+    shard(parent)?.replica.endBirth(hasFailed: problem != nil, at: now)
+    if let problem { onReplicaChange(child, .failed("\(problem)")) }
+  }
+
+  func adopt(_ created: CreatedReplica, campaigns: Bool, at now: Instant) {
+    // The next start finds the replica.
+    guard !isClosing else { return }
+    use(created.shard.replica.settings.shardMap)
+    created.shard.replica.beginAfterBirth(campaigns: campaigns, at: now)
+    output = created.output
+    register(created.shard)
+    onReplicaChange(created.shard.id, .born)
+  }
+
+  /// Whether this message for a shard that is not here shows that the broker is a member, and must copy the log.
+  func needsEmptyReplica(of id: ShardID, for message: RaftMessage, at now: Instant) -> Bool {
+    let map = settings.shardMap
+    guard id.index < map.count else { return false }
+    guard map.inherited(by: id) > .zero, store.heldShards?.hasEverHeld(id) == false else { return message.isFromLeader }
+    // A voter that has missed the birth can be needed to elect a leader. It has promised nothing so far.
+    let isCandidate = if case .preVote = message { true } else { false }
+    return (message.isFromLeader || isCandidate) && !awaitsBirth(of: id, at: now)
+  }
+
+  private func awaitsBirth(of id: ShardID, at now: Instant) -> Bool {
+    let ancestry = settings.shardMap.ancestry(of: id)
+    let prospects = store.birthProspects.withLock { $0 }
+    guard let nearest = ancestry.indices.dropFirst().first(where: { prospects[ancestry[$0]] != nil }),
+      let prospect = prospects[ancestry[nearest]], prospect.firstChild <= ancestry[nearest - 1].index
+    else { return false }
+    // An empty replica would prevent the birth, and the child could be left with one copy of its messages.
+    if nearest == 1, prospect.hasSplit, !settings.shardMap.hasCompleted(id) { return true }
+    let since = awaitedBirths[id] ?? now
+    awaitedBirths[id] = since
+    return now - since < Self.birthPatience
+  }
+}
+
+extension BrokerStore {
+  func share(_ prospect: BirthProspect?, of shard: HostedShard) {
+    guard prospect != exchange(&shard.birthProspect, with: prospect) else { return }
+    birthProspects.withLock { [id = shard.id] in $0[id] = prospect }
+  }
+
+  /// Returns false if this broker has had the child before.
+  fileprivate func createFiles(for birth: Birth, from parent: DirectoryHandle) throws(BrokerError) -> Bool {
+    do throws(DataDirectoryError) {
+      let held = try openHeldShards(initial: directory.identity.shards.all)
+      // A second birth would forget votes and entries, and bring back the first members.
+      guard !held.hasEverHeld(birth.child) else { return false }
+      try held.removeLeftovers(of: birth.child)
+      try directory.create(birth.child, from: birth.log, of: parent, state: birth.makeSnapshot(), term: birth.term)
+      return true
+    } catch { throw .directory(error) }
+  }
+
+  /// Removes the links, which would keep the space that the parent releases. Returns the error to report.
+  fileprivate func abandonBirth(of child: ShardID, after cause: BrokerError) -> BrokerError {
+    do throws(DataDirectoryError) { try heldShards?.removeLeftovers(of: child) } catch { return .directory(error) }
+    return cause
+  }
+}

@@ -1,0 +1,51 @@
+public import Core
+
+/// The files from which a split makes a second journal. Closed segments never change, so both journals can share them.
+public struct InheritedLog: Sendable {
+  public let segments: [JournalFileName]
+  /// Some of these may not exist. Opening creates them again.
+  public let indexes: [JournalFileName]
+  fileprivate let last: Offset
+  fileprivate let reservedBytes: Int
+
+  /// Makes a journal of a directory that has the shared files. `state` is the body of its snapshot, and `term` is that
+  /// of the last entry. All names in the directory are durable on return.
+  public func complete(in disk: inout some Disk & ~Copyable, state: Bytes, term: UInt64) throws(DiskError) {
+    let header = SnapshotFile.header(of: Snapshot(offset: last, body: state))
+    let vote = HardStateFile.encode(HardState(term: term), committed: last)
+    try disk.perform(.replace(.snapshot(last), header: header, body: state))
+    try disk.perform(.replace(.hardState, header: vote, body: Bytes()))
+    try disk.perform(.create(.segment(last.next), reserve: reservedBytes))
+  }
+}
+
+extension JournalLog {
+  /// Makes the newest entry the last one of its segment.
+  public mutating func endSegment(into output: inout JournalOutput) {
+    guard failure == nil, damage == nil, !segments[segments.count - 1].isEmpty else { return }
+    segments.append(Segment(first: next))
+    submitHeldWrites(into: &output)
+  }
+
+  /// The log up to a committed entry that ends a segment. Nil while the disk is still changing these files. They exist
+  /// until the log is trimmed, erased or reset.
+  public func inheritance(upTo last: Offset) -> InheritedLog? {
+    guard failure == nil, damage == nil, replacement == nil, !isClosingSegment,
+      let count = segments.lastIndex(where: { $0.first == last.next && $0.isCreated })
+    else { return nil }
+    return InheritedLog(
+      segments: segments[..<count].map(\.file), indexes: segments[..<count].map(\.indexFile), last: last,
+      reservedBytes: Self.rounded(min(settings.firstReserveBytes, growthBytes)))
+  }
+
+  /// Until a segment is truncated, its last writes can be in the group log, which knows only this journal.
+  private var isClosingSegment: Bool {
+    for index in 0..<pendingBatches.count {
+      switch pendingBatches[index].purpose {
+      case .close, .mark: return true
+      default: continue
+      }
+    }
+    return false
+  }
+}

@@ -1,0 +1,82 @@
+public import Core
+public import Journal
+public import Raft
+internal import Shard
+
+/// A split that the parent has applied, with its state from before. That is a copy which nothing changes, so another
+/// thread can divide it.
+struct UnbornChild: @unchecked Sendable {
+  let split: ShardSplit
+  private let entry: Bytes
+  private let parent: ShardState
+
+  /// Nil unless the next entry for this state is the split.
+  init?(of parent: ShardState, at appended: PendingAppend) {
+    guard appended.last == parent.applied.next,
+      let split = appended.bytes.withUnsafeBytes({ ShardSplit(in: RecordView(trusting: $0.baseAddress!)) })
+    else { return nil }
+    self.split = split
+    self.parent = parent
+    entry = appended.bytes
+  }
+
+  var term: Term { entry.withUnsafeBytes { RecordView(trusting: $0.baseAddress!).term } }
+
+  func makeState() -> ShardState {
+    entry.withUnsafeBytes { memory in
+      do throws(ShardStateError) { return try parent.child(applying: RecordView(trusting: memory.baseAddress!)) } catch
+      {
+        preconditionFailure("the parent has applied the same entry: \(error)")
+      }
+    }
+  }
+}
+
+/// The children whose files may not exist yet. While there are any, the parent erases nothing and begins no snapshot. So
+/// it keeps their messages, and finds the splits again after a crash.
+struct PendingBirths {
+  /// Oldest first.
+  var children: [UnbornChild] = []
+  /// Whether another thread is creating the files of the first one.
+  var isInProgress = false
+  var retry = RetrySchedule(first: .milliseconds(100), longest: .seconds(2))
+  /// The newest map while old entries were copied from a leader. That leader may have erased the messages of the
+  /// children that were complete then.
+  var mapWhileCopying: ShardMap?
+
+  var isEmpty: Bool { children.isEmpty }
+
+  /// A child can have a longer retention, so the parent applies its own only to make space for the birth.
+  func allowsTrimming(at level: DiskLevel) -> Bool { isEmpty || (!isInProgress && level != .ample) }
+}
+
+/// What a broker needs to create its replica of a new shard from that of the parent.
+public struct Birth: Sendable {
+  let unborn: UnbornChild
+  let outline: LogMetadata
+  public let log: InheritedLog
+  /// The newest that the parent knows.
+  public let map: ShardMap
+  public let settings: ClusterSettings
+  /// Whether this broker leads the parent, and so begins the first election.
+  public let campaigns: Bool
+
+  public var child: ShardID { unborn.split.child }
+  public var term: Term { unborn.term }
+
+  /// The body of the child's first snapshot. This takes time in proportion to the state.
+  public func makeSnapshot() -> Bytes { ReplicaSnapshot.encode(outline, unborn.makeState()) }
+}
+
+/// Which children can still be born from a replica.
+public struct BirthProspect: Equatable, Sendable {
+  /// It has passed the splits of all shards with a lower number.
+  public var firstChild: Int
+  /// Whether its log contains the next split already.
+  public var hasSplit: Bool
+}
+
+extension ShardMap {
+  /// Whether the shard exists, and has had a leader.
+  public func hasCompleted(_ child: ShardID) -> Bool { child.index < (isComplete ? count : count - 1) }
+}

@@ -1,0 +1,135 @@
+import Core
+import Journal
+import Raft
+import ShardAPI
+import Testing
+
+@testable import Replica
+
+@Suite struct BirthTests {
+  private typealias Member = ReplicaGroupHarness.Member
+
+  /// A shard with two messages in the topic `t`, whose leader has just been told to give that topic to a child.
+  private func splitting(_ count: Int, waitsForDisk: Bool = true) throws -> ReplicaGroupHarness {
+    let parent = try ReplicaGroupHarness(count) { $0.cluster.waitsForDisk = waitsForDisk }
+    for payload in ["a", "b"] { _ = try parent.publishUntilAccepted(payload) }
+    let leader = try #require(parent.leader?.replica)
+    var settings = leader.store.cluster
+    settings.version += 1
+    settings.plannedMap = try leader.store.map.adding(ShardMap.Split(Harness.shard, by: .filter(Filter("t"))))
+    leader.learn(settings)
+    return parent
+  }
+
+  private func beginBirth(at member: Member, of parent: ReplicaGroupHarness) throws -> Birth {
+    var birth: Birth?
+    parent.run {
+      birth = member.replica!.beginBirth(at: parent.now)
+      return birth != nil
+    }
+    return try #require(birth)
+  }
+
+  /// The child, born on the first `count` members. The others have empty replicas.
+  private func child(of parent: ReplicaGroupHarness, bornOn count: Int) throws -> ReplicaGroupHarness {
+    let births = try parent.members.prefix(count).map { try beginBirth(at: $0, of: parent) }
+    let child = try ReplicaGroupHarness(parent.members.count) { settings in
+      settings.shard = births[0].child
+      settings.shardMap = births[0].map
+      settings.members = Membership(voters: [])
+    }
+    for (index, birth) in births.enumerated() {
+      let member = child.members[index]
+      let shared = birth.log.segments + birth.log.indexes
+      child.stop(member)
+      member.disk.files = parent.members[index].disk.files.filter { shared.contains($0.key) }
+      try birth.log.complete(in: &member.disk, state: birth.makeSnapshot(), term: birth.term)
+      try child.start(member)
+      member.replica!.beginAfterBirth(campaigns: birth.campaigns, at: child.now)
+    }
+    return child
+  }
+
+  private func hasTopic(_ member: Member) -> Bool { member.replica!.status.topics == 1 }
+
+  @Test(
+    "A child has its topic and a leader long before an election timeout, and completes the split", arguments: [1, 3])
+  func born(replicas: Int) throws {
+    let parent = try splitting(replicas)
+    let child = try child(of: parent, bornOn: replicas)
+    child.run(milliseconds: 200)
+    let leader = try #require(child.leader)
+    #expect(leader.node == parent.leader?.node)
+    #expect(leader.replica!.store.map.isComplete)
+    #expect(child.members.map(hasTopic) == child.members.map { _ in true })
+    #expect(parent.members.map(hasTopic) == parent.members.map { _ in false })
+  }
+
+  @Test("One born replica and an empty one elect a leader, which sends its snapshot")
+  func missedBirth() throws {
+    let child = try child(of: splitting(3), bornOn: 1)
+    child.stop(child.members[2])
+    #expect(child.run { child.isLevel })
+    #expect(child.leader === child.members[0])
+    #expect(child.members[1].facts.contains(.snapshotInstalled(child.members[1].replica!.settings.inherited)))
+  }
+
+  @Test("Until the birth has ended, the parent takes no snapshot, and finds the split again after a power cut")
+  func repeated() throws {
+    let parent = try splitting(1)
+    let member = parent.members[0]
+    let first = try beginBirth(at: member, of: parent)
+    member.replica!.store.snapshots.isWanted = true
+    parent.run(milliseconds: 2000)
+    parent.stop(member, powerOff: true)
+    try parent.start(member)
+    #expect(try beginBirth(at: member, of: parent).map == first.map)
+    member.replica!.endBirth(hasFailed: false, at: parent.now)
+    #expect(parent.run { member.facts.contains(.snapshotWritten(first.map.inherited(by: first.child))) })
+  }
+
+  @Test("A failed birth is repeated until the child is complete elsewhere")
+  func failing() throws {
+    let parent = try splitting(3)
+    let replica = parent.members[0].replica!
+    for _ in 0..<3 {
+      _ = try beginBirth(at: parent.members[0], of: parent)
+      replica.endBirth(hasFailed: true, at: parent.now)
+      #expect(replica.isLogNeededForBirth)
+    }
+    replica.learn(replica.store.map.completed())
+    #expect(replica.beginBirth(at: parent.now) == nil)
+    #expect(!replica.isLogNeededForBirth)
+  }
+
+  @Test("A split waits for the disk, even if messages do not")
+  func durable() throws {
+    let parent = try splitting(1, waitsForDisk: false)
+    parent.members[0].isStalled = true
+    parent.run(milliseconds: 500)
+    #expect(parent.members[0].replica!.hasUnappliedSplit)
+  }
+
+  @Test("A split that only the old leader has is removed from its log")
+  func truncated() throws {
+    let parent = try splitting(3)
+    let old = try parent.elect()
+    parent.cut = [old.node]
+    #expect(parent.run { old.replica!.hasUnappliedSplit })
+    _ = try parent.publishUntilAccepted("c")
+    parent.cut = []
+    #expect(parent.run { parent.isLevel })
+    #expect(!old.replica!.hasUnappliedSplit && !old.replica!.hasUnbornChild)
+  }
+
+  @Test("A child without its snapshot is damaged, and does not replay the entries of its parent")
+  func lostSnapshot() throws {
+    let child = try child(of: splitting(3), bornOn: 3)
+    let member = child.members[0]
+    member.disk.files[.snapshot(member.committed)] = nil
+    child.stop(member)
+    try child.start(member)
+    #expect(member.committed == .zero)
+    #expect(child.run { member.facts.contains(.repaired) })
+  }
+}
