@@ -45,6 +45,9 @@ package struct EdgeList: FeatureTable {
     return .success(())
   }
 
+  /// Both halves wait for the edges before they settle.
+  package func keep(_ half: ShardHalf) {}
+
   package func snapshot() -> (count: Int, item: (Int) -> Entry) { (entries.count, { entries[$0] }) }
 
   package mutating func restore(_ entry: Entry) -> Bool {

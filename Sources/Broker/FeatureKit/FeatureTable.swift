@@ -22,6 +22,11 @@ public protocol FeatureTable: SendableMetatype {
   /// Sets what later commands may make the table hold. It removes nothing. A table that clients cannot enlarge needs no
   /// limit.
   mutating func limit(to memory: ShardMemory)
+  /// What counts for that limit. The other shards get less by so much.
+  var memory: Int { get }
+
+  /// The shard has split, and both halves have a copy of the table. Removes what belongs to the other one.
+  mutating func keep(_ half: ShardHalf)
 
   /// The items, in the same order on all replicas. They are requested a few at a time. Each must be within the limits
   /// of its coding.
@@ -47,6 +52,7 @@ public struct NoTable: FeatureTable {
   public func snapshot() -> (count: Int, item: (Int) -> Never) {
     (0, { _ in preconditionFailure("there are no items") })
   }
+  public func keep(_ half: ShardHalf) {}
   public func restore(_ item: Never) -> Bool {}
   public func list(into listing: inout OwnedListing) {}
   public func remove(_ selection: OwnedSelection) -> (count: Int, removal: Void) { (0, ()) }
@@ -112,6 +118,7 @@ public struct FeatureTables {
 
 extension FeatureTable {
   public mutating func limit(to memory: ShardMemory) {}
+  public var memory: Int { 0 }
 
   package func decode(command: FeatureMessage) throws(CodingError) -> FeatureMessage {
     .value(try command.decode(as: Command.self))

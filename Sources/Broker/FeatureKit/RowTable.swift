@@ -51,6 +51,11 @@ public struct Rows<Element: Row> {
     return row
   }
 
+  /// Removes the other rows.
+  public mutating func keep(where isKept: (Element) -> Bool) {
+    for row in values.filter({ !isKept($0) }) { remove(row.key) }
+  }
+
   /// Adds a row regardless of the quota: a backup can be restored into fewer shards. Returns false if its key exists.
   public mutating func restore(_ row: Element) -> Bool {
     guard byKey[row.key] == nil else { return false }
@@ -60,8 +65,8 @@ public struct Rows<Element: Row> {
   }
 }
 
-/// A table that consists of rows. It only has to apply its commands: snapshots, and an administrator's lists and
-/// removals, are provided.
+/// A table that consists of rows. It only has to apply its commands and keep its half: snapshots, and an
+/// administrator's lists and removals, are provided.
 public protocol RowTable: FeatureTable where Item: Row, Removal == [Item.Key] {
   var rows: Rows<Item> { get set }
 }
@@ -81,7 +86,8 @@ extension RowTable {
 
   public func snapshot() -> (count: Int, item: (Int) -> Item) { (count, { [all] in all[$0] }) }
 
-  public mutating func limit(to memory: ShardMemory) { rows.quota.memory = memory.rows }
+  public mutating func limit(to memory: ShardMemory) { rows.quota.memory = memory.limit(.rows, for: Self.feature) }
+  public var memory: Int { rows.quota.usedMemory }
 
   public mutating func restore(_ item: Item) -> Bool { rows.restore(item) }
 

@@ -12,7 +12,7 @@ public protocol TopicTable: FeatureTable {
   var rows: ByteKeyTable<Row> { get }
   /// The number of rows.
   var count: Int { get }
-  /// The memory of the rows beyond their usual size, which their topics pay for. Its limit is `ShardMemory.rows`.
+  /// The memory of the rows beyond their usual size, which their topics pay for. Its limit is `ShardMemory.Part.rows`.
   var memory: Int { get }
 
   /// Decides at the leader about a record that would be appended at `offset`. Only a change can be refused. Returns the
@@ -44,6 +44,18 @@ public struct TopicHead {
   }
 }
 
+/// For tables whose keys are topics.
+extension ByteKeyTable {
+  /// The keys that belong to other shards.
+  public func topics(outside half: ShardHalf) -> [Bytes] {
+    (0..<count).compactMap { index in withKey(at: index) { half.has(topic: $0) ? nil : Bytes(copying: $0) } }
+  }
+
+  public mutating func keep(_ half: ShardHalf) {
+    for topic in topics(outside: half) { topic.withUnsafeBytes { _ = remove($0) } }
+  }
+}
+
 extension TopicTable {
   public func apply(_ command: Never, at offset: Offset, time: WallTime) -> Result<Void, ShardError> {}
 
@@ -58,6 +70,8 @@ extension TopicTable {
       $0.map { $0 as Any }
     }
   }
+
+  package func mayGrow(within limit: ShardMemory) -> Bool { memory < limit.limit(.rows, for: Self.feature).bytes }
 
   package func hasRow(for topic: UnsafeRawBufferPointer) -> Bool { rows.index(of: topic) != nil }
   package func keeps(_ topic: UnsafeRawBufferPointer) -> Bool { rows[topic].flatMap(keepsTopic) != nil }

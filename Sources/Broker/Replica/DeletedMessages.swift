@@ -3,8 +3,8 @@ public import Journal
 internal import Shard
 internal import ShardAPI
 
-/// Which messages in a shard's log were deleted or never became valid, for programs that read the log without a
-/// replica.
+/// Which messages in a shard's log were deleted, never became valid, or belong to another shard, for programs that
+/// read the log without a replica.
 public struct DeletedMessages {
   private var visibility = RecordVisibility()
   private let snapshotOffset: Offset
@@ -16,11 +16,14 @@ public struct DeletedMessages {
     }
   }
 
-  /// Adds the deletions among the entries after the snapshot.
-  public mutating func add(_ entries: Bytes) {
+  /// Adds the deletions among the entries after the snapshot. A split counts only if the child is one of `shards`.
+  public mutating func add(_ entries: Bytes, shards: [ShardID]) {
     entries.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) where entry.offset > snapshotOffset {
         visibility.followRequests(entry)
+        if let split = ShardSplit(in: entry), shards.contains(split.child) {
+          visibility.keep(ShardHalf(split.parent, in: split.map), upTo: split.offset)
+        }
       }
       for entry in RecordSequence(trusting: memory) where entry.kind == .record && entry.isSilent {
         if TopicChange(entry)?.effect == .delete { visibility.raiseStart(of: entry.topic, to: entry.offset) }
@@ -30,5 +33,6 @@ public struct DeletedMessages {
 
   public func contains(_ record: RecordView) -> Bool {
     record.offset <= visibility.start(of: record.topic) || visibility.isIncomplete(record.offset)
+      || visibility.isOfOtherShard(record)
   }
 }

@@ -2,8 +2,8 @@ internal import Core
 internal import Journal
 internal import Shard
 
-/// Releases the disk space of deleted messages, and of bookkeeping: the entries that are not messages. Retention does
-/// not count those, so nothing else limits them.
+/// Releases the disk space of deleted messages, of the other half after a split, and of bookkeeping: the entries that
+/// are not messages. Retention does not count those, so nothing else limits them.
 ///
 /// ```
 ///   the leader: all replicas have the deleted messages ─▶ command `eraseDeleted`
@@ -56,7 +56,17 @@ final class Eraser {
   /// Whether the commands of clients must wait.
   private(set) var isOverwhelmed = false
 
+  /// The other half of the split at `split` is erased up to `offset`.
+  private var divided = (split: Offset.zero, offset: Offset.zero)
+
   init(_ store: ReplicaStore) { self.store = store }
+
+  /// Where the log may still have the messages of other shards.
+  var undivided: ClosedRange<Offset>? {
+    let split = store.state.visibility.sharedUpTo
+    let done = divided.split == split ? divided.offset : .zero
+    return done < split ? done.next...split : nil
+  }
 
   /// Whether a segment is being written again.
   var isErasing: Bool { replacement != nil }
@@ -76,15 +86,26 @@ final class Eraser {
   func request(
     _ settings: ReplicaSettings, isSpaceNeeded: Bool, at now: Instant, wall: WallTime, isReplicated: (Offset) -> Bool
   ) -> ShardCommand? {
-    guard range == nil else { return nil }
-    let command =
-      requestForDeletions(settings, isSpaceNeeded: isSpaceNeeded, wall: wall, isReplicated)
-      ?? requestForBookkeeping(settings, isSpaceNeeded: isSpaceNeeded, isReplicated)
+    // Until a split is complete, the child may need its half from this log.
+    if let half = store.state.half, !store.map.hasCompleted(ShardID(half.map.count - 1)) { return nil }
+    var command = requestForOtherHalf(isReplicated)
+    if command == nil, range == nil {
+      command =
+        requestForDeletions(settings, isSpaceNeeded: isSpaceNeeded, wall: wall, isReplicated)
+        ?? requestForBookkeeping(settings, isSpaceNeeded: isSpaceNeeded, isReplicated)
+    }
     if command != nil {
       requestedAt = now
       bookkeepingEnd = nil
     }
     return command
+  }
+
+  /// It waits for the whole plan, so that several splits write the log only once.
+  private func requestForOtherHalf(_ isReplicated: (Offset) -> Bool) -> ShardCommand? {
+    let split = store.state.visibility.sharedUpTo
+    guard store.state.keepsOtherHalf, !store.cluster.isSplitting(store.map), isReplicated(split) else { return nil }
+    return .eraseDeleted(upTo: split, bytes: 0)
   }
 
   private func requestForDeletions(
@@ -113,7 +134,8 @@ final class Eraser {
   /// Erasing costs two snapshots, so it must release at least the size of one.
   private func excessBookkeeping(_ settings: ReplicaSettings) -> Int {
     let worthErasing = max(
-      settings.smallestErasure, min(settings.bookkeepingBytes, store.retention.bytes / 4), store.snapshots.lastSize)
+      settings.smallestErasure, min(settings.bookkeepingBytes, store.retention.equalShare / 4), store.snapshots.lastSize
+    )
     return store.log.bookkeepingBytes - worthErasing
   }
 
@@ -136,6 +158,7 @@ final class Eraser {
       command = (store.committed, now)
       remainingEntries = Eraser.entriesAfterCommand
     }
+    noteDivided()
     guard let range, !isReading, now >= pausedUntil else { return nil }
     store.log.closeActiveSegment(ifStartsBy: range.upperBound, into: &output)
     guard store.snapshots.olderOffset >= command.offset else {
@@ -160,6 +183,12 @@ final class Eraser {
     }
     isReading = true
     return plan
+  }
+
+  private func noteDivided() {
+    guard let undivided, !store.state.keepsOtherHalf, !store.log.isReplacingSegment else { return }
+    let next = max(undivided.lowerBound, range?.lowerBound ?? undivided.upperBound.next)
+    divided = (undivided.upperBound, Offset(next.value - 1))
   }
 
   /// Handles entries that were read. Nil means that they could not be read, and are read again later.

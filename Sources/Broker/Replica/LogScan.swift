@@ -109,7 +109,7 @@ struct LogScan {
   ) -> Bool {
     guard !entry.isSilent else { return false }
     if visibility.hasDeletions, entry.offset <= visibility.start(of: entry.topic) { return false }
-    if visibility.isIncomplete(entry.offset) { return false }
+    if visibility.isIncomplete(entry.offset) || visibility.isOfOtherShard(entry) { return false }
     if previousOfFirst == nil { previousOfFirst = entry.previous }
     return !entry.isExpired(at: wall)
   }

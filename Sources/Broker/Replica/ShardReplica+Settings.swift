@@ -14,9 +14,10 @@ extension ShardReplica {
   /// Uses these settings, unless it knows newer ones.
   public func learn(_ new: ClusterSettings) {
     guard new.version > store.cluster.version else { return }
-    if new.keepsLess(than: store.cluster, inPool: settings.pool) { maintenance.hurry(at: clock) }
+    if new.keepsLess(than: store.cluster, of: settings.shard, in: store.map) { maintenance.hurry(at: clock) }
     store.cluster = new
-    admission.gate.bytesPerOwner = new.limits(ofPool: settings.pool).bytesPerUser
+    store.updateRetention(undivided: maintenance.eraser.undivided)
+    admission.gate.bytesPerOwner = new.limits(of: settings.shard, in: store.map).bytesPerUser
   }
 
   func learnSettingsOfLog(into output: inout ReplicaOutput) {
@@ -81,11 +82,7 @@ extension ShardReplica {
   private func messagesDeleted(by new: ClusterSettings) -> UInt64 {
     let old = store.cluster
     let time = features.time
-    var count: UInt64 = 0
-    if new.keepsLess(than: old, inPool: settings.pool) {
-      let last = store.log.lastOffset(beyond: Retention(new.limits(ofPool: settings.pool)), at: time)
-      count += state.mostMessages(after: store.beforeFirst, upTo: min(last, committed))
-    }
+    var count = messagesDeleted(byRetentionOf: new)
     if new.timesToLive != old.timesToLive, !new.timesToLive.isEmpty {
       count += state.messagesOfExpiredTopics(examining: Self.examinedTopics) {
         new.timesToLive.isExpired($0, lastUsed: $1, at: time)

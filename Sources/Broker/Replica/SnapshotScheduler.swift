@@ -5,6 +5,9 @@ internal import Shard
 
 /// Decides when a snapshot is due, and encodes it from a copy of the state, in parts.
 struct SnapshotScheduler: ~Copyable {
+  /// A larger snapshot waits until the log has grown by as much, so that snapshots at most double the writes.
+  private static var smallSize: Int { 16 << 20 }
+
   /// The offset of the newest snapshot on the disk.
   private(set) var lastOffset: Offset
   /// The offset of the snapshot before, or 0 if it is unknown. The journal keeps both, and the entries that the older
@@ -56,9 +59,9 @@ struct SnapshotScheduler: ~Copyable {
   /// the growth of the log is no reason for a snapshot.
   func isDue(at now: Instant, _ retention: Retention, isSending: @autoclosure () -> Bool) -> Bool {
     guard canBegin, retry.isDue(at: now) else { return false }
-    let hasGrown =
-      entriesSince >= every.entries
-      || bytesSince >= min(every.mostBytes, max(every.leastBytes, retention.bytes / 4, lastSize))
+    let enoughBytes = min(every.mostBytes, max(every.leastBytes, retention.equalShare / 4, lastSize))
+    let isWorthItsSize = lastSize <= max(bytesSince, Self.smallSize)
+    let hasGrown = isWorthItsSize && (entriesSince >= every.entries || bytesSince >= enoughBytes)
     // The longest time limits the age, so that it fits into nanoseconds.
     let age = TimeSpan.milliseconds(Int(min(retention.ageMilliseconds, Int64(every.mostTime.milliseconds))))
     return isWanted || isReplacementNeeded || now - startedAt >= max(every.leastTime, age) || (hasGrown && !isSending())

@@ -51,7 +51,8 @@ extension ShardState {
   /// Whether the disk must keep an entry of which a snapshot contains the result.
   public func needsOnDisk(_ entry: RecordView) -> Bool {
     switch entry.kind {
-    case .record: !entry.isSilent && !visibility.isErasable(entry)
+    case .record:
+      !entry.isSilent && !visibility.isErasable(entry) && (keepsOtherHalf || !visibility.isOfOtherShard(entry))
     case .noOp, .command, .erased: false
     case .membership, nil: true
     }

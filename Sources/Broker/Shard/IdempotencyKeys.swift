@@ -22,7 +22,7 @@ public struct IdempotencyKeys {
     }
   }
 
-  public static let publisherLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 100_000, bytes: 32 << 20)
+  public static let publisherLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 1_600_000, bytes: 512 << 20)
   /// An edge retries for eight seconds. The window is longer because the clock of the next leader may be ahead. The
   /// count is sufficient for a shard with 6,000 messages per second. Beyond that, a late retry is refused, see
   /// `RetryKeys.isForgotten`. Up to 126 more keys can remain, in the oldest and the newest run of `RetryKeys`.

@@ -1,4 +1,5 @@
 public import Core
+internal import FeatureKit
 internal import ShardAPI
 
 /// The topics whose producers have a lease. A lease that begins before its topic costs as much as the topic, which its
@@ -37,6 +38,10 @@ struct LeaseTable {
     table[at: index].renewed = entry.renewed
     if isNew { entry.payer?.withUnsafeBytes { _ = topics.accounts.charge(TopicHeads.memory(ofTopic: topic), to: $0) } }
     return isNew
+  }
+
+  mutating func keep(_ half: ShardHalf, _ topics: inout TopicHeads) {
+    for topic in table.topics(outside: half) { topic.withUnsafeBytes { _ = remove($0, &topics) } }
   }
 
   /// Returns who has paid for the lease.

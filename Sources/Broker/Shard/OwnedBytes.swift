@@ -8,7 +8,7 @@ internal import ShardAPI
 /// which is therefore only a little too high.
 ///
 /// An owner at its limit is refused: deleting its oldest messages would cut holes into topics that others share. Each
-/// shard counts for itself, so that a publish waits for no other shard.
+/// shard counts for itself, and hears of the others later, so that a publish waits for none of them.
 struct OwnedBytes {
   struct Run {
     let owner: Bytes

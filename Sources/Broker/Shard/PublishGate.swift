@@ -57,10 +57,17 @@ public struct PublishGate {
 
   public var memory: ShardMemory
   public var bytesPerOwner: Int?
+  /// By owner. These count for `bytesPerOwner` too.
+  private var bytesInOtherShards = ByteKeyTable<Int>()
 
   public init(memory: ShardMemory = .largest, bytesPerOwner: Int? = nil) {
     self.memory = memory
     self.bytesPerOwner = bytesPerOwner
+  }
+
+  public mutating func setBytesInOtherShards(_ bytesByOwner: [Bytes: Int]) {
+    bytesInOtherShards.removeAll()
+    for (owner, bytes) in bytesByOwner { owner.withUnsafeBytes { bytesInOtherShards.set($0, bytes) } }
   }
 
   /// Decides on `record`. An accepted record counts as appended at `offset`.
@@ -199,12 +206,12 @@ public struct PublishGate {
     // The cluster keeps its list of brokers as a current value. Clients must not be able to prevent a change of it.
     if Topic.isSystem(record.topic) { return true }
     let total = state.topicMemory + older.values.growth + newer.values.growth + growth.total
-    if growth.total > 0, total > memory.topics { return false }
+    let limit = memory.topics
+    if growth.total > 0, total > limit.bytes { return false }
     let owner = record.owner
     guard growth.own > 0, !owner.isEmpty else { return true }
     let pending = (older.values.growthByOwner[owner] ?? 0) + (newer.values.growthByOwner[owner] ?? 0)
-    return state.topics.accounts.bytes(of: owner) + pending + growth.own
-      <= Quota.share(of: memory.topics, total: total, owners: 2)
+    return state.topics.accounts.bytes(of: owner) + pending + growth.own <= limit.share(used: total, owners: 2)
   }
 
   /// The size of the record does not matter. Otherwise a large message could be refused, and a smaller one after it be
@@ -217,7 +224,8 @@ public struct PublishGate {
     let owner = record.owner
     let topic = record.topic
     let pending = (older.bytesByOwner[owner] ?? 0) + (newer.bytesByOwner[owner] ?? 0)
-    guard !owner.isEmpty, (state.topics.ownedBytes.totals[owner] ?? 0) + pending >= limit else { return false }
+    let stored = (state.topics.ownedBytes.totals[owner] ?? 0) + (bytesInOtherShards[owner] ?? 0)
+    guard !owner.isEmpty, stored + pending >= limit else { return false }
     if record.flags.contains(.clear) { return currentValue(topic, over: &state).bytes == 0 }
     guard record.flags.contains(.noMessage), newest(topic, over: &state) > .zero else { return true }
     return !record.flags.contains(.close) && !(TopicChange.isIn(record) && TopicChange(record)?.effect == .delete)
@@ -243,7 +251,7 @@ public struct PublishGate {
   ) -> ShardError? {
     let topic = record.topic
     let pending = (newer.rows.index(of: topic) != nil ? newer.rows : older.rows)[topic]
-    let mayGrow = !TopicChange.isIn(record) || (state.tables.ofTopics?.memory ?? 0) < memory.rows
+    let mayGrow = !TopicChange.isIn(record) || state.tables.ofTopics?.mayGrow(within: memory) == true
     switch state.tables.ofTopics?.admit(record, at: offset, time: time, head: head, after: pending, mayGrow: mayGrow) {
     case .failure(let refusal): return refusal
     case .success(let row?): newer.rows.set(topic, row)

@@ -48,10 +48,11 @@ struct RecentKeys {
     quota = Quota(count: bounds.count, bytes: bounds.bytes, entryBytes: 64)
   }
 
-  /// Each name is stored twice. Keys beyond the limit are removed when the next one is inserted.
-  mutating func limit(to memory: ShardMemory) { quota.memory = memory.keys / 2 }
+  /// Keys beyond the limit are removed when the next one is inserted.
+  mutating func limit(to memory: ShardMemory) { quota.memory = memory.limit(.keys, for: .keys) }
 
   var count: Int { table.count }
+  var memory: Int { quota.usedMemory }
 
   /// The use of `name` if it is still valid at `now`.
   func use(_ name: [UInt8], at now: WallTime) -> Use? {

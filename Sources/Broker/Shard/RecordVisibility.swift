@@ -1,13 +1,19 @@
 public import Core
+internal import FeatureKit
 internal import ShardAPI
 
-/// Which records in the log nobody may read: deleted messages, and the parts of incomplete requests.
+/// Which records in the log nobody may read: deleted messages, the parts of incomplete requests, and the topics that a
+/// split has given to another shard.
 public struct RecordVisibility {
   /// By topic, the offset up to which its messages were deleted, or after which it has begun.
   private(set) var starts = ByteKeyTable<Offset>()
   /// More such topics, which are not in `starts`.
   var hidden = HiddenTopics()
   var requests = IncompleteRequests()
+  /// The shard's topics since its last split.
+  private(set) var half: ShardHalf?
+  /// The offset of that split. Up to it, the log can have the records of other shards.
+  public private(set) var sharedUpTo = Offset.zero
 
   public init() {}
 
@@ -22,6 +28,11 @@ public struct RecordVisibility {
   /// Whether the record at this offset belongs to a request that is not completely in the log.
   @inline(__always) public func isIncomplete(_ offset: Offset) -> Bool {
     !requests.isEmpty && requests.contains(offset)
+  }
+
+  /// Whether a split has given the record's topic to another shard.
+  @inline(__always) public func isOfOtherShard(_ record: RecordView) -> Bool {
+    record.offset <= sharedUpTo && half?.has(topic: record.topic) == false
   }
 
   /// Whether the last applied entry is a part of a request, whose rest may still follow.
@@ -48,6 +59,12 @@ public struct RecordVisibility {
     let old = starts[topic] ?? hidden.remove(topic)
     if max(old, offset) > .zero { starts.set(topic, max(old, offset)) }
     return old
+  }
+
+  public mutating func keep(_ half: ShardHalf, upTo offset: Offset) {
+    self.half = half
+    sharedUpTo = offset
+    starts.keep(half)
   }
 
   /// Replaces the names of the topics that were deleted up to `offset`, and not used since, by their digests.

@@ -50,6 +50,12 @@ package struct RestoredState {
     }
   }
 
+  /// Notes the shard's last split, so that nobody expects the topics of its children in its log.
+  package mutating func place(in half: ShardHalf) {
+    let lastSplit = half.map.lastSharedOffset(of: half.shard)
+    if lastSplit > .zero { state.visibility.keep(half, upTo: lastSplit) }
+  }
+
   /// Returns the state after an entry at `end` that is no message. Offsets before it may be without entries.
   package func finish(at end: Offset, _ time: WallTime, forgottenUpTo: Offset) -> ShardState {
     var state = state
@@ -69,6 +75,16 @@ extension ShardState {
   /// Continues after entries that are lost. Only a restore may use the result: it builds topics and keys again from the
   /// messages that exist.
   package mutating func skip(to offset: Offset) { applied = offset }
+
+  /// The state of a replica that has missed splits, as if it had applied them. Only a restore may use the result.
+  package func narrowed(to wanted: ShardHalf) -> ShardState {
+    let lastSplit = wanted.map.lastSharedOffset(of: wanted.shard)
+    guard lastSplit > .zero, wanted.map.count >= half?.map.count ?? 0 else { return self }
+    var state = self
+    state.applied = max(applied, lastSplit)
+    state.keep(wanted, upTo: state.applied)
+    return state
+  }
 
   package func forEachLease(_ body: (UnsafeRawBufferPointer, Lease) -> Void) {
     for index in 0..<leases.table.count { leases.table.withKey(at: index) { body($0, leases.table[at: index].lease) } }

@@ -5,7 +5,7 @@ public import ShardAPI
 extension ShardCommand: Coded {
   public static let blanks: [Self] = [
     .forgetTopics(before: .zero), .eraseDeleted(upTo: .zero, bytes: 0), .removeOwned(.blank), .feature(.blank, .blank),
-    .limitMemory(.blank), .useSettings(.blank),
+    .limitMemory(.blank), .useSettings(.blank), .split(.blank),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -16,6 +16,7 @@ extension ShardCommand: Coded {
     case .feature(let tag, let command): c.kind(3, .feature(c.value(tag), c.value(command)))
     case .limitMemory(let memory): c.kind(4, .limitMemory(c.value(memory)))
     case .useSettings(let settings): c.kind(5, .useSettings(c.value(settings)))
+    case .split(let split): c.kind(Self.splitKind, .split(c.value(split)))
     }
   }
 }
@@ -25,6 +26,11 @@ extension ShardCommand: Coded {
 extension ShardCommand {
   public static let version: UInt8 = 1
   fileprivate static let headerSize = 3
+  private static let splitKind: UInt8 = 6
+
+  static func beginsWithSplit(_ body: UnsafeRawBufferPointer) -> Bool {
+    body.count > headerSize && body[headerSize] == splitKind
+  }
 
   /// Decodes the body of an entry. The commands of features remain encoded.
   public static func decode(_ bytes: UnsafeRawBufferPointer) throws(ShardStateError) -> [ShardCommand] {
@@ -54,7 +60,7 @@ extension ShardCommand {
       do throws(CodingError) { return .feature(tag, try tables[index].decode(command: command)) } catch {
         throw ShardStateError(error)
       }
-    case .forgetTopics, .eraseDeleted, .removeOwned, .limitMemory, .useSettings: return self
+    case .forgetTopics, .eraseDeleted, .removeOwned, .limitMemory, .useSettings, .split: return self
     }
   }
 }

@@ -17,6 +17,8 @@ public enum ShardCommand: Sendable {
   /// In shard 0, changes the settings of the cluster. In every shard, tells the followers which retention applies from
   /// here on.
   indirect case useSettings(ClusterSettings)
+  /// Gives some of the topics to a new shard.
+  indirect case split(ShardSplit)
 
   /// How many topics one `forgetTopics` examines. This takes about 2 ms.
   public static let topicsPerSweep = 50_000

@@ -57,8 +57,11 @@ public struct ShardState {
     case .command:
       var commands = try ShardCommand.decode(entry.body)
       for index in commands.indices { commands[index] = try commands[index].decoded(for: tables) }
-      for command in commands { outcomes.append(perform(command, at: entry.time)) }
+      for case .split(let split) in commands where commands.count > 1 || split.offset != offset {
+        throw .misplacedSplit
+      }
       nonMessages.append(offset)
+      for command in commands { outcomes.append(perform(command, at: entry.time)) }
     case .noOp, .membership:
       nonMessages.append(offset)
     case .erased: throw .erased(offset)
@@ -119,7 +122,7 @@ public struct ShardState {
     }
   }
 
-  private mutating func abandonRequest(unlessContinuedBy entry: RecordView) {
+  mutating func abandonRequest(unlessContinuedBy entry: RecordView) {
     guard let parts = visibility.requests.abandon(unlessContinuedBy: entry) else { return }
     let first = parts.offsets.lowerBound.value
     for index in 0..<parts.count { nonMessages.append(Offset(first + index)) }
@@ -192,12 +195,19 @@ public struct ShardState {
     case .removeOwned(let selection):
       return .success(remove(selection))
     case .useSettings(let new):
-      if new.version >= settings?.version ?? 0 { settings = new }
+      use(new)
+      return .success(())
+    case .split(let split):
+      become(split.parent, of: split)
       return .success(())
     case .limitMemory(let memory):
       limit(to: memory)
       return .success(())
     }
+  }
+
+  mutating func use(_ new: ClusterSettings) {
+    if new.version >= settings?.version ?? 0 { settings = new }
   }
 
   mutating func limit(to memory: ShardMemory) {
@@ -217,6 +227,7 @@ public struct ShardState {
   /// The number of messages after `from` and up to `to` that match `filters`, whether or not they have expired. Nil if
   /// it is unknown: offsets identify the messages only if the filters match every topic of the shard.
   public func messages(matching filters: [Filter], after from: Offset, upTo to: Offset) -> UInt64? {
+    guard from >= visibility.sharedUpTo else { return nil }
     guard let others = nonMessages.count(after: from, upTo: to), topics.areAllMatched(by: filters) else { return nil }
     if mayHaveForgotten(after: from), !filters.contains(where: \.isEverything) { return nil }
     return to.value - from.value - others

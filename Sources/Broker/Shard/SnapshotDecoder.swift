@@ -80,7 +80,7 @@ public struct SnapshotDecoder: ~Copyable {
       state.messages = try reader.u64()
       state.sweepAt = Int(clamping: try reader.u64())
       state.forgottenUpTo = Offset(try reader.u64())
-      state.limit(to: ShardMemory(bytes: Int(clamping: try reader.u64())))
+      state.limit(to: try ShardMemory(decoding: reader.copiedField()))
     case .nonMessages:
       let knownAfter = Offset(try reader.u64())
       let count = Int(try reader.u32())
@@ -101,6 +101,13 @@ public struct SnapshotDecoder: ~Copyable {
       try readTopic(&reader)
     case .settings:
       state.settings = try ClusterSettings(decoding: reader.copiedField())
+    case .half:
+      let shard = ShardID(try reader.u16())
+      let map = try ShardMap(decoding: reader.copiedField())
+      guard shard.index < map.count, map.lastSharedOffset(of: shard) <= state.applied else {
+        throw ShardStateError.malformedSnapshot("invalid split")
+      }
+      state.visibility.keep(ShardHalf(shard, in: map), upTo: map.lastSharedOffset(of: shard))
     case .closed:
       let topic = try reader.copiedField()
       guard topic.withUnsafeBytes({ state.topics.restoreClosed($0) }) else {

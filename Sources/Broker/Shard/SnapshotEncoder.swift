@@ -43,6 +43,7 @@ public struct SnapshotEncoder {
         if let settings = state.settings {
           SnapshotEncoder.writeItem(.settings, into: &buffer) { $0.append(field: settings.bytes) }
         }
+        if let half = state.half { write(half, into: &buffer) }
         writeOwnedBytes(of: OwnedBytes.deleted, into: &buffer)
         section = .topics(0)
       case .topics(let index):
@@ -130,7 +131,7 @@ public struct SnapshotEncoder {
       buffer.append(littleEndian: state.messages)
       buffer.append(littleEndian: UInt64(state.sweepAt))
       buffer.append(littleEndian: state.forgottenUpTo.value)
-      buffer.append(littleEndian: UInt64(state.memory.bytes))
+      buffer.append(field: state.memory.encodedWithinLimits())
     }
     SnapshotEncoder.writeItem(.nonMessages, into: &buffer) { buffer in
       buffer.append(littleEndian: state.nonMessages.knownAfter.value)
@@ -139,6 +140,13 @@ public struct SnapshotEncoder {
         buffer.append(littleEndian: run.first.value)
         buffer.append(littleEndian: run.last.value)
       }
+    }
+  }
+
+  private func write(_ half: ShardHalf, into buffer: inout ByteBuffer) {
+    SnapshotEncoder.writeItem(.half, into: &buffer) { buffer in
+      buffer.append(littleEndian: half.shard.value)
+      buffer.append(field: half.map.encodedWithinLimits())
     }
   }
 

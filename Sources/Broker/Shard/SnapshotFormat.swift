@@ -4,8 +4,9 @@ internal import Core
 /// in parts.
 ///
 /// ```
-/// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweep, u64 forgotten, u64 memory
+/// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweep, u64 forgotten, ShardMemory
 /// settings     see ClusterSettings; only if the log has had any
+/// half         u16 shard, the map as of its last split; only if the log has had any
 /// topic        name, creator, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any
 /// closed       the name of a closed topic; after the topic
 /// owned        topic, owner, u64 last offset, u64 bytes of one run of `OwnedBytes`
@@ -22,7 +23,7 @@ internal import Core
 /// end          u64 topics, u64 keys, u64 items of features
 /// ```
 enum SnapshotFormat {
-  static let version: UInt16 = 2
+  static let version: UInt16 = 3
   static let itemHeaderSize = 5
   /// The largest item is a topic whose current value has the maximum size.
   static let maximumItemLength = RecordView.maximumLength + 4096
@@ -39,6 +40,7 @@ enum SnapshotFormat {
     case lease = 33
     case deposit = 34
     case settings = 35
+    case half = 36
     case deletions = 11
     case topic = 12
     case owned = 13

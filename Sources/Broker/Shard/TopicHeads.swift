@@ -213,6 +213,10 @@ public struct TopicHeads {
     remove(topic, at: index)
   }
 
+  mutating func keep(_ half: ShardHalf) {
+    for topic in table.topics(outside: half) { topic.withUnsafeBytes { delete($0) } }
+  }
+
   mutating func dropValue(of topic: UnsafeRawBufferPointer) {
     if let index = table.index(of: topic) { dropRetained(at: index) }
   }

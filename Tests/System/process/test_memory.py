@@ -168,6 +168,12 @@ class HostileUserTests(AccessTestCase):
         self.node.kill()
         self.node.start(wait=False).wait_ready(60)
         self.assertEqual(self.node.get("/v1/topics/ann/flood", bearer("ann"))[2], b"x")
+
+        def limit_of_all_shards():
+            lines = self.node.get("/metrics", bearer("root"))[2].splitlines()
+            return sum(int(line.split()[-1]) for line in lines if line.startswith(b"tidings_shard_topic_memory_limit_bytes"))
+
+        until(lambda: limit_of_all_shards() < self.LIMIT * 0.26, 20, "the shards to hear of each other")
         self.assertEqual(self.node.request("POST", "/v1/topics/eve/" + "t" * 1000, "x", self.eve)[0], 507)
         self.assertLess(self.node.peak_memory(), self.LIMIT * 0.9)
 

@@ -2,17 +2,19 @@
 
 import json
 import secrets
+import time
 
 import pytest
 
 from harness.access import create_token
-from harness.cluster import Cluster, run_to_exit
+from harness.cluster import Cluster
 from harness.node import Node, free_port, until
 from harness.proxies import Nginx
+from harness.splitting import set_rules, split
 from harness.sse import SSEStream, offsets_of
 from harness.stored import JSON, by_topic, consume, read, succeed
 
-RULES = ("--shard-by", "users/+", "--retention", "30d,1MiB", "--topic-retention", "telemetry/#=1m:1shard,chat/#=365d:1GiB:1shard")
+RULES = "telemetry/#=1m,chat/#=365d:1GiB"
 
 
 def publish_all(node, topics):
@@ -26,13 +28,15 @@ def shards_of(node, filter):
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(edges=1, shards=2, broker_options=RULES) as cluster:
+    with Cluster(edges=1, shards=1, broker_options=("--retention", "30d,1MiB")) as cluster:
+        set_rules(cluster.edges[0], RULES)
+        split(cluster.edges[0], shard=0, together=["users/+"])
         yield cluster
 
 
 def test_a_users_wildcard_has_one_shard_and_one_order(cluster):
     edge, topics = cluster.edges[0], [f"users/ann/{number}" for number in range(40)]
-    assert (len(shards_of(edge, "users/ann/%23")), shards_of(edge, "users/%23"), shards_of(edge, "%23")) == (1, [0, 1], [0, 1, 2, 3])
+    assert (len(shards_of(edge, "users/ann/%23")), shards_of(edge, "users/%23"), shards_of(edge, "%23")) == (1, [0, 3], [0, 1, 2, 3])
     with SSEStream(edge.port, "/v1/events?topic=users/ann/%23") as stream:
         stream.wait_for_start()
         publish_all(edge, topics[:20] + ["users/bob/1"] + topics[20:])
@@ -56,10 +60,10 @@ def test_a_busy_neighbour_deletes_only_its_own_history(cluster, busy, quiet):
 
 
 def test_a_broker_without_the_rules_learns_them(cluster):
-    assert [shard.get("rule") for shard in cluster.edges[0].status()["shards"]] == [None, None, "telemetry/#", "chat/#"]
+    assert [shard.get("rule") for shard in cluster.edges[0].status()["shards"]] == [None, "telemetry/#", "chat/#", None]
     added = cluster.add("broker-4", "broker").start()
     assert added.json("/v1/settings") == cluster.brokers[0].json("/v1/settings")
-    assert shards_of(added, "chat/%23") == [3]
+    assert shards_of(added, "chat/%23") == [2]
 
 
 def test_a_rule_keeps_messages_longer_than_the_default_and_cannot_be_forgotten():
@@ -67,9 +71,6 @@ def test_a_rule_keeps_messages_longer_than_the_default_and_cannot_be_forgotten()
         publish_all(node, ["chat/1", "other"])
         until(lambda: not read(node, "other"), 60)
         node.kill()
-        node.options = ("--retention", "1s", "--topic-retention", "talk/#=365d")
-        code, output = run_to_exit(node.command())
-        assert (code, "chat/#" in output) == (2, True), output
         for options, age in [((), "365d"), (("--topic-retention", "chat/#=30d"), "30d")]:
             node.options = ("--retention", "1s", *options)
             node.start()
@@ -78,6 +79,17 @@ def test_a_rule_keeps_messages_longer_than_the_default_and_cannot_be_forgotten()
             until(lambda: not read(node, "other"), 60)
             assert [event["topic"] for event in read(node, "#")] == ["chat/1"]
             node.kill()
+
+
+def test_shards_share_the_size():
+    with Node("--shards", "1", "--retention", "1d,16MiB") as node:
+        split(node, topics="old/#")
+        for topic in ("old/1", "new/1"):
+            for _ in range(28):
+                node.publish(topic, "x" * 500_000)
+                time.sleep(0.15)  # Retention deletes whole files, and begins at most one a second.
+        until(lambda: len(read(node, "old/1")) < 28, 60)
+        assert len(read(node, "new/1")) == 28
 
 
 def test_a_rule_limits_the_bytes_of_each_user(tmp_path):
@@ -104,13 +116,14 @@ def test_a_rule_limits_the_bytes_of_each_user(tmp_path):
 
 def test_a_restore_adds_and_keeps_rules(tmp_path):
     topics = [f"{first}/ann/{number}" for first in ("users", "chat", "other") for number in range(8)]
-    with Node("--shards", "4") as node:
+    with Node("--shards", "1") as node:
+        split(node, to=4, together=["users/+"])
         publish_all(node, topics)
         consume(node, "reader", "%23")
         publish_all(node, topics)
         messages = by_topic(read(node, "#"), "data", "time")
         succeed("backup", "--url", node.url, tmp_path / "backup-0")
-    rules = ("--shard-by", "users/+", "--topic-retention", "chat/#=365d")
+    rules = ("--topic-retention", "chat/#=365d")
     for number, options in enumerate([rules, ()]):
         succeed("restore", "--data", tmp_path / f"data-{number}", *options, tmp_path / f"backup-{number}")
         with Node(*rules, data=str(tmp_path / f"data-{number}")) as node:

@@ -17,11 +17,14 @@ public struct Quota: Sendable {
     static func + (a: Amount, b: Amount) -> Amount { Amount(count: a.count + b.count, bytes: a.bytes + b.bytes) }
   }
 
+  private static let owners = 10
+  static let ownersOfReserve = 1000
+
   private let capacity: Amount
   /// What an entry takes in memory besides its bytes.
   private let entryBytes: Int
   /// A third limit, on the bytes and the entries together. It can be lower than what the table contains.
-  public var memory = Int.max
+  public var memory = MemoryLimit.unlimited
   public private(set) var total = Amount()
   /// For lookups only. It does not contain the implicit owner.
   private var held: [Owner: Amount] = [:]
@@ -32,11 +35,12 @@ public struct Quota: Sendable {
   }
 
   /// How much of `capacity` one owner can have if all together have `total`.
-  public static func share(of capacity: Int, total: Int, owners: Int = 10) -> Int {
-    max(1, capacity / (isInReserve(total, of: capacity) ? 1000 : owners))
+  public static func share(of capacity: Int, total: Int) -> Int {
+    max(1, capacity / (total > capacity / 4 * 3 ? ownersOfReserve : owners))
   }
 
-  public static func isInReserve(_ total: Int, of capacity: Int) -> Bool { total > capacity / 4 * 3 }
+  /// What counts for `memory`.
+  public var usedMemory: Int { memory(of: total) }
 
   private func memory(of amount: Amount) -> Int { amount.bytes + amount.count * entryBytes }
 
@@ -48,7 +52,7 @@ public struct Quota: Sendable {
   public func hasRoom(for change: Amount) -> Bool {
     let total = total + change
     return (change.count <= 0 || total.count <= capacity.count) && (change.bytes <= 0 || total.bytes <= capacity.bytes)
-      && (memory(of: change) <= 0 || memory(of: total) <= memory)
+      && (memory(of: change) <= 0 || memory(of: total) <= memory.bytes)
   }
 
   public func isWithinShare(_ change: Amount, of owner: Owner) -> Bool {
@@ -58,7 +62,7 @@ public struct Quota: Sendable {
     return (change.count <= 0 || own.count <= Quota.share(of: capacity.count, total: total.count))
       && (change.bytes <= 0 || own.bytes <= Quota.share(of: capacity.bytes, total: total.bytes))
       && (memory(of: change) <= 0
-        || memory(of: own) <= max(entryBytes, Quota.share(of: memory, total: memory(of: total))))
+        || memory(of: own) <= max(entryBytes, memory.share(used: memory(of: total), owners: Self.owners)))
   }
 
   /// Counts a change, whether or not it is allowed.

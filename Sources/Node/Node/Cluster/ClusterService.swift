@@ -31,6 +31,7 @@ final class ClusterService: LinkHost, GossipHost {
   private let plan: NodePlan
   private let joining: JoinService
   private let placement: PlacementService
+  private var memories = BrokerMemories()
   private var leaderLog = LeaderLog()
   /// Members without a cluster. They begin a new run when they get one, which is no restart of their process.
   private var newcomers: Set<NodeID> = []
@@ -88,7 +89,16 @@ final class ClusterService: LinkHost, GossipHost {
     let status = StatusPage(plan: plan, own: report, peers: plan.sharedState.peers)
     let health = status.health
     fitness.update(status, health)
+    if plan.store != nil { shareUsage(status) }
     leaderLog.update(from: report, health, of: plan, at: peers.now)
+  }
+
+  /// Tells this node's replicas what all shards use of the limits that they share.
+  private func shareUsage(_ status: StatusPage) {
+    let reports = status.reports.flatMap(\.shards).map { ($0.id, $0.usage) }
+    let usage = ClusterUsage(
+      memoryBytes: memories.smallest(after: status), reports: reports, plan.settings.current, plan.shardMap)
+    peers.postToAll(.broker(.usage(usage)))
   }
 
   /// Tells the edges of all nodes that this node leads the shard.
@@ -137,7 +147,7 @@ final class ClusterService: LinkHost, GossipHost {
     case .request(let shard, var request):
       guard let port, isValid(shard), !peer.dialled, plan.hasShards else { return }
       request.edge = port.remoteEdges.number(of: request.edge, on: peer.connection)
-      peers.post(.broker(.request(shard, request)), plan.owner(of: shard))
+      peers.post(.broker(.request(shard, request)), peers.owner(of: shard))
     case .reply(let edge, let reply):
       guard peer.dialled, Int(edge.value) < plan.reactors, isValid(reply.shard) else { return }
       let reactors = reply.isNewLeader(peer.node) ? 0..<plan.reactors : Int(edge.value)..<Int(edge.value) + 1
@@ -152,8 +162,9 @@ final class ClusterService: LinkHost, GossipHost {
     case .statusReply(let ticket, let bytes): peers.receive(reports: bytes, ticket: ticket, from: peer.node)
     case .order(let shard, let order):
       guard isValid(shard), plan.hasShards, peer.roles.contains(.broker) else { return }
-      peers.post(.broker(.order(shard, order)), plan.owner(of: shard))
+      peers.post(.broker(.order(shard, order)), peers.owner(of: shard))
     case .settings(let new): settings.received(new)
+    case .shardMap(let new): settings.received(new)
     case .question(let message): peers.route(message)
     case .hello, .disconnect, .ping, .pong, .gossipRequest, .gossipReply: break
     }
@@ -177,10 +188,10 @@ final class ClusterService: LinkHost, GossipHost {
 
   private func forward(_ message: ReplicaMessage, of shard: ShardID, from peer: LinkPeer) {
     guard isValid(shard), plan.hasShards, peer.roles.contains(.broker) else { return }
-    peers.post(.broker(.message(shard, from: peer.node, message)), plan.owner(of: shard))
+    peers.post(.broker(.message(shard, from: peer.node, message)), peers.owner(of: shard))
   }
 
-  private func isValid(_ shard: ShardID) -> Bool { plan.hasCluster && shard.index < plan.shardCount }
+  private func isValid(_ shard: ShardID) -> Bool { plan.hasCluster && shard.index < peers.shardMap.count }
 
   func reportIssue(_ fact: LinkIssue) {
     let peer = LogValue(fact.address.map { "\($0)" } ?? "")

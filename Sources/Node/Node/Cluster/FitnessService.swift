@@ -38,7 +38,6 @@ final class FitnessService {
   private var own = OwnFitness()
   private var judge = FitnessJudge()
   private var pauses = PauseWatch()
-  private var memories = BrokerMemories()
   private var probeCount = 0
   /// The ticks since the probe last ended a try. Unlike a clock, they stop while the process is paused.
   private var ticksWithoutProbe: Int64 = 0
@@ -131,17 +130,9 @@ final class FitnessService {
   /// Runs with every report of this node.
   func update(_ status: StatusPage, _ health: ClusterHealth) {
     guard plan.configuration.isClustered else { return }
-    if plan.store != nil {
-      judgeLeadership(status)
-      shareMemory(status)
-    }
+    if plan.store != nil { judgeLeadership(status) }
     judgeReadiness(status, health)
     plan.sharedState.setFitness(own)
-  }
-
-  private func shareMemory(_ status: StatusPage) {
-    guard memories.update(status), let bytes = memories.smallest else { return }
-    peers.postToAll(.broker(.smallestMemory(MemoryBudget(bytes: bytes).shard(of: plan.shardCount))))
   }
 
   private func judgeLeadership(_ status: StatusPage) {

@@ -45,6 +45,21 @@ import Testing
     #expect(bench.verdict == .clean && bench.log.first.value == kept.keys.min())
   }
 
+  @Test("Inherited segments do not count for the size, and the messages of other logs displace older ones")
+  func sharedSize() throws {
+    var bench = try JournalHarness()
+    for time in 0..<10 { bench.append(count: 60, size: 150, at: 1000 + Int64(time) * 1000) }
+    bench.runUntilIdle()
+    snapshot(&bench, at: Offset(600))
+    var retention = Retention(ageMilliseconds: 1_000_000, bytes: 1)
+    retention.uncounted = Offset(1)...Offset(600)
+    trim(&bench, at: 10_000, retention)
+    #expect(bench.log.first == Offset(1))
+    retention.displacedBefore = WallTime(milliseconds: 3500)
+    trim(&bench, at: 10_000, retention)
+    #expect(bench.log.first > Offset(60) && bench.log.first <= Offset(181))
+  }
+
   @Test("Entries of a small log expire too, and offsets never start again")
   func smallLog() throws {
     var bench = try JournalHarness()

@@ -21,6 +21,38 @@ import Testing
     harness.settle()
   }
 
+  @Test("After a split, the other half is hidden at once, and leaves the disk when the split is complete")
+  func otherHalf() throws {
+    let harness = try Harness()
+    let map = harness.settings.shardMap
+    let topics = (0..<100).flatMap { ["own/\($0)", "other/\($0)"] }.filter { map.shard(of: Bytes($0)) == Harness.shard }
+    harness.publish(topics.map { Draft($0, String(repeating: ".", count: 1000)) })
+    harness.settle()
+    func run(seconds: Int) {
+      for _ in 0..<4 * seconds {
+        harness.tick(after: 250)
+        harness.settle()
+      }
+    }
+    var settings = ClusterSettings()
+    settings.version = 2
+    settings.plannedMap = try ShardMap(splits: map.splits + [.init(Harness.shard, by: .filter(Filter("other/#")))])
+    harness.replica.learn(settings)
+    run(seconds: 3)
+    try #require(harness.replica.hasUnbornChild)
+    harness.replica.endBirth(hasFailed: false, at: harness.now)
+    run(seconds: 60)
+    let others = topics.count { $0.hasPrefix("other") }
+    #expect(Seen.all(try harness.page(.earliest, ["#"]).pieces).count == topics.count - others)
+    #expect(harness.replica.status.counters.erasedBytes == 0 && harness.replica.store.retention.uncounted != nil)
+
+    harness.replica.learn(harness.replica.store.map.completed())
+    run(seconds: 60)
+    #expect(harness.replica.status.counters.erasedBytes >= 1000 * others)
+    #expect(harness.replica.store.retention.uncounted == nil)
+    #expect(Seen.all(try harness.page(.earliest, ["#"]).pieces).count == topics.count - others)
+  }
+
   @Test("After a deletion, its messages leave the disk, and every other read returns the same as before")
   func reads() throws {
     let harness = try Harness {

@@ -5,6 +5,8 @@ import Testing
 @testable import Shard
 
 @Suite struct IdempotencyKeyTests {
+  private let smallLimits = IdempotencyKeys.Limits(windowMilliseconds: 600_000, count: 100_000, bytes: 32 << 20)
+
   private func use(_ state: ShardState, _ topic: String, _ key: String, at time: Int64) -> UInt64? {
     var name: [UInt8] = []
     Bytes(topic).withUnsafeBytes { topic in
@@ -34,12 +36,13 @@ import Testing
   func bound() throws {
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
-    for number in 0..<IdempotencyKeys.publisherLimits.count + 100 { try state.apply(log.record("a", key: "\(number)")) }
-    #expect(state.keys.count == IdempotencyKeys.publisherLimits.count)
+    state.keys.publishers = RecentKeys(smallLimits)
+    for number in 0..<smallLimits.count + 100 { try state.apply(log.record("a", key: "\(number)")) }
+    #expect(state.keys.count == smallLimits.count)
     let now = log.time.milliseconds
     #expect(use(state, "a", "99", at: now) == nil)
     #expect(use(state, "a", "100", at: now) == 101)
-    #expect(use(state, "a", "\(IdempotencyKeys.publisherLimits.count + 99)", at: now) != nil)
+    #expect(use(state, "a", "\(smallLimits.count + 99)", at: now) != nil)
   }
 
   @Test("When the keys use too much memory, the oldest are removed")
@@ -47,7 +50,8 @@ import Testing
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
     let long = String(repeating: "k", count: 60_000)
-    let fitting = IdempotencyKeys.publisherLimits.bytes / 60_010
+    state.keys.publishers = RecentKeys(smallLimits)
+    let fitting = smallLimits.bytes / 60_010
     for number in 0..<fitting + 5 { try state.apply(log.record("a", key: long + "\(number % 10)\(number)")) }
     #expect(state.keys.count <= fitting)
     #expect(state.keys.count >= fitting - 5)
@@ -57,6 +61,7 @@ import Testing
   func edgeKeys() throws {
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
+    state.keys.publishers = RecentKeys(smallLimits)
     var keys = EdgeKey(edge: 7)
     // The writer accepts only text, so keys that are not UTF-8 are skipped.
     func next() -> String {
@@ -72,7 +77,7 @@ import Testing
     log.time.milliseconds = start + IdempotencyKeys.edgeLimits.windowMilliseconds - 1
     try state.apply(log.record("a"))
     #expect(use(state, "a", first, at: log.time.milliseconds) == 2)
-    for _ in 0..<IdempotencyKeys.publisherLimits.count { try state.apply(log.record("a", key: next())) }
+    for _ in 0..<smallLimits.count { try state.apply(log.record("a", key: next())) }
     #expect(use(state, "a", "k", at: log.time.milliseconds) == 1)
     #expect(use(state, "a", first, at: log.time.milliseconds) == nil)
     // The oldest and the newest entry can each have 63 keys beyond the limit.

@@ -112,7 +112,10 @@ import Testing
   @Test("An owner with too many keys loses its own oldest ones, and a replica from a snapshot loses the same")
   func keys() throws {
     var scene = Fixture()
-    let share = IdempotencyKeys.publisherLimits.count / 10
+    let share = 10_000
+    // A key counts 74 bytes more than its name, and an owner gets a tenth of a 16th of the memory.
+    let keyBytes = 74 + Self.ann.qualify(Bytes("100000")).count
+    scene.state.limit(to: ShardMemory(bytes: 160 * share * keyBytes))
     try scene.state.apply(scene.log.record("a", key: Self.bob.qualify("mine")))
     var restored = ShardState(tables: .ofFeatures)
     for number in 0..<3 * share {

@@ -1,0 +1,83 @@
+public import Core
+internal import FeatureKit
+
+/// The command that divides a shard. It is alone in its entry.
+public struct ShardSplit: Sendable {
+  /// Its last split is this one, with the offset of the entry.
+  public var map: ShardMap
+  /// The leader's, so that no replica of the child deletes by settings that lack the child's rule.
+  public var settings: ClusterSettings
+
+  public init(map: ShardMap, settings: ClusterSettings) {
+    self.map = map
+    self.settings = settings
+  }
+
+  /// Nil unless the entry contains a split. Other entries are not decoded.
+  public init?(in entry: RecordView) {
+    guard entry.kind == .command, ShardCommand.beginsWithSplit(entry.body),
+      case .split(let split) = try? ShardCommand.decode(entry.body).first
+    else { return nil }
+    self = split
+  }
+
+  public var parent: ShardID { map.splits[map.count - 2].parent }
+  public var child: ShardID { ShardID(map.count - 1) }
+  public var offset: Offset { map.inherited(by: child) }
+}
+
+extension ShardSplit: Coded {
+  public static let blanks = [ShardSplit(map: ShardMap(2), settings: .blank)]
+
+  public func coded(by c: Coder) -> Self {
+    var split = self
+    split.map = c.value(map)
+    split.settings = c.value(settings)
+    c.require(split.map.count > 1, .outOfBounds)
+    return split
+  }
+}
+
+extension ShardState {
+  /// The shard and the map as of the last split in its log, which may be its own birth. Nil if there was none.
+  public var half: ShardHalf? { visibility.half }
+
+  /// Whether the other half of the last split must stay on the disk, because no `eraseDeleted` has reached the split.
+  /// An earlier command, which a replica repeats after a restart, must not erase it.
+  public var keepsOtherHalf: Bool { deletions.erasable?.upperBound ?? .zero < visibility.sharedUpTo }
+
+  /// The state of the child after the next entry, which contains a split. `apply` results in that of the parent.
+  public func child(applying entry: RecordView) throws(ShardStateError) -> ShardState {
+    guard entry.offset == applied.next else { throw .outOfOrder(expected: applied.next, found: entry.offset) }
+    guard let split = ShardSplit(in: entry), split.offset == entry.offset else { throw .misplacedSplit }
+    var child = self
+    child.abandonRequest(unlessContinuedBy: entry)
+    child.nonMessages.append(entry.offset)
+    child.become(split.child, of: split)
+    // These name no topic. The parent goes on paying for them, so that they count once.
+    child.topics.accounts.releaseDeposits(before: entry.offset)
+    child.topics.ownedBytes.release(OwnedBytes.deleted, before: entry.offset)
+    child.applied = entry.offset
+    child.time = entry.time
+    return child
+  }
+
+  mutating func become(_ shard: ShardID, of split: ShardSplit) {
+    keep(ShardHalf(shard, in: split.map), upTo: split.offset)
+    deletions.add(bytes: 0, after: .zero, at: split.offset, time)
+    use(split.settings)
+  }
+
+  /// What has no topic's name stays in both halves: keys, digests of deleted topics, and abandoned requests.
+  mutating func keep(_ half: ShardHalf, upTo offset: Offset) {
+    leases.keep(half, &topics)
+    topics.keep(half)
+    visibility.keep(half, upTo: offset)
+    for index in tables.all.indices { tables[index].keep(half) }
+    sweepAt = 0
+  }
+}
+
+extension ShardStateError {
+  static var misplacedSplit: Self { .malformedCommand("a split must be alone in the entry that it names") }
+}

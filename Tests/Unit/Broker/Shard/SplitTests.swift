@@ -1,0 +1,59 @@
+import Core
+import ShardAPI
+import Streams
+import Testing
+
+@testable import Shard
+
+@Suite struct SplitTests {
+  private var log = LogWriter()
+  private var parent = ShardState(tables: .ofFeatures)
+
+  private func command(at offset: Offset) throws -> ShardCommand {
+    let map = try ShardMap(1).adding(ShardMap.Split(ShardID(0), by: .filter(Filter("c/#")), at: offset))
+    return .split(ShardSplit(map: map, settings: ClusterSettings()))
+  }
+
+  /// Returns the child, which has `c/#`, as it comes from its snapshot.
+  private mutating func split() throws -> ShardState {
+    let entry = log.command([try command(at: log.nextOffset)])
+    let child = try parent.child(applying: entry.recordView)
+    try parent.apply(entry)
+    return try ShardState(snapshot: child.snapshot(), tables: .ofFeatures)
+  }
+
+  @Test("Each half keeps its topics and all keys, and together they count the memory that the parent did")
+  mutating func halves() throws {
+    for topic in ["p/1", "c/1", "c/2"] { try parent.apply(log.record(topic, key: "k", flags: .retain)) }
+    try parent.apply(log.record("c/2", flags: .noMessage, change: StreamChange(.delete)))
+    let memory = parent.topicMemory
+    let child = try split()
+    #expect(parent.newest("p/1") == 1 && parent.topics.count == 1)
+    #expect(child.newest("c/1") == 2 && child.topics.count == 1 && child.retained("c/1") != nil)
+    #expect(parent.topicMemory + child.topicMemory == memory)
+    #expect(parent.keys.count == 3 && child.keys.count == 3)
+    #expect(!child.needsOnDisk(log.entries[2].recordView), "the deletion was forgotten")
+    #expect(try child.messages(matching: [Filter("#")], after: .zero, upTo: Offset(2)) == nil)
+  }
+
+  @Test("The other half is hidden at once, and only a command that reaches the split makes it erasable")
+  mutating func otherHalf() throws {
+    for topic in ["p/1", "c/1"] { try parent.apply(log.record(topic)) }
+    var child = try split()
+    let other = log.entries[0].recordView
+    let own = log.entries[1].recordView
+    #expect(child.visibility.isOfOtherShard(other) && !child.visibility.isOfOtherShard(own))
+    try child.apply(log.command([.eraseDeleted(upTo: Offset(2), bytes: 0)]))
+    #expect(child.needsOnDisk(other))
+    try child.apply(log.command([.eraseDeleted(upTo: Offset(3), bytes: 0)]))
+    #expect(!child.needsOnDisk(other) && child.needsOnDisk(own))
+    #expect(child.deletions.erasable == Offset(1)...Offset(3))
+  }
+
+  @Test("A split that names another offset is not applied")
+  mutating func misplaced() throws {
+    let entry = log.command([try command(at: Offset(2))])
+    var state = parent
+    #expect(throws: ShardStateError.misplacedSplit) { try state.apply(entry) }
+  }
+}
