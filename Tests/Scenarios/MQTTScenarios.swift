@@ -162,6 +162,58 @@ struct MQTTScenarios {
     }
   }
 
+  @Test("Connected clients notice no split, and their sessions still have their wills", arguments: [true, false])
+  func connectedThroughSplits(isStandalone: Bool) {
+    scenario(with: {
+      $0.shards = 1
+      if isStandalone { $0.makeStandalone() }
+    }) { cluster in
+      let node = cluster.edges.first ?? cluster.brokers[0]
+      let names = (0..<8).map { "client-\($0)" }
+      let clients = try names.map {
+        try ScriptedMQTTClient($0, at: node, isPersistent: true, willDelay: 0, cluster).subscribe("h/#", .exactlyOnce)
+      }
+      let sent = (1...80).map { "message \($0)" }
+      for (number, payload) in sent.enumerated() {
+        let head = MQTTPublishHead(qos: .exactlyOnce, packetIdentifier: UInt16(number + 1))
+        clients[number % 8].publish(payload, to: "h/\(number % 16)", head)
+        if number == 10 { try cluster.require(200, "POST", SimulatedSplitter.path, body: #"{"to":4}"#) }
+        try cluster.wait(.milliseconds(25))
+      }
+      try cluster.waitForSplits()
+      try cluster.wait(.seconds(15))
+      for client in clients { #expect(client.isOpen && client.payloads.sorted() == sent.sorted()) }
+      #expect(try cluster.stored("w/#") == [])
+      let other = cluster.edges.last ?? node
+      for name in names {
+        #expect(try ScriptedMQTTClient(name, at: other, isPersistent: true, cluster).isSessionPresent)
+      }
+      try cluster.wait(.seconds(2))
+      #expect(clients.allSatisfy { $0.disconnectReason == .sessionTakenOver })
+      #expect(try cluster.stored("w/#").sorted() == names)
+    }
+  }
+
+  @Test("A session that was stored before splits gets its messages in flight again, and then the others once")
+  func storedThroughSplits() {
+    scenario(with: { $0.shards = 1 }) { cluster in
+      let payloads = (0..<48).map { "message \($0)" }
+      let first = try ScriptedMQTTClient("device", at: cluster.edges[0], isPersistent: true, window: 12, cluster)
+      try first.subscribe("h/#")
+      first.workTime = nil
+      try cluster.publish(Array(payloads[..<32]))
+      try cluster.wait(until: "the window is full") { first.messages.count == 12 }
+      first.send(MQTTDisconnect())
+      try cluster.wait(.seconds(1))
+      try cluster.split(to: 4)
+      try cluster.publish(Array(payloads[32...]))
+      let second = try ScriptedMQTTClient("device", at: cluster.edges[1], isPersistent: true, cluster)
+      try cluster.wait(.seconds(5))
+      #expect(second.messages.starts(with: first.messages) { $0 == $1 })
+      #expect(second.payloads.sorted() == payloads.sorted())
+    }
+  }
+
   @Test("$SYS shows the death of a broker, and its return")
   func systemTopics() {
     scenario { cluster in

@@ -33,9 +33,17 @@ package struct SalvagedReplica {
   private var membership = Membership(voters: [])
   /// Some entries have not reached the state.
   private var hasIncompleteState = false
+  private let shard: ShardID
+  private let ancestry: [ShardID]
+  /// The state has become that of a child, to which the rest of the log does not belong.
+  private var hasLeftLog = false
 
+  /// Reads the files of `shard` for the first shard of `ancestry`, which is the same one or a descendant.
+  ///
   /// Throws a `DiskError` if files cannot be read, and a `ReplicaOpenError` if they are from a newer release.
-  package init(disk: some Disk, tables: FeatureTables) throws {
+  package init(disk: some Disk, of shard: ShardID, for ancestry: [ShardID], tables: FeatureTables) throws {
+    self.shard = shard
+    self.ancestry = ancestry
     state = ShardState(tables: tables)
     var disk = UnchangedDisk(files: disk)
     let intact = try examine(&disk)
@@ -48,7 +56,7 @@ package struct SalvagedReplica {
 
     var last = start
     // What follows an intact log is a write that a crash has cut off. It was never acknowledged, so it is no loss.
-    while last.next != intact?.next, let finding = try salvage.next(disk: &disk) {
+    while !hasLeftLog, last.next != intact?.next, let finding = try salvage.next(disk: &disk) {
       switch finding {
       case .entries(let entries):
         pieces.append(.entries(salvage.place.file, salvage.place.end - entries.count..<salvage.place.end))
@@ -66,6 +74,12 @@ package struct SalvagedReplica {
     if hasIncompleteState {
       losses.append("changes of current values, consumers, sessions, deletions and other state may be missing")
     }
+  }
+
+  /// False if the snapshot is from after a split that has given the wanted topics to the other half.
+  package var hasWantedTopics: Bool {
+    guard let half = state.half else { return true }
+    return ancestry.first { $0.index < half.map.count } == half.shard
   }
 
   package func isVoter(_ node: NodeID) -> Bool { membership.isVoter(node) }
@@ -103,7 +117,7 @@ package struct SalvagedReplica {
   private mutating func apply(_ entries: Bytes) throws -> Offset {
     try entries.withUnsafeBytes { memory in
       var last = Offset.zero
-      for entry in RecordSequence(trusting: memory) {
+      for entry in RecordSequence(trusting: memory) where !hasLeftLog {
         last = entry.lastOffset
         if last > state.applied { try apply(entry) }
       }
@@ -116,7 +130,11 @@ package struct SalvagedReplica {
     if entry.kind == .membership, let changed = Membership(decoding: entry.body) { membership = changed }
     var outcomes: [CommandOutcome] = []
     do throws(ShardStateError) {
-      try state.apply(entry, outcomes: &outcomes)
+      guard let split = ShardSplit(in: entry), ancestry.contains(split.child) else {
+        return try state.apply(entry, outcomes: &outcomes)
+      }
+      state = try state.child(applying: entry)
+      hasLeftLog = split.child > shard
     } catch {
       guard !error.isFromNewerRelease else { throw .newerRelease("\(error)") }
       skipState(to: entry.lastOffset)

@@ -74,19 +74,13 @@ extension Restoration {
   /// With other shards: the latest positions after which the filters find every message that followed the `old`
   /// offsets.
   private func positions(of filters: [Filter], after old: (ShardID) -> Offset?) -> [Position] {
-    var divisor = sources.count
-    var rest = targets.count
-    while rest > 0 { (divisor, rest) = (rest, divisor % rest) }
-    if oldShards.prefixes != newShards.prefixes || !oldShards.pools.isEmpty || !newShards.pools.isEmpty { divisor = 1 }
     var offsets: [ShardID: Offset] = [:]
     for filter in filters {
       let shards = newShards.shards(of: filter)
       for shard in shards where offsets[shard] == nil { offsets[shard] = ends[shard.index] }
       for source in oldShards.shards(of: filter).map({ sources[$0.index] }) {
         guard let cursor = old(source.id), source.hasMessages(matching: filter, after: cursor) else { continue }
-        // Where a shard is the remainder of the same hash, topics move only between shards that agree modulo the common
-        // divisor of both counts.
-        for shard in shards where shard.index % divisor == source.id.index % divisor {
+        for shard in shards where destinations[source.id.index].contains(shard) {
           offsets[shard] = min(offsets[shard] ?? ends[shard.index], offset(after: cursor, of: source, in: shard))
         }
       }
@@ -99,7 +93,10 @@ extension Restoration {
   private func cursor(of filters: [Filter], after old: Cursor) -> Cursor {
     let positions =
       keepsPositions
-      ? old.positions.map { Position($0.shard, limited($0.offset, to: $0.shard)) } : positions(of: filters) { old[$0] }
+      ? old.positions.filter { $0.shard.index < sources.count }.map {
+        Position($0.shard, limited($0.offset, to: $0.shard))
+      }
+      : positions(of: filters) { oldShards.offset(of: $0, in: old) }
     return Cursor(cluster: cluster, positions: positions)
   }
 
@@ -162,7 +159,7 @@ extension Restoration {
 
     for index in progress.cursors.indices {
       let own = progress.cursors[index].subscriptions.compactMap { $0 < filters.count ? filters[$0] : nil }
-      progress.cursors[index].shardCursors = shardCursors(progress.cursors[index].shardCursors, of: own)
+      progress.cursors[index].shardCursors = shardCursors(progress.cursors[index], of: own)
     }
     progress.backlog = progress.backlog.compactMap { token($0) }
     progress.inFlight = progress.inFlight.compactMap { old in
@@ -182,11 +179,11 @@ extension Restoration {
     return bytes.freeze()
   }
 
-  private func shardCursors(_ old: [MQTTSessionProgress.ShardCursor], of filters: [Filter]) -> [MQTTSessionProgress
-    .ShardCursor]
+  private func shardCursors(_ old: MQTTSessionProgress.SubscriptionCursor, of filters: [Filter])
+    -> [MQTTSessionProgress.ShardCursor]
   {
     guard !keepsPositions else {
-      return old.map { cursor in
+      return old.shardCursors.filter { $0.shard < sources.count }.map { cursor in
         func limit(_ offset: UInt64) -> UInt64 { limited(Offset(offset), to: ShardID(cursor.shard)).value }
         return .init(
           shard: cursor.shard, start: limit(cursor.start), offset: limit(cursor.offset),
@@ -194,8 +191,8 @@ extension Restoration {
       }
     }
     // Current values have another order now. A session that was receiving them starts again.
-    let valuesAfter: UInt64? = old.contains { $0.valuesAfter != nil } ? 0 : nil
-    return positions(of: filters) { shard in old.first { $0.shard == shard.value }.map { Offset($0.offset) } }.map {
+    let valuesAfter: UInt64? = old.shardCursors.contains { $0.valuesAfter != nil } ? 0 : nil
+    return positions(of: filters) { shard in old.cursor(of: shard, in: oldShards).map { Offset($0.offset) } }.map {
       .init(shard: $0.shard.value, start: $0.offset.value, offset: $0.offset.value, valuesAfter: valuesAfter)
     }
   }
@@ -203,7 +200,7 @@ extension Restoration {
   /// The token of a message that is on its way to the client; nil if the message is newer than the backup.
   private func token(_ old: UInt64) -> UInt64? {
     guard let (shard, offset, isCurrent) = MQTTDeliveryToken.position(of: old) else { return old }
-    guard limited(offset, to: shard) == offset else { return nil }
+    guard shard.index < sources.count, limited(offset, to: shard) == offset else { return nil }
     guard !keepsPositions else { return old }
     // If the message has expired, the old offset is before the new log, and the client gets a gap.
     let new = map.position(of: Position(shard, offset)) ?? Position(ShardID(shard.index % targets.count), offset)

@@ -13,7 +13,10 @@ public final class Restoration {
 
   let sources: [ShardBackup]
   let oldShards: ShardMap
-  let newShards: ShardMap
+  public let newShards: ShardMap
+  /// By old shard, the new ones that can get some of its topics.
+  let destinations: [Set<ShardID>]
+  private let countsOwners: [Bool]
   let keepsPositions: Bool
   let cluster: ClusterID
   var targets: [RestoredState]
@@ -21,15 +24,26 @@ public final class Restoration {
   var ends: [Offset]
   /// Each new log begins after this offset.
   private(set) var starts: [Offset] = []
-  var map = OffsetMap()
+  var map: OffsetMap
   /// With other shards: an offset above all old ones, and before everything new. A cursor there gets a gap.
   let base: Offset
 
   /// `sources` are all shards of the backup, in order.
-  public init(_ sources: [ShardBackup], from oldShards: ShardMap, to newShards: ShardMap, cluster: ClusterID) {
+  public init(_ sources: [ShardBackup], from oldShards: ShardMap, to wanted: ShardMap, cluster: ClusterID)
+    throws(TopicError)
+  {
     self.oldShards = oldShards
-    self.newShards = newShards
-    keepsPositions = oldShards == newShards
+    keepsPositions = oldShards.splits.elementsEqual(wanted.splits) { $0.parent == $1.parent && $0.test == $1.test }
+    // Other shards get logs of their own, and inherit nothing.
+    let splits =
+      keepsPositions ? oldShards.splits : wanted.splits.map { ShardMap.Split($0.parent, by: $0.test, slot: $0.slot) }
+    newShards = try ShardMap(splits: splits)
+    let bounds = ShardBounds.all(in: wanted)
+    destinations = ShardBounds.all(in: oldShards).map { old in
+      Set(wanted.all.filter { old.mayShareTopics(with: bounds[$0.index]) })
+    }
+    countsOwners = bounds.map(\.isWithinFilter)
+    map = OffsetMap(oldShards)
     self.sources = sources
     self.cluster = cluster
     base = (sources.map(\.state.applied).max() ?? .zero).next
@@ -54,7 +68,7 @@ public final class Restoration {
       try copyTables()
       (targets, ends) = before
     }
-    map.beginCopying(shards: sources.count)
+    map.beginCopying()
 
     let bufferBytes = min(Restoration.bufferBytes.each, Restoration.bufferBytes.all / disks.count)
     let logs = try zip(disks, starts).map { try ReplicaBuilder(disk: $0, after: $1, bufferBytes: bufferBytes) }
@@ -69,6 +83,7 @@ public final class Restoration {
     let hasForgotten = sources.contains { $0.state.newestForgotten > .zero }
     for (index, log) in logs.enumerated() {
       let forgotten = keepsPositions ? sources[index].state.newestForgotten : hasForgotten ? starts[index] : .zero
+      targets[index].place(in: ShardHalf(ShardID(index), in: newShards))
       try log.finish(targets[index].finish(at: ends[index].next, time, forgottenUpTo: forgotten), on: node)
     }
     return targets.reduce(0) { $0 + $1.state.messages }
@@ -151,7 +166,7 @@ public final class Restoration {
       copy.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped) }
       let new = RecordView(trusting: copy.readPointer)
       targets[target].add(
-        new, isCurrentValue: source.isCurrentValue(old), countsOwner: target >= newShards.generalCount)
+        new, isCurrentValue: source.isCurrentValue(old), countsOwner: countsOwners[target])
       try logs[target].add(new)
       if let record = try source.next() { queue.add(NextMessage(record: record, source: next.source)) }
     }

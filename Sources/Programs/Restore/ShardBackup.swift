@@ -75,6 +75,7 @@ public final class ShardBackup {
       last = record.offset
       // The last page of a shard can reach beyond its state, and retention can overtake the first ones.
       guard last > start, last <= state.applied else { continue }
+      guard !state.visibility.isOfOtherShard(record) else { continue }
       if state.needsOnDisk(record), !state.visibility.isIncomplete(last) { return record }
     }
   }

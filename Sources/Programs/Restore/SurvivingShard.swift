@@ -21,7 +21,8 @@ package struct ReplicaFiles<Storage: Disk> {
   }
 }
 
-/// One shard of a cluster that has lost its majority, taken from the best of the replicas that are left.
+/// One shard of a cluster that has lost its majority, taken from the best of the replicas that are left. If no
+/// survivor has created it yet, it is taken from the log of its parent.
 package struct SurvivingShard {
   package let backup: ShardBackup
   /// The directory of that replica. Nil if there is none, and the shard is empty.
@@ -32,22 +33,48 @@ package struct SurvivingShard {
   /// The time of the newest entry.
   package var time: WallTime { backup.state.time }
 
-  package init<Storage: Disk>(_ id: ShardID, from replicas: [ReplicaFiles<Storage>]) throws {
+  /// Reads all shards. A log can contain a split that the saved map lacks, so this also returns the map.
+  package static func all<Storage: Disk>(in saved: ShardMap, from replicas: [ShardID: [ReplicaFiles<Storage>]]) throws
+    -> (shards: [SurvivingShard], map: ShardMap)
+  {
+    var map = saved
+    var shards: [SurvivingShard] = []
+    while shards.count < map.count {
+      let shard = try SurvivingShard(ShardID(shards.count), in: map, from: replicas)
+      shards.append(shard)
+      guard let newer = shard.backup.state.half?.map, newer.count > map.count else { continue }
+      map = newer
+      shards = []
+    }
+    return (shards, map)
+  }
+
+  private init<Storage: Disk>(_ id: ShardID, in map: ShardMap, from replicas: [ShardID: [ReplicaFiles<Storage>]]) throws
+  {
+    let half = ShardHalf(id, in: map)
+    let ancestry = map.ancestry(of: id)
     var candidates: [Candidate<Storage>] = []
     var unreadable: [String] = []
-    for files in replicas {
-      do {
-        candidates.append(Candidate(files: files, replica: try SalvagedReplica(disk: files.disk, tables: .restorable)))
-      } catch let error as DiskError {
-        unreadable.append("\(files.directory): \(error)")
-      } catch { throw RestoreError("shard \(id) in \(files.directory): \(error)") }
+    for shard in ancestry {
+      for files in replicas[shard] ?? [] {
+        do {
+          let replica = try SalvagedReplica(disk: files.disk, of: shard, for: ancestry, tables: .restorable)
+          guard replica.hasWantedTopics else { continue }
+          candidates.append(Candidate(wanted: half, shard: shard, files: files, replica: replica))
+        } catch let error as DiskError {
+          unreadable.append("\(files.directory): \(error)")
+        } catch { throw RestoreError("shard \(shard) in \(files.directory): \(error)") }
+      }
+      let inherited = map.inherited(by: shard)
+      let parentHasNoMore = candidates.contains { $0.losses.isEmpty || $0.replica.state.applied > inherited }
+      if inherited == .zero || parentHasNoMore { break }
     }
     candidates.sort { $0.isPreferred(to: $1) }
     // A damaged replica can lack more than one that is a little behind.
     guard let newest = candidates.first,
       let best = candidates.min(by: { $0.entriesMissing(of: newest) < $1.entriesMissing(of: newest) })
     else {
-      backup = try ShardBackup(id, state: ShardState(tables: .restorable), start: .zero) { nil }
+      backup = try ShardBackup(id, state: ShardState(tables: .restorable).narrowed(to: half), start: .zero) { nil }
       directory = nil
       losses = unreadable + ["no directory has a replica, so all messages and state are missing"]
       return
@@ -65,11 +92,14 @@ package struct SurvivingShard {
     }
     self.losses = losses
     directory = best.files.directory
-    backup = try best.backup(id)
+    backup = try best.backup()
   }
 }
 
 private struct Candidate<Storage: Disk> {
+  let wanted: ShardHalf
+  /// The shard of the files: the wanted one, or an ancestor.
+  let shard: ShardID
   let files: ReplicaFiles<Storage>
   let replica: SalvagedReplica
 
@@ -77,6 +107,11 @@ private struct Candidate<Storage: Disk> {
     var losses = files.losses + replica.losses
     if let broker = files.broker, !replica.isVoter(broker) {
       losses.append("the replica was being copied or removed, so it can be far behind")
+    }
+    if replica.state.applied < wanted.map.lastSharedOffset(of: wanted.shard) {
+      losses.append("the replica ends before the shard's last split, so entries are missing")
+    } else if shard != wanted.shard, wanted.map.isComplete || wanted.shard.index < wanted.map.count - 1 {
+      losses.append("only the log of the parent is left, so everything since the split is missing")
     }
     return losses.map { "\(files.directory): \($0)" }
   }
@@ -100,12 +135,14 @@ private struct Candidate<Storage: Disk> {
   func entriesMissing(of newest: Candidate) -> UInt64 { replica.lostEntries + entriesBehind(newest) }
 
   /// Reads the log again piece by piece, because a restore reads all shards at the same time.
-  func backup(_ id: ShardID) throws -> ShardBackup {
+  func backup() throws -> ShardBackup {
+    let id = wanted.shard
+    let state = replica.state.narrowed(to: wanted)
     var pieces = replica.pieces[...]
     var disk = files.disk
-    let topics = replica.state.topics
+    let topics = state.topics
     let everything = try Filter("#")
-    return try ShardBackup(id, state: replica.state, start: replica.start) {
+    return try ShardBackup(id, state: state, start: replica.start) {
       switch pieces.popFirst() {
       case nil: return nil
       case .entries(let file, let range):

@@ -16,7 +16,7 @@ enum Backup {
   static func readPage(_ request: Request) throws(Problem) {
     var numbers: [String: UInt64] = [:]
     try request.parameters { name, value in
-      guard ["shard", "offset", "state"].contains(name) else { return Problem(unknownParameter: name) }
+      guard ["shard", "offset", "state", "shards"].contains(name) else { return Problem(unknownParameter: name) }
       numbers[name] = UInt64(value)
       return numbers[name] == nil ? Problem(.badRequest, "'\(name)' must be a number.") : nil
     }
@@ -24,9 +24,12 @@ enum Backup {
     let shard = numbers["shard"] ?? 0
     let offset = Offset(numbers["offset"] ?? 0)
     let position = numbers["state"]
-    guard shard < UInt64(settings.shardCount) else {
-      throw Problem(.badRequest, "'shard' must be 0 to \(settings.shardCount - 1).")
+    // The read fails if its shard splits first, so the page is of this map.
+    let map = request.edge.shardMap
+    guard numbers["shards"] ?? 0 <= UInt64(map.count) else {
+      throw Problem(.unavailable, "This node has not learned of the newest split yet. Try again.")
     }
+    guard shard < UInt64(map.count) else { throw Problem(.badRequest, "'shard' must be 0 to \(map.count - 1).") }
     if (position ?? offset.value) == 0, shard == 0 {
       request.client.recordCommand("backup of the \(position == nil ? "messages" : "state")")
     }
@@ -44,7 +47,7 @@ enum Backup {
         var content = Bytes(joining: read.pieces)
         if position != nil { content = content.slice(min(RecordLayout.headerSize, content.count)..<content.count) }
         let page = BackupPage(
-          cluster: settings.cluster, shardMap: settings.shardMap, release: settings.version,
+          cluster: settings.cluster, shardMap: map, release: settings.version,
           start: read.gap?.reason == .expired ? read.gap?.to ?? .zero : .zero, end: read.upTo,
           hasMore: read.hasMoreValues, content: content)
         request.respond(.ok, type: "application/octet-stream", page.encodedWithinLimits()) { $0.appendNoStoreField() }

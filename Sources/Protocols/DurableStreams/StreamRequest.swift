@@ -65,7 +65,7 @@ final class StreamRequest {
   func read(_ topic: Bytes, after offset: Offset, maximumBytes: Int, then: @escaping (ReadReply.Page) -> Void) {
     let request = ReadRequest(
       filters: [Filter(Topic(trusting: topic))], start: .after(offset), maximumBytes: maximumBytes)
-    client.read(request, from: edge.shard(of: topic), then: waiting(then))
+    client.read(request, at: { $0.shard(of: topic) }, then: waiting(then))
   }
 
   /// Writes the messages of one request, all or none of them. `then` receives the result of the last one.

@@ -102,7 +102,7 @@ extension MQTTSession {
     while let record = pending.backlog.next {
       let isSent = record.withUnsafeBytes { bytes in
         let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
-        return deliverNow(view, edge.settings.shardMap.shard(of: view.topic), isCurrent: true, client)
+        return deliverNow(view, edge.shardMap.shard(of: view.topic), isCurrent: true, client)
       }
       guard isSent, client.isMQTT else { return false }
       pending.backlog.removeFirst()

@@ -121,7 +121,8 @@ extension MQTTPublishOutcome {
       case .topicClosed: self = .refused(.implementationSpecificError, "The topic is closed. Publish to another topic.")
       case .damaged, .headMoved, .incomplete, .feature, .quotaExceeded:
         self = .refusedTemporarily(.unspecifiedError, "The message could not be stored.")
-      case .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .journalFailed, .overloaded, .tooManyReads:
+      case .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .journalFailed, .overloaded, .tooManyReads,
+        .split:
         self = .retryLater
       }
     }

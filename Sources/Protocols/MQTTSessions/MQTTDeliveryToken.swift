@@ -1,4 +1,5 @@
 public import Core
+public import ShardAPI
 
 /// A message of a resumed session that must be read from the log again.
 public struct MQTTRedelivery {
@@ -7,10 +8,24 @@ public struct MQTTRedelivery {
   public var wasSent: Bool
   /// The message came through a group, and the group has confirmed that no other member has it.
   public var isConfirmed = false
+  /// The shards before this one do not have the message.
+  public var searchedShards = 0
+  /// What retention has deleted around the message in one of them.
+  public var gap: (gap: ReadGap, shard: ShardID)?
 
   public init(token: UInt64, wasSent: Bool) {
     self.token = token
     self.wasSent = wasSent
+  }
+
+  /// Where to look next. A token names no topic, so after a split the message can be in any shard that has inherited its
+  /// entry. New shards have higher numbers, so a split during the search hides nothing.
+  public func nextPlace(in map: ShardMap) -> Position? {
+    guard let (shard, offset, _) = MQTTDeliveryToken.position(of: token), offset > .zero, shard.index < map.count
+    else { return nil }
+    let position = map.position(shard, offset)
+    let next = (max(shard.index, searchedShards)..<map.count).first { map.holds(position, in: ShardID($0)) }
+    return next.map { Position(ShardID($0), offset) }
   }
 }
 

@@ -41,7 +41,8 @@ public final class MQTTSessionPersistence {
   public var identity: UInt64 = 0
   /// How many seconds the session outlives its connection.
   public var expiry: UInt32 = 0
-  public let shard: ShardID
+  /// The shard among whose sessions the registry counts this one.
+  public var shard: ShardID
   /// Whether the session can be resumed later. False if it ends with its connection.
   public var isDurable = false
   /// The session belongs to another connection or has ended. Nothing about it is sent to the shard any longer.

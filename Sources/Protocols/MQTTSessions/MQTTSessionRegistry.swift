@@ -4,11 +4,11 @@ public import ShardAPI
 /// The session requests of one reactor to the shards. `Connection` identifies the reactor's clients.
 public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
   public enum PendingRequest {
-    case open(Connection, ShardID, SessionOpening)
+    case open(Connection, SessionOpening)
     /// For the connection that chose this random number for its opening.
     case save(Connection, UInt64)
     /// Repeated until it is answered. Otherwise the session would remain owned for as long as this node runs.
-    case close(ShardID, SessionClosing)
+    case close(SessionClosing)
     case claim(ShardID)
     /// A due will is being published. The number is the one that the shard has given to the will.
     case will(ShardID, UInt64)
@@ -20,6 +20,8 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
     public var sessions = 0
     /// The edge must ask which sessions it still owns.
     public var mustClaim = false
+
+    public init() {}
   }
 
   /// The time between two checks for pending work.
@@ -37,7 +39,7 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
   public private(set) var deferredSaves: [Connection] = []
   /// By client: the closings that have no final answer, and when to send those again that were refused. Each
   /// is for a session in a shard's table, which bounds their number.
-  private var closings = ByteKeyTable<[(retryAt: Instant?, shard: ShardID, closing: SessionClosing)]>()
+  private var closings = ByteKeyTable<[(retryAt: Instant?, closing: SessionClosing)]>()
   /// When to save the sessions in which only the cursors have changed.
   public var nextIdleSave = Instant.zero
   public var isTicking = false
@@ -93,9 +95,9 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
 
   public func isClosing(_ client: Bytes) -> Bool { client.withUnsafeBytes { closings.index(of: $0) != nil } }
 
-  public mutating func beginClosing(_ shard: ShardID, _ closing: SessionClosing, retryAt: Instant? = nil) {
+  public mutating func beginClosing(_ closing: SessionClosing, retryAt: Instant? = nil) {
     let index = closing.save.claim.client.withUnsafeBytes { closings.insert($0, default: []).index }
-    closings[at: index].append((retryAt, shard, closing))
+    closings[at: index].append((retryAt, closing))
   }
 
   public mutating func endClosing(_ claim: SessionClaim) {
@@ -106,24 +108,24 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
     }
   }
 
-  public mutating func retryClosing(_ shard: ShardID, _ closing: SessionClosing, at now: Instant) {
-    beginClosing(shard, closing, retryAt: now + Self.closeRetryInterval)
+  public mutating func retryClosing(_ closing: SessionClosing, at now: Instant) {
+    beginClosing(closing, retryAt: now + Self.closeRetryInterval)
   }
 
   /// Removes and returns the refused closings that must be sent again now.
-  public mutating func removeDueClosings(at now: Instant) -> [(ShardID, SessionClosing)] {
+  public mutating func removeDueClosings(at now: Instant) -> [SessionClosing] {
     (0..<closings.count).reversed().flatMap { removeClosings(at: $0) { $0 <= now } }
   }
 
   /// Removes and returns the refused closings of a client that is back.
-  public mutating func removeRefusedClosings(of client: Bytes) -> [(ShardID, SessionClosing)] {
+  public mutating func removeRefusedClosings(of client: Bytes) -> [SessionClosing] {
     client.withUnsafeBytes { closings.index(of: $0) }.map { removeClosings(at: $0) { _ in true } } ?? []
   }
 
-  private mutating func removeClosings(at index: Int, isDue: (Instant) -> Bool) -> [(ShardID, SessionClosing)] {
+  private mutating func removeClosings(at index: Int, isDue: (Instant) -> Bool) -> [SessionClosing] {
     let due = closings[at: index].filter { $0.retryAt.map(isDue) == true }
     for each in due { endClosing(each.closing.save.claim) }
-    return due.map { ($0.shard, $0.closing) }
+    return due.map(\.closing)
   }
 
   public var isActive: Bool { !closings.isEmpty || !deferredSaves.isEmpty || shardEntries.contains { $0.sessions > 0 } }

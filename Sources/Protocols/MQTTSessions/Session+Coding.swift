@@ -30,6 +30,19 @@ extension SessionOperation: FeatureValue {
     .change(.blank), .unused(.blank), .claim([]), .search(.blank), .find(Bytes()),
   ]
 
+  public var home: RequestHome? {
+    switch self {
+    case .change(.open(let opening)): .name(opening.client)
+    case .change(.save(let save)): .name(save.claim.client)
+    case .change(.close(let closing)): .name(closing.save.claim.client)
+    case .unused(let claim): .name(claim.client)
+    case .find(let client): .name(client)
+    // If the will has moved, its new leader sends it again, and its key keeps it from being stored twice.
+    case .change: .sameShard
+    case .claim, .search: nil
+    }
+  }
+
   public var effect: FeatureEffect {
     switch self {
     case .change(.open(let opening)): opening.will == nil && opening.expiry == 0 ? .releases : .writes

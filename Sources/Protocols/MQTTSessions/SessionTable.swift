@@ -56,7 +56,13 @@ public struct SessionTable: FeatureTable {
 
   public subscript(client: Bytes) -> StoredSession? { client.withUnsafeBytes { byClient[$0] } }
 
-  public mutating func limit(to memory: ShardMemory) { quota.memory = memory.sessions }
+  public mutating func limit(to memory: ShardMemory) { quota.memory = memory.limit(.sessions, for: Self.feature) }
+  public var memory: Int { quota.usedMemory }
+
+  /// Both halves continue from the same `lastWill`, so a late `removeWill` for a will that has moved finds no other.
+  public mutating func keep(_ half: ShardHalf) {
+    _ = remove { !half.has(name: Bytes(copying: $0)) }
+  }
 
   /// Applies a change that is in the log at `offset`.
   public mutating func apply(_ change: SessionChange, at offset: Offset, time: WallTime) -> Result<Outcome, ShardError>
@@ -366,9 +372,14 @@ public struct SessionTable: FeatureTable {
   /// Removes sessions. Their wills are discarded, also those that are due.
   public mutating func remove(_ selection: OwnedSelection) -> (count: Int, removal: Removal) {
     let before = count
+    let removal = remove { selection.contains($0) }
+    return (before - count, removal)
+  }
+
+  private mutating func remove(where isRemoved: (_ client: UnsafeRawBufferPointer) -> Bool) -> Removal {
     var removal = Removal()
     // In reverse order, because removing a session moves the last one to its index.
-    for index in (0..<count).reversed() where byClient.withKey(at: index, { selection.contains($0) }) {
+    for index in (0..<count).reversed() where byClient.withKey(at: index, isRemoved) {
       let (client, session) = self.session(at: index)
       if let holder = session.owner { removal.append((SessionClaim(client: client, epoch: session.epoch), holder)) }
       remove(index)
@@ -376,9 +387,9 @@ public struct SessionTable: FeatureTable {
     let wills = dueWills
     dueWills = []
     for will in wills {
-      if will.client.withUnsafeBytes({ selection.contains($0) }) { release(will) } else { dueWills.append(will) }
+      if will.client.withUnsafeBytes(isRemoved) { release(will) } else { dueWills.append(will) }
     }
-    return (before - count, removal)
+    return removal
   }
 
   // MARK: Snapshots

@@ -86,14 +86,15 @@ final class ActiveSubscriptions: TopicHolder {
     // A token for `subscriptions/{topic}/{subscriber}` also matches `subscriptions//`, which must not list everything.
     guard rest.isEmpty || name != nil else { throw Problem(.notFound, "This path names no subscriptions.") }
     let filter = if let name { Filter(try Self.topic(of: name, hub)) } else { hub.topics.all(in: .subscriptions) }
-    let shard = try hub.shard(in: request.edge)
+    try hub.requireOneShard(in: request.edge)
     let isOfVersion1 = name?.isOfVersion1 ?? caller.claims.isOfVersion1
     let respond = request.onSuccess { (roster: Roster) throws(Problem) in
       let single = roster.rows.first { $0.key == name?.subscriber }
       guard single != nil || name?.subscriber == nil else {
         throw Problem(.notFound, "This subscription is not active.")
       }
-      let last = EventID.of(Position(shard, roster.offset), in: request.edge.settings.cluster)
+      let position = hub.topics.position(roster.offset, in: request.edge.shardMap)
+      let last = EventID.of(position, in: request.edge.settings.cluster)
       let document = Bytes.object { json in
         json.member(isOfVersion1 ? "last_event_id" : "lastEventID", text: last)
         if let single { return Self.describe(single, to: &json) }

@@ -54,13 +54,11 @@ struct Hub: ApplicationSettings {
     throw Problem(.notFound, "There is no Mercure hub for this host name. Add one to the file of --applications.")
   }
 
-  func shard(in edge: EdgeContext) throws(Problem) -> ShardID {
-    let shards = edge.settings.shardMap.shards(of: topics.all)
-    guard shards.count == 1 else {
+  func requireOneShard(in edge: EdgeContext) throws(Problem) {
+    guard edge.shardMap.shards(of: topics.all).count == 1 else {
       throw Problem(
         .internalError, "A retention rule covers only a part of '\(topics.all)'. A Mercure hub needs one for all of it."
       )
     }
-    return shards[0]
   }
 }

@@ -25,6 +25,10 @@ struct HubTopics {
     }
   }
 
+  /// A split can move the hub, and its offsets continue there. So nothing remembers the shard.
+  func shard(in map: ShardMap) -> ShardID { map.shards(of: all)[0] }
+  func position(_ offset: Offset, in map: ShardMap) -> Position { map.position(shard(in: map), offset) }
+
   func start(of area: Area) -> String { "\(prefix)\(area.rawValue)/" }
 
   func topic(_ name: Bytes, in area: Area) throws(TopicError) -> Topic {

@@ -21,7 +21,6 @@ struct Resumption {
   private static let longestRepetition = TimeSpan.seconds(600)
 
   let client: Client
-  let shard: ShardID
   let topics: HubTopics
   let interest: Interest
   let then: Completion
@@ -30,7 +29,10 @@ struct Resumption {
   func find(_ id: Bytes?) {
     guard let id else { return read(from: .latest) { then(.success($0.upTo)) } }
     if let cursor = EventID.cursor(in: id), cursor.cluster == client.context.settings.cluster {
-      return read(from: .after(cursor[shard]), bytes: 1) { then(.success($0.gap == nil ? cursor[shard] : nil)) }
+      let map = client.context.shardMap
+      guard !map.isOlder(than: cursor) else { return then(.failure(Problem(.split))) }
+      let offset = map.offset(of: topics.shard(in: map), in: cursor)
+      return read(from: .after(offset), bytes: 1) { then(.success($0.gap == nil ? offset : nil)) }
     }
     if EventID.isOfPublisher(id.bytes) { searchIndex(Search(id: id)) } else { then(.success(nil)) }
   }
@@ -44,7 +46,7 @@ struct Resumption {
 
   private func searchIndex(_ search: Search) {
     let request = HistoryRequest(topic: topics.index(of: search.id), before: search.before, limit: Self.indexPage)
-    client.ask(shard, .history(request)) { result in
+    client.ask(topics.shard(in: client.context.shardMap), .history(request)) { result in
       switch result {
       case .success(.history(let reply)): examine(reply, for: search)
       case .success: then(.failure(Problem(.unknownOutcome)))
@@ -108,7 +110,8 @@ struct Resumption {
   }
 
   private func read(from start: ReadStart, bytes: Int = pageBytes, _ use: @escaping (ReadReply.Page) -> Void) {
-    client.read(ReadRequest(filters: interest.filters, start: start, maximumBytes: bytes), from: shard) { result in
+    let request = ReadRequest(filters: interest.filters, start: start, maximumBytes: bytes)
+    client.read(request, at: topics.shard) { result in
       switch result {
       case .success(let page): use(page)
       case .failure(let problem): then(.failure(problem))

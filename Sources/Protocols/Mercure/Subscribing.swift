@@ -12,7 +12,6 @@ struct Subscribing {
   private let request: Request
   private let caller: Caller
   private let stream: UpdateStream
-  private let shard: ShardID
   private let interest: Interest
   private let lastEventID: Bytes?
 
@@ -26,7 +25,7 @@ struct Subscribing {
       let body = request.body
       try form.add(body.bytes)
     }
-    shard = try caller.hub.shard(in: request.edge)
+    try caller.hub.requireOneShard(in: request.edge)
     interest = try Interest(form, granted: caller.claims.selectors, in: caller.hub.topics)
     let header = request.field(.lastEventID) ?? ""
     lastEventID = header.isEmpty ? Self.lastEventFields.compactMap { form[$0] }.first : Bytes(header)
@@ -34,7 +33,7 @@ struct Subscribing {
 
   func run(_ subscriptions: ActiveSubscriptions) {
     if request.options.isHead { return stream.begin(request) }
-    let resumption = Resumption(client: request.client, shard: shard, topics: caller.hub.topics, interest: interest) {
+    let resumption = Resumption(client: request.client, topics: caller.hub.topics, interest: interest) {
       guard request.isWaiting else { return }
       switch $0 {
       case .success(let offset): enter(subscriptions, startingAfter: offset)
@@ -62,7 +61,7 @@ struct Subscribing {
       throw Problem(.unavailable, "This node is draining. Connect to another one.")
     }
     let cluster = request.edge.settings.cluster
-    let position = offset.map { Position(shard, $0) }
+    let position = offset.map { caller.hub.topics.position($0, in: request.edge.shardMap) }
     let start = position.map { ReadQuery.Start.cursor(Cursor(cluster: cluster, positions: [$0])) } ?? .earliest
     let format = stream.format.selecting(interest.selection)
     try request.client.subscribe(to: ReadQuery(filters: interest.filters, start: start), as: format, advancing: nil)

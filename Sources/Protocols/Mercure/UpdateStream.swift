@@ -14,7 +14,7 @@ final class UpdateStream: ClientProtocol {
   init(_ registry: Registry, isChunked: Bool) {
     let transport = registry.transport("mercure")
     profile = ClientProfile(transport, traits: .discardsInput)
-    format = registry.addFormat(UpdateEncoder(registry.edge.settings.cluster, isChunked: isChunked), of: transport)
+    format = registry.addFormat(UpdateEncoder(registry.edge, isChunked: isChunked), of: transport)
     self.isChunked = isChunked
   }
 
@@ -65,11 +65,11 @@ final class UpdateStream: ClientProtocol {
 private final class UpdateEncoder: EventEncoder {
   let hasHeartbeats = true
   let endsWithTopics = false
-  private let cluster: ClusterID
+  private unowned(unsafe) let edge: EdgeContext
   private let isChunked: Bool
 
-  init(_ cluster: ClusterID, isChunked: Bool) {
-    self.cluster = cluster
+  init(_ edge: EdgeContext, isChunked: Bool) {
+    self.edge = edge
     self.isChunked = isChunked
   }
 
@@ -98,7 +98,7 @@ private final class UpdateEncoder: EventEncoder {
     }
     guard buffer.count == start else { return }
     buffer.append("id: ")
-    EventID.append(Position(shard, record.offset), in: cluster, into: &buffer)
+    EventID.append(edge.shardMap.position(shard, record.offset), in: edge.settings.cluster, into: &buffer)
     buffer.append("\n")
   }
 

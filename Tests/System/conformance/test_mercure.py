@@ -13,6 +13,7 @@ from harness.cluster import Cluster
 from harness.mercure import HUB, PATH, PUBLISHER_KEY, SUBSCRIBER_KEY, bearer, configure, publisher_token, subscriber_token
 from harness.node import free_port, until
 from harness.node_test import NodeTest
+from harness.splitting import split
 from harness.sse import SSEStream
 from harness.wire import ConnectionEnded, fetch
 
@@ -95,6 +96,18 @@ class MercureTest(NodeTest):
         self.update(topics[-1], "end")
         for stream in streams:
             self.assert_receives(stream, "once", "end")
+
+    def test_split(self):
+        """Updates keep their IDs, and subscribers their connections, when the hub gets a shard of its own."""
+        live = self.subscribe(topic="moving")
+        ids = [self.update("moving", ""), self.update("moving", "", id="before the split"), self.update("moving", "")]
+        split(self.node, topics="@shop/#")
+        ids += [self.update("moving", ""), self.update("moving", "")]
+        self.assertEqual([live.message()[0] for _ in ids], ids)
+        for count, id in enumerate(ids, 1):
+            stream = self.subscribe({"Last-Event-ID": id}, topic="moving")
+            self.assertEqual(stream.response_head["Last-Event-ID"], id)
+            self.assertEqual([stream.message()[0] for _ in ids[count:]], ids[count:])
 
     def test_resuming(self):
         """A subscriber resumes after any ID, also that of another topic, and is told if the ID is unknown."""

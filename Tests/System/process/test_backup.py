@@ -13,6 +13,7 @@ from harness.access import create_token
 from harness.cluster import Cluster, is_balanced
 from harness.mqtt import wire
 from harness.node import Node, free_port, until
+from harness.splitting import split
 from harness.stored import JSON, by_topic, consume, read, run, succeed
 
 PERSISTENT = {"clean": False, "session_expiry": 3600, "timeout": 30}
@@ -42,9 +43,9 @@ def files(folder):
 class Original:
     """A backup of a node with four shards that has some of everything, its data directory after a kill, and what its clients knew."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, first_shards=4):
         self.backup, self.directory, port = folder / "backup", folder / "directory", free_port()
-        with Node("--shards", "4", "--mqtt", f"127.0.0.1:{port}") as node:
+        with Node("--shards", str(first_shards), "--mqtt", f"127.0.0.1:{port}") as node:
             publish_round(node, "read")
             for name, filter in [("behind", "orders/%23"), ("single", "orders/3")]:
                 consume(node, name, filter)
@@ -73,6 +74,8 @@ class Original:
             assert node.request("PUT", "/v1/streams/fork", "5", JSON | {"Stream-Forked-From": "/v1/streams/source"})[0] == 201
             assert node.request("PUT", "/v1/streams/empty", None, JSON)[0] == 201
             self.events = read(node, "#")
+            if first_shards < 4:
+                split(node, to=4)
             succeed("backup", self.backup, "--url", node.url)
             node.kill()
             shutil.copytree(node.data, self.directory, ignore=shutil.ignore_patterns("reserve"))
@@ -85,8 +88,16 @@ def original(tmp_path_factory):
     return Original(tmp_path_factory.mktemp("original"))
 
 
+@pytest.fixture(scope="module")
+def grown(tmp_path_factory):
+    """Its cursors, sessions and messages are from before its splits."""
+    return Original(tmp_path_factory.mktemp("grown"), first_shards=1)
+
+
+@pytest.mark.parametrize("history", ["original", "grown"])
 @pytest.mark.parametrize(("source", "shards"), [("backup", 4), ("backup", 8), ("backup", 3), ("directory", 4), ("directory", 3)])
-def test_everything_is_restored(original, tmp_path, source, shards):
+def test_everything_is_restored(request, tmp_path, history, source, shards):
+    original = request.getfixturevalue(history)
     succeed("restore", "--data", tmp_path, "--shards", shards, getattr(original, source))
     port = free_port()
     with Node("--mqtt", f"127.0.0.1:{port}", data=str(tmp_path)) as node:
@@ -137,7 +148,7 @@ def test_what_retention_has_deleted_stays_deleted(tmp_path):
         until(lambda: node.publish("bulk", "x" * 300_000) and not read(node, "values/#"), 60, "retention to delete the values' messages")
         node.publish("bulk", "newest")
         # A backup that was abandoned after its first page must not keep others out for long.
-        assert [node.get(f"/v1/backup?{query}")[0] for query in ("state=0", "state=1", "shard=1", "offset=-1")] == [200, 409, 400, 400]
+        assert [node.get(f"/v1/backup?{query}")[0] for query in ("state=0", "state=1", "shard=1", "offset=-1", "shards=2")] == [200, 409, 400, 400, 503]
         succeed("backup", tmp_path / "backup", "--url", node.url)
     for source, shards in [("backup", 1), ("backup", 2), ("directory", 1)]:
         data = tmp_path / f"{source}-{shards}"
@@ -287,6 +298,25 @@ def test_a_consumer_that_is_ahead_of_the_backup_misses_nothing_new(store, tmp_pa
         assert restored and len(saved) < len(read(node, "#")) < 6 * len(saved)
         new = publish_round(node, "new")
         assert all(consume(node, name) == new for name in restored)
+
+
+def test_a_backup_starts_over_when_a_shard_splits_and_a_restore_merges_again(store, tmp_path):
+    with Node("--shards", "1") as node:
+        publish_round(node, "saved")
+        saved = read(node, "#")
+
+        def split_after_state(method, path):
+            if path.endswith("-0-state-0"):
+                split(node, to=2)
+        store.before = split_after_state
+        succeed("backup", "s3://bucket/a", "--url", node.url, **store.variables)
+    store.before = lambda method, path: False
+    for shards, options, fields in [(2, [], ["data", "position"]), (1, ["--shards", 1], ["data"])]:
+        succeed("restore", "--data", tmp_path / str(shards), *options, "s3://bucket/a", **store.variables)
+        with Node(data=str(tmp_path / str(shards))) as node:
+            assert len(node.json("/v1/cluster")["shards"]) == shards
+            split(node, to=4)
+            assert by_topic(read(node, "#"), *fields) == by_topic(saved, *fields)
 
 
 def test_a_cluster_is_backed_up_while_a_broker_dies_and_restored_as_a_cluster(store):

@@ -11,6 +11,7 @@ import unittest
 from harness.access import create_token
 from harness.cluster import Cluster
 from harness.node import BINARY, Node, until
+from harness.splitting import split
 from harness.sse import HTTPStream, SSEStream
 
 TEXT = {"Content-Type": "text/plain"}
@@ -191,3 +192,16 @@ class AccessTests(unittest.TestCase):
 
 if __name__ == "__main__":
     unittest.main()
+
+
+def test_offsets_and_forks_outlive_a_split():
+    with Node("--shards", "1") as node:
+        offset = node.request("PUT", "/v1/streams/moves/source", "[1]", JSON)[1]["Stream-Next-Offset"]
+        fork = JSON | {"Stream-Forked-From": "/v1/streams/moves/source", "Stream-Fork-Offset": offset}
+        assert node.request("POST", "/v1/streams/moves/source", "2", JSON)[0] == 204
+        assert node.request("PUT", "/v1/streams/early", "8", fork)[0] == 201
+        split(node, topics="moves/#")
+        assert node.request("POST", "/v1/streams/moves/source", "3", JSON)[0] == 204
+        assert node.request("PUT", "/v1/streams/late", "9", fork)[0] == 201
+        assert [node.json(f"/v1/streams/{name}?offset={offset}") for name in ("moves/source", "early", "late")] == [[2, 3], [8], [9]]
+        assert node.json("/v1/streams/late") == [1, 9]

@@ -11,6 +11,7 @@ import pytest
 from harness.cluster import Cluster, is_balanced
 from harness.node import BINARY, Node, until
 from harness.powercut import GroupLog, cut_power, durable_marks
+from harness.splitting import split
 from harness.stored import JSON, by_topic, consume, read, run, succeed
 
 TOPICS = [f"orders/{number}" for number in range(12)]
@@ -229,3 +230,17 @@ def test_a_write_that_was_cut_off_is_no_loss(tmp_path):
     for path, saved in (before | {segment: content}).items():
         path.write_bytes(saved)
     assert restore(tmp_path / "data", data)[1] == sent
+
+
+def test_a_shard_without_a_replica_is_taken_from_its_parent(tmp_path):
+    early, late = tmp_path / "early", tmp_path / "late"
+    with Node("--shards", "1", data=str(late)) as node:
+        saved = publish_round(node, "saved")
+        node.kill()
+        shutil.copytree(late, early, ignore=shutil.ignore_patterns("reserve"))
+        node.start()
+        split(node, to=2)
+        node.kill()
+    shutil.rmtree(max(late.glob("shards/*")))
+    assert "split" in refuse("--accept-loss", "restore", "--data", tmp_path / "refused", early, late)
+    assert restore(tmp_path / "data", "--accept-loss", early, late)[1] == saved

@@ -10,7 +10,8 @@ import Terminal
 /// `tidings backup`: copies the state and the messages of all shards from a running cluster.
 ///
 /// The command talks to the store, so brokers hold no credentials and never wait for it. Shards are not stopped at a
-/// common moment: the restore moves cursors back that are ahead of their shard.
+/// common moment: the restore moves cursors back that are ahead of their shard. All pages are of one map, so a split
+/// makes the backup start over.
 enum BackupCommand {
   static let description = CommandDescription(
     name: "tidings backup", synopsis: "[OPTION…] PLACE",
@@ -68,6 +69,9 @@ enum BackupCommand {
 
 /// One run of a backup. It has one part in memory at a time.
 private final class BackupWriter {
+  /// The states that were copied may have topics whose messages are in another shard now.
+  private struct ShardHasSplit: Error {}
+
   /// A restore has one part of each shard in memory, so parts are smaller if there are many shards.
   private static let partBytes = (each: 8 << 20, ofAllShards: 256 << 20)
 
@@ -88,7 +92,24 @@ private final class BackupWriter {
     self.timeout = timeout
   }
 
+  /// Each attempt has more shards than the one before, which bounds their number.
   func run() throws -> BackupManifest {
+    while true {
+      do { return try copyShards() } catch is ShardHasSplit {
+        Console.printNotice("tidings: a shard has split; starting over")
+        try rewind(to: (files: 0, bytes: 0))
+      }
+    }
+  }
+
+  private func rewind(to earlier: (files: Int, bytes: Int)) throws(BackupError) {
+    pending = []
+    pendingBytes = 0
+    bytes = earlier.bytes
+    try removeFiles(keeping: earlier.files)
+  }
+
+  private func copyShards() throws -> BackupManifest {
     var manifest = BackupManifest(release: "", time: WallTime(milliseconds: Int64(Glibc.time(nil)) * 1000).timestamp)
     var ends: [Offset] = []
     // All states come first, so that they are close in time. Each decides where the messages of its shard end.
@@ -130,10 +151,7 @@ private final class BackupWriter {
         if !page.hasMore { return (shard, end) }
       }
     } catch let error as ClientError {
-      pending = []
-      pendingBytes = 0
-      bytes = before.bytes
-      try removeFiles(keeping: before.files)
+      try rewind(to: before)
       throw error
     }
   }
@@ -154,7 +172,8 @@ private final class BackupWriter {
   }
 
   private func read(_ query: String) throws -> BackupPage {
-    let response = try client.perform(ClientRequest(.get, "/v1/backup?" + query))
+    let known = cluster?.shardMap.count ?? 1
+    let response = try client.perform(ClientRequest(.get, "/v1/backup?\(query)&shards=\(known)"))
     // This error lets the shard's state start again.
     guard response.status != 409 else {
       throw ClientError.timedOut(waitingFor: "another backup to finish, or for a shard to keep its leader")
@@ -165,7 +184,9 @@ private final class BackupWriter {
     else { throw ClientError.malformedResponse("it is not a page of a backup") }
     if cluster == nil { cluster = (page.cluster, page.shardMap, page.release) }
     guard cluster?.id == page.cluster else { throw BackupError("nodes of two clusters answer at \(client.server)") }
-    return page
+    guard page.shardMap.count > cluster?.shardMap.count ?? 1 else { return page }
+    cluster?.shardMap = page.shardMap
+    throw ShardHasSplit()
   }
 
   private func add(_ content: Bytes, isLast: Bool, to parts: inout [BackupManifest.Part], _ kind: String)

@@ -11,10 +11,10 @@ struct BackupError: Error, CustomStringConvertible {
 /// The list of a backup's files. It is written last, so a backup without it is incomplete.
 ///
 /// ```
-/// tidings backup 4
+/// tidings backup 5
 /// release 0.2.0
 /// time 2026-01-31T12:00:00.000Z
-/// shards 16                the `ShardMap`
+/// shards BASE64            the encoded `ShardMap`
 /// shard START              one for each shard, in order; retention had deleted the messages up to START
 /// state NAME SHA-256       the parts of its snapshot
 /// messages NAME SHA-256    the parts of its records
@@ -33,7 +33,7 @@ struct BackupManifest {
   }
 
   static let name = "manifest"
-  private static let format = 4
+  private static let format = 5
 
   /// The release of the node from which the backup was taken.
   var release: String
@@ -49,7 +49,10 @@ struct BackupManifest {
   }
 
   var encoded: Bytes {
-    var text = "tidings backup \(BackupManifest.format)\nrelease \(release)\ntime \(time)\nshards \(shardMap.text)\n"
+    var map = ByteBuffer()
+    shardMap.encodedWithinLimits().withUnsafeBytes { Base64.append(encoded: $0, into: &map) }
+    var text = "tidings backup \(BackupManifest.format)\nrelease \(release)\ntime \(time)\n"
+    text += "shards \(map.freeze().text)\n"
     for shard in shards {
       text += "shard \(shard.start)\n"
       for part in shard.state { text += "state \(part.name) \(part.checksum)\n" }
@@ -80,9 +83,11 @@ extension BackupManifest {
     guard format == BackupManifest.format else {
       throw BackupError("the backup has the format of an older version that was never released")
     }
-    do throws(TopicError) { shardMap = try ShardMap(text: lines[3].dropFirst().joined(separator: " ")) } catch {
+    var map = ByteBuffer()
+    guard lines[3].count == 2, Bytes(lines[3][1]).withUnsafeBytes({ Base64.append(decoded: $0, into: &map) }) else {
       throw damaged
     }
+    do throws(CodingError) { shardMap = try ShardMap(decoding: map.freeze()) } catch { throw damaged }
     for words in lines[4..<lines.count - 1] {
       if words.count == 2, words[0] == "shard", let start = UInt64(words[1]) {
         shards.append(Shard(start: Offset(start)))

@@ -38,7 +38,6 @@ enum RestoreCommand {
     options: [
       OptionDescription("data", "DIR", "the data directory to create; it must be empty or new"),
       OptionDescription("shards", "COUNT", default: "as in the backup", "the number of shards of the new cluster"),
-      OptionDescription("shard-by", "PREFIX,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
       OptionDescription(
         "topic-retention", "FILTER=LIMITS,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
       OptionDescription(
@@ -102,27 +101,19 @@ enum RestoreCommand {
       throw BackupError("\(path) is not empty, it holds '\(name)'; \(advice)")
     }
     let source = try read()
-    let shardMap = try options.map(replacing: source.shardMap)
-    let settings = source.settings.map { old in
-      var settings = old
-      options.setRules(in: &settings)
-      return settings
-    }
+    let cluster = ClusterID(UInt64.random(in: 1..<1 << 48))
+    let (restoration, settings) = try plan(cluster, from: source, options)
     if settings == nil {
       Console.show(warning: "the settings of the cluster are lost", hint: "give them as options at the first start")
     }
     let identity = NodeIdentity(
-      node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: ClusterID(UInt64.random(in: 1..<1 << 48)),
-      shards: shardMap
-    )
+      node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: cluster, shards: restoration.newShards)
 
     let unfinished = "\(path)/\(unfinishedName)"
     try Folder.create(path)
     guard mkdir(unfinished, 0o700) == 0 else { throw Folder.failure(unfinished, "created") }
     let messages: UInt64
     do {
-      let restoration = Restoration(
-        source.shards, from: source.shardMap, to: shardMap, cluster: identity.cluster ?? ClusterID(0))
       messages = try build(identity, settings, in: unfinished, with: restoration)
     } catch {
       try Folder.remove(unfinished)
@@ -136,7 +127,21 @@ enum RestoreCommand {
       try Folder.sync(path)
     }
     try Folder.remove(unfinished)
-    return (messages, shardMap.count, source.time)
+    return (messages, identity.shards.count, source.time)
+  }
+
+  /// Without options, the shards stay as they are, and the new cluster makes the splits that were still planned.
+  private static func plan(_ cluster: ClusterID, from source: RestoreSource, _ options: ShardOptions) throws
+    -> (Restoration, ClusterSettings?)
+  {
+    let old = source.shardMap.completed()
+    let hasOptions = options.count != nil || options.rules != nil
+    var settings = source.settings ?? .unknown
+    options.setRules(in: &settings)
+    let wanted = hasOptions ? try options.map(replacing: old, rules: settings.rules) : old
+    let restoration = try Restoration(source.shards, from: old, to: wanted, cluster: cluster)
+    if hasOptions || !settings.isSplitting(old) { settings.plannedMap = restoration.newShards }
+    return (restoration, source.settings == nil ? nil : settings)
   }
 
   private static func backup(in store: any BackupStore, named place: String) throws -> RestoreSource {

@@ -14,7 +14,7 @@ struct SurvivingDirectories {
     "if most brokers are lost for good, stop the others and run 'tidings restore --data NEW DIR…' with their data directories"
 
   private let directories: [(files: OfflineDirectory, identity: NodeIdentity)]
-  let shardMap: ShardMap
+  private let savedMap: ShardMap
 
   static func isDataDirectory(_ path: String) -> Bool { access("\(path)/\(RestoreCommand.formatName)", F_OK) == 0 }
 
@@ -41,7 +41,9 @@ struct SurvivingDirectories {
       directories.append((files, identity))
     }
     self.directories = directories
-    shardMap = directories.first?.identity.shards ?? .blank
+    // The logs and snapshots contain their splits too, so a damaged map does not prevent a restore.
+    let maps = directories.map { (try? $0.files.shardMap()) ?? $0.identity.shards }
+    savedMap = maps.max { $0.version < $1.version } ?? .blank
   }
 
   private static func open(_ path: String) throws -> OfflineDirectory {
@@ -73,18 +75,18 @@ struct SurvivingDirectories {
 
   /// Reads all shards, and says what they may lack. A loss that is certain needs the operator's consent.
   func read(acceptingLoss: Bool) throws -> RestoreSource {
-    var replicas = [[ReplicaFiles<OfflineDisk>]](repeating: [], count: shardMap.count)
+    var replicas = [ShardID: [ReplicaFiles<OfflineDisk>]]()
     var hadOtherBrokers = false
     for (files, identity) in directories {
       let broker = try files.wasStandalone() ? nil : identity.node
       if broker != nil { hadOtherBrokers = true }
       let losses = files.damagedLogs.map { "\($0) is damaged, so the newest messages may be missing" }
-      for shard in try files.shards() where shard.index < shardMap.count {
-        replicas[shard.index].append(
+      for shard in try files.shards() {
+        replicas[shard, default: []].append(
           ReplicaFiles(directory: files.path, broker: broker, disk: try files.disk(of: shard), losses: losses))
       }
     }
-    let shards = try replicas.enumerated().map { try SurvivingShard(ShardID($0), from: $1) }
+    let (shards, shardMap) = try SurvivingShard.all(in: savedMap, from: replicas)
     let hasLosses = showLosses(of: shards)
     guard acceptingLoss || !hasLosses else {
       throw BackupError(

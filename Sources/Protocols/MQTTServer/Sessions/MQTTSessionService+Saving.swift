@@ -70,9 +70,9 @@ extension MQTTSessionService {
   private func receive(_ reply: SessionReply) {
     guard let call = registry.complete(reply.ticket) else { return }
     switch call {
-    case .open(let key, let shard, let opening): handleOpenResult(key, shard, opening, reply.result)
+    case .open(let key, let opening): handleOpenResult(key, opening, reply.result)
     case .save(let key, let nonce): handleSaveResult(key, nonce, reply.result)
-    case .close(let shard, let closing): handleCloseResult(shard, closing, reply.result.refusal)
+    case .close(let closing): handleCloseResult(closing, reply.result.refusal)
     case .claim(let shard):
       guard case .success(.lost(let claims)) = reply.result else { return reportAgain(to: shard) }
       for claim in claims { takeOver(claim.client, upTo: claim.epoch) }
@@ -83,9 +83,9 @@ extension MQTTSessionService {
 
   private func receive(_ notice: SessionNotice) {
     switch notice {
-    case .takenOver(let shard, let claim):
+    case .takenOver(_, let claim):
       takeOver(claim.client, upTo: claim.epoch)
-      if !registry.isClosing(claim.client) { request(shard, .unused(claim), for: .answerToLeader) }
+      if !registry.isClosing(claim.client) { request(shard(of: claim.client), .unused(claim), for: .answerToLeader) }
     case .willDue(let shard, let number, let record): publishWill(record, shard, number)
     }
   }
@@ -158,7 +158,8 @@ extension MQTTSessionService {
     registry.isTicking = false
     saveChanged()
     sendClaims()
-    for (shard, closing) in registry.removeDueClosings(at: edge.now) { close(shard, closing) }
+    continueAwaitingMap()
+    for closing in registry.removeDueClosings(at: edge.now) { close(closing) }
     if edge.now >= registry.nextIdleSave, idleSaves.isFinished {
       registry.nextIdleSave = edge.now + mqtt.settings.idleSaveInterval
       idleSaves = edge.makeSweep()
@@ -166,7 +167,7 @@ extension MQTTSessionService {
     for slot in idleSaves.removeStep() {
       if let client = edge.client(inSlot: slot), let session = client.mqttSession { progressChanged(session, client) }
     }
-    if registry.isActive { scheduleTimer() }
+    if registry.isActive || !awaitingMap.isEmpty { scheduleTimer() }
   }
 
   func saveChanged() {
@@ -231,7 +232,9 @@ extension MQTTSessionService {
     save.number = persistence.beginSave(at: edge.now)
     session.sharedSubscriptions.beginSave()
     guard save.isStorable else { return handleSaveResult(client.key, persistence.nonce, .failure(.quotaExceeded)) }
-    request(persistence.shard, .change(.save(save)), for: .save(client.key, persistence.nonce), paidBy: client.access)
+    request(
+      shard(of: save.claim.client), .change(.save(save)), for: .save(client.key, persistence.nonce),
+      paidBy: client.access)
   }
 
   /// Fills in the current state of the session.
@@ -239,7 +242,7 @@ extension MQTTSessionService {
   {
     persistence.fill(
       &save, of: session.channel, subscriptions: { session.savedSubscriptions },
-      backlog: session.pending.backlog.tokens(among: edge.settings.shardMap)
+      backlog: session.pending.backlog.tokens(among: edge.shardMap)
     ) {
       persistence.savedCursors(client.subscriptions.currentCursors, of: session)
     }

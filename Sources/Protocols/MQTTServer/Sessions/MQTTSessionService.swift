@@ -21,41 +21,46 @@ final class MQTTSessionService: AttachedService {
   var clients: [CompactBytes: SlotKey] = [:]
   /// By client identifier. An opening that overtook the closing of the client's last connection would publish its will.
   private var openingsAfterClosing: [Bytes: (client: SlotKey, opening: SessionOpening)] = [:]
+  /// Sessions that name a shard which this edge does not know yet. Each has a connection, or had one a tick ago.
+  var awaitingMap: [SessionAwaitingMap] = []
   /// Sessions without changes are also saved from time to time, a few in each tick.
   var idleSaves = Sweep()
   var timer: TimerKey!
 
   init(_ plugins: Registry) {
-    registry = MQTTSessionRegistry(owner: plugins.leaders.identity, shards: plugins.edge.settings.shardCount)
+    registry = MQTTSessionRegistry(owner: plugins.leaders.identity, shards: plugins.edge.shardMap.count)
     plugins.leaders.services.append(self)
+    plugins.shardSplit.append { [unowned self] in divideSessions(of: $0, with: $1) }
   }
+
+  func shard(of client: Bytes) -> ShardID { edge.shardMap.shard(storing: client) }
 
   // MARK: Opening
 
-  private func open(_ opening: SessionOpening, in shard: ShardID, _ client: Client) {
-    request(shard, .change(.open(opening)), for: .open(client.key, shard, opening), paidBy: client.access)
+  func open(_ opening: SessionOpening, _ client: Client) {
+    request(shard(of: opening.client), .change(.open(opening)), for: .open(client.key, opening), paidBy: client.access)
   }
 
   /// Handles the shard's reply to opening a session.
-  func handleOpenResult(
-    _ key: SlotKey, _ shard: ShardID, _ opening: SessionOpening, _ result: Result<SessionReply.Answer, ShardError>
-  ) {
+  func handleOpenResult(_ key: SlotKey, _ opening: SessionOpening, _ result: Result<SessionReply.Answer, ShardError>) {
     guard let client = edge.client(key), let session = client.mqttSession, let persistence = session.persistence,
       persistence.nonce == opening.nonce
     else {
       // The client has disconnected in the meantime. The session is closed again, because it may have been taken over
       // from another connection.
-      if case .success(.opened(let opened)) = result { closeUnusedSession(shard, opening, opened) }
+      if case .success(.opened(let opened)) = result { closeUnusedSession(opening, opened) }
       return
     }
     switch result {
     case .success(.opened(let opened)):
+      guard !waitForMap(key, opening, opened) else { return }
+      persistence.shard = shard(of: opening.client)
       persistence.epoch = opened.epoch
       persistence.identity = opened.identity
       persistence.isDurable = opening.expiry > 0
       persistence.expiry = opening.expiry
       if persistence.isDurable { persistence.savedAt = edge.now }
-      registry.shardEntries[shard.index].sessions += 1
+      registry.shardEntries[persistence.shard.index].sessions += 1
       scheduleTimer()
       // The same publisher ID for all connections of a session identifies the client's own messages.
       if opening.expiry > 0 { session.publisher = UInt32(truncatingIfNeeded: opened.identity) | 1 }
@@ -73,10 +78,9 @@ final class MQTTSessionService: AttachedService {
     }
   }
 
-  func closeUnusedSession(_ shard: ShardID, _ opening: SessionOpening, _ opened: SessionOpened) {
+  func closeUnusedSession(_ opening: SessionOpening, _ opened: SessionOpened) {
     let claim = SessionClaim(client: opening.client, epoch: opened.epoch)
     close(
-      shard,
       SessionClosing(
         SessionSave(claim, number: 0, subscriptions: nil, progress: nil), expiry: opening.expiry, will: .discard))
   }
@@ -99,7 +103,7 @@ final class MQTTSessionService: AttachedService {
   /// Disconnects a client because another connection uses its client identifier ([MQTT-3.1.4-3]), or has done so since
   /// `epoch`.
   func takeOver(_ identifier: Bytes, upTo epoch: UInt64? = nil) {
-    for (shard, closing) in registry.removeRefusedClosings(of: identifier) { close(shard, closing) }
+    for closing in registry.removeRefusedClosings(of: identifier) { close(closing) }
     let name = CompactBytes(identifier)
     guard let key = clients[name], let client = edge.client(key), let session = client.mqttSession else { return }
     if let epoch {
@@ -120,26 +124,26 @@ final class MQTTSessionService: AttachedService {
     if persistence.epoch > 0 { registry.shardEntries[persistence.shard.index].sessions -= 1 }
   }
 
-  func close(_ shard: ShardID, _ closing: SessionClosing, paidBy payer: ClientAccess? = nil) {
-    registry.beginClosing(shard, closing)
-    request(shard, .change(.close(closing)), for: .close(shard, closing), paidBy: payer)
+  func close(_ closing: SessionClosing, paidBy payer: ClientAccess? = nil) {
+    registry.beginClosing(closing)
+    request(shard(of: closing.save.claim.client), .change(.close(closing)), for: .close(closing), paidBy: payer)
   }
 
-  func handleCloseResult(_ shard: ShardID, _ closing: SessionClosing, _ refusal: ShardError?) {
+  func handleCloseResult(_ closing: SessionClosing, _ refusal: ShardError?) {
     let name = closing.save.claim.client
     registry.endClosing(closing.save.claim)
     if let refusal, refusal != .sessionLost {
-      registry.retryClosing(shard, closing, at: edge.now)
+      registry.retryClosing(closing, at: edge.now)
       // The timer has stopped if this was the last session.
       scheduleTimer()
       guard refusal != .sessionDiffers, let (key, opening) = openingsAfterClosing.removeValue(forKey: name) else {
         return
       }
-      return handleOpenResult(key, shard, opening, .failure(refusal))
+      return handleOpenResult(key, opening, .failure(refusal))
     }
     mqtt.groups.handleTransferResult(closing, isKept: refusal == nil)
     guard !registry.isClosing(name), let (key, opening) = openingsAfterClosing.removeValue(forKey: name) else { return }
-    if let client = edge.client(key) { open(opening, in: shard, client) }
+    if let client = edge.client(key) { open(opening, client) }
   }
 
   func request(
@@ -198,8 +202,7 @@ extension MQTTSessionService {
       acceptance.assignedClientIdentifier = identifier
       return acceptConnect(session, acceptance, client)
     }
-    let persistence = MQTTSessionPersistence(
-      client: name, shard: edge.settings.shardMap.shard(storing: stored), nonce: edge.randomNumber())
+    let persistence = MQTTSessionPersistence(client: name, shard: shard(of: stored), nonce: edge.randomNumber())
     persistence.hasAssignedIdentifier = isAssigned
     session.persistence = persistence
     let opening = SessionOpening(
@@ -209,7 +212,7 @@ extension MQTTSessionService {
     if registry.isClosing(stored) {
       openingsAfterClosing[stored] = (client.key, opening)
     } else {
-      open(opening, in: persistence.shard, client)
+      open(opening, client)
     }
   }
 
@@ -287,8 +290,8 @@ extension MQTTSessionService {
       var cursor = edge.makeCursor(
         for: ReadQuery(filters: wanted, start: .latest), subscription: session.nextSubscribeName())
       cursor.isAnnounced = true
-      for saved in kept.shardCursors {
-        guard let index = cursor.shardCursors.firstIndex(where: { $0.shard.value == saved.shard }) else { continue }
+      for index in cursor.shardCursors.indices {
+        guard let saved = kept.cursor(of: cursor.shardCursors[index].shard, in: edge.shardMap) else { continue }
         cursor.shardCursors[index].offset = Offset(saved.offset)
         cursor.shardCursors[index].phase = .ready
         cursor.shardCursors[index].values = saved.valuesAfter.map { LogReader.PendingValues(after: Offset($0)) }
@@ -333,6 +336,6 @@ extension MQTTSessionService {
     markLost(persistence)
     let closing = SessionClosing(save, expiry: expiry, will: willAction)
     if isKept { mqtt.groups.transferHoldings(session, closing) }
-    close(persistence.shard, closing, paidBy: client.access)
+    close(closing, paidBy: client.access)
   }
 }

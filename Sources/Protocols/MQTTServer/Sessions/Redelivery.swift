@@ -33,7 +33,7 @@ struct Redelivery {
       if var gap = page.gap, gap.to >= wanted.offset {
         // The read used a filter for all topics, so it is unknown how many skipped messages were for this client.
         gap.skipped = nil
-        session.sendMQTTGap(gap, of: shard, client)
+        persistence.redeliveries[0].gap = (gap, shard)
       }
       // The replica is not up to date yet.
       guard page.upTo >= wanted.offset else {
@@ -50,16 +50,16 @@ struct Redelivery {
       session.pending.readRetryAt == nil
     else { return }
     while let first = persistence.redeliveries.first, client.isMQTT {
-      guard let position = MQTTDeliveryToken.position(of: first.token), position.offset > .zero,
-        position.shard.index < edge.settings.shardCount
-      else {
+      guard let position = first.nextPlace(in: edge.shardMap) else {
         skipRedelivery(session, client, persistence)
         continue
       }
       persistence.redeliveryRequest = edge.requestNumbers.next()
+      // Before a split, the next message is probably in another shard, so a whole page would be wasted.
+      let isInherited = position.offset <= edge.shardMap.lastSharedOffset(of: position.shard)
       let read = ReadRequest(
         filters: [Self.matchAllFilter], start: .after(Offset(position.offset.value - 1)),
-        maximumBytes: Self.redeliveryReadBytes)
+        maximumBytes: isInherited ? 1 : Self.redeliveryReadBytes)
       // The grant is checked for each message that is sent.
       mqtt.authority.read(read, from: position.shard, for: client) { [self] in
         redeliver(session, $0, of: position.shard, client, persistence)
@@ -75,8 +75,8 @@ struct Redelivery {
     _ persistence: MQTTSessionPersistence
   ) {
     while let next = persistence.redeliveries.first, client.isMQTT {
-      guard let position = MQTTDeliveryToken.position(of: next.token), position.shard == shard,
-        position.offset >= start, position.offset <= page.upTo
+      guard let position = MQTTDeliveryToken.position(of: next.token),
+        next.nextPlace(in: edge.shardMap)?.shard == shard, position.offset >= start, position.offset <= page.upTo
       else { return }
       var isClaiming = false
       let isFound = page.pieces.contains { piece in
@@ -85,19 +85,30 @@ struct Redelivery {
             // The operator may have changed the rules since the message was sent.
             guard client.allows(.subscribe, record.topic.bytes) else { return false }
             isClaiming = claimBeforeRedelivery(session, record, next, shard, client, persistence)
-            if !isClaiming { resend(session, record, position, again: next, client, persistence) }
+            if !isClaiming { resend(session, record, (shard, position.isCurrent), again: next, client, persistence) }
             return true
           }
           return false
         }
       }
       if isClaiming { return }
-      if !isFound { skipRedelivery(session, client, persistence) }
+      if !isFound { noteMissing(in: shard, session, client, persistence) }
     }
   }
 
+  /// The first message is lost only if no other shard can have it.
+  private func noteMissing(
+    in shard: ShardID, _ session: MQTTSession, _ client: Client, _ persistence: MQTTSessionPersistence
+  ) {
+    persistence.redeliveries[0].searchedShards = shard.index + 1
+    let missing = persistence.redeliveries[0]
+    guard missing.nextPlace(in: edge.shardMap) == nil else { return }
+    if let (gap, shard) = missing.gap { session.sendMQTTGap(gap, of: shard, client) }
+    if client.isMQTT { skipRedelivery(session, client, persistence) }
+  }
+
   func resend(
-    _ session: MQTTSession, _ record: RecordView, _ position: (shard: ShardID, offset: Offset, isCurrent: Bool),
+    _ session: MQTTSession, _ record: RecordView, _ position: (shard: ShardID, isCurrent: Bool),
     again recall: MQTTRedelivery, _ client: Client,
     _ persistence: MQTTSessionPersistence
   ) {
@@ -130,13 +141,12 @@ struct Redelivery {
   ) -> Bool {
     guard recall.wasSent, !recall.isConfirmed, MQTTDeliveryToken.isShared(recall.token) else { return false }
     let topic = record.topic
-    guard let group = session.sharedSubscriptions.groups.first(where: { $0.name.filter.matches(topic) }),
-      let shardIndex = group.shardIndex(of: shard)
+    guard let group = session.sharedSubscriptions.groups.first(where: { $0.name.filter.matches(topic) })
     else { return false }
     persistence.redeliveryRequest = edge.requestNumbers.next()
     mqtt.groups.send(
       .init(
-        group: group, shardIndex: shardIndex, offsets: [record.offset], session: persistence.identity,
+        group: group, messages: [SharedGroup.Message(record)], session: persistence.identity,
         claimant: client.key, isRedelivery: true))
     return true
   }

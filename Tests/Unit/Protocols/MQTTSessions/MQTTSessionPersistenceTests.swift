@@ -145,6 +145,38 @@ import Testing
     #expect(next.persistence.handlePublish(try next.publish(5)) == .forward(number: 1))
   }
 
+  @Test("A stored cursor continues in new shards where their parent was, and a message is looked for in all its heirs")
+  func afterSplits() throws {
+    let map = try ShardMap(
+      splits: [(0, 10), (0, 20), (1, 30)].map { (parent: Int, offset: UInt64) in
+        ShardMap.Split(ShardID(parent), by: .hash(together: []), at: Offset(offset))
+      })
+    func offsets(after stored: [UInt16: UInt64]) -> [UInt64?] {
+      let cursor = MQTTSessionProgress.SubscriptionCursor(
+        subscriptions: [0], shardCursors: stored.map { .init(shard: $0, start: 0, offset: $1, valuesAfter: nil) })
+      return map.all.map { cursor.cursor(of: $0, in: map)?.offset }
+    }
+    #expect(offsets(after: [0: 7]) == [7, 7, 7, 7])
+    #expect(offsets(after: [0: 15, 1: 3]) == [15, 3, 15, 3])
+    #expect(offsets(after: [0: 50]) == [50, 10, 20, 10])
+
+    func searchedShards(_ shard: Int, _ offset: UInt64) -> [Int] {
+      let token = MQTTDeliveryToken.make(ShardID(shard), Offset(offset), isCurrent: false)
+      var redelivery = MQTTRedelivery(token: token, wasSent: true)
+      var found: [Int] = []
+      while let place = redelivery.nextPlace(in: map) {
+        found.append(place.shard.index)
+        redelivery.searchedShards = place.shard.index + 1
+      }
+      return found
+    }
+    #expect(searchedShards(0, 7) == [0, 1, 2, 3])
+    #expect(searchedShards(0, 15) == [0, 2])
+    #expect(searchedShards(1, 15) == [1, 3])
+    #expect(searchedShards(0, 21) == [0])
+    #expect(searchedShards(4, 1) == [])
+  }
+
   @Test("A busy session is in the list of deferred saves only once, and is not saved if nothing has changed")
   func queuedOnce() throws {
     let scene = Fixture()

@@ -68,6 +68,23 @@ import Testing
 
   private struct Unexpected: Error {}
 
+  @Test("A split gives each session with its owner, and each due will, to the shard of its client")
+  func halves() throws {
+    var scene = Fixture()
+    let names = (0..<20).map { "client-\($0)" }
+    // The second connection makes the will of the first one due.
+    for name in names + names { _ = try scene.open(name, will: name) }
+    let map = ShardMap(2)
+    for shard in map.all {
+      var table = scene.state.sessions
+      table.keep(ShardHalf(shard, in: map))
+      let own = names.filter { map.shard(storing: Bytes($0)) == shard }
+      #expect(names.filter { table[Bytes($0)] == scene.state.sessions[Bytes($0)] } == own)
+      #expect(table.owners == [scene.one: own.count])
+      #expect(table.dueWills.map(\.record.text) == own && table.newestWill == 20)
+    }
+  }
+
   @Test("A session resumes as it was saved, with a new epoch and the same identity; with a clean start it does not")
   func resumes() throws {
     var scene = Fixture()

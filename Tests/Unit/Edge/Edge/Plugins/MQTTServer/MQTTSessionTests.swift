@@ -14,8 +14,12 @@ import Testing
     let harness: EdgeHarness
     var shard: ModelShard { harness.shards[0] }
 
-    init() throws {
-      harness = try EdgeHarness(shards: 1) { $0.mqtt.channel.sessionExpiryMaximum = 600 }
+    /// The edge knows only the first shard.
+    init(shards: Int = 1) throws {
+      harness = try EdgeHarness(shards: shards) {
+        $0.firstShardMap = ShardMap(1)
+        $0.mqtt.channel.sessionExpiryMaximum = 600
+      }
     }
 
     /// Connects a client with MQTT 3.1.1, whose packets are short enough to compare byte by byte.
@@ -72,6 +76,30 @@ import Testing
   private func pubrec(_ id: UInt8) -> [UInt8] { [0x50, 2, 0, id] }
   private func pubrel(_ id: UInt8) -> [UInt8] { [0x62, 2, 0, id] }
   private func pubcomp(_ id: UInt8) -> [UInt8] { [0x70, 2, 0, id] }
+
+  @Test("A session that names an unknown shard waits for the map, and is kept if none comes", arguments: [true, false])
+  func newerMap(arrives: Bool) throws {
+    let scene = try Setup(shards: 2)
+    let map = ShardMap(2)
+    let name = try #require((0..<20).map { Bytes("c\($0)") }.first { map.shard(storing: $0).index == 0 })
+    var progress = MQTTSessionProgress()
+    progress.backlog = [MQTTDeliveryToken.make(ShardID(1), Offset(1), isCurrent: true)]
+    var buffer = ByteBuffer()
+    progress.encode(into: &buffer)
+    let save = SessionSave(
+      SessionClaim(client: name, epoch: 1), number: 1, subscriptions: nil, progress: buffer.freeze())
+    let opening = SessionOpening(client: name, owner: EdgeIdentity(1), nonce: 1, isClean: true, expiry: 600, will: nil)
+    _ = scene.shard.sessions.handle(.change(.open(opening)))
+    _ = scene.shard.sessions.handle(.change(.save(save)))
+
+    let client = try scene.connect(name.text)
+    scene.harness.advance(by: .seconds(1))
+    #expect(client.unread == [])
+    if arrives { scene.harness.edge.adopt(map) }
+    scene.harness.advance(by: .seconds(5))
+    #expect(client.unread.starts(with: arrives ? resumed : [0x20, 2, 0, 3]))
+    #expect(scene.closings.map(\.save.progress) == (arrives ? [] : [nil]))
+  }
 
   @Test("Idle sessions are saved every ten minutes, but not all at the same moment")
   func idleSaves() throws {
