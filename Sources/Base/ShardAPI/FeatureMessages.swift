@@ -55,6 +55,8 @@ public protocol FeatureValue: Coded {
   var effect: FeatureEffect { get }
   /// About the size of a push that can be large; see `Attachment.windowBytes`.
   var pushedBytes: Int { get }
+  /// Where a request continues if its shard is split. With nil, the default, its answer is `ShardError.split`.
+  var home: RequestHome? { get }
 }
 
 /// Decides how a request counts for the limit `writes` of its user.
@@ -73,6 +75,7 @@ extension FeatureValue {
   public var isBulk: Bool { false }
   public var effect: FeatureEffect { .writes }
   public var pushedBytes: Int { 0 }
+  public var home: RequestHome? { nil }
 }
 
 /// A request of an edge to a feature of a shard. It gets exactly one answer.

@@ -21,6 +21,7 @@ public enum ShardReply: Sendable {
   indirect case feature(FeatureReply)
   /// A new leader tells all edges about itself, so that they do not wait for an old one that hangs.
   indirect case newLeader(NodeID, of: ShardID)
+  indirect case epoch(ShardID, Epoch.Notice)
 
   /// Whether this is the notice that `broker` leads.
   public func isNewLeader(_ broker: NodeID) -> Bool { if case .newLeader(broker, _) = self { true } else { false } }
@@ -30,6 +31,7 @@ public enum ShardReply: Sendable {
     switch self {
     case .published(let shard, _), .feedEnded(let shard, _), .newLeader(_, let shard), .unstoredAnswer(let shard, _):
       shard
+    case .epoch(let shard, _): shard
     case .read(let reply): reply.shard
     case .history(let reply): reply.shard
     case .interest(let reply): reply.shard
@@ -99,6 +101,9 @@ public enum ShardError: Error, Sendable, Equatable {
   case retryTooLate
   /// From a broker: the link had no room for the page. From a router: the read has waited too long behind others.
   case tooManyReads
+  /// The shard was split before it answered. The sender gets this when its edge has the new map, and asks again. An
+  /// attempt may have had its effect, as with every request that a router repeats.
+  case split
 }
 
 extension ShardError {
@@ -108,7 +113,7 @@ extension ShardError {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
     case .invalid, .memoryFull, .ownerFull: false
     case .headMoved, .topicClosed, .incomplete, .diskFull, .damaged, .overloaded, .feature: false
-    case .quotaExceeded, .retryTooLate, .tooManyReads: false
+    case .quotaExceeded, .retryTooLate, .tooManyReads, .split: false
     }
   }
 }

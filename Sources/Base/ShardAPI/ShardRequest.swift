@@ -10,6 +10,8 @@ public struct EdgeReactorID: Hashable, Sendable {
 public struct ShardRequest: Sendable {
   /// The event loop that receives the reply.
   public var edge: EdgeReactorID
+  /// The router sets it.
+  public var epoch = Epoch.first
   /// `none` for a publish, because each of its messages has a ticket.
   public var ticket: Ticket
   public var payer: Payer
@@ -30,6 +32,8 @@ public struct ShardRequest: Sendable {
     indirect case interest(InterestChange)
     indirect case owned(OwnedOperation)
     indirect case feature(FeatureRequest)
+    /// Only the router sends it.
+    indirect case epoch(Epoch.Signal)
   }
 
   public init(edge: EdgeReactorID, ticket: Ticket, payer: Payer = .node, _ operation: Operation) {

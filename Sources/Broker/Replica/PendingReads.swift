@@ -63,6 +63,12 @@ struct PendingReads {
     waitingCount += read.operations.count
   }
 
+  /// Removes all operations. Their reads complete without effect.
+  mutating func removeOperations() -> [Operation] {
+    waitingCount = 0
+    return diskReads.keys.sorted().flatMap { exchange(&diskReads[$0]!.operations, with: []) }
+  }
+
   mutating func complete(_ ticket: ReadTicket) -> DiskRead? {
     guard let flight = diskReads.removeValue(forKey: ticket.value) else { return nil }
     if byPlan[flight.plan] == ticket.value { byPlan[flight.plan] = nil }

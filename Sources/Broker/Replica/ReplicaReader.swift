@@ -214,6 +214,14 @@ final class ReplicaReader {
     }
   }
 
+  /// Refuses all reads that have begun or wait, with a context that cannot read.
+  func refuseAll(_ context: ReadContext, into output: inout ReplicaOutput) {
+    for waiting in pendingReads.removeOperations() { refuse(waiting, context.refusal, into: &output) }
+    let shared = exchange(&allowance, with: ReadAllowance(stepsPerTurn: .max))
+    while !queue.isEmpty { continueQueued(context, into: &output) }
+    allowance = shared
+  }
+
   /// Releases what subscribers and backups have stopped asking for.
   func tick(at now: Instant) {
     if let since = readAhead?.since, now - since >= ReadAhead.lifetime { readAhead = nil }

@@ -39,11 +39,14 @@ extension ShardReplica {
   }
 
   func beginServing(into output: inout ReplicaOutput) {
+    endEpochIfSplit(into: &output)
     isServing = true
     admission.gate.reset()
     admission.stamp(group.lastTime)
     leaseWatch = LeaseWatch()
-    if !isOnlyReplica { feeds.completeAt = clock + FeedTable.openingTime }
+    // After a slow birth, the parent no longer waits for the feeds.
+    let isNewborn = epoch.current != .first && committed <= store.map.inherited(by: settings.shard).next
+    if !isOnlyReplica || isNewborn { feeds.completeAt = clock + FeedTable.openingTime }
     featureHost.awaitEdges()
     output.facts.append(.becameLeader(term: group.term))
   }

@@ -32,6 +32,7 @@ public final class ShardReplica {
   var admission: PublishAdmission
   let answers: PendingAnswers
   var feeds = FeedTable()
+  var epoch = EpochState()
   var commandBatch = CommandBatch()
   /// The limit in a command that is not applied yet.
   var proposedMemory: ShardMemory?
@@ -102,6 +103,13 @@ public final class ShardReplica {
   public func receive(_ request: ShardRequest, at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     clock = now
     let wall = shardTime(of: wall)
+    guard isServing, request.epoch == epoch.current, epoch.held.isEmpty, !hasUnappliedSplit else {
+      return receiveAroundSplit(request, wall: wall, into: &output)
+    }
+    execute(request, wall: wall, into: &output)
+  }
+
+  func execute(_ request: ShardRequest, wall: WallTime, into output: inout ReplicaOutput) {
     let requester = Requester(edge: request.edge, ticket: request.ticket, payer: request.payer)
     switch request.operation {
     case .publish(let batch):
@@ -112,6 +120,7 @@ public final class ShardReplica {
     case .feature(let feature) where feature.feature == SettingsRequest.feature:
       handleSettings(feature, from: requester, into: &output)
     case .feature(let feature): featureHost.handle(feature, from: requester)
+    case .epoch(let signal): handle(signal, from: request.edge, into: &output)
     case .owned(let operation): featureHost.handle(operation, from: requester)
     }
     if commandBatch.isFull { appendCommands(wall: wall, into: &output) }
@@ -122,9 +131,11 @@ public final class ShardReplica {
   public func endTurn(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     clock = now
     let wall = shardTime(of: wall)
+    if !epoch.held.isEmpty { releaseHeldRequests(wall: wall, into: &output) }
     appendCommands(wall: wall, into: &output)
     processEvents(into: &output)
-    if !store.cluster.waitsForDisk, isParticipating {
+    // A split always waits. If a power cut undid it, the same shard could be born again at another offset.
+    if !store.cluster.waitsForDisk, isParticipating, !hasUnappliedSplit {
       group.persisted(upTo: store.lastAppended, generation: group.generation, at: now, into: &consensus)
       processEvents(into: &output)
     }
@@ -184,6 +195,7 @@ public final class ShardReplica {
     processEvents(into: &output)
     feeds.pushProgress(settings.shard, upTo: committed, into: &output)
     reader.tick(at: now)
+    tickEpoch(into: &output)
     if isServing {
       featureHost.tickAttachments()
       if features.needsTick.contains(true) { featureHost.tick() }
@@ -192,6 +204,7 @@ public final class ShardReplica {
     tickLeases(wall: wall, into: &output)
     tickSpace(into: &output)
     tickCheck(into: &output)
+    tickSplit(into: &output)
     runMaintenance(wall: wall, into: &output)
     processEvents(into: &output)
   }
@@ -211,6 +224,7 @@ public final class ShardReplica {
   public func removeEdge(_ edge: EdgeReactorID) {
     feeds.remove(edge)
     admission.order.remove(edge)
+    epoch.remove(edge)
     leaseWatch.edgeLost(at: clock)
     featureHost.linkClosed(edge)
   }
@@ -220,10 +234,15 @@ public final class ShardReplica {
     if refusal == nil, !records.isEmpty {
       return feeds.push(unstored: records, settings.shard, after: committed, into: &output)
     }
-    let discarded = records.withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } }
-    counters.unstoredDiscarded += UInt64(discarded)
-    let answer = refusal ?? (clock < feeds.completeAt ? .electing : nil)
+    discard(unstored: records)
+    let answer = refusal ?? (clock < feeds.completeAt || isPausingUnstored ? .electing : nil)
+    if answer == nil, !epoch.unstoredSenders.contains(edge) { epoch.unstoredSenders.append(edge) }
     output.replies.append(AddressedReply(edge: edge, reply: .unstoredAnswer(settings.shard, answer)))
+  }
+
+  func discard(unstored records: Bytes) {
+    let count = records.withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } }
+    counters.unstoredDiscarded += UInt64(count)
   }
 
   private func changeInterest(_ change: InterestChange, for requester: Requester, into output: inout ReplicaOutput) {

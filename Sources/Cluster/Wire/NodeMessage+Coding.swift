@@ -45,6 +45,7 @@ extension NodeMessage {
       try buffer.append(ticket, bytes, atMost: WireLimits.status)
     case .order(_, let order): try buffer.append(value: order)
     case .settings(let settings): try buffer.append(value: settings)
+    case .shardMap(let map): try buffer.append(value: map)
     case .question(let message): try buffer.append(value: message)
     }
   }
@@ -88,6 +89,7 @@ extension NodeMessage {
     case .statusReply:
       self = .statusReply(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.status))
     case .settings: self = .settings(try reader.value())
+    case .shardMap: self = .shardMap(try reader.value())
     case .question: self = .question(try reader.value())
     case .order:
       guard let shard = frame.shard else { throw .contradiction }

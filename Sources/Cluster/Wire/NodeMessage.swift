@@ -33,6 +33,8 @@ public enum NodeMessage: Sendable {
   indirect case question(QuestionMessage)
   /// The sender has learned newer settings than its hello had.
   indirect case settings(ClusterSettings)
+  /// The sender has learned a newer map than its hello had.
+  case shardMap(ShardMap)
 
   public var kind: WireKind {
     switch self {
@@ -52,6 +54,7 @@ public enum NodeMessage: Sendable {
     case .order: .order
     case .question: .question
     case .settings: .settings
+    case .shardMap: .shardMap
     }
   }
 
@@ -59,7 +62,8 @@ public enum NodeMessage: Sendable {
   /// same lane.
   public var lane: WireLane {
     switch self {
-    case .hello, .disconnect, .ping, .pong, .heartbeats, .formation, .order, .gossipRequest, .gossipReply, .settings:
+    case .hello, .disconnect, .ping, .pong, .heartbeats, .formation, .order, .gossipRequest, .gossipReply, .settings,
+      .shardMap:
       .urgent
     case .replica(_, .raft(let message, _)):
       switch message {
@@ -72,13 +76,13 @@ public enum NodeMessage: Sendable {
     case .replica(_, .repair): .urgent
     case .request(_, let request):
       switch request.operation {
-      case .publish, .unstored, .interest: .live
+      case .publish, .unstored, .interest, .epoch: .live
       case .feature(let request): request.isBulk ? .bulk : .live
       case .read, .history, .owned: .bulk
       }
     case .reply(_, let reply):
       switch reply {
-      case .published, .interest, .push, .unstored, .unstoredAnswer, .feedEnded, .newLeader: .live
+      case .published, .interest, .push, .unstored, .unstoredAnswer, .feedEnded, .newLeader, .epoch: .live
       case .feature(let reply): reply.isBulk ? .bulk : .live
       case .read, .history, .owned: .bulk
       }
@@ -123,7 +127,7 @@ public enum NodeMessage: Sendable {
     case .replica(let shard, _), .request(let shard, _), .order(let shard, _): shard
     case .reply(_, let reply): reply.shard
     case .hello, .disconnect, .ping, .pong, .heartbeats, .gossipRequest, .gossipReply, .formation, .statusRequest,
-      .statusReply, .question, .settings:
+      .statusReply, .question, .settings, .shardMap:
       nil
     }
   }

@@ -7,7 +7,7 @@ extension ShardError: Coded {
     .invalid(""),
     .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded,
     .retryTooLate, .ownerFull,
-    .tooManyReads,
+    .tooManyReads, .split,
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -31,6 +31,7 @@ extension ShardError: Coded {
     case .retryTooLate: c.kind(15, self)
     case .ownerFull: c.kind(16, self)
     case .tooManyReads: c.kind(17, self)
+    case .split: c.kind(18, self)
     }
   }
 }

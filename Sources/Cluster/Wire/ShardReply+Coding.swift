@@ -31,6 +31,7 @@ private struct ReplyHead: Coded {
     .newLeader(.blank, of: .blank),
     .owned(OwnedReply(shard: .blank, ticket: .none, result: .failure(.blank))),
     .feature(FeatureReply(shard: .blank, feature: .blank, .blank)), .unstoredAnswer(.blank, nil),
+    .epoch(.blank, .blank),
   ].map(ReplyHead.init)
 
   let reply: ShardReply
@@ -79,6 +80,7 @@ private struct ReplyHead: Coded {
             shard: .blank, feature: c.value(reply.feature), c.value(reply.content), isBulk: c.flag(reply.isBulk),
             stamp: c.optional(reply.stamp))))
     case .unstoredAnswer(_, let refusal): return c.kind(7, .unstoredAnswer(.blank, c.optional(refusal)))
+    case .epoch(_, let notice): return c.kind(8, .epoch(.blank, c.value(notice)))
     case .published, .push, .unstored: preconditionFailure("the hot path has its own encoder")
     }
   }
@@ -129,6 +131,7 @@ private struct ReplyHead: Coded {
     case .newLeader(let leader, _): whole = .newLeader(leader, of: shard)
     case .owned(let reply): whole = .owned(OwnedReply(shard: shard, ticket: reply.ticket, result: reply.result))
     case .unstoredAnswer(_, let refusal): whole = .unstoredAnswer(shard, refusal)
+    case .epoch(_, let notice): whole = .epoch(shard, notice)
     case .published, .push, .unstored: preconditionFailure("the hot path has its own decoder")
     }
     guard rest.isEmpty else { throw .trailingBytes }

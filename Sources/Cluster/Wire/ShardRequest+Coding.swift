@@ -1,8 +1,8 @@
 public import Core
 public import ShardAPI
 
-// A request is u32 edge and u8 part, then u64 ticket and the operation, or unstored records, or a batch. A batch is
-// coded by hand:
+// A request is u32 edge, u16 epoch and u8 part, then u64 ticket and the operation, or unstored records, or a batch. A
+// batch is coded by hand:
 //   u8 follows unanswered, u32 count,
 //   then u8 flags (1 wants answer, 2 condition, 4 continues request), u64 ticket, and u64 expected head if there is
 //   one, each; records
@@ -20,6 +20,7 @@ private let continuesRequest: UInt8 = 4
 extension ShardRequest {
   func encode(into buffer: inout ByteBuffer) throws(WireError) {
     buffer.append(littleEndian: edge.value)
+    buffer.append(littleEndian: epoch.value)
     if case .publish(let batch) = operation {
       buffer.append(Part.publish.rawValue)
       buffer.append(boolean: followsUnanswered)
@@ -41,7 +42,7 @@ extension ShardRequest.Operation: Coded {
     .read(ReadRequest(filters: [], start: .blank, maximumBytes: 0)),
     .history(HistoryRequest(topic: .blank, before: nil, limit: 0)),
     .interest(InterestChange(add: [], remove: [])), .owned(.blank),
-    .feature(FeatureRequest(feature: .blank, message: .blank)),
+    .feature(FeatureRequest(feature: .blank, message: .blank)), .epoch(.blank),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -76,6 +77,7 @@ extension ShardRequest.Operation: Coded {
           FeatureRequest(
             feature: c.value(request.feature), message: c.value(request.message), isBulk: c.flag(request.isBulk),
             stamp: c.optional(request.stamp))))
+    case .epoch(let signal): c.kind(5, .epoch(c.value(signal)))
     case .publish, .unstored: preconditionFailure("records have their own encoder")
     }
   }
@@ -134,6 +136,14 @@ extension FieldReader<WireError> {
   @_lifetime(self: copy self)
   mutating func request(in payload: Bytes) throws(WireError) -> ShardRequest {
     let edge = try edge()
+    let epoch = Epoch(try u16())
+    var request = try request(of: edge, in: payload)
+    request.epoch = epoch
+    return request
+  }
+
+  @_lifetime(self: copy self)
+  private mutating func request(of edge: EdgeReactorID, in payload: Bytes) throws(WireError) -> ShardRequest {
     let number = try u8()
     switch Part(rawValue: number) {
     case .publish:

@@ -88,4 +88,5 @@ public enum WireKind: UInt8, Hashable, Sendable, CaseIterable {
   case order = 14
   case question = 15
   case settings = 16
+  case shardMap = 17
 }

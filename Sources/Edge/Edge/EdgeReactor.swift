@@ -87,8 +87,9 @@ public final class EdgeReactor: EdgeState {
     self.shards = shards
     self.nodeServices = nodeServices
     fanout = Fanout(
-      host: host, sockets: sockets, cluster: settings.cluster, shardMap: settings.shardMap, limits: settings.fanout)
-    publishing = PublishingService(shardMap: settings.shardMap, key: EdgeKey(edge: host.randomNumber()))
+      host: host, sockets: sockets, cluster: settings.cluster, shardMap: settings.firstShardMap, limits: settings.fanout
+    )
+    publishing = PublishingService(shardMap: settings.firstShardMap, key: EdgeKey(edge: host.randomNumber()))
     super.init(id: edge, settings: settings, node: nodeServices)
     memory = MemoryBudgets(self)
     access = AccessService(self)
@@ -134,6 +135,28 @@ public final class EdgeReactor: EdgeState {
     examinesPublishes = observer != nil || !clusterSettings.unstored.isEmpty
     fanout.observer = observer
   }
+
+  // MARK: Splits
+
+  /// Passes on what was sorted by the current map. The router divides the publishes.
+  public func prepareForSplit(of parent: ShardID, at offset: Offset) {
+    reading.prepareForSplit(of: parent, at: offset)
+    publishing.unstored.flush { shards.send(.publish($1, from: id), to: $0) }
+    publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) }
+  }
+
+  /// The map has one more shard. Call this right after `prepareForSplit`.
+  public func adopt(_ map: ShardMap) {
+    let child = ShardID(shardMap.count)
+    let parent = map.splits[child.index - 1].parent
+    shardMap = map
+    publishing.adopt(map)
+    reading.shardSplit(parent, child)
+    for notify in registry.shardSplit { notify(parent, child) }
+  }
+
+  /// Whether all who have received unstored messages before a split would receive them again.
+  public var areSubscribersReady: Bool { reading.areSubscribersReady }
 
   // MARK: Access
 
@@ -193,7 +216,7 @@ public final class EdgeReactor: EdgeState {
     case .interest(let reply): reading.receive(reply)
     case .feedEnded(let shard, _): reading.feedEnded(shard)
     // Only the router needs to know.
-    case .newLeader, .unstoredAnswer: break
+    case .newLeader, .unstoredAnswer, .epoch: break
     case .history(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .owned(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .feature(let signal) where signal.feature == .attachment: registry.leaders.receive(signal)
@@ -212,12 +235,13 @@ public final class EdgeReactor: EdgeState {
     let publishing = publishing
     let now = now
     reading.catchUpBudget.noteLiveMessage(at: now)
+    let isChild = shardMap.inherited(by: shard) > .zero
     var index = 0
     while index < results.count {
       let first = results[index].ticket
       guard let connection = connection(of: first) else {
         count(results[index], publishing)
-        _ = registry.receive[first.owner]?(.published(shard, [results[index]]))
+        _ = registry.receive[first.owner]?(.published(author(of: results[index].outcome, in: shard), [results[index]]))
         index += 1
         continue
       }
@@ -226,9 +250,20 @@ public final class EdgeReactor: EdgeState {
       // The results of one publisher usually follow each other.
       repeat {
         count(results[index], publishing)
-        session.publishFinished(results[index].ticket.number, shard, results[index].outcome, connection)
+        let author = isChild ? author(of: results[index].outcome, in: shard) : shard
+        session.publishFinished(results[index].ticket.number, author, results[index].outcome, connection)
         index += 1
       } while index < results.count && isFor(connection, results[index].ticket) && connection.session === session
+    }
+  }
+
+  /// The shard in the position of an outcome. A message from before a split keeps the number of the parent.
+  private func author(of outcome: PublishResult.Outcome, in shard: ShardID) -> ShardID {
+    switch outcome {
+    case .accepted(let offset, _), .duplicate(let offset, _), .refused(.headMoved(let offset)),
+      .refused(.topicClosed(let offset)):
+      offset == .zero ? shard : shardMap.position(shard, offset).shard
+    case .refused: shard
     }
   }
 
@@ -260,6 +295,7 @@ public final class EdgeReactor: EdgeState {
       reading.handleCachedReplies()
       reading.advanceReaders()
     }
+    if registry.leaders.hasDueReports { measured(registry.leaders.sendDueReports) }
     if registry.requests.isDue { measured { registry.requests.flush() } }
     registry.leaders.finishReports()
     if publishing.hasUnstored { publishing.unstored.flush { shards.send(.publish($1, from: id), to: $0) } }
@@ -272,7 +308,8 @@ public final class EdgeReactor: EdgeState {
 
   /// Whether `flushRequests` has more to send, for example because replies allowed readers to continue.
   public var hasRequests: Bool {
-    reading.hasWork || publishing.hasUnstored || registry.requests.isDue || fanout.feedClients.needsCatchUpRead
+    reading.hasWork || publishing.hasUnstored || registry.leaders.hasDueReports || registry.requests.isDue
+      || fanout.feedClients.needsCatchUpRead
   }
 
   /// Writes the output of this turn. Responses go first, so that publishers can continue while subscribers are served.

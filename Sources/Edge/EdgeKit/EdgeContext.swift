@@ -14,6 +14,8 @@ open class EdgeState {
   public let settings: EdgeSettings
   /// They can change in any turn; see `Registry.settingsChanged`.
   public package(set) final var clusterSettings = ClusterSettings()
+  /// It grows by one shard at a time, never while a plug-in runs; see `Registry.shardSplit`.
+  public package(set) final var shardMap: ShardMap
   public let renderer: EventRenderer
   /// What only the whole node knows and can do.
   public unowned(unsafe) let node: any NodeControl
@@ -34,7 +36,8 @@ open class EdgeState {
     self.id = id
     self.settings = settings
     self.node = node
-    renderer = EventRenderer(cluster: settings.cluster)
+    shardMap = settings.firstShardMap
+    renderer = EventRenderer(cluster: settings.cluster, shardMap: settings.firstShardMap)
     isAccessEnforced = settings.access.state.control != nil
   }
 
@@ -103,10 +106,22 @@ extension EdgeCommands {
 
   /// The cursor of a new subscription, with the start in each of its shards.
   public func makeCursor(for query: ReadQuery, subscription: String = "") -> SubscriptionCursor {
-    SubscriptionCursor(query, subscriptionID: subscription, in: settings.cluster, shardMap: settings.shardMap)
+    SubscriptionCursor(query, subscriptionID: subscription, in: settings.cluster, shardMap: shardMap)
   }
 
-  public func shard(of topic: Bytes) -> ShardID { settings.shardMap.shard(of: topic) }
+  /// Refuses a cursor from a node that has learned of a split earlier. Ignoring its newest shard would repeat messages.
+  public func problem(of start: ReadQuery.Start) -> Problem? {
+    switch start {
+    case .cursor(let cursor), .remainingValues(let cursor, _):
+      guard cursor.cluster == settings.cluster, shardMap.isOlder(than: cursor) else { return nil }
+      return Problem(
+        .unavailable, "The cursor names a shard that this node does not know yet. Try again in a moment.",
+        cause: .electing)
+    case .latest, .earliest, .time, .last, .current: return nil
+    }
+  }
+
+  public func shard(of topic: Bytes) -> ShardID { shardMap.shard(of: topic) }
 }
 
 /// What one edge reactor has counted since it started.

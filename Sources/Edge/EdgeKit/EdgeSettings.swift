@@ -9,7 +9,8 @@ public struct EdgeSettings: Sendable {
   public var node: NodeID
   public var nodeName: String
   public var version: String
-  public var shardMap: ShardMap
+  /// The map when the edge starts. `EdgeState.shardMap` is the current one.
+  package var firstShardMap: ShardMap
   public var fanout = FanoutLimits()
   public var reading = ReadingLimits()
   /// The same object for all event loops.
@@ -55,10 +56,8 @@ public struct EdgeSettings: Sendable {
     self.node = node
     self.nodeName = nodeName
     self.version = version
-    self.shardMap = shardMap
+    firstShardMap = shardMap
   }
-
-  public var shardCount: Int { shardMap.count }
 
   public func isTrustedProxy(_ address: RemoteAddress) -> Bool { trustedProxies.contains { $0.contains(address) } }
 }

@@ -22,8 +22,14 @@ public final class Leaders {
   public private(set) lazy var identity = EdgeIdentity(edge.randomNumber())
   private unowned(unsafe) let edge: EdgeContext
   private var reporting: [(shard: ShardID, stamp: Attachment.Stamp)] = []
+  /// `Reporters` add themselves when they have changes, so idle ones cost nothing.
+  var dueReports: [() -> Void] = []
 
   init(_ edge: EdgeContext) { self.edge = edge }
+
+  package var hasDueReports: Bool { !dueReports.isEmpty }
+
+  package func sendDueReports() { for send in exchange(&dueReports, with: []) { send() } }
 
   package func receive(_ signal: FeatureReply) {
     let shard = signal.shard

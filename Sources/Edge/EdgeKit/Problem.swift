@@ -87,6 +87,7 @@ extension Problem {
       self.init(.unavailable, "Too many reads are waiting for this shard. Slow down and try again.")
     case .notLeader, .electing:
       self.init(.unavailable, "The shard is electing a leader. Try again in a moment.")
+    case .split: self.init(.unavailable, "The shard was split meanwhile. Try again.")
     case .noQuorum:
       self.init(
         .unavailable,
@@ -144,7 +145,7 @@ extension ShardError {
       .refused
     case .invalid, .memoryFull, .ownerFull: .refused
     // A failed write may have reached the disk.
-    case .unknownOutcome, .retryTooLate, .journalFailed, .damaged: .unknown
+    case .unknownOutcome, .retryTooLate, .journalFailed, .damaged, .split: .unknown
     }
   }
 }

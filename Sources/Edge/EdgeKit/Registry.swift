@@ -61,6 +61,9 @@ public final class Registry {
   public var statusChanged: [() -> Void] = []
   /// Called when `EdgeState.clusterSettings` have changed.
   public var settingsChanged: [() -> Void] = []
+  /// Called for each split, when `EdgeState.shardMap` has grown by the child. Afterwards, the open requests to the
+  /// parent that have no `RequestHome` are answered with `ShardError.split`.
+  public var shardSplit: [(_ parent: ShardID, _ child: ShardID) -> Void] = []
   public var reports: [(inout PluginReport) -> Void] = []
   /// Get what a feature sends to its service, and the results of tickets that the service owns. They return false if it
   /// is not valid.

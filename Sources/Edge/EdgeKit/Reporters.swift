@@ -5,7 +5,8 @@ public import ShardAPI
 /// Runs a feature's `Reporter` for each shard: it sends the changes at the end of the turn, and everything again in
 /// each new attachment.
 public final class Reporters<Row: ReportedRow>: AttachedService {
-  /// With an error, the leader could not be reached. The changes still apply, and are reported later.
+  /// With an error, the leader could not be reached. The changes still apply, and are reported later. A split
+  /// causes no error.
   public typealias Confirmation = (ShardError?) -> Void
 
   private struct ShardState {
@@ -19,6 +20,7 @@ public final class Reporters<Row: ReportedRow>: AttachedService {
   private static var retryDelay: TimeSpan { .milliseconds(100) }
 
   private unowned(unsafe) let edge: EdgeContext
+  private unowned let leaders: Leaders
   private let spacing: TimeSpan
   private let makeRequest: (Report<Row>) -> FeatureRequest
   private var shards: [ShardState]
@@ -30,18 +32,19 @@ public final class Reporters<Row: ReportedRow>: AttachedService {
   public init(in registry: Registry, spacing: TimeSpan = .zero, operation: @escaping (Report<Row>) -> some FeatureValue)
   {
     edge = registry.edge
+    leaders = registry.leaders
     self.spacing = spacing
     makeRequest = { FeatureRequest(operation($0), .attached) }
-    shards = Array(repeating: ShardState(), count: edge.settings.shardCount)
-    timer = registry.addTimer { [unowned self] in scheduled += exchange(&paused, with: []) }
+    shards = Array(repeating: ShardState(), count: edge.shardMap.count)
+    timer = registry.addTimer { [unowned self] in for shard in exchange(&paused, with: []) { schedule(shard) } }
     registry.leaders.services.append(self)
-    registry.requests.append(Registry.Batch(isDue: { !self.scheduled.isEmpty }, flush: flush))
+    registry.shardSplit.append { [unowned self] in divide($0, with: $1) }
   }
 
   public subscript(shard: ShardID) -> Reporter<Row> {
     _read { yield shards[shard.index].reporter }
     _modify {
-      if !exchange(&shards[shard.index].isScheduled, with: true) { scheduled.append(shard) }
+      if !exchange(&shards[shard.index].isScheduled, with: true) { schedule(shard) }
       yield &shards[shard.index].reporter
     }
   }
@@ -59,6 +62,10 @@ public final class Reporters<Row: ReportedRow>: AttachedService {
     let index = answer.shard.index
     guard shards[index].ticket == answer.ticket else { return nil }
     let refusal = answer.result.refusal
+    guard refusal != .split else {
+      shards[index].ticket = nil
+      return []
+    }
     let rows = self[answer.shard].finishReport(isAccepted: refusal == nil)
     let isUrgent = isReporting(to: answer.shard) || self[answer.shard].isBehind
     let pause = refusal != nil ? Self.retryDelay : isUrgent ? .zero : spacing
@@ -75,6 +82,31 @@ public final class Reporters<Row: ReportedRow>: AttachedService {
 
   public func reportAgain(to shard: ShardID) { self[shard].reportAgain() }
   public func isReporting(to shard: ShardID) -> Bool { self[shard].isReportingAgain }
+
+  private func divide(_ parent: ShardID, with child: ShardID) {
+    let whole = self[parent]
+    var waiting = exchange(&shards[parent.index].waiting, with: Queue())
+    shards.append(ShardState())
+    for shard in [parent, child] { self[shard] = whole.rows(of: ShardHalf(shard, in: edge.shardMap)) }
+    while !waiting.isEmpty {
+      let then = waiting.removeFirst().then
+      var missing = 0
+      var problem: ShardError?
+      func confirmed(_ error: ShardError?) {
+        problem = problem ?? error
+        missing -= 1
+        if missing == 0 { then(problem) }
+      }
+      missing = [parent, child].count { awaitConfirmation(from: $0, then: confirmed) }
+      // The service has not heard of the split yet.
+      if missing == 0 { leaders.dueReports.append { then(nil) } }
+    }
+  }
+
+  private func schedule(_ shard: ShardID) {
+    if scheduled.isEmpty { leaders.dueReports.append { [unowned self] in flush() } }
+    scheduled.append(shard)
+  }
 
   private func flush() {
     while let shard = scheduled.popLast() {

@@ -11,7 +11,20 @@ struct ShardRoute {
     case paced
   }
 
+  /// After a split, the feed of the earlier epoch can still push until the new one is confirmed.
+  enum FeedState: Equatable {
+    case current
+    case ended
+    case opening(Ticket)
+  }
+
   let shard: ShardID
+  var epoch: Epoch
+  /// Since when the router knows a split of the shard that the edge has not adopted. Nothing is sent meanwhile.
+  var outdatedSince: Instant?
+  /// Until a new shard has a leader, it gets one batch at a time. A broker that refuses one because it has no replica
+  /// yet cannot remember to refuse the next.
+  var isNewborn = false
   var leader: NodeID?
   /// Until this time, the router waits for a connection to the known leader.
   var leaderReachableBy = Instant.zero
@@ -20,6 +33,7 @@ struct ShardRoute {
   var refusedBy: [NodeID] = []
   /// The broker at which the feed is open. Feed replies and pushes of other brokers are ignored.
   var feedBroker: NodeID?
+  var feed = FeedState.current
   var attachment: RouteAttachment?
   /// Since when no leader is known.
   var leaderlessSince: Instant?
@@ -28,12 +42,15 @@ struct ShardRoute {
   /// Unanswered publishes, in the order of their arrival.
   var publishes: [RoutedBatch] = []
   var heldBytes = 0
-  var requests: [RoutedRequest] = []
+  var requests = Queue<RoutedRequest>()
   var reads = ReadState.sent
   var unstored = UnstoredRoute()
   var isScheduled = false
 
-  init(shard: ShardID) { self.shard = shard }
+  init(shard: ShardID, in map: ShardMap) {
+    self.shard = shard
+    epoch = Epoch(of: shard, in: map)
+  }
 
   var isBusy: Bool {
     !publishes.isEmpty || !requests.isEmpty || !changes.isEmpty || unstored.isWaiting || attachment?.hasSignal == true
@@ -43,7 +60,7 @@ struct ShardRoute {
       || requests.contains { $0.sentTo == nil } || unstored.isWaiting || attachment?.hasSignal == true
   }
 
-  func requestCount(of payer: Payer) -> Int { requests.count { $0.request.payer == payer } }
+  func requestCount(of payer: Payer) -> Int { requests.indices.count { requests[$0].request.payer == payer } }
 
   mutating func markLeaderless(at now: Instant) {
     if leaderlessSince == nil { leaderlessSince = now }
@@ -54,9 +71,9 @@ struct ShardRoute {
     refusedBy.clear()
   }
 
-  /// Whether the shard has had no leader for longer than an election takes.
+  /// Whether the shard has had no leader for longer than an election takes, or a birth.
   func isLeaderless(at now: Instant, _ settings: RouterSettings) -> Bool {
-    leaderlessSince.map { now - $0 >= settings.electionTimeout } ?? false
+    leaderlessSince.map { now - $0 >= (isNewborn ? settings.requestTimeout : settings.electionTimeout) } ?? false
   }
 
   /// Marks everything that was sent to this broker to be sent again.
@@ -163,9 +180,9 @@ struct ShardRoute {
 struct RoutedBatch {
   let edge: EdgeReactorID
   let requestedAt: Instant
-  let bytes: Int
+  private(set) var bytes: Int
   /// Stored until the last reply, because any part of it may have to be sent again.
-  private let batch: PublishBatch
+  private var batch: PublishBatch
   /// All entries before this one are answered. Its record begins at `firstPosition`.
   private var firstOpen = 0
   private var firstPosition = 0
@@ -200,18 +217,20 @@ struct RoutedBatch {
     sentTo = broker
     sentAt = now
     if unansweredCount == batch.entries.count { return .publish(batch, from: edge) }
-    let rest = PublishBatch(capacity: bytes)
-    var position = firstPosition
-    for index in firstOpen..<batch.entries.count {
-      let entry = batch.entries[index]
-      position += entry.length
-      guard !answeredEarly.contains(index) else { continue }
-      batch.records.withUnsafeBytes {
-        rest.records.append(UnsafeRawBufferPointer(rebasing: $0[position - entry.length..<position]))
-      }
-      rest.entries.append(entry)
-    }
-    return .publish(rest, from: edge)
+    return .publish(batch.filter { index, _ in isOpen(index) }, from: edge)
+  }
+
+  private func isOpen(_ entry: Int) -> Bool { entry >= firstOpen && !answeredEarly.contains(entry) }
+
+  /// The unanswered entries of one half after a split, if it has any.
+  func entries(of half: ShardHalf) -> RoutedBatch? {
+    var part = self
+    part.batch = batch.filter { index, record in isOpen(index) && half.has(topic: record.topic) }
+    part.bytes = part.batch.records.count
+    part.firstOpen = 0
+    part.firstPosition = 0
+    part.answeredEarly = []
+    return part.isAnswered ? nil : part
   }
 
   func find(_ ticket: Ticket) -> Int? {
@@ -231,6 +250,9 @@ struct RoutedBatch {
     if refusedCount < unansweredCount { isUncertain = true }
     sentTo = nil
   }
+
+  /// Like `requeue`, after an attempt that certainly had no effect on them.
+  mutating func takeBack() { sentTo = nil }
 
   /// Returns the result for the publisher, or nil if the publisher does not wait.
   mutating func complete(_ entry: Int, _ result: PublishResult) -> PublishResult? {
@@ -290,6 +312,22 @@ struct RoutedBatch {
   }
 }
 
+extension PublishBatch {
+  func filter(_ isIncluded: (_ entry: Int, RecordView) -> Bool) -> PublishBatch {
+    let part = PublishBatch()
+    part.isUnstored = isUnstored
+    var position = 0
+    for (index, entry) in entries.enumerated() {
+      let record = RecordView(trusting: records.readPointer + position)
+      position += entry.length
+      guard isIncluded(index, record) else { continue }
+      part.records.append(record.encoded)
+      part.entries.append(entry)
+    }
+    return part
+  }
+}
+
 /// An unanswered request that is not a publish.
 struct RoutedRequest {
   /// Neither a publish nor an interest change. Those are stored separately.
@@ -315,4 +353,13 @@ struct RoutedRequest {
     default: .noQuorum
     }
   }
+}
+
+/// Most answers are for the oldest requests. An array would move all others for each of them.
+extension Queue<RoutedRequest> {
+  var indices: Range<Int> { 0..<count }
+
+  func firstIndex(where matches: (RoutedRequest) -> Bool) -> Int? { indices.first { matches(self[$0]) } }
+  func contains(where matches: (RoutedRequest) -> Bool) -> Bool { firstIndex(where: matches) != nil }
+  mutating func removeAll(where matches: (RoutedRequest) -> Bool) { keep { !matches($0) } }
 }

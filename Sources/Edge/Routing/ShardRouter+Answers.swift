@@ -6,11 +6,15 @@ extension ShardRouter {
   public mutating func receive(
     _ reply: ShardReply, from broker: NodeID, at now: Instant, into output: inout RouterOutput
   ) {
+    guard reply.shard.index < routes.count else { return earlyReplies.append((reply, broker)) }
     switch reply {
     case .push(let push), .unstored(let push):
-      if routes[push.shard.index].feedBroker == broker { output.replies.append(reply) }
+      guard routes[push.shard.index].feedBroker == broker, routes[push.shard.index].feed == .current else { return }
+      output.replies.append(reply)
     case .interest(let answer):
       guard routes[answer.shard.index].feedBroker == broker else { return }
+      if routes[answer.shard.index].feed == .opening(answer.ticket) { routes[answer.shard.index].feed = .current }
+      guard routes[answer.shard.index].feed == .current else { return }
       routes[answer.shard.index].clearLeaderless()
       output.replies.append(reply)
     case .unstoredAnswer(let shard, nil):
@@ -27,6 +31,7 @@ extension ShardRouter {
       routes[shard.index].clearLeaderless()
       routes[shard.index].unstored.distrust(broker)
       routes[shard.index].nextAttemptAt = now
+      routes[shard.index].isNewborn = false
       setLeader(leader, of: shard, at: now, into: &output)
       schedule(shard.index)
     case .feedEnded(let shard, let refusal):
@@ -44,6 +49,7 @@ extension ShardRouter {
     case .owned(let answer):
       handleReply(
         reply, answer.shard.index, answer.ticket, answer.result.refusal, from: broker, at: now, into: &output)
+    case .epoch(let shard, let notice): handle(notice, shard.index, from: broker, at: now, into: &output)
     case .feature(let feature): handle(feature, reply, from: broker, at: now, into: &output)
     }
   }
@@ -59,7 +65,12 @@ extension ShardRouter {
       redirect(index, refusal, from: broker, at: now, into: &output)
     case .answer(let ticket, let result):
       handleReply(reply, index, ticket, result.refusal, from: broker, at: now, into: &output)
-    case .push where feature.stamp == nil: output.replies.append(reply)
+    case .push where feature.stamp == nil:
+      if routes[index].outdatedSince == nil {
+        output.replies.append(reply)
+      } else {
+        earlyReplies.append((reply, broker))
+      }
     case .push: receivePush(feature, into: &output)
     }
   }
@@ -67,7 +78,7 @@ extension ShardRouter {
   /// A broker whose journal has failed does not recover. If there is no other one to ask, the client learns the reason
   /// at once.
   private func isWorthRetrying(_ refusal: ShardError) -> Bool {
-    if case .journalFailed = refusal { brokers.count > 1 } else { refusal.isRetryable }
+    if case .journalFailed = refusal { brokers.count > 1 } else { refusal.isRetryable || refusal == .split }
   }
 
   // MARK: Publishes
@@ -75,9 +86,12 @@ extension ShardRouter {
   private mutating func handlePublishResults(
     _ results: [PublishResult], _ index: Int, from broker: NodeID, at now: Instant, into output: inout RouterOutput
   ) {
+    // Batches may wait for the room that these results make.
+    if routes[index].isNewborn || routes[index].heldBytes > settings.maximumHeldBytes { schedule(index) }
     let accepted = routes[index].dropAccepted(by: results)
     if accepted > 0, accepted == results.count {
       routes[index].clearLeaderless()
+      routes[index].isNewborn = false
       return output.replies.append(.published(ShardID(index), results))
     }
     var answers = Array(results[..<accepted])
@@ -102,6 +116,7 @@ extension ShardRouter {
       counters.resent += UInt64(routes[index].requeuePublishes(from: broker))
       redirect(index, later, from: broker, at: now, into: &output)
     } else if isDone {
+      routes[index].isNewborn = false
       routes[index].clearLeaderless()
     }
     routes[index].dropAnswered()
@@ -166,7 +181,7 @@ extension ShardRouter {
       if !routes[index].refusedBy.contains(leader) { routes[index].nextAttemptAt = now }
       remember(broker, index)
       changeLeader(index, to: leader, into: &output)
-    case .electing, .overloaded, .tooManyReads, .invalid, .memoryFull, .ownerFull: break
+    case .electing, .overloaded, .tooManyReads, .invalid, .memoryFull, .ownerFull, .split: break
     case .noQuorum:
       remember(broker, index)
       // If all connected brokers report this, waiting does not help.

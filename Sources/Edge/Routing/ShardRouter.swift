@@ -15,7 +15,14 @@ public import ShardAPI
 ///
 /// The router belongs to its edge's reactor and uses no clock and no socket.
 public struct ShardRouter: ~Copyable {
-  let settings: RouterSettings
+  public var settings: RouterSettings
+  let address: EdgeReactorID
+  /// The map of the edge, and the newest known one.
+  var map: ShardMap
+  public internal(set) var newestMap: ShardMap
+  var unstoredHolds: [UnstoredHold] = []
+  /// What shards have announced in an epoch that the edge has not reached.
+  var earlyReplies: [(reply: ShardReply, broker: NodeID)] = []
   let identity: EdgeIdentity
   private var nextHeartbeat = Instant.zero
   var routes: [ShardRoute]
@@ -28,10 +35,16 @@ public struct ShardRouter: ~Copyable {
   var scheduled: [Int] = []
   public internal(set) var counters = RouterCounters()
 
-  public init(of identity: EdgeIdentity, shards: Int, settings: RouterSettings = RouterSettings(), seed: UInt64) {
+  public init(
+    of identity: EdgeIdentity, at address: EdgeReactorID, map: ShardMap, settings: RouterSettings = RouterSettings(),
+    seed: UInt64
+  ) {
     self.identity = identity
     self.settings = settings
-    routes = (0..<shards).map { ShardRoute(shard: ShardID($0)) }
+    self.address = address
+    self.map = map
+    newestMap = map
+    routes = map.all.map { ShardRoute(shard: $0, in: map) }
     random = SeededGenerator(seed: seed)
   }
 
@@ -80,6 +93,8 @@ public struct ShardRouter: ~Copyable {
   /// Sets the leader of a shard, as reported by a reliable source.
   public mutating func setLeader(_ leader: NodeID, of shard: ShardID, at now: Instant, into output: inout RouterOutput)
   {
+    // The leader of a newer shard also sends `newLeader`, which waits for the edge.
+    guard shard.index < routes.count else { return }
     routes[shard.index].leaderReachableBy = now + settings.linkTimeout
     changeLeader(shard.index, to: leader, into: &output)
   }
@@ -94,7 +109,7 @@ public struct ShardRouter: ~Copyable {
     schedule(index)
     switch request.operation {
     case .publish(let batch): enqueue(batch, of: request, index, at: now, into: &output)
-    case .unstored: preconditionFailure("an edge submits unstored messages as a batch")
+    case .unstored, .epoch: preconditionFailure("only the router creates these")
     case .interest(let change):
       if change.restarts { routes[index].changes.removeAll() }
       routes[index].changes.append(request)
@@ -123,7 +138,7 @@ public struct ShardRouter: ~Copyable {
   private mutating func enqueueUnstored(
     _ batch: PublishBatch, of request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput
   ) {
-    guard routes[index].unstored.waitingBytes >= settings.maximumHeldBytes else {
+    guard routes[index].unstored.waitingBytes >= maximumHeldBytes else {
       return routes[index].unstored.append(batch, of: request, at: now)
     }
     counters.overloads += 1
@@ -133,9 +148,11 @@ public struct ShardRouter: ~Copyable {
   /// The size of the published records of all shards that have no result yet.
   public var heldBytes: Int { routes.indices.reduce(0) { $0 + routes[$1].heldBytes } }
 
+  private var maximumHeldBytes: Int { max(settings.maximumHeldBytes, settings.sharedHeldBytes / routes.count) }
+
   private mutating func refusal(of bytes: Int, _ index: Int, at now: Instant) -> ShardError? {
     // A single message can be larger than the limit.
-    if routes[index].heldBytes > 0, routes[index].heldBytes + bytes > settings.maximumHeldBytes {
+    if routes[index].heldBytes > 0, routes[index].heldBytes + bytes > maximumHeldBytes {
       counters.overloads += 1
       return .overloaded
     }
@@ -148,7 +165,7 @@ public struct ShardRouter: ~Copyable {
   {
     let hasRoom = Payer.hasRoom(
       used: routes[index].requests.count, own: routes[index].requestCount(of: request.payer),
-      limit: settings.maximumRequests)
+      limit: max(settings.maximumRequests, settings.sharedRequests / routes.count))
     guard hasRoom else {
       counters.overloads += 1
       output.replies.append(request.refused(.overloaded, by: ShardID(index)))
@@ -168,7 +185,9 @@ public struct ShardRouter: ~Copyable {
   /// Sends all requests that can be sent. Call this at the end of each turn.
   public mutating func flush(at now: Instant, into output: inout RouterOutput) {
     for index in scheduled {
-      flush(index, at: now, into: &output)
+      let first = output.sends.count
+      if routes[index].outdatedSince == nil { flush(index, at: now, into: &output) }
+      for send in first..<output.sends.count { output.sends[send].request.epoch = routes[index].epoch }
       routes[index].isScheduled = false
     }
     scheduled.clear()
@@ -182,7 +201,10 @@ public struct ShardRouter: ~Copyable {
     // After a correct guess, nobody names the leader. And the earlier one does not report the end of a feed that has no
     // filters.
     if let feedOn = routes[index].feedBroker, feedOn != leader { endFeed(index, .notLeader(leader), into: &output) }
-    if routes[index].feedBroker == nil, !routes[index].changes.isEmpty { routes[index].feedBroker = leader }
+    if routes[index].feedBroker == nil, let first = routes[index].changes.first {
+      routes[index].feedBroker = leader
+      if routes[index].feed != .current { routes[index].feed = .opening(first.ticket) }
+    }
     if routes[index].feedBroker == leader {
       for change in routes[index].changes { output.sends.append(RoutedSend(to: leader, shard: shard, request: change)) }
       routes[index].changes.clear()
@@ -190,7 +212,10 @@ public struct ShardRouter: ~Copyable {
     if routes[index].unstored.isWaiting {
       routes[index].unstored.flush(to: leader, shard, at: now, settings, into: &output)
     }
+    var room = routes[index].isNewborn ? 0 : settings.maximumHeldBytes
     for batch in routes[index].publishes.indices {
+      room -= routes[index].publishes[batch].bytes
+      if room < 0, batch > 0 { break }
       // The messages must stay in the order in which they were published.
       if let other = routes[index].publishes[batch].sentTo, other != leader { break }
       guard routes[index].publishes[batch].sentTo == nil else { continue }
@@ -253,6 +278,7 @@ public struct ShardRouter: ~Copyable {
 
   /// Handles timeouts. Call this every 20 to 100 ms.
   public mutating func tick(at now: Instant, into output: inout RouterOutput) {
+    if !unstoredHolds.isEmpty { releaseUnstored(at: now) { now >= $0.until } }
     if now >= nextHeartbeat {
       nextHeartbeat = now + Attachment.heartbeatInterval
       for index in routes.indices { routes[index].attachment?.isHeartbeatDue = true }
@@ -293,10 +319,14 @@ public struct RoutedSend {
 }
 
 public struct RouterSettings: Sendable {
-  /// The maximum size of the unanswered records of one shard. Beyond it, publishes are refused.
+  /// The maximum size of the unanswered records of one shard. Beyond it, publishes are not sent, and are refused unless
+  /// they fit into `sharedHeldBytes`.
   public var maximumHeldBytes = 16 << 20
   /// The maximum number of other unanswered requests of one shard; see `Payer.hasRoom`.
   public var maximumRequests = 16_384
+  /// A shard may also use its equal part of these, so that few shards take a burst as many would.
+  public var sharedHeldBytes = 0
+  public var sharedRequests = 0
   public var reads = ReadWindow()
   /// How long a request may remain unanswered, including elections.
   public var requestTimeout = TimeSpan.seconds(8)

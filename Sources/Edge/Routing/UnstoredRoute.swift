@@ -20,6 +20,10 @@ struct UnstoredRoute {
   private var unconfirmedBytes = 0
   /// The open question, with the bytes that were sent before it.
   private var question: (broker: NodeID, at: Instant, bytes: Int)?
+  /// After a split, until the subscribers of all edges are back.
+  private var isHeld = false
+  /// When a split has last made progress. The time before does not count as a wait for a leader.
+  private var pausedAt = Instant.zero
 
   var isWaiting: Bool { !waiting.isEmpty }
 
@@ -38,7 +42,7 @@ struct UnstoredRoute {
   mutating func flush(
     to broker: NodeID, _ shard: ShardID, at now: Instant, _ settings: RouterSettings, into output: inout RouterOutput
   ) {
-    guard let edge = waiting.first?.request.edge else { return }
+    guard !isHeld, let edge = waiting.first?.request.edge else { return }
     func send(_ records: Bytes) {
       output.sends.append(
         RoutedSend(to: broker, shard: shard, request: ShardRequest(edge: edge, ticket: .none, .unstored(records))))
@@ -83,11 +87,31 @@ struct UnstoredRoute {
     if question?.broker == broker { question = nil }
   }
 
+  /// Further messages need a new confirmation.
+  mutating func pause(isHeld: Bool? = nil, at now: Instant) {
+    self.isHeld = isHeld ?? self.isHeld
+    pausedAt = now
+    leader = nil
+    question = nil
+  }
+
+  /// The waiting messages of one half after a split.
+  func messages(of half: ShardHalf) -> UnstoredRoute {
+    var route = UnstoredRoute()
+    for index in 0..<waiting.count {
+      let (request, batch, since) = waiting[index]
+      let part = batch.filter { _, record in half.has(topic: record.topic) }
+      if !part.entries.isEmpty { route.append(part, of: .publish(part, from: request.edge), at: since) }
+    }
+    return route
+  }
+
   /// Refuses the messages that have waited for longer than an election takes.
   mutating func refuseExpired(
     _ shard: ShardID, at now: Instant, _ settings: RouterSettings, into refused: inout [ShardReply]
   ) {
     while let first = waiting.first, now - first.since >= settings.electionTimeout {
+      guard now - pausedAt >= settings.electionTimeout || now - first.since >= settings.requestTimeout else { return }
       waiting.removeFirst()
       waitingBytes -= first.batch.records.count
       refused.append(first.request.refused(leader == nil ? .noQuorum : .overloaded, by: shard))

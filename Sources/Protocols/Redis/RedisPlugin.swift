@@ -101,7 +101,6 @@ final class RedisService {
   let prefix: ChannelPrefix
   let clientIDs: RedisClientIDs
   private let signedInMessage: Int?
-  let shardMap: ShardMap
   var matching = MatchingSteps()
   private let streams: [(encoder: RedisMessageEncoder, format: EventFormat)]
 
@@ -113,7 +112,6 @@ final class RedisService {
     self.prefix = prefix
     self.clientIDs = clientIDs
     self.signedInMessage = signedInMessage
-    shardMap = registry.edge.settings.shardMap
     streams = [RedisMessageEncoder(.two, prefix), RedisMessageEncoder(.three, prefix)].map {
       ($0, registry.addFormat($0, of: transport))
     }

@@ -22,6 +22,8 @@ struct RedisPublishes {
   var bytes = 0
   /// The way of the messages that can be overtaken.
   var shard = ShardID(0)
+  /// After a split, they may be on their way to another shard.
+  var shardCount = 0
   var areStored = true
 
   var isEmpty: Bool { entries.isEmpty }
@@ -57,10 +59,13 @@ extension RedisSession: CountReceiver {
     // Channels can be in several shards, with another prefix or with rules for retention.
     // A shard keeps the order of its messages. Another shard could push the next one sooner, or while the first one
     // elects a leader.
-    let shard = redis.shardMap.shard(of: topic)
+    let map = redis.edge.shardMap
+    let shard = map.shard(of: topic)
     // An unstored message does not wait for the log, so it too could overtake.
     let isStored = !redis.edge.clusterSettings.isUnstored(topic)
-    if publishes.shard != shard || publishes.areStored != isStored, publishes.canBeOvertaken {
+    if publishes.shard != shard || publishes.shardCount != map.count || publishes.areStored != isStored,
+      publishes.canBeOvertaken
+    {
       pause = .order
       return false
     }
@@ -79,6 +84,7 @@ extension RedisSession: CountReceiver {
       RedisPublishes.Entry(number: number, isSilent: isSilent, bytes: bytes, subscribers: isCounted ? nil : 0))
     publishes.bytes += bytes
     publishes.shard = shard
+    publishes.shardCount = map.count
     publishes.areStored = isStored
     if publishes.exceedsLimits() { pause = .room }
     return true

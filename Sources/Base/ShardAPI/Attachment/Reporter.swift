@@ -7,6 +7,13 @@ public protocol ReportedRow: Coded {
   var kind: UInt32 { get }
   /// About its size in a report.
   var byteCount: Int { get }
+  /// Whether a shard needs the row after a split. Both halves may.
+  func belongs(to half: ShardHalf) -> Bool
+}
+
+extension Topic {
+  /// The key of a row for one member of this topic. No topic contains a zero.
+  public func key(ofMember member: Bytes) -> Bytes { Bytes(joining: [bytes, Bytes([0]), member]) }
 }
 
 /// Rows of one edge that have changed. The counts are not differences, so a report can be repeated.
@@ -74,6 +81,16 @@ public struct Reporter<Row: ReportedRow> {
   public mutating func reportAgain() {
     for index in 0..<entries.count { markChanged(index) }
     completingChange = changeCount
+  }
+
+  /// The held rows of one half after a split, none of them reported. Its leader has forgotten all rows.
+  public func rows(of half: ShardHalf) -> Reporter {
+    var kept = Reporter()
+    for index in 0..<entries.count {
+      let entry = entries[at: index]
+      if entry.count > 0, entry.row.belongs(to: half) { kept.change(entry.row, by: Int(entry.count)) }
+    }
+    return kept
   }
 
   public mutating func nextReport() -> Report<Row>? {

@@ -1,6 +1,8 @@
 internal import Broker
+internal import Configuration
 internal import Core
 internal import Edge
+internal import EdgeKit
 internal import Hosting
 internal import Routing
 internal import ShardAPI
@@ -31,7 +33,7 @@ extension NodeReactor: ShardTransport {
 
   /// Sends a request to a shard of this node.
   private func sendLocally(_ request: ShardRequest, to shard: ShardID) {
-    let owner = plan.owner(of: shard)
+    let owner = plan.owner(of: shard, in: edge.shardMap)
     if owner == index {
       broker?.receive(.request(shard, request), at: loop.now, wall: loop.wallTime)
     } else {
@@ -53,6 +55,28 @@ extension NodeReactor: ShardTransport {
     replies.clear()
     if localReplies.isEmpty { localReplies = replies }
     edge.deliverPushes()
+  }
+
+  /// Router and edge change their map together, when no request and no reply is between them.
+  func adoptSplits() {
+    while let parent = routing.leaveParent(at: loop.now) {
+      deliverReplies()
+      plan.learn(routing.newestMap)
+      edge.prepareForSplit(of: parent, at: routing.newestMap.inherited(by: ShardID(edge.shardMap.count)))
+      edge.adopt(routing.adoptSplit(with: routerSettings(shards: edge.shardMap.count + 1), at: loop.now))
+      deliverReplies()
+      loop.requestImmediateTurn()
+    }
+  }
+
+  func routerSettings(shards: Int) -> RouterSettings {
+    var settings = plan.configuration.router
+    settings.reads.pages = plan.configuration.memory.pages(
+      routes: shards * plan.configuration.reactors, atMost: settings.reads.pages)
+    // Publishers are slowed down well before they are refused.
+    settings.sharedHeldBytes = min(4 * plan.edge.unansweredBytes, 16 * settings.maximumHeldBytes)
+    settings.sharedRequests = 4 * settings.maximumRequests
+    return settings
   }
 
   /// Passes on everything that this turn has produced for other event loops and other nodes.

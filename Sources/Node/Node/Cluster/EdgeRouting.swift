@@ -8,10 +8,8 @@ final class EdgeRouting {
   private var output = RouterOutput()
   private let send: (RoutedSend) -> Void
 
-  init(
-    of identity: EdgeIdentity, shards: Int, settings: RouterSettings, seed: UInt64, send: @escaping (RoutedSend) -> Void
-  ) {
-    router = ShardRouter(of: identity, shards: shards, settings: settings, seed: seed)
+  init(_ router: consuming ShardRouter, send: @escaping (RoutedSend) -> Void) {
+    self.router = router
     self.send = send
   }
 
@@ -54,6 +52,32 @@ final class EdgeRouting {
 
   func flush(at now: Instant) {
     router.flush(at: now, into: &output)
+    collectOutput()
+  }
+
+  var isFollowingSplit: Bool { router.isFollowingSplit }
+
+  var newestMap: ShardMap { router.newestMap }
+
+  func learn(_ map: ShardMap, at now: Instant) {
+    router.learn(map, at: now, into: &output)
+    collectOutput()
+  }
+
+  /// Returns the parent of the next split, if that is due. `adoptSplit` must follow in this turn.
+  func leaveParent(at now: Instant) -> ShardID? {
+    guard let parent = router.dueSplit(at: now) else { return nil }
+    router.leave(parent, into: &output)
+    return parent
+  }
+
+  func adoptSplit(with settings: RouterSettings, at now: Instant) -> ShardMap {
+    router.settings = settings
+    return router.adoptSplit(at: now, into: &output)
+  }
+
+  func reportReady() {
+    router.reportReady(into: &output)
     collectOutput()
   }
 

@@ -81,6 +81,7 @@ final class MembershipService {
 
   private func handleRead(_ reply: ReadReply) {
     switch reply.result {
+    case .failure(.split): execute(.read)
     case .failure(let refusal): finish(store.handleRead(.failure(MembershipReadError(Self.explanation(of: refusal)))))
     case .success(let page) where page.isBehind:
       finish(store.handleRead(.failure(MembershipReadError(Self.explanation(of: .noQuorum)))))

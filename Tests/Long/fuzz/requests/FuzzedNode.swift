@@ -63,7 +63,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   private var sockets: [Socket] = []
   private var events: [(PollToken, SocketEvents)] = []
   private var replies: [ShardReply] = []
-  private var router = ShardRouter(of: .blank, shards: 0, seed: 1)
+  private var router = ShardRouter(of: .blank, at: EdgeReactorID(0), map: .blank, seed: 1)
   private var routed = RouterOutput()
   private var counts: [ClientCount: Int] = [:]
   private var random = SeededGenerator(seed: 1)
@@ -103,7 +103,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     ]
     edge = EdgeReactor(
       edge: EdgeReactorID(0), settings: settings, plugins: plugins, host: self, nodeServices: self, shards: self)
-    router = ShardRouter(of: edge.identity, shards: shards.count, seed: 1)
+    router = ShardRouter(of: edge.identity, at: edge.id, map: edge.shardMap, seed: 1)
     router.brokerConnected(NodeID(1))
     routed = RouterOutput()
     settle()

@@ -144,9 +144,6 @@ struct AdmissionTests {
     }
     #expect(read == hello)
     var tooMany = hello
-    tooMany.shards = ShardMap(Cursor.maximumPositions + 1)
-    #expect(throws: WireError.self) { try NodeMessage.hello(tooMany).encode(into: &buffer) }
-    tooMany = hello
     tooMany.settings?.replicas += 1
     #expect(throws: WireError.outOfBounds) { try NodeMessage.hello(tooMany).encode(into: &buffer) }
   }

@@ -26,6 +26,7 @@ struct MessageSource {
       .statusRequest(ticket: random.next(), blob()), .statusReply(ticket: random.next(), Bytes()), .heartbeats([]),
       .heartbeats((0..<1 + random.below(4)).map { _ in heartbeat() }),
     ]
+    messages.append(.shardMap(ShardMap(3)))
     messages.append(.settings(ClusterSettings(replicas: 5)))
     for content in [QuestionMessage.Content.question(tag: 7, blob()), .answer(loops: 4, blob()), .failure] {
       messages.append(
@@ -50,7 +51,7 @@ struct MessageSource {
     let members = (1...3).map { NodeID(UInt64($0 * 10 + random.below(10))) }
     let certificate = ClusterDefinition(
       cluster: cluster(),
-      settings: ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), first: ClusterSettings()),
+      settings: ClusterFormationSettings(expectedBrokers: 3, first: ClusterSettings()),
       members: members)
     messages += [
       .formation(.propose(certificate)), .formation(.confirm(cluster())),
@@ -223,6 +224,8 @@ struct MessageSource {
     for operation in sessionOperations() {
       requests.append(ShardRequest(edge: edge(), ticket: ticket(), .session(operation)))
     }
+    for signal in Epoch.Signal.blanks { requests.append(ShardRequest(edge: edge(), ticket: .none, .epoch(signal))) }
+    for index in requests.indices { requests[index].epoch = Epoch(UInt16(index)) }
     return requests
   }
 
@@ -270,7 +273,7 @@ struct MessageSource {
       .notLeader(node()),
       .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .noSuchConsumer, .consumerDiffers, .sessionLost,
       .quotaExceeded, .retryTooLate,
-      .tooManyReads,
+      .tooManyReads, .split,
       .incomplete, StreamRefusal.newerEpoch(random.next()).error,
     ]
   }
@@ -305,6 +308,9 @@ struct MessageSource {
     replies.append(.newLeader(NodeID(7), of: shard()))
     replies.append(.unstored(FeedPush(shard: shard(), pieces: [unstoredRecords()], upTo: offset())))
     replies += [.unstoredAnswer(shard(), nil), .unstoredAnswer(shard(), .notLeader(NodeID(7)))]
+    for notice in [Epoch.Notice.holdUnstored, .ended(before: Epoch(2), ShardMap(3)), .resume(Epoch(2))] {
+      replies.append(.epoch(shard(), notice))
+    }
     let gaps: [ReadGap?] = [
       nil, ReadGap(reason: .expired, from: Offset(.max), to: offset(), skipped: random.next()),
       ReadGap(reason: .foreign, from: .zero, to: offset()), ReadGap(reason: .future, from: .zero, to: .zero),

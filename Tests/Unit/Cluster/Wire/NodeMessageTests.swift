@@ -22,7 +22,7 @@ struct NodeMessageTests {
     switch message {
     case .request(let shard, let request):
       return
-        "\(shard) \(request.edge) \(request.ticket) \(request.payer) \(request.followsUnanswered) \(meaning(request.operation))"
+        "\(shard) \(request.edge) \(request.epoch) \(request.ticket) \(request.payer) \(request.followsUnanswered) \(meaning(request.operation))"
     case .reply(let edge, .push(var push)):
       push.pieces = [Bytes(push.pieces.flatMap(\.array))]
       return "\(edge) \(push.shard) \(push.upTo) \(push.pieces[0].array)"
@@ -41,6 +41,7 @@ struct NodeMessageTests {
     case .gossipRequest(let ticket, let bytes), .statusRequest(let ticket, let bytes),
       .statusReply(let ticket, let bytes):
       return "\(message.kind) \(ticket) \(bytes.array)"
+    case .shardMap(let map): return "map \(map.splits) \(map.isComplete)"
     case .settings(let settings): return "settings \(settings.bytes.array)"
     case .question(let question):
       let route = "\(question.reply(.failure))"
@@ -72,6 +73,7 @@ struct NodeMessageTests {
   private static func meaning(_ operation: ShardRequest.Operation) -> String {
     switch operation {
     case .publish(let batch): "\(batch.entries) \(batch.records.withUnsafeBytes { [UInt8]($0) })"
+    case .epoch(let signal): "\(signal)"
     case .unstored(let records): "\(records.array)"
     case .interest(let change): "\(change.add.map(\.description)) \(change.remove.map(\.description)) \(change.seen)"
     case .read(let read): "\(read.filters.map(\.description)) \(read.start) \(read.maximumBytes)"
@@ -179,7 +181,7 @@ struct NodeMessageTests {
     let batch = try encoded(.request(ShardID(1 as UInt16), .publish(source.batch(2), from: EdgeReactorID(1))))
     let results = try encoded(.reply(edge: EdgeReactorID(1), .published(ShardID(1 as UInt16), [])))
     let beats = try encoded(.heartbeats([]))
-    for (whole, at) in [(batch, 14), (results, 13), (beats, 8)] {
+    for (whole, at) in [(batch, 16), (results, 13), (beats, 8)] {
       for (count, refusal) in [(UInt32.max, WireError.tooMany), (8000, .truncated)] {
         var bytes = whole
         withUnsafeBytes(of: count.littleEndian) { for place in 0..<4 { bytes[at + place] = $0[place] } }

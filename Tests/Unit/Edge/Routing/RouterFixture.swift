@@ -13,7 +13,7 @@ struct RouterFixture: ~Copyable {
   private let shard = ShardID(0)
 
   init(leader: NodeID? = nil, _ brokers: [NodeID] = [], settings: RouterSettings = RouterSettings(), seed: UInt64 = 1) {
-    router = ShardRouter(of: EdgeIdentity(1), shards: 1, settings: settings, seed: seed)
+    router = ShardRouter(of: EdgeIdentity(1), at: EdgeReactorID(0), map: ShardMap(1), settings: settings, seed: seed)
     for broker in brokers { router.brokerConnected(broker) }
     if let leader { router.setLeader(leader, of: shard, at: now, into: &output) }
   }

@@ -12,7 +12,7 @@ final class PublishingService {
   /// larger than their input.
   static let bytesPerTurn = 2 * PublishBatch.maximumBytes
 
-  private let shardMap: ShardMap
+  private var shardMap: ShardMap
   /// Creates the keys of messages that have none.
   private var edgeKey: EdgeKey
   /// For each shard, the batch that is being filled.
@@ -51,6 +51,14 @@ final class PublishingService {
     unstored = UnstoredBatches(shardMap: shardMap, key: key)
     batches = Array(repeating: nil, count: shardMap.count)
     sentSizes = batches.map { _ in (0, 0) }
+  }
+
+  /// The map has one more shard. No batch is being filled.
+  func adopt(_ map: ShardMap) {
+    shardMap = map
+    unstored.adopt(map)
+    batches.append(nil)
+    sentSizes.append((0, 0))
   }
 
   func beginInput(of connection: SlotKey, at now: Instant) {

@@ -7,7 +7,7 @@ internal import ShardAPI
 struct UnstoredBatches {
   private static let reservation = 256
 
-  private let shardMap: ShardMap
+  private var shardMap: ShardMap
   /// Numbers the messages, so that subscribers of several shards get those of one turn in order.
   private var key: EdgeKey
   private var batches: [(shard: ShardID, batch: PublishBatch)] = []
@@ -19,6 +19,11 @@ struct UnstoredBatches {
     self.shardMap = shardMap
     self.key = key
     filling = Array(repeating: nil, count: shardMap.count)
+  }
+
+  mutating func adopt(_ map: ShardMap) {
+    shardMap = map
+    filling.append(nil)
   }
 
   mutating func append(_ message: borrowing NewMessage, _ ticket: Ticket, at time: WallTime) {

@@ -1,0 +1,160 @@
+public import Core
+internal import ShardAPI
+
+/// Keeps the unstored messages of a split shard until its leader says that all subscribers are back.
+struct UnstoredHold {
+  let epoch: Epoch
+  let until: Instant
+  /// The parent, and then all shards that have come from it since.
+  var shards: [Int]
+  var hasReportedReady = false
+}
+
+/// Follows the splits of shards, one at a time; see `Epoch`.
+///
+/// The router first waits for the last replies of the parent. Without them, pushes would be lost, and the outcome of
+/// publishes would be unknown.
+extension ShardRouter {
+  public mutating func learn(_ newer: ShardMap, at now: Instant, into output: inout RouterOutput) {
+    guard newer.version > newestMap.version, newer.splits.starts(with: newestMap.splits) else { return }
+    newestMap = newer
+    for index in routes.indices where routes[index].outdatedSince == nil && isOutdated(index) {
+      routes[index].outdatedSince = now
+      for broker in brokers where routes[index].awaits(broker) { send(.awaitsEnd, index, to: broker, into: &output) }
+    }
+  }
+
+  /// Whether `dueSplit` or `reportReady` may have something to do.
+  public var isFollowingSplit: Bool { newestMap.count > routes.count || !unstoredHolds.isEmpty }
+
+  /// The parent of the next split, if the edge can adopt that now.
+  public func dueSplit(at now: Instant) -> ShardID? {
+    guard newestMap.count > map.count else { return nil }
+    let route = routes[newestMap.splits[map.count - 1].parent.index]
+    let isOverdue = route.outdatedSince.map { now - $0 >= Epoch.answerTimeout } ?? false
+    return isOverdue || !brokers.contains(where: route.awaits) ? route.shard : nil
+  }
+
+  /// Ends what the edge still has at the parent. It must receive the replies before `adoptSplit`.
+  public mutating func leave(_ parent: ShardID, into output: inout RouterOutput) {
+    for broker in brokers { routes[parent.index].requeueAll(from: broker) }
+    routes[parent.index].feedBroker = nil
+    detach(parent.index, into: &output)
+  }
+
+  /// Divides what waits for the parent, and returns the map with its child. The edge opens both feeds.
+  public mutating func adoptSplit(at now: Instant, into output: inout RouterOutput) -> ShardMap {
+    let child = map.count
+    let split = newestMap.splits[child - 1]
+    let parent = split.parent.index
+    do throws(TopicError) { map = try map.adding(split).completed() } catch {
+      preconditionFailure("the beginning of a map is valid: \(error)")
+    }
+    let old = routes[parent]
+    routes.append(ShardRoute(shard: ShardID(child), in: map))
+    routes[child].leader = old.leader
+    routes[child].isNewborn = true
+    if old.attachment != nil {
+      routes[child].attachment = RouteAttachment(Attachment.Stamp(edge: identity), address: address)
+    }
+    // Refusals would make the outcome of publishes uncertain. `newLeader` ends the wait.
+    if newestMap.version < map.version { routes[child].nextAttemptAt = now + Epoch.answerTimeout }
+    routes[parent].nextAttemptAt = now
+    routes[parent].feed = .ended
+    routes[parent].changes.removeAll()
+    for index in [parent, child] {
+      routes[index].takeMessages(of: old, in: map, at: now)
+      routes[index].outdatedSince = isOutdated(index) ? now : nil
+      schedule(index)
+    }
+    divideRequests(of: split.parent, into: &output)
+    for hold in unstoredHolds.indices where unstoredHolds[hold].shards.contains(parent) {
+      unstoredHolds[hold].shards.append(child)
+    }
+    unstoredHolds.append(
+      UnstoredHold(epoch: routes[parent].epoch, until: now + Epoch.readyTimeout, shards: [parent, child]))
+    for (reply, broker) in exchange(&earlyReplies, with: []) { receive(reply, from: broker, at: now, into: &output) }
+    return map
+  }
+
+  /// The subscribers of the edge receive from all shards of its map.
+  public mutating func reportReady(into output: inout RouterOutput) {
+    for (position, hold) in unstoredHolds.enumerated() where !hold.hasReportedReady {
+      guard let leader = routes[hold.shards[0]].leader, brokers.contains(leader) else { continue }
+      unstoredHolds[position].hasReportedReady = true
+      send(.ready, hold.shards[0], in: hold.epoch, to: leader, into: &output)
+    }
+  }
+
+  mutating func handle(
+    _ notice: Epoch.Notice, _ index: Int, from broker: NodeID, at now: Instant, into output: inout RouterOutput
+  ) {
+    switch notice {
+    case .holdUnstored:
+      routes[index].unstored.pause(at: now)
+      if brokers.contains(broker) { send(.unstoredHeld, index, to: broker, into: &output) }
+    case .ended(let next, let newer):
+      guard next > routes[index].epoch else { return }
+      routes[index].takeBack(from: broker)
+      if routes[index].attachment?.broker == broker { detach(index, into: &output) }
+      learn(newer, at: now, into: &output)
+    case .resume(let epoch): releaseUnstored(at: now) { $0.epoch == epoch }
+    }
+  }
+
+  mutating func releaseUnstored(at now: Instant, where hasEnded: (UnstoredHold) -> Bool) {
+    let released = unstoredHolds.filter(hasEnded).flatMap(\.shards)
+    unstoredHolds.removeAll(where: hasEnded)
+    for index in released where !unstoredHolds.contains(where: { $0.shards.contains(index) }) {
+      routes[index].unstored.pause(isHeld: false, at: now)
+      schedule(index)
+    }
+  }
+
+  private func isOutdated(_ index: Int) -> Bool { newestMap.epoch(of: ShardID(index)) >= map.count }
+
+  private mutating func divideRequests(of parent: ShardID, into output: inout RouterOutput) {
+    var requests = exchange(&routes[parent.index].requests, with: Queue())
+    while !requests.isEmpty {
+      let routed = requests.removeFirst()
+      switch routed.request.home {
+      case .topic(let topic): routes[map.shard(of: topic).index].requests.append(routed)
+      case .name(let name): routes[map.shard(storing: name).index].requests.append(routed)
+      case .sameShard: routes[parent.index].requests.append(routed)
+      case nil: output.replies.append(routed.request.refused(.split, by: parent))
+      }
+    }
+  }
+
+  private func send(
+    _ signal: Epoch.Signal, _ index: Int, in epoch: Epoch? = nil, to broker: NodeID, into output: inout RouterOutput
+  ) {
+    var request = ShardRequest(edge: address, ticket: .none, .epoch(signal))
+    request.epoch = epoch ?? routes[index].epoch
+    output.sends.append(RoutedSend(to: broker, shard: ShardID(index), request: request))
+  }
+}
+
+extension ShardRoute {
+  /// Whether replies or pushes of this broker can be on their way.
+  fileprivate func awaits(_ broker: NodeID) -> Bool {
+    feedBroker == broker || attachment?.broker == broker || publishes.contains { $0.sentTo == broker }
+      || requests.contains { $0.sentTo == broker }
+  }
+
+  /// The broker will not execute what it has not answered.
+  fileprivate mutating func takeBack(from broker: NodeID) {
+    for index in publishes.indices where publishes[index].sentTo == broker { publishes[index].takeBack() }
+    requeueAll(from: broker)
+    if feedBroker == broker { feedBroker = nil }
+  }
+
+  fileprivate mutating func takeMessages(of parent: ShardRoute, in map: ShardMap, at now: Instant) {
+    let half = ShardHalf(shard, in: map)
+    epoch = Epoch(of: shard, in: map)
+    publishes = parent.publishes.compactMap { $0.entries(of: half) }
+    heldBytes = publishes.reduce(0) { $0 + $1.bytes }
+    unstored = parent.unstored.messages(of: half)
+    unstored.pause(isHeld: true, at: now)
+  }
+}
