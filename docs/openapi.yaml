@@ -1389,6 +1389,7 @@ paths:
                     items: {type: object, required: [name, from, to], additionalProperties: false, properties: {name: {type: string}, from: {type: string}, to: {type: string}}}
                   deletes: {type: integer, minimum: 0, description: About how many messages the change deletes.}
                   risk: {type: string, description: "What the failure of a broker costs, if the change lowers `replicas` below 3."}
+                  order: {type: array, items: {type: string}, description: "Which order is given up, if a new rule splits shards."}
               example: {version: 2, applied: true, changes: [{name: retention, from: "1d,1GiB", to: "7d,10GiB"}], deletes: 0}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
@@ -1402,6 +1403,7 @@ paths:
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
     put:
       operationId: replaceSettings
       tags: [operate]
@@ -1418,6 +1420,7 @@ paths:
       description: "For `tidings backup`. The format of the pages can change between releases."
       parameters:
         - {name: shard, in: query, schema: {type: integer, minimum: 0, default: 0}}
+        - {name: shards, in: query, description: "The number of shards in earlier pages. A node that knows fewer answers 503.", schema: {type: integer, minimum: 0, default: 0}}
         - {name: state, in: query, description: "Read the shard's state from this byte on, instead of its messages.", schema: {type: integer, minimum: 0}}
         - {name: offset, in: query, description: "The offset at which the previous page has ended.", schema: {type: integer, minimum: 0, default: 0}}
       responses:
@@ -1813,6 +1816,85 @@ paths:
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
+  /v1/cluster/shards:
+    get:
+      operationId: listShards
+      tags: [operate]
+      summary: Show where each shard comes from, and the progress of a split
+      responses:
+        "200":
+          description: The existing and the planned shards.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [version, count, planned, splitting, shards]
+                additionalProperties: false
+                properties:
+                  version: {type: integer, description: "The version of the settings, which contain the plan."}
+                  count: {type: integer}
+                  planned: {type: integer, description: The number of shards after all planned splits.}
+                  splitting: {type: boolean, description: True until all nodes that respond have the planned shards.}
+                  progress: {type: string, description: What the plan waits for.}
+                  shards: {type: array, items: {$ref: "#/components/schemas/ShardOrigin"}}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    post:
+      operationId: splitShards
+      tags: [operate]
+      summary: Split shards while the cluster runs
+      description: "Stores a plan, which cannot be cancelled. With `to` or `topics`, a repeated request changes nothing."
+      parameters:
+        - {name: dry-run, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
+        - {name: version, in: query, description: "The request gets `409` unless this is the current version.", schema: {type: integer, minimum: 1}}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                to: {type: integer, minimum: 1, maximum: 1024, description: Halve shards until the cluster has this many.}
+                shard: {type: integer, minimum: 0, description: "Divide only this shard; without `to`, into two."}
+                together: {type: [string, array], items: {type: string}, description: "Leading levels that keep one order. By default, those of the shard's last halving."}
+                topics: {type: string, description: A filter whose topics are separated from all others. It allows no other field.}
+            example: {to: 4, together: [users/+]}
+      responses:
+        "200":
+          description: The splits that this request adds.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [version, applied, count, planned, splits, order]
+                additionalProperties: false
+                properties:
+                  version: {type: integer, description: The version of the settings after the request.}
+                  applied: {type: boolean, description: "False for a dry run, and if no further split is needed."}
+                  count: {type: integer}
+                  planned: {type: integer}
+                  splits: {type: array, items: {$ref: "#/components/schemas/ShardOrigin"}}
+                  order: {type: array, items: {type: string}, description: Which order is given up.}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
   /v1/cluster/history:
     get:
       operationId: clusterHistory
@@ -2708,6 +2790,10 @@ components:
         events: {type: array, maxItems: 1000, items: {$ref: "#/components/schemas/Event"}}
         cursor: {$ref: "#/components/schemas/Cursor"}
         gap: {$ref: "#/components/schemas/Gap"}
+        origins:
+          type: object
+          additionalProperties: {type: string}
+          description: "After a split, for libraries that combine cursors: the position at which a shard began, by its number."
         gaps: {type: array, items: {$ref: "#/components/schemas/Gap"}}
         closed: {const: true, description: "All topics are closed, and this is the end."}
     Consumer:
@@ -2858,13 +2944,15 @@ components:
             id: {type: [string, "null"], description: "null until the cluster is created"}
             state: {enum: [healthy, degraded, unavailable]}
             shards: {type: integer}
+            plannedShards: {type: integer, description: The number of shards after all planned splits.}
+            splitting: {type: boolean, description: True until all nodes that respond have the planned shards.}
             replicas: {type: integer}
             refusing: {type: integer, description: "Number of shards that refuse publishes."}
             publishing: {enum: [ok, partial, stopped], description: Whether publishing works.}
             durability: {type: string}
             why: {type: array, items: {type: string}}
             differences: {type: array, items: {type: string}, description: "Ignored flags, and what should be the same on all nodes but is not. They do not change `state`."}
-            notices: {type: array, items: {type: string}, description: "Limits that take effect, although nothing is broken."}
+            notices: {type: array, items: {type: string}, description: "What an operator should know, although nothing is broken."}
         nodes: {type: array, items: {$ref: "#/components/schemas/Node"}}
         shards: {type: array, items: {$ref: "#/components/schemas/Shard"}}
         totals: {$ref: "#/components/schemas/Totals"}
@@ -2908,6 +2996,7 @@ components:
         version: {type: string}
         uptime: {type: integer, description: seconds}
         settings: {type: integer, description: The version of the settings that the node has.}
+        map: {type: integer, description: The number of shards that the node knows.}
         incarnation: {type: integer, description: increases with every start}
         connections: {type: object, additionalProperties: {type: integer}}
         behind: {type: integer}
@@ -2923,6 +3012,19 @@ components:
             syncMilliseconds: {type: integer, description: "the shortest of the last four syncs; missing in the first seconds"}
         rates: {type: object, required: [published, delivered], additionalProperties: false, properties: {published: {type: number}, delivered: {type: number}}}
         latency: {$ref: "#/components/schemas/Latency"}
+    ShardOrigin:
+      type: object
+      required: [id, slot]
+      additionalProperties: false
+      properties:
+        id: {type: integer}
+        slot: {type: integer, description: Shards with the same slot share an event loop.}
+        rule: {type: string, description: "The filter of the retention rule that applies, if any."}
+        parent: {type: integer}
+        topics: {type: string, description: The shard has taken the parent's topics that match this filter.}
+        together: {type: array, items: {type: string}, description: "The shard has taken half of the parent's topics, without dividing these leading levels."}
+        state: {enum: [planned, starting, ready]}
+        offset: {type: integer, description: The last offset that the shard has from its parent.}
     Shard:
       type: object
       required: [id, leader, term, state, replicas, first, committed, bytes, topics]

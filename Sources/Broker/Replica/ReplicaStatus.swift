@@ -2,6 +2,7 @@ public import Core
 public import FeatureKit
 public import Journal
 public import Raft
+public import ShardAPI
 
 /// The status of a replica, for the cluster's status and for metrics.
 public struct ReplicaStatus: Sendable, Equatable {
@@ -62,7 +63,11 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var displacement: Displacement?
   /// The memory for topics and current values: how much is used, and how much may be.
   public var topicMemory = 0
-  public var topicMemoryLimit = Int.max
+  public var topicMemoryLimit = MemoryLimit.unlimited
+  /// The owner of the replica adds it for reports.
+  public var usage = ShardUsage()
+  /// About how large the next snapshot will be.
+  public var snapshotBytes = 0
 
   public var isDamaged: Bool { if case .damaged = condition { true } else { false } }
   /// Whether the replica votes and stores new messages.

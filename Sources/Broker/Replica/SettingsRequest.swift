@@ -14,6 +14,8 @@ public enum SettingsRequest: FeatureValue {
   public static let feature = FeatureTag(254)
   public static let blanks: [Self] = [.read, .preview(.blank), .change(.blank)]
 
+  public var home: RequestHome? { .sameShard }
+
   public func coded(by c: Coder) -> Self {
     switch self {
     case .read: c.kind(0, .read)

@@ -3,13 +3,11 @@ public import Core
 /// The settings that brokers must agree on before they form a cluster.
 public struct ClusterFormationSettings: Sendable, Hashable {
   public var expectedBrokers: Int
-  public var shards: ShardMap
-  /// The first settings of the cluster.
+  /// The first settings of the cluster. The shards of their plan exist from the start.
   public var first: ClusterSettings
 
-  public init(expectedBrokers: Int, shards: ShardMap, first: ClusterSettings) {
+  public init(expectedBrokers: Int, first: ClusterSettings) {
     self.expectedBrokers = expectedBrokers
-    self.shards = shards
     self.first = first
   }
 }
@@ -55,7 +53,7 @@ public enum ClusterFormationRefusalReason: UInt8, Sendable, Hashable, CaseIterab
     switch self {
     case .alreadyInCluster: "it is already in a cluster"
     case .clusterExists: "it knows a cluster that exists"
-    case .settingsDiffer: "its --shards, --shard-by or settings differ"
+    case .settingsDiffer: "its --shards or settings differ"
     case .promisedToAnother: "it has agreed to the proposal of another broker"
     case .lowerBrokerExists: "the broker with the lowest ID forms the cluster"
     case .malformed: "it could not read the proposal; both brokers must have the same version"
@@ -82,11 +80,11 @@ extension ClusterFormationMessage: Coded {
 }
 
 extension ClusterFormationSettings: Coded {
-  public static let blanks = [Self(expectedBrokers: 0, shards: .blank, first: .blank)]
+  public static let blanks = [Self(expectedBrokers: 0, first: .blank)]
 
   public func coded(by c: Coder) -> Self {
     Self(
-      expectedBrokers: c.number(expectedBrokers, atMost: ClusterDefinition.maximumMembers), shards: c.value(shards),
+      expectedBrokers: c.number(expectedBrokers, atMost: ClusterDefinition.maximumMembers),
       first: c.value(first))
   }
 }

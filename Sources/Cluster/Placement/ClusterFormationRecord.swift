@@ -75,7 +75,7 @@ public enum ClusterFormationStatus: Sendable, Hashable, CustomStringConvertible 
     case .waitingForProposal(let id): "waiting for \(name(id)) to form the cluster"
     case .proposing(let missing, nil): "forming the cluster; brokers that have not agreed yet: \(missing)"
     case .proposing(_, .settingsDiffer?):
-      "another broker has a different --shards, --shard-by, --retention, --replicas or other setting of the cluster;"
+      "another broker has a different --shards, --retention, --replicas or other setting of the cluster;"
         + " they must be the same on all brokers that form it"
     case .proposing(_, let refusal?):
       "forming the cluster; another broker refused the last proposal because \(refusal.explanation)"

@@ -124,19 +124,17 @@ struct ConfigurationWarnings {
     guard let bytes = configuration.settings.retention.bytes else {
       found.append(
         UsageError(
-          "--retention has no size: shards grow until their messages reach the maximum age or the disk is full",
-          hint: "add a size for each shard: --retention 24h,1GiB"))
+          "--retention has no size: the log grows until its messages reach the maximum age or the disk is full",
+          hint: "add a size: --retention 24h,1GiB"))
       return found
     }
-    let shards = configuration.shardMap
-    let sizes = (0..<shards.count).map {
-      configuration.settings.limits(ofPool: shards.pool(of: ShardID($0))).bytes ?? bytes
-    }
-    let whole = Int(min(9e18, sizes.reduce(0) { $0 + Double($1) + ConfigurationWarnings.shardOverhead }))
+    let sizes = [bytes] + configuration.settings.rules.map { $0.limits.bytes ?? bytes }
+    let overhead = Double(configuration.shardMap.count) * ConfigurationWarnings.shardOverhead
+    let whole = Int(min(9e18, sizes.reduce(overhead) { $0 + Double($1) }))
     if let free = machine.freeBytes, whole > free {
       found.append(
         UsageError(
-          "\(shards.count) shards can use up to \(ByteSize.rounded(whole)), but the disk of \(folder)"
+          "the messages can use up to \(ByteSize.rounded(whole)), but the disk of \(folder)"
             + " has only \(ByteSize.rounded(free)) free",
           hint: "reduce --retention, or use a larger disk"))
     }
@@ -192,7 +190,7 @@ struct ConfigurationWarnings {
           "the node is standalone; for a cluster, use --join, --role or --bootstrap-expect"))
     }
     if configuration.role == .edge {
-      found.append(unused(["data", "shards", "shard-by", "bootstrap-expect", "rack"], "an edge stores no data"))
+      found.append(unused(["data", "shards", "bootstrap-expect", "rack"], "an edge stores no data"))
       found.append(
         unused(Setting.allCases.map(\.rawValue), "an edge learns the settings from its cluster; see 'tidings settings'")
       )

@@ -10,7 +10,7 @@ package struct MemoryBudget {
 
   package init(bytes: Int) { self.bytes = bytes }
   /// Every broker may come to hold a replica of every shard.
-  package func shard(of shards: Int) -> ShardMemory { ShardMemory(bytes: bytes / max(1, shards)) }
+  package func shard(of shards: Int) -> ShardMemory { ShardMemory(bytes: bytes, shards: shards) }
 
   /// The default of `--user-memory`.
   package var user: Int { part(16, within: 8 << 20...128 << 20) }

@@ -46,9 +46,9 @@ extension NodeConfiguration {
     case "data":
       guard !text.isEmpty else { throw UsageError("\(location) is empty", hint: "give the name of a directory") }
       dataDirectory = text
-    case "shards", "shard-by", "topic-retention":
+    case "shards", "topic-retention":
       try shardOptions.set(option.name, to: text, at: location)
-      shardMap = try shardOptions.map(replacing: ShardOptions.defaultMap)
+      shardMap = try shardOptions.map(replacing: ShardMap(1), rules: settings.rules)
     case "memory": memoryBytes = try OptionValue.size(text, in: ServeOption.Bounds.memoryBytes, of: location)
     case "reactors": reactors = try OptionValue.number(text, in: ServeOption.Bounds.reactors, of: location)
     case "auth":
@@ -170,7 +170,7 @@ extension NodeConfiguration {
     }
   }
 
-  static func splitList(_ text: String) -> [String] {
+  package static func splitList(_ text: String) -> [String] {
     text.split(separator: ",").map { part in
       var word = part[...]
       while word.first == " " { word.removeFirst() }

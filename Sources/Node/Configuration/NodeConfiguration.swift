@@ -51,7 +51,10 @@ public struct NodeConfiguration: Sendable {
   public var dataDirectory = "./tidings-data"
   package var shardOptions = ShardOptions()
   /// The shards of a new cluster.
-  package var shardMap = ShardOptions.defaultMap
+  package var shardMap: ShardMap {
+    get { settings.plannedMap }
+    set { settings.plannedMap = newValue }
+  }
   /// What the options say. A cluster obeys them only when it is formed; a running node uses `NodePlan.settings`.
   package var settings = ClusterSettings()
   package var givenSettings: [Setting] = []

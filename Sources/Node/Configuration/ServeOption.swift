@@ -104,21 +104,17 @@ public enum ServeOption {
   private static let storage: [Option] = [
     Option("data", "FOLDER", .text, default: "./tidings-data", "data directory"),
     Option(
-      "shards", "COUNT", .number(Bounds.shards), default: "16",
-      "number of shards; fixed when the data directory or the cluster is created"),
-    Option(
-      "shard-by", "PREFIX,…", .list, default: "none",
-      "leading levels that choose the shard: with users/+, all of users/ann/# has one shard and one order; fixed like --shards"
-    ),
+      "shards", "COUNT", .number(Bounds.shards), default: "1",
+      "number of shards with which a new cluster begins; 'tidings shards split' adds more while it runs"),
   ]
 
   private static let settings: [Option] = [
     Option(
-      "retention", "AGE,SIZE", .list, default: "24h,1GiB",
-      "maximum age and size of the messages in each shard; you can leave out either"),
+      "retention", "AGE,SIZE", .list, default: "24h,16GiB",
+      "maximum age and size of the stored messages; you can leave out either"),
     Option(
       "topic-retention", "FILTER=LIMITS,…", .list, default: "none",
-      "topics with shards and limits of their own: chat/#=365d:10GiB:100MiB/user, for each shard; the filters are fixed"
+      "topics with limits of their own: chat/#=365d:10GiB:100MiB/user; the first filter that matches decides"
     ),
     Option(
       "topic-ttl", "FILTER=AGE,…", .list, default: "none",

@@ -96,7 +96,7 @@ package enum Setting: String, CaseIterable, Sendable {
 
   private static func text(of rule: ClusterSettings.Rule) -> String {
     let parts = parts(of: rule.limits)
-    return "\(rule.filter)=" + (parts.isEmpty ? RetentionRule.withoutLimits : parts.joined(separator: ":"))
+    return "\(rule.filter)=" + (parts.isEmpty ? ClusterSettings.Rule.withoutLimits : parts.joined(separator: ":"))
   }
 
   static func limits(_ parts: [String], as text: String, at location: String, hint: String) throws(UsageError)

@@ -1,87 +1,81 @@
 public import Core
 
-/// The options that decide which shard stores a topic, as far as they are set. `tidings serve` and `tidings restore`
-/// have the same ones.
+/// The options that decide with which shards a new cluster begins, as far as they are set. `tidings serve` and
+/// `tidings restore` have the same ones.
 public struct ShardOptions: Sendable {
-  static let defaultMap = ShardMap(16)
-  /// Each shard costs memory and heartbeats, and makes the cursor of `#` longer. With four, each of three brokers leads
-  /// at least one.
-  private static let defaultShardsPerRule = 4
-
   package private(set) var count: Int?
-  package private(set) var prefixes: [Filter]?
-  package private(set) var rules: [RetentionRule]?
+  package private(set) var rules: [ClusterSettings.Rule]?
 
   package init() {}
 
   public init(_ arguments: Arguments) throws(UsageError) {
-    for name in ["shards", "shard-by", "topic-retention"] {
+    for name in ["shards", "topic-retention"] {
       if let text = arguments.text(name) { try set(name, to: text, at: "--\(name)") }
     }
   }
 
-  /// Changes nothing if the text is wrong, or does not fit the other options.
+  /// Changes nothing if the text is wrong, or does not fit the other option.
   package mutating func set(_ name: String, to text: String, at location: String) throws(UsageError) {
-    let parts = text == "none" ? [] : NodeConfiguration.splitList(text)
     var changed = self
-    switch name {
-    case "shards": changed.count = try OptionValue.number(text, in: ServeOption.Bounds.shards, of: location)
-    case "shard-by":
-      changed.prefixes = try parts.map { part throws(UsageError) in
-        try OptionValue.filter(part, of: location, hint: "write leading levels: users/+")
-      }
-    default: changed.rules = try parts.map { part throws(UsageError) in try RetentionRule(part, at: location) }
+    if name == "shards" {
+      changed.count = try OptionValue.number(text, in: ServeOption.Bounds.shards, of: location)
+    } else {
+      changed.rules = try Self.rules(text, at: location)
     }
-    _ = try changed.map(replacing: ShardMap(1), at: location)
+    _ = try changed.map(replacing: ShardMap(1), rules: changed.rules ?? [], at: location)
     self = changed
   }
 
   /// Changes nothing if no rules are set.
   public func setRules(in settings: inout ClusterSettings) {
-    if let rules { settings.rules = rules.map { ClusterSettings.Rule($0.filter, $0.retention) } }
+    if let rules { settings.rules = rules }
   }
 
-  /// What is not set remains as in `old`.
-  public func map(replacing old: ShardMap, at location: String = "--topic-retention") throws(UsageError) -> ShardMap {
-    let count = count ?? old.generalCount
-    let pools = rules?.map { rule in
-      let known = old.pools.first { $0.filter == rule.filter }
-      return ShardMap.Pool(
-        rule.filter, shardCount: rule.shardCount ?? known?.shardCount ?? min(count, Self.defaultShardsPerRule))
-    }
+  /// The shards of `--shards`, or else those of `old`, and then the splits that the rules need.
+  public func map(replacing old: ShardMap, rules: [ClusterSettings.Rule], at location: String = "--topic-retention")
+    throws(UsageError) -> ShardMap
+  {
     do throws(TopicError) {
-      return try ShardMap(generalCount: count, prefixes: prefixes ?? old.prefixes, pools: pools ?? old.pools)
+      var planner = SplitPlanner(after: old)
+      if let count { planner = SplitPlanner(after: try ShardMap(count, together: planner.prefixes(of: ShardID(0)))) }
+      try planner.separate(rules)
+      return try planner.map()
     } catch {
       throw UsageError("\(location): \(error)")
     }
   }
+
+  private static func rules(_ text: String, at location: String) throws(UsageError) -> [ClusterSettings.Rule] {
+    var rules: [ClusterSettings.Rule] = []
+    for part in text == "none" ? [] : NodeConfiguration.splitList(text) {
+      guard rules.count < ShardMap.maximumRules else {
+        throw UsageError("\(location): there can be at most \(ShardMap.maximumRules) filters")
+      }
+      let rule = try ClusterSettings.Rule(part, at: location)
+      if let earlier = rules.first(where: { $0.filter.covers(rule.filter) }) {
+        throw UsageError("\(location): '\(rule.filter)' would never apply, because '\(earlier.filter)' comes before it")
+      }
+      rules.append(rule)
+    }
+    return rules
+  }
 }
 
-/// One rule of `--topic-retention`, such as `chat/#=365d:10GiB:100MiB/user:8shards`.
-package struct RetentionRule: Sendable {
+extension ClusterSettings.Rule {
   /// The limits of a rule that has those of `--retention`.
   static let withoutLimits = "default"
+  private static let perUser = "/user"
 
-  package let filter: Filter
-  package private(set) var retention = ClusterSettings.Limits()
-  package private(set) var shardCount: Int?
-
-  init(_ text: String, at location: String) throws(UsageError) {
-    let hint = "write a topic filter and its limits: chat/#=365d, or chat/#=365d:10GiB:100MiB/user:8shards"
+  /// Reads one rule of `--topic-retention`, such as `chat/#=365d:10GiB:100MiB/user`.
+  fileprivate init(_ text: String, at location: String) throws(UsageError) {
+    let hint = "write a topic filter and its limits: chat/#=365d, or chat/#=365d:10GiB:100MiB/user"
     let (filter, value) = try OptionValue.rule(text, of: location, hint: hint)
-    self.filter = filter
-    var limits = value.split(separator: ":").map(String.init).filter { $0 != Self.withoutLimits }
-    func take(_ unit: String) throws(UsageError) -> String? {
-      let found = limits.filter { $0.hasSuffix(unit) }
-      guard found.count <= 1 else { throw UsageError("\(location): '\(text)' has '\(unit)' twice", hint: hint) }
-      limits.removeAll { $0.hasSuffix(unit) }
-      return found.first.map { String($0.dropLast(unit.count)) }
-    }
-    let perUser = try take("/user")
-    if let count = try take(limits.contains("1shard") ? "shard" : "shards") {
-      shardCount = try OptionValue.number(count, in: ServeOption.Bounds.shards, of: location)
-    }
-    if !limits.isEmpty { retention = try Setting.limits(limits, as: value, at: location, hint: hint) }
-    if let perUser { retention.bytesPerUser = try OptionValue.size(perUser, in: 1024...Int.max, of: location) }
+    let parts = value.split(separator: ":").map(String.init).filter { $0 != Self.withoutLimits }
+    let quotas = parts.filter { $0.hasSuffix(Self.perUser) }.map { String($0.dropLast(Self.perUser.count)) }
+    let others = parts.filter { !$0.hasSuffix(Self.perUser) }
+    guard quotas.count <= 1 else { throw UsageError("\(location): '\(text)' has '\(Self.perUser)' twice", hint: hint) }
+    self.init(filter, ClusterSettings.Limits())
+    if !others.isEmpty { limits = try Setting.limits(others, as: value, at: location, hint: hint) }
+    if let quota = quotas.first { limits.bytesPerUser = try OptionValue.size(quota, in: 1024...Int.max, of: location) }
   }
 }

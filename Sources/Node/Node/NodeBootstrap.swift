@@ -88,7 +88,7 @@ final class NodeBootstrap {
     self.store = store
     identity = store.directory.identity
     logReplay(store.directory.replayResult)
-    if identity.cluster != nil { compareOptions(with: identity.shards, of: "data directory") }
+    if identity.cluster != nil { compareOptions(with: try shardMap(), of: "data directory") }
     if isAlone, identity.cluster == nil {
       throw NodeStartError(
         event: "data-directory",
@@ -125,28 +125,19 @@ final class NodeBootstrap {
     } catch { throw NodeStartError(threadFailure: error) }
   }
 
-  private func list(_ filters: [Filter]) -> String {
-    filters.isEmpty ? "none" : filters.map(\.description).joined(separator: ",")
+  /// A cluster with more shards may have begun with this option, and have been split since.
+  private func compareOptions(with actual: ShardMap, of place: String) {
+    guard let count = configuration.shardOptions.count, count > actual.count else { return }
+    log.warning(
+      "shards", "--shards \(count) is ignored, because the \(place) exists. Use 'tidings shards split --to \(count)'.",
+      ["shards": LogValue(actual.count), "asked-for": LogValue(count)])
   }
 
-  private func compareOptions(with actual: ShardMap, of place: String) {
-    let options = configuration.shardOptions
-    if let count = options.count, count != actual.generalCount {
-      log.warning(
-        "shards",
-        "The \(place) has \(actual.generalCount) shards, and this number cannot change. --shards \(count) is ignored.",
-        ["born-with": LogValue(actual.generalCount), "asked-for": LogValue(count)])
-    }
-    if let prefixes = options.prefixes, Set(prefixes) != Set(actual.prefixes) {
-      log.warning(
-        "shards",
-        "The \(place) has --shard-by \(list(actual.prefixes)), and only a restore can change that. \(list(prefixes)) is ignored."
-      )
-    }
-    for (rule, pool) in zip(options.rules ?? [], actual.pools)
-    where rule.shardCount ?? pool.shardCount != pool.shardCount {
-      log.warning(
-        "shards", "The \(place) has \(pool.shardCount) shards for \(pool.filter), and only a restore can change that.")
+  /// The newest map that the node knows before its event loops run.
+  private func shardMap() throws(NodeStartError) -> ShardMap {
+    guard identity.cluster != nil else { return configuration.shardMap }
+    do throws(DataDirectoryError) { return try store?.directory.shardMap() ?? identity.shards } catch {
+      throw NodeStartError(event: "data-directory", message: error.description)
     }
   }
 
@@ -222,15 +213,15 @@ final class NodeBootstrap {
       role: configuration.role, port: configuration.isClustered ? try bindClusterPort() : nil,
       awaitsBrokers: try awaitsBrokers(),
       formationSettings: ClusterFormationSettings(
-        expectedBrokers: configuration.expectedBrokers, shards: configuration.shardMap, first: configuration.settings),
+        expectedBrokers: configuration.expectedBrokers, first: configuration.settings),
       formationRecord: record, earlierBrokerCount: try earlierBrokerCount())
     var broker = NodeBootstrap.brokerSettings(configuration)
-    let heldShards = cluster == nil ? nil : try prepareShards(record, &broker)
-    let shards = cluster == nil ? configuration.shardMap : identity.shards
-    broker.memory = configuration.memory.shard(of: shards.count)
-    if cluster != nil, let store { try loadSettings(from: store.directory) }
-    broker.cluster = settings.settings
+    let shards = try shardMap()
     broker.shardMap = shards
+    let heldShards = cluster == nil ? nil : try prepareShards(record, &broker)
+    broker.memoryBytes = configuration.memoryBytes
+    if cluster != nil, let store { try loadSettings(from: store.directory, shards: shards) }
+    broker.cluster = settings.settings
     var edge = edgeSettings(cluster ?? ClusterID(0), shards: shards)
     edge.isForming = cluster == nil
     let httpAddress =
@@ -245,7 +236,7 @@ final class NodeBootstrap {
       holdings: heldShards)
   }
 
-  private func loadSettings(from directory: DataDirectory) throws(NodeStartError) {
+  private func loadSettings(from directory: DataDirectory, shards: ShardMap) throws(NodeStartError) {
     let text: String?
     let origin: DataDirectory.ShardOrigin?
     do throws(DataDirectoryError) {
@@ -270,27 +261,17 @@ final class NodeBootstrap {
       )
     }
     if !configuration.isClustered { settings.settings.replicas = 1 }
+    // If the file is missing, --shards must not become a plan for the existing shards.
+    settings.settings.plannedMap = shards
     settings = stored ?? settings
-    settings.obey(configuration)
-    try checkRules()
+    do throws(TopicError) { try settings.obey(configuration, shards: shards) } catch {
+      throw NodeStartError(
+        event: "shards", message: "--topic-retention: \(error). Nothing was changed.", isConfiguration: true)
+    }
     guard settings != stored else { return }
     do throws(DataDirectoryError) { try directory.write(.settings, settings.text) } catch {
       throw NodeStartError(event: "data-directory", message: error.description)
     }
-  }
-
-  /// Without the rule of a pool, the node would delete messages that it should keep, and a new rule would silently do
-  /// nothing.
-  private func checkRules() throws(NodeStartError) {
-    let stored = identity.shards.pools.map(\.filter)
-    let given = settings.settings.rules.map(\.filter)
-    guard stored != given else { return }
-    throw NodeStartError(
-      event: "shards",
-      message:
-        "The data directory has these filters of --topic-retention: \(list(stored)). This node has: \(list(given)). Nothing was changed."
-        + " Give the same filters in the same order; their limits can change. For other filters, see docs/operate/retention.md.",
-      isConfiguration: true)
   }
 
   private func awaitsBrokers() throws(NodeStartError) -> Bool {
@@ -334,7 +315,7 @@ final class NodeBootstrap {
 
   /// Decides which members the shards start with. Only the formation record and the record of a standalone directory
   /// name any, and only until the shards have stored them. A broker that has joined a cluster has neither. Returns the
-  /// shards of a broker in a cluster.
+  /// held shards, unless the node has always had all.
   private func prepareShards(_ record: ClusterFormationRecord, _ broker: inout BrokerSettings) throws(NodeStartError)
     -> HeldShards?
   {
@@ -351,12 +332,18 @@ final class NodeBootstrap {
         let placement = InitialPlacement(certificate)
         broker.firstVoters = { placement.brokers(of: $0) }
       }
-      if configuration.isClustered {
-        return try store.openHeldShards(
-          initial: (0..<identity.shards.count).map { ShardID($0) }.filter { broker.firstVoters($0).contains(node) })
+      let hasList = try store.directory.read(.heldShards) != nil
+      let hasSplit = broker.shardMap.count > identity.shards.count
+      let wasInCluster = made == DataDirectory.ShardOrigin.cluster.rawValue
+      // Only the list knows the children in which this broker has voted.
+      if wasInCluster, hasSplit, !hasList { throw .damagedShardList(store.directory.path) }
+      if configuration.isClustered || (wasStandalone && (hasList || hasSplit)) {
+        let held = try store.openHeldShards(
+          initial: identity.shards.all.filter { broker.firstVoters($0).contains(node) })
+        guard held.all.isSubset(of: broker.shardMap.all) else { throw .damagedMap(store.directory.path) }
+        return held
       }
-      let hasJoined = try store.directory.read(.heldShards) != nil || made == DataDirectory.ShardOrigin.cluster.rawValue
-      if wasStandalone || !hasJoined { return nil }
+      if !hasList, !wasInCluster { return nil }
     } catch {
       throw NodeStartError(event: "data-directory", message: error.description)
     }
@@ -486,8 +473,7 @@ final class NodeBootstrap {
       shardMap: shards)
     settings.trustedProxies = configuration.trustedProxies
     settings.userMemory = configuration.userMemoryBytes ?? configuration.memory.user
-    settings.fanout.recentCacheBytes = min(
-      settings.fanout.recentCacheBytes, configuration.memory.shard(of: shards.count).cache / configuration.reactors)
+    settings.fanout.totalCacheBytes = configuration.memory.shard(of: 1).cache / configuration.reactors
     settings.clientMemory = configuration.memory.clients(perUser: settings.userMemory)
     settings.unansweredBytes = configuration.memory.unanswered(loops: configuration.reactors, hasUsers: access != nil)
     settings.waitingPageBytes = configuration.memory.waitingPages(

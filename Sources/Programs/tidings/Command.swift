@@ -65,7 +65,7 @@ extension Command {
     ]
     let cluster: [Command] = [
       Command(StatusCommand.description, "[--watch]", "show the cluster", StatusCommand.run),
-      SettingsCommand.command,
+      SettingsCommand.command, ShardsCommand.command,
       Command(
         ExportCommand.description, "--data DIR", "print the messages in a stopped node's data directory",
         ExportCommand.run),

@@ -74,6 +74,7 @@ enum SettingsCommand {
       Console.print(
         "\(ValueText.plain(change["name"])): \(ValueText.plain(change["from"])) -> \(ValueText.plain(change["to"]))\n")
     }
+    ShardsCommand.printLostOrder(in: document)
     if deleted > 0 { Console.printNotice("this deletes about \(ValueText.counted(deleted, "message"))") }
     if let risk { Console.printNotice(risk.printable()) }
     guard !changes.isEmpty else {
@@ -92,6 +93,7 @@ enum SettingsCommand {
     // The version makes sure that the change is the one that was shown.
     let version = document["version"]?.integer ?? 0
     let result = try client.send(method, path, [("version", "\(version)"), ("confirm", "\(isConfirmed)")], json: body)
+    if document["order"] != nil { try ShardsCommand.awaitSplits(of: result, client) }
     waitForNodes(toPass: version, client)
     return Output.done("the settings were changed", arguments, json: result.body)
   }

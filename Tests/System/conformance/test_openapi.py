@@ -69,6 +69,8 @@ class Description(NodeTest):
         text = openapi.DOCUMENT.read_text()
         self.assertIn(CLUSTER, text)
         text = text.replace(CLUSTER, cluster).replace("v1~[0-9a-f]{12}", f"v1~({cluster}|[0-9a-f]{{12}})")
+        # The generator tries the boundaries, and a thousand splits would take minutes.
+        text = text.replace("to: {type: integer, minimum: 1, maximum: 1024", "to: {type: integer, minimum: 1, maximum: 8")
         folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-openapi-"))
         self.addCleanup(shutil.rmtree, folder, ignore_errors=True)
         (folder / "openapi.yaml").write_text(text)

@@ -143,7 +143,7 @@ import Testing
   func formationRecords() {
     let certificate = ClusterDefinition(
       cluster: ClusterID(0xabcd_ef01_2345),
-      settings: ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), first: ClusterSettings()),
+      settings: ClusterFormationSettings(expectedBrokers: 3, first: ClusterSettings()),
       members: [NodeID(1), NodeID(5), NodeID(9)])
     for record in [ClusterFormationRecord.none, .promised(certificate), .formed(certificate)] {
       let text = FormationRecordText.text(of: record)
@@ -160,7 +160,7 @@ import Testing
   @Test("In a new cluster, every broker stores and leads an equal share of the shards", arguments: [1, 2, 3, 5, 7])
   func initialPlacement(brokers: Int) {
     let members = (1...brokers).map { NodeID(UInt64($0)) }
-    let terms = ClusterFormationSettings(expectedBrokers: brokers, shards: ShardMap(16), first: ClusterSettings())
+    let terms = ClusterFormationSettings(expectedBrokers: brokers, first: ClusterSettings())
     let holders = InitialPlacement(ClusterDefinition(cluster: ClusterID(1), settings: terms, members: members))
     var held: [NodeID: Int] = [:]
     var led: [NodeID: Int] = [:]

@@ -99,7 +99,7 @@ struct ConfigurationCheckTests {
       ),
       (["--durability", "memory"], "loses acknowledged messages"),
       (["--retention", "24h"], "no size"),
-      (["--retention", "100GiB"], "16 shards can use up to"),
+      (["--retention", "1600GiB"], "the messages can use up to"),
       (["--max-connections", "2000000"], "limit of open files"),
       (["--reactors", "9"], "--reactors 9"),
       (["--heartbeat", "2m"], "--heartbeat 2m"),

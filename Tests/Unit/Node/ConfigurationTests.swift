@@ -56,7 +56,7 @@ struct ConfigurationTests {
       "redis": "127.0.0.1:21", "redis-tls": "127.0.0.1:22", "redis-prefix": "@chat/", "cluster": "127.0.0.1:3",
       "advertise": "10.0.0.1:4", "join": "a:1,b:2", "bootstrap-expect": "5", "replicas": "2",
       "cluster-secret-file": "s", "data": "d", "shards": "3", "retention": "1h,2MiB", "topic-ttl": "a/#=1h",
-      "topic-retention": "a/#=1h", "shard-by": "a/+", "reactors": "5", "durability": "memory", "auth": "none",
+      "topic-retention": "a/#=1h", "reactors": "5", "durability": "memory", "auth": "none",
       "origins": "*", "hosts": "a.example", "trusted-proxies": "10.0.0.0/8", "memory": "2GiB",
       "user-memory": "1GiB", "client-events": "stored", "proxy-header": "forwarded", "proxy-protocol": "mqtt,https",
       "write-timeout": "2m", "heartbeat": "5s", "drain-window": "0s", "replace-after": "90s", "rack": "b2",
@@ -142,10 +142,11 @@ struct ConfigurationTests {
       (["--retention", "1GB,2GB"], "--retention has two sizes, '1GB,2GB'"),
       (["--retention", "1KiB"], "--retention cannot be '1KiB'"),
       (["--unstored", "a,$tidings/#"], "--unstored: '$tidings/#' is reserved for the system"),
-      (["--shard-by", "users/#"], "--shard-by: 'users/#' must name only the leading levels"),
       (["--topic-retention", "a/#=1h:2h"], "--topic-retention has two ages"),
       (["--topic-retention", "a/#=1h,a/b=2h"], "--topic-retention: 'a/b' would never apply"),
-      (["--topic-retention", "a/#=1020shards"], "--topic-retention: a cluster has 1 to 1024 shards in all"),
+      (
+        ["--shards", "1020", "--topic-retention", "a/#=1h"], "--topic-retention: a cluster can have at most 1024 shards"
+      ),
       (["--topic-ttl", "runs/#"], "--topic-ttl: 'runs/#' has no age"),
       (["--topic-ttl", "runs/#/x=1h"], "--topic-ttl: 'runs/#/x' is not a topic filter"),
       (["--topic-ttl", "runs/#=50d"], "--topic-ttl cannot be '50d'"),

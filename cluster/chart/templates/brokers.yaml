@@ -50,7 +50,7 @@ spec:
         - name: restore
           {{- include "tidings.container" $brokers | nindent 10 }}
           command: [sh, -c, {{ .Files.Get "scripts/restore.sh" | toJson }}, restore, {{ quote .Values.restore.from }}]
-          {{- with pick (merge (include "tidings.options" $brokers | fromYaml) (include "tidings.settings" . | fromJson)) "shards" "shard-by" "topic-retention" }}
+          {{- with pick (merge (include "tidings.options" $brokers | fromYaml) (include "tidings.settings" . | fromJson)) "shards" "topic-retention" }}
           args:
             {{- range $name, $value := . }}
             - {{ printf "--%s=%s" $name $value | quote }}

@@ -19,7 +19,9 @@ final class NodePlan: Sendable {
   let mailboxes: [Mailbox<ReactorMessage>]
   let node: NodeID
   let cluster: ClusterID
-  var shardMap: ShardMap { edge.shardMap }
+  let knownMap: KnownShardMap
+  /// The newest map. It takes a lock, so hot paths use that of their event loop.
+  var shardMap: ShardMap { knownMap.current }
   var shardCount: Int { shardMap.count }
   let reactors: Int
   let seed: UInt64
@@ -68,6 +70,7 @@ final class NodePlan: Sendable {
     self.seed = seed
     self.store = store
     self.broker = broker
+    knownMap = KnownShardMap(broker.shardMap)
     self.edge = edge
     plugins = configuration.makePlugins()
     self.listeners = listeners
@@ -82,8 +85,18 @@ final class NodePlan: Sendable {
     for mailbox in mailboxes { mailbox.post(.settingsChanged) }
   }
 
-  /// The reactor that owns a shard.
-  func owner(of shard: ShardID) -> Int { shard.index % reactors }
+  /// Makes all event loops use this map, unless the node knows a newer one.
+  func learn(_ new: ShardMap) {
+    guard knownMap.learn(new) else { return }
+    for mailbox in mailboxes { mailbox.post(.shardMapChanged) }
+  }
+
+  /// The reactor that owns a shard. That never changes, so any map with the shard saves the lock.
+  func owner(of shard: ShardID, in map: ShardMap) -> Int {
+    owner(ofSlot: shard.index < map.count ? map.slot(of: shard) : shardMap.slot(of: shard))
+  }
+
+  func owner(ofSlot slot: Int) -> Int { slot % reactors }
 
   /// Whether this node has a replica of the shard.
   func holds(_ shard: ShardID) -> Bool { holdings?.contains(shard) ?? true }
@@ -100,6 +113,9 @@ final class NodePlan: Sendable {
       log.info(
         "replica-added", "This broker creates a replica of shard \(shard) and copies it from the leader.",
         ["shard": number])
+    case .born:
+      log.info(
+        "replica-added", "This broker has split its replica of shard \(shard) off its parent.", ["shard": number])
     case .deleted:
       log.info(
         "replica-removed", "Other brokers store shard \(shard) now. This broker deletes its replica.", ["shard": number]
@@ -232,7 +248,7 @@ final class NodePlan: Sendable {
         "\(sharedState.name(of: node)) leads shard \(shard) but contradicts earlier entries of the same term. This broker ignores it."
           + " Check the disk of \(sharedState.name(of: node)).",
         ["shard": number, "offset": LogValue(Int(offset.value)), "from": LogValue(node)])
-    case .closed, .settingsLearned: break
+    case .closed, .settingsLearned, .mapLearned: break
     }
   }
 }

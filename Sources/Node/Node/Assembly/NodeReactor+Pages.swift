@@ -19,7 +19,8 @@ extension NodeReactor {
     return ReactorReport(
       index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
       rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
-      routing: routing.counters, clusterPort: clusterService?.peers.portReport)
+      routing: routing.counters, clusterPort: clusterService?.peers.portReport, busyShard: busyShard,
+      mapVersion: shardMap.version)
   }
 
   /// Calls `then` when all reactors have sent their reports.
@@ -50,6 +51,8 @@ extension NodeReactor {
     }
   }
 
+  func collectStatus(then: @escaping (StatusPage) -> Void) { collectReports { [unowned self] in then(makeStatus($0)) } }
+
   private func makeStatus(_ reports: [ReactorReport]) -> StatusPage {
     StatusPage(plan: plan, own: makeNodeReport(reports), peers: plan.sharedState.peers)
   }
@@ -60,7 +63,7 @@ extension NodeReactor {
 }
 
 extension NodeReactor: NodeServices {
-  func status(then: @escaping (Bytes) -> Void) { collectReports { [unowned self] in then(makeStatus($0).render()) } }
+  func status(then: @escaping (Bytes) -> Void) { collectStatus { then($0.render()) } }
 
   func metrics(then: @escaping (Bytes) -> Void) {
     collectReports(withGauges: true) { [unowned self] in

@@ -40,6 +40,8 @@ final class NodeReactor: EventLoopApplication {
   let loop: EventLoop<NodeReactor>
   let plan: NodePlan
   let index: Int
+  /// The newest map that this reactor has passed on. Its edge adopts it a moment later.
+  private(set) var shardMap: ShardMap
   private var acceptors: [(box: ListenerBox, listener: ClientListener)] = []
   var edge: EdgeReactor!
   private let clientHost: ClientHost
@@ -60,6 +62,8 @@ final class NodeReactor: EventLoopApplication {
   /// Updated once a second.
   var rateMeter = RateMeter()
   var latencyWindow: LatencyWindow!
+  private var loadWatch: LoadWatch
+  private(set) var busyShard: BusyShard?
   private var lastSecondAt: Instant
   var statusNotifier: StatusNotifier
   var maintenanceRequests = SafetyCheckQueue<(isWanted: () -> Bool, then: (Result<Bytes, Problem>) -> Void)>()
@@ -69,8 +73,10 @@ final class NodeReactor: EventLoopApplication {
     self.plan = plan
     self.loop = loop
     index = loop.index
+    shardMap = plan.broker.shardMap
     clientHost = ClientHost(loop: loop, plan: plan)
     lastSecondAt = loop.now
+    loadWatch = LoadWatch(at: loop.now)
     statusNotifier = StatusNotifier(at: loop.now)
     outgoing = [[ReactorMessage]](repeating: [], count: plan.reactors)
   }
@@ -83,19 +89,15 @@ final class NodeReactor: EventLoopApplication {
     edge = EdgeReactor(
       edge: EdgeReactorID(UInt32(index)), settings: plan.edge, plugins: plan.plugins + [SettingsRoutes(plan: plan)],
       host: clientHost, nodeServices: self, shards: self)
+    edge.service(StatusSource.self).collect = { [unowned self] in collectStatus(then: $0) }
     edge.setTimeUsable(false)
     edge.use(plan.settings.current)
     edge.limitConnections(to: plan.connectionLimit)
     latencyWindow = LatencyWindow(at: loop.now, transports: edge.latencies.count)
-    var router = plan.configuration.router
-    router.reads.pages = plan.configuration.memory.pages(
-      routes: plan.shardCount * plan.configuration.reactors, atMost: router.reads.pages)
-    routing = EdgeRouting(
-      of: edge.identity, shards: plan.shardCount, settings: router, seed: plan.seed &+ 77 &* UInt64(index)
-    ) {
-      [unowned self] in
-      send($0)
-    }
+    let router = ShardRouter(
+      of: edge.identity, at: edge.id, map: edge.shardMap, settings: routerSettings(shards: edge.shardMap.count),
+      seed: plan.seed &+ 77 &* UInt64(index))
+    routing = EdgeRouting(router) { [unowned self] in send($0) }
     if broker != nil, !plan.clusterPlan.awaitsBrokers { routing.brokerConnected(plan.node) }
     if index == 0 {
       clusterService = ClusterService(
@@ -117,11 +119,12 @@ final class NodeReactor: EventLoopApplication {
   }
 
   private func makeBroker(_ store: BrokerStore, _ mailbox: Mailbox<ReactorMessage>) -> BrokerReactor {
-    let shards = (0..<plan.shardCount).map { ShardID($0) }.filter { plan.owner(of: $0) == index && plan.holds($0) }
+    let shards = shardMap.all.filter { plan.owner(of: $0, in: shardMap) == index && plan.holds($0) }
     var settings = plan.broker
     settings.ownEdge = EdgeReactorID(UInt32(index))
     let broker = BrokerReactor(
       shards: shards, store: store, settings: settings, seed: plan.seed, postToSelf: { mailbox.post(.broker($0)) },
+      postToSlot: { [plan] slot, message in plan.mailboxes[plan.owner(ofSlot: slot)].post(.broker(message)) },
       postToEdge: { [unowned self] edge, replies in
         if RemoteEdges.isRemote(edge) {
           if let port = clusterService?.port {
@@ -141,6 +144,7 @@ final class NodeReactor: EventLoopApplication {
         plan.logEvent(of: shard, fact)
         if fact.changesStatus { plan.sharedState.statusChanged() }
         if case .settingsLearned(let settings) = fact { plan.learn(settings) }
+        if case .mapLearned(let map) = fact { plan.learn(map) }
         if case .becameLeader = fact { send(.announceLeadership(shard), to: 0) }
         if case .leaderChanged(let leader?, _) = fact { routing.setLeader(leader, of: shard, at: loop.now) }
       })
@@ -267,8 +271,16 @@ final class NodeReactor: EventLoopApplication {
     let totals = edge.totals
     rateMeter.sample(published: totals.published, delivered: totals.delivered, over: elapsed)
     latencyWindow.sample(edge.latencies, at: loop.now)
+    watchLoad()
     if clusterService != nil { shareReport() }
     edge.statusChanged()
+  }
+
+  private func watchLoad() {
+    guard let broker, loadWatch.isDue(at: loop.now) else { return }
+    let published = broker.statuses().map { ($0.shard, $0.counters.published) }
+    busyShard = loadWatch.sample(busyTime: loop.counters.busyTime, published: published, at: loop.now)
+    if let shard = busyShard?.shard { busyShard?.prefixes = broker.busiestPrefixes(of: shard) }
   }
 
   /// Sends changes of the status immediately instead of once a second. The first reactor, which has the cluster port,
@@ -281,6 +293,8 @@ final class NodeReactor: EventLoopApplication {
   }
 
   func received(_ messages: inout [ReactorMessage]) {
+    // A message for a new shard can overtake the news of the map.
+    useShardMap()
     for message in messages { handle(message) }
   }
 
@@ -311,6 +325,8 @@ final class NodeReactor: EventLoopApplication {
     case .settingsSaved(let version, let problem):
       clusterService?.settings.saved(version, problem: problem)
       if problem == nil { edge.service(SettingsSaves.self).saved(version) }
+    case .shardMapChanged: useShardMap()
+    case .shardMapSaved(let version, let problem): clusterService?.settings.saved(map: version, problem: problem)
     case .accessChanged: edge.accessChanged()
     case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
     case .passwordTurn(let turn): edge.beginTurn(turn)
@@ -327,6 +343,14 @@ final class NodeReactor: EventLoopApplication {
     edge.use(settings)
     broker?.use(settings)
     clusterService?.settings.announce(settings)
+  }
+
+  private func useShardMap() {
+    guard let map = plan.knownMap.newer(than: shardMap) else { return }
+    shardMap = map
+    clusterService?.settings.announce(map)
+    broker?.use(map)
+    routing.learn(map, at: loop.now)
   }
 
   private func handleBrokerLink(_ node: NodeID, _ isThere: Bool) {
@@ -372,12 +396,16 @@ final class NodeReactor: EventLoopApplication {
     var exchanges = 0
     repeat {
       edge.flushRequests()
+      if routing.isFollowingSplit, edge.areSubscribersReady { routing.reportReady() }
       routing.flush(at: loop.now)
       // Other event loops may have nothing to do until they get these requests and replies.
       flushMailboxes()
       broker?.finishTurn(at: loop.now, wall: loop.wallTime)
+      // Other nodes must get the map before this turn's messages about a new shard.
+      useShardMap()
       flushMailboxes()
       deliverReplies()
+      if routing.isFollowingSplit { adoptSplits() }
       exchanges += 1
     } while (edge.hasRequests || !localReplies.isEmpty || routing.needsFlush)
       && exchanges < Self.maximumExchangesPerTurn

@@ -63,6 +63,6 @@ struct ClusterDescription: Sendable {
 
 extension ClusterDescription {
   init(_ formed: ClusterDefinition) {
-    self.init(cluster: formed.cluster, shards: formed.settings.shards, settings: formed.settings.first)
+    self.init(cluster: formed.cluster, shards: formed.settings.first.plannedMap, settings: formed.settings.first)
   }
 }

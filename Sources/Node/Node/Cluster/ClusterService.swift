@@ -145,7 +145,12 @@ final class ClusterService: LinkHost, GossipHost {
     case .replica(let shard, let message): forward(message, of: shard, from: peer)
     case .heartbeats(let beats): for beat in beats { forward(beat.message, of: beat.shard, from: peer) }
     case .request(let shard, var request):
-      guard let port, isValid(shard), !peer.dialled, plan.hasShards else { return }
+      guard let port, plan.hasCluster, !peer.dialled, plan.hasShards else { return }
+      guard isValid(shard) else {
+        // The edge has a newer map. Its feed would wait for ever without an answer.
+        port.links.answer(.reply(edge: request.edge, request.refused(.notLeader(nil), by: shard)), on: peer.connection)
+        return
+      }
       request.edge = port.remoteEdges.number(of: request.edge, on: peer.connection)
       peers.post(.broker(.request(shard, request)), peers.owner(of: shard))
     case .reply(let edge, let reply):

@@ -1,3 +1,4 @@
+internal import Broker
 internal import Clocks
 internal import Configuration
 internal import Core
@@ -16,6 +17,8 @@ final class Peers {
   /// nil on a standalone node.
   var port: ClusterPort?
   var reports = PeerReports()
+  /// The newest map that this node has sent to the others.
+  var shardMap: ShardMap
   private let loop: EventLoop<NodeReactor>
   /// How often this edge has requested the reports.
   private var statusRequests = 0
@@ -25,6 +28,7 @@ final class Peers {
     self.plan = plan
     self.loop = loop
     self.post = post
+    shardMap = plan.broker.shardMap
   }
 
   var now: Instant { loop.now }
@@ -47,6 +51,8 @@ final class Peers {
   func announceProfile() { port?.gossip?.update(profile: profile) }
 
   func send(_ message: NodeMessage, to node: NodeID) { _ = port?.links.send(message, to: node) }
+
+  func owner(of shard: ShardID) -> Int { plan.owner(of: shard, in: shardMap) }
 
   func postToAll(_ message: ReactorMessage) { for reactor in 0..<plan.reactors { post(message, reactor) } }
 

@@ -33,9 +33,11 @@ final class PlacementService {
     // Membership state from before this broker became the leader may be out of date. A leaving broker could get new
     // shards.
     guard let known = membership.currentAsOf, known > since else { return }
-    let replicas = peers.reports.fresh(at: now).flatMap(\.replicas)
+    // A report can arrive before the map that has its newest shard.
+    let shardCount = plan.shardCount
+    let replicas = peers.reports.fresh(at: now).flatMap(\.replicas).filter { $0.shard.index < shardCount }
     for node in controller.brokersWithoutReplicas(
-      among: membership.state.leaving, reports: replicas, shards: plan.shardCount, at: now)
+      among: membership.state.leaving, reports: replicas, shards: shardCount, at: now)
     {
       membership.submit(.remove(node), for: nil)
     }
@@ -43,7 +45,7 @@ final class PlacementService {
       plan.log.debug(
         "placement", nil, ["shard": LogValue(Int(shard.value)), "order": LogValue("\(order)"), "to": LogValue(node)])
       if node == plan.node {
-        peers.post(.broker(.order(shard, order)), plan.owner(of: shard))
+        peers.post(.broker(.order(shard, order)), peers.owner(of: shard))
       } else {
         peers.send(.order(shard, order), to: node)
       }

@@ -1,3 +1,4 @@
+internal import Disks
 import Configuration
 package import Core
 
@@ -27,15 +28,15 @@ package struct SettingsFile: Coded, Equatable {
 
   /// A broker that has the only copy of the data obeys the options that have changed since its last start. So a restart
   /// with another option works, and one with the same options does not undo `tidings settings`.
-  mutating func obey(_ configuration: NodeConfiguration) {
+  mutating func obey(_ configuration: NodeConfiguration, shards: ShardMap) throws(TopicError) {
     let old = settings
     for (index, setting) in Setting.allCases.enumerated() {
       let isGiven = configuration.givenSettings.contains(setting)
       let digest = isGiven ? StableHash.of(text: setting.text(in: configuration.settings)) : 0
       let earlier = exchange(&options[index], with: digest)
       guard earlier != digest else { continue }
-      // Rules have shards, and cannot be removed. The brokers of a cluster need no options, so there a missing one
-      // means nothing.
+      // Only `none` removes rules, because a forgotten option would delete what they keep. The brokers of a cluster
+      // need no options, so there a missing one means nothing.
       let canBeRemoved = setting != .topicRetention && !configuration.isClustered
       let wasInForce = earlier == StableHash.of(text: setting.text(in: old))
       if isGiven || (canBeRemoved && wasInForce) { setting.copy(from: configuration.settings, to: &settings) }
@@ -45,6 +46,7 @@ package struct SettingsFile: Coded, Equatable {
     } else if old.replicas == 1 {
       settings.replicas = configuration.settings.replicas
     }
+    try settings.planRules(after: shards)
     if settings != old { settings.version += 1 }
   }
 }

@@ -47,6 +47,7 @@ struct MetricsPage {
     readers(&writer)
     plugins(&writer)
     shards(&writer)
+    load(&writer)
     disk(&writer)
     loops(&writer)
     cluster(&writer)
@@ -205,7 +206,7 @@ struct MetricsPage {
       $0.topicMemory
     }
     each(.gauge("tidings_shard_topic_memory_limit_bytes", "The limit for that memory, from the smallest broker.")) {
-      $0.topicMemoryLimit
+      $0.topicMemoryLimit.bytes
     }
     each(.gauge("tidings_shard_retained_values", "Topics with a current value.")) { $0.retainedValues }
     for gauge in shardFeatures.flatMap({ $0.gauges }) { each(.gauge(gauge.name, gauge.help)) { $0.gauges[gauge] ?? 0 } }
@@ -260,6 +261,23 @@ struct MetricsPage {
       Int($0.counters.erasedBytes)
     }
     each(.counter("tidings_snapshots_total", "Snapshots that were written.")) { Int($0.counters.snapshots) }
+  }
+
+  private func load(_ writer: inout MetricsWriter) {
+    let busy = reports.compactMap(\.busyShard)
+    for shard in reports.flatMap(\.shards).map(\.shard).sorted() {
+      writer.write(
+        .gauge("tidings_shard_busy", "On the leader: 1 while the shard has most messages of a nearly busy event loop."),
+        busy.count { $0.shard == shard }, ["shard": shard.description])
+    }
+    // Clients choose the prefixes, so only busy shards show them.
+    for each in busy {
+      for (prefix, percent) in each.prefixes {
+        writer.write(
+          .gauge("tidings_shard_prefix_ratio", "The share of a busy shard's messages that its busiest prefixes have."),
+          Double(percent) / 100, ["shard": each.shard.description, "prefix": prefix])
+      }
+    }
   }
 
   private func disk(_ writer: inout MetricsWriter) {

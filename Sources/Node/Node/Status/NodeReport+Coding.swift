@@ -1,5 +1,6 @@
 internal import Core
 internal import Placement
+internal import Replica
 
 // A report is u32 length, u32 age in milliseconds, and its fields. During an upgrade, a newer node may send more
 // fields.
@@ -34,7 +35,11 @@ extension NodeReport: Coded {
       memory: c.number(memory),
       notices: c.list(notices, atMost: unlimited, blank: "") { c.text($0, atMost: unlimited) },
       unsteady: c.nodes(unsteady), fingerprints: c.list(fingerprints, atMost: mostNames),
-      ignoredOptions: c.list(ignoredOptions, atMost: mostNames, blank: "") { c.text($0, atMost: unlimited) })
+      ignoredOptions: c.list(ignoredOptions, atMost: mostNames, blank: "") { c.text($0, atMost: unlimited) },
+      mapVersion: c.optional(mapVersion, blank: 0) { c.number($0, atMost: unlimited) },
+      disk: c.optional(disk, blank: Disk()) {
+        Disk(freeBytes: c.number($0.freeBytes), emptyLogBytes: c.number($0.emptyLogBytes))
+      })
   }
 }
 
@@ -54,7 +59,8 @@ extension NodeReport.Shard {
         $0.coded(by: c)
       }, json: c.bytes(json, atMost: unlimited),
       condition: conditions[c.number(conditions.prefix { $0 != condition }.count, atMost: conditions.count - 1)],
-      leader: c.optional(leader), voters: c.nodes(voters))
+      leader: c.optional(leader), voters: c.nodes(voters), usage: c.value(usage), bytesForSplit: c.number(bytesForSplit)
+    )
   }
 }
 

@@ -2,6 +2,7 @@ internal import Configuration
 internal import Core
 internal import JSON
 internal import Placement
+internal import Replica
 
 /// What a node reports about itself and its shards. The parts that only people read are ready-made JSON.
 struct NodeReport: Sendable {
@@ -22,6 +23,14 @@ struct NodeReport: Sendable {
     var leader: NodeID?
     /// The voters, according to this replica.
     var voters: [NodeID] = []
+    var usage = ShardUsage()
+    /// The space that a split needs until both halves have erased what they do not keep.
+    var bytesForSplit: UInt64 = 0
+  }
+
+  struct Disk: Sendable {
+    var freeBytes: UInt64 = 0
+    var emptyLogBytes: UInt64 = 0
   }
 
   var node: NodeID
@@ -57,6 +66,10 @@ struct NodeReport: Sendable {
   var fingerprints: [Fingerprint] = []
   /// See `KnownSettings.ignoredOptions`.
   var ignoredOptions: [String] = []
+  /// Nil on a node without a cluster.
+  var mapVersion: Int?
+  /// Nil on an edge.
+  var disk: Disk?
 
   /// The brokers that this node's report may not reach directly.
   var hardToReach: [NodeID] { unreachable + unsteady }
@@ -74,6 +87,7 @@ struct NodeReport: Sendable {
   func hasSameStatus(as other: NodeReport) -> Bool {
     problems == other.problems && unreachable == other.unreachable && unsteady == other.unsteady
       && fitness.handicap == other.fitness.handicap && shards.count == other.shards.count
+      && mapVersion == other.mapVersion
       && zip(shards, other.shards).allSatisfy {
         $0.id == $1.id && $0.isLeader == $1.isLeader && $0.condition == $1.condition
           && $0.lacksReplica == $1.lacksReplica && $0.voters == $1.voters

@@ -1,3 +1,6 @@
+internal import Journal
+internal import Disks
+internal import Broker
 internal import Configuration
 internal import Core
 internal import Edge
@@ -50,9 +53,15 @@ struct NodeReportBuilder {
     report.fingerprints = plan.fingerprints
     report.ignoredOptions = plan.settings.ignoredOptions
     report.notices = [displacementNotice, memoryNotice].compactMap { $0 }
+    report.notices += reports.compactMap(\.busyShard?.notice)
     report.memory = UInt64(plan.configuration.memoryBytes)
     report.fitness = fitness.reported
     report.systemTime = clock
+    report.mapVersion = plan.hasCluster ? reports.map(\.mapVersion).min() : nil
+    report.disk = (plan.store?.directory).map {
+      NodeReport.Disk(
+        freeBytes: UInt64(clamping: $0.reserve.space.freeBytes), emptyLogBytes: UInt64($0.reserve.firstGrowthBytes))
+    }
     report.json = node(report)
     report.shards = shards.map { status in
       NodeReport.Shard(
@@ -62,7 +71,8 @@ struct NodeReportBuilder {
         topics: UInt64(status.topics), leaderStatus: status.situation(on: plan.node), json: shard(status),
         condition: status.reportedCondition,
         leader: status.isServing ? plan.node : isDiverged(status) ? nil : status.raft.leader,
-        voters: status.raft.membership.voters)
+        voters: status.raft.membership.voters, usage: status.usage,
+        bytesForSplit: UInt64(status.bytes + 2 * status.snapshotBytes))
     }
     report.unreachable = reports.compactMap(\.clusterPort).flatMap(\.unreachable)
     report.unsteady = reports.compactMap(\.clusterPort).flatMap(\.unsteady)
@@ -118,11 +128,12 @@ struct NodeReportBuilder {
   }
 
   private var memoryNotice: String? {
-    let affected = shards.filter { $0.isServing && Quota.isInReserve($0.topicMemory, of: $0.topicMemoryLimit) }
+    let affected = shards.filter { $0.isServing && $0.topicMemoryLimit.isInReserve($0.topicMemory) }
     guard let worst = affected.max(by: { $0.topicMemory < $1.topicMemory }) else { return nil }
     return
       "\(Self.name(worst.shard, among: affected.count)): topics and current values take \(ByteSize.rounded(worst.topicMemory))"
-      + " of \(ByteSize.rounded(worst.topicMemoryLimit)), so new ones can be refused; delete some, or give the smallest broker more memory"
+      + " of \(ByteSize.rounded(worst.topicMemoryLimit.bytes)), so new ones can be refused; delete some, or give the smallest broker more memory"
+      + " (beyond 4 GiB, also split the shard)"
   }
 
   private static func name(_ shard: ShardID, among count: Int) -> String {
@@ -142,6 +153,7 @@ struct NodeReportBuilder {
       json.member("cluster", orNull: plan.clusterPlan.port?.advertisedAddress.description)
       json.member("version", plan.edge.version)
       json.member("settings", plan.settings.current.version)
+      json.member("map", plan.shardCount)
       json.member("memory", report.memory)
       json.member("uptime", Int((now - plan.started).nanoseconds / 1_000_000_000))
       json.member("incarnation", plan.clusterPlan.port?.incarnation ?? 1)
@@ -191,8 +203,8 @@ struct NodeReportBuilder {
   private func shard(_ status: ReplicaStatus) -> Bytes {
     Bytes.object { json in
       json.member("id", Int(status.shard.value))
-      if let pool = plan.shardMap.pool(of: status.shard) {
-        json.member("rule", plan.shardMap.pools[pool].filter.description)
+      if let rule = plan.settings.current.rule(of: status.shard, in: plan.shardMap) {
+        json.member("rule", rule.filter.description)
       }
       let leader = status.isServing ? plan.node : status.raft.leader
       json.member("leader", orNull: leader?.description)

@@ -21,6 +21,9 @@ struct ReactorReport: Sendable {
   var routing = RouterCounters()
   /// Only from the reactor that has the cluster port.
   var clusterPort: ClusterPortReport?
+  var busyShard: BusyShard?
+  /// Of the newest map that the reactor has.
+  var mapVersion = 0
 }
 
 /// The counters of the cluster port.

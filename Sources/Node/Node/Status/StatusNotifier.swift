@@ -44,7 +44,7 @@ extension ReplicaFact {
       .repaired, .disputed, .diverged, .leaderContradictsItself:
       true
     case .opened, .membersUnreachable, .snapshotWritten, .snapshotRefused, .trimmed, .erased, .snapshotInstalled,
-      .closed, .settingsLearned:
+      .closed, .settingsLearned, .mapLearned:
       false
     }
   }

@@ -8,6 +8,7 @@ struct StatusPage {
   let plan: NodePlan
   let own: NodeReport
   let peers: PeerView
+  let map: ShardMap
   /// The reports of all nodes that respond, this one first.
   let reports: [NodeReport]
 
@@ -15,6 +16,7 @@ struct StatusPage {
     self.plan = plan
     self.own = own
     self.peers = peers
+    map = plan.shardMap
     reports =
       [own] + peers.reports.filter { $0.node != own.node && ![.left, .dead].contains(peers.status(of: $0.node)) }
   }
@@ -70,7 +72,7 @@ struct StatusPage {
   var health: ClusterHealth {
     guard plan.hasCluster else { return ClusterHealth(forming: plan.sharedState.formationStatus) }
     return ClusterHealth(
-      shards: plan.shardCount, replicas: plan.replicas, nodes: nodes, reports: reports.flatMap(\.replicas),
+      shards: map.count, replicas: plan.replicas, nodes: nodes, reports: reports.flatMap(\.replicas),
       notes: reports.flatMap(\.problems), viewer: own.node)
   }
 
@@ -94,7 +96,9 @@ struct StatusPage {
     json.object("cluster") { json in
       json.member("id", orNull: plan.hasCluster ? plan.cluster.description : nil)
       json.member("state", health.state.rawValue)
-      json.member("shards", plan.hasCluster ? plan.shardCount : 0)
+      json.member("shards", plan.hasCluster ? map.count : 0)
+      json.member("plannedShards", plannedShards)
+      json.member("splitting", splitProgress != nil)
       json.member("replicas", plan.replicas)
       json.member("refusing", health.refusingPublishes)
       json.member(
@@ -102,7 +106,7 @@ struct StatusPage {
       json.member("durability", Setting.durability.text(in: plan.settings.current))
       json.array("why", of: health.reasons)
       json.array("differences", of: differences)
-      json.array("notices", of: reports.flatMap(\.notices))
+      json.array("notices", of: [splitProgress].compactMap(\.self) + reports.flatMap(\.notices))
     }
   }
 

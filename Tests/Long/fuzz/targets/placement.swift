@@ -4,7 +4,7 @@ import Placement
 
 private let definition = ClusterDefinition(
   cluster: ClusterID(7),
-  settings: ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), first: ClusterSettings()),
+  settings: ClusterFormationSettings(expectedBrokers: 3, first: ClusterSettings()),
   members: [NodeID(1), NodeID(2), NodeID(3)])
 
 /// The first byte selects the format of the rest.

@@ -24,7 +24,7 @@ struct StableHashTests {
   @Test(
     "Known topics are in the same shard of sixteen in all versions",
     arguments: [
-      ("a", 3), ("orders/42", 2), ("room/{42}/chat", 6), ("room/{42}/typing", 6), ("sensors/kitchen/temperature", 2),
+      ("a", 3), ("orders/42", 2), ("42", 6), ("sensors/kitchen/temperature", 2),
       ("ü/東京", 3),
     ])
   func shards(topic: String, shard: Int) {

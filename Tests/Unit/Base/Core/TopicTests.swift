@@ -65,20 +65,7 @@ struct TopicTests {
     #expect(throws: TopicError.self) { try Topic(String(repeating: "é", count: 513)) }
   }
 
-  @Test("A tag in braces alone determines the shard, so that related topics share one order")
-  func tags() {
-    func shard(_ text: String) -> ShardID { text.utf8Bytes { ShardMap(16).shard(of: $0) } }
-    #expect(shard("room/{42}/chat") == shard("room/{42}/typing"))
-    #expect(shard("room/{42}/chat") == shard("42"))
-    #expect(shard("{42}") == shard("{42}/anything/{43}"))
-    // An empty tag, or one without a closing brace, is not a tag.
-    let shards = 1024
-    func wide(_ text: String) -> ShardID { text.utf8Bytes { ShardMap(shards).shard(of: $0) } }
-    #expect(Set((0..<50).map { wide("a/{}/\($0)") }).count > 10)
-    #expect(Set((0..<50).map { wide("a/{/\($0)") }).count > 10)
-  }
-
-  @Test("Topics are distributed evenly over the shards", arguments: [1, 7, 16, 64])
+  @Test("Topics are distributed evenly over the shards", arguments: [1, 8, 16, 64])
   func distribution(shards: Int) {
     var counts = [Int](repeating: 0, count: shards)
     let topics = 1000 * shards

@@ -28,7 +28,7 @@ struct SimulatedClusterFormation {
   init(seed: UInt64) { random = SeededGenerator(seed: seed) }
 
   static func id(_ index: Int) -> NodeID { NodeID(UInt64(10 + index)) }
-  static let settings = ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(16), first: ClusterSettings())
+  static let settings = ClusterFormationSettings(expectedBrokers: 3, first: ClusterSettings())
 
   mutating func add(
     _ terms: ClusterFormationSettings = SimulatedClusterFormation.settings, record: ClusterFormationRecord = .none
@@ -113,7 +113,7 @@ struct ClusterFormationTests {
   func singleBroker() {
     var node = ClusterFormation(
       id: NodeID(1),
-      settings: ClusterFormationSettings(expectedBrokers: 1, shards: ShardMap(16), first: ClusterSettings()),
+      settings: ClusterFormationSettings(expectedBrokers: 1, first: ClusterSettings()),
       record: .none, seed: 1, at: .zero)
     var output = ClusterFormationOutput()
     node.tick(at: .zero, into: &output)
@@ -137,7 +137,7 @@ struct ClusterFormationTests {
     var sim = SimulatedClusterFormation(seed: 3)
     sim.add()
     sim.add()
-    sim.add(ClusterFormationSettings(expectedBrokers: 2, shards: ShardMap(16), first: ClusterSettings()))
+    sim.add(ClusterFormationSettings(expectedBrokers: 2, first: ClusterSettings()))
     sim.run(for: .seconds(60))
     #expect(sim.clusters.isEmpty)
     #expect(sim.hosts[0].node.status == .waitingForBrokers(found: 2, expected: 3, mismatched: 1))
@@ -149,7 +149,9 @@ struct ClusterFormationTests {
     var sim = SimulatedClusterFormation(seed: 4)
     sim.add()
     sim.add()
-    sim.add(ClusterFormationSettings(expectedBrokers: 3, shards: ShardMap(32), first: ClusterSettings()))
+    var other = ClusterSettings()
+    other.plannedMap = ShardMap(32)
+    sim.add(ClusterFormationSettings(expectedBrokers: 3, first: other))
     sim.run(for: .seconds(60))
     #expect(sim.clusters.isEmpty)
     #expect(sim.hosts[0].node.status.description.contains("--shards"))

@@ -1,0 +1,117 @@
+internal import Configuration
+internal import Core
+internal import EdgeKit
+internal import HTTPServer
+internal import Replica
+internal import ShardAPI
+
+/// Reads the settings from shard 0 for one request, and replaces them unless another change has come first.
+final class SettingsTransaction {
+  let request: Request
+  let plan: NodePlan
+  private(set) var isDryRun = false
+  private(set) var isConfirmed = false
+  /// These two are valid after `read`.
+  private(set) var old = ClusterSettings.unknown
+  private(set) var map = ShardMap(1)
+  private let saves: SettingsSaves
+  private let status: StatusSource
+  private var expectedVersion: UInt64?
+
+  init(_ request: Request, _ plan: NodePlan, _ saves: SettingsSaves, _ status: StatusSource) throws(Problem) {
+    self.request = request
+    self.plan = plan
+    self.saves = saves
+    self.status = status
+    try request.parameters(readParameter)
+    guard request.body.count <= Route.adminBodyBytes else {
+      throw Problem(.contentTooLarge, "The body can have at most \(Route.adminBodyBytes) bytes.")
+    }
+  }
+
+  private func readParameter(_ name: String, _ value: String) -> Problem? {
+    switch name {
+    case "dry-run", "confirm":
+      guard let truth = Bool(value) else { return Problem(.badRequest, "\(name) must be true or false.") }
+      if name == "confirm" { isConfirmed = truth } else { isDryRun = truth }
+    case "version":
+      guard let number = UInt64(value) else {
+        return Problem(.badRequest, "version must be the number that GET /v1/settings shows.")
+      }
+      expectedVersion = number
+    default: return Problem(unknownParameter: name)
+    }
+    return nil
+  }
+
+  /// Settings that are lost can only be replaced as a whole.
+  func read(replacesAll: Bool = false, then: @escaping () throws(Problem) -> Void) {
+    ask(.read, of: SettingsRequest.shard) { [self] _ throws(Problem) in
+      old = plan.settings.current
+      map = plan.shardMap
+      guard expectedVersion ?? old.version == old.version else { throw Self.overtaken }
+      guard old.version > ClusterSettings.unknown.version || replacesAll else {
+        throw Problem(
+          .conflict, "Nothing was changed: the settings are lost. Give all of them with 'tidings settings apply'.")
+      }
+      try then()
+    }
+  }
+
+  /// Continues only if the cluster can make the splits that these settings add, because a plan cannot be cancelled.
+  func checkSplits(of new: ClusterSettings, then: @escaping () throws(Problem) -> Void) throws(Problem) {
+    guard new.plannedMap != old.plannedMap else { return try then() }
+    guard !old.isSplitting(map) else {
+      throw Problem(.conflict, "Nothing was changed: another split is in progress. 'tidings shards' shows it.")
+    }
+    let proceed = request.onSuccess { [map] (page: StatusPage) throws(Problem) in
+      try SplitCheck(page).check(SplitPlan(from: map, to: new.plannedMap))
+      try then()
+    }
+    status.collect { proceed(.success($0)) }
+  }
+
+  func store(_ new: ClusterSettings, as command: String, then: @escaping () -> Void) {
+    // Like other commands, it is recorded before its outcome is known, because the client may not wait for that.
+    request.client.recordCommand(command)
+    ask(.change(new), of: SettingsRequest.shard) { [self] answer throws(Problem) in
+      guard answer.settings == new else { throw Self.overtaken }
+      saves.wait(for: new.version, then: then)
+    }
+  }
+
+  private static var overtaken: Problem {
+    Problem(.conflict, "Nothing was changed, because another change came first. Look at the settings, and try again.")
+  }
+
+  func ask(
+    _ question: SettingsRequest, of shard: ShardID, then: @escaping (SettingsAnswer) throws(Problem) -> Void
+  ) {
+    let proceed = request.onSuccess(then)
+    request.client.ask(shard, .feature(FeatureRequest(question, .forClient))) {
+      [self] (result: Result<SettingsAnswer, ShardError>) in
+      if case .success(let answer) = result { plan.learn(answer.settings) }
+      proceed(result.mapError { Self.problem($0, of: question, shard) })
+    }
+  }
+
+  private static func problem(_ error: ShardError, of question: SettingsRequest, _ shard: ShardID) -> Problem {
+    switch (error, question) {
+    case (.unknownOutcome, .change):
+      Problem(
+        .unavailable,
+        "A broker failed or is too slow, so it is unknown whether the settings have changed. Look at them, and try again."
+      )
+    case (.unknownOutcome, _), (.noQuorum, _), (.electing, _), (.notLeader, _):
+      Problem(
+        .unavailable,
+        "Nothing was changed: no majority of the brokers of shard \(shard) answers. 'tidings status' says what to do.")
+    default: Problem(error)
+    }
+  }
+}
+
+/// Gives the routes of an event loop the status. Plug-ins are shared between threads, so they cannot bring it along.
+final class StatusSource {
+  var collect: ((@escaping (StatusPage) -> Void) -> Void)!
+}

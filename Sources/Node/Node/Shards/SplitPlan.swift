@@ -1,0 +1,42 @@
+internal import Core
+
+/// The splits between a map and a later one.
+struct SplitPlan {
+  let before: ShardMap
+  let after: ShardMap
+
+  init(from before: ShardMap, to after: ShardMap) {
+    self.before = before
+    self.after = after
+  }
+
+  var children: [ShardID] { Array(after.all[before.count...]) }
+
+  /// The shard that has the topics of this one before the splits.
+  func source(of shard: ShardID) -> ShardID {
+    shard.index < before.count ? shard : source(of: after.splits[shard.index - 1].parent)
+  }
+
+  /// Which order subscribers can no longer rely on, as sentences.
+  var lostOrder: [String] {
+    var tests: [ShardMap.Test] = []
+    for split in after.splits[before.splits.count...] where !tests.contains(split.test) { tests.append(split.test) }
+    return tests.map { test in
+      switch test {
+      case .filter(let filter): "Topics that match \(filter) no longer have a common order with other topics."
+      case .hash(let prefixes):
+        lostOrder(halving: Set(children.filter { after.origin(of: $0)?.test == test }.map(source)), together: prefixes)
+      }
+    }
+  }
+
+  private func lostOrder(halving shards: Set<ShardID>, together prefixes: [Filter]) -> String {
+    let numbers = shards.sorted().map { "\($0)" }.joined(separator: ", ")
+    let place = shards.count == before.count ? "" : " of \(shards.count == 1 ? "shard" : "shards") \(numbers)"
+    let loss = "Different topics\(place) no longer have a common order"
+    guard !prefixes.isEmpty else { return loss + "." }
+    let levels = prefixes.map(\.description).joined(separator: " or ")
+    let wereTogether = before.splits.allSatisfy { $0.test == .hash(together: prefixes) }
+    return "\(loss), unless they begin with the same \(levels)\(wereTogether ? "" : " and are in one shard now")."
+  }
+}

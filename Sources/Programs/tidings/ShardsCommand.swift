@@ -1,0 +1,144 @@
+import Client
+import Configuration
+import Core
+import Glibc
+import HTTP
+import JSON
+import Terminal
+
+/// `tidings shards`: shows the shards, and splits them.
+enum ShardsCommand {
+  private static let path = "/v1/cluster/shards"
+  private static let pollInterval = TimeSpan.milliseconds(100)
+  /// How many polls in a row may fail. The node can restart during that time.
+  private static let toleratedFailures = 300
+
+  static var command: Command {
+    let options = [
+      OptionDescription(
+        "to", "COUNT", default: "twice as many, or one more with --shard", "the number of shards afterwards"),
+      OptionDescription("shard", "NUMBER", "divide only this shard"),
+      OptionDescription(
+        "together", "PREFIX,…", default: "as in the last split",
+        "leading levels that keep one order: with users/+, all of users/ann/# stays together; or 'none'"),
+      OptionDescription("topics", "FILTER", "separate these topics from all others, instead of dividing by hash"),
+      OptionDescription(switch: "dry-run", "only print what would happen"),
+      OptionDescription(switch: "yes", letter: "y", "do not ask"),
+    ]
+    return Command(
+      "shards", "show and split the shards", about: "Show the shards of the cluster, and split them while it runs.",
+      actions: [
+        Action("list") { arguments, _ in try list(arguments) },
+        Action("split", options: options) { arguments, _ in try split(arguments) },
+      ],
+      notes: [
+        "Each topic keeps its messages and its order, and cursors stay valid. Only a restore merges shards again.",
+        "The cluster finishes a split even if you interrupt the command. With --to or --topics, a repeated command only waits for that.",
+      ],
+      examples: ["tidings shards split --to 4 --together 'users/+'", "tidings shards split --topics 'telemetry/#'"])
+  }
+
+  private static func list(_ arguments: Arguments) throws -> Int32 {
+    let response = try NodeConnection.client(arguments).send(.get, path)
+    let document = try response.document()
+    var table = TextTable(["shard", "state", "origin", "rule"])
+    for shard in document["shards"]?.array ?? [] {
+      table.add([
+        ValueText.plain(shard["id"]), ValueText.plain(shard["state"]), origin(of: shard),
+        ValueText.plain(shard["rule"]),
+      ])
+    }
+    if arguments.has("json") { Output.print(json: response.body) } else { Console.print(table.text(Output.palette)) }
+    if let progress = document["progress"] { Console.printNotice(ValueText.plain(progress)) }
+    return ExitCode.ok
+  }
+
+  private static func origin(of shard: JSONValue) -> String {
+    guard let parent = shard["parent"]?.integer else { return "the first shard" }
+    if let topics = shard["topics"] { return "\(ValueText.plain(topics)) of shard \(parent)" }
+    let prefixes = (shard["together"]?.array ?? []).map(ValueText.plain).joined(separator: ",")
+    return "half of shard \(parent)" + (prefixes.isEmpty ? "" : ", by \(prefixes)")
+  }
+
+  private static func split(_ arguments: Arguments) throws -> Int32 {
+    let client = try NodeConnection.client(arguments)
+    let body = try request(arguments, client)
+    var response = try client.send(.post, path, [("dry-run", "true")], json: body)
+    let preview = try response.document()
+    let splits = preview["splits"]?.array ?? []
+    for shard in splits where !arguments.has("json") {
+      Console.print("shard \(ValueText.plain(shard["id"])): \(origin(of: shard))\n")
+    }
+    printLostOrder(in: preview)
+    guard !arguments.has("dry-run") else {
+      return Output.done("nothing was changed, because this is a dry run", arguments, json: response.body)
+    }
+    if !splits.isEmpty {
+      guard arguments.has("yes") || (Console.isInteractive && Console.confirm("Split? Only a restore can undo this."))
+      else {
+        Console.show(problem: "nothing was changed", hint: "accept this with --yes")
+        return ExitCode.failed
+      }
+      // The version makes sure that the plan is the one that was shown.
+      response = try client.send(.post, path, [("version", "\(preview["version"]?.integer ?? 0)")], json: body)
+    }
+    try awaitSplits(of: response, client)
+    let shards = ValueText.counted(preview["planned"]?.integer ?? 0, "shard")
+    let result = (splits.isEmpty ? "no further split is needed: " : "") + "the cluster has \(shards)"
+    return Output.done(result, arguments, json: response.body)
+  }
+
+  private static func request(_ arguments: Arguments, _ client: HTTPClient) throws -> Bytes {
+    if let topics = arguments.text("topics") {
+      if let other = ["to", "shard", "together"].first(where: { arguments.text($0) != nil }) {
+        throw UsageError("--topics cannot be combined with --\(other)", hint: "make one split after the other")
+      }
+      return .object { $0.member("topics", topics) }
+    }
+    var count = try arguments.number("to", in: 1...ShardMap.maximumCount)
+    let shard = try arguments.number("shard", in: 0...ShardMap.maximumCount - 1)
+    if count == nil, shard == nil {
+      let current = try client.send(.get, path).document()
+      let planned = Int(UInt16(clamping: current["planned"]?.integer ?? 0))
+      count = current["splitting"]?.boolean == true ? planned : 2 * planned
+    }
+    return .object { json in
+      if let count { json.member("to", count) }
+      if let shard { json.member("shard", shard) }
+      if let list = arguments.text("together") {
+        json.array("together", of: list == "none" ? [] : NodeConfiguration.splitList(list))
+      }
+    }
+  }
+
+  static func printLostOrder(in preview: JSONValue) {
+    for sentence in preview["order"]?.array ?? [] { Console.printNotice(ValueText.plain(sentence)) }
+  }
+
+  /// Prints the progress of the splits that a change has planned, until all nodes have the new shards.
+  static func awaitSplits(of change: ClientResponse, _ client: HTTPClient) throws(ClientError) {
+    let version = try change.document()["version"]?.integer ?? 0
+    var shownCount: Int?
+    var failures = 0
+    while true {
+      do throws(ClientError) {
+        let document = try client.send(.get, path).document()
+        failures = 0
+        if let progress = document["progress"] {
+          if document["count"]?.integer != shownCount { Console.printNotice(ValueText.plain(progress)) }
+          shownCount = document["count"]?.integer
+        } else if document["version"]?.integer ?? .max >= version {
+          // With a lower version, a load balancer has chosen a node that does not know the plan yet.
+          return
+        }
+      } catch {
+        failures += 1
+        guard error.isTransient, failures <= toleratedFailures else {
+          Console.show(warning: "the cluster continues to split", hint: "run 'tidings shards' to see its progress")
+          throw error
+        }
+      }
+      usleep(UInt32(pollInterval.nanoseconds / 1000))
+    }
+  }
+}
