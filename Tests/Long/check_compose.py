@@ -391,10 +391,10 @@ def check_refusal(containers, name, old, new, reason):
 
 def check_mistakes(containers):
     for mistake in (
-            ("settings.json5", "24h,1GiB", "soon", "soon"),
+            ("settings.json5", "24h,16GiB", "soon", "soon"),
             ("settings.json5", "retention:", "retension:", "retension"),
             ("settings.json5", "replicas: 3", "replicas: 5", "need 5 brokers"),
-            ("settings.json5", '"1MiB"', '"2MiB", "topic-retention": "chat/#=365d"', "has not accepted settings.json5"),
+            ("settings.json5", '"1MiB"', '"2MiB", "topic-retention": "@redis/chat=365d"', "has not accepted settings.json5"),
             ("compose.yaml", "TIDINGS_DRAIN_WINDOW: 15s", "TIDINGS_RETENTION: 7d", "Move it"),
             ("compose.yaml", 'EXPECT: "3"', "EXPECT: many", "configuration of broker-1")):
         check_refusal(containers, *mistake)
@@ -405,10 +405,10 @@ def change_limits(containers):
         return containers.balancer.request("POST", "/v1/topics/large", "x" * 100_000)[0]
 
     assert publish_large() == 200
-    containers.edit("settings.json5", "24h,1GiB", "7d,1GiB")
+    containers.edit("settings.json5", "24h,16GiB", "7d,16GiB")
     containers.edit("settings.json5", "1MiB", "64KiB")
     apply(containers)
-    assert publish_large() == 413 and containers.settings()["settings"]["retention"] == "7d,1GiB"
+    assert publish_large() == 413 and containers.settings()["settings"]["retention"] == "7d,16GiB"
 
 
 def change_replicas(containers, old, new):
@@ -433,7 +433,7 @@ def change_option(containers):
 
 
 def check_deletion(containers):
-    shorter = ("settings.json5", "7d,1GiB", "1m,1GiB")
+    shorter = ("settings.json5", "7d,16GiB", "1m,1GiB")
     check_refusal(containers, *shorter, "--yes")
     containers.edit(*shorter)
     apply(containers, "--yes")

@@ -24,6 +24,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 from harness.cluster import Cluster, ClusterNode
 from harness.mqtt import wire
 from harness.node import until
+from harness.splitting import split
 
 ClusterNode.heartbeat = ()
 ONE_LOOP = ("--reactors", "1")
@@ -95,9 +96,10 @@ def counts(messages=500, seconds=10):
 
 
 def wildcards(users=4000):
-    for shards, rest, options in [(16, "inbox", ()), (16, "%23", ()), (16, "%23", ("--shard-by", "users/+")), (256, "%23", ())]:
-        with Cluster(brokers=1, edges=1, shards=shards, options=(*ONE_LOOP, *options)) as cluster:
+    for shards, rest, together in [(16, "inbox", ()), (16, "%23", ()), (16, "%23", ("users/+",)), (256, "%23", ())]:
+        with Cluster(brokers=1, edges=1, shards=1 if together else shards, options=ONE_LOOP) as cluster:
             edge = cluster.edges[0]
+            split(edge, to=shards, together=together)
             # A cursor is only long if its shards have messages.
             batch = json.dumps([{"topic": f"other/{number}", "data": 1} for number in range(1000)])
             for _ in range(shards):
@@ -108,7 +110,7 @@ def wildcards(users=4000):
             memory = sum(node.metric("tidings_allocated_bytes") for node in cluster.nodes) - before
             edge.publish("users/0/inbox", "x" * 20)
             event = exchange(clients[0], b"", b"x\n\n\r\n")
-            print(f"users/N/{rest}, {shards} shards {' '.join(options)}: {memory / count:.0f} bytes for a subscription, {len(event)} for an event of 20")
+            print(f"users/N/{rest}, {shards} shards {' '.join(together)}: {memory / count:.0f} bytes for a subscription, {len(event)} for an event of 20")
             for client in clients:
                 client.close()
 

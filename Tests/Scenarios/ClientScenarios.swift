@@ -59,7 +59,7 @@ struct ClientScenarios {
       try cluster.wait(until: "clients subscribe") { cluster.redisSubscriptionCount(of: 1) >= 3 }
       for client in cluster.redisClients { client.isStopped = true }
       try cluster.wait(.seconds(1))
-      cluster.restart(try cluster.requireLeader(of: cluster.plan.shard(ofTopic: 1)))
+      cluster.restart(try cluster.requireLeader(of: cluster.ledger.topics[1].owner.index))
       let counted = try cluster.subscriberCount(of: 1)
       let expected = cluster.redisSubscriptionCount(of: 1)
       #expect(counted == expected && expected > 0)

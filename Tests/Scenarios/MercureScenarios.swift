@@ -26,7 +26,7 @@ struct MercureScenarios {
       try cluster.wait(.seconds(10))
       let watcher = try subscribe("match_urlpattern=\(path)/subscriptions/exact/room/:subscriber", at: 1)
       for edge in 0...1 { try subscribe("match=room", at: edge) }
-      let shard = cluster.plan.shardMap.shard(of: Bytes(SimulatedMercureClients.prefix)).index
+      let shard = cluster.ledger.map.shard(of: Bytes(SimulatedMercureClients.prefix)).index
       cluster.kill(try #require(cluster.leader(of: shard)).machine)
       cluster.kill(cluster.edges[0])
       try cluster.wait(.seconds(45))

@@ -130,8 +130,19 @@ extension SimulatedCluster {
     try wait(until: "more messages are acknowledged", within: limit) { ledger.acknowledgedCount >= before + 5 }
   }
 
+  /// Splits by hash, and waits until all running nodes know the new shards.
+  func split(to count: Int) throws { try split(#"{"to":\#(count)}"#) }
+
+  func split(topics filter: String) throws { try split(#"{"topics":"\#(filter)"}"#) }
+
+  private func split(_ body: String) throws {
+    let plan = try ReceivedJSON.members(of: require(200, "POST", SimulatedSplitter.path, body: body))
+    ledger.promisedShards = try #require(Int(plan["planned"] ?? ""))
+    try waitForSplits(within: .seconds(30))
+  }
+
   func requireLeader(ofTopic topic: String) throws -> SimulatedMachine {
-    try requireLeader(of: plan.shardMap.shard(of: Bytes(topic)).index)
+    try requireLeader(of: ledger.map.shard(of: Bytes(topic)).index)
   }
 
   func requireLeader(of shard: Int = 0) throws -> SimulatedMachine {

@@ -14,8 +14,8 @@ struct SharingScenarios {
     scenario(with: { plan in
       plan.shards = 1
       plan.sizes.logBytes = 128 << 10
-      plan.poolLimits = "30d"
-      plan.divide(pools: [rule])
+      plan.ruleLimits = "30d"
+      plan.setRules([rule])
     }) { cluster in
       try cluster.require(200, "POST", "/v1/topics/c/1", body: "hello")
       try cluster.require(200, "POST", "/v1/topics/m/1", body: "the first value")
@@ -36,8 +36,8 @@ struct SharingScenarios {
     scenario(with: { plan in
       plan.hasAccessRules = true
       plan.retentionAge = "1h"
-      plan.poolLimits = "20s:4KiB/user"
-      plan.divide(pools: ["c/#"])
+      plan.ruleLimits = "20s:4KiB/user"
+      plan.setRules(["c/#"])
     }) { cluster in
       func publish() throws -> Int {
         try cluster.ask(cluster.machines[3], "POST", "/v1/topics/c/1", body: Self.kilobyte).status

@@ -37,6 +37,7 @@ public final class SimulatedCluster {
   let operatorFiles = OperatorFiles()
   let simulatedOperator = SimulatedOperator()
   var administrator: SimulatedAdministrator?
+  let splitter: SimulatedSplitter?
   var retentionCheck: RetentionCheck?
   var publishers: [SimulatedPublisher] = []
   var subscribers: [SimulatedSubscriber] = []
@@ -69,11 +70,12 @@ public final class SimulatedCluster {
     self.plan = plan
     self.listener = listener
     receiver = plan.hasWebhook ? SimulatedReceiver(plan) : nil
+    splitter = plan.splits ? SimulatedSplitter(seed: plan.seed) : nil
     random = SeededGenerator(seed: plan.seed)
     clientRandom = SeededGenerator(seed: plan.seed ^ 0x6d71_7474)
     network.conditions = plan.network
     ledger = Ledger(
-      shards: plan.shards, topicMessages: plan.topics, clients: plan.clients + plan.workers,
+      topics: plan.topics, clients: plan.clients + plan.workers,
       removesExpiredTopics: plan.hasShortRetention)
     if plan.changesSettings {
       administrator = SimulatedAdministrator(seed: plan.seed)
@@ -88,6 +90,7 @@ public final class SimulatedCluster {
         address: nextAddress(), disk: SimulatedDisk(capacity: plan.diskBytes))
       machine.drift = Int64(random.below(2000)) - 1000
       if isBroker { machine.clockError = plan.clocksStartAhead }
+      if plan.splits { machine.disk.hasHardLinks = random.below(8) > 0 }
       machines.append(machine)
     }
     // Only the first publisher uses the last topic. It publishes there on a condition.
@@ -104,7 +107,7 @@ public final class SimulatedCluster {
         case 2: [TopicSet(one, other)]
         default: [TopicSet(one), TopicSet(other)]
         }
-      return SimulatedSubscriber(index: index, subscriptions: subscriptions, shards: plan.shards)
+      return SimulatedSubscriber(index: index, subscriptions: subscriptions)
     }
     consumers = (0..<plan.consumers).map { SimulatedConsumer(index: $0, topics: TopicSet.all(of: plan)) }
     clients = SimulatedCluster.makeClients(plan)
@@ -120,6 +123,7 @@ public final class SimulatedCluster {
     operatorFiles.write("the secret of the simulated cluster\n", to: SimulationPlan.secretPath)
   }
 
+  var shards: Range<Int> { ledger.shards.indices }
   var brokers: [SimulatedMachine] { Array(machines[..<plan.brokers]) }
 
   /// A running node for a client; nil if there is none.
@@ -161,6 +165,7 @@ public final class SimulatedCluster {
       report.simulatedTime = now - .zero
       report.acknowledged = ledger.acknowledgedCount
       report.deliveries = ledger.checkedDeliveries
+      report.splits = ledger.earlierCursors.count
     }
     for machine in machines { after(.milliseconds(random.below(1000))) { self.start(machine) } }
     if plan.clocksStartAhead != 0 { after(.seconds(20)) { for broker in self.brokers { broker.clockError = 0 } } }
@@ -169,7 +174,8 @@ public final class SimulatedCluster {
       try script()
       if checkingRecovery { try heal() }
     } catch {
-      throw Violation(text: (error as? CheckError)?.text ?? "\(error)", at: now)
+      let text = (error as? CheckError)?.text ?? "\(error)"
+      throw Violation(text: ledger.earlierCursors.isEmpty ? text : "\(text) [shards: \(ledger.map.history)]", at: now)
     }
   }
 
@@ -198,6 +204,7 @@ public final class SimulatedCluster {
     if plan.managesClients { soon(disconnectRandomStream) }
     if plan.managesClients { soon(traceEverything) }
     if let administrator { soon { administrator.performNextAction(self) } }
+    if let splitter { soon { splitter.performNextAction(self) } }
     if plan.hasPoller { soon { SimulatedPoller().poll(self) } }
     if plan.hasPipeliningProducer { soon { PipeliningProducer().begin(self) } }
     if plan.hasMercure {

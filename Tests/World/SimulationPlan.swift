@@ -21,11 +21,13 @@ public struct SimulationPlan: Sendable {
   /// Otherwise there is one standalone node.
   var isClustered = true
   var brokersServeClients = false
-  var shardMap = ShardMap(2)
-  var shards: Int {
-    get { shardMap.count }
-    set { shardMap = ShardMap(newValue) }
-  }
+  /// For `--shards`. Rules and splits add more.
+  var shards = 2
+  /// The retention rules from the start. They are never removed.
+  private(set) var rules: [Filter] = []
+  /// Whether shards are split at random, and further rules come and go.
+  public var splits = false
+  var keepsFirstLevelTogether = false
   /// After this time, the others copy the shards of a broker that is down.
   var replaceAfterSeconds = 600
   var diskBytes = 1 << 30
@@ -79,9 +81,9 @@ public struct SimulationPlan: Sendable {
 
   var sizes = NodeSizes()
   var retentionAge: String?
-  /// The limits of each pool. Only `retentionAge` makes a pool with these delete anything.
-  var poolLimits = SimulationPlan.amplePoolLimits
-  static let amplePoolLimits = "1GiB:512MiB/user"
+  /// The limits of each rule. Only `retentionAge` makes a rule with these delete anything.
+  var ruleLimits = SimulationPlan.ampleRuleLimits
+  static let ampleRuleLimits = "1GiB:512MiB/user"
   var network = NetworkConditions()
   /// The event loops of each node; nil if each has its own random number.
   var eventLoops: Int?
@@ -129,6 +131,7 @@ public struct SimulationPlan: Sendable {
     drawFaults(&draw)
     ambushPercent = draw(0, 10, 40)
     if seed % 7 < 4 { drawLastingFaults(&draw) }
+    splits = draw.one(in: 2)
     // A copy of the directories would bring back earlier settings.
     changesSettings = seed / 2 % 3 == 0 && !hasOperator && !damagesMajority && !hasShortRetention
     if changesSettings, seed % 2 == 0, lasting == nil, clocksStartAhead == 0 {
@@ -157,7 +160,10 @@ public struct SimulationPlan: Sendable {
     edges = isClustered ? draw(0, 1, 2, 2, 3) : 0
     brokersServeClients = edges == 0 || draw.one(in: 2)
     shards = draw(1, 2, 3, 4)
-    divide(by: draw([], [], ["+"]), pools: draw([], [], [], ["t1/#"], ["t2", "n/#"]))
+    keepsFirstLevelTogether = draw(false, false, true)
+    setRules(draw([], [], [], ["t1/#"], ["t2", "n/#"]))
+    // A rule can double the shards.
+    if !rules.isEmpty { shards = min(shards, 2) }
     if draw.one(in: 4) { sizes.logBytes = draw(64 << 10, 256 << 10) }
     sizes.append = draw(400, 2 << 10, 16 << 10)
     sizes.tail = draw(1 << 10, 8 << 10, 64 << 10)
@@ -177,13 +183,14 @@ public struct SimulationPlan: Sendable {
     lateThreadsPerThousand = draw(0, 2, 50)
   }
 
-  /// Adds `--shard-by` and `--topic-retention`. The pools have two shards in all.
-  mutating func divide(by prefixes: [String] = [], pools: [String] = []) {
-    do {
-      shardMap = try ShardMap(
-        generalCount: shardMap.generalCount, prefixes: prefixes.map { try Filter($0) },
-        pools: pools.map { ShardMap.Pool(try Filter($0), shardCount: 2 / pools.count) })
-    } catch { preconditionFailure("\(error)") }
+  mutating func setRules(_ filters: [String]) {
+    do { rules = try filters.map { try Filter($0) } } catch { preconditionFailure("\(error)") }
+  }
+
+  /// The value of `--topic-retention`.
+  func topicRetention(adding filters: [String] = []) -> String {
+    let all = rules.map(\.description) + filters
+    return all.isEmpty ? "none" : all.map { "\($0)=\(ruleLimits)" }.joined(separator: ",")
   }
 
   private mutating func drawClients(_ draw: inout Draw) {
@@ -324,8 +331,6 @@ public struct SimulationPlan: Sendable {
   /// Its pages need all updates when they reconnect, and cannot return to the time of a backup.
   var hasMercure: Bool { wantsMercure && hasAccessRules && !hasShortRetention && !hasOperator }
 
-  func shard(ofTopic topic: Int) -> Int { shardMap.shard(of: Bytes("t\(topic)")).index }
-
   /// The filter for all numbered topics. Those of durable streams and of scripts have several levels, so `+` does not
   /// select them.
   var wildcard: String {
@@ -354,7 +359,7 @@ public struct SimulationPlan: Sendable {
   /// The options of `tidings serve`.
   func options(of machine: SimulatedMachine) -> [String] {
     var text = """
-      --node \(machine.name) --http \(machine.address(.http)) --mqtt \(machine.address(.mqtt)) --data \(Self.dataPath) --shards \(shardMap.generalCount)
+      --node \(machine.name) --http \(machine.address(.http)) --mqtt \(machine.address(.mqtt)) --data \(Self.dataPath) --shards \(shards)
       --retention \(retentionAge ?? "365d"),1GiB --drain-window 3s --write-timeout 20s
       --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --redis \(machine.address(.redis))
       """
@@ -362,14 +367,7 @@ public struct SimulationPlan: Sendable {
     if hasAccessRules { text += " --applications \(Self.applicationsPath)" }
     if machine.isBroker { text += " " + brokerOptions }
     // Edges learn these from the brokers.
-    if machine.isBroker, !shardMap.prefixes.isEmpty {
-      text += " --shard-by " + shardMap.prefixes.map(\.description).joined(separator: ",")
-    }
-    if machine.isBroker, !shardMap.pools.isEmpty {
-      text +=
-        " --topic-retention "
-        + shardMap.pools.map { "\($0.filter)=\(poolLimits):\($0.shardCount)shards" }.joined(separator: ",")
-    }
+    if machine.isBroker, !rules.isEmpty { text += " --topic-retention " + topicRetention() }
     if managesClients { text += " --client-events stored" }
     if hasTicker { text += " --unstored n/rule,\(redisPrefix)n/redis/+" }
     if redisPrefix.isEmpty { text += " --redis-prefix none" }
@@ -400,7 +398,7 @@ struct NodeSizes {
   var tail = 16 << 10
   var append = 8 << 10
   var snapshotEveryEntries = 400
-  /// The size of the log of a shard, if it is smaller than `--retention` can make it.
+  /// The size of the logs for each of the first shards, if it is smaller than `--retention` can make it.
   var logBytes: Int?
   var groupLog = 24 << 10
   /// How long a group log may contain writes that are not synced in their own files.

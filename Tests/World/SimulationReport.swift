@@ -6,7 +6,7 @@ public struct SimulationReport: Sendable {
   /// For each kind of fault that stayed: how often, and the longest time until clients were served again on disks of
   /// normal speed.
   public var lastingFaults: [LastingFault: (count: Int, longestPause: TimeSpan)] = [:]
-  /// Starts during which the process or the power stopped at an operation of the disk.
+  /// Starts and splits during which the process or the power stopped at an operation of the disk.
   public var interruptedStarts = 0
   public var simulatedTime = TimeSpan.zero
   public var acknowledged = 0
@@ -36,6 +36,9 @@ public struct SimulationReport: Sendable {
   public var replacements = 0
   public var removals = 0
   public var restores = 0
+  /// Committed splits, and changes of the retention rules.
+  public var splits = 0
+  public var ruleChanges = 0
   public var forks = 0
   /// How often the guest lost its grant, and the messages that it received.
   public var revocations = 0
@@ -71,7 +74,7 @@ public struct SimulationReport: Sendable {
       \.damageFound, \.repaired, \.restarts, \.replacements, \.removals, \.restores, \.stoppedShards, \.forks,
       \.revocations, \.outcasts, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
       \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.webhookOvertakings, \.unstoredDeliveries,
-      \.roomsLost,
+      \.roomsLost, \.splits, \.ruleChanges,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
   }

@@ -14,6 +14,7 @@ enum SimCommand {
       OptionDescription("seed", "N", "run this seed; the same seed always gives the same result"),
       OptionDescription("seeds", "A..B", "run all these seeds"),
       OptionDescription("duration", "TIME", default: "5m", "simulated time before all failures are repaired"),
+      OptionDescription("splits", "on|off", "split shards in all seeds or in none, instead of in half of them"),
       OptionDescription("jobs", "COUNT", default: "1", "seeds to run at the same time"),
       OptionDescription(
         switch: "verbose", "with --seed: print the whole log; with --seeds: print each seed before it runs"),
@@ -32,14 +33,23 @@ enum SimCommand {
     }
     let duration = try arguments.duration("duration", in: .seconds(10)...TimeSpan.seconds(24 * 3600)) ?? .seconds(300)
     let jobs = try arguments.number("jobs", in: 1...64) ?? 1
+    let splits = arguments.text("splits")
+    if let splits, !["on", "off"].contains(splits) {
+      throw UsageError("--splits cannot be '\(splits)'", hint: "write on or off")
+    }
+    @Sendable func plan(of seed: UInt64) -> SimulationPlan {
+      var plan = SimulationPlan(seed: seed, duration: duration)
+      if let splits { plan.splits = splits == "on" }
+      return plan
+    }
     switch (arguments.text("seed"), arguments.text("seeds")) {
     case (let text?, nil):
       guard let seed = UInt64(text) else {
         throw UsageError("--seed cannot be '\(text)'", hint: "write a whole number, such as --seed 42")
       }
-      return runOne(SimulationPlan(seed: seed, duration: duration), everything: arguments.has("verbose"))
+      return runOne(plan(of: seed), everything: arguments.has("verbose"))
     case (nil, let text?):
-      return try runAll(try range(text), duration: duration, jobs: jobs, isVerbose: arguments.has("verbose"))
+      return try runAll(try range(text), plan: plan, jobs: jobs, isVerbose: arguments.has("verbose"))
     default: throw UsageError("use either --seed or --seeds", hint: "write, for example, --seed 42 or --seeds 1..200")
     }
   }
@@ -83,7 +93,9 @@ enum SimCommand {
     var violations: [(seed: UInt64, text: String)] = []
   }
 
-  private static func runAll(_ seeds: ClosedRange<UInt64>, duration: TimeSpan, jobs: Int, isVerbose: Bool) throws
+  private static func runAll(
+    _ seeds: ClosedRange<UInt64>, plan: @escaping @Sendable (UInt64) -> SimulationPlan, jobs: Int, isVerbose: Bool
+  ) throws
     -> Int32
   {
     let progress = Mutex(Progress(next: seeds.lowerBound))
@@ -97,7 +109,7 @@ enum SimCommand {
         }
         guard let seed else { return }
         if isVerbose { Console.printNotice("seed \(seed)") }
-        let simulation = SimulatedCluster(SimulationPlan(seed: seed, duration: duration))
+        let simulation = SimulatedCluster(plan(seed))
         var violation: Violation?
         do throws(Violation) { try simulation.run() } catch { violation = error }
         progress.withLock { progress in
@@ -159,6 +171,7 @@ enum SimCommand {
       "other clients     \(report.http2Connections) connections with HTTP/2, \(report.hostileRequests) hostile requests",
       "operator          restarted \(report.restarts) brokers, replaced \(report.replacements), removed and added \(report.removals); "
         + "restored \(report.restores) backups",
+      "splits            \(report.splits); \(report.ruleChanges) changes of the retention rules",
       "damage            found \(report.damageFound) times, repaired \(report.repaired) times; "
         + "\(report.stoppedShards) shards stopped because a majority of replicas was damaged",
       "recovered         within \(formatTenths(Double(report.recoveryTime.milliseconds) / 1000)) s",

@@ -81,10 +81,10 @@ class ClientTests(clients_cluster.LibrariesTestCase):
     def test_newest(self):
         """With newest, a subscription that is behind gets only the last message of a topic, in its first response and after it"""
         topics = ["first"] * 3 + numbers(1_000) + ["last"] * 3
-        self.store([{"topic": f"open/{{newest}}/{topic}", "data": str(number)} for number, topic in enumerate(topics)])
+        self.store([{"topic": f"@newest/{topic}", "data": str(number)} for number, topic in enumerate(topics)])
 
         def check(library):
-            subscription = library.connect(library.url).subscribe("open/{newest}/+", since="earliest", newest=True)
+            subscription = library.connect(library.url).subscribe("@newest/+", since="earliest", newest=True)
             self.assertEqual(subscription.texts(1_002), numbers(2, 1_003) + ["1005"])
         self.each(check)
 

@@ -187,8 +187,8 @@ class ClusterTests(unittest.TestCase):
 
     def test_killed(self):
         """Python: an answer stays exact for two readers while the producer's node and then the leader are killed, and stop still arrives"""
-        topic = "{run}/1"
-        leader = self.cluster.leader_of_topic("{run}/shard")
+        topic = "@run/1"
+        leader = self.cluster.leader_of_topic("@run/shard")
         words = [f"{number} " for number in range(2_000)]
         texts = [[], []]
 

@@ -59,7 +59,7 @@ class ClusterNode(Node):
 class Cluster:
     """Brokers and edges. `with Cluster() as cluster:` starts them and waits until the cluster is healthy.
 
-    Unless the options say otherwise, it has fewer shards than a user's cluster, because each one costs time to create and to keep alive.
+    Unless the options say otherwise, it has only a few shards, because each one costs time to create and to keep alive.
     With fewer than three brokers, it has as many replicas as brokers. If it `grows`, it wants three, and starts degraded.
     """
 

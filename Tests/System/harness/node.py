@@ -57,6 +57,7 @@ def until(condition, seconds=10.0, what="the condition"):
 class Node:
     host = "127.0.0.1"
     program = BINARY
+    shards = 16  # For a new directory, unless the options say otherwise. Several find more mistakes than the default of one.
 
     def __init__(self, *options, data=None):
         self.port = free_port()
@@ -77,7 +78,9 @@ class Node:
 
     def command(self):
         mqtt = [] if "--mqtt" in self.options else ["--mqtt", "off"]
-        return [str(self.program), "serve", "--data", self.data, "--http", self.address, *mqtt, *self.options]
+        is_decided = not self.shards or "--shards" in self.options or pathlib.Path(self.data, "identity").exists()
+        shards = [] if is_decided else ["--shards", str(self.shards)]
+        return [str(self.program), "serve", "--data", self.data, "--http", self.address, *mqtt, *shards, *self.options]
 
     def start(self, wait=True):
         with open(self.log_path, "ab") as log:

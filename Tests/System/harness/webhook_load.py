@@ -3,11 +3,13 @@
 import asyncio
 import collections
 import contextlib
+import http.server
 import json
 import re
 import threading
 import time
 
+from .clients import running
 from .node import until
 
 
@@ -85,3 +87,26 @@ def publish_steadily(node, topics, rate, count):
             for index in range(first, min(count, first + size))])
         until(lambda: json.loads(node.request("POST", "/v1/publish", batch, timeout=60)[2]).get("failed") == 0, 60, "a batch to be stored")
     return time.monotonic() - due
+
+
+@contextlib.contextmanager
+def receiver(status=lambda event: 204):
+    """Yields a URL, and the identifiers and events that were accepted there. It keeps connections open."""
+    accepted = []
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_POST(self):
+            event = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+            if (code := status(event) if self.path == "/hook?key=1" else 404) == 204:
+                accepted.append((self.headers["webhook-id"], event))
+            with contextlib.suppress(ConnectionError):  # The node may have been killed.
+                self.send_response(code)
+                self.send_header("Content-Length", "0")
+                self.end_headers()
+
+        def log_message(self, *_):
+            pass
+    with running(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)) as server:
+        yield f"{server.url}/hook?key=1", accepted

@@ -110,13 +110,13 @@ class AccessTests(unittest.TestCase):
 
     def test_remaining_topics(self):
         """A stream that loses one topic is told so, and continues with the other"""
-        with Node(*self.options) as node:
-            [stream] = self.open_streams(node, "orders/%7B1%7D&topic=news/%7B1%7D", self.header("ann"), 1)
+        with Node("--shards", "1", *self.options) as node:
+            [stream] = self.open_streams(node, "orders/1&topic=news/1", self.header("ann"), 1)
             self.set_rules(RULES.replace("users subscribe", "user bob subscribe"))
-            self.read_until(stream, b'event: tidings.revoked\ndata: {"topics":["orders/{1}"]}')
-            # The tag puts both topics into one shard, so the first message would arrive before the second.
-            node.publish("orders/{1}", "secret", self.header("writer"))
-            node.publish("news/{1}", "public", self.header("writer"))
+            self.read_until(stream, b'event: tidings.revoked\ndata: {"topics":["orders/1"]}')
+            # In one shard, the first message would arrive before the second.
+            node.publish("orders/1", "secret", self.header("writer"))
+            node.publish("news/1", "public", self.header("writer"))
             self.assertNotIn(b"secret", self.read_until(stream, b"public"))
 
     def test_new_token(self):

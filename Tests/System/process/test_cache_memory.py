@@ -11,10 +11,10 @@ class CacheMemoryTests(unittest.TestCase):
     def test_quiet_topic(self):
         """Small messages for a subscriber do not keep the large messages of other topics in memory"""
         with Node("--reactors", "1", "--durability", "memory") as node:
-            subscriber = SSEStream(node.port, {"topic": "{shop}/quiet"}).wait_for_start()
+            subscriber = SSEStream(node.port, {"topic": "@shop/quiet"}).wait_for_start()
             self.addCleanup(subscriber.close)
-            # The tag puts both topics into one shard.
-            batch = json.dumps([{"topic": "{shop}/quiet", "data": "small"}, {"topic": "{shop}/busy", "data": "x" * 200_000}])
+            # The @ puts both topics into one shard.
+            batch = json.dumps([{"topic": "@shop/quiet", "data": "small"}, {"topic": "@shop/busy", "data": "x" * 200_000}])
             before = node.memory()
             for _ in range(600):
                 self.assertEqual(node.request("POST", "/v1/publish", batch)[0], 200)

@@ -155,19 +155,19 @@ class CurrentValueTests(ClusterTestCase):
     def setUpClass(cls):
         super().setUpClass()
         cls.edge = cls.cluster.edges[0]
-        cls.topics = [f"v/{{one}}/{number}" for number in range(cls.COUNT)] + [f"v/spread/{number}" for number in range(300)]
+        cls.topics = [f"@one/v/{number}" for number in range(cls.COUNT)] + [f"spread/v/{number}" for number in range(300)]
         set_values(cls.edge, cls.topics)
 
     def test_sse(self):
         """A stream gets all current values, and only then its first cursor"""
-        stream = SSEStream(self.edge.port, "topic=v/%23&retained=true&format=json")
+        stream = SSEStream(self.edge.port, "topic=%2B/v/%23&retained=true&format=json")
         self.addCleanup(stream.close)
         self.assertEqual(count_values(stream), len(self.topics))
 
     def test_polls(self):
         """Polls get the current values in several responses, each value once"""
         found, query, responses = [], "retained=true", 0
-        while events := (response := self.edge.json(f"/v1/events?topic=v/%23&{query}"))["events"]:
+        while events := (response := self.edge.json(f"/v1/events?topic=%2B/v/%23&{query}"))["events"]:
             self.assertTrue(all(event["retained"] for event in events))
             found += [event["topic"] for event in events]
             query, responses = "cursor=" + response["cursor"], responses + 1
@@ -178,14 +178,14 @@ class CurrentValueTests(ClusterTestCase):
         """A WebSocket subscription gets each current value once, and then the messages that were published meanwhile"""
         socket = WebSocket(self.edge.port)
         self.addCleanup(socket.close)
-        socket.subscribe("v/{one}/#", "marker/{one}", retained=True)
-        self.edge.publish("marker/{one}", "last")
+        socket.subscribe("@one/v/#", "@one/marker", retained=True)
+        self.edge.publish("@one/marker", "last")
         found = [socket.message()["topic"] for _ in range(self.COUNT + 1)]
-        self.assertEqual(found, self.topics[:self.COUNT] + ["marker/{one}"])
+        self.assertEqual(found, self.topics[:self.COUNT] + ["@one/marker"])
 
     def test_mqtt(self):
         """An MQTT client gets its SUBACK and all retained messages, with QoS 0 and 1"""
         for qos in 0, 1:
-            client = Client(self.ports[0]).subscribe("v/#", qos)
+            client = Client(self.ports[0]).subscribe("+/v/#", qos)
             self.addCleanup(client.close)
             self.assertCountEqual([client.message().topic for _ in self.topics], self.topics)

@@ -22,7 +22,7 @@ from harness.websocket import WebSocket, WebSocketClosed
 from harness.wire import Wire, request
 
 DEFAULTS = {
-    "retention": "1d,1GiB", "topic-retention": "none", "topic-ttl": "none", "unstored": "none", "max-message": "1MiB", "replicas": "3",
+    "retention": "1d,16GiB", "topic-retention": "none", "topic-ttl": "none", "unstored": "none", "max-message": "1MiB", "replicas": "3",
     "replace-after": "10m", "durability": "fsync",
 }
 OTHERS = {"retention": "7d,2GiB", "topic-ttl": "runs/#=1h", "unstored": "typing/#", "max-message": "2MiB", "replace-after": "1h", "durability": "memory"}
@@ -130,7 +130,7 @@ class TestRunningCluster:
         for name, value, expected in [
             ("retension", "1h", 400), ("http", "127.0.0.1:1", 400), ("shards", 2, 400), ("retention", "soon", 400), ("retention", "0s", 400),
             ("retention", {}, 400), ("max-message", "65MiB", 400), ("max-message", 1, 400), ("replicas", 0, 400), ("replicas", 1e30, 400),
-            ("durability", "maybe", 400), ("unstored", "a/#/b", 400), ("topic-ttl", "a=50d", 400), ("replicas", 4, 409), ("topic-retention", "a/#=1h", 409),
+            ("durability", "maybe", 400), ("unstored", "a/#/b", 400), ("topic-ttl", "a=50d", 400), ("replicas", 4, 409), ("topic-retention", "a/#=soon", 400),
         ]:
             status, problem = post(edge, {"replace-after": "1h", name: value}, "confirm=true")
             assert (status, name in problem.get("detail", "")) == (expected, True), (name, value, problem)

@@ -26,7 +26,7 @@ class NodeWithFewFiles(Node):
 class DescriptorTests(unittest.TestCase):
     def test_idle_clients(self):
         """Idle clients cannot take the descriptors that the files need. Further clients get 503, and the status can still be read"""
-        with NodeWithFewFiles("--shards", "2", "--reactors", "1", "--retention", "1h,1MiB") as node:
+        with NodeWithFewFiles("--shards", "2", "--reactors", "1", "--retention", "1h,2MiB") as node:
             publisher = http.client.HTTPConnection(node.host, node.port, timeout=30)
             self.addCleanup(publisher.close)
 

@@ -17,7 +17,7 @@ from harness.websocket import WebSocket
 class UnstoredTests(unittest.TestCase):
     def test_cluster(self):
         """Unstored messages of every protocol reach every transport on another node, and are in no log"""
-        cluster = Cluster(options=("--unstored", "typing/{7}"))
+        cluster = Cluster(options=("--unstored", "typing/7"))
         ports = cluster.serve_mqtt()
         with cluster:
             near, far = cluster.edges
@@ -31,7 +31,7 @@ class UnstoredTests(unittest.TestCase):
                 "header": lambda: near.request("POST", "/v1/topics/typing/flag", b"header", {"Tidings-Stored": "false"}),
                 "json": lambda: writer.send({"op": "publish", "topic": "typing/flag", "data": "json", "stored": False}),
                 "property": lambda: sensor.publish("typing/flag", "property", UserProperty=[("tidings-stored", "false")]),
-                "rule": lambda: sensor.publish("typing/{7}", "rule", qos=0),
+                "rule": lambda: sensor.publish("typing/7", "rule", qos=0),
                 "command": lambda: subprocess.run(words, check=True),
             }
             for text, publish in publishers.items():

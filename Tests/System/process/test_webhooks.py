@@ -2,7 +2,6 @@
 
 import concurrent.futures
 import contextlib
-import http.server
 import json
 import os
 import subprocess
@@ -12,12 +11,12 @@ import time
 import pytest
 
 from harness import tools
-from harness.clients import running, website
+from harness.clients import website
 from harness.cluster import Cluster
 from harness.documents import blocks
 from harness.node import BINARY, ROOT, Node, free_port, until
 from harness.users import TestWithUsers, basic
-from harness.webhook_load import SlowReceiver, publish_steadily
+from harness.webhook_load import SlowReceiver, publish_steadily, receiver
 from harness.websocket import WebSocket
 
 
@@ -29,29 +28,6 @@ def call(node, method, name, status, headers=None, **fields):
 
 def wait_for(node, name, condition, headers=None):
     return until(lambda: (shown := call(node, "GET", name, 200, headers)) and condition(shown) and shown, 20, f"the state of {name}")
-
-
-@contextlib.contextmanager
-def receiver(status=lambda event: 204):
-    """Yields a URL, and the identifiers and events that were accepted there. It keeps connections open."""
-    accepted = []
-
-    class Handler(http.server.BaseHTTPRequestHandler):
-        protocol_version = "HTTP/1.1"
-
-        def do_POST(self):
-            event = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            if (code := status(event) if self.path == "/hook?key=1" else 404) == 204:
-                accepted.append((self.headers["webhook-id"], event))
-            with contextlib.suppress(ConnectionError):  # The node may have been killed.
-                self.send_response(code)
-                self.send_header("Content-Length", "0")
-                self.end_headers()
-
-        def log_message(self, *_):
-            pass
-    with running(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)) as server:
-        yield f"{server.url}/hook?key=1", accepted
 
 
 def data(accepted):

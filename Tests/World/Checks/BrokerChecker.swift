@@ -39,6 +39,10 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
 
   func started(_ broker: BrokerReactor) { brokers.append { [weak broker] in broker } }
 
+  func check(_ map: ShardMap) {
+    do { try cluster.ledger.learn(map, from: machine.name) } catch { cluster.fail(error.text) }
+  }
+
   func received(_ request: ShardRequest, for shard: ShardID) {
     guard case .feature(let feature) = request.operation, feature.feature == SessionOperation.feature else { return }
     do throws(CodingError) {
@@ -53,6 +57,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       clockConfirmedAt = SimulatedMachine.correctTime(cluster.now)
     }
     if output.disk.batches.contains(where: \.deletesLogFirst) { machine.disk.resetShards.insert(shard) }
+    if output.disk.batches.contains(where: \.deletes) { recordStart(of: shard) }
     do throws(CheckError) {
       for bytes in output.commits {
         try cluster.ledger.checkCommit(bytes, shard: shard.index, by: machine.name, knows: clockConfirmedAt)
@@ -82,6 +87,13 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     }
   }
 
+  /// Readers get a gap before the disk has deleted the files.
+  private func recordStart(of shard: ShardID) {
+    cluster.after(.zero) { [self, process] in
+      if process.isAlive, let status = status(of: shard.index) { cluster.ledger.recordStart(status.first, of: shard) }
+    }
+  }
+
   private func mayBeDamaged(_ shard: ShardID) -> Bool { machine.disk.isDamaged || excused.contains(shard) }
 
   private func check(_ fact: ReplicaFact, of shard: ShardID) throws(CheckError) {
@@ -89,7 +101,8 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     cluster.log("\(name), shard \(shard): \(fact)")
     switch fact {
     case .becameLeader(let term): try cluster.ledger.recordLeader(name, shard: shard.index, term: term)
-    case .opened(let verdict, _, _):
+    case .opened(let verdict, let first, _):
+      cluster.ledger.recordStart(first, of: shard)
       committed[shard] = nil
       if verdict == .fresh { machine.disk.promises.remove(shard) } else { checkPromises(of: shard) }
       if verdict == .fresh { cluster.ambush(machine, percent: cluster.plan.ambushPercent) }
@@ -127,13 +140,18 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     case .rebuilding: cluster.ambush(machine, percent: cluster.plan.ambushPercent)
     // Every replica reports several of these.
     case .membershipChanged: cluster.ambush(machine, percent: cluster.plan.ambushPercent / 10)
+    case .mapLearned(let map):
+      check(map)
+      guard !map.isComplete, cluster.injectsFaults, let operations = machine.operationsAfterSplit.take() else { break }
+      machine.disk.scheduleStop(after: operations, seed: cluster.random.next())
     case .trimmed(let first):
       let clock = max(machine.systemTime(cluster.now), SimulatedMachine.correctTime(cluster.now))
       try cluster.retentionCheck?.checkTrim(of: shard.index, before: first, by: name, clock: clock)
-      guard cluster.plan.shardMap.pool(of: shard) != nil, cluster.plan.retentionAge == nil,
-        cluster.plan.poolLimits == SimulationPlan.amplePoolLimits
+      guard cluster.plan.rules.contains(where: { cluster.ledger.map.isWithin($0, shard) }),
+        cluster.plan.retentionAge == nil,
+        cluster.plan.ruleLimits == SimulationPlan.ampleRuleLimits
       else { break }
-      throw CheckError("\(name) has deleted messages of shard \(shard), although its pool is within its own limits")
+      throw CheckError("\(name) has deleted messages of shard \(shard), although its rule is within its own limits")
     case .repaired: cluster.report.repaired += 1
     case .erased(let bytes): cluster.report.erasedBytes += bytes
     case .diverged(let divergence):
@@ -159,6 +177,8 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
 }
 
 extension DiskBatch {
+  fileprivate var deletes: Bool { operations.contains { if case .delete = $0 { true } else { false } } }
+
   /// Whether the batch resets the log without keeping the old one. Only such a reset writes the term and vote after a
   /// deletion.
   fileprivate var deletesLogFirst: Bool {

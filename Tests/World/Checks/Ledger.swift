@@ -6,9 +6,10 @@ internal import Shard
 internal import ShardAPI
 
 /// A committed message, as reported by the first replica that committed it.
-struct LedgerRecord {
-  var offset: Offset
-  var topic: Int32
+struct LedgerRecord: CustomStringConvertible {
+  /// It names the shard that has appended the message, whatever splits follow.
+  var position: Position
+  var topic: Int
   var message: UInt32
   /// The previous message of the topic.
   var previous: Offset
@@ -16,33 +17,44 @@ struct LedgerRecord {
   var expiresAt: Instant?
   /// Whether it became the current value of its topic.
   var isRetained = false
+
+  var offset: Offset { position.offset }
+  var description: String { "message \(message) of t\(topic) at \(position)" }
 }
 
 /// Everything that was ever committed. All commits, acknowledgements and deliveries are checked against it.
 struct Ledger {
   var properties = PropertyCheck()
   struct Shard {
-    /// A digest of the entry at each offset, starting with offset 1.
+    /// A digest of the entry at each offset, starting with offset 1. Those of inherited entries are with their author.
     var entries: [UInt64] = []
-    /// The messages among the entries, in order.
-    var records: [LedgerRecord] = []
     /// The brokers that served the shard, with their terms.
     var leaders: [(term: UInt64, broker: String)] = []
-    /// The offset of each topic's newest message.
-    var heads: [Offset]
-    /// The offset of each topic's current value.
-    var currentValues: [Offset]
     var timeChecker = ShardTimeChecker()
+  }
 
-    init(topics: Int) {
-      heads = [Offset](repeating: .zero, count: topics)
-      currentValues = heads
+  /// Its offsets ascend through all splits, so one number says how far a subscriber has read it.
+  struct Topic {
+    var owner = ShardID(0)
+    var records: [LedgerRecord] = []
+    /// How far the retention of any replica has deleted it.
+    var deleted = Offset.zero
+
+    func records(after offset: Offset) -> ArraySlice<LedgerRecord> {
+      records[records.lowerBound { $0.offset <= offset }...]
     }
   }
 
-  private(set) var shards: [Shard]
-  /// The position of each message. The index is the message number.
-  private(set) var positions: [(shard: Int32, offset: Offset)?] = []
+  /// With all splits that are committed.
+  private(set) var map = ShardMap(1)
+  private(set) var shards = [Shard()]
+  private(set) var topics: [Topic]
+  /// For each split, the cursor of a subscriber that has left shortly before it.
+  private(set) var earlierCursors: [[Position]] = []
+  /// The shards of the last plan that the cluster has accepted.
+  var promisedShards = 0
+  /// The first record of each message, by its number.
+  private var places: [(topic: Int, index: Int)?] = []
   private(set) var acknowledgedCount = 0
   private(set) var checkedDeliveries = 0
   private(set) var committedCount = 0
@@ -66,11 +78,55 @@ struct Ledger {
   /// one.
   private let removesExpiredTopics: Bool
 
-  init(shards: Int, topicMessages: Int, clients: Int, removesExpiredTopics: Bool) {
+  init(topics: Int, clients: Int, removesExpiredTopics: Bool) {
     self.removesExpiredTopics = removesExpiredTopics
-    self.topicMessages = TopicMessages(topics: topicMessages)
+    self.topics = Array(repeating: Topic(), count: topics)
+    topicMessages = TopicMessages(topics: topics)
     sessionChecker = SessionChecker(clients: clients)
-    self.shards = [Shard](repeating: Shard(topics: topicMessages), count: shards)
+  }
+
+  /// Checks that all maps have the same splits, and adds the shards of a longer one.
+  mutating func learn(_ other: ShardMap, from broker: String) throws(CheckError) {
+    guard zip(map.splits, other.splits).allSatisfy(==) else {
+      throw CheckError("\(broker) has other splits than were committed: \(other.history)")
+    }
+    guard other.count > map.count else { return }
+    for split in other.splits.dropFirst(map.splits.count) {
+      if split.offset > .zero { earlierCursors.append(cursor(before: split)) }
+      let inherited = [UInt64](repeating: 0, count: Int(split.offset.value))
+      shards.append(Shard(entries: inherited, timeChecker: shards[split.parent.index].timeChecker))
+    }
+    map = other
+    for topic in topics.indices { topics[topic].owner = map.shard(of: Bytes("t\(topic)")) }
+  }
+
+  private func cursor(before split: ShardMap.Split) -> [Position] {
+    let epochStart = map.lastSharedOffset(of: split.parent)
+    let halfway = Offset((epochStart.value + split.offset.value) / 2)
+    return map.all.map { Position($0, $0 == split.parent ? halfway : Offset(UInt64(shards[$0.index].entries.count))) }
+  }
+
+  /// Records that the log of a replica begins at `first`.
+  mutating func recordStart(_ first: Offset, of shard: ShardID) {
+    guard first > .zero else { return }
+    for topic in topics.indices {
+      let deleted = offset(of: [Position(shard, Offset(first.value - 1))], inTopic: topic)
+      topics[topic].deleted = max(topics[topic].deleted, deleted ?? .zero)
+    }
+  }
+
+  /// How far these positions cover a topic; nil if they say nothing about it.
+  func offset(of positions: [Position], inTopic topic: Int) -> Offset? {
+    offset(of: positions, in: topics[topic].owner)
+  }
+
+  /// A position also counts for the children of its shard, up to their splits. This does not use the map's own function, which is under test.
+  func offset(of positions: [Position], in shard: ShardID) -> Offset? {
+    let own = positions.first { $0.shard == shard }?.offset
+    guard let origin = map.origin(of: shard), origin.offset > .zero,
+      let inParent = offset(of: positions, in: origin.parent)
+    else { return own }
+    return max(own ?? .zero, min(inParent, origin.offset))
   }
 
   /// Checks and records entries that a replica has committed. `knows` is the time at which a majority confirmed the
@@ -79,7 +135,7 @@ struct Ledger {
     var problem: CheckError?
     bytes.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) where problem == nil {
-        problem = addEntry(entry, shard, broker, knows)
+        problem = addEntry(entry, map.position(ShardID(shard), entry.offset).shard.index, broker, knows)
       }
     }
     if let problem { throw problem }
@@ -118,10 +174,21 @@ struct Ledger {
       if shards[shard].timeChecker.hasCaughtUp, !hadCaughtUp {
         haveSessionsAged = true
         // The keys of the earlier messages have expired as well.
-        for record in shards[shard].records { allowDuplicate(record.message) }
+        for record in topics.filter({ $0.owner.index == shard }).flatMap(\.records) { allowDuplicate(record.message) }
       }
     }
+    let position = Position(ShardID(shard), offset)
+    if let split = ShardSplit(in: entry) {
+      guard Position(split.parent, split.offset) == position else {
+        return CheckError("\(broker) committed a split at \(position) with the map \(split.map.history)")
+      }
+      do { try learn(split.map, from: broker) } catch { return error }
+    }
     if entry.kind == .command { return applyCommands(of: entry, shard) }
+    if entry.kind == .record, case let owner = map.shard(of: entry.topic), map.position(owner, offset) != position {
+      let topic = String(decoding: entry.topic, as: UTF8.self)
+      return CheckError("\(broker) committed a message of \(topic) at \(position), but shard \(owner) owns that topic")
+    }
     if entry.kind == .record, entry.topic.starts(with: "n/".utf8) {
       committedTicks += 1
       if entry.payload.first == UInt8(ascii: "u") {
@@ -144,31 +211,28 @@ struct Ledger {
     if !haveSessionsAged, let problem = sessionChecker.checkPublished(message.number) { return problem }
     let topic = Int(message.topic)
     let record = LedgerRecord(
-      offset: offset, topic: message.topic, message: message.number, previous: entry.previous,
+      position: position, topic: topic, message: message.number, previous: entry.previous,
       expiresAt: LedgerRecord.expiry(of: entry, committed: currentTime), isRetained: entry.flags.contains(.retain))
-    guard entry.previous == shards[shard].heads[topic] || (removesExpiredTopics && entry.previous == .zero) else {
-      return CheckError(
-        "the message at offset \(offset) of shard \(shard) refers to offset \(entry.previous) as the previous message of its topic, not to "
-          + "\(shards[shard].heads[topic])")
+    let head = topics[topic].records.last?.offset ?? .zero
+    guard entry.previous == head || (removesExpiredTopics && entry.previous == .zero) else {
+      return CheckError("\(record) refers to offset \(entry.previous) as the previous message, not to \(head)")
     }
-    shards[shard].heads[topic] = offset
-    if entry.flags.contains(.retain) { shards[shard].currentValues[topic] = offset }
-    shards[shard].records.append(record)
-    while positions.count <= Int(message.number) { positions.append(nil) }
-    if let position = positions[Int(message.number)] {
-      if topicMessages.mayRepeat(message.number) { return nil }
-      return CheckError(
-        "message \(message.number) is in the log twice: at offset \(position.offset) of shard \(position.shard) and at offset \(offset) of shard \(shard)"
-      )
+    topics[topic].records.append(record)
+    if let first = firstRecord(of: message.number) {
+      return topicMessages.mayRepeat(message.number)
+        ? nil : CheckError("\(first) is in the log twice, also at \(position)")
     }
-    positions[Int(message.number)] = (Int32(shard), offset)
+    while places.count <= Int(message.number) { places.append(nil) }
+    places[Int(message.number)] = (topic, topics[topic].records.count - 1)
     return nil
   }
 
   private mutating func applyCommands(of entry: RecordView, _ shard: Int) -> CheckError? {
     do {
       for case .feature(.sessions, let command) in try ShardCommand.decode(entry.body) {
-        sessionChecker.apply(try command.decode(as: SessionChange.self), of: shard, at: entry.offset, entry.time)
+        sessionChecker.apply(
+          try command.decode(as: SessionChange.self), of: ShardHalf(ShardID(shard), in: map), at: entry.offset,
+          entry.time)
       }
       return nil
     } catch { return CheckError("a committed command of shard \(shard) cannot be decoded: \(error)") }
@@ -184,17 +248,24 @@ struct Ledger {
     try sharedSubscriptionChecker.checkDelivery(message, qos, to: client, mayRepeat: topicMessages.mayRepeat(message))
   }
 
-  func position(of message: UInt32) -> Position? {
-    guard Int(message) < positions.count, let position = positions[Int(message)] else { return nil }
-    return Position(ShardID(Int(position.shard)), position.offset)
+  /// A repeated MQTT message can be in the log several times.
+  func firstRecord(of message: UInt32) -> LedgerRecord? {
+    guard Int(message) < places.count, let place = places[Int(message)] else { return nil }
+    return topics[place.topic].records[place.index]
   }
 
-  /// The next position of a message after what a subscriber has read.
-  func position(of message: UInt32, in shard: Int, after seen: LedgerCursor) -> Position? {
-    guard topicMessages.mayRepeat(message) else { return nil }
-    return shards[shard].records[seen.recordIndex...].first { $0.message == message }.map {
-      Position(ShardID(shard), $0.offset)
+  func position(of message: UInt32) -> Position? { firstRecord(of: message)?.position }
+
+  /// Checks the position that a client was told for a message.
+  func record(of message: UInt32, at position: Position, toldTo name: String) throws(CheckError) -> LedgerRecord {
+    guard let first = firstRecord(of: message) else {
+      throw CheckError("\(name) was told that message \(message) is at \(position), but it is not committed")
     }
+    let record = topics[first.topic].records(after: Offset(position.offset.value &- 1)).first
+    guard let record, record.position == position, record.message == message else {
+      throw CheckError("\(name) was told the position \(position) for \(first)")
+    }
+    return record
   }
 
   /// A publisher without an idempotency key was told that the message is not stored. It must never appear.
@@ -206,7 +277,7 @@ struct Ledger {
   }
 
   /// Whether the message is committed.
-  func isCommitted(_ message: UInt32) -> Bool { Int(message) < positions.count && positions[Int(message)] != nil }
+  func isCommitted(_ message: UInt32) -> Bool { firstRecord(of: message) != nil }
 
   /// Allows the message to be in the log twice from now on, because its publisher cannot know whether it was stored.
   mutating func allowDuplicate(_ message: UInt32) { topicMessages.allowDuplicate(message) }
@@ -221,119 +292,92 @@ struct Ledger {
   }
 
   /// Checks an acknowledgement that a publisher received.
-  mutating func checkAcknowledgement(_ message: UInt32, shard: Int, offset: Offset, expectedHead: Offset?)
-    throws(CheckError)
+  mutating func checkAcknowledgement(_ message: UInt32, at position: Position, expectedHead: Offset?) throws(CheckError)
   {
     acknowledgedCount += 1
-    guard Int(message) < positions.count, let position = positions[Int(message)] else {
-      throw CheckError(
-        "message \(message) was acknowledged at offset \(offset) of shard \(shard), but it is not committed")
+    let record = try record(of: message, at: position, toldTo: "its publisher")
+    if let expectedHead, record.previous != expectedHead {
+      throw CheckError("\(record) was stored, although offset \(expectedHead) was not the newest of its topic")
     }
-    let isRepetition = topicMessages.mayRepeat(message) && record(at: offset, shard)?.message == message
-    guard isRepetition || (position.shard == Int32(shard) && position.offset == offset) else {
-      throw CheckError(
-        "message \(message) was acknowledged at offset \(offset) of shard \(shard), but it is at offset \(position.offset) of shard \(position.shard)"
-      )
-    }
-    if let expectedHead {
-      guard let record = record(at: offset, shard), record.previous == expectedHead else {
-        throw CheckError(
-          "message \(message) was stored at offset \(offset) of shard \(shard), although offset \(expectedHead) was not the newest of its topic"
-        )
-      }
-    }
-  }
-
-  func record(at offset: Offset, _ shard: Int) -> LedgerRecord? {
-    let records = shards[shard].records
-    let index = Ledger.index(after: Offset(offset.value - 1), in: records)
-    return index < records.count && records[index].offset == offset ? records[index] : nil
-  }
-
-  /// The index of the first record after `offset`.
-  static func index(after offset: Offset, in records: [LedgerRecord]) -> Int {
-    records.lowerBound { $0.offset <= offset }
   }
 
   /// Accounts for the age of a restored backup. If the time of a shard is ahead, because most clocks were wrong, the
   /// shard cannot know how long the backup was stored. Its messages then live longer by that time.
   mutating func extendExpiry(by age: TimeSpan) {
-    for shard in shards.indices {
-      for index in shards[shard].records.indices {
-        if let ends = shards[shard].records[index].expiresAt { shards[shard].records[index].expiresAt = ends + age }
+    for topic in topics.indices {
+      for index in topics[topic].records.indices {
+        if let ends = topics[topic].records[index].expiresAt { topics[topic].records[index].expiresAt = ends + age }
       }
     }
   }
 
-  /// Checks a message that a subscriber received. `seen` is how far the subscriber had read before.
-  mutating func checkDelivery(
-    _ message: UInt32, _ position: Position, _ topics: TopicSet, seen: inout LedgerCursor, to name: String
+  /// Checks a message that a subscriber received. `seen` is how far the subscriber had read its topic before.
+  mutating func checkDelivery(_ record: LedgerRecord, seen: inout LedgerCursor, to name: String) throws(CheckError) {
+    checkedDeliveries += 1
+    guard record.offset > seen.offset else {
+      throw CheckError("\(name) received \(record), although it had already read up to offset \(seen.offset)")
+    }
+    try checkProgress(upTo: Offset(record.offset.value - 1), seen: &seen, by: name, because: "\(record)")
+    if let ends = record.expiresAt, currentTime > ends, !toleratesExpired {
+      throw CheckError("\(name) received \(record) long after it expired")
+    }
+    seen.offset = record.offset
+  }
+
+  /// Checks that a subscriber has received everything of a topic up to `offset`, as its edge reports.
+  func checkProgress(
+    upTo offset: Offset, seen: inout LedgerCursor, by name: String, because cause: @autoclosure () -> String
   )
     throws(CheckError)
   {
-    checkedDeliveries += 1
-    let shard = position.shard.index
-    let offset = position.offset
-    guard offset > seen.offset else {
-      throw CheckError(
-        "\(name) received offset \(offset) of shard \(shard), although it had already read up to offset \(seen.offset)")
-    }
-    try checkProgress(upTo: Offset(offset.value - 1), shard: shard, topics, seen: &seen, by: name)
-    let record = shards[shard].records[seen.recordIndex]
-    if let ends = record.expiresAt, currentTime > ends, !toleratesExpired {
-      throw CheckError(
-        "\(name) received message \(message) at offset \(offset) of shard \(shard) long after it expired")
-    }
-    guard topics.contains(record.topic) else {
-      throw CheckError("\(name) received offset \(offset) of shard \(shard), which belongs to another topic")
-    }
-    seen.recordIndex += 1
-    seen.offset = offset
-  }
-
-  /// Checks that a subscriber has received everything up to `offset`, as its edge reports.
-  func checkProgress(upTo offset: Offset, shard: Int, _ topics: TopicSet, seen: inout LedgerCursor, by name: String)
-    throws(CheckError)
-  {
     guard offset > seen.offset else { return }
-    try checkExists(Position(ShardID(shard), offset), for: name)
-    let records = shards[shard].records
-    while seen.recordIndex < records.count, records[seen.recordIndex].offset <= offset {
-      let record = records[seen.recordIndex]
-      if topics.contains(record.topic), record.expiresAt == nil {
-        throw CheckError(
-          "\(name) did not receive message \(record.message) at offset \(record.offset) of shard \(shard)")
-      }
-      seen.recordIndex += 1
+    if let record = nextMessage(after: seen), record.offset <= offset {
+      throw CheckError(
+        "\(name) did not receive \(record), now in shard \(topics[seen.topic].owner): after offset \(seen.offset), it got \(cause())"
+      )
     }
     seen.offset = offset
   }
 
   func checkExists(_ position: Position, for name: String) throws(CheckError) {
-    guard position.offset.value <= UInt64(shards[position.shard.index].entries.count) else {
-      throw CheckError(
-        "\(name) was moved to offset \(position.offset) of shard \(position.shard), which is not committed")
+    let shard = position.shard.index
+    guard shard < shards.count, position.offset.value <= UInt64(shards[shard].entries.count) else {
+      throw CheckError("\(name) was moved to \(position), which is not committed")
     }
   }
 
-  /// The next message of these topics that a subscriber must receive.
-  func nextMessage(in shard: Int, _ topics: TopicSet, after seen: LedgerCursor) -> LedgerRecord? {
-    shards[shard].records[seen.recordIndex...].first { topics.contains($0.topic) && $0.expiresAt == nil }
+  /// The next message of a topic that a subscriber must receive.
+  func nextMessage(after seen: LedgerCursor) -> LedgerRecord? {
+    topics[seen.topic].records(after: max(seen.offset, seen.excused)).first { $0.expiresAt == nil }
   }
 
-  /// Checks a current value that a subscriber received when it started at `start`.
-  func checkCurrentValue(_ position: Position, at start: Offset, to name: String) throws(CheckError) {
-    let records = shards[position.shard.index].records
-    guard let record = record(at: position.offset, position.shard.index), record.isRetained, position.offset <= start
-    else {
-      throw CheckError("\(name) received position \(position) as a current value, which it never was")
-    }
-    let newer = records[Ledger.index(after: position.offset, in: records)...].first {
-      $0.topic == record.topic && $0.isRetained
-    }
-    if let newer, newer.offset <= start {
+  /// The last offset of a topic that more than one shard has inherited.
+  private func sharedHistory(of topic: Int) -> Offset { map.lastSharedOffset(of: topics[topic].owner) }
+
+  /// A notice cannot say what one heir of a log has deleted, while another one still has its half.
+  func excuseDeletedHistory(_ seen: inout LedgerCursor) {
+    let shared = sharedHistory(of: seen.topic)
+    if shared > .zero, seen.offset <= shared { seen.excused = topics[seen.topic].deleted }
+  }
+
+  /// Moves a subscriber to the end of a gap. What one heir has deleted is no reason to skip the messages of another.
+  func checkGap(upTo offset: Offset, seen: inout LedgerCursor, by name: String) throws(CheckError) {
+    try checkProgress(
+      upTo: min(offset, sharedHistory(of: seen.topic)), seen: &seen, by: name,
+      because: "a gap up to offset \(offset), although no replica has deleted that message")
+    seen.skip(to: offset)
+  }
+
+  /// The current value of a topic for a subscriber that starts at `start`.
+  private func currentValue(of topic: Int, at start: Offset) -> LedgerRecord? {
+    topics[topic].records.last { $0.isRetained && $0.offset <= start }
+  }
+
+  func checkCurrentValue(_ record: LedgerRecord, at start: Offset, to name: String) throws(CheckError) {
+    let current = currentValue(of: record.topic, at: start)
+    guard current?.position == record.position else {
       throw CheckError(
-        "\(name) received an old value at position \(position): the one at offset \(newer.offset) is newer, and it starts at \(start)"
+        "\(name) starts at offset \(start), and received \(record) as the current value instead of \(current?.description ?? "none")"
       )
     }
   }
@@ -341,61 +385,54 @@ struct Ledger {
   /// Checks a retained message that an MQTT client received. The client does not know at which offset its subscription
   /// starts.
   func checkRetained(_ message: UInt32, to name: String) throws(CheckError) {
-    guard let position = position(of: message), record(at: position.offset, position.shard.index)?.isRetained == true
-    else {
+    guard firstRecord(of: message)?.isRetained == true else {
       throw CheckError("\(name) received message \(message) as a retained message, which it never was")
     }
   }
 
-  /// Checks that a subscriber received all current values of its topics.
-  func checkCurrentValues(_ received: [Offset], of topics: TopicSet, in shard: Int, at start: Offset, to name: String)
-    throws(CheckError)
-  {
-    var newest: [Int32: LedgerRecord] = [:]
-    for record in shards[shard].records
-    where record.offset <= start && record.isRetained && topics.contains(record.topic) {
-      newest[record.topic] = record
-    }
-    if let missing = newest.values.filter({ $0.expiresAt == nil && !received.contains($0.offset) }).min(by: {
-      $0.offset < $1.offset
-    }) {
-      throw CheckError(
-        "\(name) did not receive the current value at offset \(missing.offset) of shard \(shard), where it starts at \(start)"
-      )
-    }
+  /// Checks a topic of which a subscriber has received no current value.
+  func checkNoCurrentValue(of topic: Int, at start: Offset, to name: String) throws(CheckError) {
+    guard let missing = currentValue(of: topic, at: start), missing.expiresAt == nil else { return }
+    throw CheckError("\(name) starts at offset \(start), but did not receive the current value, \(missing)")
   }
 
-  /// Checks the current values that a shard has at the end of the run.
-  func checkCurrentValues(_ found: [Offset], shard: Int) throws(CheckError) {
-    for offset in shards[shard].currentValues where offset > .zero {
-      let ends = record(at: offset, shard)?.expiresAt
-      if ends == nil, !found.contains(offset) {
-        throw CheckError(
-          "the current value at offset \(offset) of shard \(shard) is missing, although it has not expired")
+  /// Checks the current values at the end of the run.
+  func checkCurrentValues(_ found: [Position]) throws(CheckError) {
+    let values = topics.compactMap { $0.records.last(where: \.isRetained) }
+    for value in values {
+      if value.expiresAt == nil, !found.contains(value.position) {
+        throw CheckError("\(value) is missing among the current values \(found), although it has not expired")
       }
-      if let ends, currentTime > ends, found.contains(offset) {
-        throw CheckError("the current value at offset \(offset) of shard \(shard) still exists long after it expired")
+      if let ends = value.expiresAt, currentTime > ends, found.contains(value.position) {
+        throw CheckError("\(value) is still a current value long after it expired")
       }
     }
-    for offset in found where !shards[shard].currentValues.contains(offset) {
-      throw CheckError(
-        "shard \(shard) returned offset \(offset) as a current value, but a newer one exists, or it never was one")
+    for position in found where !values.contains(where: { $0.position == position }) {
+      throw CheckError("\(position) was returned as a current value, but a newer one exists, or it never was one")
     }
-  }
-
-  /// Moves a subscriber to `offset`, because it was notified that the messages before have expired.
-  func skip(to offset: Offset, shard: Int, seen: inout LedgerCursor) {
-    guard offset > seen.offset else { return }
-    seen.offset = offset
-    seen.recordIndex = Ledger.index(after: offset, in: shards[shard].records)
+    guard Set(found).count == found.count else { throw CheckError("a current value is twice in \(found)") }
   }
 }
 
-/// How far a subscriber has read one shard.
+/// How far a subscriber has read one topic.
 struct LedgerCursor {
+  let topic: Int
   var offset = Offset.zero
-  /// The index of the next message in `Ledger.Shard.records`.
-  var recordIndex = 0
+  /// After a notice of a gap, the messages up to here may arrive or not.
+  var excused = Offset.zero
+
+  mutating func skip(to end: Offset) { offset = max(offset, end) }
+}
+
+extension ShardMap {
+  /// For the text of a violation.
+  var history: String {
+    let texts = splits.enumerated().map { index, split in
+      let test = if case .filter(let filter) = split.test { "\(filter)" } else { "hash" }
+      return "\(index + 1) from \(Position(split.parent, split.offset)) by \(test)"
+    }
+    return texts.joined(separator: ", ")
+  }
 }
 
 /// A violated guarantee, without the time.

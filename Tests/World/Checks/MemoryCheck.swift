@@ -8,7 +8,7 @@ extension SimulatedCluster {
     guard !isHealing, !plan.hasHostileClient else { return }
     after(.seconds(3), checkMemory)
     guard let node = randomEdge else { return }
-    request("GET", "/metrics", to: node) { [plan] response throws(CheckError) in
+    request("GET", "/metrics", to: node) { [self] response throws(CheckError) in
       guard let response, response.status == 200 else { return }
       let lines = response.body.text.split(separator: "\n")
       func sum(_ prefix: String) -> Int {
@@ -20,7 +20,7 @@ extension SimulatedCluster {
       // A poll is answered with one response that ends at its `limit` or at `bytesPerResponse`, whichever comes first.
       let polls = sum("tidings_connections{transport=\"http") + sum("tidings_connections{transport=\"long")
       let perClient =
-        plan.sizes.window + plan.sizes.readerBuffer + plan.shards * max(plan.sizes.page, 4096) + 4 * largestMessage
+        plan.sizes.window + plan.sizes.readerBuffer + shards.count * max(plan.sizes.page, 4096) + 4 * largestMessage
       let bound = clients * perClient + polls * min(RequestLimits.bytesPerResponse, plan.eventsPerPoll * largestMessage)
       guard queued <= bound else {
         throw CheckError("\(node.name) holds \(queued) bytes for \(clients) clients; the bound is \(bound)")

@@ -3,23 +3,20 @@ internal import Core
 /// Checks that a Redis subscription receives each message of one topic once and in order, from its confirmation on.
 struct RedisDeliveryChecker {
   let topic: Int
-  let shard: Int
-  /// Indices in the records of the shard: after the last delivery, and from where on no message may be left out.
-  private(set) var next = 0
+  /// Indices in the records of the topic: after the last delivery, and from where on no message may be left out.
+  private var next = 0
   private var firstRequired: Int
 
   /// The client has just received the confirmation.
-  init(topic: Int, shard: Int, _ ledger: Ledger) {
+  init(topic: Int, _ ledger: Ledger) {
     self.topic = topic
-    self.shard = shard
-    firstRequired = ledger.shards[shard].records.count
+    firstRequired = ledger.topics[topic].records.count
   }
 
   /// Returns what is wrong with a delivery, or nil.
   mutating func check(_ message: UInt32, _ ledger: Ledger) -> String? {
     guard
-      let index = ledger.shards[shard].records[next...].firstIndex(where: { $0.message == message && $0.topic == topic }
-      )
+      let index = ledger.topics[topic].records[next...].firstIndex(where: { $0.message == message })
     else {
       return
         "received message \(message) (\(ledger.positionText(of: message))) twice, out of order, or in the wrong channel"
@@ -35,8 +32,8 @@ struct RedisDeliveryChecker {
 
   /// A message that the client must still receive.
   func missing(before end: Int = .max, _ ledger: Ledger) -> UInt32? {
-    ledger.shards[shard].records.prefix(end).dropFirst(firstRequired).first {
-      $0.topic == topic && $0.expiresAt == nil && !ledger.topicMessages.mayRepeat($0.message)
+    ledger.topics[topic].records.prefix(end).dropFirst(firstRequired).first {
+      $0.expiresAt == nil && !ledger.topicMessages.mayRepeat($0.message)
     }?.message
   }
 }

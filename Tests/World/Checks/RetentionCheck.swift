@@ -29,6 +29,13 @@ struct RetentionCheck {
     newest[shard] = (entry.offset, entry.time)
     if entry.kind == .record { messages[shard, default: []].append((entry.offset, entry.time)) }
     guard entry.kind == .command else { return }
+    if let child = ShardSplit(in: entry)?.child.index {
+      newest[child] = newest[child] ?? newest[shard]
+      messages[child] = messages[shard, default: []] + messages[child, default: []]
+      for index in versions.indices {
+        versions[index].endsInShard[child] = versions[index].endsInShard[shard] ?? versions[index].endsInShard[child]
+      }
+    }
     for case .useSettings(let settings) in try ShardCommand.decode(entry.body) {
       if settings.version > versions[versions.count - 1].version {
         versions.append((settings.version, Int64(settings.retention.age?.milliseconds ?? .max), [:]))

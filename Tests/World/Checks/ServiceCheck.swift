@@ -8,7 +8,7 @@ final class ServiceCheck {
   private static let retryInterval = TimeSpan.milliseconds(250)
 
   private let cluster: SimulatedCluster
-  /// One topic in each shard that belongs to no pool.
+  /// One topic in each shard that no filter has split off.
   let topics: [String]
   /// The producer of the one topic lives, and that of the other has disappeared.
   private let leased: (kept: String, abandoned: String)
@@ -17,8 +17,8 @@ final class ServiceCheck {
   /// Prepares a group and two leases, while the cluster is still healthy.
   init(_ cluster: SimulatedCluster) throws {
     self.cluster = cluster
-    let map = cluster.plan.shardMap
-    // With `--shard-by +`, the first level decides the shard. The ledger ignores topics whose first level has one
+    let map = cluster.ledger.map
+    // The first level alone can decide the shard. The ledger ignores topics whose first level has one
     // letter.
     let candidates = (0..<20).flatMap { number in "ABCDEFGHIJKLMNOPQRSTUVWXYZ".map { "\($0)/service-\(number)" } }
     topics = (0..<map.count).compactMap { shard in candidates.first { map.shard(of: Bytes($0)).index == shard } }

@@ -56,11 +56,11 @@ struct SessionChecker {
   private var willMessages: [UInt32] = []
   private var publishedWills: Set<UInt32> = []
 
-  /// The shard that stores the session of each client.
-  private var shards: [Int?]
+  /// The name of each client's session, which decides its shard.
+  private var names: [Bytes]
 
   init(clients: Int) {
-    shards = [Int?](repeating: nil, count: clients)
+    names = [Bytes](repeating: Bytes(), count: clients)
     sessions = [Session?](repeating: nil, count: clients)
     saves = [[UInt64: UInt64]](repeating: [:], count: clients)
   }
@@ -75,16 +75,16 @@ struct SessionChecker {
     name.text.hasSuffix(scriptedMark) ? nil : Int(name[name.count - 1]) - 48
   }
 
-  mutating func apply(_ change: SessionChange, of shard: Int, at offset: Offset, _ time: WallTime) {
+  mutating func apply(_ change: SessionChange, of shard: ShardHalf, at offset: Offset, _ time: WallTime) {
     switch change {
     case .open(let opening):
       guard let client = Self.clientIndex(opening.client) else { return }
-      shards[client] = shard
+      names[client] = opening.client
       open(client, opening, offset, time)
     case .save(let save), .saveByPatch(let save): recordSave(save)
     case .close(let closing), .closeByPatch(let closing): close(closing, time)
     case .ownerLost(let owner):
-      for client in sessions.indices where shards[client] == shard && sessions[client]?.owner == owner {
+      for client in sessions.indices where shard.has(name: names[client]) && sessions[client]?.owner == owner {
         disconnect(client, isNormal: false)
       }
     case .expire(let claim): if let client = Self.clientIndex(claim.client) { expire(client, claim.epoch, time) }

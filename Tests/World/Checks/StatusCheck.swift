@@ -60,15 +60,15 @@ struct StatusCheck {
       return "fails publishes, but does not say so"
     }
     if !isServed, isReplaceable, claims.isReady { return "fails publishes that other nodes serve, but is ready" }
-    // The shards of pools were not tried.
-    guard isServed, service.topics.count == cluster.plan.shards else { return nil }
+    // The shards of filters were not tried.
+    guard isServed, service.topics.count == cluster.shards.count else { return nil }
     if areEdgesServed, claims.publishing != "ok" { return "serves all publishes, but denies it" }
     return claims.isReady ? nil : "serves all publishes, but is not ready"
   }
 
   /// `isInformed`: the node hears enough of the others to name the cause.
   private func checkRedundancy(_ claims: Claims, isInformed: Bool) -> String? {
-    let memberships = (0..<cluster.plan.shards).map { cluster.leader(of: $0)?.status.raft.membership.voters ?? [] }
+    let memberships = cluster.shards.map { cluster.leader(of: $0)?.status.raft.membership.voters ?? [] }
     let needed = truth.suspects.filter { suspect in
       memberships.contains { voters in voters.contains { $0 == suspect.disk.nodeID } }
     }

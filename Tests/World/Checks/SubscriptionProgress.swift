@@ -13,7 +13,6 @@ struct TopicSet {
 
   /// The filter that selects all topics at once, if they are not selected one by one.
   private var wildcard: String?
-  var isWildcard: Bool { wildcard != nil }
 
   init(_ topics: Int...) { for topic in topics { bits |= 1 << UInt64(topic) } }
 
@@ -26,64 +25,79 @@ struct TopicSet {
     return both
   }
 
-  /// `t1/#` also matches `t1`. With `--shard-by +`, unless a pool has only `t2`, it has the same single shard.
+  var members: [Int] { (0..<bits.bitWidth - bits.leadingZeroBitCount).filter { contains(Int32($0)) } }
+
+  /// `t1/#` also matches `t1`. Splits that keep `+` together do not divide it.
   func filters(in plan: SimulationPlan) -> [String] {
-    let rest = plan.shardMap.prefixes.map(\.description) == ["+"] && plan.shardMap.pools.count < 2 ? "/#" : ""
-    return wildcard.map { [$0] } ?? (0..<64).filter { bits >> UInt64($0) & 1 == 1 }.map { "t\($0)\(rest)" }
+    wildcard.map { [$0] } ?? members.map { "t\($0)\(plan.keepsFirstLevelTogether ? "/#" : "")" }
+  }
+
+  func shards(in cluster: SimulatedCluster) -> [Int] {
+    do { return cluster.ledger.map.shards(of: try filters(in: cluster.plan).map { try Filter($0) }).map(\.index) } catch
+    {
+      preconditionFailure("\(error)")
+    }
   }
 }
 
 /// What a subscriber has received, checked against the ledger with each message and each cursor.
 struct SubscriptionProgress {
+  private struct TopicProgress {
+    let topic: Int
+    /// Nil if its start is not known yet.
+    var seen: LedgerCursor?
+    /// Whether its shard has delivered new messages on this connection. Current values must come before them.
+    var hasNewMessages = false
+    /// Where a new subscription starts, if that is known.
+    var start: Offset?
+    /// Current values that came before their start was known.
+    var currentValues: [LedgerRecord] = []
+  }
+
   let topics: TopicSet
   private(set) var start = SimulatedSubscriber.Start.beginning
   /// What it resumes with; nil if it starts anew.
   var resume: Cursor?
-  /// How far it has read each shard; nil if its start is not known yet.
-  private(set) var seen: [LedgerCursor?]
   /// Whether the node has confirmed the subscription on this connection. Cursors before that do not cover it.
   private(set) var isConfirmed = false
-  /// Shards of which it has received new messages on this connection. Current values must come before them.
-  private var hasNewMessages: [Bool]
-  /// Where a new subscription starts in each shard, if that is known.
-  private var startOffsets: [Offset?]
-  /// Current values that came before their start was known.
-  private var currentValues: [Position] = []
+  private var progress: [TopicProgress]
 
-  init(topics: TopicSet, shards: Int) {
+  init(topics: TopicSet) {
     self.topics = topics
-    seen = [LedgerCursor?](repeating: LedgerCursor(), count: shards)
-    hasNewMessages = [Bool](repeating: false, count: shards)
-    startOffsets = [Offset?](repeating: nil, count: shards)
+    progress = topics.members.map { TopicProgress(topic: $0, seen: LedgerCursor(topic: $0)) }
   }
 
   /// A reader that continues after a stored cursor.
-  init(topics: TopicSet, startingAt cursor: Cursor, shards: Int, _ ledger: Ledger) {
-    self.init(topics: topics, shards: shards)
+  init(topics: TopicSet, startingAt cursor: Cursor, _ ledger: Ledger) {
+    self.init(topics: topics)
     resume = cursor
-    for shard in seen.indices { ledger.skip(to: cursor[ShardID(shard)], shard: shard, seen: &seen[shard]!) }
+    for (index, offset) in offsets(of: cursor.positions, ledger) { progress[index].seen?.skip(to: offset) }
+  }
+
+  /// How far these positions cover the elements of `progress`.
+  private func offsets(of positions: [Position], _ ledger: Ledger) -> [(index: Int, offset: Offset)] {
+    progress.indices.compactMap { index in
+      ledger.offset(of: positions, inTopic: progress[index].topic).map { (index, $0) }
+    }
   }
 
   mutating func reset(to start: SimulatedSubscriber.Start) {
     self.start = start
     resume = nil
-    for shard in seen.indices { seen[shard] = start == .beginning ? LedgerCursor() : nil }
+    progress = topics.members.map {
+      TopicProgress(topic: $0, seen: start == .beginning ? LedgerCursor(topic: $0) : nil)
+    }
   }
 
   /// A new connection.
   mutating func begin(in cluster: ClusterID) {
     if start == .beginning, resume == nil { resume = Cursor(cluster: cluster) }
     isConfirmed = false
-    currentValues.removeAll()
-    for shard in seen.indices {
-      hasNewMessages[shard] = false
-      startOffsets[shard] = nil
-      // Without a cursor it starts anew, whatever it has received.
-      if resume == nil { seen[shard] = nil }
-    }
+    // Without a cursor it starts anew, whatever it has received.
+    progress = progress.map { TopicProgress(topic: $0.topic, seen: resume == nil ? nil : $0.seen) }
   }
 
-  var resumeText: String { resume.map { "cursor \($0)" } ?? "\(start)" }
+  var resumeText: String { resume.map { "cursor \($0.positions)" } ?? "\(start)" }
 
   var startAsParameter: String {
     if let resume { return "cursor=\(resume)" }
@@ -98,52 +112,57 @@ struct SubscriptionProgress {
   mutating func receiveMessage(
     _ number: UInt32, at told: Position?, isCurrent: Bool, _ cluster: SimulatedCluster, by name: String
   ) throws(CheckError) {
-    guard let first = cluster.ledger.position(of: number) else {
+    guard let first = cluster.ledger.firstRecord(of: number) else {
       throw CheckError("\(name) received message \(number), which is not committed")
     }
-    let shard = first.shard.index
+    guard let own = progress.firstIndex(where: { $0.topic == first.topic }) else {
+      throw CheckError("\(name) received \(first), to which it has not subscribed")
+    }
     // A repeated MQTT message can be in the log several times.
-    let position = told ?? seen[shard].flatMap { cluster.ledger.position(of: number, in: shard, after: $0) } ?? first
-    guard cluster.ledger.record(at: position.offset, position.shard.index)?.message == number else {
-      throw CheckError("\(name) received message \(number) with position \(position), but it is at \(first)")
-    }
+    let position =
+      told
+      ?? cluster.ledger.topics[first.topic].records(after: progress[own].seen?.offset ?? .zero).first {
+        $0.message == number
+      }?.position
+    let record = try cluster.ledger.record(of: number, at: position ?? first.position, toldTo: name)
     if isCurrent {
-      guard !hasNewMessages[shard] else {
-        throw CheckError("\(name) received the current value \(number) of shard \(shard) after newer messages")
+      guard !progress[own].hasNewMessages else {
+        throw CheckError("\(name) received \(record) as a current value after newer messages")
       }
-      guard let start = startOffsets[shard] else { return currentValues.append(position) }
-      return try cluster.ledger.checkCurrentValue(position, at: start, to: name)
+      guard let start = progress[own].start else { return progress[own].currentValues.append(record) }
+      return try cluster.ledger.checkCurrentValue(record, at: start, to: name)
     }
-    hasNewMessages[shard] = true
-    if seen[shard] == nil {
-      var cursor = LedgerCursor()
-      cluster.ledger.skip(to: Offset(position.offset.value - 1), shard: shard, seen: &cursor)
-      seen[shard] = cursor
+    // Clients build cursors from positions, so a message also covers the other topics of its log.
+    for (index, offset) in offsets(of: [record.position], cluster.ledger) {
+      if offset == record.offset {
+        progress[index].hasNewMessages = true
+        progress[index].seen =
+          progress[index].seen ?? LedgerCursor(topic: progress[index].topic, offset: Offset(offset.value - 1))
+      }
+      guard index != own, progress[index].seen != nil else { continue }
+      try cluster.ledger.checkProgress(upTo: offset, seen: &progress[index].seen!, by: name, because: "\(record)")
     }
-    try cluster.ledger.checkDelivery(number, position, topics, seen: &seen[shard]!, to: name)
+    try cluster.ledger.checkDelivery(record, seen: &progress[own].seen!, to: name)
   }
 
   /// Checks a cursor that covers everything before it, and stores it for the next connection.
   mutating func receiveCursor(
     _ cursor: Cursor, isFollowedByValues: Bool = false, _ cluster: SimulatedCluster, by name: String
   ) throws(CheckError) {
-    for position in cursor.positions where topics.shards(of: cluster.plan).contains(position.shard.index) {
-      let shard = position.shard.index
-      if seen[shard] == nil {
-        try cluster.ledger.checkExists(position, for: name)
-        var start = LedgerCursor()
-        cluster.ledger.skip(to: position.offset, shard: shard, seen: &start)
-        seen[shard] = start
-        startOffsets[shard] = position.offset
-        // Over a WebSocket, the current values follow the start.
-        let values = currentValues.filter { $0.shard.index == shard }
-        for value in values { try cluster.ledger.checkCurrentValue(value, at: position.offset, to: name) }
-        if self.start == .currentValues, !isFollowedByValues {
-          try cluster.ledger.checkCurrentValues(
-            values.map(\.offset), of: topics, in: shard, at: position.offset, to: name)
-        }
-      } else {
-        try cluster.ledger.checkProgress(upTo: position.offset, shard: shard, topics, seen: &seen[shard]!, by: name)
+    for position in cursor.positions { try cluster.ledger.checkExists(position, for: name) }
+    for (index, offset) in offsets(of: cursor.positions, cluster.ledger) {
+      guard progress[index].seen == nil else {
+        try cluster.ledger.checkProgress(
+          upTo: offset, seen: &progress[index].seen!, by: name, because: "the cursor \(cursor.positions)")
+        continue
+      }
+      let topic = progress[index].topic
+      progress[index].seen = LedgerCursor(topic: topic, offset: offset)
+      progress[index].start = offset
+      for value in progress[index].currentValues { try cluster.ledger.checkCurrentValue(value, at: offset, to: name) }
+      // Over a WebSocket, the current values follow the start.
+      if start == .currentValues, !isFollowedByValues, progress[index].currentValues.isEmpty {
+        try cluster.ledger.checkNoCurrentValue(of: topic, at: offset, to: name)
       }
     }
     resume = cursor
@@ -159,53 +178,77 @@ struct SubscriptionProgress {
   /// Checks the response to a poll. It reports all its gaps as one, so it can contain some messages of that range.
   mutating func receiveResponse(_ body: Bytes, _ cluster: SimulatedCluster, by name: String) throws(CheckError) {
     let members = try ReceivedJSON.members(of: body)
-    let gap = try members["gap"].map { text throws(CheckError) in try ReceivedJSON.members(of: Bytes(text)) }
-    let from = try ReceivedJSON.cursor(gap?["from"] ?? "v1~000000000001")
-    let to = try ReceivedJSON.cursor(gap?["to"] ?? "v1~000000000001")
+    let gap = try members["gap"].map { text throws(CheckError) in
+      try ReceivedGap(ReceivedJSON.members(of: Bytes(text)), cluster, by: name)
+    }
+    if gap != nil { excuseDeletedHistory(cluster.ledger) }
     for event in try ReceivedJSON.elements(of: members["events"] ?? "") {
       let event = try ReceivedJSON.members(of: event)
       let position = try ReceivedJSON.position(event["position"] ?? "")
-      if to[position.shard] > from[position.shard], position.offset > from[position.shard],
-        seen[position.shard.index] != nil
+      for (index, offset) in offsets(of: [Position(position.shard, Offset(position.offset.value - 1))], cluster.ledger)
       {
-        let skipped = min(Offset(position.offset.value - 1), to[position.shard])
-        cluster.ledger.skip(to: skipped, shard: position.shard.index, seen: &seen[position.shard.index]!)
+        guard let range = gap?.range(ofTopic: progress[index].topic, cluster.ledger), offset >= range.from,
+          progress[index].seen != nil
+        else { continue }
+        try cluster.ledger.checkGap(upTo: min(offset, range.to), seen: &progress[index].seen!, by: name)
       }
       let number = SimulatedMessage.number(in: event["data"] ?? "")
       try receiveMessage(number, at: position, isCurrent: event["retained"] == "true", cluster, by: name)
       resume?.advance(to: position)
     }
-    if let gap { try receiveGap(gap, cluster, by: name) }
+    if let gap { try skip(gap, cluster.ledger, by: name) }
     try receiveCursor(try ReceivedJSON.cursor(members["cursor"] ?? ""), cluster, by: name)
   }
 
   mutating func receiveGap(_ members: [String: String], _ cluster: SimulatedCluster, by name: String) throws(CheckError)
   {
-    guard members["reason"] == "expired", cluster.plan.hasShortRetention else {
-      throw CheckError("\(name) received an unexpected gap notice: \(members.sorted { $0.key < $1.key })")
+    let gap = try ReceivedGap(members, cluster, by: name)
+    excuseDeletedHistory(cluster.ledger)
+    try skip(gap, cluster.ledger, by: name)
+  }
+
+  private mutating func excuseDeletedHistory(_ ledger: Ledger) {
+    for index in progress.indices where progress[index].seen != nil {
+      ledger.excuseDeletedHistory(&progress[index].seen!)
     }
-    cluster.report.gaps += 1
-    let from = try ReceivedJSON.cursor(members["from"] ?? "")
-    let to = try ReceivedJSON.cursor(members["to"] ?? "")
-    for position in to.positions where position.offset > from[position.shard] {
-      try cluster.ledger.checkExists(position, for: name)
-      var cursor = seen[position.shard.index] ?? LedgerCursor()
-      cluster.ledger.skip(to: position.offset, shard: position.shard.index, seen: &cursor)
-      seen[position.shard.index] = cursor
-      resume?.advance(to: position)
+  }
+
+  private mutating func skip(_ gap: ReceivedGap, _ ledger: Ledger, by name: String) throws(CheckError) {
+    for index in progress.indices {
+      guard let range = gap.range(ofTopic: progress[index].topic, ledger) else { continue }
+      var seen = progress[index].seen ?? LedgerCursor(topic: progress[index].topic, offset: range.to)
+      try ledger.checkGap(upTo: range.to, seen: &seen, by: name)
+      progress[index].seen = seen
     }
+    for position in gap.ends { resume?.advance(to: position) }
   }
 
   /// A message that the subscriber must still receive.
-  func missing(in shard: Int, _ cluster: SimulatedCluster) -> LedgerRecord? {
-    guard topics.shards(of: cluster.plan).contains(shard), let seen = seen[shard] else { return nil }
-    return cluster.ledger.nextMessage(in: shard, topics, after: seen)
-  }
+  func missing(_ ledger: Ledger) -> LedgerRecord? { progress.compactMap { $0.seen.flatMap(ledger.nextMessage) }.first }
 }
 
-extension TopicSet {
-  func shards(of plan: SimulationPlan) -> Set<Int> {
-    isWildcard
-      ? Set(0..<plan.shards) : Set((0..<plan.topics).filter { contains(Int32($0)) }.map { plan.shard(ofTopic: $0) })
+/// A notice that messages have expired.
+struct ReceivedGap {
+  private let from: Cursor
+  /// The positions that it moves.
+  let ends: [Position]
+
+  init(_ members: [String: String], _ cluster: SimulatedCluster, by name: String) throws(CheckError) {
+    guard members["reason"] == "expired", cluster.plan.hasShortRetention else {
+      throw CheckError("\(name) received an unexpected gap notice: \(members.sorted { $0.key < $1.key })")
+    }
+    let from = try ReceivedJSON.cursor(members["from"] ?? "")
+    let to = try ReceivedJSON.cursor(members["to"] ?? "")
+    cluster.log("\(name) receives a gap from \(from.positions) to \(to.positions)")
+    cluster.report.gaps += 1
+    self.from = from
+    ends = to.positions.filter { $0.offset > from[$0.shard] }
+    for end in ends { try cluster.ledger.checkExists(end, for: name) }
+  }
+
+  func range(ofTopic topic: Int, _ ledger: Ledger) -> (from: Offset, to: Offset)? {
+    let start = ledger.offset(of: from.positions, inTopic: topic) ?? .zero
+    guard let end = ledger.offset(of: ends, inTopic: topic), end > start else { return nil }
+    return (start, end)
   }
 }

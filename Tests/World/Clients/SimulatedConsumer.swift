@@ -105,7 +105,7 @@ final class SimulatedConsumer: SimulatedClient {
     let cursor = try ReceivedJSON.cursor(members["cursor"] ?? "")
     switch request {
     case .create: progress.isOpen = true
-    case .show, .acknowledge: try checkStored(cursor)
+    case .show, .acknowledge: try checkStored(cursor, cluster.ledger)
     case .poll:
       guard let stored = progress.stored else { return }
       try checkMessages(body, after: stored, orAfter: progress.unconfirmed[...], cluster)
@@ -118,7 +118,7 @@ final class SimulatedConsumer: SimulatedClient {
   ) throws(CheckError) {
     do {
       var subscription = SubscriptionProgress(
-        topics: topics, startingAt: start, shards: cluster.plan.shards, cluster.ledger)
+        topics: topics, startingAt: start, cluster.ledger)
       try subscription.receiveResponse(body, cluster, by: description)
     } catch {
       guard var next = others.first else { throw error }
@@ -130,18 +130,21 @@ final class SimulatedConsumer: SimulatedClient {
   }
 
   /// Checks the cursor that the shard has stored.
-  private func checkStored(_ cursor: Cursor) throws(CheckError) {
-    if progress.low.positions.isEmpty, progress.high.positions.isEmpty { progress.high = cursor }
-    for position in progress.low.positions where cursor[position.shard] < position.offset {
-      throw CheckError("the cursor of \(description) moved back from \(position) to offset \(cursor[position.shard])")
+  private func checkStored(_ cursor: Cursor, _ ledger: Ledger) throws(CheckError) {
+    func covers(_ cursor: Cursor, _ other: Cursor) -> Bool {
+      ledger.map.all.allSatisfy {
+        ledger.offset(of: cursor.positions, in: $0) ?? .zero >= ledger.offset(of: other.positions, in: $0) ?? .zero
+      }
     }
-    for position in cursor.positions where position.offset > progress.high[position.shard] {
-      throw CheckError(
-        "the cursor of \(description) is at \(position), but it acknowledged only up to offset \(progress.high[position.shard])"
-      )
+    if progress.low.positions.isEmpty, progress.high.positions.isEmpty { progress.high = cursor }
+    guard covers(cursor, progress.low) else {
+      throw CheckError("the cursor of \(description) moved back from \(progress.low.positions) to \(cursor.positions)")
+    }
+    guard covers(progress.high, cursor) else {
+      throw CheckError("\(description) is at \(cursor.positions), but it acknowledged only \(progress.high.positions)")
     }
     if progress.stored != cursor || progress.received == cursor { progress.received = nil }
-    progress.unconfirmed.removeAll { $0.positions.allSatisfy { $0.offset <= cursor[$0.shard] } }
+    progress.unconfirmed.removeAll { covers(cursor, $0) }
     progress.low = cursor
     progress.stored = cursor
   }

@@ -97,7 +97,7 @@ extension SimulatedCluster {
   }
 
   func presenceRecoveryProblem() -> String? {
-    guard !isStoppedByDamage(plan.shardMap.shard(of: Bytes(SimulatedMember.topic)).index) else { return nil }
+    guard !isStoppedByDamage(ledger.map.shard(of: Bytes(SimulatedMember.topic)).index) else { return nil }
     let expected = Set(members.filter { !$0.isRemoved }.map(\.name))
     for member in members where !member.isRemoved && member.present != expected {
       return

@@ -17,7 +17,7 @@ final class SimulatedPoller {
       // A node gives up on an acknowledgement after half a second at the earliest, unless it is refused.
       let isAcknowledged =
         cluster.now - start < .milliseconds(500)
-        && (0..<cluster.plan.shards).allSatisfy { cluster.leader(of: $0) != nil }
+        && cluster.shards.allSatisfy { cluster.leader(of: $0) != nil }
         && !cluster.brokers.contains { $0.disk.isFull }
       for event in events {
         let position = try ReceivedJSON.members(of: event)["position"] ?? ""

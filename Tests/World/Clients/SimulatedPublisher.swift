@@ -126,8 +126,7 @@ final class SimulatedPublisher: SimulatedClient {
         throw CheckError("message \(message) was published only once, but shard \(position.shard) reports a duplicate")
       }
       try cluster.ledger.checkAcknowledgement(
-        message, shard: position.shard.index, offset: position.offset,
-        expectedHead: conditionalTopic == nil || isDuplicate ? nil : head)
+        message, at: position, expectedHead: conditionalTopic == nil || isDuplicate ? nil : head)
       head = position.offset
       isPublishing = false
     case 412:

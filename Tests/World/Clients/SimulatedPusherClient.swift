@@ -141,7 +141,7 @@ final class SimulatedPusherClient: SimulatedClient {
 
 extension SimulatedCluster {
   func pusherRecoveryProblem() -> String? {
-    let shards = [plan.shardMap.shard(of: Bytes(SimulatedPusherClient.topic)).index, 0]
+    let shards = [ledger.map.shard(of: Bytes(SimulatedPusherClient.topic)).index, 0]
     guard !shards.contains(where: isStoppedByDamage) else { return nil }
     let staying = pusherClients.dropLast()
     let expected = Set(staying.map(\.user))

@@ -10,8 +10,8 @@ final class SimulatedReceiver {
   /// The state that a backup saves and restores.
   struct Progress {
     var isCreated = false
-    /// How far it has accepted each topic in each shard without a hole. The first index is the shard.
-    var accepted: [[LedgerCursor]]
+    /// How far it has accepted each topic without a hole.
+    var accepted: [LedgerCursor]
   }
 
   var progress: Progress
@@ -20,8 +20,7 @@ final class SimulatedReceiver {
   private var random: SeededGenerator
 
   init(_ plan: SimulationPlan) {
-    progress = Progress(
-      accepted: Array(repeating: Array(repeating: LedgerCursor(), count: plan.topics), count: plan.shards))
+    progress = Progress(accepted: (0..<plan.topics).map { LedgerCursor(topic: $0) })
     random = SeededGenerator(seed: plan.seed ^ 0x686f_6f6b)
     failurePercent = [5, 15, 30][random.below(3)]
   }
@@ -62,79 +61,57 @@ final class SimulatedReceiver {
     throws(CheckError) -> Int?
   {
     let event = try ReceivedJSON.members(of: body)
-    let (shard, topic, follows, offset) =
-      try event["topic"] == nil ? checkGap(event, cluster) : checkMessage(event, id: id, cluster)
-    if let topic, let earlier = own[topic], offset <= earlier {
-      throw CheckError(
-        "\(Self.name) received offset \(offset) of shard \(shard) after it had accepted \(earlier) of the same topic")
-    }
-    var accepted = progress.accepted[shard.index]
-    let isOvertaking = accepted.indices.contains { other in
-      other != topic
-        && cluster.ledger.nextMessage(in: shard.index, TopicSet(other), after: accepted[other]).map {
-          $0.offset < offset
-        } == true
-    }
-    for concerned in topic.map({ [$0] }) ?? Array(accepted.indices) {
-      try cluster.ledger.checkProgress(
-        upTo: follows, shard: shard.index, TopicSet(concerned), seen: &accepted[concerned], by: Self.name)
-      cluster.ledger.skip(to: offset, shard: shard.index, seen: &accepted[concerned])
+    var accepted = progress.accepted
+    let record = try event["topic"] == nil ? nil : checkMessage(event, id: id, &accepted, cluster.ledger)
+    if record == nil { try checkGap(event, &accepted, cluster) }
+    if let record, let earlier = own[record.topic], record.offset <= earlier {
+      throw CheckError("\(Self.name) received \(record) after it had accepted offset \(earlier) of the same topic")
     }
     let isFaulty = !cluster.isHealing && random.below(100) < failurePercent
     if cluster.now < awayUntil { return nil }
     if isFaulty, random.below(3) > 0 { return [500, 429, 302][random.below(3)] }
     cluster.log("\(Self.name) accepts \(id ?? "")")
-    progress.accepted[shard.index] = accepted
+    progress.accepted = accepted
     cluster.report.webhookDeliveries += 1
-    if topic != nil, isOvertaking { cluster.report.webhookOvertakings += 1 }
+    let waiting = accepted.compactMap { cluster.ledger.nextMessage(after: $0)?.position }
+    if let record, waiting.contains(where: { $0.shard == record.position.shard && $0.offset < record.offset }) {
+      cluster.report.webhookOvertakings += 1
+    }
     if isFaulty { return nil }
-    if let topic { own[topic] = offset }
+    if let record { own[record.topic] = record.offset }
     return 204
   }
 
-  /// The post covers the offsets after `follows`, up to `offset`. A gap has no topic, and covers them for all.
-  private typealias Range = (shard: ShardID, topic: Int?, follows: Offset, offset: Offset)
-
-  private func checkMessage(_ event: [String: String], id: String?, _ cluster: SimulatedCluster) throws(CheckError)
-    -> Range
+  private func checkMessage(_ event: [String: String], id: String?, _ accepted: inout [LedgerCursor], _ ledger: Ledger)
+    throws(CheckError) -> LedgerRecord
   {
     let position = try ReceivedJSON.position(event["position"] ?? "")
-    let number = SimulatedMessage.number(in: event["data"] ?? "")
-    guard let record = cluster.ledger.record(at: position.offset, position.shard.index), record.message == number else {
-      throw CheckError("\(Self.name) received message \(number), which is not committed at \(position)")
-    }
-    guard (0..<cluster.plan.topics).contains(Int(record.topic)) else {
-      throw CheckError("\(Self.name) received the message at \(position), which belongs to another topic")
-    }
-    try cluster.ledger.properties.check(event: event, by: Self.name)
+    let record = try ledger.record(
+      of: SimulatedMessage.number(in: event["data"] ?? ""), at: position, toldTo: Self.name)
+    try ledger.properties.check(event: event, by: Self.name)
     guard id?.hasSuffix("_\(position.shard.value)_\(position.offset.value)") == true else {
-      throw CheckError("\(Self.name) received the message at \(position) with the identifier \(id ?? "")")
+      throw CheckError("\(Self.name) received \(record) with the identifier \(id ?? "")")
     }
-    return (position.shard, Int(record.topic), Offset(position.offset.value - 1), position.offset)
+    try ledger.checkProgress(
+      upTo: Offset(record.offset.value - 1), seen: &accepted[record.topic], by: Self.name, because: "\(record)")
+    accepted[record.topic].skip(to: record.offset)
+    return record
   }
 
-  private func checkGap(_ event: [String: String], _ cluster: SimulatedCluster) throws(CheckError) -> Range {
-    let gap = try ReceivedJSON.members(of: Bytes(event["data"] ?? ""))
-    let from = try ReceivedJSON.cursor(gap["from"] ?? "")
-    let to = try ReceivedJSON.cursor(gap["to"] ?? "")
-    guard gap["reason"] == "expired", cluster.plan.hasShortRetention,
-      let end = to.positions.first(where: { $0.offset > from[$0.shard] })
-    else {
-      throw CheckError("\(Self.name) received an unexpected gap notice: \(event["data"] ?? "")")
+  private func checkGap(_ event: [String: String], _ accepted: inout [LedgerCursor], _ cluster: SimulatedCluster)
+    throws(CheckError)
+  {
+    let gap = try ReceivedGap(ReceivedJSON.members(of: Bytes(event["data"] ?? "")), cluster, by: Self.name)
+    for topic in accepted.indices {
+      cluster.ledger.excuseDeletedHistory(&accepted[topic])
+      guard let range = gap.range(ofTopic: topic, cluster.ledger) else { continue }
+      try cluster.ledger.checkProgress(upTo: range.from, seen: &accepted[topic], by: Self.name, because: "a later gap")
+      try cluster.ledger.checkGap(upTo: range.to, seen: &accepted[topic], by: Self.name)
     }
-    try cluster.ledger.checkExists(end, for: Self.name)
-    cluster.report.gaps += 1
-    return (end.shard, nil, from[end.shard], end.offset)
   }
 
   func recoveryProblem(_ cluster: SimulatedCluster) -> String? {
-    for (shard, topics) in progress.accepted.enumerated() {
-      for (topic, accepted) in topics.enumerated() {
-        guard let missing = cluster.ledger.nextMessage(in: shard, TopicSet(topic), after: accepted) else { continue }
-        return "\(Self.name) has not received message \(missing.message) at offset \(missing.offset) of shard \(shard)"
-      }
-    }
-    return nil
+    progress.accepted.compactMap(cluster.ledger.nextMessage).first.map { "\(Self.name) has not received \($0)" }
   }
 }
 

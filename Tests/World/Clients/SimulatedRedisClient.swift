@@ -33,8 +33,8 @@ final class SimulatedRedisClient: SimulatedClient {
   private var input: [UInt8] = []
   private var unanswered: [Command] = []
   private var order = RedisOrderChecker()
-  /// For each shard, the newest message that any subscription has received, and how many records it ends.
-  private var newest: [Int: (message: UInt32, end: Int)] = [:]
+  /// For each shard, the newest message that any subscription has received.
+  private var newest: [ShardID: LedgerRecord] = [:]
 
   init(index: Int, seed: UInt64) {
     description = "Redis client \(index)"
@@ -159,13 +159,11 @@ final class SimulatedRedisClient: SimulatedClient {
       throw CheckError("\(description), subscribed to \(name), \(problem)")
     }
     cluster.report.redisDeliveries += 1
-    guard !cluster.ledger.topicMessages.mayRepeat(message) else { return }
-    let shard = subscriptions[index].checkers[checker].shard
-    let end = subscriptions[index].checkers[checker].next
-    if let last = newest.updateValue((message, end), forKey: shard), last.end > end {
-      throw CheckError(
-        "\(description) received message \(message) of \(channel) after message \(last.message), which follows it in its shard"
-      )
+    guard !cluster.ledger.topicMessages.mayRepeat(message), let record = cluster.ledger.firstRecord(of: message) else {
+      return
+    }
+    if let last = newest.updateValue(record, forKey: record.position.shard), last.offset > record.offset {
+      throw CheckError("\(description) received \(record) for \(name) after \(last)")
     }
   }
 
@@ -177,9 +175,7 @@ final class SimulatedRedisClient: SimulatedClient {
     case .hello where first == "server": break
     case .change(let index, let isAdding) where words.count == 3 && words[1] == subscriptions[index].name:
       let topics = isAdding ? subscriptions[index].topics(cluster.plan) : []
-      subscriptions[index].checkers = topics.map {
-        RedisDeliveryChecker(topic: $0, shard: cluster.plan.shard(ofTopic: $0), cluster.ledger)
-      }
+      subscriptions[index].checkers = topics.map { RedisDeliveryChecker(topic: $0, cluster.ledger) }
     case .publish(let message) where first.hasPrefix(":") || first.hasPrefix("-ERR"):
       if let problem = order.answered(message, isAcknowledged: first.hasPrefix(":"), cluster.ledger) {
         throw CheckError("\(description): \(problem)")

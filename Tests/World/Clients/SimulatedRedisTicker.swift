@@ -18,7 +18,7 @@ final class SimulatedRedisTicker: SimulatedClient {
   /// one shard keep their order.
   var isNetworkEven = false
   var isStopped = false
-  private(set) var sent: [(connection: Int, shard: Int, term: Term?)] = []
+  private(set) var sent: [(connection: Int, topic: Bytes, shard: Int, term: Term?)] = []
   private var socket: SimulatedSocket?
   private var connections = 0
   private var unanswered = 0
@@ -49,8 +49,9 @@ final class SimulatedRedisTicker: SimulatedClient {
     for channel in channels.map({ Self.channels[$0] }) {
       if cluster.clientRandom.below(4) == 0 { text += "CLIENT REPLY SKIP\r\n" } else { unanswered += 1 }
       text += "PUBLISH \(channel) u\(sent.count)\r\n"
-      let shard = cluster.plan.shardMap.shard(of: Bytes(cluster.plan.redisPrefix + channel)).index
-      sent.append((connections, shard, cluster.leader(of: shard)?.status.raft.term))
+      let topic = Bytes(cluster.plan.redisPrefix + channel)
+      let shard = cluster.ledger.map.shard(of: topic).index
+      sent.append((connections, topic, shard, cluster.leader(of: shard)?.status.raft.term))
     }
     cluster.send(Bytes(text), through: socket)
   }
@@ -73,9 +74,11 @@ final class SimulatedRedisTicker: SimulatedClient {
     let other = sent[later]
     guard message.connection == other.connection else { return true }
     guard !isNetworkEven else { return false }
+    let shard = cluster.ledger.map.shard(of: message.topic)
+    guard shard == cluster.ledger.map.shard(of: other.topic) else { return true }
     // A broker that leads for a second time can push a message that was on its way since the first time.
-    return message.shard != other.shard || message.term == nil
-      || message.term != cluster.leader(of: message.shard)?.status.raft.term
+    if shard.index != message.shard, cluster.ledger.shards[shard.index].leaders.count > 1 { return true }
+    return message.term == nil || message.term != cluster.leader(of: message.shard)?.status.raft.term
   }
 }
 

@@ -32,13 +32,13 @@ final class SimulatedSubscriber: SimulatedClient {
   private var body = ByteBuffer()
   private var status = 0
 
-  init(index: Int, subscriptions topics: [TopicSet], shards: Int) {
+  init(index: Int, subscriptions topics: [TopicSet]) {
     self.index = index
     self.topics = topics.reduce(TopicSet()) { $0.union($1) }
-    subscriptions = topics.map { SubscriptionProgress(topics: $0, shards: shards) }
+    subscriptions = topics.map { SubscriptionProgress(topics: $0) }
   }
 
-  var description: String { "subscriber \(index)" }
+  var description: String { "subscriber \(index) (\(transport))" }
 
   // MARK: Connecting
 
@@ -158,8 +158,10 @@ final class SimulatedSubscriber: SimulatedClient {
         let number = SimulatedMessage.number(in: event.data.text)
         // The ID of an event ends with the event itself.
         let cursor = event.lastEventID.isEmpty ? nil : try ReceivedJSON.cursor(event.lastEventID.text)
-        let shard = cluster.ledger.position(of: number)?.shard
-        let position = shard.flatMap { shard in cursor.map { Position(shard, $0[shard]) } }
+        let shard = cluster.ledger.firstRecord(of: number).map { cluster.ledger.topics[$0.topic].owner } ?? ShardID(0)
+        let position = cursor.map {
+          cluster.ledger.map.position(shard, cluster.ledger.offset(of: $0.positions, in: shard) ?? .zero)
+        }
         try subscriptions[0].receiveMessage(number, at: position, isCurrent: false, cluster, by: description)
       }
       if !event.lastEventID.isEmpty {
@@ -208,7 +210,10 @@ final class SimulatedSubscriber: SimulatedClient {
       try subscriptions[0].receiveResponse(body.withUnsafeBytes { Bytes(copying: $0) }, cluster, by: description)
     case 200, 204, 304: break
     case 503: cluster.log("subscriber \(index) is refused: \(body.withUnsafeBytes { Bytes(copying: $0) }.text)")
-    default: throw CheckError("subscriber \(index) received the unexpected status \(status)")
+    default:
+      throw CheckError(
+        "subscriber \(index) received the unexpected status \(status): \(body.withUnsafeBytes { Bytes(copying: $0) }.text)"
+      )
     }
     body.removeAll()
     if transport != .poll, transport != .longPoll, let id = cluster.id {
@@ -261,7 +266,11 @@ extension SimulatedCluster {
       }
     }
     guard subscriber.socket == nil, let edge = randomEdge else { return }
-    if !isHealing, clientRandom.below(20) == 0 { subscriber.startAnew(&clientRandom) }
+    if !isHealing, clientRandom.below(20) == 0 {
+      subscriber.startAnew(&clientRandom)
+    } else if !isHealing, !ledger.earlierCursors.isEmpty, clientRandom.below(8) == 0 {
+      subscriber.start(at: ledger.earlierCursors[clientRandom.below(ledger.earlierCursors.count)], self)
+    }
     subscriber.connect(to: edge, self)
   }
 
@@ -282,6 +291,12 @@ extension SimulatedSubscriber {
   func startAnew(_ random: inout SeededGenerator) {
     let start: Start = [.beginning, .latest, .currentValues][random.below(3)]
     for index in subscriptions.indices { subscriptions[index].reset(to: subscriptions.count > 1 ? .beginning : start) }
+  }
+
+  func start(at positions: [Position], _ cluster: SimulatedCluster) {
+    guard let id = cluster.id else { return }
+    let cursor = Cursor(cluster: id, positions: positions)
+    subscriptions = subscriptions.map { SubscriptionProgress(topics: $0.topics, startingAt: cursor, cluster.ledger) }
   }
 
   func startFromBeginning() { for index in subscriptions.indices { subscriptions[index].reset(to: .beginning) } }

@@ -46,7 +46,7 @@ final class SimulatedTicker {
   /// Unstored messages may be lost with a leader. So this runs after the last fault, and again if a leader has changed
   /// nevertheless.
   func checkLastMessages(_ cluster: SimulatedCluster) throws {
-    let shards = 0..<cluster.plan.shards
+    let shards = cluster.shards
     guard !cluster.plan.hasShortRetention, !shards.contains(where: cluster.isStoppedByDamage) else { return }
     var terms: [Term?] { shards.map { cluster.leader(of: $0)?.status.raft.term } }
     func publish(rounds: Int) throws {

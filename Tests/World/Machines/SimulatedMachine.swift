@@ -37,6 +37,8 @@ final class SimulatedMachine {
   var syncTime = TimeSpan.zero
   /// No operation of the disk ends while this is set, as on a frozen file system.
   var isDiskHung = false
+  /// When it applies the next split, its disk stops after so many further operations.
+  var operationsAfterSplit: Int?
   /// How many syncs its event loops have waited for.
   var syncsOfEventLoops: Int64 = 0
   /// What it has sent to other nodes.
@@ -125,9 +127,9 @@ extension SimulatedCluster {
     machine.disk.restart(afterPowerLoss: cuttingPower, &random)
   }
 
-  /// The disk has stopped in the middle of an operation, as `start` has planned.
+  /// The disk has stopped in the middle of an operation, during a start or a split.
   func diskStopped(on machine: SimulatedMachine) {
-    let cutsPower = random.below(3) > 0
+    let cutsPower = random.below(3) > 0 || machine.disk.hasFailedSync
     log("\(machine.name) \(cutsPower ? "loses power" : "is killed") during an operation of its disk")
     report.interruptedStarts += 1
     end(machine, cuttingPower: cutsPower)

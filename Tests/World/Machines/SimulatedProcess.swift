@@ -66,7 +66,8 @@ final class SimulatedProcess: @unchecked Sendable {
       mqtt.settings.channel.receiveMaximum = 32
       return mqtt
     }
-    if let bytes = cluster.plan.sizes.logBytes { configuration.settings.retention.bytes = bytes }
+    if let bytes = cluster.plan.sizes.logBytes { configuration.settings.retention.bytes = bytes * cluster.plan.shards }
+    if computer.isBroker { checker.check(configuration.shardMap) }
     if cluster.plan.sizes.limitsReads {
       configuration.router.reads.pages = 16
       configuration.router.reads.lists = 4

@@ -144,7 +144,7 @@ extension SimulatedCluster {
   /// Waits for a broker that has just become a leader and does not serve yet.
   private func crashNewLeader(until end: Instant) {
     guard injectsFaults, now < end else { return }
-    let elected = replicas(of: random.below(plan.shards)).first {
+    let elected = replicas(of: random.below(shards.count)).first {
       $0.status.raft.role == .leader && !$0.status.isServing
     }
     guard let elected else { return after(.milliseconds(5)) { self.crashNewLeader(until: end) } }
@@ -202,7 +202,7 @@ extension SimulatedCluster {
   /// when it reads the file.
   private func damageFile(_ kind: FaultKind) -> Bool {
     guard let broker = damageableBroker else { return false }
-    let shard = random.below(plan.shards)
+    let shard = random.below(shards.count)
     if let status = broker.process?.checker.status(of: shard), status.condition == .ok {
       broker.disk.promises.record(status.raft, of: ShardID(shard))
     }
@@ -221,7 +221,7 @@ extension SimulatedCluster {
   /// Damages a snapshot or a closed segment of a broker that keeps running.
   private func damageOldFile() -> Bool {
     guard let broker = damageableBroker else { return false }
-    let path = "\(SimulationPlan.dataPath)/shards/\(random.below(plan.shards))"
+    let path = "\(SimulationPlan.dataPath)/shards/\(random.below(shards.count))"
     let names = broker.disk.folder(at: path)?.files.map(\.name) ?? []
     // The one before the active segment may still be written.
     let old = names.filter { $0.hasSuffix(".log") }.sorted().dropLast(2) + names.filter { $0.hasSuffix(".snapshot") }

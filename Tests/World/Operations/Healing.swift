@@ -64,6 +64,7 @@ extension SimulatedCluster {
       machines.allSatisfy { $0.process.map { !$0.isAskedToStop && !$0.isPaused } ?? false }
     }
     if wasInjecting, report.faults[.drain] != nil { try resumeDrainedNodes() }
+    try splitter?.waitForPlans(self)
     try administrator.take()?.finish(self)
   }
 
@@ -82,11 +83,7 @@ extension SimulatedCluster {
     var deadline = now + recoveryTimeout
     while let problem = recoveryProblem() {
       guard now < deadline else {
-        for (machine, status) in (0..<plan.shards).flatMap(replicas) {
-          log(
-            "\(machine.name) (\(machine.disk.nodeID ?? NodeID(0))), shard \(status.shard): \(status.condition), \(status.raft.role) in term \(status.raft.term), "
-              + "committed up to offset \(status.committed) of \(status.raft.last), members \(status.raft.membership)")
-        }
+        logReplicas()
         throw CheckError(
           "the cluster did not recover within \(recoveryTimeout.milliseconds / 1000) s \(occasion): \(problem)")
       }
@@ -98,12 +95,20 @@ extension SimulatedCluster {
     }
   }
 
+  func logReplicas() {
+    for (machine, status) in shards.flatMap(replicas) {
+      log(
+        "\(machine.name) (\(machine.disk.nodeID ?? NodeID(0))), shard \(status.shard): \(status.condition), \(status.raft.role) in term \(status.raft.term), "
+          + "committed up to offset \(status.committed) of \(status.raft.last), members \(status.raft.membership)")
+    }
+  }
+
   /// A reason why the cluster has not recovered yet, or nil if it has.
   private func recoveryProblem() -> String? {
     for machine in brokers where machine.process?.checker.hasStarted != true {
       return "\(machine.name) has not opened its shards"
     }
-    for shard in 0..<plan.shards where !isStoppedByDamage(shard) {
+    for shard in shards where !isStoppedByDamage(shard) {
       guard let status = leader(of: shard)?.status else { return "shard \(shard) has no leader" }
       guard !status.raft.membership.isJoint, status.raft.membership.learners.isEmpty else {
         return "shard \(shard) still changes its members"
@@ -121,20 +126,17 @@ extension SimulatedCluster {
           return "\(machine.name), shard \(shard): committed up to offset \(other.committed) of \(status.committed)"
         }
       }
-      for subscriber in subscribers {
-        // A connection cannot be served if one of its subscriptions includes a stopped shard.
-        guard !subscriber.topics.shards(of: plan).contains(where: isStoppedByDamage) else { continue }
-        guard subscriber.socket != nil else { return "subscriber \(subscriber.index) is not connected" }
-        for subscription in subscriber.subscriptions {
-          guard let missing = subscription.missing(in: shard, self) else { continue }
-          return
-            "subscriber \(subscriber.index), which resumes with \(subscription.resumeText), has not received message \(missing.message) at "
-            + "offset \(missing.offset) of shard \(shard)"
-        }
+    }
+    // A connection cannot be served if one of its subscriptions includes a stopped shard.
+    for subscriber in subscribers where !subscriber.topics.shards(in: self).contains(where: isStoppedByDamage) {
+      guard subscriber.socket != nil else { return "\(subscriber.description) is not connected" }
+      for subscription in subscriber.subscriptions {
+        guard let missing = subscription.missing(ledger) else { continue }
+        return "\(subscriber.description), which resumes with \(subscription.resumeText), has not received \(missing)"
       }
     }
-    for publisher in publishers where publisher.isPublishing && !isStoppedByDamage(plan.shard(ofTopic: publisher.topic))
-    {
+    for publisher in publishers
+    where publisher.isPublishing && !isStoppedByDamage(ledger.topics[publisher.topic].owner.index) {
       return "the message of publisher \(publisher.index) is not acknowledged"
     }
     for client in redisClients { if let problem = client.recoveryProblem(self) { return problem } }
@@ -148,13 +150,13 @@ extension SimulatedCluster {
     for broker in brokers { start(broker) }
     for reader in streamReaders { reader.startAnew(self) }
     try recover("after a power cut")
-    if (0..<plan.shards).contains(where: isStoppedByDamage) {
+    if shards.contains(where: isStoppedByDamage) {
       // A shard can look stopped during an election. If it gets a leader after all, it must recover like the others.
       try wait(.seconds(15))
       try recover("after the last elections")
     }
-    let stopped = (0..<plan.shards).filter(isStoppedByDamage)
-    for shard in 0..<plan.shards {
+    let stopped = shards.filter(isStoppedByDamage)
+    for shard in shards {
       if stopped.contains(shard) {
         if let leader = leader(of: shard), !leader.status.isDamaged {
           throw CheckError(
@@ -174,10 +176,12 @@ extension SimulatedCluster {
     try checkSubscriberCounts()
     try outcasts?.checkAllAreOut(self)
     try lodgers?.checkAllAreOut(self)
+    try splitter?.waitForPlans(self)
+    network.conditions = NetworkConditions()
+    try resumeEarlierCursors()
     guard !plan.hasShortRetention else { return }
     if stopped.isEmpty { try checkCurrentValues() }
-    // All subscribers read everything again from the beginning, over a reliable network.
-    network.conditions = NetworkConditions()
+    // All subscribers read everything again from the beginning.
     for subscriber in subscribers {
       try disconnect(subscriber)
       subscriber.startFromBeginning()
@@ -185,9 +189,21 @@ extension SimulatedCluster {
     try recover("after everything was read again")
   }
 
+  /// The subscriber of all topics, and another one, return with a cursor from before each split.
+  private func resumeEarlierCursors() throws {
+    for (number, positions) in ledger.earlierCursors.enumerated() {
+      for subscriber in subscribers where [0, (number + 1) % subscribers.count].contains(subscriber.index) {
+        try disconnect(subscriber)
+        subscriber.start(at: positions, self)
+        if let node = randomEdge { subscriber.connect(to: node, self) }
+      }
+      try recover("after subscribers returned to \(positions)")
+    }
+  }
+
   /// Checks that the count of each topic is the number of its confirmed Redis subscriptions.
   private func checkSubscriberCounts() throws {
-    guard !redisClients.isEmpty, !(0..<plan.shards).contains(where: isStoppedByDamage) else { return }
+    guard !redisClients.isEmpty, !shards.contains(where: isStoppedByDamage) else { return }
     // An edge may still be waiting to connect to a broker again.
     let deadline = now + .seconds(10)
     for topic in 0..<plan.topics {
@@ -205,10 +221,10 @@ extension SimulatedCluster {
   /// Checks that each consumer is listed, and that an exact lag counts the messages after its cursor, apart from those
   /// that can have expired.
   private func checkLags() throws {
-    guard !(0..<plan.shards).contains(where: isStoppedByDamage) else { return }
+    guard !shards.contains(where: isStoppedByDamage) else { return }
     for consumer in consumers where consumer.progress.isOpen {
       // A will can be committed while the request is on its way.
-      let before = ledger.shards.map(\.records)
+      let before = ledger.topics
       guard let item = try list("/v1/consumers?name=consumer-\(consumer.index)").first else {
         throw CheckError("\(consumer) is not listed")
       }
@@ -216,13 +232,15 @@ extension SimulatedCluster {
         continue
       }
       let cursor = try ReceivedJSON.cursor(item["cursor"] ?? "")
-      func waiting(in logs: [[LedgerRecord]]) -> [LedgerRecord] {
-        logs.enumerated().flatMap { $1[Ledger.index(after: cursor[ShardID($0)], in: $1)...] }
+      func waiting(in topics: [Ledger.Topic]) -> [LedgerRecord] {
+        topics.enumerated().flatMap { $1.records(after: ledger.offset(of: cursor.positions, inTopic: $0) ?? .zero) }
       }
       let least = plan.hasShortRetention ? 0 : waiting(in: before).count { $0.expiresAt == nil }
-      let most = waiting(in: ledger.shards.map(\.records)).count
+      let most = waiting(in: ledger.topics).count
       guard let messages = lag["messages"].flatMap({ Int($0) }), (least...most).contains(messages) else {
-        throw CheckError("\(least) to \(most) messages wait for \(consumer), but its lag is \(item["lag"] ?? "")")
+        throw CheckError(
+          "\(least) to \(most) messages wait for \(consumer) after \(cursor.positions), but its lag is \(item["lag"] ?? "")"
+        )
       }
     }
   }
@@ -262,8 +280,6 @@ extension SimulatedCluster {
     let positions = try events.filter { $0["retained"] == "true" }.map {
       try ReceivedJSON.position($0["position"] ?? "")
     }
-    for shard in 0..<plan.shards {
-      try ledger.checkCurrentValues(positions.filter { $0.shard.index == shard }.map(\.offset), shard: shard)
-    }
+    try ledger.checkCurrentValues(positions)
   }
 }

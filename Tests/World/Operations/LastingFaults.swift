@@ -88,11 +88,17 @@ extension SimulatedCluster {
       try wait(max(.zero, calmEnd - now))
       // Balancing can still move each shard once.
       let elections = termSum - termsBefore
-      guard elections <= plan.shards else {
+      guard elections <= shards.count else {
         throw CheckError("leadership flaps: \(elections) elections, although nothing has changed")
       }
       try service.requirePublishing(through: entrances, until: now + faults.bound)
       try service.checkLeases(through: entrances, until: now + faults.bound)
+      // The split may be refused, or wait for the faults to end. It must not stop the service.
+      if let splitter, let node = entrances.first {
+        splitter.split(through: node, self)
+        try wait(.seconds(2))
+        try service.requirePublishing(through: entrances, until: now + faults.bound)
+      }
     }
     service.end()
     if let broker = truth.removed { replaceDisk(of: broker, atNewAddress: false) }
@@ -100,11 +106,11 @@ extension SimulatedCluster {
   }
 
   private var termSum: Int {
-    (0..<plan.shards).reduce(0) { sum, shard in sum + Int(replicas(of: shard).map(\.status.raft.term).max() ?? 0) }
+    shards.reduce(0) { sum, shard in sum + Int(replicas(of: shard).map(\.status.raft.term).max() ?? 0) }
   }
 
   private func chooseMinority() -> [SimulatedMachine] {
-    let leader = leader(of: random.below(plan.shards))?.machine
+    let leader = leader(of: random.below(shards.count))?.machine
     let ranked = brokers.map { (broker: $0, rank: $0.disk.isDamaged ? 0 : $0 === leader ? 1 : 2 + random.below(1000)) }
     return ranked.sorted { ($0.rank, $0.broker.index) < ($1.rank, $1.broker.index) }.prefix(
       max(1, (plan.replicas - 1) / 2)

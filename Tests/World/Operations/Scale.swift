@@ -50,7 +50,7 @@ public struct ScaleReport: Sendable {
     edge = Self.mean(of: cluster.machines.filter { !$0.isBroker })
 
     guard let leader = cluster.leader(of: 0)?.machine,
-      let topic = (0...).lazy.map({ "c/\($0)" }).first(where: { cluster.plan.shardMap.shard(of: Bytes($0)).index == 0 })
+      let topic = (0...).lazy.map({ "c/\($0)" }).first(where: { cluster.ledger.map.shard(of: Bytes($0)).index == 0 })
     else { throw CheckError("shard 0 has no leader") }
     let cutAt = cluster.now
     cluster.kill(leader, cuttingPower: true)

@@ -68,7 +68,7 @@ final class SimulatedAdministrator {
     }
     let version = try ReceivedJSON.members(of: first)["version"].flatMap { Int($0) } ?? 0
     guard confirmed.keys.allSatisfy({ $0 < version }) else { return "a confirmed change is missing in \(first.text)" }
-    let unfinished = (0..<cluster.plan.shards).first {
+    let unfinished = cluster.shards.first {
       cluster.leader(of: $0)?.status.raft.membership.voters.count != cluster.plan.replicas
     }
     return unfinished.map { "shard \($0) does not get the \(cluster.plan.replicas) replicas of the settings" }

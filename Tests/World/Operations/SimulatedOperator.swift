@@ -118,7 +118,7 @@ extension SimulatedCluster {
   /// Checks what "safe to continue" guarantees: each shard has enough replicas with everything that was committed at
   /// the time of the request.
   fileprivate func checkSafety(reportedBy node: SimulatedMachine, committed: [Int]) throws(CheckError) {
-    for shard in 0..<plan.shards {
+    for shard in committed.indices {
       guard let voters = leader(of: shard)?.status.raft.membership.voters else { continue }
       // The disk of a member can have been replaced. A member that has just stopped cannot be asked.
       let complete = brokers.count { broker in

@@ -4,7 +4,7 @@ import Core
 @_cdecl("LLVMFuzzerInitialize")
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   plant {
-    ["a/+/c\na/b/c\na/#", "#\n$SYS/x\n+/+", "größe/{tag}\ngröße/{tag}\n/", "a//b\na//b\n+//+", "a/#\na\na/+"].map {
+    ["a/+/c\na/b/c\na/#", "#\n$SYS/x\n+/+", "@größe/x\n@größe/x\n/", "a//b\na//b\n+//+", "a/#\na\na/+"].map {
       Array($0.utf8)
     }
   }
