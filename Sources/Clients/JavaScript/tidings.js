@@ -175,6 +175,7 @@ export class Cursor {
 /** Filters, a handler, and the cursor up to which the handler has received everything. */
 class Subscription {
   received = null; // known when the server has sent the start cursor
+  lastShard = 0; // a higher one may have begun after that cursor
   wire = null; // the subscription ID on the WebSocket; several subscriptions can share one
   joining = null; // `{target, events, isClosed}` while it catches up with an open WebSocket
   latest = null; // the position of the last message, until a notice about it follows
@@ -208,9 +209,17 @@ class Subscription {
     return this.filters.some((filter) => matches(filter, topic));
   }
 
-  moveTo(cursor) {
+  moveTo(cursor, origins = {}) {
     this.received = cursor;
+    this.lastShard = Math.max(...cursor.places.keys(), ...Object.keys(origins));
+    for (const shard of this.client.children) this.expect(shard);
     this.keep();
+  }
+
+  /** A split has created this shard. At offset 0, a node continues it where the cursor is in its parent. */
+  expect(shard) {
+    if (shard <= this.lastShard) return;
+    for (const cursor of [this.received, this.joining?.target]) if (cursor && !cursor.places.has(shard)) cursor.places.set(shard, 0n);
   }
 
   /** Handles an event of the client's stream, which contains each shard in order. */
@@ -548,6 +557,8 @@ class Client {
   subscriptions = new Set();
   rooms = new Map();
   status = { state: "closed" };
+  children = new Set(); // the shards that splits have created
+  #startShards = new Set(); // those in the cursors with which subscriptions have started
   #stream = null;
   #socket = null; // open, and the welcome message has arrived
   #running = false;
@@ -1011,9 +1022,28 @@ class Client {
     if (!this.subscriptions.has(subscription)) return undefined;
     if (answer.gap) subscription.options.onGap?.(answer.gap, subscription);
     for (const event of answer.events) subscription.notify(readable(event));
-    if (!answer.cursor.includes("~values~")) subscription.moveTo(new Cursor(answer.cursor));
+    if (!answer.cursor.includes("~values~")) subscription.moveTo(this.#noteStart(answer), answer.origins);
     if (answer.closed) subscription.endAll();
     return answer.cursor;
+  }
+
+  /** Returns the cursor of an answer that names all its shards. */
+  #noteStart({ cursor, origins = {} }) {
+    const start = new Cursor(cursor);
+    for (const shard of start.places.keys()) this.#startShards.add(shard);
+    for (const shard of Object.keys(origins)) this.#addChild(Number(shard));
+    return start;
+  }
+
+  /** A stream names a shard. If no subscription has started with it, it is new. */
+  #noteShard(shard) {
+    if (!this.#startShards.has(shard)) this.#addChild(shard);
+  }
+
+  #addChild(shard) {
+    if (this.children.has(shard)) return;
+    this.children.add(shard);
+    for (const subscription of this.subscriptions) subscription.expect(shard);
   }
 
   /** The subscriptions of a part, or all. A handler can end one while they are visited. */
@@ -1035,7 +1065,10 @@ class Client {
   deliver(event, part) {
     const position = event.stored === false ? null : parsePosition(event.position);
     const message = readable(event);
-    for (const subscription of this.#subscriptionsOf(part)) subscription.receive(message, position);
+    for (const subscription of this.#subscriptionsOf(part)) {
+      if (position) this.#noteShard(position[0]);
+      subscription.receive(message, position);
+    }
   }
 
   /** The stream has reached `cursor`, so all its subscriptions have as well, even if no message matched. */
@@ -1043,7 +1076,10 @@ class Client {
     const { places } = new Cursor(cursor);
     for (const subscription of this.#subscriptionsOf(part)) {
       if (!subscription.received || subscription.joining) continue;
-      for (const [shard, offset] of places) subscription.received.advance(shard, offset);
+      for (const [shard, offset] of places) {
+        this.#noteShard(shard);
+        subscription.received.advance(shard, offset);
+      }
       subscription.keep();
     }
   }
@@ -1053,16 +1089,18 @@ class Client {
    * after it.
    */
   skip(gap, part) {
-    const to = new Cursor(gap.to);
+    const to = gap.reason === "foreign" ? this.#noteStart({ cursor: gap.to }) : new Cursor(gap.to);
     const from = new Cursor(gap.from);
     for (const subscription of this.#subscriptionsOf(part)) {
+      for (const shard of to.places.keys()) this.#noteShard(shard);
       const { received, joining } = subscription;
       // Its own polls report the gap, if that concerns it.
       for (const place of joining?.target ? to.places : []) joining.target.advance(...place);
       if (!received || joining) continue;
-      let isHit = false;
+      // A gap in one half of a shard moves no cursor while the other half has older messages.
+      let isHit = gap.from === gap.to && [...to.places].some(([shard, offset]) => !received.has(shard, offset + 1n));
       if (received.cluster !== to.cluster) {
-        subscription.received = new Cursor(gap.to);
+        subscription.moveTo(new Cursor(gap.to));
         isHit = true;
       } else {
         for (const [shard, offset] of to.places) {
@@ -1464,10 +1502,11 @@ class Client {
     return [...this.#wires].find(([, { successor }]) => successor === id)?.[0];
   }
 
-  #subscribed({ id, cursor }, stream) {
+  #subscribed({ id, cursor, origins }, stream) {
+    this.#noteStart({ cursor, origins });
     for (const subscription of this.#senders(id)) {
       if (subscription.joining) this.#catchUp(subscription, new Cursor(cursor), stream);
-      else if (!subscription.received) subscription.moveTo(new Cursor(cursor));
+      else if (!subscription.received) subscription.moveTo(new Cursor(cursor), origins);
     }
     const predecessor = this.#predecessor(id);
     if (!predecessor) return;

@@ -12,11 +12,20 @@ public final class EventRenderer {
   /// The messages of a batch have the same time, which is formatted once.
   private var lastTime: WallTime?
   private var lastTimestamp = ByteBuffer()
+  package var shardMap: ShardMap { didSet { inherited = shardMap.all.map(shardMap.inherited) } }
+  /// By shard. New messages need only this, and not the map, whose references all event loops would count at once.
+  private var inherited: [Offset]
 
-  package init(cluster: ClusterID) {
+  package init(cluster: ClusterID, shardMap: ShardMap) {
+    self.shardMap = shardMap
+    inherited = shardMap.all.map(shardMap.inherited)
     var buffer = ByteBuffer(capacity: 16)
     Cursor.writePrefix(cluster, into: &buffer)
     cursorPrefix = buffer
+  }
+
+  @inline(__always) private func inheritedOffset(of shard: ShardID) -> Offset {
+    shard.index < inherited.count ? inherited[shard.index] : .zero
   }
 
   // MARK: Cursors
@@ -24,7 +33,9 @@ public final class EventRenderer {
   /// Returns a cursor. By default it omits shards at offset 0, because a missing shard means the same. The cursor at
   /// the start of a subscription contains all shards: a client that merges several cursors must be able to distinguish
   /// a shard without messages so far from one that it does not read.
-  public func text(of positions: [Position], namingAll: Bool = false) -> Bytes {
+  public func text(of offsets: [Position], namingAll: Bool = false) -> Bytes {
+    let isBeforeSplit = offsets.contains { $0.offset < inheritedOffset(of: $0.shard) }
+    let positions = isBeforeSplit ? shardMap.cursorPositions(offsets) : offsets
     var buffer = ByteBuffer(capacity: 64)
     buffer.append(contentsOf: cursorPrefix)
     Cursor.write(namingAll ? positions : positions.filter { $0.offset > .zero }, into: &buffer)
@@ -40,8 +51,14 @@ public final class EventRenderer {
       if position.offset > .zero { Cursor.write(position.shard, position.offset, into: &cursorText) }
     } else {
       cursorPositions.clear()
+      var isBeforeSplit = false
       for index in 0..<count {
-        if case let position = position(index), position.offset > .zero { cursorPositions.append(position) }
+        let position = position(index)
+        if position.offset > .zero { cursorPositions.append(position) }
+        if position.offset < inheritedOffset(of: position.shard) { isBeforeSplit = true }
+      }
+      if isBeforeSplit {
+        cursorPositions = shardMap.cursorPositions((0..<count).map(position)).filter { $0.offset > .zero }
       }
       Cursor.write(cursorPositions, into: &cursorText)
     }
@@ -53,6 +70,19 @@ public final class EventRenderer {
   }
 
   public func appendCursor(_ positions: [Position], into buffer: inout ByteBuffer) { buffer.append(cursor(positions)) }
+
+  /// Adds `origins`, if a shard has split: the position at which each of these shards, their ancestors and the newest
+  /// shard began. Only clients that combine cursors or move them back need it.
+  public func addOrigins(of positions: [Position], to json: inout JSONBuilder) {
+    guard inherited.last != .zero else { return }
+    let shards = Set(positions.flatMap { shardMap.ancestry(of: $0.shard) } + [ShardID(shardMap.count - 1)])
+    json.object("origins") { json in
+      for shard in shards.sorted() {
+        guard let split = shardMap.origin(of: shard), split.offset > .zero else { continue }
+        json.member(named: "\(shard.index)", Position(split.parent, split.offset).description)
+      }
+    }
+  }
 
   // MARK: Events
 
@@ -112,8 +142,9 @@ public final class EventRenderer {
     if offset == .zero {
       json.member("stored", false)
     } else {
+      let author = offset > inheritedOffset(of: shard) ? shard : shardMap.position(shard, offset).shard
       json.plainText("position") { text in
-        text.append(decimal: UInt64(shard.value))
+        text.append(decimal: UInt64(author.value))
         text.append(UInt8(ascii: "."))
         text.append(decimal: offset.value)
       }

@@ -12,6 +12,8 @@ public struct FanoutLimits: Sendable {
   public var newestBytes = 1 << 20
   /// Bytes of recently pushed messages that are kept for reconnecting subscribers, per shard and reactor.
   public var recentCacheBytes = 2 << 20
+  /// The same for all shards together.
+  public var totalCacheBytes = Int.max
   /// Writes to subscribers in one turn. A low number means that messages published in the meantime are included, so
   /// that one round through all subscribers delivers everything that has arrived since it began.
   public var writesPerTurn = 64
@@ -34,4 +36,6 @@ public struct FanoutLimits: Sendable {
   public var sharedFilters = 64
 
   public init() {}
+
+  package func cacheBytes(shards: Int) -> Int { min(recentCacheBytes, totalCacheBytes / shards) }
 }

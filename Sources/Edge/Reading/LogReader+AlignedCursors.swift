@@ -14,6 +14,8 @@ extension LogReader {
     var ceiling: Offset?
     /// Whether their page lacks the messages of the index.
     var isReadWithoutIndex = false
+    /// Whether their page is merged with those of other shards by offset.
+    var isInherited = false
 
     init(shard: ShardID, cursorIndex: Int, shardIndex: Int, ceiling: Offset? = nil) {
       self.shard = shard
@@ -113,7 +115,10 @@ extension LogReader {
     var ready = cursors.indices.filter {
       !cursors[$0].isAnnounced && cursors[$0].shardCursors.allSatisfy { $0.offset == least[$0.shard] }
     }
-    if ready.isEmpty, let first = firstOfCrossed() { ready = [first] }
+    if ready.isEmpty, let first = cursors.firstIndex(where: { $0.blocksOthers && !$0.isAnnounced }) ?? firstOfCrossed()
+    {
+      ready = [first]
+    }
     for index in ready { cursors[index].isAnnounced = true }
     return ready
   }

@@ -22,12 +22,18 @@ extension LogReader {
         cursors[cursorIndex].foreignCursor = nil
         client.report(
           SubscriptionGap(
-            reason: .foreign, from: foreign, to: text(of: cursorIndex, client),
+            reason: .foreign, from: foreign,
+            to: text(of: cursor(of: cursorIndex, in: client.cluster).positions, client),
             subscription: cursors[cursorIndex].subscriptionID))
       }
       if mustHold(page, for: start, cursorIndex, shardIndex) { return client.continueReading() }
     } else if let gap = page.gap {
       report(gap, aligned, client)
+    }
+    if aligned.isInherited {
+      // After a gap, other cursors may be the least advanced ones.
+      if page.gap == nil { inheritedPages[aligned.shard] = page }
+      return client.continueReading()
     }
     if isProbe {
       cursors[cursorIndex].shardCursors[shardIndex].isAtEnd = true
@@ -150,19 +156,16 @@ extension LogReader {
     }
     move(aligned, to: gap.to)
     for (name, positions) in subscriptions {
-      let from = Cursor(cluster: client.cluster, positions: positions)
-      let to = Cursor(
-        cluster: client.cluster,
-        positions: positions.map { $0.shard == aligned.shard ? Position($0.shard, gap.to) : $0 })
+      let after = positions.map { $0.shard == aligned.shard ? Position($0.shard, gap.to) : $0 }
       client.report(
         SubscriptionGap(
-          reason: SubscriptionGap.Reason(gap.reason), from: from.description, to: to.description,
+          reason: SubscriptionGap.Reason(gap.reason), from: text(of: positions, client), to: text(of: after, client),
           skipped: subscriptions.count == 1 ? gap.skipped : nil, subscription: name, shardGap: (gap, aligned.shard)))
     }
   }
 
-  private func text(of cursorIndex: Int, _ client: any ReaderClient) -> String {
-    cursor(of: cursorIndex, in: client.cluster).description
+  private func text(of offsets: [Position], _ client: any ReaderClient) -> String {
+    Cursor(cluster: client.cluster, positions: client.feeds.shardMap.cursorPositions(offsets)).description
   }
 
   /// The position of one subscription.

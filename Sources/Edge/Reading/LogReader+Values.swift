@@ -9,6 +9,10 @@ extension LogReader {
       .first
   }
 
+  final func firstWithValues(among aligned: AlignedCursors) -> (cursorIndex: Int, shardIndex: Int)? {
+    aligned.first { cursors[$0.cursorIndex].shardCursors[$0.shardIndex].values != nil }
+  }
+
   final func receiveValues(_ page: ReadReply.Page, _ cursorIndex: Int, _ shardIndex: Int, _ client: any ReaderClient) {
     let cursor = cursors[cursorIndex].shardCursors[shardIndex]
     if let start = cursor.start { resolve(start, page, cursorIndex, shardIndex) }

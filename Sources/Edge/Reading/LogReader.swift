@@ -47,6 +47,8 @@ open class LogReader {
   /// Whether another reader has taken over its cursors. A client may cause that when it is told a start.
   public final var isReplaced = false
   final var pendingReads: [(number: UInt32, cursors: AlignedCursors, isProbe: Bool)] = []
+  /// Pages from before a split, each for the least advanced cursors of its shard. For lookups only.
+  final var inheritedPages: [ShardID: ReadReply.Page] = [:]
 
   public init(cursors: [SubscriptionCursor]) { self.cursors = cursors }
 
@@ -84,7 +86,8 @@ open class LogReader {
 
   /// The size of the pages that were read and not delivered completely.
   public final var heldBytes: Int {
-    cursors.reduce(0) { sum, cursor in
+    let inherited = inheritedPages.values.reduce(0) { $0 + $1.byteCount }
+    return cursors.reduce(inherited) { sum, cursor in
       cursor.shardCursors.reduce(sum) {
         $0 + ($1.heldPage?.byteCount ?? 0) + ($1.values?.pieces.reduce(0) { $0 + $1.count } ?? 0)
       }
@@ -93,7 +96,9 @@ open class LogReader {
 
   /// Removes the pages that can be read again, while the client accepts nothing.
   public final func dropPages() {
-    for index in cursors.indices where pendingReads.isEmpty { cursors[index].dropPages() }
+    guard pendingReads.isEmpty else { return }
+    inheritedPages = [:]
+    for index in cursors.indices { cursors[index].dropPages() }
   }
 
   /// What the subscriptions want of a topic.
@@ -146,7 +151,7 @@ open class LogReader {
     }
     _ = client.announceStart()
     if isReplaced { return .waiting }
-    let outcome = advanceShards(client)
+    let outcome = advanceInherited(client) ?? advanceShards(client)
     if case .caughtUp = outcome { _ = client.announceStart() }
     return outcome
   }
@@ -227,10 +232,7 @@ open class LogReader {
     for (cursorIndex, shardIndex) in shardCursors(in: shard) {
       let current = cursors[cursorIndex].shardCursors[shardIndex]
       if current.phase == .awaitsLive {
-        guard isFeedLive else { continue }
-        cursors[cursorIndex].shardCursors[shardIndex].offset = end
-        cursors[cursorIndex].shardCursors[shardIndex].phase = .ready
-        cursors[cursorIndex].startOffsets[shardIndex] = end
+        if isFeedLive { cursors[cursorIndex].start(shardIndex, at: end) }
       } else if current.phase == .ready, current.offset > end, !current.isAtEnd,
         leastAdvancedCursors(in: shard)?.contains(cursorIndex) == false
       {
@@ -294,9 +296,7 @@ open class LogReader {
 
   /// Decides what to do next, and moves the cursors past what contains no messages.
   final func nextStep(_ aligned: AlignedCursors, _ client: any ReaderClient) -> NextStep {
-    if let (cursorIndex, shardIndex) = aligned.first(where: {
-      cursors[$0.cursorIndex].shardCursors[$0.shardIndex].values != nil
-    }) {
+    if let (cursorIndex, shardIndex) = firstWithValues(among: aligned) {
       return .deliverValues(cursorIndex: cursorIndex, shardIndex: shardIndex)
     }
     if let (cursorIndex, shardIndex) = aligned.first(where: {
@@ -315,8 +315,7 @@ open class LogReader {
       guard isFeedLive else { return .waiting }
       let end = client.feeds[aligned.shard].upTo
       move(aligned, to: end)
-      cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].phase = .ready
-      cursors[aligned.cursorIndex].startOffsets[aligned.shardIndex] = end
+      cursors[aligned.cursorIndex].start(aligned.shardIndex, at: end)
       return .atEnd
     case .ready:
       guard followsFeeds else { return current.isAtEnd ? .atEnd : .read(.after(current.offset)) }

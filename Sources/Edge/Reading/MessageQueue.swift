@@ -25,6 +25,11 @@ public struct MessageQueue {
       record.withUnsafeBytes { body(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped)) }
     }
 
+    /// The same message, in the shard that has its topic now.
+    public func placed(by map: ShardMap) -> Message {
+      Message(record, map.shard(of: topic), offset: offset, number: number, isReplaceable: isReplaceable)
+    }
+
     /// What it takes in a queue.
     public var memory: Int { record.count + MessageQueue.overhead }
 

@@ -14,6 +14,8 @@ extension LogReader {
     public var startOffsets: [Offset]
     /// Whether the client knows the start. Nothing is delivered before.
     public var isAnnounced = false
+    /// Whether nothing can be read until its start is announced, so that it must not wait for other subscriptions.
+    var blocksOthers = false
     /// Whether the subscription continues from a cursor of the client.
     public var isResumed = false
     /// See `ReadQuery.wantsNewest`.
@@ -59,7 +61,7 @@ extension LogReader {
         case .current: phase = .start(.current)
         case .cursor(let cursor) where cursor.cluster == cluster,
           .remainingValues(let cursor, _) where cursor.cluster == cluster:
-          offset = cursor[shard]
+          offset = shardMap.offset(of: shard, in: cursor)
           phase = .ready
         case .cursor: phase = .start(.earliest)
         case .remainingValues: phase = .start(.current)
@@ -78,6 +80,12 @@ extension LogReader {
       guard case .cursor(let cursor) = query.start else { return }
       isResumed = cursor.cluster == cluster
       if !isResumed { foreignCursor = cursor.description }
+    }
+
+    mutating func start(_ shardIndex: Int, at offset: Offset) {
+      shardCursors[shardIndex].offset = offset
+      shardCursors[shardIndex].phase = .ready
+      startOffsets[shardIndex] = offset
     }
 
     /// Removes the pages that can be read again. The last messages of each topic cannot.

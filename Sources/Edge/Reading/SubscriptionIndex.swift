@@ -20,7 +20,7 @@ public final class SubscriptionIndex {
     var coverage: (offset: Offset, reopenings: Int)?
   }
 
-  private let shardMap: ShardMap
+  private var shardMap: ShardMap
   private var entries: [Entry?] = []
   private var vacant: [UInt32] = []
   private var byName: [CompactBytes: UInt32] = [:]
@@ -95,6 +95,18 @@ public final class SubscriptionIndex {
   }
 
   // MARK: Changing
+
+  /// Continues with a newer map. O(subscriptions).
+  func use(_ map: ShardMap) {
+    let known = exchange(&shardMap, with: map).count
+    shards = [Shard](repeating: Shard(), count: map.count)
+    lists = nil
+    for number in entries.indices {
+      guard let entry = entries[number] else { continue }
+      entries[number]?.starts = CompactList(entry.starts.flatMap { map.successors(of: $0, since: known) })
+      for filter in entry.filters { count(filter, 1) }
+    }
+  }
 
   /// Adds the subscription of a cursor, or its filters one by one.
   func insert(_ cursor: LogReader.SubscriptionCursor, keepingName: Bool, _ feeds: FeedClients) {

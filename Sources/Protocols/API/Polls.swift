@@ -55,7 +55,8 @@ final class Polls {
     _ result: PollResult, _ stored: StoredCursor?, _ request: Request, then: @escaping () -> Void
   ) {
     guard let stored, stored.acknowledgesAutomatically else { return then() }
-    let cursor = Cursor(cluster: request.edge.settings.cluster, positions: result.positions)
+    let edge = request.edge
+    let cursor = Cursor(cluster: edge.settings.cluster, positions: edge.shardMap.cursorPositions(result.positions))
     let waits = result.count > 0 || result.gap != nil
     consumers.request(.acknowledge(name: stored.name, cursor: cursor, reset: false), named: stored.name, request.client)
     { answer in
@@ -104,6 +105,7 @@ final class Polls {
     body.appendObject { json in
       result.events.withUnsafeBytes { json.member(events: $0) }
       json.member("cursor", text: cursor)
+      renderer.addOrigins(of: result.positions, to: &json)
       if let gap = result.gap { json.object("gap") { $0.members(of: gap) } }
       if result.hasEnded { json.member("closed", true) }
     }

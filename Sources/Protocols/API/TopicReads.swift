@@ -22,14 +22,6 @@ final class TopicReads {
     registry.everySecond.append { [self] in sharedValues.removeUnused() }
   }
 
-  private func read(
-    _ filters: [Filter], _ start: ReadStart, from shard: ShardID, _ request: Request,
-    then: @escaping (ReadReply.Page) throws(Problem) -> Void
-  ) {
-    let read = ReadRequest(filters: filters, start: start, maximumBytes: request.edge.settings.reading.pageBytes)
-    request.client.read(read, from: shard, then: request.onSuccess(then))
-  }
-
   /// `GET /v1/topics/{topic}`: the current value, as it was published.
   func readCurrentValue(_ request: Request) throws(Problem) {
     let topic = try request.name()
@@ -39,8 +31,8 @@ final class TopicReads {
     guard request.client.allows(.subscribe, topic) else {
       throw request.client.accessProblem("You may not read this topic.", topic: topic)
     }
-    let shard = request.edge.shard(of: topic)
-    read([Filter(Topic(trusting: topic))], .current, from: shard, request) { [self] page throws(Problem) in
+    let answer = request.onSuccess { [self] (page: ReadReply.Page) throws(Problem) in
+      let shard = request.edge.shard(of: topic)
       guard let value = page.pieces.first(where: { $0.count > 0 }) else {
         var problem = Problem(
           .notFound,
@@ -52,12 +44,16 @@ final class TopicReads {
         respond(with: RecordView(trusting: $0.baseAddress.unsafelyUnwrapped), in: value, page, shard, request)
       }
     }
+    let read = ReadRequest(
+      filters: [Filter(Topic(trusting: topic))], start: .current, maximumBytes: request.edge.settings.reading.pageBytes)
+    request.client.read(read, at: { $0.shard(of: topic) }, then: answer)
   }
 
   private func respond(
     with record: RecordView, in value: Bytes, _ page: ReadReply.Page, _ shard: ShardID, _ request: Request
   ) {
-    let position = Position(shard, record.offset)
+    let shardMap = request.edge.shardMap
+    let position = shardMap.position(shard, record.offset)
     let options = request.options
     let payload = record.payload
     let isUnchanged = request.knows(tag: position.description)
@@ -86,7 +82,8 @@ final class TopicReads {
         buffer.append("\r\n")
         HTTPFieldEncoder.field("Tidings-Position", text: position.description, into: &buffer)
         HTTPFieldEncoder.field(
-          "Tidings-Cursor", text: request.edge.renderer.text(of: [Position(shard, page.upTo)]).text, into: &buffer)
+          "Tidings-Cursor", text: request.edge.renderer.text(of: [shardMap.position(shard, page.upTo)]).text,
+          into: &buffer)
         if !record.type.isEmpty { HTTPFieldEncoder.field("Tidings-Event", bytes: record.type.bytes, into: &buffer) }
         if !record.sender.isEmpty {
           // Clients remove the spaces around a header's value, which would turn one user into another.
@@ -116,20 +113,25 @@ final class TopicReads {
       throw problem
     }
     let cluster = request.edge.settings.cluster
-    let shardMap = request.edge.settings.shardMap
+    let shardMap = request.edge.shardMap
     let shards = shardMap.shards(of: parameters.filters)
     var start = shards.first.map { Position($0, .zero) }
     if case .cursor(let cursor) = parameters.start { start = cursor.cluster == cluster ? cursor.positions.first : nil }
-    guard let start, let index = shards.firstIndex(of: start.shard) else {
+    // A shard that has split may have none of these topics left.
+    guard let start, shards.contains(where: { shardMap.ancestry(of: $0).contains(start.shard) }) else {
       throw Problem(
         .badRequest, "Add topic=FILTER, and as the cursor only the one from the previous response for these filters.")
     }
-    read(
-      shardMap.filters(parameters.filters, in: start.shard), .topics(after: start.offset), from: start.shard, request
-    ) { page in
-      let next =
-        page.upTo < page.committed
-        ? Position(start.shard, page.upTo) : shards.dropFirst(index + 1).first.map { Position($0, .zero) }
+    list(parameters.filters, from: start, request)
+  }
+
+  /// A child follows its parent, so a split between two pages can repeat names, but skips none.
+  private func list(_ filters: [Filter], from start: Position, _ request: Request) {
+    let edge = request.edge
+    let cluster = edge.settings.cluster
+    let answer = request.onSuccess { (page: ReadReply.Page) in
+      let following = edge.shardMap.shards(of: filters).first { $0 > start.shard }
+      let next = page.upTo < page.committed ? Position(start.shard, page.upTo) : following.map { Position($0, .zero) }
       request.respond(json: { json in
         json.array("topics") { json in
           for piece in page.pieces {
@@ -143,6 +145,9 @@ final class TopicReads {
         if let next { json.member("cursor", Cursor(cluster: cluster, positions: [next]).description) }
       })
     }
+    let read = ReadRequest(
+      filters: filters, start: .topics(after: start.offset), maximumBytes: edge.settings.reading.pageBytes)
+    request.client.read(read, at: { _ in start.shard }, then: answer)
   }
 
   /// `GET /v1/history`: the messages of one topic, newest first.
@@ -156,7 +161,10 @@ final class TopicReads {
       !filter.hasWildcard
     else { throw Problem(.badRequest, "History requires exactly one topic=TOPIC without wildcards.") }
     let shard = edge.shard(of: filter.bytes)
-    if let before = parameters.before, before.shard != shard {
+    if let before = parameters.before, !edge.shardMap.holds(before, in: shard) {
+      // The position may come from a node that has learned of a split earlier.
+      let index = before.shard.index
+      if index >= edge.shardMap.count, index < edge.clusterSettings.plannedMap.count { throw Problem(.split) }
       throw Problem(
         .badRequest,
         "\(before) is not the position of a message on this topic. Omit before to start at the newest message.")
@@ -165,6 +173,7 @@ final class TopicReads {
     let respond = request.onSuccess { [encoder] (reply: ShardReply) throws(Problem) in
       guard case .history(let reply) = reply else { throw Problem(.unknownOutcome) }
       let records = try reply.result.mapError { Problem($0) }.get()
+      let shard = reply.shard
       var events = ByteBuffer(capacity: 4096)
       var newest, before: Offset?
       var rendered = 0
@@ -181,8 +190,8 @@ final class TopicReads {
         rendered < records.count || rendered == limit || records.reduce(0) { $0 + $1.count } >= HistoryRequest.pageBytes
       let body = Bytes.object { json in
         events.withUnsafeBytes { json.member(events: $0) }
-        if let newest { json.member("cursor", text: edge.renderer.text(of: [Position(shard, newest)])) }
-        if let before, isFull { json.member("before", Position(shard, before).description) }
+        if let newest { json.member("cursor", text: edge.renderer.text(of: [edge.shardMap.position(shard, newest)])) }
+        if let before, isFull { json.member("before", edge.shardMap.position(shard, before).description) }
       }
       request.respond(.ok, body) { $0.appendBehindField(if: reply.isBehind) }
     }

@@ -31,7 +31,6 @@ final class BodyPublisher {
 
   private let split: Split
   private let topic: Bytes
-  private let shard: ShardID
   private let type: Bytes
   private let contentType: Bytes
   /// Those of the request, for each of its messages.
@@ -74,7 +73,6 @@ final class BodyPublisher {
     authority = http.authority
     self.split = split
     self.topic = topic
-    shard = http.edge.shard(of: topic)
     self.response = response
     type = headers.type.isEmpty ? properties.cloudEventType : Bytes(copying: head.extracting(headers.type))
     self.properties = properties.encoded
@@ -189,7 +187,7 @@ final class BodyPublisher {
     guard checkAccess(client) else { return }
     // If the two messages get into different batches, the shard can refuse the first one alone.
     let both = 2 * (topic.count + properties.count + Self.largestOverhead) + payload.count + (next?.payload.count ?? 0)
-    publishNext(client, wantsAnswer: !edge.hasRoom(for: both, in: shard))
+    publishNext(client, wantsAnswer: !edge.hasRoom(for: both, in: edge.shard(of: topic)))
     guard problem == nil else { return }
     next = (type, payload)
     messages += 1

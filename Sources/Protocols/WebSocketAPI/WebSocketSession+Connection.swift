@@ -183,7 +183,7 @@ extension ShardError {
     case .diskFull: "disk-full"
     case .memoryFull: "memory-full"
     case .ownerFull: "user-full"
-    case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate: "unavailable"
+    case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .split: "unavailable"
     case .damaged: "damaged"
     case .invalid: "bad-request"
     case .overloaded, .tooManyReads, .writeLimit: "overloaded"

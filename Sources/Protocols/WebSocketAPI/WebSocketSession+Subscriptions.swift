@@ -132,11 +132,13 @@ extension WebSocketSession: Subscriber {
     switch event {
     case .started(let subscriptions):
       // The cursor covers all subscriptions of the client together.
-      let cursor = edge.renderer.text(of: client.positions(onlyKnown: false), namingAll: true)
+      let positions = client.positions(onlyKnown: false)
+      let cursor = edge.renderer.text(of: positions, namingAll: true)
       for subscription in subscriptions {
         send("subscribed", id: Bytes(subscription.subscriptionID), client) { json in
           json.member("cursor", text: cursor)
           json.member("resumed", subscription.isResumed)
+          edge.renderer.addOrigins(of: positions, to: &json)
         }
       }
     case .joinedStream: client.clearTimer()

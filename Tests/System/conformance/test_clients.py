@@ -19,6 +19,7 @@ from harness.node import BINARY, Node, free_port, until
 from harness import clients_cluster
 from harness.clients import PATIENCE, website
 from harness.clients_cluster import RULES, numbers, token
+from harness.splitting import split
 
 
 class ClientTests(clients_cluster.LibrariesTestCase):
@@ -58,6 +59,30 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             self.assertCountEqual(current.texts(1_200), numbers(1_200))
             client.publish(library.topic, "live")
             self.assertEqual(current.texts(1), ["live"])
+        self.each(check)
+
+    def test_split(self):
+        """Subscriptions continue through a split, and the cursor of each message resumes exactly after it"""
+        def publish(node, texts):
+            for text in texts:
+                node.publish(f"split/{int(text) % 2}", text)
+
+        def check(library):
+            with Node("--shards", "1") as node:
+                client = library.connect(node.url)
+                texts = numbers(8)
+                publish(node, texts[:4])
+                early = client.subscribe("split/+")
+                self.assertEqual(early.texts(4), texts[:4])
+                split(node, topics="split/1")
+                publish(node, texts[4:])
+                items = client.subscribe("split/+").take(8)
+                self.assertCountEqual([item["text"] for item in items], texts)
+                self.assertCountEqual(early.texts(4), texts[4:])
+                for index, item in enumerate(items):
+                    if "cursor" in item:  # JavaScript has one for the subscription only.
+                        events = node.json(f"/v1/events?topic=split/%23&cursor={item['cursor']}")["events"]
+                        self.assertCountEqual([event["data"] for event in events], [later["text"] for later in items[index + 1:]])
         self.each(check)
 
     def test_history(self):

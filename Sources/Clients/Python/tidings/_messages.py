@@ -57,14 +57,16 @@ class Page:
     gap: Any
     is_closed: bool
     size: int
+    origins: dict[str, str]
+    """The position at which a shard has split from another one, by its number."""
 
 
 def decode_page(response: httpx.Response) -> Page:
     page: Any = {"events": [], "cursor": response.headers["Tidings-Cursor"]} if response.status_code == 204 else response.json()
-    return Page(page["events"], page["cursor"], page.get("gap"), page.get("closed", False), len(response.content))
+    return Page(page["events"], page["cursor"], page.get("gap"), page.get("closed", False), len(response.content), page.get("origins", {}))
 
 
-def items_of(events: list[Any], cursor: str) -> tuple[str, list[Message]]:
+def items_of(events: list[Any], cursor: str, origins: dict[str, str]) -> tuple[str, list[Message]]:
     """Returns the cursor before these events, and their messages. Only the cursor after them is known, so the others are calculated backwards."""
     version, cluster, *positions = cursor.split("~")
     # A packed part stays the first one. The positions that are added after it replace its own.
@@ -79,9 +81,20 @@ def items_of(events: list[Any], cursor: str) -> tuple[str, list[Message]]:
         elif "position" in event and (index == 0 or events[index - 1].get("position") != event["position"]):
             # An unstored message has no position, and `tidings.closed` shares that of the last message.
             shard, offset = event["position"].split(".")
-            by_shard[shard] = f"{shard}.{int(offset) - 1}"
+            for heir in heirs_of(shard, int(offset), origins):
+                by_shard[heir] = f"{heir}.{int(offset) - 1}"
             cursor = cursor and "~".join([version, cluster, *by_shard.values()])
     return cursor, messages[::-1]
+
+
+def heirs_of(shard: str, offset: int, origins: dict[str, str]) -> list[str]:
+    """Returns the shards that can have the message at this position: its own, and those that have split from it since."""
+    heirs = [shard]
+    for child, origin in origins.items():
+        parent, inherited = origin.split(".")
+        if parent in heirs and offset <= int(inherited):
+            heirs.append(child)
+    return heirs
 
 
 def decode_message(event: dict[str, Any], cursor: str) -> Message:

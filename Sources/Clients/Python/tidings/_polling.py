@@ -28,6 +28,8 @@ class Inbox:
         self.items: collections.deque[Message | Gap] = collections.deque()
         self.end = ""
         """The cursor after the items. In a shared poll, `SharedPoll.settle` brings it up to date."""
+        self.last_split = 0
+        """Cursors from before and after a split name different shards, so they cannot share a poll."""
         self.is_closed = False
         self.is_abandoned = False
         self.caught_up_at = -math.inf
@@ -50,10 +52,10 @@ class Poller:
         cluster, offsets = parse_cursor(inbox.end)
         self._polls = [poll for poll in self._polls if poll.filter_count > 0]
         # With `newest`, the node must see how far behind this one subscription is.
-        usable = (poll for poll in self._polls if poll.cluster == cluster and not inbox.newest)
+        usable = (poll for poll in self._polls if poll.cluster == cluster and poll.last_split == inbox.last_split and not inbox.newest)
         poll = next((poll for poll in usable if poll.filter_count + len(inbox.filters) <= self.max_filters), None)
         if poll is None:
-            poll = SharedPoll(self, cluster, inbox.newest)
+            poll = SharedPoll(self, cluster, inbox.last_split, inbox.newest)
             if not inbox.newest:
                 self._polls.append(poll)
         poll.add(inbox, offsets)
@@ -62,8 +64,9 @@ class Poller:
 class SharedPoll:
     """Polls with the filters of all its members, from the lowest of their cursors, while at least one of them waits."""
 
-    def __init__(self, poller: Poller, cluster: str, newest: bool) -> None:
+    def __init__(self, poller: Poller, cluster: str, last_split: int, newest: bool) -> None:
         self.cluster = cluster
+        self.last_split = last_split
         self.filter_count = 0
         self._poller = poller
         self._newest = newest
@@ -204,14 +207,20 @@ class SharedPoll:
             for inbox in {inbox for filter in filters for inbox in self._by_filter.get(filter, ())}:
                 if offset > self._members[inbox].get(shard, 0):
                     received.setdefault(inbox, []).append(event)
-        for shard, offset in parse_cursor(page.cursor)[1].items():
+        reached = parse_cursor(page.cursor)[1]
+        new_shards = reached.keys() - self._offsets.keys()
+        for shard in new_shards:
+            for offsets in self._members.values():
+                offsets[shard] = 0
+        for shard, offset in reached.items():
             self._offsets[shard] = max(offset, self._offsets.get(shard, 0))
         for inbox, events in received.items():
             self.settle(inbox)
             inbox.backlog = (inbox.backlog if inbox.items else 0) + page.size * len(events) // len(page.events)
-            inbox.items.extend(items_of(events, inbox.end)[1])
+            inbox.items.extend(items_of(events, inbox.end, page.origins)[1])
             self._wake(inbox)
             if inbox.backlog >= MAX_BACKLOG or any(event.get("type") == CLOSED and event["topic"] in inbox.filters for event in events):
                 self._remove(inbox)
-        if page.is_closed:
+        # After a split, each member finds out alone which shards it needs.
+        if page.is_closed or new_shards:
             self._dissolve()

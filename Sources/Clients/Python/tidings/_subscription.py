@@ -90,13 +90,14 @@ class AsyncSubscription:
     async def _poll(self, parameters: dict[str, object], forever: bool) -> None:
         inbox = self._inbox
         page = await self._poller.request(inbox.filters, {"newest": inbox.newest, **parameters}, forever=forever)
-        start, messages = items_of(page.events, page.cursor)
+        start, messages = items_of(page.events, page.cursor, page.origins)
         if page.gap:
             inbox.items.append(Gap(page.gap["reason"], page.gap.get("skipped"), start))
         else:  # The cursor must not pass a gap that the application has not seen.
             self.cursor = start
         inbox.items.extend(messages)
         inbox.end = page.cursor
+        inbox.last_split = max(map(int, page.origins), default=0)
         inbox.is_closed = page.is_closed
         # A busy topic never has an empty response. Two short ones in a row show as well that the end of the log is near.
         is_short = len(page.events) < FULL_EVENTS and page.size < LARGE_PAGE and "~values~" not in page.cursor

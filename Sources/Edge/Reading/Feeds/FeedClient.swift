@@ -42,7 +42,9 @@ public struct FeedClient {
     mutating func abandonResuming() { if phase == .interrupted { phase = .requested } }
   }
 
-  public let shard: ShardID
+  public private(set) var shard: ShardID
+  /// See `ShardMap.lastSharedOffset`. Nothing up to it is pushed.
+  private(set) var lastSharedOffset: Offset
   public internal(set) var upTo: Offset = .zero
   public internal(set) var cache: RecentCache
 
@@ -70,8 +72,9 @@ public struct FeedClient {
   /// While this stays the same, a filter that is live and held remains live, from the same offset.
   public private(set) var reopenings = 0
 
-  public init(shard: ShardID, cacheBytes: Int = RecentCache.defaultMaximumBytes) {
+  public init(shard: ShardID, lastSharedOffset: Offset = .zero, cacheBytes: Int = RecentCache.defaultMaximumBytes) {
     self.shard = shard
+    self.lastSharedOffset = lastSharedOffset
     cache = RecentCache(maximumBytes: cacheBytes)
   }
 
@@ -231,6 +234,21 @@ public struct FeedClient {
   public func covers(_ filters: [Filter], after offset: Offset) -> Bool {
     if areAllFiltersLive, offset >= highestLiveFrom { return offset >= cache.floor }
     return coverage(of: filters).map { offset >= $0 } ?? false
+  }
+
+  /// Whether the filters that were live before `reopen` are live again.
+  public var hasResumed: Bool { liveFilterCount > 0 || filterStates.isEmpty }
+
+  /// Becomes the feed of one half of its shard, and continues at the split. Subscribers that have not come so far need
+  /// readers.
+  mutating func keep(_ half: ShardHalf) {
+    shard = half.shard
+    lastSharedOffset = half.map.lastSharedOffset(of: shard)
+    upTo = lastSharedOffset
+    cache.restart(at: upTo)
+    filterStates = filterStates.filter { half.overlaps($0.key) }
+    closedTopics = closedTopics.filter { filterStates[$0] != nil }
+    reopen()
   }
 
   /// Starts the feed again after its broker or the link was lost. All held filters are requested again.

@@ -3,7 +3,7 @@ internal import ShardAPI
 
 /// The feeds of all shards on one event loop.
 public final class FeedClients {
-  public let shardMap: ShardMap
+  public private(set) var shardMap: ShardMap
   /// Change their filters through `changeFilters`.
   public var feeds: [FeedClient]
   /// Whether no feed has anything to send until its filters change. It saves looking at all of them in every turn.
@@ -11,7 +11,17 @@ public final class FeedClients {
 
   public init(shardMap: ShardMap, cacheBytes: Int) {
     self.shardMap = shardMap
-    feeds = (0..<shardMap.count).map { FeedClient(shard: ShardID($0), cacheBytes: cacheBytes) }
+    feeds = shardMap.all.map {
+      FeedClient(shard: $0, lastSharedOffset: shardMap.lastSharedOffset(of: $0), cacheBytes: cacheBytes)
+    }
+  }
+
+  /// Divides the feed of the parent. The child is the last shard of the map.
+  public func split(_ parent: ShardID, _ child: ShardID, in map: ShardMap, cacheBytes: Int) {
+    shardMap = map
+    feeds.append(self[parent])
+    for index in feeds.indices { feeds[index].cache.maximumBytes = cacheBytes }
+    for shard in [parent, child] { changeFilters(of: shard) { $0.keep(ShardHalf(shard, in: map)) } }
   }
 
   public subscript(shard: ShardID) -> FeedClient {

@@ -16,7 +16,8 @@ public struct RecentCache {
     var upTo: Offset
   }
 
-  private let maximumBytes: Int
+  /// A lower limit applies from the next push on.
+  var maximumBytes: Int
   private var pieces = Queue<Piece>()
   public private(set) var byteCount = 0
   public private(set) var floor: Offset = .zero

@@ -40,7 +40,7 @@ final class EdgeHarness: ShardTransport {
   }
 
   let loop: FakeLoop
-  let shards: [ModelShard]
+  private(set) var shards: [ModelShard]
   let pages = FakeNodeServices()
   private(set) var edge: EdgeReactor!
   /// Requests that have not been delivered to the shards yet.
@@ -180,10 +180,25 @@ final class EdgeHarness: ShardTransport {
     return delivered
   }
 
+  /// With `losingReplies`, the feed has not reached the split, as after a failure of the leader.
+  func split(_ parent: ModelShard, by test: ShardMap.Test = .hash(together: []), losingReplies: Bool = false) throws {
+    _ = deliverRequests()
+    let entry = PublishBatch()
+    RecordDraft().encode(topic: "$split", payload: [], into: &entry.records)
+    entry.entries.append(PublishEntry(ticket: Ticket.none, length: entry.records.count, wantsAnswer: false))
+    parent.publish(entry, at: loop.wallTime)
+    parent.tick()
+    while !losingReplies, let reply = parent.nextReply() { edge.receive(reply) }
+    let map = try edge.shardMap.adding(ShardMap.Split(parent.id, by: test, at: parent.committed))
+    shards.append(parent.split(by: map))
+    edge.prepareForSplit(of: parent.id, at: parent.committed)
+    edge.adopt(map)
+  }
+
   // MARK: Publishing directly to a shard, like clients of other nodes
 
   func shard(of topic: String) -> ModelShard {
-    shards[ShardMap(shards.count).shard(of: Bytes(topic)).index]
+    shards[edge.shard(of: Bytes(topic)).index]
   }
 
   @discardableResult

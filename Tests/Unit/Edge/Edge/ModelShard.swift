@@ -43,6 +43,8 @@ final class ModelShard {
   /// Requests about groups since the last call. Tests that simulate the group's leader use them.
   private var groupRequests: [GroupRequest] = []
   var repliesToGroups = true
+  /// Since its last split.
+  private var half: ShardHalf?
 
   init(_ id: ShardID) {
     self.id = id
@@ -67,7 +69,7 @@ final class ModelShard {
     let ticket = request.ticket
     switch request.operation {
     case .publish(let batch): publish(batch, at: wall)
-    case .unstored: preconditionFailure("only a router sends this")
+    case .unstored, .epoch: preconditionFailure("only a router sends this")
     case .read(let read):
       reads += 1
       filtersRead += read.filters.count
@@ -198,6 +200,21 @@ final class ModelShard {
     outbox.append(.push(FeedPush(shard: id, pieces: [], upTo: committed)))
   }
 
+  // MARK: Splitting
+
+  /// Ends the feed, and returns the child, which is the last shard of the map. Only the log is divided.
+  func split(by map: ShardMap) -> ModelShard {
+    let child = ModelShard(ShardID(map.count - 1))
+    child.log = log
+    child.pageBytes = pageBytes
+    child.half = ShardHalf(child.id, in: map)
+    half = ShardHalf(id, in: map)
+    outbox = []
+    interests = []
+    trie = FilterTrie()
+    return child
+  }
+
   // MARK: Publishing
 
   func publish(_ batch: PublishBatch, at wall: WallTime) {
@@ -317,7 +334,7 @@ final class ModelShard {
     var bytes = 0
     var upTo = offset
     for record in log[Int(offset.value)...] {
-      if request.filters.contains(where: { $0.matches(record) }) {
+      if half?.has(topic: record.topic) != false, request.filters.contains(where: { $0.matches(record) }) {
         if bytes > 0, bytes + record.count > min(request.maximumBytes, pageBytes) { break }
         bytes += record.count
         pieces.append(record)

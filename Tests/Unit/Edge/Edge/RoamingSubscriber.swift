@@ -114,9 +114,9 @@ final class RoamingSubscriber {
   private func number(in data: String) throws -> Int { try #require(Int(data.prefix { $0 != " " })) }
 
   /// The messages that it must have received from a shard by now.
-  func expected(of shard: ModelShard) -> [Int] {
-    shard.log[Int(start[shard.id].value)...].filter { record in filters.contains { $0.matches(record) } }.map(
-      RoamingSubscriber.number)
+  func expected(of shard: ModelShard, in map: ShardMap) -> [Int] {
+    let later = shard.log[Int(map.offset(of: shard.id, in: start).value)...]
+    return later.filter { record in filters.contains { $0.matches(record) } }.map(RoamingSubscriber.number)
   }
 
   static func number(of record: Bytes) -> Int {

@@ -15,10 +15,10 @@ struct RoamingTests {
 
   @Test(
     "Subscribers that stall, disconnect and resume over other transports receive every message once and in order",
-    arguments: 1...16)
-  func roaming(seed: UInt64) throws {
+    arguments: 1...16, [false, true])
+  func roaming(seed: UInt64, splits: Bool) throws {
     var chance = SeededGenerator(seed: seed)
-    let harness = try EdgeHarness { settings in
+    let harness = try EdgeHarness(shards: splits ? 1 : 4) { settings in
       settings.fanout.readerBuffer = 4096
       settings.fanout.recentCacheBytes = 12 << 10
       settings.fanout.writesPerTurn = 3 + Int(seed % 5)
@@ -54,6 +54,11 @@ struct RoamingTests {
         }
       case 16: for shard in harness.shards { shard.tick() }
       case 17: harness.loop.move(by: .seconds(chance.below(9)))
+      case 18 where splits && chance.below(3) == 0:
+        let test: ShardMap.Test = chance.below(3) == 0 ? .filter(try Filter("w/+")) : .hash(together: [])
+        publish()
+        try harness.split(
+          harness.shards[chance.below(harness.shards.count)], by: test, losingReplies: chance.below(3) == 0)
       default: break
       }
       for _ in 0...chance.below(3) { harness.turn() }
@@ -62,7 +67,7 @@ struct RoamingTests {
     try finish(readers, harness, &chance)
     for reader in readers {
       for shard in harness.shards {
-        let expected = reader.expected(of: shard)
+        let expected = reader.expected(of: shard, in: harness.edge.shardMap)
         let here = Set(shard.log.map(RoamingSubscriber.number))
         #expect(
           reader.received.filter { here.contains($0) } == expected,
@@ -72,6 +77,26 @@ struct RoamingTests {
     for reader in readers { try reader.disconnect() }
     harness.settle()
     #expect(harness.edge.connectionCount == 0)
+  }
+
+  @Test("A member stays in its stream through a split, and a cursor from after it waits until the edge knows it")
+  func memberThroughSplit() throws {
+    let harness = try EdgeHarness(shards: 1)
+    let member = try harness.connect(sending: request("/v1/events?topic=%23", eventStream))
+    let poll = request("/v1/events?topic=b&cursor=v1~\(EdgeHarness.cluster)~1.2")
+    #expect(try harness.connect(sending: poll).responses().map(\.status) == [503])
+    let reads = harness.edge.counters.reads
+    harness.publish("b", "before", settling: false)
+    try harness.split(harness.shards[0], by: .filter(Filter("b")))
+    #expect(!harness.edge.areSubscribersReady)
+    harness.settle()
+    #expect(harness.edge.areSubscribersReady)
+    harness.publish("b", "unstored", stored: false)
+    harness.publish("b", "after")
+    #expect(member.events().map(\.data) == ["before", "unstored", "after"])
+    #expect(member.lastEventID == harness.end)
+    #expect(harness.edge.counters.reads == reads)
+    #expect(try harness.connect(sending: poll).responses().map(\.status) == [200])
   }
 
   /// All subscribers reconnect, receive the remaining messages, and disconnect.

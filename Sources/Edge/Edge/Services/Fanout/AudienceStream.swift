@@ -22,6 +22,8 @@ struct AudienceStream {
   fileprivate struct Mark {
     var end: UInt64
     var shard: Int32
+    /// It ends no message, and only moves the cursor in a shard that has split.
+    var isExtra = false
     var offset: Offset
   }
 
@@ -89,6 +91,21 @@ struct AudienceStream {
     if shard == Self.unstored { contents?.hasUnstored = true }
   }
 
+  /// `sources` has an element for each shard of the audience: the index that it or its parent had before a split.
+  /// `cursor` is that of a member at the end of the stream.
+  mutating func renumberShards(from sources: [Int], cursor: [Offset]) {
+    guard let contents else { return }
+    contents.base = sources.map { contents.base[$0] }
+    contents.marks = contents.marks.flatMap { mark -> [Mark] in
+      guard mark.shard >= 0 else { return [mark] }
+      let halves = sources.indices.filter { sources[$0] == mark.shard }
+      return halves.map {
+        Mark(end: mark.end, shard: Int32($0), isExtra: mark.isExtra || $0 != halves.first, offset: mark.offset)
+      }
+    }
+    contents.marks += cursor.indices.map { Mark(end: end, shard: Int32($0), isExtra: true, offset: cursor[$0]) }
+  }
+
   /// Fills `vectors` with the bytes from `position` on. Returns the number of vectors and of bytes.
   func gather(from position: UInt64, into vectors: UnsafeMutableBufferPointer<OutputPart>) -> (count: Int, bytes: Int) {
     guard let contents else { return (0, 0) }
@@ -115,7 +132,7 @@ struct AudienceStream {
 
   /// The number of messages that end after `position`.
   func messages(from position: UInt64) -> Int {
-    marks.reduce(0) { $0 + ($1.end > position && $1.shard != Self.heartbeat ? 1 : 0) }
+    marks.reduce(0) { $0 + ($1.end > position && $1.shard != Self.heartbeat && !$1.isExtra ? 1 : 0) }
   }
 
   func unstoredMessages(from position: UInt64) -> Int {

@@ -27,6 +27,13 @@ final class OwnFilters {
 
   /// In no particular order.
   var all: some Collection<Filter> { holders.keys }
+
+  var shards: [ShardID] { shardCounts.indices.filter { shardCounts[$0] > 0 }.map { ShardID($0) } }
+
+  func recount(in map: ShardMap) {
+    shardCounts = [Int](repeating: 0, count: map.count)
+    for filter in all { for shard in map.shards(of: filter) { shardCounts[shard.index] += 1 } }
+  }
 }
 
 /// A client that changes many subscriptions has an audience of its own. Finding a shared one would take time for each
@@ -68,7 +75,7 @@ extension Fanout {
     audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
     audience.format = format
     audience.parkedOffsets = nil
-    let shards = own.shardCounts.indices.filter { own.shardCounts[$0] > 0 }.map { ShardID($0) }
+    let shards = own.shards
     if shards != audience.shards { setShards(of: audience, to: shards) }
   }
 

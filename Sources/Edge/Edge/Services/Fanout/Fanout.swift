@@ -17,7 +17,7 @@ internal import ShardAPI
 final class Fanout {
   let host: any EdgeHost
   let sockets: EdgeSockets
-  let shardMap: ShardMap
+  private(set) var shardMap: ShardMap
   let limits: FanoutLimits
   let renderer: EventRenderer
   let feedClients: FeedClients
@@ -37,7 +37,7 @@ final class Fanout {
   private var trie = FilterTrie()
   private var matched: [UInt32] = []
   private var formats = [RenderedMessages(NoEventEncoder(), Transport("", index: 0))]
-  private let singleShards: [Audience.ShardList]
+  private var singleShards: [Audience.ShardList]
   private var recordNumber: UInt64 = 0
   private var scratch = ByteBuffer(capacity: 4096)
   let vectors = UnsafeMutableBufferPointer<OutputPart>.allocate(capacity: FanoutLimits.partsPerWrite)
@@ -68,8 +68,8 @@ final class Fanout {
     self.sockets = sockets
     self.shardMap = shardMap
     self.limits = limits
-    renderer = EventRenderer(cluster: cluster)
-    feedClients = FeedClients(shardMap: shardMap, cacheBytes: limits.recentCacheBytes)
+    renderer = EventRenderer(cluster: cluster, shardMap: shardMap)
+    feedClients = FeedClients(shardMap: shardMap, cacheBytes: limits.cacheBytes(shards: shardMap.count))
     clocks = (0..<shardMap.count).map { _ in ShardClock(at: .zero) }
     singleShards = (0..<shardMap.count).map { Audience.ShardList([ShardID($0)], among: shardMap.count) }
   }
@@ -97,8 +97,7 @@ final class Fanout {
   /// are registered.
   func audience(_ format: EventFormat, _ filters: [Filter], now: Instant) -> Audience {
     let index = vacantAudiences.last ?? audiences.count
-    let shards = shardMap.shards(of: filters)
-    let list = shards.count == 1 ? singleShards[shards[0].index] : Audience.ShardList(shards, among: shardMap.count)
+    let list = list(of: shardMap.shards(of: filters))
     let (isNew, audience) = distinctAudiences.insert(Audience(format, filters, index: index, shards: list, now: now))
     guard isNew else { return audience }
     insert(audience)
@@ -122,7 +121,28 @@ final class Fanout {
 
   func setShards(of audience: Audience, to shards: [ShardID]) {
     audiencesOfSeveralShards += (shards.count > 1 ? 1 : 0) - (audience.shards.count > 1 ? 1 : 0)
-    audience.shardList = Audience.ShardList(shards, among: shardMap.count)
+    audience.shardList = list(of: shards)
+  }
+
+  private func list(of shards: [ShardID]) -> Audience.ShardList {
+    shards.count == 1 ? singleShards[shards[0].index] : Audience.ShardList(shards, among: shardMap.count)
+  }
+
+  /// The audiences of the parent continue in the halves that have their topics, with their members and streams.
+  func split(_ parent: ShardID, _ child: ShardID, in map: ShardMap) {
+    shardMap = map
+    renderer.shardMap = map
+    feedClients.split(parent, child, in: map, cacheBytes: limits.cacheBytes(shards: map.count))
+    clocks.append(clocks[parent.index])
+    singleShards = map.all.map { Audience.ShardList([$0], among: map.count) }
+    for case let audience? in audiences {
+      let before = audience.shardIndices
+      audience.own?.recount(in: map)
+      setShards(of: audience, to: audience.own?.shards ?? map.shards(of: audience.filters))
+      let sources = audience.shards.map { Int(before[($0 == child ? parent : $0).index]) }
+      audience.stream.renumberShards(from: sources, cursor: cursor(of: audience))
+      if let offsets = audience.parkedOffsets { audience.parkedOffsets = sources.map { offsets[$0] } }
+    }
   }
 
   func register(_ filter: Filter, for audience: Audience) {

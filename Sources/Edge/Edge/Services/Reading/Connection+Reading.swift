@@ -15,6 +15,7 @@ extension Connection {
     if let problem = refusal(of: query.filters) ?? budgetProblem(of: query.filters) ?? shapeProblem(of: query.filters) {
       throw problem
     }
+    if let problem = edge.problem(of: query.start) { throw problem }
     let reader = Reader(goal: .subscribe(format), cursors: [edge.makeCursor(for: query)])
     // A client that resumes with a cursor knows its start.
     if case .cursor = query.start { reader.hasAnnouncedStart = true }
@@ -26,6 +27,7 @@ extension Connection {
 
   func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) throws(Problem) {
     if let problem = refusal(of: request.query.filters) ?? budgetProblem(of: request.query.filters) { throw problem }
+    if let problem = edge.problem(of: request.query.start) { throw problem }
     let poll = Poll(request, at: edge.now, then: then)
     if poll.waits, let problem = shapeProblem(of: request.query.filters) { throw problem }
     wantsNewest = request.query.wantsNewest
@@ -37,7 +39,11 @@ extension Connection {
   func finishPoll() { edge.polls.finishWaiting(self) }
 
   func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, Problem>) -> Void) {
-    findStart(in: edge.makeCursor(for: query).shardCursors[...], after: [], then: then)
+    if let problem = edge.problem(of: query.start) { return then(.failure(problem)) }
+    let shardCount = edge.shardMap.count
+    findStart(in: edge.makeCursor(for: query).shardCursors[...], after: []) { [unowned self] result in
+      if edge.shardMap.count == shardCount { then(result) } else { findStart(of: query, then: then) }
+    }
   }
 
   /// Asks one shard after the other, so that only one page is on its way.
@@ -45,7 +51,9 @@ extension Connection {
     in rest: ArraySlice<LogReader.ShardCursor>, after found: [Position],
     then: @escaping (Result<Cursor, Problem>) -> Void
   ) {
-    guard let next = rest.first else { return then(.success(Cursor(cluster: cluster, positions: found))) }
+    guard let next = rest.first else {
+      return then(.success(Cursor(cluster: cluster, positions: edge.shardMap.cursorPositions(found))))
+    }
     let request = ReadRequest(filters: next.filters, start: next.firstRead, maximumBytes: readingLimits.pageBytes)
     // The client learns only offsets, so it needs no grant.
     send(.read(request), to: next.shard) { [unowned self] reply in

@@ -11,6 +11,14 @@ final class NewestMessages {
   var positions: [Position]
 
   init(after positions: [Position]) { self.positions = positions }
+
+  /// A message from before a split moves the cursor in both halves.
+  func pass(_ offset: Offset, in shard: ShardID, _ map: ShardMap) {
+    if let index = positions.firstIndex(where: { $0.shard == shard }) { positions[index] = Position(shard, offset) }
+    guard map.hasInheritedEntries else { return }
+    let passed = Cursor(cluster: .blank, positions: [map.position(shard, offset)])
+    positions = positions.map { Position($0.shard, max($0.offset, map.offset(of: $0.shard, in: passed))) }
+  }
 }
 
 /// Messages that wait in the edge while a client has a reader.
@@ -177,9 +185,7 @@ extension Connection {
         guard let format = reader.format, format.includes(record) else { return }
         if record.isUnstored { return append(unstored: record, shard, as: format) }
         let rendered = edge.fanout[format]
-        if let index = newest.positions.firstIndex(where: { $0.shard == shard }) {
-          newest.positions[index] = Position(shard, record.offset)
-        }
+        if rendered.carriesCursor { newest.pass(record.offset, in: shard, edge.fanout.shardMap) }
         let cursor = rendered.carriesCursor ? edge.renderer.cursor(newest.positions) : nil
         rendered.append(record, shard, at: edge.time(of: record, shard), cursor: cursor, to: &output.own)
         rendered.transport.deliveries += 1

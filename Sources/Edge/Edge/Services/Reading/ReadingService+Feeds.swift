@@ -95,16 +95,19 @@ extension ReadingService {
 
   /// They are not slow, so they keep receiving unstored messages.
   @inline(never) func detachCutOffSubscribers() {
-    while let audience = fanout.cutOffAudiences.popLast() {
-      var previous: (position: UInt64, rest: SharedBody?)?
-      for key in audience.members.map(\.connection) {
-        guard let connection = connections[key] else { continue }
-        if audience.stream.hasUnstored { takeRest(of: audience, along: connection, &previous) }
-        readIndividually(connection)
-        findAudienceIfWanted(of: connection)
-      }
-      edge.polls.readForWaiters(of: audience)
+    while let audience = fanout.cutOffAudiences.popLast() { detachWithUnstored(from: audience) }
+  }
+
+  /// Gives readers to the members, and to the polls that have new messages.
+  func detachWithUnstored(from audience: Audience) {
+    var previous: (position: UInt64, rest: SharedBody?)?
+    for key in audience.members.map(\.connection) {
+      guard let connection = connections[key] else { continue }
+      if audience.stream.hasUnstored { takeRest(of: audience, along: connection, &previous) }
+      readIndividually(connection)
+      findAudienceIfWanted(of: connection)
     }
+    edge.polls.readForWaiters(of: audience)
   }
 
   /// The first member at a position pays for a copy of the rest of the stream, and the others share a second one.

@@ -113,12 +113,12 @@ extension ReadingService {
     if let subscriptions = connection.subscriptionSet {
       cursors = subscriptions.resting
       subscriptions.resting = []
-      for index in cursors.indices { cursors[index].move(to: cursor, of: audience, settings.shardMap) }
+      for index in cursors.indices { cursors[index].move(to: cursor, of: audience, edge.shardMap) }
     } else {
       let shardCursors = audience.shards.indices.map { index in
         let shard = audience.shards[index]
         return Reader.ShardCursor(
-          shard: shard, filters: settings.shardMap.filters(audience.filters, in: shard), offset: cursor[index])
+          shard: shard, filters: edge.shardMap.filters(audience.filters, in: shard), offset: cursor[index])
       }
       cursors = [SubscriptionCursor(filters: audience.filters, subscriptionID: "", shardCursors: shardCursors)]
       cursors[0].wantsNewest = connection.wantsNewest
@@ -145,7 +145,7 @@ extension ReadingService {
     let offsets = offsets(ofMember: connection, in: audience)
     var cursors = cursors
     for index in cursors.indices where cursors[index].isAnnounced {
-      cursors[index].move(to: offsets, of: audience, settings.shardMap)
+      cursors[index].move(to: offsets, of: audience, edge.shardMap)
     }
     return cursors
   }

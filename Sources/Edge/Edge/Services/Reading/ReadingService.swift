@@ -42,6 +42,8 @@ final class ReadingService: EdgeService {
   private(set) lazy var unstored = UnstoredService(edge)
   /// Whether `unstored` has messages that were not delivered yet.
   var hasUnstored = false
+  /// The shards whose feeds may not have resumed after a split.
+  var splitFeeds: [ShardID] = []
 
   init(_ edge: EdgeReactor) {
     self.edge = edge

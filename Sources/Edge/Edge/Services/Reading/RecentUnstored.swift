@@ -28,6 +28,16 @@ final class RecentUnstored {
     byteCount += message.memory
   }
 
+  /// Moves the messages to the shards that have their topics now.
+  func use(_ map: ShardMap) {
+    numbers = [:]
+    for index in 0..<messages.count {
+      let message = messages[index].placed(by: map)
+      messages[index] = message
+      numbers[message.shard, default: Queue()].append(message.number)
+    }
+  }
+
   func trim(before number: UInt64) { while firstNumber < number, !messages.isEmpty { removeFirst() } }
   func trim(toBytes limit: Int) { while byteCount > limit, messages.count > 1 { removeFirst() } }
 
@@ -83,6 +93,8 @@ final class RecentUnstored {
     func pass(_ message: MessageQueue.Message) {
       if message.number == next { next += 1 } else { nextOfShard[message.shard] = message.number + 1 }
     }
+
+    func split(_ parent: ShardID, _ child: ShardID) { nextOfShard[child] = nextOfShard[parent] }
 
     /// Call this after `trim(toBytes:)`. Returns whether it may have lost messages.
     func skipTrimmed() -> Bool {

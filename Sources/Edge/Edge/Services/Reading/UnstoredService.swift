@@ -35,7 +35,13 @@ final class UnstoredService: EdgeService {
 
   init(_ edge: EdgeReactor) {
     self.edge = edge
-    pushes = Array(repeating: Queue(), count: edge.settings.shardCount)
+    pushes = Array(repeating: Queue(), count: edge.shardMap.count)
+  }
+
+  /// Continues with a newer map. All pushes must have been delivered.
+  func use(_ map: ShardMap) {
+    pushes = Array(repeating: Queue(), count: map.count)
+    recent?.use(map)
   }
 
   func add(_ push: FeedPush) {
@@ -185,6 +191,14 @@ final class UnstoredBacklog {
   func append(_ message: MessageQueue.Message) {
     queues[message.shard, default: MessageQueue()].append(message)
     if !message.isReplaceable { plainBytes += message.record.count }
+  }
+
+  func split(_ parent: ShardID, _ child: ShardID, in map: ShardMap) {
+    cursor?.split(parent, child)
+    var undivided = queues.removeValue(forKey: parent)
+    while let message = undivided?.popFirst()?.placed(by: map) {
+      queues[message.shard, default: MessageQueue()].append(message)
+    }
   }
 
   /// The oldest message of all.

@@ -40,7 +40,7 @@ final class StoredCursorService: EdgeService {
 
   func acknowledge(_ stored: inout StoredCursor?, at positions: [Position], for connection: Connection) {
     guard let known = stored, known.acknowledgesAutomatically else { return }
-    let cursor = Cursor(cluster: settings.cluster, positions: positions)
+    let cursor = Cursor(cluster: settings.cluster, positions: edge.shardMap.cursorPositions(positions))
     guard known.acknowledged != cursor else { return }
     stored?.acknowledged = cursor
     edge.registry.storeCursor?(known.name, cursor, connection.access)

@@ -65,7 +65,7 @@ struct Subscriptions: SubscriptionCommands {
   }
 
   func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) throws(Problem) {
-    if let problem = connection.refusal(of: [filter]) { throw problem }
+    if let problem = connection.refusal(of: [filter]) ?? edge.problem(of: start) { throw problem }
     if !subscriber.namesSubscriptions, request.known.contains(filter) || connection.ownAudience?.has(filter) == true {
       guard
         cursors.count < Self.maximumRepetitions
@@ -122,6 +122,7 @@ struct Subscriptions: SubscriptionCommands {
     throws(Problem)
   {
     if let refusal = refusal(of: query.filters, as: name, hasStoredCursor: stored != nil) { throw refusal }
+    if let problem = edge.problem(of: query.start) { throw problem }
     if query.wantsNewest {
       guard cursors.count(where: \.wantsNewest) < Self.maximumNewest else {
         throw connection.recordLimit(

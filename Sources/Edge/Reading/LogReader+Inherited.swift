@@ -1,0 +1,161 @@
+internal import Core
+internal import ShardAPI
+
+/// Reads the messages that shards had before their last split. They come first, in the order of their offsets.
+///
+/// ```
+///   shard 0   0.6       0.8       │ 0.11  0.12      Clients build cursors from positions. One that got 0.8 or 0.11
+///   shard 1        0.7       0.9  │ 1.11  1.12      first, and then lost its connection, would never get 0.7.
+/// ```
+extension LogReader {
+  /// The part of a page that some cursors have not passed.
+  private struct Source {
+    let aligned: AlignedCursors
+    let filters: [Filter]
+    var pieces: ArraySlice<Bytes>
+    /// The bytes of the first piece that were passed.
+    var passed = 0
+    let upTo: Offset
+
+    /// Its memory belongs to `pieces`.
+    var record: RecordView? {
+      guard let piece = pieces.first else { return nil }
+      let record = RecordView(trusting: piece.readPointer + passed)
+      return record.offset <= upTo ? record : nil
+    }
+
+    var rest: [Bytes] { pieces.prefix(1).map { $0.slice(passed..<$0.count) } + pieces.dropFirst() }
+
+    mutating func pass(_ record: RecordView) {
+      passed += record.length
+      guard passed == pieces.first?.count else { return }
+      pieces.removeFirst()
+      passed = 0
+    }
+  }
+
+  /// Returns nil when no such messages remain, or when all are in one shard.
+  final func advanceInherited(_ client: any ReaderClient) -> Outcome? {
+    let feeds = client.feeds
+    while isBeforeSplit(feeds), shards.count > 1, hasSubscriptions || isResolved {
+      if limitReached { return .responseFull }
+      if isFeedLive { startAtFeeds(feeds) }
+      guard advanceInheritedOnce(client), !isReplaced else { return limitReached ? .responseFull : .waiting }
+    }
+    return nil
+  }
+
+  private func isBeforeSplit(_ feeds: FeedClients) -> Bool {
+    cursors.contains { $0.shardCursors.contains { $0.offset < feeds[$0.shard].lastSharedOffset && $0.phase == .ready } }
+  }
+
+  private func startAtFeeds(_ feeds: FeedClients) {
+    for index in cursors.indices {
+      for (shardIndex, part) in cursors[index].shardCursors.enumerated() where part.phase == .awaitsLive {
+        cursors[index].start(shardIndex, at: feeds[part.shard].upTo)
+      }
+    }
+  }
+
+  /// Returns false if the reader must wait.
+  private func advanceInheritedOnce(_ client: any ReaderClient) -> Bool {
+    let feeds = client.feeds
+    let unfinished = shards.compactMap(leastAdvancedCursors).filter {
+      offset(of: $0) < feeds[$0.shard].lastSharedOffset
+    }
+    // All stop at the start of a subscription that was not announced.
+    let barrier = unfinished.compactMap(unannounced).min { $0.offset < $1.offset }
+    let readable: [AlignedCursors] = unfinished.compactMap { aligned in
+      let end = feeds[aligned.shard].lastSharedOffset
+      let ceiling = min(end, aligned.ceiling ?? end, barrier?.offset ?? end)
+      var limited = aligned
+      limited.ceiling = ceiling
+      limited.isInherited = true
+      return offset(of: aligned) < ceiling ? limited : nil
+    }
+    if readable.isEmpty, let barrier {
+      cursors[barrier.cursorIndex].blocksOthers = isResolved
+      return client.announceStart()
+    }
+    if let (cursorIndex, shardIndex) = readable.compactMap(firstWithValues).first {
+      deliverValues(cursorIndex, shardIndex, client)
+      return false
+    }
+    let limits = client.readingLimits
+    let size = max(limits.pageBytes / readable.count, limits.smallestPageBytes)
+    var sources: [Source] = []
+    for aligned in readable {
+      if let source = source(for: aligned) {
+        sources.append(source)
+      } else {
+        request(aligned, .after(offset(of: aligned)), maximumBytes: size, client)
+      }
+    }
+    guard sources.count == readable.count else { return false }
+    defer { for source in sources { keepRest(of: source) } }
+    return deliver(&sources, client)
+  }
+
+  private func unannounced(among aligned: AlignedCursors) -> (cursorIndex: Int, offset: Offset)? {
+    guard hasSubscriptions, let found = aligned.first(where: { !cursors[$0.cursorIndex].isAnnounced }) else {
+      return nil
+    }
+    return (found.cursorIndex, offset(of: aligned))
+  }
+
+  private func source(for aligned: AlignedCursors) -> Source? {
+    // The page of one subscription lacks the messages of the others.
+    if !aligned.others.isEmpty {
+      cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].heldPage = nil
+      for (cursorIndex, shardIndex) in aligned.others { cursors[cursorIndex].shardCursors[shardIndex].heldPage = nil }
+    }
+    let held = cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].heldPage
+    guard let page = held ?? inheritedPages[aligned.shard] else { return nil }
+    return Source(
+      aligned: aligned, filters: filters(of: aligned), pieces: ArraySlice(page.pieces.filter { !$0.isEmpty }),
+      upTo: min(page.upTo, aligned.ceiling ?? page.upTo))
+  }
+
+  private func keepRest(of source: Source) {
+    let aligned = source.aligned
+    if var page = cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].heldPage {
+      page.pieces = source.rest
+      cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].heldPage =
+        offset(of: aligned) < page.upTo ? page : nil
+    } else if source.record == nil {
+      inheritedPages[aligned.shard] = nil
+    } else {
+      inheritedPages[aligned.shard]?.pieces = source.rest
+    }
+  }
+
+  /// Delivers until one source ends. Returns false if the client accepts no more.
+  private func deliver(_ sources: inout [Source], _ client: any ReaderClient) -> Bool {
+    for source in sources { moveToNextRecord(of: source) }
+    while let (index, record) = Self.next(among: sources) {
+      guard !client.isFull, !isReplaced else { return false }
+      let aligned = sources[index].aligned
+      if isWanted(record, aligned.shard, sources[index].filters, cursors[aligned.cursorIndex].index, client) {
+        guard deliver(record, aligned, client) else { return false }
+      }
+      sources[index].pass(record)
+      moveToNextRecord(of: sources[index])
+    }
+    return true
+  }
+
+  /// A cursor that stayed further back would hold back the one that is sent with a message of another shard.
+  private func moveToNextRecord(of source: Source) {
+    let next = source.record.map { Offset($0.offset.value - 1) } ?? source.upTo
+    move(source.aligned, to: max(next, offset(of: source.aligned)))
+  }
+
+  private static func next(among sources: [Source]) -> (index: Int, record: RecordView)? {
+    var lowest: (index: Int, record: RecordView)?
+    for index in sources.indices {
+      guard let record = sources[index].record else { return nil }
+      if lowest.map({ record.offset < $0.record.offset }) ?? true { lowest = (index, record) }
+    }
+    return lowest
+  }
+}

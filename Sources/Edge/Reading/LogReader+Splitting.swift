@@ -1,0 +1,71 @@
+public import Core
+internal import ShardAPI
+
+extension LogReader {
+  /// Continues with a newer map. The replies to earlier reads are ignored, so call `advance` afterwards.
+  public final func split(from old: ShardMap, to new: ShardMap) {
+    abandonReads()
+    inheritedPages = [:]
+    cursors.split(from: old, to: new)
+  }
+}
+
+extension [LogReader.SubscriptionCursor] {
+  /// Gives each subscription a position in the shards that have its topics now.
+  public mutating func split(from old: ShardMap, to new: ShardMap) {
+    for index in indices { self[index].split(from: old, to: new) }
+  }
+}
+
+extension LogReader.SubscriptionCursor {
+  fileprivate mutating func split(from old: ShardMap, to new: ShardMap) {
+    index?.use(new)
+    // Members of an audience keep only their starts.
+    let isReduced = shardCursors.isEmpty
+    let before = isReduced ? old.shards(of: filters) : shardCursors.map(\.shard)
+    let starts = zip(before, startOffsets).flatMap { new.successors(of: Position($0, $1), since: old.count) }
+    let parts = shardCursors.flatMap { $0.split(from: old, to: new) }
+    shardCursors = parts.filter { !$0.filters.isEmpty || index?.hasFilters(in: $0.shard) == true }
+    shardCursors.sort { $0.shard < $1.shard }
+    let after = isReduced ? new.shards(of: filters) : shardCursors.map(\.shard)
+    startOffsets = after.map { shard in starts.first { $0.shard == shard }?.offset ?? .zero }
+  }
+}
+
+extension LogReader.ShardCursor {
+  fileprivate func split(from old: ShardMap, to new: ShardMap) -> [Self] {
+    guard new.epoch(of: shard) >= old.count else { return [self] }
+    return new.successors(of: Position(shard, offset), since: old.count).map { position in
+      let half = ShardHalf(position.shard, in: new)
+      var part = Self(shard: half.shard, filters: filters.filter(half.overlaps), offset: position.offset, phase: phase)
+      part.heldPage = heldPage
+      part.heldPage?.pieces.keep(half)
+      part.values = values
+      part.values?.pieces.keep(half)
+      return part
+    }
+  }
+}
+
+extension ShardMap {
+  /// Where a reader continues that had come to this position when the map had `count` shards.
+  func successors(of position: Position, since count: Int) -> [Position] {
+    let cursor = Cursor(cluster: .blank, positions: [position])
+    return successors(of: position.shard, since: count).map { Position($0, offset(of: $0, in: cursor)) }
+  }
+}
+
+extension [Bytes] {
+  /// Removes the records of other shards.
+  fileprivate mutating func keep(_ half: ShardHalf) {
+    var kept = ByteBuffer()
+    for piece in self {
+      piece.withUnsafeBytes { bytes in
+        for record in RecordSequence(trusting: bytes) where half.has(topic: record.topic) {
+          kept.append(record.encoded)
+        }
+      }
+    }
+    self = kept.isEmpty ? [] : [kept.freeze()]
+  }
+}
