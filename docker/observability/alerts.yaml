@@ -90,6 +90,16 @@ groups:
           summary: "{{ $value }} shards are missing a replica: restart the broker, or remove it with `tidings leave` and add another one"
           description: No data is lost, but if another broker fails, publishing may stop.
 
+      - alert: TidingsShardBusy
+        expr: avg_over_time(tidings_shard_busy[5m]) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The event loop of shard {{ $labels.shard }} is nearly busy: divide it with `tidings shards split --shard {{ $labels.shard }}`"
+          description: >-
+            Its busiest prefixes:{{ range printf "tidings_shard_prefix_ratio{job=%q,shard=%q}" $labels.job $labels.shard | query }}
+            {{ .Labels.prefix }} ({{ .Value | humanizePercentage }}){{ end }}. A single topic cannot be divided.
+
       - alert: TidingsShardDamaged
         expr: tidings_shard_damaged == 1
         for: 15m

@@ -1,7 +1,7 @@
 /// What must be the same on all nodes, and can change while they run. The log of shard 0 decides each change, and a
 /// higher version always wins.
 public struct ClusterSettings: Hashable, Sendable {
-  /// How much a shard keeps.
+  /// How much is kept of the topics of a rule, or of all others, in all their shards together.
   public struct Limits: Hashable, Sendable {
     public var age: TimeSpan?
     public var bytes: Int?
@@ -14,7 +14,7 @@ public struct ClusterSettings: Hashable, Sendable {
     }
   }
 
-  /// The limits of one pool of the `ShardMap`.
+  /// Topics with limits of their own. They have shards of their own, because a log is deleted from its start.
   public struct Rule: Hashable, Sendable {
     public var filter: Filter
     public var limits: Limits
@@ -32,13 +32,15 @@ public struct ClusterSettings: Hashable, Sendable {
   /// Of the filters of each of these lists together.
   public static let maximumFilterBytes = 4096
   /// Of the encoded settings.
-  public static let maximumLength = 16 << 10
+  public static let maximumLength = (16 << 10) + ShardMap.maximumLength
 
   /// It is 1 in a new cluster, and 0 on a broker that has lost its copy.
   public var version: UInt64 = 1
-  public var retention = Limits(age: .seconds(24 * 3600), bytes: 1 << 30)
-  /// In the order of the pools.
+  public var retention = Limits(age: .seconds(24 * 3600), bytes: 16 << 30)
+  /// The first one that matches applies.
   public var rules: [Rule] = []
+  /// The map that the cluster will have when all splits that were asked for are made. Each shard's leader makes its own.
+  public var plannedMap = ShardMap(1)
   public var timesToLive: [TopicTimeToLive] = []
   /// The messages of these topics are not stored.
   public var unstored: [Filter] = []
@@ -60,18 +62,30 @@ public struct ClusterSettings: Hashable, Sendable {
     return settings
   }
 
-  /// The limits of a pool's shards, or of the general ones. What a rule leaves out is taken from `retention`; what that
+  /// The split that creates the next shard, if one is planned and may begin. Its offset is not known yet.
+  public func nextSplit(after map: ShardMap) -> ShardMap.Split? {
+    map.isComplete && plannedMap.count > map.count ? plannedMap.splits[map.count - 1] : nil
+  }
+
+  public func isSplitting(_ map: ShardMap) -> Bool { !map.isComplete || plannedMap.count > map.count }
+
+  /// The first rule that matches all topics of the shard.
+  public func rule(of shard: ShardID, in map: ShardMap) -> Rule? { rules.first { map.isWithin($0.filter, shard) } }
+
+  /// The limits of a rule, or of the topics without one. What a rule leaves out is taken from `retention`; what that
   /// leaves out has no limit.
-  public func limits(ofPool pool: Int?) -> Limits {
-    guard let pool, pool < rules.count else { return retention }
-    let own = rules[pool].limits
+  public func limits(of rule: Rule?) -> Limits {
+    guard let own = rule?.limits else { return retention }
     return Limits(age: own.age ?? retention.age, bytes: own.bytes ?? retention.bytes, bytesPerUser: own.bytesPerUser)
   }
 
-  /// Whether a pool's shards keep a shorter or a smaller log than with `old`.
-  public func keepsLess(than old: ClusterSettings, inPool pool: Int?) -> Bool {
-    let before = old.limits(ofPool: pool)
-    let after = limits(ofPool: pool)
+  /// The limits that the shard shares with the others of its rule.
+  public func limits(of shard: ShardID, in map: ShardMap) -> Limits { limits(of: rule(of: shard, in: map)) }
+
+  /// Whether the shard keeps a shorter or a smaller log than with `old`.
+  public func keepsLess(than old: ClusterSettings, of shard: ShardID, in map: ShardMap) -> Bool {
+    let before = old.limits(of: shard, in: map)
+    let after = limits(of: shard, in: map)
     return (after.age?.nanoseconds ?? .max) < (before.age?.nanoseconds ?? .max)
       || (after.bytes ?? .max) < (before.bytes ?? .max)
   }
@@ -111,6 +125,7 @@ extension ClusterSettings: Coded {
     settings.rules = c.list(rules, atMost: ShardMap.maximumRules, blank: Rule(.blank, Limits())) {
       Rule(c.value($0.filter), limits($0.limits))
     }
+    settings.plannedMap = c.value(plannedMap)
     settings.timesToLive = c.list(
       timesToLive, atMost: Self.maximumFilters, blank: TopicTimeToLive(.blank, milliseconds: 0)
     ) {

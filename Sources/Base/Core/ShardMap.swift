@@ -1,213 +1,398 @@
-/// Which shard stores which topic. It is the same on all nodes, and is fixed when a cluster is created.
+/// Which shard stores which topic: the list of the splits that a cluster has made since it had only shard 0.
 ///
 /// ```
-///   topic ─▶ the first pool whose filter matches, or else the general shards ─▶ among these, a hash of the topic's key
-///
-///   shards:  0 … 15 general │ 16 … 19 pool chat/# │ 20 … 23 pool telemetry/#
+///   0 ──┬── hash ───────┬── audit/# ──▶ 0       A topic starts in shard 0, and tries its splits in order.
+///       │               └─────────────▶ 2       It moves to the child of the first one whose test it passes,
+///       └─▶ 1 ──┬── audit/# ──────────▶ 1       and continues with the splits of that child.
+///               └─────────────────────▶ 3
 /// ```
 ///
-/// The key is the first level if that begins with `@`. Otherwise it is the leading levels that the shortest matching
-/// prefix names, or else the whole topic; if that contains a `{tag}`, it is only the tag.
+/// A map never changes. A node replaces it with a newer one, which begins with the same splits.
 public final class ShardMap: Sendable {
-  /// Shards that store only the topics of one filter, so that these have a retention of their own.
-  public struct Pool: Hashable, Sendable {
-    public let filter: Filter
-    public let shardCount: Int
+  /// Which topics a child takes from its parent. System topics pass no test.
+  public enum Test: Hashable, Sendable {
+    case filter(Filter)
+    /// Half of the keys and names. A topic's key is its first level if that begins with `@`, or else the leading levels
+    /// that the shortest matching prefix names, or else the whole topic.
+    case hash(together: [Filter])
 
-    public init(_ filter: Filter, shardCount: Int) {
-      self.filter = filter
-      self.shardCount = shardCount
+    var filters: [Filter] {
+      switch self {
+      case .filter(let filter): [filter]
+      case .hash(let prefixes): prefixes
+      }
     }
   }
 
-  /// The most prefixes, and the most pools. Each publish compares its topic with all of them.
+  public struct Split: Hashable, Sendable {
+    public var parent: ShardID
+    public var test: Test
+    /// The last entry that the child has inherited. It is 0 if the child has existed from the start, or is only planned.
+    public var offset: Offset
+    /// Shards with the same slot share an event loop.
+    public var slot: Int
+
+    public init(_ parent: ShardID, by test: Test, at offset: Offset = .zero, slot: Int = 0) {
+      self.parent = parent
+      self.test = test
+      self.offset = offset
+      self.slot = slot
+    }
+  }
+
+  /// A shard in the form that a lookup needs. It has no references, which all event loops would count at once.
+  private struct Branch {
+    /// The index in `tests` of the test that leads here.
+    var test = 0
+    /// The bit of the hash that this test examines, or 0 for a filter.
+    var bit: UInt64 = 0
+    /// The bit for the next split of this shard by hash.
+    var nextBit: UInt64 = 1
+    /// These three are 0 if there is none, because shard 0 is nobody's child.
+    var firstChild = 0
+    var lastChild = 0
+    var nextSibling = 0
+  }
+
+  public static let maximumCount = Cursor.maximumPositions
+  /// The most retention rules, and the most prefixes of one test.
   public static let maximumRules = 16
+  /// Of all different tests together. A publish may be compared with each.
+  public static let maximumFilters = 48
   public static let maximumFilterLength = 128
-  public static let maximumTextLength = (2 * maximumRules + 1) * (maximumFilterLength + 16)
+  /// Of an encoded map.
+  public static let maximumLength = 20 << 10
 
-  /// The first shards store all topics outside the pools, and everything that is stored by a name, such as consumers.
-  public let generalCount: Int
-  public let prefixes: [Filter]
-  public let pools: [Pool]
+  /// The first one has created shard 1.
+  public let splits: [Split]
+  /// Whether the newest shard has committed an entry of its own. Only then can the next split begin.
+  public let isComplete: Bool
   public let count: Int
+  private let tests: [Test]
+  private let branches: [Branch]
 
-  /// A map without prefixes and pools.
-  public init(_ count: Int) {
-    generalCount = count
-    prefixes = []
-    pools = []
-    self.count = count
+  public init(splits: [Split], isComplete: Bool = true) throws(TopicError) {
+    guard splits.count < Self.maximumCount else {
+      throw TopicError("a cluster can have at most \(Self.maximumCount) shards")
+    }
+    var tests = [Test]()
+    var branches = [Branch()]
+    for split in splits {
+      let parent = split.parent.index
+      let child = branches.count
+      guard parent < child else { throw TopicError("there is no shard \(parent)") }
+      guard (0..<Self.maximumCount).contains(split.slot) else { throw TopicError("there is no slot \(split.slot)") }
+      var branch = Branch(test: tests.firstIndex(of: split.test) ?? tests.count)
+      if branch.test == tests.count {
+        tests.append(split.test)
+        try Self.check(split.test, among: tests)
+      }
+      if case .hash = split.test {
+        branch.bit = branches[parent].nextBit
+        guard branch.bit != 0 else { throw TopicError("shard \(parent) cannot be halved again") }
+        branches[parent].nextBit <<= 1
+      }
+      branch.nextBit = branches[parent].nextBit
+      let sibling = branches[parent].lastChild
+      if sibling == 0 { branches[parent].firstChild = child } else { branches[sibling].nextSibling = child }
+      branches[parent].lastChild = child
+      branches.append(branch)
+    }
+    self.splits = splits
+    self.isComplete = isComplete
+    self.tests = tests
+    self.branches = branches
+    count = branches.count
   }
 
-  public init(generalCount: Int, prefixes: [Filter], pools: [Pool]) throws(TopicError) {
-    guard max(prefixes.count, pools.count) <= Self.maximumRules else {
-      throw TopicError("there can be at most \(Self.maximumRules) filters")
+  /// Shards that exist from the start, each in a slot of its own. They are equal if `count` is a power of two.
+  public convenience init(_ count: Int, together prefixes: [Filter]) throws(TopicError) {
+    guard (1...Self.maximumCount).contains(count) else {
+      throw TopicError("a cluster has 1 to \(Self.maximumCount) shards")
     }
-    for filter in prefixes + pools.map(\.filter) {
-      guard filter.bytes.count <= Self.maximumFilterLength else {
-        throw TopicError("'\(filter)' has more than \(Self.maximumFilterLength) bytes")
+    try self.init(
+      splits: (1..<count).map { child in
+        let highestBit = 1 << (Int.bitWidth - 1 - child.leadingZeroBitCount)
+        return Split(ShardID(child - highestBit), by: .hash(together: prefixes), slot: child)
+      })
+  }
+
+  /// For a count that was checked.
+  public convenience init(_ count: Int) {
+    do throws(TopicError) { try self.init(count, together: []) } catch { preconditionFailure("\(error)") }
+  }
+
+  private init(completing other: ShardMap) {
+    splits = other.splits
+    isComplete = true
+    count = other.count
+    tests = other.tests
+    branches = other.branches
+  }
+
+  private static func check(_ test: Test, among all: [Test]) throws(TopicError) {
+    guard test.filters.count <= maximumRules else { throw TopicError("there can be at most \(maximumRules) prefixes") }
+    guard all.reduce(0, { $0 + $1.filters.count }) <= maximumFilters else {
+      throw TopicError("all splits together can have at most \(maximumFilters) filters and prefixes")
+    }
+    for filter in test.filters {
+      guard filter.bytes.count <= maximumFilterLength else {
+        throw TopicError("'\(filter)' has more than \(maximumFilterLength) bytes")
       }
       guard !filter.bytes.withUnsafeBytes(Topic.isSystem) else {
         throw TopicError("'\(filter)' is reserved for the system")
       }
-    }
-    for prefix in prefixes where prefix.description.utf8.last == UInt8(ascii: "#") {
-      throw TopicError("'\(prefix)' must name only the leading levels, without '#'")
-    }
-    for (index, pool) in pools.enumerated() {
-      for earlier in pools[..<index] where FilterCover.covers(earlier.filter.description, pool.filter.description) {
-        throw TopicError("'\(pool.filter)' would never apply, because '\(earlier.filter)' comes before it")
+      if case .hash = test, filter.description.utf8.last == UInt8(ascii: "#") {
+        throw TopicError("'\(filter)' must name only the leading levels, without '#'")
       }
     }
-    let counts = [generalCount] + pools.map(\.shardCount)
-    let allowed = 1...Cursor.maximumPositions
-    guard counts.allSatisfy(allowed.contains), allowed.contains(counts.reduce(0, +)) else {
-      throw TopicError("a cluster has 1 to \(Cursor.maximumPositions) shards in all")
-    }
-    self.generalCount = generalCount
-    self.pools = pools
-    count = counts.reduce(0, +)
-    self.prefixes = Set(prefixes).sorted { $0.bytes.precedes($1.bytes) }
   }
 
+  // MARK: Growing
+
+  /// The map after one more split, which is not complete.
+  public func adding(_ split: Split) throws(TopicError) -> ShardMap {
+    try ShardMap(splits: splits + [split], isComplete: false)
+  }
+
+  public func completed() -> ShardMap { isComplete ? self : ShardMap(completing: self) }
+
+  /// Grows with each split, and with its completion.
+  public var version: Int { 2 * count - (isComplete ? 0 : 1) }
+
+  /// Changes whenever the shard gets other topics: it is the number of its newest child, or else its own.
+  public func epoch(of shard: ShardID) -> Int { max(shard.index, branches[shard.index].lastChild) }
+
+  // MARK: Looking up
+
   public func shard(of topic: UnsafeRawBufferPointer) -> ShardID {
-    let hash = StableHash.of(sharedKey(of: topic) ?? topic)
-    var first = generalCount
-    for index in pools.indices {
-      if pools[index].filter.matches(topic) {
-        return ShardID(first + Self.choose(by: hash, among: pools[index].shardCount))
+    guard count > 1, !Topic.isSystem(topic) else { return ShardID(0) }
+    var hash: UInt64 = 0
+    var hashedFor = -1
+    return descend { branch in
+      if branch.test != hashedFor {
+        switch tests[branch.test] {
+        case .filter(let filter): return filter.matches(topic)
+        case .hash(let prefixes): hash = StableHash.of(Self.sharedKey(of: topic, prefixes) ?? topic)
+        }
+        hashedFor = branch.test
       }
-      first += pools[index].shardCount
+      return hash & branch.bit != 0
     }
-    return ShardID(Self.choose(by: hash, among: generalCount))
   }
 
   public func shard(of topic: Bytes) -> ShardID { topic.withUnsafeBytes { shard(of: $0) } }
 
-  /// The shard of what has a name instead of a topic, such as a consumer or a session.
+  /// The shard of what has a name instead of a topic, such as a consumer or a session. Names pass no filter.
   public func shard(storing name: Bytes) -> ShardID {
-    ShardID(Self.choose(by: name.withUnsafeBytes { StableHash.of($0) }, among: generalCount))
+    let hash = name.withUnsafeBytes { StableHash.of($0) }
+    return descend { hash & $0.bit != 0 }
   }
 
-  /// The shards that can have messages for the filter, in ascending order.
-  public func shards(of filter: Filter) -> [ShardID] { ranges(of: filter).joined().map { ShardID($0) } }
+  @inline(__always) private func descend(where passes: (Branch) -> Bool) -> ShardID {
+    var shard = 0
+    var candidate = branches[0].firstChild
+    while candidate != 0 {
+      let branch = branches[candidate]
+      if passes(branch) { shard = candidate }
+      candidate = shard == candidate ? branch.firstChild : branch.nextSibling
+    }
+    return ShardID(shard)
+  }
+
+  /// The shards that can have messages for the filter, in ascending order. There is at least one.
+  public func shards(of filter: Filter) -> [ShardID] {
+    guard filter.hasWildcard, count > 1 else { return [shard(of: filter.bytes)] }
+    var judge = Judge(filter)
+    var found = [ShardID]()
+    var reached = [0]
+    while let shard = reached.popLast() {
+      var child = branches[shard].firstChild
+      while child != 0 {
+        let passes = judge.passes(branches[child], tests)
+        if passes != false { reached.append(child) }
+        if passes == true { break }
+        child = branches[child].nextSibling
+      }
+      if child == 0 { found.append(ShardID(shard)) }
+    }
+    return found.sorted()
+  }
 
   public func shards(of filters: [Filter]) -> [ShardID] {
-    filters.count == 1
-      ? shards(of: filters[0]) : Set(Set(filters.flatMap(ranges)).joined()).sorted().map { ShardID($0) }
+    guard filters.count != 1 else { return shards(of: filters[0]) }
+    var found = Set<ShardID>()
+    for filter in filters where found.count < count { found.formUnion(shards(of: filter)) }
+    return found.sorted()
+  }
+
+  /// Whether `shards(of: filter)` contains the shard.
+  public func overlaps(_ filter: Filter, _ shard: ShardID) -> Bool {
+    guard filter.hasWildcard, count > 1 else { return self.shard(of: filter.bytes) == shard }
+    var judge = Judge(filter)
+    var current = shard.index
+    var cameFrom = 0
+    while true {
+      var child = branches[current].firstChild
+      while child != cameFrom {
+        if judge.passes(branches[child], tests) == true { return false }
+        child = branches[child].nextSibling
+      }
+      guard current != 0 else { return true }
+      guard judge.passes(branches[current], tests) != false else { return false }
+      cameFrom = current
+      current = splits[current - 1].parent.index
+    }
   }
 
   /// The filters that can match in `shard`. The shard's feed holds no others, so only these may be requested from it.
-  public func filters(_ filters: [Filter], in shard: ShardID) -> [Filter] {
-    filters.filter { filter in
-      filter.hasWildcard
-        ? ranges(of: filter).contains { $0.contains(shard.index) } : self.shard(of: filter.bytes) == shard
-    }
-  }
+  public func filters(_ filters: [Filter], in shard: ShardID) -> [Filter] { filters.filter { overlaps($0, shard) } }
 
-  /// The index in `pools`, or nil for a general shard.
-  public func pool(of shard: ShardID) -> Int? {
-    var first = count
-    for index in pools.indices.reversed() {
-      first -= pools[index].shardCount
-      if shard.index >= first { return index }
-    }
-    return nil
-  }
+  /// Applies tests to all topics of a filter with a wildcard.
+  private struct Judge {
+    private let filter: Filter
+    /// Of the key that all these topics have, if they have one.
+    private var hash: UInt64?
+    private var hashedFor = -1
 
-  private func ranges(of filter: Filter) -> [Range<Int>] {
-    filter.bytes.withUnsafeBytes { text in
-      guard let wildcard = text.firstIndex(where: { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") }) else {
-        let only = shard(of: text).index
-        return [only..<only + 1]
-      }
-      // All matching topics begin with the levels before the first wildcard.
-      let hash =
-        wildcard == 0
-        ? nil : sharedKey(of: UnsafeRawBufferPointer(rebasing: text[..<(wildcard - 1)])).map { StableHash.of($0) }
-      func range(from first: Int, count: Int) -> Range<Int> {
-        hash.map { first + Self.choose(by: $0, among: count) }.map { $0..<$0 + 1 } ?? first..<first + count
-      }
-      var found = [Range<Int>]()
-      var first = generalCount
-      for pool in pools {
-        if pool.filter.bytes.withUnsafeBytes({ FilterCover.overlap($0, text) }) {
-          found.append(range(from: first, count: pool.shardCount))
+    init(_ filter: Filter) { self.filter = filter }
+
+    /// True if all topics pass, false if none does, and nil if some may.
+    mutating func passes(_ branch: Branch, _ tests: [Test]) -> Bool? {
+      if branch.test != hashedFor {
+        guard !filter.bytes.withUnsafeBytes(Topic.isSystem) else { return false }
+        switch tests[branch.test] {
+        case .filter(let other): return other.covers(filter) ? true : other.overlaps(filter) ? nil : false
+        case .hash(let prefixes): hash = hashOfKey(prefixes)
         }
-        if pool.filter.bytes.withUnsafeBytes({ FilterCover.covers($0, text) }) { return found }
-        first += pool.shardCount
+        hashedFor = branch.test
       }
-      return [range(from: 0, count: generalCount)] + found
+      return hash.map { $0 & branch.bit != 0 }
+    }
+
+    private func hashOfKey(_ prefixes: [Filter]) -> UInt64? {
+      filter.bytes.withUnsafeBytes { text in
+        // All matching topics begin with the levels before the first wildcard.
+        let fixed = text.prefix { $0 != UInt8(ascii: "+") && $0 != UInt8(ascii: "#") }
+        guard !fixed.isEmpty else { return nil }
+        return sharedKey(of: UnsafeRawBufferPointer(rebasing: fixed.dropLast()), prefixes).map { StableHash.of($0) }
+      }
     }
   }
 
   /// The key of all topics that begin with these levels, or nil if further levels can change it.
-  @inline(__always) private func sharedKey(of levels: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer? {
+  @inline(__always)
+  private static func sharedKey(of levels: UnsafeRawBufferPointer, _ prefixes: [Filter]) -> UnsafeRawBufferPointer? {
     if levels.first == UInt8(ascii: "@") {
       return UnsafeRawBufferPointer(rebasing: levels.prefix { $0 != UInt8(ascii: "/") })
     }
-    guard !prefixes.isEmpty, !Topic.isSystem(levels),
-      let length = prefixes.lazy.compactMap({ $0.bytes.withUnsafeBytes { FilterCover.length(of: $0, in: levels) } })
-        .min()
-    else { return Self.tag(in: levels) }
-    let leading = UnsafeRawBufferPointer(rebasing: levels[..<length])
-    return Self.tag(in: leading) ?? leading
+    let lengths = prefixes.lazy.compactMap { $0.bytes.withUnsafeBytes { FilterCover.length(of: $0, in: levels) } }
+    return lengths.min().map { UnsafeRawBufferPointer(rebasing: levels[..<$0]) }
   }
 
-  @inline(__always) private static func tag(in bytes: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer? {
-    guard let open = bytes.firstIndex(of: UInt8(ascii: "{")),
-      let close = bytes[(open + 1)...].firstIndex(of: UInt8(ascii: "}")), close > open + 1
-    else { return nil }
-    return UnsafeRawBufferPointer(rebasing: bytes[open + 1..<close])
+  // MARK: Ancestry
+
+  public var all: [ShardID] { (0..<count).map { ShardID($0) } }
+
+  /// The split that has created the shard; nil for shard 0.
+  public func origin(of shard: ShardID) -> Split? { shard.index == 0 ? nil : splits[shard.index - 1] }
+
+  /// The last offset that the shard has from its parent; 0 if it has existed from the start.
+  public func inherited(by shard: ShardID) -> Offset { shard.index == 0 ? .zero : splits[shard.index - 1].offset }
+
+  public func slot(of shard: ShardID) -> Int { shard.index == 0 ? 0 : splits[shard.index - 1].slot }
+
+  /// Oldest first.
+  public func children(of shard: ShardID) -> [ShardID] {
+    sequence(first: branches[shard.index].firstChild) { self.branches[$0].nextSibling }.prefix { $0 != 0 }
+      .map { ShardID($0) }
   }
 
-  @inline(__always) private static func choose(by hash: UInt64, among count: Int) -> Int {
-    Int(count & (count - 1) == 0 ? hash & UInt64(count - 1) : hash % UInt64(count))
+  /// The shard, its parent, and so on to shard 0.
+  public func ancestry(of shard: ShardID) -> [ShardID] { Array(sequence(first: shard) { self.origin(of: $0)?.parent }) }
+
+  /// The position that clients see for an offset in this shard. It names the shard that has appended the entry.
+  public func position(_ shard: ShardID, _ offset: Offset) -> Position {
+    var author = shard
+    while inherited(by: author) >= max(offset, Offset(1)) { author = splits[author.index - 1].parent }
+    return Position(author, offset)
+  }
+
+  /// Whether every topic of the shard matches the filter.
+  public func isWithin(_ filter: Filter, _ shard: ShardID) -> Bool {
+    ancestry(of: shard).contains {
+      if case .filter(let passed) = origin(of: $0)?.test { filter.covers(passed) } else { false }
+    }
+  }
+}
+
+extension Filter {
+  /// Whether this matches every topic that the other one matches.
+  public func covers(_ other: Filter) -> Bool {
+    bytes.withUnsafeBytes { own in other.bytes.withUnsafeBytes { FilterCover.covers(own, $0) } }
+  }
+
+  /// Whether some topic matches both.
+  public func overlaps(_ other: Filter) -> Bool {
+    bytes.withUnsafeBytes { own in other.bytes.withUnsafeBytes { FilterCover.overlap(own, $0) } }
   }
 }
 
 extension ShardMap: Hashable {
   public static func == (a: ShardMap, b: ShardMap) -> Bool {
-    a.generalCount == b.generalCount && a.prefixes == b.prefixes && a.pools == b.pools
+    a === b || (a.isComplete == b.isComplete && a.splits == b.splits)
   }
   public func hash(into hasher: inout Hasher) { hasher.combine(count) }
 }
 
-/// Files and messages have the same form: one line with the number of general shards, `by=PREFIX` for each prefix, and
-/// `COUNT=FILTER` for each pool. Tabs separate them, because no filter contains one.
+extension ShardMap.Test: Coded {
+  public static let blanks = [Self.filter(.blank), .hash(together: [])]
+
+  public func coded(by c: Coder) -> Self {
+    switch self {
+    case .filter(let filter): c.kind(0, .filter(c.value(filter)))
+    case .hash(let prefixes): c.kind(1, .hash(together: c.list(prefixes, atMost: ShardMap.maximumRules)))
+    }
+  }
+}
+
+/// Many splits have the same test, so they refer to it by its index.
 extension ShardMap: Coded {
   public static let blanks = [ShardMap(1)]
 
-  public var text: String {
-    (["\(generalCount)"] + prefixes.map { "by=\($0)" } + pools.map { "\($0.shardCount)=\($0.filter)" }).joined(
-      separator: "\t")
-  }
-
-  public convenience init(text: String) throws(TopicError) {
-    let fields = text.split(separator: "\t", omittingEmptySubsequences: false)
-    var prefixes = [Filter]()
-    var pools = [Pool]()
-    for field in fields.dropFirst() {
-      let halves = field.utf8.split(separator: UInt8(ascii: "="), maxSplits: 1).map {
-        String(decoding: $0, as: UTF8.self)
-      }
-      let filter = try Filter(halves.count == 2 ? halves[1] : "")
-      if halves[0] == "by" {
-        prefixes.append(filter)
-      } else {
-        pools.append(Pool(filter, shardCount: Int(halves[0]) ?? 0))
-      }
-    }
-    try self.init(generalCount: Int(fields[0]) ?? 0, prefixes: prefixes, pools: pools)
-    guard self.text == text else { throw TopicError("this is not a list of shards") }
-  }
-
   public func coded(by c: Coder) -> ShardMap {
+    let tests = c.list(tests, atMost: Self.maximumFilters + 1)
+    let splits = c.list(splits, atMost: Self.maximumCount - 1, blank: Split(ShardID(0), by: .blank)) { split in
+      let index = Int(c.number(UInt8(tests.firstIndex(of: split.test) ?? 0)))
+      c.require(index < tests.count, .outOfBounds)
+      return Split(
+        ShardID(c.number(split.parent.value)), by: index < tests.count ? tests[index] : .blank,
+        at: c.value(split.offset), slot: Int(c.number(UInt16(split.slot))))
+    }
     do throws(TopicError) {
-      return try ShardMap(text: c.text(text, atMost: Self.maximumTextLength))
+      let map = try ShardMap(splits: splits, isComplete: c.flag(isComplete))
+      c.require(map.tests == tests, .invalid("the tests are not those of the splits"))
+      return map
     } catch {
       c.require(false, .invalid("\(error)"))
       return self
     }
   }
+}
+
+/// What one shard keeps of the state that it shared with another until a split.
+public struct ShardHalf: Sendable {
+  public let shard: ShardID
+  /// It contains the split.
+  public let map: ShardMap
+
+  public init(_ shard: ShardID, in map: ShardMap) {
+    self.shard = shard
+    self.map = map
+  }
+
+  public func has(topic: UnsafeRawBufferPointer) -> Bool { map.shard(of: topic) == shard }
+  public func has(topic: Bytes) -> Bool { map.shard(of: topic) == shard }
+  public func has(name: Bytes) -> Bool { map.shard(storing: name) == shard }
+  public func overlaps(_ filter: Filter) -> Bool { map.overlaps(filter, shard) }
 }

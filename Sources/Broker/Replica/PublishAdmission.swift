@@ -9,12 +9,13 @@ internal import ShardAPI
 struct PublishAdmission {
   var gate: PublishGate
   var order = BatchOrder()
-  var writers = LargestWriters()
+  var writers = LargestShares()
+  var prefixes = BusiestPrefixes()
   /// The newest time stamp. Later ones are never lower.
   private var newestStamp: WallTime
 
   init(_ settings: ReplicaSettings, time: WallTime) {
-    gate = PublishGate(bytesPerOwner: settings.cluster.limits(ofPool: settings.pool).bytesPerUser)
+    gate = PublishGate(bytesPerOwner: settings.cluster.limits(of: settings.shard, in: settings.shardMap).bytesPerUser)
     newestStamp = time
   }
 
@@ -63,6 +64,7 @@ struct PublishAdmission {
         case .accept(var previous):
           let length = partBytes + entry.length
           writers.add(length, by: record.owner)
+          prefixes.add(record.topic, at: last)
           (target + to).copyMemory(from: base + from - length, byteCount: length)
           while offset <= last {
             if !timesToLive.isEmpty { timesToLive.limitTimeToLive(ofRecordAt: target + to) }

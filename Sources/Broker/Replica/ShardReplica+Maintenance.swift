@@ -3,7 +3,7 @@ internal import FeatureKit
 public import Journal
 internal import Raft
 internal import Shard
-public import ShardAPI
+internal import ShardAPI
 
 /// Runs the regular work, and appends the entries that it needs.
 extension ShardReplica {
@@ -13,8 +13,8 @@ extension ShardReplica {
     set { space.disk = newValue }
   }
 
-  /// What the shard may keep in memory on each of its brokers. The owner keeps it up to date.
-  public var memory: ShardMemory {
+  /// What the shard may keep in memory on each of its brokers.
+  var memory: ShardMemory {
     get { admission.gate.memory }
     set { admission.gate.memory = newValue }
   }

@@ -18,7 +18,7 @@ extension ShardReplica {
       checkedAt: check.completedAt,
       // A replica that has stopped reads nothing that could show the end of a failure.
       readsFailingSince: mayCheck ? check.readsFailingSince : nil, displacement: displacement,
-      topicMemory: store.state.topicMemory, topicMemoryLimit: memory.topics)
+      topicMemory: store.state.topicMemory, topicMemoryLimit: memory.topics, snapshotBytes: snapshotSizes.next)
   }
 
   /// Retention deletes large parts at a time. So a displacement is reported for as long as the deleted messages were
@@ -27,9 +27,12 @@ extension ShardReplica {
     guard let (age, time) = store.log.lastTrimBySize,
       features.time.milliseconds - time.milliseconds < max(age, 3_600_000)
     else { return nil }
-    let largest = admission.writers.largest
-    return ReplicaStatus.Displacement(ageMilliseconds: age, writer: largest?.owner, percent: largest?.percent ?? 0)
+    let largest = admission.writers.shares.first
+    return ReplicaStatus.Displacement(ageMilliseconds: age, writer: largest?.name, percent: largest?.percent ?? 0)
   }
+
+  /// Filters for the topics that have had most of the recent messages, while this replica led.
+  public var busiestPrefixes: [(name: String, percent: Int)] { admission.prefixes.shares }
 
   /// What the features report.
   public var gauges: [FeatureGauge: Int] { featureHost.gauges }

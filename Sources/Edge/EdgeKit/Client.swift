@@ -329,6 +329,17 @@ extension ClientCommands {
     ask(shard, .read(request)) { (result: Result<ShardReply, Problem>) in then(result.flatMap(\.page)) }
   }
 
+  /// Reads from the selected shard. If that splits before it answers, the new map selects again.
+  public func read(
+    _ request: ReadRequest, at select: @escaping (ShardMap) -> ShardID,
+    then: @escaping (Result<ReadReply.Page, Problem>) -> Void
+  ) {
+    read(request, from: select(context.shardMap)) { [unowned self] result in
+      guard case .failure(let problem) = result, problem.cause == .split else { return then(result) }
+      read(request, at: select, then: then)
+    }
+  }
+
   /// Sends a request to a feature, whose service has checked the grants.
   public func ask<Answer: FeatureValue>(
     _ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<Answer, ShardError>) -> Void

@@ -83,7 +83,10 @@ private struct MessageExport: ~Copyable {
     var deleted = DeletedMessages(salvage.snapshot)
     var newest = salvage
     newest.skip(to: salvage.snapshot?.offset ?? .zero)
-    while let item = try newest.next(disk: &disk) { if case .entries(let entries) = item { deleted.add(entries) } }
+    let shards = try directory.shards()
+    while let item = try newest.next(disk: &disk) {
+      if case .entries(let entries) = item { deleted.add(entries, shards: shards) }
+    }
     // Current values whose messages are no longer in the log.
     var values = salvage.snapshot.flatMap { SnapshotCurrentValues.read($0, matching: filters) } ?? []
     func removeValues(through offset: Offset) -> [Bytes] {

@@ -72,7 +72,9 @@ extension HTTPSession: ClientProtocol {
   }
 
   /// The fields of an HTTP/2 request can be much larger than their compressed form.
-  func reserveMemory(_ client: Client) { client.reserve(headBytes.count + renderedBytes, in: &memory) }
+  func reserveMemory(_ client: Client) {
+    client.reserve(headBytes.count + renderedBytes + (deferredRequest?.body.count ?? 0), in: &memory)
+  }
 
   func inputHandled(_ client: Client) {
     if let bodyPublisher {

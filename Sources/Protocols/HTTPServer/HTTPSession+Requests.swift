@@ -193,6 +193,7 @@ extension HTTPSession {
     }
     isPaused = true
     deferredRequest = (options, body)
+    reserveMemory(client)
   }
 
   private func dispatch(_ options: ResponseOptions, body: Bytes, _ client: Client) {
@@ -308,6 +309,7 @@ extension HTTPSession {
 
   private func dispatchDeferred(_ client: Client) {
     guard pendingResponses.isEmpty, let deferred = deferredRequest.take() else { return }
+    reserveMemory(client)
     isPaused = false
     dispatch(deferred.options, body: deferred.body, client)
     if client.session === self { closeIfAnswered(client) }

@@ -43,6 +43,7 @@ ALERTS = {
     "TidingsElectionsRepeat": (
         40, {f"tidings_shard_elections_total{{{SHARD}}}": "0+1x50"}, {f"tidings_shard_elections_total{{{SHARD}}}": "0x20 12x30"}),
     "TidingsShardUnderReplicated": (20, {f"tidings_shard_under_replicated{{{SHARD}}}": "1x30"}, {f"tidings_shard_under_replicated{{{SHARD}}}": "0x30"}),
+    "TidingsShardBusy": (20, {f"tidings_shard_busy{{{SHARD}}}": "1x30"}, {f"tidings_shard_busy{{{SHARD}}}": "0x15 1x15"}),
     "TidingsShardDamaged": (20, {f"tidings_shard_damaged{{{SHARD}}}": "1x30"}, {f"tidings_shard_damaged{{{SHARD}}}": "0x10 1x20"}),
     "TidingsDiskNotChecked": (1, {f"tidings_shard_check_age_seconds{{{SHARD}}}": "700000x9"}, {f"tidings_shard_check_age_seconds{{{SHARD}}}": "90000x9"}),
     "TidingsShardDiverged": (1, {f"tidings_shard_diverged{{{SHARD}}}": "1x9"}, {f"tidings_shard_diverged{{{SHARD}}}": "0x9"}),

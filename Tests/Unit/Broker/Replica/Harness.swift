@@ -219,9 +219,10 @@ extension Harness {
   }
 
   func ask(_ start: ReadStart, _ filters: [String], maximumBytes: Int = 1 << 20, edge: UInt32 = 1) throws -> Ticket {
-    let request = ShardRequest(
+    var request = ShardRequest(
       edge: EdgeReactorID(edge), ticket: ticket(),
       .read(ReadRequest(filters: try filters.map { try Filter($0) }, start: start, maximumBytes: maximumBytes)))
+    request.epoch = replica.epoch.current
     receive(request)
     return request.ticket
   }

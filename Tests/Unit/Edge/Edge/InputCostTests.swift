@@ -97,6 +97,15 @@ struct InputCostTests {
     #expect(clients.prefix(15).allSatisfy { $0.hasEnded } && !clients.suffix(2).contains { $0.hasEnded })
   }
 
+  @Test("The body of a request that waits behind an unanswered one counts for its user")
+  func deferredBody() throws {
+    let harness = try EdgeHarness(shards: 1) { $0.clientMemory = 400_000 }
+    harness.shards[0].isSilent = true
+    try harness.connect().send(post("/v1/topics/a", "x") + post("/v1/events", String(repeating: " ", count: 60_000)))
+    harness.settle()
+    #expect(harness.loop.clientCounts[.heldBytes, default: 0] >= 60_000)
+  }
+
   @Test("Finished messages count for nothing, wherever the reads end")
   func finished() throws {
     let harness = try EdgeHarness()
