@@ -394,7 +394,6 @@ def check_mistakes(containers):
             ("settings.json5", "24h,16GiB", "soon", "soon"),
             ("settings.json5", "retention:", "retension:", "retension"),
             ("settings.json5", "replicas: 3", "replicas: 5", "need 5 brokers"),
-            ("settings.json5", '"1MiB"', '"2MiB", "topic-retention": "@redis/chat=365d"', "has not accepted settings.json5"),
             ("compose.yaml", "TIDINGS_DRAIN_WINDOW: 15s", "TIDINGS_RETENTION: 7d", "Move it"),
             ("compose.yaml", 'EXPECT: "3"', "EXPECT: many", "configuration of broker-1")):
         check_refusal(containers, *mistake)

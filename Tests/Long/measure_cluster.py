@@ -116,7 +116,7 @@ def wildcards(users=4000):
 
 
 def idle(kind, *options, count=10_000, seconds=75):
-    cluster = Cluster(brokers=1, edges=1, shards=16, options=(*ONE_LOOP, "--durability", "memory"), edge_options=options)
+    cluster = Cluster(brokers=1, edges=1, shards=1, options=(*ONE_LOOP, "--durability", "memory"), edge_options=options)
     edge = cluster.edges[0]
     edge.mqtt, = cluster.serve_mqtt()
     with cluster:

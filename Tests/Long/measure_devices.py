@@ -21,6 +21,8 @@ from harness.access import create_token
 from harness.mqtt import wire
 from harness.node import Node, free_port
 
+Node.shards = None
+
 PER_REQUEST = 1000
 
 

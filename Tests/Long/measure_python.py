@@ -17,6 +17,8 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 from harness.node import Node
 from harness.python_client import tidings
 
+Node.shards = None
+
 
 async def measure(node, answers, rate, seconds, reads):
     async def words():

@@ -20,6 +20,8 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 from harness.mqtt import wire
 from harness.node import LAB, Node, free_port
 
+Node.shards = None
+
 CONCURRENT = 500
 ALARMS = 20
 COMPARISONS = 6  # measurements with the sessions, alternating with as many without

@@ -29,6 +29,8 @@ from harness.bursts import PAYLOAD, connect, receive, subscribe
 from harness.cluster import Cluster
 from harness.node import LAB, Node, free_port, until
 
+Node.shards = None
+
 
 def bench(node, words):
     command = [LAB, "bench", *words.split(), "--json", "--url", node.url, "--server-pid", str(node.process.pid)]
@@ -50,7 +52,7 @@ def wait_balanced(cluster):
 
     def is_quiet():
         return time.monotonic() - first_seen.setdefault(terms(cluster), time.monotonic()) > 3
-    until(lambda: is_quiet() and all(len(cluster.shards_of(broker)) >= 5 for broker in cluster.brokers), 60, "balanced leaders")
+    until(is_quiet, 60, "balanced leaders")
 
 
 def latency():
@@ -70,7 +72,7 @@ def latency():
     for durability in ("memory", "fsync"):
         with Node("--reactors", "1", "--durability", durability) as node:
             print_latency(f"one node, {durability}", node)
-        with Cluster(shards=16, options=("--reactors", "1"), broker_options=("--durability", durability)) as cluster:
+        with Cluster(shards=1, options=("--reactors", "1"), broker_options=("--durability", durability)) as cluster:
             wait_balanced(cluster)
             print_latency(f"3 brokers and 2 edges, {durability}", cluster.edges[0])
 
@@ -168,7 +170,7 @@ def subscribing():
 
 
 def snapshots():
-    """The latency while all shards write snapshots of a million topics, and then remove these. The short retention makes both due after 20 s."""
+    """The latency while a node writes a snapshot of a million topics, and then removes these. The short retention makes both due after 20 s."""
     with Node("--reactors", "1", "--durability", "memory", "--retention", "20s,10GiB") as node:
         for first in range(0, 1_000_000, 1000):
             batch = json.dumps([{"topic": f"device/{number}/state", "data": "on"} for number in range(first, first + 1000)])
@@ -178,7 +180,7 @@ def snapshots():
 
 def silence():
     """How long publishing stops when a leader hangs, and whether full load causes elections."""
-    with Cluster(shards=16) as cluster:
+    with Cluster(shards=1) as cluster:
         edge = cluster.edges[0]
         wait_balanced(cluster)
         before = terms(cluster)

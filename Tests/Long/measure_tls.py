@@ -25,6 +25,8 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 from harness.http2 import Connection
 from harness.node import BINARY, Node, free_port, until
 
+Node.shards = None
+
 MESSAGES = 60
 REQUESTS = 10_000
 HANDSHAKES = 500

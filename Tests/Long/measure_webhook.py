@@ -22,7 +22,7 @@ KILL_EVERY = 15  # seconds
 
 def main(rate=1000, topics=500, seconds=60):
     count = rate * seconds
-    with SlowReceiver(0.02) as receiver, Cluster(edges=1) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
+    with SlowReceiver(0.02) as receiver, Cluster(edges=1, shards=1) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
         edge = cluster.edges[0]
         assert edge.request("POST", "/v1/webhooks/load", json.dumps({"url": receiver.url, "topics": ["load/#"]}))[0] == 201
         publishing = pool.submit(publish_steadily, edge, topics, rate, count)

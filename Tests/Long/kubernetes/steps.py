@@ -124,7 +124,7 @@ class Service:
         def is_balanced():
             counts = replica_counts(self)
             return (
-                set(counts) == {f"tidings-broker-{number}" for number in range(count)} and sum(counts.values()) == 16 * replicas
+                set(counts) == {f"tidings-broker-{number}" for number in range(count)} and sum(counts.values()) == len(self.status()["shards"]) * replicas
                 and max(counts.values()) - min(counts.values()) <= 1 and self.status()["cluster"]["state"] == "healthy")
         until(is_balanced, f"{count} brokers to share all replicas")
         self.await_agreement()
@@ -213,7 +213,7 @@ def mistakes(follow_page, service):
         return [each["metadata"]["generation"] for each in get("statefulset,deployment")["items"]]
     before = generations(), service.settings(), get("configmap tidings-settings")
     output = follow_page()
-    for reason in ("'replica' not allowed", "each shard has 3 replicas", "TIDINGS_RETENTION", "The brokers cannot start with these values", "has not accepted the settings"):
+    for reason in ("'replica' not allowed", "each shard has 3 replicas", "TIDINGS_RETENTION", "The brokers cannot start with these values"):
         assert reason in output, output
     assert (generations(), service.settings(), get("configmap tidings-settings")) == before
 
@@ -240,6 +240,9 @@ def edges(follow_page, _):
 @step("Add brokers")
 def add_brokers(follow_page, service):
     before = {name: pod["metadata"]["uid"] for name, pod in pods("broker").items()}
+    # One shard has no work for five brokers.
+    assert service.request("POST", "/v1/cluster/shards", '{"to":16}', service.credentials)[0] == 200
+    until(lambda: not service.json("/v1/cluster/shards", service.credentials)["splitting"], "the splits")
     follow_page()
     service.await_balance(5)
     assert before.items() <= {name: pod["metadata"]["uid"] for name, pod in pods("broker").items()}.items(), "a broker has restarted"
@@ -248,7 +251,7 @@ def add_brokers(follow_page, service):
 @step("Remove brokers")
 def remove_brokers(follow_page, service):
     follow_page()
-    assert replica_counts(service) == {f"tidings-broker-{number}": 16 for number in range(3)}
+    assert replica_counts(service) == {f"tidings-broker-{number}": len(service.status()["shards"]) for number in range(3)}
     until(lambda: len(pods("broker")) == 3, "two pods to end")
     service.await_balance(3)
 

@@ -171,7 +171,8 @@ class DeploymentTests(unittest.TestCase):
                 done = apply(node.url, "1s", confirmed)
                 self.assertEqual(done.returncode, 1)
                 self.assertIn("confirmDeletion=v2-abc", done.stdout)
-            self.assertEqual(apply(node.url, "soon").returncode, 1)
+            done = apply(node.url, "soon")
+            self.assertEqual((done.returncode, "has not accepted the settings" in done.stdout), (1, True))
             self.assertEqual(apply(node.url, "1s", "v2-abc").returncode, 0)
             self.assertEqual(node.json("/v1/settings")["version"], 3)
 
@@ -192,6 +193,9 @@ class DeploymentTests(unittest.TestCase):
             spare = cluster.add("broker-2", "broker").start()
             for broker, is_emptied in ((spare, True), (cluster.brokers[0], False)):
                 broker.kill()
+                # The second line lists the children of splits that the broker has given away.
+                with open(f"{broker.data}/holds", "a") as holds:
+                    holds.write("1 2\n")
                 before = set(os.listdir(broker.data))
                 subprocess.run(["sh", CHART / "scripts" / "reuse-volume.sh"], env=os.environ | {"TIDINGS_DATA": broker.data}, check=True)
                 self.assertEqual(set(os.listdir(broker.data)), set() if is_emptied else before)

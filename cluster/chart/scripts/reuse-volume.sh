@@ -3,7 +3,7 @@
 set -eu
 
 cd "$TIDINGS_DATA"
-if [ -f holds ] && [ "$(cat holds)" = none ]; then
+if [ -f holds ] && [ "$(head -n 1 holds)" = none ]; then
   echo "This volume stores no shard, so the broker starts with an empty data directory."
   # 'holds' goes last, so that an interrupted run is repeated.
   for entry in *; do

@@ -42,7 +42,7 @@ enum BackupCommand {
     do {
       let manifest = try backup.run()
       return Output.result(
-        "\(place): \(manifest.shards.count) shards as of \(manifest.time), \(ByteSize.rounded(backup.bytes))\n",
+        "\(place): \(manifest.shards.count) \(manifest.shards.count == 1 ? "shard" : "shards") as of \(manifest.time), \(ByteSize.rounded(backup.bytes))\n",
         arguments
       ) {
         $0.member("shards", manifest.shards.count)

@@ -72,7 +72,9 @@ enum RestoreCommand {
       let (messages, shards, time) = try restore(to: path, options) {
         try survivors?.read(acceptingLoss: arguments.has("accept-loss")) ?? backup(in: store, named: places[0])
       }
-      return Output.result("\(path): \(messages) messages in \(shards) shards as of \(time)\n", arguments) {
+      return Output.result(
+        "\(path): \(messages) messages in \(shards) \(shards == 1 ? "shard" : "shards") as of \(time)\n", arguments
+      ) {
         $0.member("messages", Int(clamping: messages))
         $0.member("shards", shards)
         $0.member("time", time)
