@@ -3,7 +3,7 @@
 usage: Tests/Long/measure_python.py [ANSWERS] [WORDS PER SECOND] [SECONDS] [read]
 
 With `read`, the same client also subscribes to each answer. The time includes the start and the end of the answers.
-This is not a test; docs/guides/python.md contains the results.
+This is not a test.
 """
 
 import asyncio
