@@ -133,7 +133,7 @@ class DocumentationTests(unittest.TestCase):
         self.assertEqual(documented, exported)
 
     def test_conformance(self):
-        """mqtt-conformance.md lists exactly the MQTT statements that the tests name, with these tests"""
+        """conformance/mqtt.md lists exactly the MQTT statements that the tests name, with these tests"""
         named = {}
         for path in sorted((ROOT / "Tests/Unit/Protocols/Codecs/MQTT").glob("*.swift")):
             for sentence, function in re.findall(r'@Test\(\s*"((?:[^"\\]|\\.)*)".*?func (\w+)', path.read_text(), re.DOTALL):
@@ -148,7 +148,7 @@ class DocumentationTests(unittest.TestCase):
                 named.setdefault(f"MQTT-{statement}", set()).add(f"{path.stem}.test_everything")
         self.assertGreater(len(named), 100)
         shown = {}
-        for statement, tests in re.findall(r"^\| (MQTT-[^|]+?) \|[^|]+\| ([^|]+) \|$", (DOCS / "reference" / "mqtt-conformance.md").read_text(), re.MULTILINE):
+        for statement, tests in re.findall(r"^\| (MQTT-[^|]+?) \|[^|]+\| ([^|]+) \|$", (ROOT / "Tests/System/conformance/mqtt.md").read_text(), re.MULTILINE):
             shown[statement] = set(re.findall(r"`([^`]+)`", tests))
         self.assertEqual(shown, named)
 

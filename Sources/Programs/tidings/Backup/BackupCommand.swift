@@ -41,11 +41,12 @@ enum BackupCommand {
     let backup = BackupWriter(from: client, to: store, timeout: timeout)
     do {
       let manifest = try backup.run()
+      let count = manifest.shards.count
       return Output.result(
-        "\(place): \(manifest.shards.count) \(manifest.shards.count == 1 ? "shard" : "shards") as of \(manifest.time), \(ByteSize.rounded(backup.bytes))\n",
+        "\(place): \(count) \(count == 1 ? "shard" : "shards") as of \(manifest.time), \(ByteSize.rounded(backup.bytes))\n",
         arguments
       ) {
-        $0.member("shards", manifest.shards.count)
+        $0.member("shards", count)
         $0.member("time", manifest.time)
         $0.member("bytes", backup.bytes)
       }
