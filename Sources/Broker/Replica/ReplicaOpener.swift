@@ -97,6 +97,8 @@ public enum ReplicaOpener {
     let store = ReplicaStore(settings, log: log, state: history.state, tail: history.tail, at: now)
     for index in 0..<history.queue.count { store.enqueue(history.queue[index]) }
     store.births.children = history.children
+    // The last run may have copied entries.
+    if history.children.isEmpty, store.pendingSplits == 0 { store.births.mapWhileCopying = store.map }
     // The last run can have ended before it created the next segment.
     if history.endsWithSplit, history.damage == nil { store.log.endSegment(into: &output.disk) }
     let replica = ShardReplica(settings, store, group: group, seed: random.next(), at: now)

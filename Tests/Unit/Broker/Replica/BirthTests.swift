@@ -10,8 +10,10 @@ import Testing
   private typealias Member = ReplicaGroupHarness.Member
 
   /// A shard with two messages in the topic `t`, whose leader has just been told to give that topic to a child.
-  private func splitting(_ count: Int, waitsForDisk: Bool = true) throws -> ReplicaGroupHarness {
-    let parent = try ReplicaGroupHarness(count) { $0.cluster.waitsForDisk = waitsForDisk }
+  private func splitting(_ count: Int, _ change: @escaping (inout ReplicaSettings) -> Void = { _ in }) throws
+    -> ReplicaGroupHarness
+  {
+    let parent = try ReplicaGroupHarness(count, change)
     for payload in ["a", "b"] { _ = try parent.publishUntilAccepted(payload) }
     let leader = try #require(parent.leader?.replica)
     var settings = leader.store.cluster
@@ -102,9 +104,22 @@ import Testing
     #expect(!replica.isLogNeededForBirth)
   }
 
+  @Test("A replica that gets a split which was complete at its start gives no birth, because its log may have holes")
+  func late() throws {
+    var known: ShardMap?
+    let parent = try splitting(3) { $0.shardMap = known ?? $0.shardMap }
+    let late = try #require(parent.members.first { !$0.isServing })
+    parent.stop(late)
+    known = try beginBirth(at: parent.elect(), of: parent).map.completed()
+    try parent.start(late)
+    #expect(parent.run { parent.isLevel })
+    #expect(late.replica!.beginBirth(at: parent.now) == nil)
+    #expect(!late.replica!.hasUnbornChild)
+  }
+
   @Test("A split waits for the disk, even if messages do not")
   func durable() throws {
-    let parent = try splitting(1, waitsForDisk: false)
+    let parent = try splitting(1) { $0.cluster.waitsForDisk = false }
     parent.members[0].isStalled = true
     parent.run(milliseconds: 500)
     #expect(parent.members[0].replica!.hasUnappliedSplit)
