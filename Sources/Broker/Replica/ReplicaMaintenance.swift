@@ -83,7 +83,7 @@ final class ReplicaMaintenance {
     }
     guard allowance.mayTrim, now - lastTrimAt >= settings.trimEvery else { return false }
     lastTrimAt = now
-    store.updateRetention(undivided: eraser.undivided)
+    store.updateRetention(undivided: eraser.undivided, disk: diskLevel)
     eraser.measureBookkeeping(settings)
     if let expiry, store.births.allowsTrimming(at: diskLevel) {
       trim(at: expiry, isUrgent: diskLevel != .ample || now < hurriesUntil, into: &output.disk)

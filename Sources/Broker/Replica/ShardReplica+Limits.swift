@@ -104,14 +104,15 @@ extension ReplicaStore {
     usage.settingsVersion == cluster.version ? usage.groups[cluster.rule(of: shard, in: map)] : nil
   }
 
-  func updateRetention(undivided: ClosedRange<Offset>?) {
+  func updateRetention(undivided: ClosedRange<Offset>?, disk: DiskLevel) {
     retention = Retention(cluster.limits(of: shard, in: map))
     retention.uncounted = undivided
     if awaitsSplit {
       for rule in cluster.rules where map.overlaps(rule.filter, shard) || owesChild {
         let other = Retention(cluster.limits(of: rule))
         retention.ageMilliseconds = max(retention.ageMilliseconds, other.ageMilliseconds)
-        retention.bytes = max(retention.bytes, other.bytes)
+        // The rule's messages can be the oldest of a much larger log. But the split needs space.
+        retention.bytes = disk == .ample ? .max : max(retention.bytes, other.bytes)
       }
     } else if let group {
       retention.logs = group.shards

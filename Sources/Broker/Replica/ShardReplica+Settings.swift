@@ -16,7 +16,7 @@ extension ShardReplica {
     guard new.version > store.cluster.version else { return }
     if new.keepsLess(than: store.cluster, of: settings.shard, in: store.map) { maintenance.hurry(at: clock) }
     store.cluster = new
-    store.updateRetention(undivided: maintenance.eraser.undivided)
+    store.updateRetention(undivided: maintenance.eraser.undivided, disk: space.disk.level)
     admission.gate.bytesPerOwner = new.limits(of: settings.shard, in: store.map).bytesPerUser
   }
 

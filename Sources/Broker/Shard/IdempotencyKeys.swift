@@ -79,6 +79,22 @@ public struct IdempotencyKeys {
     edges.removeOldest { remaining, oldest in remaining >= limits.count || !limits.isValid(oldest, at: use.time) }
   }
 
+  /// Removes the keys of those topics that are in the other half. Keys of topics that no longer exist stay in both.
+  mutating func keep(_ half: ShardHalf, of topics: TopicHeads) {
+    guard publishers.count > 0 else { return }
+    var isOwn = [UInt64: Bool](minimumCapacity: topics.count)
+    for index in 0..<topics.count {
+      let (hash, has) = topics.withTopic(at: index) { (StableHash.of($0), half.has(topic: $0)) }
+      // Two topics can have the same hash.
+      isOwn[hash] = has || isOwn[hash] == true
+    }
+    _ = publishers.removeAll { name in
+      let hash = Self.parts(of: name).topic
+      return hash.count == MemoryLayout<UInt64>.size
+        && isOwn[UInt64(littleEndian: hash.loadUnaligned(as: UInt64.self))] == false
+    }
+  }
+
   /// Adds a key from a snapshot.
   mutating func restore(_ name: UnsafeRawBufferPointer, _ use: Use) {
     if let key = EdgeKey.parts(of: IdempotencyKeys.parts(of: name).key) {

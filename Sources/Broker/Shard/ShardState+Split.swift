@@ -68,8 +68,9 @@ extension ShardState {
     use(split.settings)
   }
 
-  /// What has no topic's name stays in both halves: keys, digests of deleted topics, and abandoned requests.
+  /// What has no topic's name stays in both halves: retry keys, digests of deleted topics, and abandoned requests.
   mutating func keep(_ half: ShardHalf, upTo offset: Offset) {
+    keys.keep(half, of: topics)
     leases.keep(half, &topics)
     topics.keep(half)
     visibility.keep(half, upTo: offset)

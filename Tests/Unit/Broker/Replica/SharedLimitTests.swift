@@ -65,5 +65,6 @@ import Testing
     settings.plannedMap = try ShardMap(splits: splits)
     harness.replica.learn(settings)
     #expect(harness.replica.store.retention.ageMilliseconds == 1_000_000)
+    #expect(harness.replica.store.retention.bytes == .max)
   }
 }

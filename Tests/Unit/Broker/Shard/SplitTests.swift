@@ -22,7 +22,7 @@ import Testing
     return try ShardState(snapshot: child.snapshot(), tables: .ofFeatures)
   }
 
-  @Test("Each half keeps its topics and all keys, and together they count the memory that the parent did")
+  @Test("Each half keeps its topics and their keys, and together they count the memory that the parent did")
   mutating func halves() throws {
     for topic in ["p/1", "c/1", "c/2"] { try parent.apply(log.record(topic, key: "k", flags: .retain)) }
     try parent.apply(log.record("c/2", flags: .noMessage, change: StreamChange(.delete)))
@@ -31,7 +31,7 @@ import Testing
     #expect(parent.newest("p/1") == 1 && parent.topics.count == 1)
     #expect(child.newest("c/1") == 2 && child.topics.count == 1 && child.retained("c/1") != nil)
     #expect(parent.topicMemory + child.topicMemory == memory)
-    #expect(parent.keys.count == 3 && child.keys.count == 3)
+    #expect(parent.keys.count == 2 && child.keys.count == 2, "only the key of the deleted topic is in both")
     #expect(!child.needsOnDisk(log.entries[2].recordView), "the deletion was forgotten")
     #expect(try child.messages(matching: [Filter("#")], after: .zero, upTo: Offset(2)) == nil)
   }
