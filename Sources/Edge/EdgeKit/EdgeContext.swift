@@ -59,6 +59,13 @@ public protocol EdgeClock: AnyObject {
   func randomNumber() -> UInt64
 }
 
+/// Who is charged for what the request of a service writes.
+public enum Account {
+  case client(ClientAccess)
+  /// No client has caused the request, it writes nothing, or its clients were charged before.
+  case node
+}
+
 public protocol EdgeCommands: EdgeState, EdgeClock {
   /// The current rules; nil if everybody may do everything.
   var accessControl: AccessControl? { get }
@@ -70,7 +77,9 @@ public protocol EdgeCommands: EdgeState, EdgeClock {
   func makeSweep() -> Sweep
 
   /// Sends a request of a service to a feature; any other traps. The reply comes to `Registry.receive`.
-  func ask(_ shard: ShardID, _ request: ShardRequest)
+  ///
+  /// It is charged but never refused, so look at a client's `writeProblem` before accepting its work.
+  func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy payer: Account)
   /// Whether records of this size join the shard's earlier ones in one batch. A shard refuses each batch on its own.
   func hasRoom(for bytes: Int, in shard: ShardID) -> Bool
 
@@ -80,18 +89,6 @@ public protocol EdgeCommands: EdgeState, EdgeClock {
 }
 
 extension EdgeCommands {
-  public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation) {
-    ask(shard, ShardRequest(edge: id, ticket: ticket, operation))
-  }
-
-  /// Sends a request that a client has caused, and charges its user. It is never refused, so look at `writeProblem`
-  /// before accepting the work.
-  public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy payer: ClientAccess?)
-  {
-    payer?.charge(for: operation, at: now)
-    ask(shard, ticket, operation)
-  }
-
   /// After a pause of the process, timers fire before the waiting input is read. Ask this before you take a client's
   /// silence for its end.
   public func wasPaused(within span: TimeSpan) -> Bool { resumedAt.map { now - $0 < span } ?? false }

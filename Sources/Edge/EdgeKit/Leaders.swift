@@ -39,8 +39,13 @@ public final class Leaders {
       return
     }
     reporting.append((shard, stamp))
-    edge.ask(shard, ShardRequest(.reportBegins, stamp, from: edge.id))
+    send(.reportBegins, stamp, to: shard)
     for service in services { service.reportAgain(to: shard) }
+  }
+
+  private func send(_ signal: Attachment.Signal, _ stamp: Attachment.Stamp, to shard: ShardID) {
+    let request = ShardRequest(signal, stamp, from: edge.id)
+    edge.ask(shard, request.ticket, request.operation, paidBy: .node)
   }
 
   /// Call this after the services have sent the requests of a turn.
@@ -48,7 +53,7 @@ public final class Leaders {
     guard !reporting.isEmpty else { return }
     reporting.removeAll { shard, stamp in
       guard !services.contains(where: { $0.isReporting(to: shard) }) else { return false }
-      edge.ask(shard, ShardRequest(.reportEnds, stamp, from: edge.id))
+      send(.reportEnds, stamp, to: shard)
       return true
     }
   }

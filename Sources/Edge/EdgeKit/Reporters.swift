@@ -119,7 +119,7 @@ public final class Reporters<Row: ReportedRow>: AttachedService {
       guard let request = shards[shard.index].reporter.nextReport().map(makeRequest) else { continue }
       let ticket = Ticket(.feature(request.feature), edge.requestNumbers.next())
       shards[shard.index].ticket = ticket
-      edge.ask(shard, ticket, .feature(request))
+      edge.ask(shard, ticket, .feature(request), paidBy: .node)
     }
   }
 }

@@ -10,7 +10,8 @@ public struct ConsumerPlugin: Plugin {
     let service = registry.add(ConsumerService(registry.edge))
     registry.storeCursor = { name, cursor, payer in
       service.edge.ask(
-        service.shard(of: name), .none, .consumer(.acknowledge(name: name, cursor: cursor, reset: false)), paidBy: payer
+        service.shard(of: name), .none, .consumer(.acknowledge(name: name, cursor: cursor, reset: false)),
+        paidBy: .client(payer)
       )
     }
   }

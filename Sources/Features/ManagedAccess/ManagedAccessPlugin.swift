@@ -51,7 +51,7 @@ private final class ListFollower<Row: ListedRow> {
   private func ask() {
     edge.ask(
       ListLimits.shard, Ticket(.feature(Row.feature), edge.requestNumbers.next()),
-      .feature(FeatureRequest(copy.nextRequest, .repeated)))
+      .feature(FeatureRequest(copy.nextRequest, .repeated)), paidBy: .node)
   }
 
   private func apply(_ answer: ListAnswer<Row>) {

@@ -99,6 +99,9 @@ final class SightingReporter {
       return scheduleSending()
     }
     let request = FeatureRequest(ListOperation<Sighting>.change(.record(sightings)), .repeated)
-    edge.ask(ListLimits.shard, Ticket(.feature(Sighting.feature), edge.requestNumbers.next()), .feature(request))
+    // `note` has charged the devices.
+    edge.ask(
+      ListLimits.shard, Ticket(.feature(Sighting.feature), edge.requestNumbers.next()), .feature(request), paidBy: .node
+    )
   }
 }

@@ -1,6 +1,6 @@
 internal import Access
 public import Core
-internal import EdgeKit
+public import EdgeKit
 internal import Security
 public import ShardAPI
 
@@ -109,8 +109,10 @@ extension ShardReply {
 }
 
 extension EdgeReactor {
-  public func ask(_ shard: ShardID, _ request: ShardRequest) {
+  public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy payer: Account) {
+    let request = ShardRequest(edge: id, ticket: ticket, operation)
     precondition(request.feature != nil, "reading and publishing need a client, or the authority of the node")
+    if case .client(let access) = payer { access.charge(for: operation, at: now) }
     send(request, to: shard)
   }
 

@@ -221,7 +221,7 @@ public final class Inspector {
     lastRequest &+= 1
     let ticket = Ticket(.feature(.inspection), lastRequest)
     pending[ticket] = then
-    edge.ask(shard, ticket, .feature(FeatureRequest(request, .forClient)))
+    edge.ask(shard, ticket, .feature(FeatureRequest(request, .forClient)), paidBy: .node)
   }
 
   /// An answer is nil if the shard has refused the request, or has not answered in time.

@@ -56,7 +56,8 @@ final class RosterPublisher {
     guard attempt.unanswered.isEmpty else { return attempts.append(attempt) }
     guard !attempt.hasFailed else { return }
     edge.ask(
-      attempt.shard, makeTicket(), .feature(FeatureRequest(RosterOperation.published(attempt.round), .forClient)))
+      attempt.shard, makeTicket(), .feature(FeatureRequest(RosterOperation.published(attempt.round), .forClient)),
+      paidBy: .node)
   }
 
   private func makeTicket() -> Ticket { Ticket(.feature(.rosters), edge.requestNumbers.next()) }

@@ -69,7 +69,7 @@ public final class SharedGroup {
 
   public let name: GroupName
   /// Who is charged for the requests of the group: the member that joined last. All members have the same owner.
-  var payer: ClientAccess?
+  var payer = Account.node
   private var map: ShardMap
   /// A split keeps their indices.
   var memberships: [ShardMembership]

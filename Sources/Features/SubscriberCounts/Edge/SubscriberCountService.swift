@@ -245,7 +245,7 @@ public final class SubscriberCountService {
     let number = edge.requestNumbers.next()
     let request = FeatureRequest(CountOperation.list(listing.next.page), .repeated)
     listings[number] = listing
-    edge.ask(ShardID(listing.next.shard), Ticket(Self.ticketOwner, number), .feature(request))
+    edge.ask(ShardID(listing.next.shard), Ticket(Self.ticketOwner, number), .feature(request), paidBy: .node)
   }
 
   private func handle(_ result: Result<CountAnswer, ShardError>, for listing: NameCollector) {
@@ -289,7 +289,7 @@ public final class SubscriberCountService {
     let questions = shard.finishRequest(number)
     edge.ask(
       shard.id, Ticket(Self.ticketOwner, number),
-      .feature(FeatureRequest(CountOperation.count(questions), .afterUnstored)))
+      .feature(FeatureRequest(CountOperation.count(questions), .afterUnstored)), paidBy: .node)
   }
 
   /// Asks the parent's open questions again, each at the shard of its topic. Nothing waits for the old requests then.

@@ -69,7 +69,7 @@ final class WebhookService {
       runner.closeUnusedPosters(at: edge.now)
       guard let progress = runner.progress(toReplace: stored.progress) else { continue }
       let save = WebhookOperation.save(name: stored.name, revision: stored.revision, term: assignment.term, progress)
-      edge.ask(Webhook.shard, Ticket(.feature(.webhooks), edge.requestNumbers.next()), .webhook(save))
+      edge.ask(Webhook.shard, Ticket(.feature(.webhooks), edge.requestNumbers.next()), .webhook(save), paidBy: .node)
     }
   }
 

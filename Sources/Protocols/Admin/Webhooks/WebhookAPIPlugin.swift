@@ -147,9 +147,7 @@ extension Request {
     guard cursor.cluster == settings.cluster else {
       throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was changed.")
     }
-    guard !edge.shardMap.isOlder(than: cursor) || !edge.clusterSettings.isSplitting(edge.shardMap) else {
-      throw Problem(.electing)
-    }
+    guard !edge.shardMap.isOlder(than: cursor) else { throw Problem(.electing) }
     try then(progress(of: filters) { _ in cursor })
   }
 

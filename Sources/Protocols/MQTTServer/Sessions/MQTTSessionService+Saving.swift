@@ -85,7 +85,9 @@ extension MQTTSessionService {
     switch notice {
     case .takenOver(_, let claim):
       takeOver(claim.client, upTo: claim.epoch)
-      if !registry.isClosing(claim.client) { request(shard(of: claim.client), .unused(claim), for: .answerToLeader) }
+      if !registry.isClosing(claim.client) {
+        request(shard(of: claim.client), .unused(claim), for: .answerToLeader, paidBy: .node)
+      }
     case .willDue(let shard, let number, let record): publishWill(record, shard, number)
     }
   }
@@ -108,7 +110,7 @@ extension MQTTSessionService {
       registry.shardEntries[index].mustClaim = false
       for start in stride(from: 0, to: claims[index].count, by: SessionLimits.claimsPerRequest) {
         let part = Array(claims[index][start...].prefix(SessionLimits.claimsPerRequest))
-        request(ShardID(index), .claim(part), for: .claim(ShardID(index)))
+        request(ShardID(index), .claim(part), for: .claim(ShardID(index)), paidBy: .node)
       }
     }
   }
@@ -132,7 +134,7 @@ extension MQTTSessionService {
         let detail = "The sender of a will may no longer publish to its topic."
         let gone = ClientDescription(address: .unknown, transport: mqtt.transport.name)
         edge.record(Refusal(.forbidden, detail, topic: Bytes(copying: view.topic), client: gone))
-        return request(shard, .change(.removeWill(number)), for: .answerToLeader)
+        return request(shard, .change(.removeWill(number)), for: .answerToLeader, paidBy: .node)
       }
       mqtt.authority.publish(encoded: bytes.bytes, registry.ticket(for: .will(shard, number)))
     }
@@ -142,7 +144,7 @@ extension MQTTSessionService {
     guard case .will(let shard, let number)? = registry.complete(result.ticket) else { return }
     // A will that its topic will never accept must go too: the wills of other clients wait behind it.
     if case .refused(let refusal) = result.outcome, !refusal.isRefusedByTopic { return }
-    request(shard, .change(.removeWill(number)), for: .answerToLeader)
+    request(shard, .change(.removeWill(number)), for: .answerToLeader, paidBy: .node)
   }
 
   // MARK: Time
@@ -159,7 +161,7 @@ extension MQTTSessionService {
     saveChanged()
     sendClaims()
     continueAwaitingMap()
-    for closing in registry.removeDueClosings(at: edge.now) { close(closing) }
+    for closing in registry.removeDueClosings(at: edge.now) { close(closing, paidBy: .node) }
     if edge.now >= registry.nextIdleSave, idleSaves.isFinished {
       registry.nextIdleSave = edge.now + mqtt.settings.idleSaveInterval
       idleSaves = edge.makeSweep()
@@ -234,7 +236,7 @@ extension MQTTSessionService {
     guard save.isStorable else { return handleSaveResult(client.key, persistence.nonce, .failure(.quotaExceeded)) }
     request(
       shard(of: save.claim.client), .change(.save(save)), for: .save(client.key, persistence.nonce),
-      paidBy: client.access)
+      paidBy: .client(client.access))
   }
 
   /// Fills in the current state of the session.

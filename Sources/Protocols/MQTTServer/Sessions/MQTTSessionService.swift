@@ -38,7 +38,9 @@ final class MQTTSessionService: AttachedService {
   // MARK: Opening
 
   func open(_ opening: SessionOpening, _ client: Client) {
-    request(shard(of: opening.client), .change(.open(opening)), for: .open(client.key, opening), paidBy: client.access)
+    request(
+      shard(of: opening.client), .change(.open(opening)), for: .open(client.key, opening),
+      paidBy: .client(client.access))
   }
 
   /// Handles the shard's reply to opening a session.
@@ -82,7 +84,8 @@ final class MQTTSessionService: AttachedService {
     let claim = SessionClaim(client: opening.client, epoch: opened.epoch)
     close(
       SessionClosing(
-        SessionSave(claim, number: 0, subscriptions: nil, progress: nil), expiry: opening.expiry, will: .discard))
+        SessionSave(claim, number: 0, subscriptions: nil, progress: nil), expiry: opening.expiry, will: .discard),
+      paidBy: .node)
   }
 
   // MARK: Resuming
@@ -103,7 +106,7 @@ final class MQTTSessionService: AttachedService {
   /// Disconnects a client because another connection uses its client identifier ([MQTT-3.1.4-3]), or has done so since
   /// `epoch`.
   func takeOver(_ identifier: Bytes, upTo epoch: UInt64? = nil) {
-    for closing in registry.removeRefusedClosings(of: identifier) { close(closing) }
+    for closing in registry.removeRefusedClosings(of: identifier) { close(closing, paidBy: .node) }
     let name = CompactBytes(identifier)
     guard let key = clients[name], let client = edge.client(key), let session = client.mqttSession else { return }
     if let epoch {
@@ -124,7 +127,7 @@ final class MQTTSessionService: AttachedService {
     if persistence.epoch > 0 { registry.shardEntries[persistence.shard.index].sessions -= 1 }
   }
 
-  func close(_ closing: SessionClosing, paidBy payer: ClientAccess? = nil) {
+  func close(_ closing: SessionClosing, paidBy payer: Account) {
     registry.beginClosing(closing)
     request(shard(of: closing.save.claim.client), .change(.close(closing)), for: .close(closing), paidBy: payer)
   }
@@ -148,7 +151,7 @@ final class MQTTSessionService: AttachedService {
 
   func request(
     _ shard: ShardID, _ operation: SessionOperation, for call: MQTTSessionRegistry<SlotKey>.PendingRequest,
-    paidBy payer: ClientAccess? = nil
+    paidBy payer: Account
   ) {
     edge.ask(shard, registry.ticket(for: call), .session(operation), paidBy: payer)
   }
@@ -336,6 +339,6 @@ extension MQTTSessionService {
     markLost(persistence)
     let closing = SessionClosing(save, expiry: expiry, will: willAction)
     if isKept { mqtt.groups.transferHoldings(session, closing) }
-    close(closing, paidBy: client.access)
+    close(closing, paidBy: .client(client.access))
   }
 }

@@ -219,7 +219,7 @@ struct UncheckedRequestTests {
     await #expect(processExitsWith: .failure) {
       let harness = try EdgeHarness()
       let read = ReadRequest(filters: [try Filter("a")], start: .after(.zero), maximumBytes: 4096)
-      harness.edge.ask(ShardID(0), .none, .read(read))
+      harness.edge.ask(ShardID(0), .none, .read(read), paidBy: .node)
     }
   }
 }
