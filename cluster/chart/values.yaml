@@ -34,6 +34,12 @@ settings: {}
 # Set that here to accept this one change.
 confirmDeletion: ""
 
+shards:
+  # Raising this splits the running cluster, which ends the common order of different topics. Lowering it changes nothing.
+  count: 1
+  # Leading levels that keep one order in these splits. Example: [users/+]
+  together: []
+
 # Other options of 'tidings serve' for all nodes, without their dashes. A change restarts the nodes, one at a time.
 # Example: {origins: "https://app.example.com"}
 options: {}
@@ -45,7 +51,7 @@ extraVolumeMounts: []
 
 brokers:
   replicas: 3
-  # Options for brokers only. Example: {shards: 32}
+  # Options for brokers only.
   options: {}
   # 'required' never puts two brokers on one machine. 'preferred' does so if there are too few machines.
   spread: required

@@ -159,12 +159,16 @@ struct HealthAssessment {
       reasons.append("\(stopped(stalled)): \(diskCause(of: stalled) ?? "too few of their brokers answer")")
     }
     if !outOfReach.isEmpty {
-      reasons.append("the leaders of \(count(outOfReach.count)) cannot be reached, so their clients are not served")
+      reasons.append(
+        shards == 1
+          ? "the leader of the shard cannot be reached, so clients are not served"
+          : "the leaders of \(count(outOfReach.count)) cannot be reached, so their clients are not served")
     }
     for (leader, led) in Dictionary(grouping: silentLeaders.keys, by: { silentLeaders[$0]! }).sorted(by: {
       $0.key < $1.key
     }) {
-      reasons.append("\(name(leader)) leads \(count(led.count)) and has not reported their status to this node")
+      let their = shards == 1 ? "its" : "their"
+      reasons.append("\(name(leader)) leads \(count(led.count)) and has not reported \(their) status to this node")
     }
     if !underReplicated.isEmpty {
       reasons.append("\(count(underReplicated.count)) \(underReplicated.count == 1 ? "lacks" : "lack") a replica")
@@ -209,7 +213,7 @@ struct HealthAssessment {
     return "\(shards.count == 1 ? "the shard has" : "the shards have") no leader at the moment"
   }
 
-  private func count(_ number: Int) -> String { "\(number) of \(shards) shards" }
+  private func count(_ number: Int) -> String { shards == 1 ? "the shard" : "\(number) of \(shards) shards" }
   private func name(_ node: NodeID) -> String { states[node]?.name ?? node.description }
   private func names(_ some: Set<NodeID>) -> String {
     let names = some.map(name).sorted()

@@ -269,6 +269,9 @@ final class NodeBootstrap {
         event: "shards", message: "--topic-retention: \(error). Nothing was changed.", isConfiguration: true)
     }
     guard settings != stored else { return }
+    for rule in stored?.settings.rules ?? [] where !settings.settings.rules.map(\.filter).contains(rule.filter) {
+      log.warning("settings", "--topic-retention has removed the rule for \(rule.filter), so other limits apply there.")
+    }
     do throws(DataDirectoryError) { try directory.write(.settings, settings.text) } catch {
       throw NodeStartError(event: "data-directory", message: error.description)
     }

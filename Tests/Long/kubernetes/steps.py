@@ -231,6 +231,15 @@ def settings(follow_page, service):
     assert processes() == before, "a node has restarted"
 
 
+@step("Split shards")
+def split(follow_page, service):
+    before = processes()
+    follow_page()
+    assert [shard["together"] for shard in service.json("/v1/cluster/shards", service.credentials)["shards"][1:]] == [["users/+"]] * 7
+    service.await_balance(3)
+    assert processes() == before, "a node has restarted"
+
+
 @step("Scale edges")
 def edges(follow_page, _):
     follow_page()

@@ -87,6 +87,28 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard.wait_for("Publish", "#publish")
         self.assertEqual(page.console, [])
 
+    def test_split(self):
+        """A split shows its plan and the order that is given up, and changes nothing before it is confirmed"""
+        node = self.enterContext(Cluster(brokers=1, edges=0, shards=1)).brokers[0]
+        page = self.browser.open(node.url + "/")
+        dashboard = Dashboard(page)
+        dashboard.click("Shards")
+        dashboard.wait_for("The cluster has 1 shard.")
+        steps = [
+            ("Split all", "", "2", "shard 1: half of shard 0"), ("Halve", "half of shard 0", "users/+", "shard 2: half of shard 1, by users/+"),
+            ("Separate topics", "", "hot", "shard 3: hot of shard"),
+        ]
+        for count, (button, row, text, plan) in enumerate(steps, start=1):
+            dashboard.click(button, row=row)
+            page.until("document.activeElement.matches('dialog input, dialog textarea')")
+            dashboard.type(text)
+            dashboard.click("Review")
+            self.assertIn("no longer have a common order", dashboard.wait_for(plan, "dialog"))
+            self.assertEqual(node.json("/v1/cluster/shards")["planned"], count)
+            dashboard.click("Split now")
+            dashboard.wait_for(f"The cluster has {count + 1} shards.")
+        self.assertEqual(page.console, [])
+
     def test_settings(self):
         """A change of a setting shows its difference first, and asks before it deletes messages. The overview names a node whose flag is ignored"""
         cluster = self.enterContext(Cluster(brokers=1, edges=1, shards=1, edge_options=("--max-message", "2MiB")))

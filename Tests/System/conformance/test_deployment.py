@@ -187,6 +187,16 @@ class DeploymentTests(unittest.TestCase):
                 self.assertEqual(done.returncode, code, done.stdout + done.stderr)
         self.assertEqual(len(list(self.folder.glob("backups/*Z/manifest"))), 1)
 
+    def test_split(self):
+        """The chart splits through a broker that answers, never merges, and gives up at once on a wrong value"""
+        with Node("--shards", "1") as node:
+            variables = {"PATH": f"{BINARY.parent}:{os.environ['PATH']}", "URLS": f"http://127.0.0.1:1 {node.url}"}
+            for count, together, code in (("4", "users/+", 0), ("4", "users/+", 0), ("2", "", 0), ("8", "users/#", 1)):
+                values = variables | {"COUNT": count, "TOGETHER": together}
+                done = subprocess.run(["sh", CHART / "scripts" / "split.sh"], env=values, capture_output=True, text=True, timeout=60)
+                self.assertEqual(done.returncode, code, done.stdout)
+                self.assertEqual([shard["together"] for shard in node.json("/v1/cluster/shards")["shards"][1:]], [["users/+"]] * 3)
+
     def test_chart_reuses_volume(self):
         """The chart empties the data directory of a broker that stores no shard, and no other"""
         with Cluster(brokers=1, edges=0, options=("--shards", "1", "--replicas", "1")) as cluster:

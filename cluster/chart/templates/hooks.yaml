@@ -55,10 +55,15 @@ spec:
 {{- $apply := dict "URLS" (include "tidings.brokerURLs" .) "SETTINGS" $settings "DIGEST" (sha256sum $settings | trunc 8) "CONFIRMED" .Values.confirmDeletion }}
 {{- $leave := dict "BROKERS" (printf "%s-broker" $name) "COUNT" .Values.brokers.replicas }}
 {{- $before := "pre-upgrade,pre-rollback" }}
-{{- range $index, $job := list
+{{- $jobs := list
   (dict "name" "settings" "script" "settings" "events" $before "env" (merge (dict "STAGE" "before") $apply))
   (dict "name" "hand-over" "script" "hand-over" "events" $before "env" $leave)
   (dict "name" "finish" "script" "settings" "events" "post-install,post-upgrade,post-rollback" "env" (merge (dict "STAGE" "after") $apply)) }}
+{{- if gt (int .Values.shards.count) 1 }}
+{{- $split := dict "URLS" $apply.URLS "COUNT" .Values.shards.count "TOGETHER" (join "," .Values.shards.together) }}
+{{- $jobs = append $jobs (dict "name" "split" "script" "split" "events" "post-install,post-upgrade" "env" $split) }}
+{{- end }}
+{{- range $index, $job := $jobs }}
 ---
 apiVersion: batch/v1
 kind: Job

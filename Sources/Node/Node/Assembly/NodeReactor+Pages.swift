@@ -15,12 +15,13 @@ internal import Wire
 /// The reports of a reactor, and the pages that combine the reports of all reactors.
 extension NodeReactor {
   func report(withGauges: Bool) -> ReactorReport {
+    let usedMap = self.edge.shardMap.count < shardMap.count ? self.edge.shardMap : shardMap
     let edge = edge.report()
     return ReactorReport(
       index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
       rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
       routing: routing.counters, clusterPort: clusterService?.peers.portReport, busyShard: busyShard,
-      mapVersion: shardMap.version)
+      mapVersion: usedMap.version)
   }
 
   /// Calls `then` when all reactors have sent their reports.

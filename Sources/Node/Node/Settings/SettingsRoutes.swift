@@ -117,6 +117,10 @@ private final class SettingsChange {
   /// Asks one shard after the other, because each answer can take its leader some milliseconds.
   private func countDeletions(in shards: ArraySlice<ShardID>) throws(Problem) {
     guard let next = shards.first else { return try store() }
+    // An event loop adopts a split a moment after its node has learned of it.
+    guard next.index < transaction.request.edge.shardMap.count else {
+      throw Problem(.unavailable, "Nothing was changed: shard \(next) is just being created. Try again.")
+    }
     transaction.ask(.preview(new), of: next) { [self] answer throws(Problem) in
       deletedMessages &+= answer.deletedMessages
       try countDeletions(in: shards.dropFirst())

@@ -22,7 +22,7 @@ struct ReactorReport: Sendable {
   /// Only from the reactor that has the cluster port.
   var clusterPort: ClusterPortReport?
   var busyShard: BusyShard?
-  /// Of the newest map that the reactor has.
+  /// Of the newest map whose shards the reactor's clients can use.
   var mapVersion = 0
 }
 

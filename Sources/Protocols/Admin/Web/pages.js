@@ -485,8 +485,8 @@ const revocations = (parameters) => [
 // -- Settings
 
 const MEANINGS = {
-  retention: "How long messages are kept, and how much in each shard, such as 7d,10GiB.",
-  "topic-retention": "Topics with limits of their own, such as chat/#=365d:10GiB. Only the limits can change.",
+  retention: "How long messages are kept, and how much of them, such as 7d,10GiB.",
+  "topic-retention": "Topics with limits of their own, such as chat/#=365d:10GiB, or none.",
   "topic-ttl": "How long new messages on some topics are delivered, such as runs/#=1h, or none.",
   unstored: "Topics whose messages are not stored, such as chat/+/typing, or none.",
   "max-message": "The size of the largest message.",
@@ -500,11 +500,11 @@ const changeSetting = (name, { version, settings }) => ask(`Change ${name}`, MEA
   fields: field("Value", "value", { value: settings[name], required: true }), verb: "Review",
   run: async ({ value }) => {
     const post = (parameters) => request("POST", "/v1/settings", { version, ...parameters }, { json: { [name]: value.trim() } });
-    const { changes, deletes, risk } = await post({ "dry-run": true });
+    const { changes, deletes, risk, order = [] } = await post({ "dry-run": true });
     if (changes.length === 0) throw new Error("This is the current value.");
     const warning = deletes > 0 ? `This deletes about ${many(deletes, "message")}, and cannot be undone.` : risk && `Be careful: ${risk}.`;
     const isDangerous = warning !== undefined;
-    return () => ask(`Change ${name}?`, warning ?? "All nodes use it within seconds.", {
+    return () => ask(`Change ${name}?`, [warning ?? "All nodes use it within seconds.", ...order].join(" "), {
       fields: changes.map(({ name, from, to }) => payload(`${name}: ${from} → ${to}`)),
       verb: deletes > 0 ? "Apply and delete" : "Apply", isDangerous, run: () => post({ confirm: isDangerous || undefined }), done: `Changed ${name}.`,
     });
@@ -530,6 +530,56 @@ function settings() {
     }, {}),
   ];
 }
+
+// -- Shards
+
+function origin({ parent, topics, together }) {
+  if (parent === undefined) return "the first shard";
+  return `${topics ?? "half"} of shard ${parent}${together?.length ? `, by ${together.join(", ")}` : ""}`;
+}
+
+/** Shows the plan, and then stores it unless another change has come first. */
+async function reviewSplit(json) {
+  const post = (parameters) => request("POST", "/v1/cluster/shards", parameters, { json });
+  const { version, planned, splits, order } = await post({ "dry-run": true });
+  if (splits.length === 0) throw new Error("This needs no further split.");
+  return () => ask(`Split into ${planned} shards?`, `${order.join(" ")} Only a restore can undo this.`, {
+    fields: payload(splits.map((shard) => `shard ${shard.id}: ${origin(shard)}`).join("\n")),
+    verb: "Split now", isDangerous: true, run: () => post({ version }), done: "The split has begun.",
+  });
+}
+
+const halve = (shard) => ask(shard === undefined ? "Split all shards" : `Halve shard ${shard}`, "Each topic keeps its messages and its order, and clients stay connected.", {
+  fields: [
+    shard === undefined && field("Number of shards afterwards", "to", { type: "number", min: 2, required: true }),
+    field("Leading levels that stay together, such as users/+, one per line", "together", { rows: 2, placeholder: "As in the last split" }),
+  ],
+  verb: "Review", run: ({ to, together }) => reviewSplit({ shard, to: to && Number(to), ...(together.trim() && { together: lines(together) }) }),
+});
+
+const separate = () => ask("Separate topics", "They get shards of their own, and keep their messages.", {
+  fields: field("Topic filter", "topics", { placeholder: "telemetry/#", required: true }), verb: "Review", run: ({ topics }) => reviewSplit({ topics: topics.trim() }),
+});
+
+const SHARDS = {
+  load: async (_, signal) => {
+    const map = await request("GET", "/v1/cluster/shards", {}, { signal });
+    return { ...map, items: map.shards };
+  },
+  key: ({ id }) => id, summary: ({ progress, count }) => progress ?? `The cluster has ${many(count, "shard")}.`,
+  columns: [
+    ["Shard", ({ id }) => id, "short"],
+    ["Origin", origin, "long"],
+    ["Retention rule", ({ rule }) => rule],
+    ["State", ({ state }) => badge(state)],
+    ["", ({ id }) => actions(button("Halve", () => halve(id)))],
+  ],
+};
+
+const shards = () => [
+  title("Shards", "One shard is the cheapest. Split when the overview names a busy one.", button("Separate topics", separate), button("Split all", () => halve(), "")),
+  list(SHARDS, {}, { every: 1_000 }),
+];
 
 // -- Everything about a name, and what stands out
 
@@ -559,7 +609,7 @@ const highlights = () => [
 
 // -- Navigation
 
-const PAGES = new Map(Object.entries({ devices, device, clients, client, refusals, traces, trace, topics, tree, topic, consumers, groups, webhooks, revocations, settings, find }));
+const PAGES = new Map(Object.entries({ devices, device, clients, client, refusals, traces, trace, topics, tree, topic, consumers, groups, webhooks, revocations, settings, shards, find }));
 let isAdministrator = false;
 let visits = 0;
 

@@ -177,6 +177,13 @@ import Testing
     #expect(health.state == .degraded)
   }
 
+  @Test("The reasons do not count a single shard")
+  mutating func oneShard() {
+    nodes[2].state = .dead
+    let health = ClusterHealth(shards: 1, replicas: 3, nodes: nodes, reports: reports)
+    #expect(health.reasons.prefix(2) == ["broker-3 is dead", "the shard lacks a replica"])
+  }
+
   @Test("A node that has just started and has no reports is not healthy")
   func nothingKnown() {
     let health = ClusterHealth(shards: 16, replicas: 3, nodes: [NodeView(id: NodeID(1), name: "broker-1")], reports: [])

@@ -1,0 +1,20 @@
+# Splits until the cluster has $COUNT shards, through one of $URLS. If it has that many or more, nothing changes.
+set -eu
+
+patience=600 # seconds for restarts, copies and other splits to end
+
+deadline=$(($(date +%s) + patience))
+while [ "$(date +%s)" -lt $deadline ]; do
+  for url in $URLS; do
+    result=0
+    output=$(tidings shards split --url "$url" --to "$COUNT" ${TOGETHER:+--together "$TOGETHER"} --yes 2>&1) || result=$?
+    printf '%s\n' "$output"
+    case $result:$output in
+      0:*) exit 0 ;;
+      2:* | *'HTTP 400'* | *'HTTP 507'*) break 2 ;;
+    esac
+  done
+  sleep 3
+done
+echo "Helm has changed the nodes and the settings, but the split is not done. Remove the cause, then run 'helm upgrade'."
+exit 1
