@@ -24,14 +24,14 @@ extension Row {
 
 /// Rows by their keys, within the quota of each owner.
 public struct Rows<Element: Row> {
-  private var byKey: [Element.Key: Element] = [:]
+  /// In the same order on all replicas, so that a snapshot need not sort them.
+  public private(set) var values: [Element] = []
+  private var indices: [Element.Key: Int] = [:]
   fileprivate var quota = Element.quota
 
   public init() {}
 
-  /// In no particular order.
-  public var values: Dictionary<Element.Key, Element>.Values { byKey.values }
-  public subscript(key: Element.Key) -> Element? { byKey[key] }
+  public subscript(key: Element.Key) -> Element? { indices[key].map { values[$0] } }
 
   /// Adds a row whose key is new.
   public mutating func insert(_ row: Element) -> Result<Element, ShardError> {
@@ -42,11 +42,15 @@ public struct Rows<Element: Row> {
   @discardableResult public mutating func update<Value>(_ key: Element.Key, _ change: (inout Element) -> Value)
     -> Value?
   {
-    byKey.index(forKey: key).map { change(&byKey.values[$0]) }
+    guard let index = indices[key] else { return nil }
+    return change(&values[index])
   }
 
   @discardableResult public mutating func remove(_ key: Element.Key) -> Element? {
-    guard let row = byKey.removeValue(forKey: key) else { return nil }
+    guard let index = indices.removeValue(forKey: key) else { return nil }
+    values.swapAt(index, values.count - 1)
+    let row = values.removeLast()
+    if index < values.count { indices[values[index].key] = index }
     quota.remove(row.amount, for: Owner(of: row.label.name))
     return row
   }
@@ -58,9 +62,10 @@ public struct Rows<Element: Row> {
 
   /// Adds a row regardless of the quota: a backup can be restored into fewer shards. Returns false if its key exists.
   public mutating func restore(_ row: Element) -> Bool {
-    guard byKey[row.key] == nil else { return false }
+    guard indices[row.key] == nil else { return false }
     quota.add(row.amount, for: Owner(of: row.label.name))
-    byKey[row.key] = row
+    indices[row.key] = values.count
+    values.append(row)
     return true
   }
 }
@@ -75,7 +80,7 @@ extension RowTable {
   public var count: Int { rows.values.count }
   public subscript(key: Item.Key) -> Item? { rows[key] }
 
-  /// Sorted by label, so that the order is the same on all replicas.
+  /// Sorted by label.
   public var all: [Item] {
     let labelled = rows.values.map { (label: $0.label, row: $0) }
     return labelled.sorted {
@@ -84,7 +89,7 @@ extension RowTable {
       \.row)
   }
 
-  public func snapshot() -> (count: Int, item: (Int) -> Item) { (count, { [all] in all[$0] }) }
+  public func snapshot() -> (count: Int, item: (Int) -> Item) { (count, { [values = rows.values] in values[$0] }) }
 
   public mutating func limit(to memory: ShardMemory) { rows.quota.memory = memory.limit(.rows, for: Self.feature) }
   public var memory: Int { rows.quota.usedMemory }
@@ -96,7 +101,7 @@ extension RowTable {
   }
 
   public mutating func remove(_ selection: OwnedSelection) -> (count: Int, removal: [Item.Key]) {
-    let keys = all.filter { $0.label.name.withUnsafeBytes(selection.contains) }.map(\.key)
+    let keys = rows.values.filter { $0.label.name.withUnsafeBytes(selection.contains) }.map(\.key)
     for key in keys { rows.remove(key) }
     return (keys.count, keys)
   }
