@@ -84,7 +84,7 @@ public final class GroupService: AttachedService {
     }
     let group = group(name)
     group.join(client.key, as: member)
-    group.payer = client.access
+    group.payer = .client(client.access)
     group.expiry = max(group.expiry, expiry)
     schedule(group)
     return group
