@@ -97,7 +97,10 @@ extension RowTable {
   public mutating func restore(_ item: Item) -> Bool { rows.restore(item) }
 
   public func list(into listing: inout OwnedListing) {
-    for row in all { row.label.name.withUnsafeBytes { listing.offer($0, topic: row.label.topic) { row.detail } } }
+    for row in rows.values {
+      let label = row.label
+      label.name.withUnsafeBytes { listing.offer($0, topic: label.topic) { row.detail } }
+    }
   }
 
   public mutating func remove(_ selection: OwnedSelection) -> (count: Int, removal: [Item.Key]) {

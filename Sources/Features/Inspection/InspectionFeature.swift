@@ -117,7 +117,7 @@ final class InspectionFeature: ShardFeature {
     forgetDeleted(shard)
     round = nil
     nextRoundAt = shard.now + InspectionLimits.shortestRest
-    let consumers = shard.consumers.rows.values.map(\.name).sorted()
+    let consumers = shard.consumers.rows.values.map(\.name)
     let groups = shard.groups.all.map(\.group)
     guard !consumers.isEmpty || !groups.isEmpty else { return }
     round = Round(consumers: consumers, groups: groups, began: shard.now, continued: shard.now)

@@ -13,7 +13,7 @@ from harness.cluster import Cluster
 from harness.mercure import HUB, PATH, PUBLISHER_KEY, SUBSCRIBER_KEY, bearer, configure, publisher_token, subscriber_token
 from harness.node import free_port, until
 from harness.node_test import NodeTest
-from harness.splitting import split
+from harness.splitting import SHARDS, split
 from harness.sse import SSEStream
 from harness.wire import ConnectionEnded, fetch
 
@@ -108,6 +108,13 @@ class MercureTest(NodeTest):
             stream = self.subscribe({"Last-Event-ID": id}, topic="moving")
             self.assertEqual(stream.response_head["Last-Event-ID"], id)
             self.assertEqual([stream.message()[0] for _ in ids[count:]], ids[count:])
+
+    def test_hub_is_not_divided(self):
+        """A split cannot be undone, so one that would take the hub's order is refused."""
+        for path, fields in (SHARDS, {"topics": "@shop/private/#"}), ("/v1/settings", {"topic-retention": "+/audit/#=365d"}):
+            status, _, answer = self.node.request("POST", path, json.dumps(fields))
+            self.assertEqual(status, 400)
+            self.assertIn(b"needs one order", answer)
 
     def test_resuming(self):
         """A subscriber resumes after any ID, also that of another topic, and is told if the ID is unknown."""

@@ -239,6 +239,8 @@ TABLE = [
     ("delete a webhook", REQUESTS, "admin", request("DELETE", "/v1/webhooks/{name}", allowed=404)),
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
         "list webhooks", "create a webhook", "change a webhook", "show a webhook", "delete a webhook")),
+    ("show the shards", REQUESTS, "admin", request("GET", "/v1/cluster/shards")),
+    ("split shards", REQUESTS, "admin", request("POST", "/v1/cluster/shards", allowed=400)),
     ("show the settings", REQUESTS, "admin", request("GET", "/v1/settings")),
     ("change settings", REQUESTS, "admin", request("POST", "/v1/settings", allowed=400)),
     ("replace the settings", REQUESTS, "admin", request("PUT", "/v1/settings?dry-run=true", '{"retention":"2d"}')),

@@ -70,6 +70,9 @@ public struct Applications: Sendable {
     keys.formUnion(fields.fingerprints)
   }
 
+  /// The names of those whose topics must be in one shard, sorted.
+  public var withCommonOrder: [String] { byName.filter { type(of: $0.value).needsCommonOrder }.keys.sorted() }
+
   public func named<Settings: ApplicationSettings>(_ name: String) -> Settings? { byName[name] as? Settings }
 
   public func identified<Settings: ApplicationSettings>(by identifier: String) -> Settings? {
