@@ -79,7 +79,7 @@ final class SettingsTransaction {
       guard let topics = try? Filter("@\(name)/#") else { preconditionFailure("the name is a valid level") }
       guard map.shards(of: topics).count == 1, planned.shards(of: topics).count > 1 else { continue }
       throw Problem(
-        .badRequest,
+        .conflict,
         "Nothing was changed: the application '\(name)' needs one order, so a filter must match all of \(topics) or none."
       )
     }
