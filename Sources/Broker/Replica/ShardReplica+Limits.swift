@@ -106,7 +106,8 @@ extension ReplicaStore {
 
   func updateRetention(undivided: ClosedRange<Offset>?, disk: DiskLevel) {
     retention = Retention(cluster.limits(of: shard, in: map))
-    retention.uncounted = undivided
+    // Without rules, the other half counts for the same size. Erasing it can wait long for a broker that is down.
+    retention.uncounted = cluster.rules.isEmpty ? nil : undivided
     if awaitsSplit {
       for rule in cluster.rules where map.overlaps(rule.filter, shard) || owesChild {
         let other = Retention(cluster.limits(of: rule))

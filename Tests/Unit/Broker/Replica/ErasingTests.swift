@@ -36,6 +36,7 @@ import Testing
     }
     var settings = ClusterSettings()
     settings.version = 2
+    settings.rules = [ClusterSettings.Rule(try Filter("other/#"), .init())]
     settings.plannedMap = try ShardMap(splits: map.splits + [.init(Harness.shard, by: .filter(Filter("other/#")))])
     harness.replica.learn(settings)
     run(seconds: 3)

@@ -53,6 +53,13 @@ import Testing
     #expect(try ShardMemory(decoding: idle.encoded()) == idle)
   }
 
+  @Test("Without rules, the size also limits inherited segments that are not divided yet")
+  func inheritedSegments() throws {
+    let store = try Harness().replica.store
+    store.updateRetention(undivided: Offset(1)...Offset(9), disk: .ample)
+    #expect(store.retention.uncounted == nil)
+  }
+
   @Test("Until a rule has its shard, the parent keeps what the rule would")
   func plannedRule() throws {
     let filter = try Filter("audit/#")
