@@ -24,9 +24,11 @@ public struct IdempotencyKeys {
 
   public static let publisherLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 1_600_000, bytes: 512 << 20)
   /// An edge retries for eight seconds. The window is longer because the clock of the next leader may be ahead. The
-  /// count is sufficient for a shard with 6,000 messages per second. Beyond that, a late retry is refused, see
+  /// count is sufficient for a shard with 100,000 messages per second. Beyond that, a late retry is refused, see
   /// `RetryKeys.isForgotten`. Up to 126 more keys can remain, in the oldest and the newest run of `RetryKeys`.
-  public static let edgeLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 50_000)
+  public static let edgeLimits = Limits(windowMilliseconds: 10 * 60 * 1000, count: 800_000)
+  /// Memory and snapshots grow with the runs, not with their keys. Under load, a run has the messages of a batch.
+  static let maximumEdgeRuns = 50_000
 
   public struct Use: Sendable, Equatable {
     public var offset: Offset
@@ -76,7 +78,9 @@ public struct IdempotencyKeys {
     }
     if publishers.count > 0 { publishers.expire(at: use.time) }
     let limits = IdempotencyKeys.edgeLimits
-    edges.removeOldest { remaining, oldest in remaining >= limits.count || !limits.isValid(oldest, at: use.time) }
+    edges.removeOldest(beyond: Self.maximumEdgeRuns) { remaining, oldest in
+      remaining >= limits.count || !limits.isValid(oldest, at: use.time)
+    }
   }
 
   /// Removes the keys of those topics that are in the other half. Keys of topics that no longer exist stay in both.
@@ -93,28 +97,5 @@ public struct IdempotencyKeys {
       return hash.count == MemoryLayout<UInt64>.size
         && isOwn[UInt64(littleEndian: hash.loadUnaligned(as: UInt64.self))] == false
     }
-  }
-
-  /// Adds a key from a snapshot.
-  mutating func restore(_ name: UnsafeRawBufferPointer, _ use: Use) {
-    if let key = EdgeKey.parts(of: IdempotencyKeys.parts(of: name).key) {
-      edges.insert(key, use)
-    } else {
-      publishers.add(name, use)
-    }
-  }
-
-  /// Visits one key of a publisher and returns the position of the next one. A nil `position` means the first key. At
-  /// the end, it visits the keys of edges, which have no topic, and returns nil.
-  func visitNext(from position: Int?, _ body: (UnsafeRawBufferPointer, Use) -> Void) -> Int? {
-    if let next = publishers.visitNext(from: position, body) { return next }
-    var name = ByteBuffer()
-    edges.visitAll { key, use in
-      name.removeAll()
-      name.append(littleEndian: UInt16(0))
-      EdgeKey.withKey(edge: key.edge, number: key.number) { name.append($0) }
-      name.withUnsafeBytes { body($0, use) }
-    }
-    return nil
   }
 }

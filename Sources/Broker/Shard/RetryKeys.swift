@@ -10,19 +10,26 @@ struct RetryKeys {
   typealias Use = IdempotencyKeys.Use
 
   /// Keys of one edge with ascending numbers, consecutive offsets and the same time. They are removed together.
-  private struct Run {
+  struct Run {
     /// The numbers of a run differ by less than this.
     static var span: UInt64 { 64 }
 
     let number: UInt64
     let first: Use
     /// One bit for each number from `number` on. Those that are missing went to other shards.
-    private var members: UInt64 = 1
+    private(set) var members: UInt64 = 1
     private(set) var count: UInt8 = 1
 
     init(_ number: UInt64, _ use: Use) {
       self.number = number
       first = use
+    }
+
+    init?(_ number: UInt64, _ use: Use, members: UInt64) {
+      self.init(number, use)
+      self.members = members
+      count = UInt8(members.nonzeroBitCount)
+      guard members & 1 == 1, lastNumber >= number else { return nil }
     }
 
     var lastNumber: UInt64 { number &+ UInt64(63 &- members.leadingZeroBitCount) }
@@ -44,14 +51,6 @@ struct RetryKeys {
       members |= 1 &<< (next - number)
       count += 1
       return true
-    }
-
-    func forEach(_ body: (UInt64, Use) -> Void) {
-      var rest = members
-      for index in 0..<Int(count) {
-        body(number + UInt64(rest.trailingZeroBitCount), use(at: index))
-        rest &= rest - 1
-      }
     }
   }
 
@@ -89,6 +88,8 @@ struct RetryKeys {
   /// lowest.
   private var order = Queue<UInt64>()
   private(set) var count = 0
+
+  var runCount: Int { order.count + (newest == nil ? 0 : 1) }
 
   @inline(__always) private func index(of edge: UInt64) -> Int {
     sources.withUnsafeBufferPointer { sources in
@@ -151,19 +152,25 @@ struct RetryKeys {
     guard self.use(key) == nil else { return false }
     count += 1
     if newest?.edge == key.edge, newest?.run.append(key.number, use) == true { return true }
-    beginRun(key, use)
+    begin(Run(key.number, use), of: key.edge)
     return false
   }
 
-  private mutating func beginRun(_ key: Key, _ use: Use) {
+  /// Adds the next run of a snapshot.
+  mutating func restore(_ run: Run, of edge: UInt64) {
+    count += Int(run.count)
+    begin(run, of: edge)
+  }
+
+  private mutating func begin(_ next: Run, of nextEdge: UInt64) {
     if let (edge, run, _) = newest.take() {
       let known = sources.count
       let index = findOrAddSource(edge)
       sources[index].insert(run)
       order.append(edge)
-      if sources.count > known { removeIdleEdges(at: use.time) }
+      if sources.count > known { removeIdleEdges(at: next.first.time) }
     }
-    newest = (key.edge, Run(key.number, use), isAboveSources(key))
+    newest = (nextEdge, next, isAboveSources((nextEdge, next.number)))
   }
 
   /// Each start of an edge adds one source. This is when those are removed that have sent nothing for too long to retry
@@ -176,10 +183,10 @@ struct RetryKeys {
   }
 
   /// Removes the oldest run while `isUnwanted` is true for the number of keys that would remain, and for the run's last
-  /// use.
-  @inline(__always) mutating func removeOldest(while isUnwanted: (Int, Use) -> Bool) {
+  /// use, or while there are more than `runs`.
+  @inline(__always) mutating func removeOldest(beyond runs: Int = .max, while isUnwanted: (Int, Use) -> Bool) {
     func remove(_ run: Run, of edge: UInt64) -> Bool {
-      guard isUnwanted(count - Int(run.count), run.last) else { return false }
+      guard order.count >= runs || isUnwanted(count - Int(run.count), run.last) else { return false }
       count -= Int(run.count)
       note(Forgotten(edge: edge, number: run.lastNumber, time: run.first.time))
       return true
@@ -202,14 +209,14 @@ struct RetryKeys {
     removeOldest { remaining, use in remaining > kept && use.offset <= offset }
   }
 
-  /// Visits all keys. Inserting them in this order gives the same value again.
-  func visitAll(_ body: (Key, Use) -> Void) {
+  /// Visits all runs. Restoring them in this order gives the same value again.
+  func visitAll(_ body: (Run, _ edge: UInt64) -> Void) {
     var visited = [Int](repeating: 0, count: sources.count)
     for position in 0..<order.count {
       let index = index(of: order[position])
-      sources[index].runs[visited[index]].forEach { body((sources[index].edge, $0), $1) }
+      body(sources[index].runs[visited[index]], sources[index].edge)
       visited[index] += 1
     }
-    if let newest { newest.run.forEach { body((newest.edge, $0), $1) } }
+    if let newest { body(newest.run, newest.edge) }
   }
 }

@@ -9,7 +9,7 @@ extension ShardState {
 
   /// About the size of a snapshot, without features.
   public var estimatedSnapshotBytes: Int {
-    topics.retainedBytes + topics.nameBytes + 35 * topics.count + 64 * keys.count
+    topics.retainedBytes + topics.nameBytes + 35 * topics.count + 64 * (keys.publisherCount + keys.edges.runCount)
   }
 
   /// What counts for `ShardMemory.topics`.

@@ -162,7 +162,15 @@ public struct SnapshotDecoder: ~Copyable {
     case .key:
       let name = try reader.longField()
       let use = IdempotencyKeys.Use(offset: Offset(try reader.u64()), time: try reader.time())
-      name.withUnsafeBytes { state.keys.restore($0, use) }
+      name.withUnsafeBytes { state.keys.publishers.add($0, use) }
+    case .retryKeys:
+      let edge = try reader.u64()
+      let number = try reader.u64()
+      let use = IdempotencyKeys.Use(offset: Offset(try reader.u64()), time: try reader.time())
+      guard let run = RetryKeys.Run(number, use, members: try reader.u64()) else {
+        throw ShardStateError.malformedSnapshot("invalid keys of an edge")
+      }
+      state.keys.edges.restore(run, of: edge)
     case .forgotten:
       state.keys.edges.note(
         RetryKeys.Forgotten(edge: try reader.u64(), number: try reader.u64(), time: try reader.time()))

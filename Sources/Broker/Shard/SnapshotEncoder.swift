@@ -20,7 +20,6 @@ public struct SnapshotEncoder {
   private let state: ShardState
   private let features: [(tag: FeatureTag, count: Int, item: (Int) -> any Coded)]
   private var section = Section.header
-  private var keysWritten: UInt64 = 0
 
   public init(_ state: ShardState) {
     self.state = state
@@ -95,8 +94,7 @@ public struct SnapshotEncoder {
         write(state.topics.accounts.deposits[index], into: &buffer)
         section = .deposits(index + 1)
       case .keys(let position):
-        let next = state.keys.visitNext(from: position) { name, use in
-          keysWritten += 1
+        let next = state.keys.publishers.visitNext(from: position) { name, use in
           SnapshotEncoder.writeItem(.key, into: &buffer) { buffer in
             buffer.append(littleEndian: UInt32(name.count))
             buffer.append(name)
@@ -104,7 +102,7 @@ public struct SnapshotEncoder {
             buffer.append(littleEndian: use.time.milliseconds)
           }
         }
-        if next == nil { writeForgottenKeys(into: &buffer) }
+        if next == nil { writeRetryKeys(into: &buffer) }
         section = next == nil ? .features(table: 0, item: 0) : .keys(next)
       case .features(let table, let item):
         guard table < features.count else {
@@ -204,7 +202,16 @@ public struct SnapshotEncoder {
     }
   }
 
-  private func writeForgottenKeys(into buffer: inout ByteBuffer) {
+  private func writeRetryKeys(into buffer: inout ByteBuffer) {
+    state.keys.edges.visitAll { run, edge in
+      SnapshotEncoder.writeItem(.retryKeys, into: &buffer) { buffer in
+        buffer.append(littleEndian: edge)
+        buffer.append(littleEndian: run.number)
+        buffer.append(littleEndian: run.first.offset.value)
+        buffer.append(littleEndian: run.first.time.milliseconds)
+        buffer.append(littleEndian: run.members)
+      }
+    }
     for forgotten in state.keys.edges.allForgotten {
       SnapshotEncoder.writeItem(.forgotten, into: &buffer) { buffer in
         buffer.append(littleEndian: forgotten.edge)
@@ -229,7 +236,7 @@ public struct SnapshotEncoder {
   private func writeEnd(into buffer: inout ByteBuffer) {
     SnapshotEncoder.writeItem(.end, into: &buffer) { buffer in
       buffer.append(littleEndian: UInt64(state.topics.count))
-      buffer.append(littleEndian: keysWritten)
+      buffer.append(littleEndian: UInt64(state.keys.count))
       buffer.append(littleEndian: UInt64(features.reduce(0) { $0 + $1.count }))
     }
   }

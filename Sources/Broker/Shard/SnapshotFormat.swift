@@ -16,6 +16,7 @@ internal import Core
 /// hidden       digest of a deleted topic, u64 offset of the deletion
 /// incomplete   see IncompleteRequests; only if there are any
 /// key          u32 length and name, u64 offset, i64 time; oldest first
+/// retryKeys    u64 edge, u64 number, u64 offset, i64 time, u64 members of one run of `RetryKeys`
 /// forgotten    u64 edge, u64 number, i64 time of the newest removed key of an edge; after the keys
 /// feature      u8 tag of the feature, and one item of its table
 /// nonMessages  u64 known after, u32 count, then u64 first and u64 last each
@@ -41,6 +42,7 @@ enum SnapshotFormat {
     case deposit = 34
     case settings = 35
     case half = 36
+    case retryKeys = 37
     case deletions = 11
     case topic = 12
     case owned = 13

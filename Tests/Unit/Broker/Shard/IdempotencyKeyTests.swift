@@ -78,6 +78,14 @@ import Testing
     try state.apply(log.record("a"))
     #expect(use(state, "a", first, at: log.time.milliseconds) == 2)
     for _ in 0..<smallLimits.count { try state.apply(log.record("a", key: next())) }
+    let snapshot = state.snapshot()
+    #expect(snapshot.count < 8 * smallLimits.count, "the keys of a batch must share their item")
+    state = try ShardState(snapshot: snapshot, tables: .ofFeatures)
+    #expect(use(state, "a", first, at: log.time.milliseconds) == 2, "the backlog of one edge has displaced it")
+    for number in 0..<UInt64(IdempotencyKeys.edgeLimits.count) {
+      state.keys.edges.insert((8, number), IdempotencyKeys.Use(offset: Offset(number), time: log.time))
+    }
+    try state.apply(log.record("a"))
     #expect(use(state, "a", "k", at: log.time.milliseconds) == 1)
     #expect(use(state, "a", first, at: log.time.milliseconds) == nil)
     // The oldest and the newest entry can each have 63 keys beyond the limit.
@@ -100,10 +108,12 @@ import Testing
     }
     #expect(all.map { keys.use($0)?.offset.value } == Array(0..<300))
     var restored = RetryKeys()
-    keys.visitAll { restored.insert($0, $1) }
+    keys.visitAll { restored.restore($0, of: $1) }
     keys.removeOldest { remaining, _ in remaining >= 100 }
     restored.removeOldest { remaining, _ in remaining >= 100 }
     #expect(all.compactMap(keys.use).count == 100 && all.map(keys.use) == all.map(restored.use))
+    keys.removeOldest(beyond: 10) { _, _ in false }
+    #expect(keys.runCount == 10)
   }
 
   @Test(
@@ -134,7 +144,7 @@ import Testing
       (0..<3).map { edge in (0...next[edge]).map { keys.use((UInt64(edge), $0)) } }
     }
     var restored = RetryKeys()
-    keys.visitAll { restored.insert($0, $1) }
+    keys.visitAll { restored.restore($0, of: $1) }
     let expected = (0..<3).map { edge in (0...next[edge]).map { model[edge][$0] } }
     #expect(all(keys) == expected && all(restored) == expected)
     keys.removeOldest { remaining, _ in remaining >= 500 }
