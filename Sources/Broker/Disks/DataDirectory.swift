@@ -204,11 +204,11 @@ extension DataDirectoryError: CustomStringConvertible {
       "the identity file in data directory \(path) is missing or damaged; nothing was changed; restore the file from any"
         + " copy of the directory (it does not change once the node belongs to a cluster), or see 'A broker is lost' in docs/operate/operations.md"
     case .damagedShardList(let path):
-      "the file 'holds' in data directory \(path) is missing or damaged; nothing was changed; write the numbers of the folders in 'shards' into it,"
-        + " in one line, separated by spaces"
+      "the file 'holds' in data directory \(path) is missing or damaged; nothing was changed; in a cluster, replace the broker; or write"
+        + " the numbers of the folders in 'shards' into its first line, and those of all other shards into a second one, separated by spaces"
     case .damagedMap(let path):
       "the file 'map' in data directory \(path) is missing or damaged; nothing was changed; copy it from another broker of the cluster,"
-        + " or from a copy of the directory that was made after the last split"
+        + " or make a new directory with 'tidings restore --data NEW \(path)'"
     case .newerFile(let path, let name):
       "\(name) in data directory \(path) was written by a newer release; nothing was changed; start that release"
     case .unusable(let path, let error):

@@ -98,7 +98,7 @@ public enum ReplicaOpener {
     for index in 0..<history.queue.count { store.enqueue(history.queue[index]) }
     store.births.children = history.children
     // The last run may have copied entries.
-    if history.children.isEmpty, store.pendingSplits == 0 { store.births.mapWhileCopying = store.map }
+    store.births.mapWhileCopying = store.map
     // The last run can have ended before it created the next segment.
     if history.endsWithSplit, history.damage == nil { store.log.endSegment(into: &output.disk) }
     let replica = ShardReplica(settings, store, group: group, seed: random.next(), at: now)

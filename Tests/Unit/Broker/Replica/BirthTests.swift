@@ -104,11 +104,13 @@ import Testing
     #expect(!replica.isLogNeededForBirth)
   }
 
-  @Test("A replica that gets a split which was complete at its start gives no birth, because its log may have holes")
-  func late() throws {
+  @Test(
+    "A split that was complete at the start causes no birth, because the log may have holes", arguments: [false, true])
+  func late(hasSplit: Bool) throws {
     var known: ShardMap?
     let parent = try splitting(3) { $0.shardMap = known ?? $0.shardMap }
     let late = try #require(parent.members.first { !$0.isServing })
+    if hasSplit { _ = try beginBirth(at: late, of: parent) }
     parent.stop(late)
     known = try beginBirth(at: parent.elect(), of: parent).map.completed()
     try parent.start(late)
