@@ -153,6 +153,7 @@ public final class SimulatedCluster {
       if plan.hasOperator { after(.seconds(3)) { self.simulatedOperator.begin(self) } }
       after(.milliseconds(random.below(4000)), injectRandomFault)
       try wait(plan.duration)
+      try splitter?.waitForEnoughSplits(self)
       if let lasting = plan.lasting { try requireService(during: lasting) }
     }
   }

@@ -325,6 +325,12 @@ public struct SimulationPlan: Sendable {
     faults = weights.flatMap { repeatElement($0.key, count: $0.value) }
   }
 
+  /// Splits get these faults, besides those of the seed.
+  var faultsOfSplits: [FaultKind] {
+    [.kill, .powerCut, .powerCut, .allPowerCut, .isolation, .linkCut, .pause, .edgePause, .stalledDisk]
+      + (hasOperator || retentionAge != nil ? [] : [.fullDisk])
+  }
+
   /// Whether retention deletes messages that subscribers have not read yet.
   var hasShortRetention: Bool { retentionAge != nil || sizes.logBytes != nil }
 

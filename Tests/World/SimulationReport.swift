@@ -39,6 +39,7 @@ public struct SimulationReport: Sendable {
   /// Committed splits, and changes of the retention rules.
   public var splits = 0
   public var ruleChanges = 0
+  public var faultsInSplits = 0
   public var forks = 0
   /// How often the guest lost its grant, and the messages that it received.
   public var revocations = 0
@@ -74,7 +75,7 @@ public struct SimulationReport: Sendable {
       \.damageFound, \.repaired, \.restarts, \.replacements, \.removals, \.restores, \.stoppedShards, \.forks,
       \.revocations, \.outcasts, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
       \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.webhookOvertakings, \.unstoredDeliveries,
-      \.roomsLost, \.splits, \.ruleChanges,
+      \.roomsLost, \.splits, \.ruleChanges, \.faultsInSplits,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
   }

@@ -171,7 +171,7 @@ enum SimCommand {
       "other clients     \(report.http2Connections) connections with HTTP/2, \(report.hostileRequests) hostile requests",
       "operator          restarted \(report.restarts) brokers, replaced \(report.replacements), removed and added \(report.removals); "
         + "restored \(report.restores) backups",
-      "splits            \(report.splits); \(report.ruleChanges) changes of the retention rules",
+      "splits            \(report.splits), with \(report.faultsInSplits) faults aimed at their steps; \(report.ruleChanges) changes of the retention rules",
       "damage            found \(report.damageFound) times, repaired \(report.repaired) times; "
         + "\(report.stoppedShards) shards stopped because a majority of replicas was damaged",
       "recovered         within \(formatTenths(Double(report.recoveryTime.milliseconds) / 1000)) s",

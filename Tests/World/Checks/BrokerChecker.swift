@@ -5,6 +5,7 @@ internal import MQTTSessions
 internal import Node
 internal import Raft
 internal import Replica
+internal import Shard
 internal import ShardAPI
 
 /// Watches the replicas of one process, and compares what they commit and answer with the ledger.
@@ -76,6 +77,28 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
           "\(machine.name) moved the committed offset of shard \(shard) back from \(before) to \(offset)")
       }
     } catch { cluster.fail(error.text) }
+    if let splitter = cluster.splitter, cluster.injectsFaults { reportSteps(in: output, of: shard, to: splitter) }
+  }
+
+  private func reportSteps(in output: borrowing ReplicaOutput, of shard: ShardID, to splitter: SimulatedSplitter) {
+    for addressed in output.messages {
+      guard case .raft(.append(let append), _) = addressed.message else { continue }
+      append.entries.withUnsafeBytes { memory in
+        for entry in RecordSequence(trusting: memory) {
+          if let split = ShardSplit(in: entry) { splitter.reached(.appended, of: split.child, on: machine, cluster) }
+        }
+      }
+    }
+    let isChild = cluster.ledger.map.inherited(by: shard) > .zero
+    for fact in output.facts {
+      switch fact {
+      case .mapLearned(let map):
+        splitter.reached(map.isComplete ? .complete : .committed, of: ShardID(map.count - 1), on: machine, cluster)
+      case .opened where isChild: splitter.reached(.born, of: shard, on: machine, cluster)
+      case .becameLeader where isChild: splitter.reached(.elected, of: shard, on: machine, cluster)
+      default: break
+      }
+    }
   }
 
   /// The status of a replica can be read when its broker has finished the turn.

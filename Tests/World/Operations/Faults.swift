@@ -55,9 +55,9 @@ extension SimulatedCluster {
   }
 
   /// Returns false if the fault is not possible now.
-  private func inject(_ kind: FaultKind) -> Bool {
-    let broker = machines[random.below(plan.brokers)]
-    let node = machines[random.below(machines.count)]
+  func inject(_ kind: FaultKind, on victim: SimulatedMachine? = nil) -> Bool {
+    let broker = victim ?? machines[random.below(plan.brokers)]
+    let node = victim ?? machines[random.below(machines.count)]
     let edge = pick(machines.filter { !$0.isBroker }) ?? node
     switch kind {
     case .kill, .powerCut: return crash(broker, cuttingPower: kind == .powerCut)

@@ -2,22 +2,53 @@ internal import Core
 
 /// Splits shards, and adds and removes retention rules, through any node and while faults happen.
 final class SimulatedSplitter {
+  enum Step { case appended, committed, born, elected, complete }
+
   static let path = "/v1/cluster/shards"
   /// A broker needs fewer operations of its disk to create a child from a short log.
   static let operationsOfBirth = 64
   /// Each shard makes the run slower. The last plan can exceed this.
   private static let enoughSplits = 5
-  private static let filters = ["t0", "t1/#", "t3", "t4/#", "t5", "n/#", "n/mixed", "p/#", SimulatedMember.topic]
+  /// None covers another, because such rules are refused in the wrong order.
+  private static let filters = ["t0", "t1/#", "t3", "t4/#", "t5", "n/#", "p/#", SimulatedMember.topic]
 
   private var random: SeededGenerator
   private var addedRules: [String] = []
   private var waitingRequests = 0
+  /// By child. It is only used for lookup.
+  private var reachedSteps: [ShardID: Set<Step>] = [:]
+  /// How many of the steps get a fault.
+  private let faultPercent: Int
 
-  init(seed: UInt64) { random = SeededGenerator(seed: seed ^ 0x7370_6c69_74) }
+  init(seed: UInt64) {
+    random = SeededGenerator(seed: seed ^ 0x7370_6c69_74)
+    faultPercent = [10, 25, 50][random.below(3)]
+  }
+
+  /// Random faults rarely hit the few milliseconds of a step, so some are aimed at the first broker that takes it.
+  func reached(_ step: Step, of child: ShardID, on broker: SimulatedMachine, _ cluster: SimulatedCluster) {
+    guard reachedSteps[child, default: []].insert(step).inserted, random.below(100) < faultPercent else { return }
+    let kinds = random.below(2) == 0 && !cluster.plan.faults.isEmpty ? cluster.plan.faults : cluster.plan.faultsOfSplits
+    let kind = kinds[random.below(kinds.count)]
+    let victim = random.below(3) > 0 ? broker : nil
+    cluster.after(.milliseconds(random.below([1, 5, 30][random.below(3)]))) {
+      guard cluster.injectsFaults, cluster.inject(kind, on: victim) else { return }
+      cluster.log("the split of shard \(child) is \(step), and gets a fault: \(kind.rawValue)")
+      cluster.report.faults[kind, default: 0] += 1
+      cluster.report.faultsInSplits += 1
+    }
+  }
+
+  /// In a short run, the faults go on until they have met some splits.
+  func waitForEnoughSplits(_ cluster: SimulatedCluster) throws {
+    while cluster.ledger.earlierCursors.count < Self.enoughSplits, cluster.now - .zero < .seconds(40) {
+      try cluster.wait(.seconds(1))
+    }
+  }
 
   func performNextAction(_ cluster: SimulatedCluster) {
     guard cluster.injectsFaults else { return }
-    let pause = random.below(random.below(3) == 0 ? 300 : Int(cluster.plan.duration.milliseconds) / 3)
+    let pause = random.below(random.below(3) == 0 ? 300 : Int(cluster.plan.duration.milliseconds) / 4)
     cluster.after(.milliseconds(pause)) { self.performNextAction(cluster) }
     guard cluster.ledger.committedCount > 0, let node = cluster.randomEdge else { return }
     if !addedRules.isEmpty, random.below(4) == 0 {
@@ -32,11 +63,11 @@ final class SimulatedSplitter {
     let filter = Self.filters[random.below(Self.filters.count)]
     let together = cluster.plan.keepsFirstLevelTogether ? #","together":["+"]"# : ""
     switch random.below(6) {
-    case 0: send(#"{"topics":"\#(filter)"}"#, to: node, cluster)
+    case 0: send(#"{"topics":"\#(random.below(8) == 0 ? "n/mixed" : filter)"}"#, to: node, cluster)
     case 1 where !(cluster.plan.rules.map(\.description) + addedRules).contains(filter):
       addedRules.append(filter)
       sendRules(to: node, cluster)
-    case 2: send(#"{"to":\#(cluster.shards.count + 1 + random.below(3))\#(together)}"#, to: node, cluster)
+    case 2, 3: send(#"{"to":\#(cluster.shards.count + 1 + random.below(3))\#(together)}"#, to: node, cluster)
     default: send(#"{"shard":\#(random.below(cluster.shards.count))\#(together)}"#, to: node, cluster)
     }
   }
