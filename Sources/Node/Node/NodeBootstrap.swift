@@ -1,3 +1,4 @@
+internal import Access
 internal import Broker
 internal import Configuration
 internal import Core
@@ -264,7 +265,13 @@ final class NodeBootstrap {
     // If the file is missing, --shards must not become a plan for the existing shards.
     settings.settings.plannedMap = shards
     settings = stored ?? settings
-    do throws(TopicError) { try settings.obey(configuration, shards: shards) } catch {
+    do throws(TopicError) {
+      try settings.obey(configuration, shards: shards)
+      // A plan that is stored already must not keep the node from starting.
+      let before = stored?.settings.finalMap(after: shards) ?? shards
+      let splits = SplitPlan(from: before, to: settings.settings.finalMap(after: shards))
+      try splits.keepWhole(access?.control.applications.withCommonOrder ?? [])
+    } catch {
       throw NodeStartError(
         event: "shards", message: "--topic-retention: \(error). Nothing was changed.", isConfiguration: true)
     }

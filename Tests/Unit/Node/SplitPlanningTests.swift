@@ -49,6 +49,16 @@ struct SplitPlanningTests {
     #expect(Set(map.all.map(map.slot)) == [0, 1])
   }
 
+  @Test("An application that needs one order is not divided")
+  func applications() throws {
+    var planner = SplitPlanner(after: ShardMap(1))
+    try planner.separate(Filter("@news/#"))
+    try planner.separate(Filter("@shop/audit/#"))
+    let splits = try SplitPlan(from: ShardMap(1), to: planner.map())
+    try splits.keepWhole(["news"])
+    #expect(throws: TopicError.self) { try splits.keepWhole(["shop"]) }
+  }
+
   /// Why three brokers, the first of which leads, cannot split their shard after this change of their reports.
   private func refusal(releases: Set<String> = ["1"], _ change: (inout [NodeReport]) -> Void) -> Problem.Kind? {
     let voters = [NodeID(1), NodeID(2), NodeID(3)]

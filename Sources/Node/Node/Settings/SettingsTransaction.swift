@@ -65,24 +65,16 @@ final class SettingsTransaction {
     guard !old.isSplitting(map) else {
       throw Problem(.conflict, "Nothing was changed: another split is in progress. 'tidings shards' shows it.")
     }
-    try checkApplications(in: new.plannedMap)
-    let proceed = request.onSuccess { [map] (page: StatusPage) throws(Problem) in
-      try SplitCheck(page).check(SplitPlan(from: map, to: new.plannedMap))
+    let splits = SplitPlan(from: map, to: new.plannedMap)
+    do throws(TopicError) { try splits.keepWhole(request.edge.accessControl?.applications.withCommonOrder ?? []) } catch
+    {
+      throw Problem(.badRequest, "Nothing was changed: \(error).")
+    }
+    let proceed = request.onSuccess { (page: StatusPage) throws(Problem) in
+      try SplitCheck(page).check(splits)
       try then()
     }
     status.collect { proceed(.success($0)) }
-  }
-
-  /// A divided Mercure hub would refuse its subscribers until the cluster is restored.
-  private func checkApplications(in planned: ShardMap) throws(Problem) {
-    for name in request.edge.accessControl?.applications.withCommonOrder ?? [] {
-      guard let topics = try? Filter("@\(name)/#") else { preconditionFailure("the name is a valid level") }
-      guard map.shards(of: topics).count == 1, planned.shards(of: topics).count > 1 else { continue }
-      throw Problem(
-        .conflict,
-        "Nothing was changed: the application '\(name)' needs one order, so a filter must match all of \(topics) or none."
-      )
-    }
   }
 
   func store(_ new: ClusterSettings, as command: String, then: @escaping () -> Void) {

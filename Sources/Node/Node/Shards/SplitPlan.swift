@@ -17,6 +17,15 @@ struct SplitPlan {
     shard.index < before.count ? shard : source(of: after.splits[shard.index - 1].parent)
   }
 
+  /// Refuses to divide these applications. A divided Mercure hub would not work until the cluster is restored.
+  func keepWhole(_ applications: some Sequence<String>) throws(TopicError) {
+    for name in applications {
+      let topics = try Filter("@\(name)/#")
+      guard before.shards(of: topics).count == 1, after.shards(of: topics).count > 1 else { continue }
+      throw TopicError("the application '\(name)' needs one order, so a filter must match all of \(topics) or none")
+    }
+  }
+
   /// Which order subscribers can no longer rely on, as sentences.
   var lostOrder: [String] {
     var tests: [ShardMap.Test] = []
