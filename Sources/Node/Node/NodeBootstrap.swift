@@ -261,6 +261,7 @@ final class NodeBootstrap {
           "The file 'settings' in data directory \(directory.path) is damaged. Nothing was changed. Delete it, and give the settings as options."
       )
     }
+    if stored == nil, origin != nil { try requireRules(for: shards) }
     if !configuration.isClustered { settings.settings.replicas = 1 }
     // If the file is missing, --shards must not become a plan for the existing shards.
     settings.settings.plannedMap = shards
@@ -281,6 +282,17 @@ final class NodeBootstrap {
     }
     do throws(DataDirectoryError) { try directory.write(.settings, settings.text) } catch {
       throw NodeStartError(event: "data-directory", message: error.description)
+    }
+  }
+
+  /// A node that has lost its rules would delete the messages that they have kept.
+  private func requireRules(for shards: ShardMap) throws(NodeStartError) {
+    guard !configuration.givenSettings.contains(.topicRetention) else { return }
+    for case .filter(let filter) in shards.splits.map(\.test) {
+      throw NodeStartError(
+        event: "shards",
+        message: "The file 'settings' is missing, and \(filter) may have had a retention rule. Nothing was changed."
+          + " Give all rules with --topic-retention, or 'none'.", isConfiguration: true)
     }
   }
 

@@ -1,6 +1,7 @@
 """`tidings shards`, and the route behind it."""
 
 import json
+import os
 import subprocess
 
 from harness.node import BINARY, Node
@@ -45,3 +46,13 @@ def test_bad_input():
             assert status == 400 and b"Nothing was changed" in answer, body
         assert node.request("POST", f"{PATH}?version={before['version'] + 1}", '{"to":2}', JSON)[0] == 409
         assert node.json(PATH) == before
+
+
+def test_lost_rules():
+    """A node that has lost its settings does not start without its rules."""
+    with Node("--shards", "1", "--topic-retention", "audit/#=365d") as node:
+        node.kill()
+        os.remove(f"{node.data}/settings")
+        done = subprocess.run([BINARY, "serve", "--data", node.data, "--http", node.address, "--mqtt", "off"], capture_output=True, text=True, timeout=30)
+        assert done.returncode == 2 and "audit/# may have had a retention rule" in done.stderr
+        node.start()

@@ -10,7 +10,9 @@ extension StatusPage {
   var splitProgress: String? {
     guard plan.hasCluster else { return nil }
     let progress = "splitting: \(map.isComplete ? map.count : map.count - 1) of \(plannedShards) shards"
-    guard map.isComplete else { return "\(progress); shard \(map.count - 1) is electing its first leader" }
+    guard map.isComplete else {
+      return "\(progress); shard \(map.count - 1) is starting, and needs a majority with free disk space"
+    }
     if let next = plan.settings.current.nextSplit(after: map) {
       return "\(progress); shard \(next.parent) is next, and needs a majority with free disk space"
     }
