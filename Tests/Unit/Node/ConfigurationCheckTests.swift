@@ -133,7 +133,7 @@ struct ConfigurationCheckTests {
     #expect(try wrong { $0.folder = .notADataDirectory("it holds 'x'") }.contains("it holds 'x'"))
     #expect(try wrong { $0.folder = .missing(canBeCreated: true) }.isEmpty)
     #expect(try unwise { $0.freeBytes = 1 << 30 }.contains("has only 1.00 GiB free"))
-    #expect(try unwise { $0.openFiles = 1024 }.contains("the limit of open files, 1024, allows about 656 connections"))
+    #expect(try unwise { $0.openFiles = 1024 }.contains("the limit of open files, 1024, allows about 731 connections"))
     #expect(
       try unwise(["--join", "a:1", "--cluster-secret-file", "s"]) { $0.secretIsReadableByOthers = true }
         .contains("other users can read --cluster-secret-file s"))
