@@ -103,7 +103,7 @@ struct InputCostTests {
     harness.shards[0].isSilent = true
     try harness.connect().send(post("/v1/topics/a", "x") + post("/v1/events", String(repeating: " ", count: 60_000)))
     harness.settle()
-    #expect(harness.loop.clientCounts[.heldBytes, default: 0] >= 60_000)
+    #expect(harness.loop.clientCounts[.heldBytes] >= 60_000)
   }
 
   @Test("Finished messages count for nothing, wherever the reads end")
