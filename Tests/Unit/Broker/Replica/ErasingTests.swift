@@ -45,12 +45,12 @@ import Testing
     run(seconds: 60)
     let others = topics.count { $0.hasPrefix("other") }
     #expect(Seen.all(try harness.page(.earliest, ["#"]).pieces).count == topics.count - others)
-    #expect(harness.replica.status.counters.erasedBytes == 0 && harness.replica.store.retention.uncounted != nil)
+    #expect(harness.replica.status.counters.erasedBytes == 0 && harness.replica.maintenance.eraser.undivided != nil)
 
     harness.replica.learn(harness.replica.store.map.completed())
     run(seconds: 60)
     #expect(harness.replica.status.counters.erasedBytes >= 1000 * others)
-    #expect(harness.replica.store.retention.uncounted == nil)
+    #expect(harness.replica.maintenance.eraser.undivided == nil)
     #expect(Seen.all(try harness.page(.earliest, ["#"]).pieces).count == topics.count - others)
   }
 
