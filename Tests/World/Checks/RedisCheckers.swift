@@ -41,10 +41,12 @@ struct RedisDeliveryChecker {
 /// Checks that the messages of one Redis connection are committed in the order in which it has sent them, also in
 /// different shards.
 struct RedisOrderChecker {
-  private var unanswered: [(message: UInt32, overtakenBy: UInt32?)] = []
+  private var unanswered: [(message: UInt32, knownShard: ShardID, overtakenBy: UInt32?)] = []
   private var lastAcknowledged: Position?
+  /// The newest shard that the edge has shown that it knows.
+  private var knownShard = ShardID(0)
 
-  mutating func sent(_ message: UInt32) { unanswered.append((message, nil)) }
+  mutating func sent(_ message: UInt32) { unanswered.append((message, knownShard, nil)) }
 
   /// The ledger has no order between shards, so call this often.
   mutating func observe(_ ledger: Ledger) {
@@ -56,15 +58,25 @@ struct RedisOrderChecker {
 
   /// Returns what is wrong with the reply to the oldest message, or nil.
   mutating func answered(_ message: UInt32, isAcknowledged: Bool, _ ledger: Ledger) -> String? {
-    let overtakenBy = unanswered.removeFirst().overtakenBy
+    let sent = unanswered.removeFirst()
     guard isAcknowledged else { return nil }
     guard let position = ledger.position(of: message) else {
       return "message \(message) was acknowledged, but it is not committed"
     }
-    if let overtakenBy { return "message \(overtakenBy) was committed before message \(message)" }
+    knownShard = max(knownShard, position.shard)
+    if let later = sent.overtakenBy, !Self.areDivided([message, later], after: sent.knownShard, ledger) {
+      return "message \(later) was committed before message \(message)"
+    }
     guard let last = exchange(&lastAcknowledged, with: position), last.shard == position.shard,
       last.offset > position.offset
     else { return nil }
     return "message \(message) is at \(position), before the previous one at \(last)"
+  }
+
+  /// Messages that are on their way to one shard lose their order if a split divides them.
+  private static func areDivided(_ messages: [UInt32], after known: ShardID, _ ledger: Ledger) -> Bool {
+    let ancestries = messages.compactMap(ledger.position).map { ledger.map.ancestry(of: $0.shard) }
+    guard let child = ancestries.reduce(Set<ShardID>(), { $0.symmetricDifference($1) }).min() else { return false }
+    return child > known && ledger.map.inherited(by: child) > .zero
   }
 }
