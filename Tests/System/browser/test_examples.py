@@ -86,7 +86,7 @@ class ExampleTests(BrowserTestCase):
             self.assertEqual(page.evaluate(JOBS)["Backup"], 40)
             page.navigate(page.evaluate("location.href"))
             page.until(f'({JOBS})["holiday.mp4"] >= 3 && ({JOBS}).Backup === 40')
-            self.assertIn("s left", page.until('document.querySelector("article:not(.done) .left")?.textContent'))
+            self.assertIn("s left", page.until('document.querySelector("article:not(.done):has([aria-label$=mp4]) .left")?.textContent'))
 
             example.kill_node()
             page.until(f"!({LIVE})")

@@ -113,7 +113,7 @@ class MercureTest(NodeTest):
         """A split cannot be undone, so one that would take the hub's order is refused."""
         for path, fields in (SHARDS, {"topics": "@shop/private/#"}), ("/v1/settings", {"topic-retention": "+/audit/#=365d"}):
             status, _, answer = self.node.request("POST", path, json.dumps(fields))
-            self.assertEqual(status, 409)
+            self.assertEqual(status, 400)
             self.assertIn(b"needs one order", answer)
 
     def test_resuming(self):

@@ -143,7 +143,9 @@ class StartTests(unittest.TestCase):
         """Options override environment variables, which override the file. Mistakes in the file are reported with their line"""
         file = self.folder / "tidings.json5"
         file.write_text("{\n  // of the file\n  node: 'from-file',\n  shards: 3,\n}\n")
-        with Node("--config", str(file)) as node:
+        node = Node("--config", str(file))
+        node.shards = None
+        with node:
             status = node.json("/v1/cluster")
             self.assertEqual((status["nodes"][0]["name"], status["cluster"]["shards"]), ("from-file", 3))
         os.environ["TIDINGS_NODE"] = "from-environment"
