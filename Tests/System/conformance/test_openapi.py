@@ -26,7 +26,7 @@ SOCKETS = ["/v1/ws", "/mqtt"]
 ENDLESS = [*SOCKETS, "/v1/cluster/events"]
 # Each answer takes 4 seconds.
 SLOW = ["/readyz/cluster"]
-CHECKS = ["not_a_server_error", "status_code_conformance", "content_type_conformance", "response_headers_conformance", "response_schema_conformance"]
+CHECKS = ["no_unexpected_server_error", "status_code_conformance", "content_type_conformance", "response_headers_conformance", "response_schema_conformance"]
 # Statuses that any invalid request can get. The document mentions them once, in its description.
 ANYWHERE = {405, 501, 505}
 HANDSHAKE = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ=="}
@@ -69,8 +69,6 @@ class Description(NodeTest):
         text = openapi.DOCUMENT.read_text()
         self.assertIn(CLUSTER, text)
         text = text.replace(CLUSTER, cluster).replace("v1~[0-9a-f]{12}", f"v1~({cluster}|[0-9a-f]{{12}})")
-        # The generator tries the boundaries, and a thousand splits would take minutes.
-        text = text.replace("to: {type: integer, minimum: 1, maximum: 1024", "to: {type: integer, minimum: 1, maximum: 8")
         folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-openapi-"))
         self.addCleanup(shutil.rmtree, folder, ignore_errors=True)
         (folder / "openapi.yaml").write_text(text)

@@ -13,12 +13,20 @@ def before_call(context, case, arguments):
             parameters["wait"] = without_waiting(parameters["wait"])
     if isinstance(case.query, dict) and case.query.get("live") in ("long-poll", "sse"):
         del case.query["live"]
-    # Other settings would change what the remaining requests test.
-    if case.path == "/v1/settings" and case.method.upper() in ("POST", "PUT"):
+    # Other settings or shards would change what the remaining requests test.
+    if case.path in ("/v1/settings", "/v1/cluster/shards") and case.method.upper() in ("POST", "PUT"):
         case.query = {**(case.query or {}), "dry-run": "true"}
     # No webhook may post to another machine.
     if isinstance(case.body, dict) and str(case.body.get("url")).startswith(("http://", "https://")):
         case.body["url"] = "http://127.0.0.1:9/"
+
+
+@schemathesis.check
+def no_unexpected_server_error(context, response, case):
+    """A node cannot tell an invented shard from one that another node has just created, so it asks for a retry."""
+    reasons = b"names a shard that this node does not know yet", b"has not learned of the newest split yet"
+    is_unknown_shard = response.status_code == 503 and any(reason in response.content for reason in reasons)
+    assert response.status_code < 500 or is_unknown_shard, "server error"
 
 
 def without_waiting(wait):

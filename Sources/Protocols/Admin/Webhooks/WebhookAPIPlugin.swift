@@ -147,7 +147,7 @@ extension Request {
     guard cursor.cluster == settings.cluster else {
       throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was changed.")
     }
-    guard !edge.shardMap.isOlder(than: cursor) else { throw Problem(.electing) }
+    if let problem = edge.problem(of: .cursor(cursor)) { throw problem }
     try then(progress(of: filters) { _ in cursor })
   }
 
