@@ -110,7 +110,7 @@ private struct Candidate<Storage: Disk> {
     }
     if replica.state.applied < wanted.map.lastSharedOffset(of: wanted.shard) {
       losses.append("the replica ends before the shard's last split, so entries are missing")
-    } else if shard != wanted.shard, wanted.map.isComplete || wanted.shard.index < wanted.map.count - 1 {
+    } else if shard != wanted.shard, wanted.map.hasCompleted(wanted.shard) {
       losses.append("only the log of the parent is left, so everything since the split is missing")
     }
     return losses.map { "\(files.directory): \($0)" }

@@ -7,7 +7,8 @@ internal import Links
 internal import Logging
 internal import Wire
 
-/// Passes new settings and new maps of the shards on: to the other nodes, and to the data directory. It runs on the first event loop.
+/// Passes new settings and new maps of the shards on: to the other nodes, and to the data directory. It runs on the
+/// first event loop.
 ///
 /// Every hello has both, and every node sends newer ones once on each of its links. So they need no leader to
 /// spread.

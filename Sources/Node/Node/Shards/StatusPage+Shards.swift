@@ -1,6 +1,7 @@
 internal import Configuration
 internal import Core
 internal import JSON
+internal import Replica
 
 /// The map of the shards, and the progress of its plan.
 extension StatusPage {
@@ -35,7 +36,7 @@ extension StatusPage {
         json.object { json in
           planned.write(shard, settings, &json)
           guard shard.index < map.count else { return json.member("state", "planned") }
-          json.member("state", map.isComplete || shard.index < map.count - 1 ? "ready" : "starting")
+          json.member("state", map.hasCompleted(shard) ? "ready" : "starting")
           if shard.index > 0 { json.member("offset", map.inherited(by: shard).value) }
         }
       }

@@ -1,12 +1,12 @@
-internal import Journal
-internal import Disks
 internal import Broker
 internal import Configuration
 internal import Core
+internal import Disks
 internal import Edge
 internal import EdgeKit
 internal import Hosting
 internal import JSON
+internal import Journal
 internal import Placement
 internal import Raft
 internal import Replica
