@@ -218,6 +218,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--clients", type=int, default=10_000, help="100 to 60,000")
     parser.add_argument("--topics", type=int, default=100_000)
+    parser.add_argument("--shards", type=int, default=16, help="1 for the screenshots")
     parser.add_argument("--seconds", type=int, default=120, help="of traffic before the dashboard opens")
     parser.add_argument("--pictures", type=pathlib.Path, help="the folder for screenshots, such as docs/images")
     options = parser.parse_args()
@@ -226,7 +227,7 @@ def main():
     for name, content in {"rules": RULES.encode(), "users": f"ann:{HASH}\n".encode(), "secret": secret}.items():
         (folder / name).write_bytes(content)
     access = ("--access", f"{folder}/rules", "--password-file", f"{folder}/users", "--jwt-secret-file", f"{folder}/secret")
-    cluster = Cluster(options=access, folder=folder, shards=16)
+    cluster = Cluster(options=access, folder=folder, shards=options.shards)
     ports = cluster.serve_mqtt()
     with cluster:
         devices = connect_devices(cluster, ports, options.clients)

@@ -74,6 +74,7 @@ enum SettingsCommand {
       Console.print(
         "\(ValueText.plain(change["name"])): \(ValueText.plain(change["from"])) -> \(ValueText.plain(change["to"]))\n")
     }
+    if document["order"] != nil { Console.printNotice("This splits shards, which only a restore can undo.") }
     ShardsCommand.printLostOrder(in: document)
     if deleted > 0 { Console.printNotice("this deletes about \(ValueText.counted(deleted, "message"))") }
     if let risk { Console.printNotice(risk.printable()) }
