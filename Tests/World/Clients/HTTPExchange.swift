@@ -122,6 +122,11 @@ enum ReceivedJSON {
     }
   }
 
+  /// Whether this message of a WebSocket asks the client to subscribe again, because the node has missed a split.
+  static func refusesNewerCursor(_ members: [String: String]) -> Bool {
+    members["code"] == "unavailable" && members["detail"]?.contains("does not know yet") == true
+  }
+
   static func position(_ text: String) throws(CheckError) -> Position {
     let parts = text.split(separator: ".")
     guard parts.count == 2, let shard = UInt16(parts[0]), let offset = UInt64(parts[1]) else {
