@@ -95,6 +95,7 @@ extension WebSocketSession: Subscriber {
 
   private func send(_ refusal: Problem, _ id: Bytes, _ client: Client) {
     guard refusal.kind != .conflict else { return sendError(client, .idInUse, id: id) }
+    guard refusal.cause == nil else { return sendError(client, OperationError(refusal), id: id) }
     let error =
       refusal.isAboutAccess
       ? OperationError(code: "forbidden", detail: refusal.detail, refusal: nil)

@@ -13,6 +13,7 @@ from harness.splitting import PROTOCOLS, SHARDS, RoundTrips, applications, grow_
 from harness.sse import SSEStream, offsets_of
 from harness.stored import by_topic, consume, read, run, succeed
 from harness.webhook_load import receiver
+from harness.websocket import WebSocket
 from harness.workload import Workload
 
 TOPICS = [f"orders/{number}" for number in range(12)]
@@ -94,6 +95,14 @@ def test_positions_and_cursors_of_every_age_hold(node):
             assert data(found) == data(events[age * len(TOPICS):])
         node.kill()
         node.start()
+
+
+def test_a_cursor_with_an_unknown_shard_may_be_tried_again(node, stack):
+    cursor = node.publish("a", "x")["cursor"] + "~1.9"
+    assert node.get(f"/v1/events?topic=a&cursor={cursor}")[0] == 503
+    socket = stack.enter_context(contextlib.closing(WebSocket(node.port)))
+    socket.send({"op": "subscribe", "id": "s", "topics": ["a"], "cursor": cursor})
+    assert socket.message("error")["code"] == "unavailable"
 
 
 def test_history_and_starts_reach_across_a_split(node):
