@@ -68,8 +68,12 @@ final class Eraser {
     return done < split ? done.next...split : nil
   }
 
-  /// Whether a segment is being written again.
-  var isErasing: Bool { replacement != nil }
+  /// Whether the last tick has waited for a snapshot that is under way.
+  var awaitsSnapshot = false
+
+  /// Whether the other shards of the event loop must wait. After a plan of splits they all erase at once, and on a slow
+  /// disk their snapshots together would hold up every publish.
+  var isErasing: Bool { replacement != nil || awaitsSnapshot }
 
   /// As the leader: whether the last command, or the last entry after it, is long enough ago for another one.
   func mayRequest(at now: Instant) -> Bool { requestedAt.map { now - $0 >= Eraser.repetition } ?? true }
@@ -162,6 +166,8 @@ final class Eraser {
     guard let range, !isReading, now >= pausedUntil else { return nil }
     store.log.closeActiveSegment(ifStartsBy: range.upperBound, into: &output)
     guard store.snapshots.olderOffset >= command.offset else {
+      guard mayBegin else { return nil }
+      awaitsSnapshot = store.snapshots.canBegin || !store.snapshots.isIdle
       if store.snapshots.canBegin {
         store.snapshots.isWanted = true
       } else if store.snapshots.isIdle, now - command.appliedAt >= Eraser.patience {

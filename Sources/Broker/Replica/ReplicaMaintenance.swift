@@ -57,6 +57,7 @@ final class ReplicaMaintenance {
     _ group: inout RaftGroup, diskLevel: DiskLevel, at now: Instant, expiringAt expiry: WallTime?,
     into output: inout ReplicaOutput
   ) -> Bool {
+    eraser.awaitsSnapshot = false
     if exchange(&needsHardStateSave, with: false) { store.log.saveHardState(group.hardState, into: &output.disk) }
     // A log that cannot grow needs its maintenance most, but a shutdown must not wait for it.
     let isWritable = store.log.isAccepting || (store.log.isFull && !isClosing)
@@ -81,6 +82,8 @@ final class ReplicaMaintenance {
     {
       transfers.read(plan, for: .erasure, into: &output)
     }
+    // The snapshot may not fit until another shard has erased.
+    if diskLevel != .ample { eraser.awaitsSnapshot = false }
     guard allowance.mayTrim, now - lastTrimAt >= settings.trimEvery else { return false }
     lastTrimAt = now
     store.updateRetention(undivided: eraser.undivided, disk: diskLevel)

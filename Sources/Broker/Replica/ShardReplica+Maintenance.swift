@@ -22,7 +22,7 @@ extension ShardReplica {
   /// Sets the work that the next ticks may begin.
   public func allow(_ allowance: MaintenanceAllowance) { maintenance.allowance = allowance }
 
-  public var isErasing: Bool { maintenance.eraser.isErasing }
+  public var isErasing: Bool { isParticipating && maintenance.eraser.isErasing }
   public var isEncodingSnapshot: Bool { store.snapshots.isEncoding }
 
   /// Encodes about this many bytes of the snapshot between two ticks. When it is complete, the next tick writes it.
