@@ -220,5 +220,11 @@ extension SubscriptionCommands {
 }
 
 extension MQTTReasonCode {
-  init(_ problem: Problem) { self = problem.isAboutAccess ? .notAuthorized : .quotaExceeded }
+  init(_ problem: Problem) {
+    if problem.isAboutAccess {
+      self = .notAuthorized
+    } else {
+      self = problem.cause == .electing ? .unspecifiedError : .quotaExceeded
+    }
+  }
 }

@@ -271,6 +271,8 @@ class Subscribing(MQTTTest):
         self.assertTrue(all(not each.retain for each in got))
         codes, _ = client.subscribe(("resumed/b", 1), user_property=[("tidings-cursor", "nonsense")])
         self.assertEqual(codes, [0x83])
+        codes, _ = client.subscribe(("resumed/b", 1), user_property=[("tidings-cursor", f"{first}~999.1")])
+        self.assertEqual(codes, [0x80], "a shard that the node does not know yet is no matter of quotas")
 
     def test_gap_fits_packet_size(self):
         """The report of a gap fits into the client's maximum packet size [MQTT-3.1.2-24]"""
