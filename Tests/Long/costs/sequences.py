@@ -205,6 +205,10 @@ def extremes():
                 # Many selectors that are tried on each topic of the history, and match none.
                 selectors = [{"repeat": 60, "of": "data/{+a}x{i}"}]
                 yield sequence("reader", [request | {"topic": selectors, "lastEventID": "earliest"}], connections=20)
+    # Many rows that an edge reports at once when the connection ends.
+    name = "pusher"
+    protocol = PROTOCOLS[name]
+    yield sequence("stranger", [{"repeat": 2500, "of": {"op": "pusher:subscribe", "channel": "{new}-{i}"}}]) | {"pace": "deaf"}
 
 
 # -- Changing

@@ -98,7 +98,9 @@ public struct Reporter<Row: ReportedRow> {
     var report = Report<Row>([])
     var bytes = 0
     while !changed.isEmpty, report.rows.count < Report<Row>.maximumRows, bytes < Report<Row>.fullBytes {
-      guard let index = index(of: changed.removeFirst()) else { preconditionFailure("a changed row stays") }
+      // As an argument of `index`, this would change the queue while the call holds it, and so copy it for each row.
+      let row = changed.removeFirst()
+      guard let index = index(of: row) else { preconditionFailure("a changed row stays") }
       let entry = entries[at: index]
       report.rows.append((entry.row, entry.count))
       bytes += entry.row.byteCount
