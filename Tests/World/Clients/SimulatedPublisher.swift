@@ -16,8 +16,6 @@ final class SimulatedPublisher: SimulatedClient {
   var topic = 0
   var startedAt = Instant.zero
   var head = Offset.zero
-  /// Whether the last response said that the node cannot check credentials yet.
-  private var isStranger = false
   var isStopped = false
   var socket: SimulatedSocket?
   private var call = HTTPCall()
@@ -120,8 +118,6 @@ final class SimulatedPublisher: SimulatedClient {
     guard isWaiting else { throw CheckError("publisher \(index) received a response without a request") }
     isWaiting = false
     let members = try ReceivedJSON.members(of: body)
-    let wasStranger = isStranger
-    isStranger = members["detail"]?.contains("not yet received the revocations") == true
     switch status {
     case 200:
       let position = try ReceivedJSON.position(members["position"] ?? "")
@@ -142,8 +138,6 @@ final class SimulatedPublisher: SimulatedClient {
         }
       head = Offset(text.flatMap { UInt64($0) } ?? 0)
       isPublishing = false
-    // The time to sign in has ended meanwhile.
-    case 408 where wasStranger: publishFailed()
     case 503, 507:
       cluster.log("publisher \(index): message \(message) is refused: \(members["detail"] ?? "")")
       // The publisher will not send this message again, so it must never appear.
