@@ -14,16 +14,15 @@ from harness.node import BINARY
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 
 
-def test_patches_apply():
-    """Each patch says what its bug is, and still applies"""
+def test_patches_apply(tmp_path):
+    """Each patch says what its bug is, and all still apply together"""
     patches = sorted((ROOT / "Tests/Long/bugs").glob("*.patch"))
     assert patches
     for patch in patches:
         assert patch.read_text().splitlines()[0].endswith("."), f"{patch.name} must begin with a sentence"
         assert not re.search(r"^@@ -\d+,0 ", patch.read_text(), re.M), f"{patch.name} only inserts, which applies anywhere; let it replace a line too"
-        command = ["patch", "--strip=1", "--batch", "--forward", "--dry-run", "--input", patch]
-        result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
-        assert result.returncode == 0, f"Update {patch.name}:\n{result.stdout}{result.stderr}"
+        assert "BUG" in patch.read_text(), f"{patch.name} must put its bug under the condition BUG"
+    runpy.run_path(str(ROOT / "Tests/Long/bugs/run"))["write_sources"](tmp_path)
 
 
 def test_fuzz_targets_compile():
@@ -58,10 +57,13 @@ def test_nightly_failure(tmp_path):
     (tmp_path / "Tests/Long").mkdir(parents=True)
     (tmp_path / "cluster").mkdir()
     shutil.copy(ROOT / "Tests/Long/nightly", tmp_path / "Tests/Long")
-    (tmp_path / "cluster/lib.sh").write_text("need_packages() { :; }; package() { echo 'no compiler'; return 1; }; cluster/release() { :; }")
+    (tmp_path / "cluster/lib.sh").write_text(
+        "cluster/scenarios/all() { :; }; need_packages() { :; }; build_optimised() { echo 'no compiler'; return 1; }; cluster/release() { :; }")
     done = subprocess.run([tmp_path / "Tests/Long/nightly", "scenarios", "files"], capture_output=True, text=True)
     assert done.returncode == 1, done.stderr
     assert re.fullmatch(r"no compiler\nprograms .* FAILED.*\nscenarios .* needs the step programs\nfiles .* passed\n1 passed, 2 failed\n", done.stdout), done.stdout
+    done = subprocess.run([tmp_path / "Tests/Long/nightly", "--alone", "scenarios"], capture_output=True, text=True)
+    assert re.fullmatch(r"scenarios .* passed\n1 passed, 0 failed\n", done.stdout), done.stdout
 
 
 def test_actions_are_pinned():
