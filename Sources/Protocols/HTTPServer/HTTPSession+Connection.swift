@@ -23,8 +23,7 @@ extension HTTPSession: ClientProtocol {
     case .inputHandled: inputHandled(client)
     case .timer: timerFired(client)
     case .signedIn(let result): signedIn(result, client)
-    case .signInExpired:
-      if decoder.isInsideMessage(pending: client.undecodedBytes) { timeOut(client) } else { client.closeWhenSent() }
+    case .signInExpired: signInExpired(client)
     // Each request is checked. One that is being answered was allowed when it was made.
     case .accessEnded: break
     // A client in the middle of a request receives its response first; the connection then closes.
@@ -130,6 +129,19 @@ extension HTTPSession: ClientProtocol {
       unfinishedSince = edge.now
       client.setTimer(after: bodyStarted == nil ? http.settings.headTimeout : http.settings.bodyPauseTimeout)
     }
+  }
+
+  private func signInExpired(_ client: Client) {
+    guard isSigningIn || decoder.isInsideMessage(pending: client.undecodedBytes) else { return client.closeWhenSent() }
+    guard isSigningIn || signInProblem?.kind == .unavailable else { return timeOut(client) }
+    // The client has sent credentials, so it is the node that is late.
+    let problem = Problem(.unavailable, "The node could not check the credentials in time. Try again in a moment.")
+    signInProblem = problem
+    var options = ResponseOptions(connection: .close)
+    // Otherwise the head can be incomplete.
+    if isSigningIn { (options, _) = examineRequest(client) }
+    options.connection = .close
+    respondWithProblem(client, reserveResponse(options), problem)
   }
 
   private func timeOut(_ client: Client) {

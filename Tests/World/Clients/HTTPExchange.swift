@@ -15,8 +15,6 @@ struct HTTPExchange: ~Copyable {
   private var head = HTTPResponseHead()
   /// The bytes of the last head.
   private var headBytes = Bytes()
-  /// The body of the last response, if that was a 503.
-  private var refusal = ""
   /// Received bytes that are not decoded yet. After an upgrade, they belong to the new protocol.
   var input = ByteBuffer()
 
@@ -34,15 +32,10 @@ struct HTTPExchange: ~Copyable {
     case .head(let consumed):
       consumedCount = consumed
       headBytes = Bytes(copying: pending.bytes.extracting(0..<consumed))
-      // The time to sign in also ends while a node cannot check credentials. A client tries again, as it did before.
-      let isStillRefused = head.status == 408 && refusal.contains("not yet received the revocations")
-      refusal = ""
-      result = .head(status: isStillRefused ? 503 : head.status)
+      result = .head(status: head.status)
     case .body(let range, let consumed):
       consumedCount = consumed
-      let piece = Bytes(copying: pending.bytes.extracting(range))
-      if head.status == 503 { refusal += piece.text }
-      result = .body(piece)
+      result = .body(Bytes(copying: pending.bytes.extracting(range)))
     case .end(let consumed):
       consumedCount = consumed
       result = .end

@@ -38,6 +38,19 @@ struct StrangerTests {
     #expect(clients.map(\.hasEnded) == [true, false, false])
   }
 
+  @Test("If the time ends while the node cannot check credentials, a request gets 503", arguments: [0, 1, 20])
+  func lateNode(missingBytes: Int) throws {
+    harness.edge.setStoredAccess(.unknown, restricts: false)
+    let text = post("/v1/topics/a", "x", try fixture.bearer("writer"))
+    let client = try harness.connect()
+    harness.advance(by: .seconds(9))
+    client.send(text + String(text.dropLast(missingBytes)))
+    harness.settle()
+    harness.advance(by: .seconds(6))
+    #expect(client.responses().map(\.status) == [503, 503])
+    #expect(client.hasEnded)
+  }
+
   @Test("A trusted proxy keeps its idle connections")
   func proxy() throws {
     let control = try AccessFixture.control("user writer publish a")
