@@ -73,10 +73,12 @@ struct RedisOrderChecker {
     return "message \(message) is at \(position), before the previous one at \(last)"
   }
 
-  /// Messages that are on their way to one shard lose their order if a split divides them.
+  /// Messages that are on their way to one shard lose their order if a split divides them before either is committed.
   private static func areDivided(_ messages: [UInt32], after known: ShardID, _ ledger: Ledger) -> Bool {
-    let ancestries = messages.compactMap(ledger.position).map { ledger.map.ancestry(of: $0.shard) }
+    let positions = messages.compactMap(ledger.position)
+    let ancestries = positions.map { ledger.map.ancestry(of: $0.shard) }
     guard let child = ancestries.reduce(Set<ShardID>(), { $0.symmetricDifference($1) }).min() else { return false }
-    return child > known && ledger.map.inherited(by: child) > .zero
+    let split = ledger.map.inherited(by: child)
+    return child > known && split > .zero && positions.allSatisfy { $0.offset > split }
   }
 }
