@@ -102,6 +102,33 @@ import Testing
       harness.facts.contains { if case .damaged(let reason) = $0 { reason.contains("was erased") } else { false } })
   }
 
+  @Test("The snapshots before erasing wait for the turn of the shard, which lasts while they are written")
+  func turns() throws {
+    let harness = try Harness { $0.smallestErasure = 15_000 }
+    func run(mayErase: Bool) {
+      harness.replica.allow(MaintenanceAllowance(mayErase: mayErase))
+      for _ in 0..<60 {
+        harness.tick(after: 1000)
+        harness.settle()
+      }
+    }
+    harness.publish([Draft("kept"), Draft("deleted", String(repeating: ".", count: 20_000))])
+    harness.settle()
+    delete("deleted", harness)
+    run(mayErase: false)
+    #expect(!harness.replica.isErasing)
+    #expect(!harness.disk.files.keys.contains { $0.text.hasSuffix(".snapshot") })
+
+    // The disk does not answer.
+    harness.replica.allow(MaintenanceAllowance(mayErase: true))
+    for _ in 0..<5 {
+      harness.tick()
+      #expect(harness.replica.isErasing)
+    }
+    run(mayErase: true)
+    #expect(!harness.replica.isErasing && harness.replica.status.counters.erasedBytes > 19_000)
+  }
+
   @Test("A few large messages among many small ones leave the disk within a minute, also after an earlier deletion")
   func largeMessages() throws {
     let harness = try Harness { $0.smallestErasure = 15_000 }
