@@ -1850,7 +1850,7 @@ paths:
       operationId: splitShards
       tags: [operate]
       summary: Split shards while the cluster runs
-      description: "Stores a plan, which cannot be cancelled. With `to` or `topics`, a repeated request changes nothing."
+      description: "Stores a plan, which cannot be cancelled. It needs `to` or `topics`, so a repeated request changes nothing."
       parameters:
         - {name: dry-run, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
         - {name: version, in: query, description: "The request gets `409` unless this is the current version.", schema: {type: integer, minimum: 1}}
@@ -1863,7 +1863,7 @@ paths:
               additionalProperties: false
               properties:
                 to: {type: integer, minimum: 1, maximum: 1024, description: Halve shards until the cluster has this many.}
-                shard: {type: integer, minimum: 0, description: "Divide only this shard; without `to`, into two."}
+                shard: {type: integer, minimum: 0, description: Divide only this shard.}
                 together: {type: [string, array], items: {type: string}, description: "Leading levels that keep one order. By default, those of the shard's last halving."}
                 topics: {type: string, description: A filter whose topics are separated from all others. It allows no other field.}
             example: {to: 4, together: [users/+]}

@@ -70,6 +70,11 @@ public final class DataDirectory: Sendable {
     }
   }
 
+  /// Whether a node has used the directory at `path`. False if it is missing or cannot be read. Changes nothing.
+  public static func hasIdentity(at path: String, in files: any FileSystem) -> Bool {
+    (try? DirectoryHandle(path: path, in: files).text(of: identityName)) != nil
+  }
+
   /// Opens the directory of a shard. Creates it if necessary.
   public func shard(_ id: ShardID) throws(DataDirectoryError) -> DirectoryHandle {
     try Self.mappingDiskErrors(Self.path(of: id, in: path)) { () throws(DiskError) in

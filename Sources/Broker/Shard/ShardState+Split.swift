@@ -14,6 +14,8 @@ public struct ShardSplit: Sendable {
   }
 
   /// Nil unless the entry contains a split. Other entries are not decoded.
+  ///
+  /// An invalid split is nil too. It never takes effect, because `ShardState.apply` throws its decoding error.
   public init?(in entry: RecordView) {
     guard entry.kind == .command, ShardCommand.beginsWithSplit(entry.body),
       case .split(let split) = try? ShardCommand.decode(entry.body).first

@@ -118,6 +118,11 @@ extension EdgeCommands {
     }
   }
 
+  /// Whether the shard is planned, but not in `shardMap` yet. Another edge may have learned of its split first.
+  public func isAwaited(_ shard: ShardID) -> Bool {
+    shard.index >= shardMap.count && shard.index < clusterSettings.plannedMap.count
+  }
+
   public func shard(of topic: Bytes) -> ShardID { shardMap.shard(of: topic) }
 }
 

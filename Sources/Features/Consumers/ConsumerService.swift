@@ -44,9 +44,8 @@ public final class ConsumerService {
   }
 
   public func isFromThisCluster(_ cursor: Cursor) -> Bool {
-    // Another edge may have learned of a split first.
-    let count = max(edge.shardMap.count, edge.clusterSettings.plannedMap.count)
-    return cursor.cluster == edge.settings.cluster && cursor.positions.allSatisfy { $0.shard.index < count }
+    cursor.cluster == edge.settings.cluster
+      && cursor.positions.allSatisfy { $0.shard.index < edge.shardMap.count || edge.isAwaited($0.shard) }
   }
 
   /// Finds the client's own consumer with this name, or creates it from the query.

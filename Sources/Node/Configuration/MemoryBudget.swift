@@ -1,5 +1,3 @@
-package import ShardAPI
-
 /// Divides a node's memory. Without that, the limits of a large machine would apply in a small container, and the
 /// kernel would end the node.
 package struct MemoryBudget {
@@ -9,8 +7,6 @@ package struct MemoryBudget {
   package let bytes: Int
 
   package init(bytes: Int) { self.bytes = bytes }
-  /// Every broker may come to hold a replica of every shard.
-  package func shard(of shards: Int) -> ShardMemory { ShardMemory(bytes: bytes, shards: shards) }
 
   /// The default of `--user-memory`.
   package var user: Int { part(16, within: 8 << 20...128 << 20) }

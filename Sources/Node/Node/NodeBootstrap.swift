@@ -25,6 +25,10 @@ struct NodeStartError: Error {
 }
 
 extension NodeStartError {
+  init(invalidRules error: TopicError) {
+    self.init(event: "shards", message: "--topic-retention: \(error). Nothing was changed.", isConfiguration: true)
+  }
+
   init(threadFailure error: SystemError) {
     self.init(
       event: "start",
@@ -85,6 +89,7 @@ final class NodeBootstrap {
       identity = newIdentity
       return
     }
+    try NodeBootstrap.checkFirstRules(configuration, access, host)
     let store = try NodeBootstrap.open(configuration, newIdentity, host, log)
     self.store = store
     identity = store.directory.identity
@@ -96,6 +101,19 @@ final class NodeBootstrap {
         message: "This data directory belongs to a broker whose cluster was not formed yet."
           + " Start the node with --join as before, or choose another directory with --data.",
         fields: ["path": LogValue(configuration.dataDirectory)])
+    }
+  }
+
+  /// Runs before the data directory is created, because that stores the first shards for good.
+  private static func checkFirstRules(_ configuration: NodeConfiguration, _ access: AccessStore?, _ host: any Host)
+    throws(NodeStartError)
+  {
+    let splits = SplitPlan(from: ShardMap(1), to: configuration.shardMap)
+    do throws(TopicError) { try splits.keepWhole(access?.control.applications.withCommonOrder ?? []) } catch {
+      // An application that was added later must not keep the node from starting.
+      guard DataDirectory.hasIdentity(at: configuration.dataDirectory, in: host.files) else {
+        throw NodeStartError(invalidRules: error)
+      }
     }
   }
 
@@ -272,10 +290,10 @@ final class NodeBootstrap {
       let before = stored?.settings.finalMap(after: shards) ?? shards
       let splits = SplitPlan(from: before, to: settings.settings.finalMap(after: shards))
       try splits.keepWhole(access?.control.applications.withCommonOrder ?? [])
-    } catch {
-      throw NodeStartError(
-        event: "shards", message: "--topic-retention: \(error). Nothing was changed.", isConfiguration: true)
-    }
+      if !splits.children.isEmpty {
+        log.info("shards", "--topic-retention splits the log. " + splits.lostOrder.joined(separator: " "))
+      }
+    } catch { throw NodeStartError(invalidRules: error) }
     guard settings != stored else { return }
     for rule in stored?.settings.rules ?? [] where !settings.settings.rules.map(\.filter).contains(rule.filter) {
       log.warning("settings", "--topic-retention has removed the rule for \(rule.filter), so other limits apply there.")
@@ -495,7 +513,7 @@ final class NodeBootstrap {
       shardMap: shards)
     settings.trustedProxies = configuration.trustedProxies
     settings.userMemory = configuration.userMemoryBytes ?? configuration.memory.user
-    settings.fanout.totalCacheBytes = configuration.memory.shard(of: 1).cache / configuration.reactors
+    settings.fanout.totalCacheBytes = ShardMemory(bytes: configuration.memoryBytes).cache / configuration.reactors
     settings.clientMemory = configuration.memory.clients(perUser: settings.userMemory)
     settings.unansweredBytes = configuration.memory.unanswered(loops: configuration.reactors, hasUsers: access != nil)
     settings.waitingPageBytes = configuration.memory.waitingPages(

@@ -23,7 +23,7 @@ enum ShardsCommand {
         "leading levels that keep one order: with users/+, all of users/ann/# stays together; or 'none'"),
       OptionDescription("topics", "FILTER", "separate these topics from all others, instead of dividing by hash"),
       OptionDescription(switch: "dry-run", "only print what would happen"),
-      OptionDescription(switch: "yes", letter: "y", "do not ask"),
+      OptionDescription(switch: "yes", letter: "y", "do not ask; needs --to or --topics"),
     ]
     return Command(
       "shards", "show and split the shards", about: "Show the shards of the cluster, and split them while it runs.",
@@ -66,6 +66,7 @@ enum ShardsCommand {
     var response = try client.send(.post, path, [("dry-run", "true")], json: body)
     let preview = try response.document()
     let splits = preview["splits"]?.array ?? []
+    let planned = preview["planned"]?.integer ?? 0
     for shard in splits where !arguments.has("json") {
       Console.print("shard \(ValueText.plain(shard["id"])): \(origin(of: shard))\n")
     }
@@ -76,14 +77,15 @@ enum ShardsCommand {
     if !splits.isEmpty {
       guard arguments.has("yes") || (Console.isInteractive && Console.confirm("Split? Only a restore can undo this."))
       else {
-        Console.show(problem: "nothing was changed", hint: "accept this with --yes")
+        let goal = (arguments.text("to") ?? arguments.text("topics")) == nil ? "--to \(planned) " : ""
+        Console.show(problem: "nothing was changed", hint: "accept this with \(goal)--yes")
         return ExitCode.failed
       }
       // The version makes sure that the plan is the one that was shown.
       response = try client.send(.post, path, [("version", "\(preview["version"]?.integer ?? 0)")], json: body)
     }
     try awaitSplits(of: response, client)
-    let shards = ValueText.counted(preview["planned"]?.integer ?? 0, "shard")
+    let shards = ValueText.counted(planned, "shard")
     let result = (splits.isEmpty ? "no further split is needed: " : "") + "the cluster has \(shards)"
     return Output.done(result, arguments, json: response.body)
   }
@@ -95,20 +97,27 @@ enum ShardsCommand {
       }
       return .object { $0.member("topics", topics) }
     }
-    var count = try arguments.number("to", in: 1...ShardMap.maximumCount)
     let shard = try arguments.number("shard", in: 0...ShardMap.maximumCount - 1)
-    if count == nil, shard == nil {
-      let current = try client.send(.get, path).document()
-      let planned = Int(UInt16(clamping: current["planned"]?.integer ?? 0))
-      count = current["splitting"]?.boolean == true ? planned : 2 * planned
-    }
+    let count = try arguments.number("to", in: 1...ShardMap.maximumCount) ?? proposeCount(arguments, client)
     return .object { json in
-      if let count { json.member("to", count) }
+      json.member("to", count)
       if let shard { json.member("shard", shard) }
       if let list = arguments.text("together") {
         json.array("together", of: list == "none" ? [] : NodeConfiguration.splitList(list))
       }
     }
+  }
+
+  /// The proposal grows with each split, so a person must confirm it.
+  private static func proposeCount(_ arguments: Arguments, _ client: HTTPClient) throws -> Int {
+    let current = try client.send(.get, path).document()
+    let planned = Int(UInt16(clamping: current["planned"]?.integer ?? 0))
+    let forAll = current["splitting"]?.boolean == true ? planned : 2 * planned
+    let count = arguments.text("shard") == nil ? forAll : planned + 1
+    guard !arguments.has("yes") else {
+      throw UsageError("--yes needs --to, so that a repeated command does not split again", hint: "add --to \(count)")
+    }
+    return count
   }
 
   static func printLostOrder(in preview: JSONValue) {

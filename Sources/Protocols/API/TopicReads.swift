@@ -162,9 +162,7 @@ final class TopicReads {
     else { throw Problem(.badRequest, "History requires exactly one topic=TOPIC without wildcards.") }
     let shard = edge.shard(of: filter.bytes)
     if let before = parameters.before, !edge.shardMap.holds(before, in: shard) {
-      // The position may come from a node that has learned of a split earlier.
-      let index = before.shard.index
-      if index >= edge.shardMap.count, index < edge.clusterSettings.plannedMap.count { throw Problem(.split) }
+      if edge.isAwaited(before.shard) { throw Problem(.split) }
       throw Problem(
         .badRequest,
         "\(before) is not the position of a message on this topic. Omit before to start at the newest message.")

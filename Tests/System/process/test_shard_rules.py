@@ -1,8 +1,8 @@
 """Leading levels that choose the shard, retention rules with shards of their own, and the cursors of many shards."""
 
+import glob
 import json
 import secrets
-import time
 
 import pytest
 
@@ -30,7 +30,7 @@ def shards_of(node, filter):
 def cluster():
     with Cluster(edges=1, shards=1, broker_options=("--retention", "30d,1MiB")) as cluster:
         set_rules(cluster.edges[0], RULES)
-        split(cluster.edges[0], shard=0, together=["users/+"])
+        split(cluster.edges[0], shard=0, to=4, together=["users/+"])
         yield cluster
 
 
@@ -84,10 +84,14 @@ def test_a_rule_keeps_messages_longer_than_the_default_and_cannot_be_forgotten()
 def test_shards_share_the_size():
     with Node("--shards", "1", "--retention", "1d,16MiB") as node:
         split(node, topics="old/#")
-        for topic in ("old/1", "new/1"):
-            for _ in range(28):
-                node.publish(topic, "x" * 500_000)
-                time.sleep(0.15)  # Retention deletes whole files, and begins at most one a second.
+        for shard, level in [(1, "old")] * 4 + [(0, "new")] * 4:
+            segments = f"{node.data}/shards/{shard}/*.log"
+            node.publish(f"{level}/2", "x")
+            newest = max(glob.glob(segments))
+            for _ in range(7):
+                node.publish(f"{level}/1", "x" * 500_000)
+            # Retention deletes whole segments. The next one begins with a message.
+            until(lambda: node.publish(f"{level}/2", "x") and max(glob.glob(segments)) > newest, 60, "the next segment")
         until(lambda: len(read(node, "old/1")) < 28, 60)
         assert len(read(node, "new/1")) == 28
 

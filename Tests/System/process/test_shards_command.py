@@ -4,8 +4,9 @@ import json
 import os
 import subprocess
 
-from harness.node import BINARY, Node
-from harness.stored import JSON
+from harness.node import BINARY, Node, until
+from harness.splitting import applications
+from harness.stored import JSON, read, run
 from harness.terminal import VARIABLES
 
 PATH = "/v1/cluster/shards"
@@ -33,10 +34,49 @@ def test_split():
         assert "half of shard 0, by users/+" in command(node, "shards").stdout
 
 
+def test_a_script_must_name_the_result():
+    with Node("--shards", "2") as node:
+        for words, count in (((), 4), (("--shard", "1"), 3)):
+            assert f"--to {count} --yes" in command(node, "shards", "split", *words).stderr
+            refused = command(node, "shards", "split", *words, "--yes")
+            assert refused.returncode == 2 and f"add --to {count}" in refused.stderr
+        for _ in range(2):
+            assert command(node, "shards", "split", "--shard", "1", "--to", "3", "--yes").returncode == 0
+            assert node.json(PATH)["planned"] == 3
+
+
+def test_a_damaged_map_stops_the_start_and_a_restore_replaces_it(tmp_path):
+    with Node("--shards", "1") as node:
+        node.publish("a/1", "old")
+        assert command(node, "shards", "split", "--topics", "a/#", "--yes").returncode == 0
+        node.publish("a/1", "new")
+        node.kill()
+        os.truncate(f"{node.data}/map", 7)
+        refused = run("serve", "--data", node.data, "--http", node.address, "--mqtt", "off")
+        assert refused.returncode == 1 and "tidings restore" in refused.stderr
+        done = run("restore", "--data", tmp_path / "new", node.data)
+        assert done.returncode == 0 and "map is damaged" in done.stderr, done.stderr
+        with Node(data=str(tmp_path / "new")) as restored:
+            assert [event["data"] for event in read(restored, "#")] == ["old", "new"]
+
+
+def test_a_rule_in_the_options_keeps_a_hub_whole_and_logs_the_lost_order(tmp_path):
+    data, access, rule = str(tmp_path / "data"), applications(tmp_path), ("--topic-retention", "@hub/a/#=1d")
+    refused = run("serve", "--data", data, "--http", "127.0.0.1:0", "--mqtt", "off", *access, *rule)
+    assert refused.returncode == 2 and "needs one order" in refused.stderr
+    with Node("--shards", "1", data=data) as node:
+        assert node.json(PATH)["planned"] == 1
+    with Node("--shards", "1", *rule, data=data) as node:
+        until(lambda: "@hub/a/# no longer have a common order" in node.whole_log())
+    # A hub that was added later does not stop the node.
+    with Node("--shards", "1", *access, *rule, data=data) as node:
+        assert node.json(PATH)["planned"] == 2
+
+
 def test_bad_input():
     """A refused request changes nothing."""
     bodies = [
-        [], {}, {"to": 0}, {"to": 1025}, {"to": "2"}, {"to": 2**64}, {"shard": 1}, {"shard": -1}, {"topics": "$SYS/#"}, {"topics": "a/#/b"},
+        [], {}, {"to": 0}, {"to": 1025}, {"to": "2"}, {"to": 2**64}, {"shard": 0}, {"shard": 1, "to": 2}, {"shard": -1, "to": 2}, {"topics": "$SYS/#"}, {"topics": "a/#/b"},
         {"topics": "a/#", "to": 2}, {"to": 2, "together": ["a/#"]}, {"to": 2, "together": [str(number) for number in range(17)]}, {"to": 2, "by": "a"},
     ]
     with Node("--shards", "1") as node:

@@ -234,7 +234,7 @@ def test_the_command_asks_and_can_be_repeated(node):
 def test_bad_input_changes_nothing(node):
     before = node.json(SHARDS)
     for fields in [
-        {}, [], {"to": 0}, {"to": 1025}, {"to": 1e30}, {"to": "many"}, {"too": 2}, {"shard": 1}, {"shard": -1}, {"topics": "a/#/b"}, {"topics": "$SYS/#"},
+        {}, [], {"to": 0}, {"to": 1025}, {"to": 1e30}, {"to": "many"}, {"too": 2}, {"shard": 0}, {"shard": 1, "to": 2}, {"shard": -1, "to": 2}, {"topics": "a/#/b"}, {"topics": "$SYS/#"},
         {"topics": "a" * 200}, {"topics": "a", "to": 2}, {"to": 2, "together": ["a/#"]}, {"to": 2, "together": TOPICS + NAMES},
     ]:
         status, _, body = node.request("POST", SHARDS, json.dumps(fields))

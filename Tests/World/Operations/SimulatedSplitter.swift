@@ -68,7 +68,9 @@ final class SimulatedSplitter {
       addedRules.append(filter)
       sendRules(to: node, cluster)
     case 2, 3: send(#"{"to":\#(cluster.shards.count + 1 + random.below(3))\#(together)}"#, to: node, cluster)
-    default: send(#"{"shard":\#(random.below(cluster.shards.count))\#(together)}"#, to: node, cluster)
+    default:
+      let count = cluster.shards.count
+      send(#"{"shard":\#(random.below(count)),"to":\#(count + 1)\#(together)}"#, to: node, cluster)
     }
   }
 

@@ -115,8 +115,12 @@ public final class Inspector {
           page.missing.append(shard)
         }
       }
-      // The shards have encoded the details, and encoding checks the same limits.
-      page.items = merged.items.compactMap { try? MeasuredConsumer(decoding: $0.detail) }
+      for item in merged.items {
+        do throws(CodingError) { page.items.append(try MeasuredConsumer(decoding: item.detail)) } catch {
+          // The merged page does not say which shard has sent the item.
+          page.missing = answers.map(\.0)
+        }
+      }
       if merged.hasMore, !query.isByLag { page.next = merged.items.last?.id }
       refresh(page, query, then: then)
     }

@@ -161,8 +161,7 @@ extension GroupService {
   public func acknowledge(
     _ positions: [Position], of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
   ) {
-    let planned = edge.clusterSettings.plannedMap.count
-    guard positions.contains(where: { $0.shard.index >= edge.shardMap.count && $0.shard.index < planned }) else {
+    guard positions.contains(where: { edge.isAwaited($0.shard) }) else {
       return finish(positions, of: name, client, then: then)
     }
     // The worker's edge has learned of a split first. A shard that has split answers only edges that know it.

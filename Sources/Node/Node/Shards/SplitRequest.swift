@@ -21,8 +21,9 @@ struct SplitRequest {
     }
     let fields = document.object?.members ?? []
     for field in fields { try read(field.name, field.value) }
-    let isComplete = topics == nil ? count != nil || shard != nil : fields.count == 1
-    guard isComplete else { throw Self.invalid("give 'to', 'shard' or both, or else only 'topics'") }
+    // A request names its result, so that a client can repeat it if it gets no answer.
+    let isComplete = topics == nil ? count != nil : fields.count == 1
+    guard isComplete else { throw Self.invalid("give 'to', the number of shards afterwards, or else only 'topics'") }
   }
 
   private mutating func read(_ name: String, _ value: JSONValue) throws(Problem) {
@@ -55,8 +56,8 @@ struct SplitRequest {
   private var before: ShardMap { transaction.old.finalMap(after: transaction.map) }
 
   private func extend(_ planner: inout SplitPlanner) throws(TopicError) {
-    if let topics { return try planner.separate(topics) }
-    try planner.halve(shard, until: count ?? before.count + 1, together: together)
+    if let topics { try planner.separate(topics) }
+    if let count { try planner.halve(shard, until: count, together: together) }
   }
 
   private func check() throws(Problem) {

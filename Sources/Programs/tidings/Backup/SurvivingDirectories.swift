@@ -41,9 +41,17 @@ struct SurvivingDirectories {
       directories.append((files, identity))
     }
     self.directories = directories
-    // The logs and snapshots contain their splits too, so a damaged map does not prevent a restore.
-    let maps = directories.map { (try? $0.files.shardMap()) ?? $0.identity.shards }
+    let maps = directories.map { Self.shardMap(in: $0.files) ?? $0.identity.shards }
     savedMap = maps.max { $0.version < $1.version } ?? .blank
+  }
+
+  private static func shardMap(in files: OfflineDirectory) -> ShardMap? {
+    do throws(DataDirectoryError) { return try files.shardMap() } catch {
+      Console.show(
+        warning: "\(files.path)/map is damaged or cannot be read, so the splits are taken from the logs and snapshots",
+        hint: "check the disk")
+      return nil
+    }
   }
 
   private static func open(_ path: String) throws -> OfflineDirectory {

@@ -554,7 +554,11 @@ const halve = (shard) => ask(shard === undefined ? "Split all shards" : `Halve s
     shard === undefined && field("Number of shards afterwards", "to", { type: "number", min: 2, required: true }),
     field("Leading levels that stay together, such as users/+, one per line", "together", { rows: 2, placeholder: "As in the last split" }),
   ],
-  verb: "Review", run: ({ to, together }) => reviewSplit({ shard, to: to && Number(to), ...(together.trim() && { together: lines(together) }) }),
+  verb: "Review",
+  run: async ({ to, together }) => {
+    to ??= (await request("GET", "/v1/cluster/shards")).planned + 1;
+    return reviewSplit({ shard, to: Number(to), ...(together.trim() && { together: lines(together) }) });
+  },
 });
 
 const separate = () => ask("Separate topics", "They get shards of their own, and keep their messages.", {

@@ -1,5 +1,6 @@
 import Core
 import ShardAPI
+import SharedSubscriptions
 import Streams
 import Testing
 
@@ -48,6 +49,29 @@ import Testing
     try child.apply(log.command([.eraseDeleted(upTo: Offset(3), bytes: 0)]))
     #expect(!child.needsOnDisk(other) && child.needsOnDisk(own))
     #expect(child.deletions.erasable == Offset(1)...Offset(3))
+  }
+
+  @Test("Groups at their limit can be joined in both halves, even if no memory is left for a new one")
+  mutating func fullTable() throws {
+    let filter = try Filter("#")
+    let joins = (0..<GroupLimits.perShard).map {
+      ShardCommand.openGroup(GroupName(name: Bytes("\($0)"), filter: filter))
+    }
+    for join in joins { try parent.apply(log.command([join])) }
+    let child = try split()
+    let entries = ([ShardCommand.limitMemory(ShardMemory(bytes: 0))] + joins).map { log.command([$0]) }
+    for var half in [parent, child] {
+      for entry in entries { #expect(try half.apply(entry) == [.done]) }
+    }
+  }
+
+  @Test("A split that cannot be decoded creates no child, and stops the parent")
+  mutating func truncated() throws {
+    let body = try encoded([command(at: log.nextOffset)])
+    let entry = log.nonMessage(.command, Array(body.dropLast()))
+    var state = parent
+    #expect(ShardSplit(in: entry.recordView) == nil)
+    #expect(throws: ShardStateError.self) { try state.apply(entry) }
   }
 
   @Test("A split that names another offset is not applied")

@@ -26,6 +26,8 @@ final class ModelShard {
   private var retained: [String: Bytes] = [:]
   private var closed: Set<String> = []
   private var consumers: [String: Consumer] = [:]
+  /// Replaces the list of its consumers.
+  var listedConsumers: [OwnedItem]?
   /// Whether replies about consumers are held until `releaseDelayedReplies`.
   var delaysConsumerReplies = false
   var sessions = ModelSessions()
@@ -118,6 +120,7 @@ final class ModelShard {
   /// The model lists all consumers, and measures nothing.
   private func answer(_ request: InspectionRequest) -> InspectionAnswer {
     guard case .consumers = request else { return .done }
+    if let listedConsumers { return .consumers(OwnedPage(items: listedConsumers)) }
     let rows = consumers.values.sorted { $0.name < $1.name }.map { MeasuredConsumer(consumer: $0) }
     return .consumers(
       OwnedPage(items: rows.map { OwnedItem(id: Bytes($0.consumer.name + "\0"), detail: try! $0.encoded()) }))

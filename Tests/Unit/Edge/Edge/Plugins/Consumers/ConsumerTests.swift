@@ -72,6 +72,16 @@ struct ConsumerTests {
     #expect(try cursor(harness, "c")[harness.shard(of: "a").id] == Offset(50))
   }
 
+  @Test("A list with a consumer that cannot be decoded says that it is incomplete")
+  func invalidItem() throws {
+    let harness = try EdgeHarness(shards: 1)
+    harness.shards[0].listedConsumers = [OwnedItem(id: Bytes("one\0"))]
+    let client = try harness.connect()
+    client.send(request("/v1/consumers"))
+    harness.settle()
+    #expect(client.responses().first?.body.contains(#""missing":["shard 0"]"#) == true)
+  }
+
   @Test("Consumers are listed, shown, acknowledged and deleted")
   func routes() throws {
     let harness = try EdgeHarness()
