@@ -10,6 +10,7 @@ x-node: &node
     TIDINGS_ACCESS: /etc/tidings/rules
     TIDINGS_PASSWORD_FILE: /secrets/passwords
     TIDINGS_JWT_SECRET_FILE: /secrets/token-secret
+    TIDINGS_APPLICATIONS: /secrets/applications
   volumes: ["./secure:/etc/tidings:ro"]
 
 services:

@@ -9,6 +9,7 @@ Compose, Caddy 2.11, curl, mosquitto-clients and python3-websockets. It uses its
 
 import collections
 import contextlib
+import hmac
 import http.client
 import json
 import os
@@ -18,6 +19,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 
 from release_checks import Page, log, run, succeeds
 
@@ -158,6 +160,15 @@ def check_addresses(page, ports):
     log("the edges see the addresses of HTTP, MQTT and Redis clients, and believe no other container")
 
 
+def check_application(page, ports):
+    path, query = "/apps/1/channels", f"auth_key=shop-key&auth_timestamp={int(time.time())}&auth_version=1.0"
+    secret = page.output_of('echo "$secret"').strip()
+    signature = hmac.digest(secret.encode(), f"GET\n{path}\n{query}".encode(), "sha256").hex()
+    url = f"https://localhost:{ports['8443']}{path}?{query}&auth_signature={signature}"
+    page.output_of(f"curl -sSf --retry 30 --retry-all-errors --retry-delay 1 --cacert ca.pem '{url}'")
+    log("the edges accept the key of a new Pusher application")
+
+
 def check_http3(page, ports):
     python = installed("aioquic", "aioquic==1.10.0") / "bin/python"
     page.output_of(f'{python} -B {ROOT}/Tests/Long/http3_client.py {ports["443"]} caddy-ca.pem "$token"')
@@ -191,6 +202,7 @@ def check_page(release, other):
         # Each check follows the block that contains its text.
         checks = {
             "cli passwd": lambda: check_addresses(page, ports),
+            "shop-key": lambda: check_application(page, ports),
             "COMPOSE_PROFILES": lambda: check_agreement(page),
             "caddy/env": lambda: check_http3(page, ports),
             "observability": lambda: check_monitoring(page, prometheus)}

@@ -71,7 +71,10 @@ class DeploymentTests(unittest.TestCase):
     def test_secured_compose(self):
         """The secured variant gives every node the access rules, which refuse clients that have not signed in"""
         (self.folder / "passwords").touch()
-        files = {"TIDINGS_ACCESS": DOCKER / "secure" / "rules", "TIDINGS_PASSWORD_FILE": self.folder / "passwords", "TIDINGS_JWT_SECRET_FILE": self.secret}
+        (self.folder / "applications").write_text("{}")
+        files = {
+            "TIDINGS_ACCESS": DOCKER / "secure" / "rules", "TIDINGS_PASSWORD_FILE": self.folder / "passwords", "TIDINGS_JWT_SECRET_FILE": self.secret,
+            "TIDINGS_APPLICATIONS": self.folder / "applications"}
         overlay = load_compose("compose.secure.yaml")["services"]
         for name, service in load_compose("compose.yaml")["services"].items():
             if "TIDINGS_ROLE" in service.get("environment", {}):
