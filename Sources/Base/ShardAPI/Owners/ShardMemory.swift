@@ -28,7 +28,7 @@ public struct ShardMemory: Equatable, Sendable {
 
   /// A snapshot is encoded and sent as a whole, so no shard gets the parts of more than this.
   private static let bytesPerShard = 4 << 30
-  /// A share changes in so many steps, and therefore rarely. Each change needs a command in the log.
+  /// A share changes in this number of steps, and therefore rarely. Each change needs a command in the log.
   private static let steps = 512
   public static let largest = ShardMemory(bytes: .max)
 
