@@ -90,7 +90,7 @@ public struct MemoryLimit: Equatable, Sendable {
   /// Whether less than a quarter is free in all shards together.
   public func isInReserve(_ used: Int) -> Bool { used > bytes - equalShare / 4 }
 
-  /// How much one owner can have if the shard has `used` so much. Shards do not report their owners, so what this one
+  /// How much one owner can have if the shard holds `used` bytes. Shards do not report their owners, so what this one
   /// has more than the average is taken to be the owner's. Its share can then be in one shard, but not in each.
   public func share(used: Int, owners: Int) -> Int {
     guard !isInReserve(used) else { return max(1, equalShare / Quota.ownersOfReserve) }
