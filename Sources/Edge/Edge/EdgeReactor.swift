@@ -327,6 +327,7 @@ public final class EdgeReactor: EdgeState {
     if registry.carriedOutput.flush() { flushWrites() }
     memory.disconnectOverdrawn()
     serveWaitingInput()
+    registry.leaders.endTurn()
     let hasInput = turns.waitingCount > 0
     let hasOutput = !connectionsToWrite.isEmpty || registry.carriedOutput.isDue
     if hasInput || hasOutput || hasRequests || hasLateRequests { host.requestImmediateTurn() }

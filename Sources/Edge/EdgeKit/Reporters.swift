@@ -24,7 +24,6 @@ public final class Reporters<Row: ReportedRow>: AttachedService {
   private let spacing: TimeSpan
   private let makeRequest: (Report<Row>) -> FeatureRequest
   private var shards: [ShardState]
-  private var scheduled: [ShardID] = []
   private var paused: [ShardID] = []
   private var timer: TimerKey!
 
@@ -103,23 +102,20 @@ public final class Reporters<Row: ReportedRow>: AttachedService {
     }
   }
 
-  private func schedule(_ shard: ShardID) {
-    if scheduled.isEmpty { leaders.dueReports.append { [unowned self] in flush() } }
-    scheduled.append(shard)
-  }
+  private func schedule(_ shard: ShardID) { leaders.dueReports.append { [unowned self] in report(to: shard) } }
 
-  private func flush() {
-    while let shard = scheduled.popLast() {
-      guard edge.now >= shards[shard.index].pausedUntil else {
-        if paused.isEmpty { edge.schedule(timer, after: shards[shard.index].pausedUntil - edge.now) }
-        paused.append(shard)
-        continue
-      }
-      shards[shard.index].isScheduled = false
-      guard let request = shards[shard.index].reporter.nextReport().map(makeRequest) else { continue }
-      let ticket = Ticket(.feature(request.feature), edge.requestNumbers.next())
-      shards[shard.index].ticket = ticket
-      edge.ask(shard, ticket, .feature(request), paidBy: .node)
+  private func report(to shard: ShardID) {
+    guard edge.now >= shards[shard.index].pausedUntil else {
+      if paused.isEmpty { edge.schedule(timer, after: shards[shard.index].pausedUntil - edge.now) }
+      paused.append(shard)
+      return
     }
+    shards[shard.index].isScheduled = false
+    guard let report = shards[shard.index].reporter.nextReport() else { return }
+    leaders.rowsInTurn += report.rows.count
+    let request = makeRequest(report)
+    let ticket = Ticket(.feature(request.feature), edge.requestNumbers.next())
+    shards[shard.index].ticket = ticket
+    edge.ask(shard, ticket, .feature(request), paidBy: .node)
   }
 }

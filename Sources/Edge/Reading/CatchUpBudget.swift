@@ -11,6 +11,8 @@ public struct CatchUpBudget {
   static let longestTurn = TimeSpan.milliseconds(20)
   /// What a page counts at least, however little of it the client accepts.
   public static let smallestCost = 1024
+  /// No further page begins after this time. Messages that a protocol examines and skips take time, but no bytes.
+  public static let timePerTurn = TimeSpan.milliseconds(10)
 
   private let pageBytes: Int
   private var lastLiveAt: Instant?

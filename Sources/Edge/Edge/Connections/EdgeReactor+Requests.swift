@@ -92,7 +92,8 @@ extension Connection {
   private func postpone(holding bytes: Int, _ work: @escaping () -> Void) {
     changeExtras { $0.waitingWork.append((bytes, work)) }
     edge.turns.add(self)
-    edge.memory.count(self)
+    // Counting visits all subscriptions of a client that is behind, and each of them can get an answer in one turn.
+    if bytes > 0 { edge.memory.count(self) }
   }
 
   var waitingWorkBytes: Int { extras?.waitingWork.reduce(0) { $0 + $1.bytes } ?? 0 }

@@ -61,6 +61,20 @@ struct CatchUpTests {
     #expect(clients[1].events().count == 1000)
   }
 
+  @Test("A page that takes long is the last one of its turn, however few bytes it gives")
+  func slowPages() throws {
+    let harness = try EdgeHarness(shards: 1) { $0.reading.pageBytes = Self.pageBytes }
+    for number in 0..<1000 { harness.publish("old", "\(number)", settling: false) }
+    harness.edge.reading.catchUpBudget.noteLiveMessage(at: harness.loop.instant)
+    for _ in 0..<2 { try harness.connect().send(request("/v1/events?topic=old&since=earliest", eventStream)) }
+    for _ in 0..<4 { harness.turn() }
+    // After a long turn, the bytes of both pages are within the budget.
+    harness.loop.move(by: .milliseconds(20))
+    harness.loop.timeOfWork = CatchUpBudget.timePerTurn
+    harness.edge.reading.deliverOldPages()
+    #expect(harness.edge.reading.oldPages.count == 1)
+  }
+
   @Test("Clients catch up also while the turns are long")
   func longTurns() {
     var budget = CatchUpBudget(ReadingLimits())

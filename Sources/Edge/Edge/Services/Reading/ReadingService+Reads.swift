@@ -63,6 +63,7 @@ extension ReadingService {
   /// Delivers as much of `oldPages` as this turn allows.
   func deliverOldPages() {
     var budget = catchUpBudget.bytes(at: now)
+    let deadline = host.readClock() + CatchUpBudget.timePerTurn
     while budget > 0, let reply = oldPages.first?.reply {
       guard let connection = edge.connection(of: reply.ticket) else {
         oldPageBytes -= oldPages.removeFirst().ownBytes
@@ -81,6 +82,7 @@ extension ReadingService {
       // Messages that replace each other take time, but no memory.
       let replaced = connection.wantsNewest ? (try? reply.result.get().byteCount) ?? 0 : 0
       budget -= max(CatchUpBudget.smallestCost, bytes - before, replaced)
+      if host.readClock() >= deadline { break }
     }
     catchUpBudget.endTurn(at: now, hasPagesLeft: !oldPages.isEmpty)
     if !oldPages.isEmpty { host.requestImmediateTurn() }
@@ -121,6 +123,8 @@ extension ReadingService {
   func dropUnusedPages() {
     readersWithPages.removeAll { key in
       guard let connection = connections[key], let reader = connection.reader, reader.isPageWatched else { return true }
+      // This client waits for the node. If turns came less often than this check, it would never get its messages.
+      if connection.isReaderScheduled, !connection.isBlocked { return false }
       let progress = reader.progress
       if progress != reader.watchedProgress, reader.heldBytes > 0 {
         reader.watchedProgress = progress

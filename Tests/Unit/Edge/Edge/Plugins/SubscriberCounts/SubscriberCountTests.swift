@@ -68,6 +68,16 @@ import Testing
     #expect(String(decoding: response, as: UTF8.self).contains(#"{"topic":"orders/1","count":5}"#))
   }
 
+  @Test("Thousands of changes are reported in several turns, even if the leaders answer at once")
+  func manyChanges() throws {
+    let root = try client("root")
+    for number in 0..<5000 { _ = counts.add(channel("\(number)"), root) }
+    harness.settle()
+    #expect(harness.turns >= 4)
+    let totals = try result { then in counts.countTotals(root) { then(.success($0)) } }
+    #expect(totals?.channels == 5000)
+  }
+
   @Test("Only a user who may subscribe to every channel gets the totals, and only if all shards answer")
   func totals() throws {
     let root = try client("root")
