@@ -35,9 +35,14 @@ enum Patch {
     }
     var position = 0
     while position + blockSize <= new.count {
-      guard let start = starts[block(of: new, at: position)] else {
+      guard var start = starts[block(of: new, at: position)] else {
         position += 1
         continue
+      }
+      // The common part can begin within the block before.
+      while start > 0, position > done, old[start - 1] == new[position - 1] {
+        start -= 1
+        position -= 1
       }
       var length = blockSize
       while start + length < old.count, position + length < new.count, old[start + length] == new[position + length] {

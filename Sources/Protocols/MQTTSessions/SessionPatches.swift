@@ -4,7 +4,7 @@ internal import Core
 /// session with every packet.
 struct SessionPatches {
   /// Smaller saves are written as they are.
-  private static let smallestSave = 1024
+  private static let smallestSave = 256
 
   private struct Parts {
     var subscriptions: Bytes

@@ -26,6 +26,14 @@ struct PatchTests {
     }
   }
 
+  @Test("A change at both ends, as each QoS 2 message makes it, repeats none of the bytes between them")
+  mutating func bothEnds() {
+    let middle = noise(300)
+    let old: [UInt8] = [0] + middle
+    let new: [UInt8] = [1] + middle + [1]
+    #expect(Patch.make(from: Bytes(old), to: Bytes(new)).count == 30)
+  }
+
   @Test("A patch is refused for other bytes, if it is cut, and if it gives too much")
   mutating func refusals() {
     let old = Bytes(noise(1000))
