@@ -88,9 +88,7 @@ open class LogReader {
   public final var heldBytes: Int {
     let inherited = inheritedPages.values.reduce(0) { $0 + $1.byteCount }
     return cursors.reduce(inherited) { sum, cursor in
-      cursor.shardCursors.reduce(sum) {
-        $0 + ($1.heldPage?.byteCount ?? 0) + ($1.values?.pieces.reduce(0) { $0 + $1.count } ?? 0)
-      }
+      cursor.shardCursors.indices.reduce(sum) { $0 + Int(cursor.shardCursors[$1].heldBytes) }
     }
   }
 

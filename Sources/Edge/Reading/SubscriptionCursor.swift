@@ -101,6 +101,8 @@ extension LogReader {
 
   public struct ShardCursor {
     public var shard: ShardID
+    /// The size of `heldPage` and `values`. It is stored, because each page that arrives sums it over all shards.
+    private(set) var heldBytes: UInt32 = 0
     /// The subscription's filters that can match in this shard.
     public var filters: [Filter]
     public var offset: Offset
@@ -116,13 +118,19 @@ extension LogReader {
     /// are being merged.
     public var heldPage: ReadReply.Page? {
       get { held?.page }
-      set { held = newValue == nil && values == nil ? nil : (newValue, values) }
+      set { hold(newValue, values) }
     }
 
     /// The current values that the client has yet to receive. They come before all messages after `offset`.
     public var values: PendingValues? {
       get { held?.values }
-      set { held = newValue == nil && heldPage == nil ? nil : (heldPage, newValue) }
+      set { hold(heldPage, newValue) }
+    }
+
+    private mutating func hold(_ page: ReadReply.Page?, _ values: PendingValues?) {
+      held = page == nil && values == nil ? nil : (page, values)
+      let valueBytes = values?.pieces.reduce(0) { $0 + $1.count } ?? 0
+      heldBytes = UInt32(clamping: valueBytes + (page?.byteCount ?? 0))
     }
 
     public init(shard: ShardID, filters: [Filter], offset: Offset, phase: Phase = .ready) {

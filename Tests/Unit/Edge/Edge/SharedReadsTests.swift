@@ -35,6 +35,20 @@ struct SharedReadsTests {
     #expect(zip(harness.shards, before).map { $0.reads - $1 } == [1, 1, 1, 1])
   }
 
+  @Test("Clients keep their pages while they wait for their turn in a busy edge")
+  func slowTurns() throws {
+    let (harness, cursor) = try coldEdge()
+    let clients = try (0..<20).map { _ in try harness.connect() }
+    for client in clients { client.send(resume(cursor)) }
+    harness.loop.timeOfWork = .milliseconds(5)
+    for _ in 0..<500 {
+      harness.turn()
+      harness.edge.reading.dropUnusedPages()
+    }
+    for client in clients { #expect(numbers(client).sorted() == Array(0..<20)) }
+    #expect(harness.edge.counters.sharedReads <= 4 * clients.count)
+  }
+
   @Test("A client that reconnects a little later receives the cached page and all newer messages, once")
   func cachedPage() throws {
     let (harness, cursor) = try coldEdge()
@@ -59,6 +73,22 @@ struct SharedReadsTests {
     #expect(harness.edge.reading.sharedReads.byteCount > 0)
     harness.advance(by: .seconds(5))
     #expect(harness.edge.reading.sharedReads.byteCount == 0)
+  }
+
+  @Test("A page that is read again replaces the expired one at once")
+  func expiredPage() {
+    var reads = SharedReads()
+    let key = SharedReads.Key(shard: ShardID(0), after: .zero, filters: [])
+    let ticket = Ticket(.connection(0), 1)
+    let page = ReadReply.Page(pieces: [], upTo: Offset(1), committed: Offset(1))
+    let later = Instant.zero + SharedReads.lifetime
+    var count = 0
+    for now in [.zero, .zero, later, later] {
+      guard case .mustRead = reads.lookUp(to: key, ticket, at: now) else { continue }
+      count += 1
+      _ = reads.handleReply(ReadReply(shard: key.shard, ticket: ticket, result: .success(page)), at: now)
+    }
+    #expect(count == 2)
   }
 
   @Test("If the client that sent a read disconnects, the others still receive the reply", arguments: 1...16)

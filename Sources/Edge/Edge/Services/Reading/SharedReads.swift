@@ -38,6 +38,8 @@ struct SharedReads {
   /// Looks up a read. If it is not cached or pending, the caller must send it, and it counts as pending from then on.
   mutating func lookUp(to key: Key, _ ticket: Ticket, at now: Instant) -> Lookup {
     if let kept = pages[key], now - kept.since < Self.lifetime { return .page(kept.page) }
+    // An expired page would keep its successor out of the cache.
+    if let expired = pages.removeValue(forKey: key) { byteCount -= expired.page.byteCount }
     if waiting[key] != nil {
       waiting[key]?.append(ticket)
       return .pending
