@@ -134,7 +134,8 @@ class WebSocketSubscriber(Subscriber):
 
     async def _run_connection(self):
         uri = f"ws://{self.node.address}/v1/ws"
-        async with websockets.connect(uri, subprotocols=["tidings.v1"], open_timeout=5, close_timeout=0.2, max_queue=None) as socket:
+        # With an unlimited queue, the library decodes a whole backlog before it returns the first message.
+        async with websockets.connect(uri, subprotocols=["tidings.v1"], open_timeout=5, close_timeout=0.2, max_queue=64) as socket:
             self.connections += 1
             start = {"cursor": self.cursor} if self.cursor else {}
             await socket.send(json.dumps({"op": "subscribe", "id": "all", "topics": list(self.filters), **start}))
