@@ -1,4 +1,5 @@
 import Core
+import EdgeKit
 import ShardAPI
 import Testing
 
