@@ -57,6 +57,20 @@ extension GossipNode {
     output.packets.append(GossipPacket(to: address, bytes: bytes))
   }
 
+  /// Tells each live member directly that this node is alive. A broker that returns can lead a shard within a second,
+  /// but probes take several to carry the news. Until then, an edge could not reach that leader.
+  mutating func announceToAll(into output: inout GossipOutput) {
+    var buffer = ByteBuffer(capacity: GossipLimits.plainPacket)
+    GossipFrame.begin(FrameHeader(form: .packet, cluster: cluster, sender: id), into: &buffer)
+    GossipFrame.append(.claim(ownClaim), profile: profileBytes, into: &buffer)
+    GossipFrame.end(count: 1, into: &buffer)
+    let bytes = buffer.freeze()
+    for entry in table.entries where entry.member.status.isLive {
+      counters.packetsSent += 1
+      output.packets.append(GossipPacket(to: entry.member.address, bytes: bytes))
+    }
+  }
+
   mutating func packet(_ message: GossipMessage?, about subject: NodeID?) -> Bytes {
     var buffer = ByteBuffer(capacity: GossipLimits.plainPacket)
     GossipFrame.begin(FrameHeader(form: .packet, cluster: cluster, sender: id), into: &buffer)

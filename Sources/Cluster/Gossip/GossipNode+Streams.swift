@@ -62,7 +62,10 @@ extension GossipNode {
         try mergeState(reply, at: now, into: &output)
         counters.exchanges += 1
         // The other node had this one as dead, or knew a previous run of it. Send it the new incarnation immediately.
-        if incarnation != before { sendState(to: stream.to, at: now, into: &output) }
+        if incarnation != before {
+          sendState(to: stream.to, at: now, into: &output)
+          if profile.role.ownsShards { announceToAll(into: &output) }
+        }
       case (.ping, .packet):
         for message in messages {
           switch message {

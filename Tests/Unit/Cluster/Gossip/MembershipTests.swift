@@ -84,6 +84,17 @@ struct MembershipTests {
     #expect(facts(sim, at: 0, about: 6).suffix(2) == ["died", "joined"])
   }
 
+  @Test("All members learn at once that a broker has returned, because it may lead a shard before the next probe")
+  func returningBroker() {
+    let sim = cluster(20)
+    sim.withNode(6) { node, now, output in node.leave(at: now, into: &output) }
+    sim.run(for: .seconds(5))
+    sim.stop(6)
+    sim.start(6, boot: 2)
+    #expect(!sim.hasConverged)
+    #expect(sim.run(for: .milliseconds(100)) { $0.hasConverged })
+  }
+
   @Test("A member that restarts too fast to be missed is reported as died, then as joined")
   func quickRestart() {
     let sim = cluster(8)
