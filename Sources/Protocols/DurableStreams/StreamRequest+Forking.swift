@@ -52,7 +52,7 @@ extension StreamRequest {
         guard existing.isSame(as: repeated), known.isClosed == headers.closes else {
           return respond(Problem(StreamRefusal.alreadyExists(isSame: false)))
         }
-        confirm()
+        respond(existing: known)
       }
     }
   }

@@ -152,12 +152,19 @@ extension StreamRequest {
   }
 
   /// The stream exists already, as the request describes it.
-  func confirm() {
-    requireStatus { [unowned self] status in
-      respond(.ok, type: status.properties?.contentType ?? StreamRequest.defaultType) { buffer in
-        buffer.append(nextOffset: status.end)
-        if status.isClosed { buffer.appendStreamClosed() }
+  private func confirm() {
+    findStatus(of: topic) { [unowned self] status in
+      guard let status, !status.isDeleted else {
+        return respond(Problem(.unavailable, "This stream has just expired or been deleted. Send the request again."))
       }
+      respond(existing: status)
+    }
+  }
+
+  func respond(existing status: StreamStatus) {
+    respond(.ok, type: status.properties?.contentType ?? StreamRequest.defaultType) { buffer in
+      buffer.append(nextOffset: status.end)
+      if status.isClosed { buffer.appendStreamClosed() }
     }
   }
 }

@@ -45,6 +45,7 @@ final class ModelShard {
   /// Requests about groups since the last call. Tests that simulate the group's leader use them.
   private var groupRequests: [GroupRequest] = []
   var repliesToGroups = true
+  var hasStreams = true
   /// Since its last split.
   private var half: ShardHalf?
 
@@ -127,7 +128,8 @@ final class ModelShard {
   }
 
   /// In the model, every topic is a durable stream of text.
-  private func streamStatus(of topic: Topic) -> StreamStatus {
+  private func streamStatus(of topic: Topic) -> StreamStatus? {
+    guard hasStreams else { return nil }
     let properties = StreamProperties(contentType: Bytes("text/plain"))
     let name = topic.description
     return StreamStatus(
