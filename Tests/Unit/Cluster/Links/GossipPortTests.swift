@@ -82,7 +82,7 @@ struct GossipPortTests {
     #expect(cluster.turn { two.hasReported(.joinFailed) && one.hasReported(.handshakeFailed) })
     #expect(two.issue(.joinFailed)?.text.contains("--cluster-secret-file") == true)
     // No node sends gossip to this one, so the test sends the datagrams itself.
-    let socket = try UDPSocket.bind(loopback)
+    let socket = try UDPSocket.bind(newLoopback())
     defer { socket.close() }
     var packet = [UInt8](repeating: 9, count: 60)
     packet[0] = 1
@@ -102,7 +102,7 @@ struct GossipPortTests {
     try one.startGossip(Self.quick)
     try two.startGossip(Self.quick)
     try foreign.startGossip(Self.quick, cluster: 8)
-    let nobody = try TCPListener.listen(loopback, loops: 1)[0]
+    let nobody = try TCPListener.listen(newLoopback(), loops: 1)[0]
     let gone = nobody.boundAddress
     nobody.close()
     // The relay gives the node a second address, which it cannot recognize as its own.

@@ -16,7 +16,7 @@ final class Relay {
   var changedByte: Int?
 
   init(to target: SocketAddress) throws {
-    listener = try TCPListener.listen(loopback, loops: 1)[0]
+    listener = try TCPListener.listen(newLoopback(), loops: 1)[0]
     self.target = target
   }
 

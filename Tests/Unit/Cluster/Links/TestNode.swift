@@ -8,13 +8,21 @@ import Placement
 import Sealing
 import SecureLinks
 import ShardAPI
+import Synchronization
 import TLS
 import Testing
 import Wire
 
 let clusterSecret = "the secret of this cluster"
 let otherSecret = "the secret of another one"
-let loopback = SocketAddress.v4(127, 0, 0, 1, port: 0)
+private let usedAddresses = Atomic(0)
+
+/// An IP address that no other test uses. On a shared one, a port that is free for TCP can be in use for UDP, and
+/// another test can take the port of a node that has stopped.
+func newLoopback() -> SocketAddress {
+  let number = usedAddresses.add(1, ordering: .relaxed).newValue
+  return .v4(127, 1, UInt8(truncatingIfNeeded: number >> 8), UInt8(truncatingIfNeeded: number), port: 0)
+}
 
 func secret(_ text: String) throws -> ClusterSecret { try ClusterSecret(parsing: Array(text.utf8).span.bytes) }
 
@@ -51,7 +59,8 @@ final class TestNode: LinkHost, GossipHost {
 
   init(
     _ number: UInt64, cluster: UInt64? = 7, secret text: String = clusterSecret, incarnation: UInt64 = 1,
-    settings: LinkSettings = LinkSettings(), at address: SocketAddress = loopback, certificates: TLSLinkContext? = nil
+    settings: LinkSettings = LinkSettings(), at address: SocketAddress = newLoopback(),
+    certificates: TLSLinkContext? = nil
   ) throws {
     id = NodeID(number)
     loop = try TestLoop()

@@ -49,7 +49,7 @@ struct UnknownClientTests {
   @Test("If a node accepts the connection but sends nothing, this node gives up and retries")
   func silentPeer() throws {
     let node = try TestNode(1)
-    let mute = try TCPListener.listen(loopback, loops: 1)[0]
+    let mute = try TCPListener.listen(newLoopback(), loops: 1)[0]
     defer { mute.close() }
     let cluster = TestCluster(node)
     node.port.connect(to: NodeID(9), at: mute.boundAddress)

@@ -33,7 +33,7 @@ struct AcceptorTests {
       guard spare > 0 else { return .outOfDescriptors(.call("accept", EMFILE)) }
       spare -= 1
       waiting -= 1
-      return .connection(FileDescriptor(1000), loopback)
+      return .connection(FileDescriptor(1000), newLoopback())
     }
 
     func openReserve() -> FileDescriptor? {
@@ -115,7 +115,7 @@ struct AcceptorTests {
 
   @Test("A rejected client receives the response, even if it has sent data itself")
   func rejectionResponse() throws {
-    let listener = try TCPListener.listen(loopback, loops: 1)[0]
+    let listener = try TCPListener.listen(newLoopback(), loops: 1)[0]
     defer { listener.close() }
     let client = try #require(TCPConnector.connect(to: listener.boundAddress).descriptor)
     defer { client.close() }

@@ -20,8 +20,8 @@ struct DatagramTests {
 
   @Test("A datagram arrives complete and with its sender's address")
   func exchange() throws {
-    let one = try UDPSocket.bind(loopback)
-    let other = try UDPSocket.bind(loopback)
+    let one = try UDPSocket.bind(newLoopback())
+    let other = try UDPSocket.bind(newLoopback())
     defer {
       one.close()
       other.close()
@@ -36,7 +36,7 @@ struct DatagramTests {
 
   @Test("A datagram that is longer than the buffer is truncated, and the next one is unaffected")
   func truncated() throws {
-    let socket = try UDPSocket.bind(loopback)
+    let socket = try UDPSocket.bind(newLoopback())
     defer { socket.close() }
     try Self.send([UInt8](repeating: 7, count: 10), from: socket, to: socket.boundAddress)
     try Self.send([9], from: socket, to: socket.boundAddress)
@@ -53,7 +53,7 @@ struct DatagramTests {
       print("skipped: this machine has no IPv6")
       return
     }
-    let four = try UDPSocket.bind(loopback)
+    let four = try UDPSocket.bind(newLoopback())
     defer {
       both.close()
       four.close()
@@ -66,7 +66,7 @@ struct DatagramTests {
 
   @Test("Binding an address that is in use fails with addressInUse")
   func addressInUse() throws {
-    let socket = try UDPSocket.bind(loopback)
+    let socket = try UDPSocket.bind(newLoopback())
     defer { socket.close() }
     #expect(throws: SystemError.addressInUse(socket.boundAddress.description)) {
       try UDPSocket.bind(socket.boundAddress)

@@ -172,7 +172,7 @@ struct EchoTests {
   func echo() throws {
     _ = try SystemResources.raiseDescriptorLimit()
     let wanted = 1000
-    let listeners = try TCPListener.listen(loopback, loops: 2)
+    let listeners = try TCPListener.listen(newLoopback(), loops: 2)
     let servers = try listeners.enumerated().map { index, listener in
       try LoopThread<EchoServer>.start(index: index) { loop in EchoServer(loop, listener) }
     }

@@ -87,6 +87,12 @@ struct LoopThread<Application: EventLoopApplication> {
   }
 }
 
-let loopback = SocketAddress.v4(127, 0, 0, 1, port: 0)
+private let usedAddresses = Atomic(0)
+
+/// An IP address that no other test uses, so that a port stays free after it was closed.
+func newLoopback() -> SocketAddress {
+  let number = usedAddresses.add(1, ordering: .relaxed).newValue
+  return .v4(127, 2, UInt8(truncatingIfNeeded: number >> 8), UInt8(truncatingIfNeeded: number), port: 0)
+}
 
 func milliseconds(_ count: Int) -> Instant { .zero + .milliseconds(count) }

@@ -9,7 +9,7 @@ import Testing
 struct ListenerTests {
   @Test("With port 0, the system selects a port, and all loops listen on it")
   func portZero() throws {
-    let listeners = try TCPListener.listen(loopback, loops: 3)
+    let listeners = try TCPListener.listen(newLoopback(), loops: 3)
     defer { for listener in listeners { listener.close() } }
     #expect(listeners.count == 3)
     #expect(Set(listeners.map(\.boundAddress)).count == 1)
@@ -18,7 +18,7 @@ struct ListenerTests {
 
   @Test("Connections are distributed among the listeners of one port")
   func spread() throws {
-    let listeners = try TCPListener.listen(loopback, loops: 2)
+    let listeners = try TCPListener.listen(newLoopback(), loops: 2)
     defer { for listener in listeners { listener.close() } }
     var connections: [FileDescriptor] = []
     defer { for connection in connections { connection.close() } }
@@ -37,7 +37,7 @@ struct ListenerTests {
 
   @Test("Listening on a port that another node uses fails, even if that node shares the port among its loops")
   func portInUse() throws {
-    let first = try TCPListener.listen(loopback, loops: 2)
+    let first = try TCPListener.listen(newLoopback(), loops: 2)
     let address = first[0].boundAddress
     #expect(throws: SystemError.addressInUse(address.description)) { try TCPListener.listen(address, loops: 2) }
     #expect(throws: SystemError.addressInUse(address.description)) { try TCPListener.listen(address, loops: 1) }
@@ -48,7 +48,7 @@ struct ListenerTests {
 
   @Test("A port can be used again while old connections are in TIME_WAIT")
   func timeWait() throws {
-    let listeners = try TCPListener.listen(loopback, loops: 2)
+    let listeners = try TCPListener.listen(newLoopback(), loops: 2)
     let client = try connect(to: listeners[0].boundAddress)
     for listener in listeners {
       // This side closes the connection first, so it keeps the port in TIME_WAIT.
@@ -90,7 +90,7 @@ struct ListenerTests {
     var options = SocketOptions()
     options.unsentLowWater = 16_384
     options.keepAlive?.idleSeconds = 77
-    let listeners = try TCPListener.listen(loopback, loops: 1, options: options)
+    let listeners = try TCPListener.listen(newLoopback(), loops: 1, options: options)
     defer { listeners[0].close() }
     let client = try connect(to: listeners[0].boundAddress)
     defer { client.close() }
@@ -108,14 +108,14 @@ struct ListenerTests {
 
   @Test("Connecting to a port without a listener fails")
   func refused() throws {
-    let listeners = try TCPListener.listen(loopback, loops: 1)
+    let listeners = try TCPListener.listen(newLoopback(), loops: 1)
     listeners[0].close()
     #expect(throws: SystemError.self) { try connect(to: listeners[0].boundAddress) }
   }
 
   @Test("A read or write that would block, or whose peer has closed, is not an error")
   func ioResults() throws {
-    let listeners = try TCPListener.listen(loopback, loops: 1)
+    let listeners = try TCPListener.listen(newLoopback(), loops: 1)
     defer { listeners[0].close() }
     let client = try connect(to: listeners[0].boundAddress)
     guard case .connection(let server, _) = listeners[0].accept() else {

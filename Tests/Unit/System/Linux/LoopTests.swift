@@ -186,7 +186,7 @@ struct LoopTests {
   @Test("Without free descriptors, a listener is ignored during the pause, without a busy loop, and then served")
   func pausedListener() throws {
     let (loop, application) = try makeLoop()
-    let listener = try TCPListener.listen(loopback, loops: 1)[0]
+    let listener = try TCPListener.listen(newLoopback(), loops: 1)[0]
     defer { listener.close() }
     var acceptor = Acceptor(ExhaustedSource(listener))
     let token = PollToken(kind: 1)
