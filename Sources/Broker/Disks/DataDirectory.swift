@@ -70,9 +70,14 @@ public final class DataDirectory: Sendable {
     }
   }
 
-  /// Whether a node has used the directory at `path`. False if it is missing or cannot be read. Changes nothing.
-  public static func hasIdentity(at path: String, in files: any FileSystem) -> Bool {
-    (try? DirectoryHandle(path: path, in: files).text(of: identityName)) != nil
+  /// Whether a node has used the directory at `path`, which need not exist. Changes nothing.
+  public static func hasIdentity(at path: String, in files: any FileSystem) throws(DataDirectoryError) -> Bool {
+    do throws(DiskError) {
+      return try DirectoryHandle(path: path, in: files).text(of: identityName) != nil
+    } catch {
+      guard error.kind == .missing else { throw .unusable(path, error) }
+      return false
+    }
   }
 
   /// Opens the directory of a shard. Creates it if necessary.

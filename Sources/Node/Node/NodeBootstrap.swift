@@ -29,6 +29,10 @@ extension NodeStartError {
     self.init(event: "shards", message: "--topic-retention: \(error). Nothing was changed.", isConfiguration: true)
   }
 
+  init(_ error: DataDirectoryError, at path: String) {
+    self.init(event: "data-directory", message: error.description, fields: ["path": LogValue(path)])
+  }
+
   init(threadFailure error: SystemError) {
     self.init(
       event: "start",
@@ -110,10 +114,13 @@ final class NodeBootstrap {
   {
     let splits = SplitPlan(from: ShardMap(1), to: configuration.shardMap)
     do throws(TopicError) { try splits.keepWhole(access?.control.applications.withCommonOrder ?? []) } catch {
-      // An application that was added later must not keep the node from starting.
-      guard DataDirectory.hasIdentity(at: configuration.dataDirectory, in: host.files) else {
-        throw NodeStartError(invalidRules: error)
+      let path = configuration.dataDirectory
+      let wasUsed: Bool
+      do throws(DataDirectoryError) { wasUsed = try DataDirectory.hasIdentity(at: path, in: host.files) } catch {
+        throw NodeStartError(error, at: path)
       }
+      // An application that was added later must not keep the node from starting.
+      guard wasUsed else { throw NodeStartError(invalidRules: error) }
     }
   }
 
@@ -126,8 +133,7 @@ final class NodeBootstrap {
       directory = try DataDirectory(
         path: configuration.dataDirectory, in: host.files, fresh: newIdentity, holder: holder)
     } catch {
-      throw NodeStartError(
-        event: "data-directory", message: error.description, fields: ["path": LogValue(configuration.dataDirectory)])
+      throw NodeStartError(error, at: configuration.dataDirectory)
     }
     do throws(SystemError) {
       return try BrokerStore(directory, on: host.machine, settings: brokerSettings(configuration)) { error in
@@ -438,14 +444,23 @@ final class NodeBootstrap {
     for list in listeners { for each in list { each.listener.close() } }
   }
 
+  /// TCP and UDP use the same port number. One that the system chooses for TCP can be in use for UDP.
+  private func openClusterSockets(attempts: Int = 16) throws(SystemError) -> (any Listener, any DatagramSocket) {
+    let address = clusterEndpoint.address
+    let listeners = try machine.listen(on: address, loops: 1, unsentBytes: nil)[0]
+    do throws(SystemError) {
+      return (listeners[0], try machine.bindDatagrams(to: listeners[0].boundAddress, acceptsV4: address.isWildcard))
+    } catch {
+      for listener in listeners { listener.close() }
+      guard address.port == 0, case .addressInUse = error, attempts > 1 else { throw error }
+      return try openClusterSockets(attempts: attempts - 1)
+    }
+  }
+
   private func bindClusterPort() throws(NodeStartError) -> ClusterPort.Plan {
     let listener: any Listener
     let datagrams: any DatagramSocket
-    do throws(SystemError) {
-      // TCP and UDP use the same port number.
-      listener = try machine.listen(on: clusterEndpoint.address, loops: 1, unsentBytes: nil)[0][0]
-      datagrams = try machine.bindDatagrams(to: listener.boundAddress, acceptsV4: clusterEndpoint.address.isWildcard)
-    } catch {
+    do throws(SystemError) { (listener, datagrams) = try openClusterSockets() } catch {
       throw NodeStartError(
         event: "listen", message: "Cannot open the cluster port: \(error). Choose another address with --cluster.")
     }

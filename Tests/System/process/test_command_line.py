@@ -4,6 +4,7 @@ import json
 import os
 import pathlib
 import re
+import resource
 import signal
 import socket
 import subprocess
@@ -101,6 +102,22 @@ class StartTests(unittest.TestCase):
         with socket.create_server(("127.0.0.1", 0)) as taken:
             port = taken.getsockname()[1]
             self.assert_refused([str(port), "--http"], "--data", str(self.folder / "data"), "--http", f"127.0.0.1:{port}")
+
+    def test_any_cluster_port(self):
+        """With port 0, a node finds a cluster port that is free for both TCP and UDP"""
+        host = "127.3.0.1"
+        first, last = map(int, pathlib.Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split())
+        _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+        for _ in range((last - first) // 4):
+            self.enterContext(socket.socket(type=socket.SOCK_DGRAM)).bind((host, 0))
+        for _ in range(16):
+            node = Node("--role", "edge", "--cluster", f"{host}:0", "--join", f"{host}:1")
+            self.addCleanup(node.stop)
+            node.start(wait=False)
+            until(lambda: node.process.poll() is not None or f"{host}:1" in node.log(), 20, "an attempt to join")
+            self.assertIsNone(node.process.poll(), node.log())
+            node.stop()
 
     def test_data_directory_held(self):
         """A second node with the same data directory refuses to start and names the process that uses it"""

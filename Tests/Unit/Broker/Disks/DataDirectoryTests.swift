@@ -36,6 +36,18 @@ import Testing
     return String(decoding: bytes[..<count], as: UTF8.self)
   }
 
+  @Test("A directory that cannot be read is not taken for a new one")
+  func unreadableIdentity() throws {
+    let temporary = TemporaryDirectory()
+    let path = temporary.path + "/data"
+    #expect(try !DataDirectory.hasIdentity(at: path, in: LinuxFiles()))
+    _ = try open(path)
+    #expect(try DataDirectory.hasIdentity(at: path, in: LinuxFiles()))
+    unlink(path + "/identity")
+    symlink("identity", path + "/identity")
+    #expect(throws: DataDirectoryError.self) { try DataDirectory.hasIdentity(at: path, in: LinuxFiles()) }
+  }
+
   @Test("A new directory is created with its parents and keeps its identity")
   func newDirectory() throws {
     let temporary = TemporaryDirectory()
