@@ -161,6 +161,7 @@ extension GroupService {
   public func acknowledge(
     _ positions: [Position], of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
   ) {
+    guard (1...GroupLimits.offsets).contains(positions.count) else { return then(.failure(invalidPositions)) }
     guard positions.contains(where: { edge.isAwaited($0.shard) }) else {
       return finish(positions, of: name, client, then: then)
     }
@@ -172,6 +173,10 @@ extension GroupService {
     }
   }
 
+  private var invalidPositions: Problem {
+    Problem(.badRequest, "Acknowledge 1 to \(GroupLimits.offsets) positions of messages that this group has received.")
+  }
+
   private func finish(
     _ positions: [Position], of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
   ) {
@@ -181,11 +186,8 @@ extension GroupService {
       map.ancestry(of: shard).flatMap { byAuthor[$0] ?? [] }.filter { map.holds($0, in: shard) }
     }
     let map = edge.shardMap
-    guard (1...GroupLimits.offsets).contains(positions.count),
-      Set(map.shards(of: name.filter).lazy.flatMap { part(of: $0, in: map) }) == Set(positions)
-    else {
-      let detail = "Acknowledge 1 to \(GroupLimits.offsets) positions of messages that this group has received."
-      return then(.failure(Problem(.badRequest, detail)))
+    guard Set(map.shards(of: name.filter).lazy.flatMap { part(of: $0, in: map) }) == Set(positions) else {
+      return then(.failure(invalidPositions))
     }
     ask(about: name, client, then: then) { shard, map in
       let offsets = part(of: shard, in: map).map(\.offset)
