@@ -24,9 +24,9 @@ extension Filter {
   /// About the memory that a cluster with 16 shards needs for a subscription to this filter.
   ///
   /// Every shard keeps a filter with wildcards, with a node for each level. Only one shard keeps any other filter, as a
-  /// whole.
+  /// whole. With the tables of the edge, that makes up to eight copies. `leastWeight` includes most of a short one's.
   public var weight: Int {
-    guard hasWildcard else { return Self.leastWeight + 2 * bytes.count }
+    guard hasWildcard else { return Self.leastWeight + 2 * bytes.count + 6 * max(0, bytes.count - 64) }
     let levels = 1 + bytes.withUnsafeBytes { $0.count(where: { $0 == UInt8(ascii: "/") }) }
     return 16 * (128 + bytes.count + 128 * levels)
   }

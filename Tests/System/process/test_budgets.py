@@ -11,6 +11,7 @@ from harness.cluster import Cluster
 from harness.http2 import Connection
 from harness.mqtt import wire
 from harness.node import Node, free_port, until
+from harness.resp import RedisConnection
 from harness.websocket import DeflatingSocket, WebSocket, WebSocketClosed
 
 KiB, MiB = 1 << 10, 1 << 20
@@ -57,6 +58,17 @@ class FilterTests(BudgetTestCase):
         self.assertEqual((status, b"fewer levels" in body), (400, True))
         codes, _ = self.keep(wire.Client(self.mqtt, timeout=60)).subscribe(*[(each, 0) for each in filters])
         self.assertEqual(list(codes), [0] * 8 + [0x97] * 192)
+
+    def test_long_names(self):
+        """Long channels take about as much memory as their user is charged"""
+        port = free_port()
+        self.start("--redis", f"127.0.0.1:{port}", "--user-memory", "16MiB", "--shards", "1")
+        client = self.keep(RedisConnection(port))
+        accepted = 0
+        while isinstance(client.call("SUBSCRIBE", f"{accepted:0900}"), list):
+            accepted += 1
+        self.assertGreater(accepted, 1000)
+        self.assertLess(self.node.peak_memory() - self.before, 40 * MiB)
 
     def test_abandoned(self):
         """Filters that a client has left behind do not add up"""
