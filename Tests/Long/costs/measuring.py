@@ -56,6 +56,7 @@ class Cost:
     memory: int = 0  # How far resident memory has risen.
     written: int = 0  # To files.
     sent: int = 0  # Without compression, because a compressed message is stored at its full size on purpose.
+    sends: int = 0  # Requests that were sent together count once.
     failure: str = ""
     asks_for_copies: bool = False
 
@@ -151,6 +152,7 @@ class Connection:
         self.rest = b""
         self.resumes_at = 0
         self.sent = 0
+        self.sends = 0
 
     @property
     def has_output(self):
@@ -171,6 +173,7 @@ class Connection:
                 size += len(batch[-1][0])
             self.rest = memoryview(batch[0][0] if len(batch) == 1 else b"".join(data for data, _ in batch))
             self.sent += sum(length for _, length in batch)
+            self.sends += 1
         self.rest = self.rest[self.socket.send(self.rest):]
         if not self.rest:
             self.resumes_at = now + (REAL_SECONDS if self.is_greeting else self.PATIENCE if self.pace == "wait" else 0)
@@ -218,6 +221,7 @@ class Run:
         for descriptor in descriptors:
             connection = self.connections.pop(descriptor)
             self.cost.sent += connection.sent
+            self.cost.sends += connection.sends
             connection.socket.close()
 
     def until_idle(self, share=1):
