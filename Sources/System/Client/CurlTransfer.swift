@@ -83,6 +83,11 @@ final class CurlTransfer {
     }
   }
 
+  /// Where Debian, Red Hat and SUSE keep the trusted authorities. The libcurl in a release knows only the first place.
+  private static let authorityFiles = [
+    "/etc/ssl/certs/ca-certificates.crt", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", "/etc/ssl/ca-bundle.pem",
+  ]
+
   private func setServer() throws(ClientError) {
     try check(tidings_curl_set_text(handle, CURLOPT_URL, server.address(of: request.target)))
     // '.' and '..' are ordinary levels of a topic.
@@ -97,6 +102,9 @@ final class CurlTransfer {
     if server.isLoopback { try check(tidings_curl_set_text(handle, CURLOPT_PROXY, "")) }
     if let authorities = server.trustedAuthorities {
       return try check(tidings_curl_trust(handle, authorities.readPointer, authorities.count))
+    }
+    if let path = Self.authorityFiles.first(where: { access($0, R_OK) == 0 }) {
+      try check(tidings_curl_set_text(handle, CURLOPT_CAINFO, path))
     }
     // Programs that use OpenSSL obey these variables, but libcurl does not read them.
     for (variable, option) in [("SSL_CERT_FILE", CURLOPT_CAINFO), ("SSL_CERT_DIR", CURLOPT_CAPATH)] {

@@ -67,6 +67,15 @@ def test_encrypted_requests_and_streams_pass_a_proxy(proxy, tmp_path):
         assert "the proxy fails" in run("pub", "a", "b", **{**variables, "https_proxy": f"http://127.0.0.1:{free_port()}"}).stderr
 
 
+@pytest.mark.parametrize("path", ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", "/etc/ssl/ca-bundle.pem"])
+def test_the_authorities_of_other_systems_are_found(path, tmp_path):
+    subprocess.run([BINARY, "certificate", "--out", tmp_path, "127.0.0.1"], check=True, capture_output=True)
+    address = f"127.0.0.1:{free_port()}"
+    with Node("--https", address, "--certificate", f"{tmp_path}/node.pem", "--key", f"{tmp_path}/node-key.pem"):
+        script = f'mount -t tmpfs none /etc && install -D ca.pem {path} && exec env -i "$0" pub a b --url https://{address}'
+        subprocess.run(["unshare", "--map-root-user", "--mount", "sh", "-c", script, BINARY], cwd=tmp_path, check=True)
+
+
 def test_loopback_needs_no_proxy(proxy):
     with Node() as node:
         assert run("pub", "a", "b", "--url", f"http://127.0.0.1:{node.port}", http_proxy=proxy.url).returncode == 0
