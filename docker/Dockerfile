@@ -1,7 +1,8 @@
-# The Tidings image. Build it in the repository's root, with BuildKit (with an old Docker, set DOCKER_BUILDKIT=1):
+# The Tidings image. Build it in the repository's root:
 #
 #     docker build -f docker/Dockerfile -t tidings .
 #
+# It uses no feature of BuildKit, which the Docker of Debian 12 does not turn on.
 # cluster/release has built the program already, and passes it in with PROGRAM=packed.
 
 ARG SWIFT=swift:6.3-bookworm
@@ -10,15 +11,13 @@ ARG PROGRAM=compiled
 
 FROM ${SWIFT} AS compiled
 RUN apt-get update && apt-get install -y --no-install-recommends libcurl4-openssl-dev libnghttp2-dev libssl-dev pkg-config zlib1g-dev && rm -rf /var/lib/apt/lists/*
-# Compiled modules stay in a cache between builds. The compiler detects changes by the files' times and inodes, so the script copies
-# only files that differ. Then only changed modules and the modules that depend on them are compiled.
-RUN --mount=type=bind,target=/source --mount=type=cache,id=tidings-build,target=/build,sharing=locked \
-    /source/docker/refresh /source /build Package.swift Sources Tests \
- && cd /build && swift build -c release --product tidings --static-swift-stdlib \
- && mkdir -p /program/bin && strip --strip-debug -o /program/bin/tidings .build/release/tidings
+COPY . /build
+RUN cd /build && swift build -c release -debug-info-format none --product tidings --static-swift-stdlib \
+ && mkdir -p /program/bin && strip --strip-debug -o /program/bin/tidings .build/release/tidings && rm -rf .build
 
+# Without BuildKit, unused stages run too. So this one must not fail if there is no folder `program`.
 FROM scratch AS packed
-COPY program /program
+COPY . /
 
 FROM ${PROGRAM} AS program
 

@@ -10,10 +10,6 @@
 
 x-tidings: &tidings
   image: ${TIDINGS_IMAGE:-tidings}
-  # Only if the image is missing.
-  build:
-    context: ..
-    dockerfile: docker/Dockerfile
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -47,6 +43,8 @@ services:
   # Creates the secrets that are missing, checks and copies the settings, and exits.
   setup:
     <<: *tidings
+    # Only if the image is missing. The other services have no build, because parallel builds of one image can collide.
+    build: { context: .., dockerfile: docker/Dockerfile }
     user: root
     cap_add: [CHOWN, DAC_OVERRIDE, FOWNER]
     network_mode: none

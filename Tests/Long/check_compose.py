@@ -14,6 +14,7 @@ import http.client
 import json
 import os
 import pathlib
+import shlex
 import shutil
 import subprocess
 import sys
@@ -109,11 +110,12 @@ def published(balancer, mqtt):
 
 
 def check_readme(release, _):
-    balancer = Port()
+    """Runs in the repository and without an image, so that Compose compiles it."""
+    balancer, image = Port(), "tidings-check-compiled"
+    run("docker", "image", "rm", "--force", image, "tidings-balancer")
     with release_copy(release) as folder:
-        unpack(folder)
-        replacements = {"cd docker": "cd tidings-compose", "docker compose": COMPOSE, "127.0.0.1:8080": balancer.address}
-        page = Page(ROOT / "README.md", folder, replacements, PROJECT_VARIABLES | published(balancer, Port()))
+        replacements = {"cd docker": f"cd {shlex.quote(str(ROOT))}/docker", "docker compose": COMPOSE, "127.0.0.1:8080": balancer.address}
+        page = Page(ROOT / "README.md", folder, replacements, PROJECT_VARIABLES | published(balancer, Port()) | {"TIDINGS_IMAGE": image})
         for block in page.blocks:
             page.run_console(block)
         assert page.groups, "the README has no commands for Compose"
