@@ -22,7 +22,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     container:
       image: swift:6.3.1-bookworm
-      options: --init # Reaps the processes that tests start and kill.
+      options: --init --privileged # Tests start and kill processes, and mount small disks.
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
