@@ -126,7 +126,7 @@ groups:
         expr: sum by (job) (rate(tidings_gaps_total[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Subscribers receive gap notices, because messages expired before they reconnected: increase --retention"
+          summary: "Subscribers receive gap notices, because messages expired before they reconnected: increase the setting `retention`"
           description: Other causes are a restored backup or a cursor from another cluster; see the `reason` in the gap notice.
 
       - alert: TidingsDeliveriesLate
@@ -182,7 +182,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} subscribers of {{ $labels.instance }} cannot keep up: their network is slow, or they subscribe to too much"
-          description: They lose no messages until these expire. Use more specific filters, or increase --retention.
+          description: They lose no messages until these expire. Use more specific filters, or increase the setting `retention`.
 
       - alert: TidingsConsumerLags
         expr: max by (job) (tidings_consumer_lag_seconds) > 900
@@ -221,7 +221,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of disk space left: enlarge the disk, or reduce --retention"
+          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of disk space left: enlarge the disk, or reduce the setting `retention`"
           description: When the disk is full, publishes are refused with 507.
 
       - alert: TidingsDiskFillsUp
@@ -229,7 +229,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}: enlarge it, reduce --retention, or find the busiest topics"
+          summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}: enlarge it, reduce the setting `retention`, or find the busiest topics"
           description: The estimate assumes that the disk keeps filling as in the last hour. It does not know when retention will begin to release space.
 
       - alert: TidingsCertificateExpires

@@ -226,7 +226,7 @@ def settings(follow_page, service):
     shell(f"{UPGRADE} --set settings.max-message=64KiB")
     assert publish_large() == 413
     follow_page()
-    assert publish_large() == 200 and service.settings()["settings"]["retention"].startswith("7d")
+    assert publish_large() == 200 and service.settings()["settings"]["retention"] == "7d,16GiB"
     service.await_agreement()
     assert processes() == before, "a node has restarted"
 
