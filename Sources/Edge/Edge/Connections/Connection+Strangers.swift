@@ -6,6 +6,8 @@ struct SignInDeadline {
   let at: Instant
   /// Its credentials came in time, and the node has not answered yet.
   var isChecking = false
+  /// It has had a turn after its time ended.
+  var hadLastTurn = false
 }
 
 /// What a client gets before it has a grant, whatever it speaks: `strangerBytes` for a message, and `signInTime`.
@@ -49,9 +51,16 @@ extension Connection {
     notify(.signedIn(result))
   }
 
+  /// Call this when the client has waited for a turn, and gets it.
+  func countTurnForSignIn() {
+    if let deadline = signInDeadline, deadline.at <= edge.now { signInDeadline?.hadLastTurn = true }
+  }
+
   func checkSignInTime() {
     guard let deadline = signInDeadline, isStranger, acceptsProtocol else { return }
-    guard deadline.at <= edge.now, !deadline.isChecking, !edge.wasPaused(within: EdgeReactor.shortestPause) else {
+    // The credentials can be in input that a busy node has not read yet.
+    let isNodeLate = deadline.isChecking || (isWaitingForTurn && !deadline.hadLastTurn)
+    guard deadline.at <= edge.now, !isNodeLate, !edge.wasPaused(within: EdgeReactor.shortestPause) else {
       return edge.visits.request(Int(key.index), at: deadline.at)
     }
     if status.needsNoGrant { return startSignInTime() }

@@ -65,6 +65,7 @@ extension EdgeReactor {
   private var isCongested: Bool { publishing.isCongested(beyond: settings.unansweredBytes) { shards.unansweredBytes } }
 
   private func takeTurn(_ connection: Connection) {
+    connection.countTurnForSignIn()
     var events = SocketEvents()
     let waiting = connection.extras?.waitingWork ?? []
     connection.changeExtras { extras in

@@ -51,6 +51,27 @@ struct StrangerTests {
     #expect(client.hasEnded)
   }
 
+  @Test("A busy node reads what has come in time, but a client that keeps it busy cannot stay")
+  func busyNode() throws {
+    let control = try AccessFixture.control("user writer publish a")
+    let harness = try EdgeHarness {
+      $0.access = SharedAccess(control)
+      $0.inputTime = .zero
+    }
+    let flooder = try harness.connect(from: "192.0.2.2", speaking: .redis)
+    flooder.send(String(repeating: "x\n", count: 1000))
+    let clients = try (0..<50).map { _ in try harness.connect() }
+    for client in clients { client.send(post("/v1/topics/a", "x", try fixture.bearer("writer"))) }
+    for _ in 0..<30 {
+      harness.loop.move(by: .milliseconds(500))
+      harness.turn()
+    }
+    #expect(flooder.hasEnded)
+    #expect(clients.contains { $0.received.isEmpty })
+    harness.settle()
+    #expect(clients.allSatisfy { $0.responses().map(\.status) == [200] })
+  }
+
   @Test("A trusted proxy keeps its idle connections")
   func proxy() throws {
     let control = try AccessFixture.control("user writer publish a")
