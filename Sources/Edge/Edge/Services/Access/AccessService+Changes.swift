@@ -56,6 +56,9 @@ extension AccessService {
       else { continue }
       if connection.access.identity.isSignedIn {
         applyRules(to: connection.access)
+        // The secret of a connected device gets an end when it is replaced.
+        let identity = connection.access.identity
+        if identity.isDevice, identity.expiresAt != nil { connection.requestVisit() }
       } else {
         connection.setAccess(everybody)
       }
