@@ -182,9 +182,13 @@ class Subscription {
   closing = null; // the latest notice that a topic is closed
   #closed = new Set(); // topics without further messages
   #saving = false;
+  #exact; // the filters without wildcards, which can be thousands
+  #wildcards;
 
   constructor(client, filters, handler, options) {
     Object.assign(this, { client, filters, handler, options });
+    this.#exact = new Set(filters.filter((filter) => !hasWildcard(filter)));
+    this.#wildcards = filters.filter(hasWildcard);
     const stored = options.storage && globalThis.localStorage?.getItem(options.storage);
     const cursor = stored || options.cursor;
     const { since, last, retained } = options;
@@ -206,7 +210,7 @@ class Subscription {
   }
 
   wants(topic) {
-    return this.filters.some((filter) => matches(filter, topic));
+    return this.#exact.has(topic) || this.#wildcards.some((filter) => matches(filter, topic));
   }
 
   moveTo(cursor, origins = {}) {
@@ -422,7 +426,7 @@ class Grants {
 
   /** The topics about which the application must be asked. A filter with wildcards has no grant. */
   missing(filters, limit = "dueAt") {
-    return this.source ? filters.filter((filter) => !/[+#]/.test(filter) && !(Date.now() < this.#known.get(filter)?.[limit])) : [];
+    return this.source ? filters.filter((filter) => !hasWildcard(filter) && !(Date.now() < this.#known.get(filter)?.[limit])) : [];
   }
 
   /** Asks about these topics, and returns whether a grant has changed. Requests for the same topic share one call. */
@@ -502,7 +506,7 @@ class Stream {
   /** Many subscriptions can need long to find their starts, so only the time without any answer counts. */
   #awaitOpening() {
     this.isStarting = false;
-    this.after(OPENING, () => this.opened || (this.isStarting ? this.#awaitOpening() : this.end("the server did not respond")));
+    this.afterTimeout(OPENING, () => this.opened || (this.isStarting ? this.#awaitOpening() : this.end("the server did not respond")));
   }
 
   /** This counts checks instead of time: after a page was suspended, the elapsed time says nothing about the server. */
@@ -517,10 +521,18 @@ class Stream {
     return this.#abort.signal;
   }
 
-
   after(milliseconds, action) {
     this.#timers.push(setTimeout(action, milliseconds));
     return this.#timers.at(-1);
+  }
+
+  /**
+   * Waits in two halves: after the page was busy or suspended, a single timer would come before the answer that has
+   * arrived meanwhile. Returns a function that cancels it.
+   */
+  afterTimeout(milliseconds, action) {
+    let timer = this.after(milliseconds / 2, () => (timer = this.after(milliseconds / 2, action)));
+    return () => clearTimeout(timer);
   }
 
   hear() {
@@ -1922,12 +1934,12 @@ const TRANSPORT = {
 
   sse: (client, stream) => client.spread(stream, async (part) => {
     // The node ends the response of a member regularly. The next request shows that the client is still there.
-    for (let renewal; ; ) {
+    for (let cancelTimeout; ; ) {
       let continues = false;
       const [filters, question] = client.streamQuestion(part, true);
       // EventSource receives only event types that are known in advance, and does not return the body of an error.
       const response = await client.request(filters, { ...question, format: "json" }, "text/event-stream", part);
-      clearTimeout(renewal);
+      cancelTimeout?.();
       if (response.status === 204) return client.union(part).started.forEach((subscription) => subscription.endAll());
       for await (const { event, data, id, retry } of serverSentEvents(response.body, part.signal, () => client.heard(part, stream))) {
         if (part.signal.aborted) return;
@@ -1941,7 +1953,7 @@ const TRANSPORT = {
       }
       if (!continues) return;
       stream.delay = null;
-      renewal = part.after(OPENING / 2, () => part.end("the server did not respond"));
+      cancelTimeout = part.afterTimeout(OPENING / 2, () => part.end("the server did not respond"));
     }
   }),
 
@@ -2066,6 +2078,10 @@ function readable({ op, data_base64: data, correlationData_base64: correlationDa
   if (data !== undefined) event.data = fromBase64(data);
   if (correlationData !== undefined) event.correlationData = fromBase64(correlationData);
   return event;
+}
+
+function hasWildcard(filter) {
+  return /[+#]/.test(filter);
 }
 
 function isBytes(value) {

@@ -23,7 +23,7 @@ async function sign(claims) {
   const text = [{ alg: "HS256" }, { sub: user, iat: Math.floor(Date.now() / 1000), ...claims }].map((part) => encode(bytes(JSON.stringify(part)))).join(".");
   return `${text}.${encode(await crypto.subtle.sign("HMAC", key, bytes(text)))}`;
 }
-Object.assign(window, { states: [], errors: [], heard: [], asked: {}, taken: new Set() });
+Object.assign(window, { states: [], reasons: [], errors: [], heard: [], asked: {}, taken: new Set() });
 // The first topic of each event stream and of each series of long-polls.
 window.requests = [];
 const send = fetch;
@@ -38,7 +38,11 @@ window.client = connect(undefined, {
     asked[topic] = (asked[topic] ?? 0) + 1;
     return taken.has(topic) ? null : sign({ tidings: { topic } });
   },
-  onStatus: ({ state }) => states.push(state), onError: (error, { filters }) => errors.push([error.name, ...filters]),
+  onStatus({ state, error }) {
+    states.push(state);
+    if (error) reasons.push(error.message);
+  },
+  onError: (error, { filters }) => errors.push([error.name, ...filters]),
 });
 window.join = (...numbers) => client.subscribe(numbers.map((number) => `${user}/${number}`), ({ data }) => heard.push(data));
 // Without a WebSocket each subscription begins with a request, so most of them have several rooms.
@@ -114,7 +118,26 @@ class RoomTests(BrowserTestCase):
         self.page.until("rooms.at(-1).cursor", PATIENCE)
         self.publish_to_all()
         self.expect_all_rooms()
-        self.assertEqual(self.page.evaluate("[states, errors.length, requests.length]"), [[], 1, 1])
+        self.assertEqual(self.page.evaluate("[states, errors.length, requests.length]"), [[], 1, 1], self.page.evaluate("reasons"))
+
+    def test_busy_page(self):
+        """A page that is busy for longer than it waits for a node does not blame the node"""
+        self.open("dee", "longpoll", 1_100, together=100)
+        self.page.run("""
+          const send = fetch;
+          window.fetch = (...request) => {
+            window.fetch = send;
+            for (const end = Date.now() + 8_100; Date.now() < end; );
+            window.wasBusy = true;
+            return send(...request);
+          };
+          states.length = 0;
+          rooms[8].unsubscribe();""")
+        self.taken.add("dee/8")
+        self.page.until("window.wasBusy", PATIENCE)
+        self.publish_to_all()
+        self.expect_all_rooms()
+        self.assertEqual(self.page.evaluate("[states, reasons]"), [[], []])
 
     def test_event_streams(self):
         """2,100 rooms take three event streams, which continue without a room that is taken. A room that comes or goes changes only one of them"""
