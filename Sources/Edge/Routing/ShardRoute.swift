@@ -39,10 +39,8 @@ struct ShardRoute {
   var leaderlessSince: Instant?
   /// Changes of filters that have not been sent.
   var changes: [ShardRequest] = []
-  /// Unanswered publishes, in the order of their arrival.
-  var publishes: [RoutedBatch] = []
-  var heldBytes = 0
-  var requests = Queue<RoutedRequest>()
+  var publishes = PublishQueue()
+  var requests = RequestQueue()
   var reads = ReadState.sent
   var unstored = UnstoredRoute()
   var isScheduled = false
@@ -56,11 +54,9 @@ struct ShardRoute {
     !publishes.isEmpty || !requests.isEmpty || !changes.isEmpty || unstored.isWaiting || attachment?.hasSignal == true
   }
   var hasUnsent: Bool {
-    !changes.isEmpty || publishes.indices.contains { publishes[$0].sentTo == nil }
-      || requests.contains { $0.sentTo == nil } || unstored.isWaiting || attachment?.hasSignal == true
+    !changes.isEmpty || publishes.hasBatch(sentTo: nil)
+      || requests.hasRequest(sentTo: nil) || unstored.isWaiting || attachment?.hasSignal == true
   }
-
-  func requestCount(of payer: Payer) -> Int { requests.indices.count { requests[$0].request.payer == payer } }
 
   mutating func markLeaderless(at now: Instant) {
     if leaderlessSince == nil { leaderlessSince = now }
@@ -103,33 +99,6 @@ struct ShardRoute {
     return count
   }
 
-  /// The batch and the entry of an unanswered publish. Replies arrive in order, so the first entry nearly always
-  /// matches.
-  mutating func find(_ ticket: Ticket) -> (batch: Int, entry: Int)? {
-    for batch in publishes.indices {
-      if let entry = publishes[batch].find(ticket) { return (batch, entry) }
-    }
-    return nil
-  }
-
-  /// Handles the usual results without a search: those that accept the oldest batches completely. Returns their number.
-  mutating func dropAccepted(by results: [PublishResult]) -> Int {
-    var batches = 0
-    var count = 0
-    while batches < publishes.count, publishes[batches].isAccepted(by: results, from: count) {
-      count += publishes[batches].unansweredCount
-      heldBytes -= publishes[batches].bytes
-      batches += 1
-    }
-    if batches == publishes.count { publishes.clear() } else { publishes.removeFirst(batches) }
-    return count
-  }
-
-  mutating func dropAnswered() {
-    for batch in publishes where batch.isAnswered { heldBytes -= batch.bytes }
-    publishes.removeAll { $0.isAnswered }
-  }
-
   /// Refuses requests that were not answered in time. With `resends`, requests that one broker did not answer in time
   /// are marked to be sent again.
   mutating func refuseExpired(at now: Instant, resends: Bool, _ settings: RouterSettings) -> [ShardReply] {
@@ -144,7 +113,7 @@ struct ShardRoute {
         refused.append(.published(shard, publishes[index].refuseAll()))
       }
     }
-    dropAnswered()
+    publishes.dropAnswered()
     let hasLeader = leaderlessSince == nil
     requests.removeAll { pending in
       guard now - pending.requestedAt >= timeout, !pending.isSignal else { return false }
@@ -166,7 +135,7 @@ struct ShardRoute {
     for index in publishes.indices where publishes[index].sentTo == nil {
       refused.append(.published(shard, publishes[index].refuseAll()))
     }
-    dropAnswered()
+    publishes.dropAnswered()
     requests.removeAll { pending in
       guard pending.sentTo == nil, !pending.isSignal else { return false }
       refused.append(pending.request.refused(pending.failure, by: shard))
@@ -178,14 +147,21 @@ struct ShardRoute {
 
 /// A batch with unanswered publishes.
 struct RoutedBatch {
+  struct Entry {
+    var index = 0
+    /// Where its record begins.
+    var position = 0
+  }
+
+  /// Later batches of a queue have higher numbers.
+  var number = 0
   let edge: EdgeReactorID
   let requestedAt: Instant
   private(set) var bytes: Int
   /// Stored until the last reply, because any part of it may have to be sent again.
   private var batch: PublishBatch
-  /// All entries before this one are answered. Its record begins at `firstPosition`.
-  private var firstOpen = 0
-  private var firstPosition = 0
+  /// All entries before this one are answered.
+  private var firstOpen = Entry()
   /// Later entries that are answered. There are nearly never any, because results arrive in order.
   private var answeredEarly: Set<Int> = []
   /// Entries whose last attempt certainly had no effect.
@@ -209,8 +185,8 @@ struct RoutedBatch {
     }
   }
 
-  var isAnswered: Bool { firstOpen == batch.entries.count }
-  var unansweredCount: Int { batch.entries.count - firstOpen - answeredEarly.count }
+  var isAnswered: Bool { firstOpen.index == batch.entries.count }
+  var unansweredCount: Int { batch.entries.count - firstOpen.index - answeredEarly.count }
 
   mutating func send(to broker: NodeID, at now: Instant) -> ShardRequest {
     refusedCount = 0
@@ -220,24 +196,32 @@ struct RoutedBatch {
     return .publish(batch.filter { index, _ in isOpen(index) }, from: edge)
   }
 
-  private func isOpen(_ entry: Int) -> Bool { entry >= firstOpen && !answeredEarly.contains(entry) }
+  func isOpen(_ entry: Int) -> Bool { entry >= firstOpen.index && !answeredEarly.contains(entry) }
 
   /// The unanswered entries of one half after a split, if it has any.
   func entries(of half: ShardHalf) -> RoutedBatch? {
     var part = self
     part.batch = batch.filter { index, record in isOpen(index) && half.has(topic: record.topic) }
     part.bytes = part.batch.records.count
-    part.firstOpen = 0
-    part.firstPosition = 0
+    part.firstOpen = Entry()
     part.answeredEarly = []
     return part.isAnswered ? nil : part
   }
 
-  func find(_ ticket: Ticket) -> Int? {
-    for index in firstOpen..<batch.entries.count where batch.entries[index].ticket == ticket {
-      if index == firstOpen || !answeredEarly.contains(index) { return index }
+  func firstOpen(ifTicketIs ticket: Ticket) -> Entry? {
+    !isAnswered && batch.entries[firstOpen.index].ticket == ticket ? firstOpen : nil
+  }
+
+  func forEachEntry(_ body: (Ticket, Entry) -> Void) {
+    var entry = Entry()
+    while entry.index < batch.entries.count {
+      body(batch.entries[entry.index].ticket, entry)
+      entry = next(after: entry)
     }
-    return nil
+  }
+
+  private func next(after entry: Entry) -> Entry {
+    Entry(index: entry.index + 1, position: entry.position + batch.entries[entry.index].length)
   }
 
   /// Counts an entry that was refused and must be sent again.
@@ -255,7 +239,7 @@ struct RoutedBatch {
   mutating func takeBack() { sentTo = nil }
 
   /// Returns the result for the publisher, or nil if the publisher does not wait.
-  mutating func complete(_ entry: Int, _ result: PublishResult) -> PublishResult? {
+  mutating func complete(_ entry: Entry, _ result: PublishResult) -> PublishResult? {
     defer { markAnswered(entry) }
     if result.ticket.owner == .router { return nil }
     if result.outcome == .refused(.retryTooLate) {
@@ -282,27 +266,22 @@ struct RoutedBatch {
     return true
   }
 
-  private mutating func markAnswered(_ entry: Int) {
-    guard entry == firstOpen else { return answeredEarly.formUnion([entry]) }
+  private mutating func markAnswered(_ entry: Entry) {
+    guard entry.index == firstOpen.index else { return answeredEarly.formUnion([entry.index]) }
     repeat {
-      firstPosition += batch.entries[firstOpen].length
-      firstOpen += 1
-    } while !answeredEarly.isEmpty && answeredEarly.remove(firstOpen) != nil
+      firstOpen = next(after: firstOpen)
+    } while !answeredEarly.isEmpty && answeredEarly.remove(firstOpen.index) != nil
   }
 
-  private func hasOwnKey(_ entry: Int) -> Bool { EdgeKey.isEdgeKey(record(entry).messageKey) }
+  private func hasOwnKey(_ entry: Entry) -> Bool { EdgeKey.isEdgeKey(record(entry).messageKey) }
 
-  /// The record of an unanswered entry.
-  func record(_ entry: Int) -> RecordView {
-    RecordView(
-      trusting: batch.records.readPointer + batch.entries[firstOpen..<entry].reduce(firstPosition) { $0 + $1.length })
-  }
+  func record(_ entry: Entry) -> RecordView { RecordView(trusting: batch.records.readPointer + entry.position) }
 
   /// Refuses all unanswered entries.
   mutating func refuseAll() -> [PublishResult] {
     var refused: [PublishResult] = []
     while !isAnswered {
-      let ticket = batch.entries[firstOpen].ticket
+      let ticket = batch.entries[firstOpen.index].ticket
       markAnswered(firstOpen)
       if ticket.owner == .router { continue }
       refused.append(
@@ -331,8 +310,10 @@ extension PublishBatch {
 /// An unanswered request that is not a publish.
 struct RoutedRequest {
   /// Neither a publish nor an interest change. Those are stored separately.
-  var request: ShardRequest
+  let request: ShardRequest
   var requestedAt: Instant
+  /// Later requests of a queue have higher numbers.
+  var number = 0
   var sentTo: NodeID?
   var sentAt = Instant.zero
   /// The attempts that no broker has refused with certainty.
@@ -353,13 +334,4 @@ struct RoutedRequest {
     default: .noQuorum
     }
   }
-}
-
-/// Most answers are for the oldest requests. An array would move all others for each of them.
-extension Queue<RoutedRequest> {
-  var indices: Range<Int> { 0..<count }
-
-  func firstIndex(where matches: (RoutedRequest) -> Bool) -> Int? { indices.first { matches(self[$0]) } }
-  func contains(where matches: (RoutedRequest) -> Bool) -> Bool { firstIndex(where: matches) != nil }
-  mutating func removeAll(where matches: (RoutedRequest) -> Bool) { keep { !matches($0) } }
 }

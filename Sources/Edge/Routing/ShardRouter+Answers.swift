@@ -87,8 +87,8 @@ extension ShardRouter {
     _ results: [PublishResult], _ index: Int, from broker: NodeID, at now: Instant, into output: inout RouterOutput
   ) {
     // Batches may wait for the room that these results make.
-    if routes[index].isNewborn || routes[index].heldBytes > settings.maximumHeldBytes { schedule(index) }
-    let accepted = routes[index].dropAccepted(by: results)
+    if routes[index].isNewborn || routes[index].publishes.bytes > settings.maximumHeldBytes { schedule(index) }
+    let accepted = routes[index].publishes.dropAccepted(by: results)
     if accepted > 0, accepted == results.count {
       routes[index].clearLeaderless()
       routes[index].isNewborn = false
@@ -98,7 +98,7 @@ extension ShardRouter {
     var later: ShardError?
     var isDone = accepted > 0
     for result in results[accepted...] {
-      guard let (batch, entry) = routes[index].find(result.ticket) else { continue }
+      guard let (batch, entry) = routes[index].publishes.find(result.ticket) else { continue }
       if case .refused(let refusal) = result.outcome, isWorthRetrying(refusal) {
         // This is the reply to an earlier attempt, and does not apply to the last one.
         guard routes[index].publishes[batch].sentTo == broker else { continue }
@@ -109,7 +109,7 @@ extension ShardRouter {
       if case .refused = result.outcome, result.ticket.owner.connectionSlot != nil {
         output.refusedTopics[result.ticket] = Bytes(copying: routes[index].publishes[batch].record(entry).topic)
       }
-      if let answer = routes[index].publishes[batch].complete(entry, result) { answers.append(answer) }
+      if let answer = routes[index].publishes.complete(entry, of: batch, result) { answers.append(answer) }
       isDone = true
     }
     if let later {
@@ -119,7 +119,6 @@ extension ShardRouter {
       routes[index].isNewborn = false
       routes[index].clearLeaderless()
     }
-    routes[index].dropAnswered()
     if !answers.isEmpty { output.replies.append(.published(ShardID(index), answers)) }
   }
 
@@ -129,8 +128,7 @@ extension ShardRouter {
     _ reply: ShardReply, _ index: Int, _ ticket: Ticket, _ refusal: ShardError?, from broker: NodeID, at now: Instant,
     into output: inout RouterOutput
   ) {
-    guard let position = routes[index].requests.firstIndex(where: { $0.request.ticket == ticket && !$0.isSignal })
-    else {
+    guard let position = routes[index].requests.firstIndex(awaiting: ticket) else {
       // No request waits for this reply.
       return
     }

@@ -114,9 +114,9 @@ extension ShardRouter {
   private func isOutdated(_ index: Int) -> Bool { newestMap.epoch(of: ShardID(index)) >= map.count }
 
   private mutating func divideRequests(of parent: ShardID, into output: inout RouterOutput) {
-    var requests = exchange(&routes[parent.index].requests, with: Queue())
+    var requests = exchange(&routes[parent.index].requests, with: RequestQueue())
     while !requests.isEmpty {
-      let routed = requests.removeFirst()
+      let routed = requests.remove(at: 0)
       switch routed.request.home {
       case .topic(let topic): routes[map.shard(of: topic).index].requests.append(routed)
       case .name(let name): routes[map.shard(storing: name).index].requests.append(routed)
@@ -138,8 +138,8 @@ extension ShardRouter {
 extension ShardRoute {
   /// Whether replies or pushes of this broker can be on their way.
   fileprivate func awaits(_ broker: NodeID) -> Bool {
-    feedBroker == broker || attachment?.broker == broker || publishes.contains { $0.sentTo == broker }
-      || requests.contains { $0.sentTo == broker }
+    feedBroker == broker || attachment?.broker == broker || publishes.hasBatch(sentTo: broker)
+      || requests.hasRequest(sentTo: broker)
   }
 
   /// The broker will not execute what it has not answered.
@@ -152,8 +152,7 @@ extension ShardRoute {
   fileprivate mutating func takeMessages(of parent: ShardRoute, in map: ShardMap, at now: Instant) {
     let half = ShardHalf(shard, in: map)
     epoch = Epoch(of: shard, in: map)
-    publishes = parent.publishes.compactMap { $0.entries(of: half) }
-    heldBytes = publishes.reduce(0) { $0 + $1.bytes }
+    publishes = parent.publishes.entries(of: half)
     unstored = parent.unstored.messages(of: half)
     unstored.pause(isHeld: true, at: now)
   }

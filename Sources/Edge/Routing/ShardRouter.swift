@@ -131,7 +131,6 @@ public struct ShardRouter: ~Copyable {
       output.replies.append(request.refused(refusal, by: ShardID(index)))
       return
     }
-    routes[index].heldBytes += batch.records.count
     routes[index].publishes.append(RoutedBatch(batch, from: request.edge, lastTicket: &lastSilentTicket, at: now))
   }
 
@@ -146,13 +145,13 @@ public struct ShardRouter: ~Copyable {
   }
 
   /// The size of the published records of all shards that have no result yet.
-  public var heldBytes: Int { routes.indices.reduce(0) { $0 + routes[$1].heldBytes } }
+  public var heldBytes: Int { routes.indices.reduce(0) { $0 + routes[$1].publishes.bytes } }
 
   private var maximumHeldBytes: Int { max(settings.maximumHeldBytes, settings.sharedHeldBytes / routes.count) }
 
   private mutating func refusal(of bytes: Int, _ index: Int, at now: Instant) -> ShardError? {
     // A single message can be larger than the limit.
-    if routes[index].heldBytes > 0, routes[index].heldBytes + bytes > maximumHeldBytes {
+    if routes[index].publishes.bytes > 0, routes[index].publishes.bytes + bytes > maximumHeldBytes {
       counters.overloads += 1
       return .overloaded
     }
@@ -164,7 +163,7 @@ public struct ShardRouter: ~Copyable {
   private mutating func enqueue(_ request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput)
   {
     let hasRoom = Payer.hasRoom(
-      used: routes[index].requests.count, own: routes[index].requestCount(of: request.payer),
+      used: routes[index].requests.count, own: routes[index].requests.count(of: request.payer),
       limit: max(settings.maximumRequests, settings.sharedRequests / routes.count))
     guard hasRoom else {
       counters.overloads += 1

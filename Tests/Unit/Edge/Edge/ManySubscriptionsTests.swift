@@ -1,8 +1,8 @@
 import Access
 import Core
 import EdgeKit
-import Glibc
 import ShardAPI
+import TestSupport
 import Testing
 
 @testable import Edge
@@ -104,12 +104,6 @@ struct ManySubscriptionsTests {
     /// Filters that were registered, unregistered, or sent with a read.
     var filters: Int
     var nanoseconds: Int
-  }
-
-  private func threadTime() -> Int {
-    var time = timespec()
-    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time)
-    return time.tv_sec * 1_000_000_000 + time.tv_nsec
   }
 
   /// The cost of subscribing, receiving and unsubscribing, while the client's other topics are busy.

@@ -1,0 +1,90 @@
+internal import Core
+internal import ShardAPI
+
+/// The batches of a route that have unanswered publishes, oldest first.
+///
+/// Most results come in order, and need no table. But a shard can refuse a batch before it has stored the earlier ones,
+/// and late results belong to no publish any more. Both happen just when many publishes wait, so a search for each
+/// result would stop the event loop for seconds.
+struct PublishQueue {
+  private var batches = Queue<RoutedBatch>()
+  private var lastNumber = 0
+  /// The entries of the batches up to the number `lastListed`. For lookups only.
+  private var table: [Ticket: (batchNumber: Int, entry: RoutedBatch.Entry)] = [:]
+  private var lastListed = 0
+  /// The size of the records of all batches.
+  private(set) var bytes = 0
+
+  var isEmpty: Bool { batches.isEmpty }
+  var indices: Range<Int> { 0..<batches.count }
+
+  subscript(index: Int) -> RoutedBatch {
+    _read { yield batches[index] }
+    _modify { yield &batches[index] }
+  }
+
+  func hasBatch(sentTo broker: NodeID?) -> Bool { indices.contains { batches[$0].sentTo == broker } }
+
+  mutating func append(_ batch: consuming RoutedBatch) {
+    lastNumber += 1
+    batch.number = lastNumber
+    bytes += batch.bytes
+    batches.append(batch)
+  }
+
+  /// The batch and the entry of an unanswered publish.
+  mutating func find(_ ticket: Ticket) -> (batch: Int, entry: RoutedBatch.Entry)? {
+    guard !isEmpty else { return nil }
+    if let entry = batches[0].firstOpen(ifTicketIs: ticket) { return (0, entry) }
+    if lastListed < lastNumber { listNewBatches() }
+    guard let (number, entry) = table[ticket] else { return nil }
+    let batch = batches.lowerBound { $0.number < number }
+    return batches[batch].isOpen(entry.index) ? (batch, entry) : nil
+  }
+
+  private mutating func listNewBatches() {
+    let first = batches.lowerBound { $0.number <= lastListed }
+    for index in first..<batches.count {
+      let batch = batches[index]
+      batch.forEachEntry { ticket, entry in table[ticket] = (batch.number, entry) }
+    }
+    lastListed = lastNumber
+  }
+
+  /// Returns the result for the publisher, or nil if the publisher does not wait.
+  mutating func complete(_ entry: RoutedBatch.Entry, of batch: Int, _ result: PublishResult) -> PublishResult? {
+    let answer = batches[batch].complete(entry, result)
+    if batches[batch].isAnswered { release(batches.remove(at: batch)) }
+    return answer
+  }
+
+  /// Handles the usual results at once: those that accept the oldest batches completely. Returns their number.
+  mutating func dropAccepted(by results: [PublishResult]) -> Int {
+    var count = 0
+    while !isEmpty, batches[0].isAccepted(by: results, from: count) {
+      count += batches[0].unansweredCount
+      release(batches.removeFirst())
+    }
+    return count
+  }
+
+  mutating func dropAnswered() {
+    for index in indices where batches[index].isAnswered { release(batches[index]) }
+    batches.keep { !$0.isAnswered }
+  }
+
+  private mutating func release(_ batch: RoutedBatch) {
+    bytes -= batch.bytes
+    guard batch.number <= lastListed else { return }
+    // A ticket that was answered can be in use again.
+    batch.forEachEntry { ticket, _ in if table[ticket]?.batchNumber == batch.number { table[ticket] = nil } }
+    if table.isEmpty { table = [:] }
+  }
+
+  /// The unanswered publishes of one half after a split.
+  func entries(of half: ShardHalf) -> PublishQueue {
+    var part = PublishQueue()
+    for index in indices { if let batch = batches[index].entries(of: half) { part.append(batch) } }
+    return part
+  }
+}
