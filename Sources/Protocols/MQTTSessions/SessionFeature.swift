@@ -169,9 +169,9 @@ public final class SessionFeature: ShardFeature {
   /// Sends due wills to the edge on the same node, and repeats this until they are known to be published.
   private func sendDueWills(of table: SessionTable, _ shard: Shard) {
     guard !table.dueWills.isEmpty else { return }
-    ownership.retainWills(table.dueWills.lazy.map(\.number))
-    for will in table.dueWills.prefix(SessionOwnership.maximumWills)
-    where ownership.shouldSendWill(will.number, at: shard.now) {
+    let oldest = table.dueWills.prefix(SessionOwnership.maximumWills)
+    ownership.retainWills(oldest.lazy.map(\.number))
+    for will in oldest where ownership.shouldSendWill(will.number, at: shard.now) {
       shard.pushToOwnNode(SessionNotice.willDue(shard.id, number: will.number, record: will.record))
     }
   }

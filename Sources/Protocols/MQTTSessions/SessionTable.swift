@@ -15,7 +15,9 @@ public struct SessionTable: FeatureTable {
   /// The number of sessions of each owner, which is the event loop that serves their clients.
   public private(set) var owners: [EdgeIdentity: Int] = [:]
   /// Wills that must be published, oldest first.
-  public private(set) var dueWills: [DueWill] = []
+  public var dueWills: some RandomAccessCollection<DueWill> { (0..<wills.count).lazy.map { [wills] in wills[$0] } }
+  /// The loss of an edge makes very many due at once. An array would move all others for each that is published.
+  private var wills = Queue<DueWill>()
   private var pendingWillsByClient: [Bytes: Int] = [:]
   private var lastWill: UInt64 = 0
   /// Counts the sessions, and the size of sessions and due wills.
@@ -251,14 +253,14 @@ public struct SessionTable: FeatureTable {
 
   private mutating func add(_ will: DueWill) {
     lastWill = will.number
-    dueWills.append(will)
+    wills.append(will)
     pendingWillsByClient[will.client, default: 0] += 1
     quota.add(will.amount, for: Owner(of: will.client))
   }
 
   private mutating func removeWill(_ number: UInt64) {
-    guard let index = dueWills.firstIndex(where: { $0.number == number }) else { return }
-    let will = dueWills.remove(at: index)
+    guard let index = (0..<wills.count).first(where: { wills[$0].number == number }) else { return }
+    let will = wills.remove(at: index)
     release(will)
   }
 
@@ -384,10 +386,10 @@ public struct SessionTable: FeatureTable {
       if let holder = session.owner { removal.append((SessionClaim(client: client, epoch: session.epoch), holder)) }
       remove(index)
     }
-    let wills = dueWills
-    dueWills = []
-    for will in wills {
-      if will.client.withUnsafeBytes(isRemoved) { release(will) } else { dueWills.append(will) }
+    let due = dueWills
+    wills.removeAll()
+    for will in due {
+      if will.client.withUnsafeBytes(isRemoved) { release(will) } else { wills.append(will) }
     }
     return removal
   }
@@ -401,12 +403,12 @@ public struct SessionTable: FeatureTable {
   public func snapshot() -> (count: Int, item: (Int) -> Item) {
     func item(at index: Int) -> Item {
       guard index < count else {
-        return index - count < dueWills.count ? .will(dueWills[index - count]) : .newestWill(lastWill)
+        return index - count < wills.count ? .will(wills[index - count]) : .newestWill(lastWill)
       }
       let (client, session) = session(at: index)
       return .session(client: client, session)
     }
-    return (count + dueWills.count + (lastWill > 0 ? 1 : 0), item)
+    return (count + wills.count + (lastWill > 0 ? 1 : 0), item)
   }
 
   public mutating func restore(_ item: Item) -> Bool {
