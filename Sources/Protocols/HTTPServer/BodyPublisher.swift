@@ -23,6 +23,10 @@ final class BodyPublisher {
 
   /// The maximum number of turns whose messages are not stored yet. Then no more of the body is read.
   private static let maximumWaiting = 16
+  /// The same for the bytes of their records. A little input can become all of these in one step, while others wait.
+  private static let maximumUnansweredBytes = 512 << 10
+  /// A record counts at least this many bytes, because an empty line takes as much time as a short text.
+  private static let leastWeight = 512
   /// The most that a record has besides its topic and its payload.
   private static let largestOverhead =
     RecordLayout.headerSize + RequestLimits.typeLength + RequestLimits.contentTypeLength + Owner.prefixLength
@@ -92,7 +96,7 @@ final class BodyPublisher {
   /// Whether the rest of the body must wait.
   var isFull: Bool { !hasRoom || !unsplit.isEmpty }
   private var hasRoom: Bool {
-    waiting.count < BodyPublisher.maximumWaiting && unansweredBytes < RequestLimits.unansweredBytes
+    waiting.count < BodyPublisher.maximumWaiting && unansweredBytes < BodyPublisher.maximumUnansweredBytes
   }
   /// The beginning of a line or an event. Chunks do not outlast their turn.
   var unpublishedBytes: Int { split == .chunks ? 0 : pending.count + events.heldBytes }
@@ -234,7 +238,7 @@ final class BodyPublisher {
     var draft = draft
     draft.timeToLiveMilliseconds = timeToLive
     let parts = topic.count + type.count + contentType.count + properties.count + payload.count
-    let bytes = RecordLayout.headerSize + parts + client.access.sender(on: topic).count
+    let bytes = max(Self.leastWeight, RecordLayout.headerSize + parts + client.access.sender(on: topic).count)
     unansweredBytes += bytes
     uncoveredBytes += bytes
     let number = wantsAnswer ? edge.requestNumbers.next() : nil

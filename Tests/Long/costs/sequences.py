@@ -205,6 +205,12 @@ def extremes():
                 # Many selectors that are tried on each topic of the history, and match none.
                 selectors = [{"repeat": 60, "of": "data/{+a}x{i}"}]
                 yield sequence("reader", [request | {"topic": selectors, "lastEventID": "earliest"}], connections=20)
+    # A record for each byte, faster than the shards can store them.
+    name = "http2"
+    protocol = PROTOCOLS[name]
+    lines = {"op": "POST /v1/topics/ in parts", "body": {"repeat": 300_000, "text": "", "pad": "\n"}, "Tidings-Split": "lines"}
+    for topic in ("data/{new}", "data/{new}" + "x" * 500):
+        yield sequence("user", [{"repeat": 5, "of": lines | {"path": topic}}], connections=12) | {"pace": "burst"}
     # Many rows that an edge reports at once when the connection ends.
     name = "pusher"
     protocol = PROTOCOLS[name]

@@ -221,6 +221,19 @@ struct InputCostTests {
     #expect((1...2).contains(clients.count { $0.responses().first?.body.contains(#""published":0,"#) == false }))
   }
 
+  @Test("Only about a thousand empty lines of a split body get ahead of the message of another client")
+  func emptyLines() throws {
+    let harness = try EdgeHarness(shards: 1)
+    let client = try harness.connect()
+    let other = try harness.connect(from: "192.0.2.2")
+    client.send(post("/v1/topics/a", String(repeating: "\n", count: 20_000), "Tidings-Split: lines"))
+    other.send(post("/v1/topics/b", "urgent"))
+    harness.settle()
+    let ahead = harness.shards[0].log.prefix { !$0.text.contains("urgent") }.count
+    #expect((500...1500).contains(ahead))
+    #expect(client.responses().first?.body.contains(#""messages":20000"#) == true)
+  }
+
   @Test("A split body that continues in later turns loses no line")
   func splitBody() throws {
     let harness = try EdgeHarness(shards: 1)
