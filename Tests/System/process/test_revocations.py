@@ -116,7 +116,6 @@ def test_devices(access):
         call(node, "PUT", "/v1/devices/d001/grants", {"grants": "publish devices/d002"})
         until(lambda: device.publish("devices/d002", b"1", 1) == 0, 2, "the new grant")
         assert device.publish("devices/d001", b"1", 1) == 0x87
-        time.sleep(2.5)  # The node looks at a new client anyway, but leaves an idle one alone.
         new = call(node, "POST", "/v1/devices/d001/secret?grace=1s")["secret"]
         until(lambda: signs_in(node, "d001", new), 2, "the new secret")
         assert (device.packet().code, signs_in(node, "d001", passwords["d001"])) == (0x87, False)

@@ -1,3 +1,4 @@
+import Access
 import Core
 import EdgeKit
 import MQTTSessions
@@ -162,6 +163,27 @@ struct TokenRenewalTests {
     publishAfterExpiry()
     #expect(text(client.received).contains("a coffee") == isAccepted && client.hasEnded != isAccepted)
     #expect(other.hasEnded, "the stream of somebody who has stolen the old token")
+  }
+
+  @Test("An idle device is disconnected when the grace for its old secret ends")
+  func replacedSecret() throws {
+    func store(_ device: Access.Device) {
+      var stored = StoredAccess.empty
+      stored.devices?.store(device)
+      harness.edge.setStoredAccess(stored, restricts: true)
+    }
+    let secret = DeviceSecret.generate { 1 }
+    var device = Access.Device(
+      name: Bytes("pump"), secret: DeviceSecret(of: Bytes(secret)), grants: Bytes(), created: .blank)
+    store(device)
+    let pump = try RawMQTTClient(harness, "pump", user: "pump", password: secret)
+    harness.advance(by: .seconds(20))
+    device.rotate(to: .blank, grace: .seconds(5), at: harness.loop.wallTime)
+    store(device)
+    harness.advance(by: .seconds(4))
+    #expect(!pump.client.hasEnded)
+    harness.advance(by: .seconds(3))
+    #expect(pump.client.hasEnded)
   }
 
   @Test("An event stream is also told if its connection has served another request shortly before the token expires")

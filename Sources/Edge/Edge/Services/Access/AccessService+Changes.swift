@@ -56,9 +56,6 @@ extension AccessService {
       else { continue }
       if connection.access.identity.isSignedIn {
         applyRules(to: connection.access)
-        // The secret of a connected device gets an end when it is replaced.
-        let identity = connection.access.identity
-        if identity.isDevice, identity.expiresAt != nil { connection.requestVisit() }
       } else {
         connection.setAccess(everybody)
       }
@@ -108,16 +105,21 @@ extension AccessService {
     let isValid =
       !access.isOver && control.accepts(identity) && access.password.map(control.accepts) ?? true
       && control.policy.revocation(of: identity) == nil
-    if isValid { access.update(identity, by: control.policy) } else { access.withdraw() }
+    if isValid { update(access, to: identity, by: control) } else { access.withdraw() }
     return isValid
+  }
+
+  /// The new identity can end at another time, like the secret of a device that was replaced.
+  private func update(_ access: ClientAccess, to identity: Identity, by control: AccessControl) {
+    let hasOtherExpiry = access.identity.expiresAt != identity.expiresAt
+    access.update(identity, by: control.policy)
+    if hasOtherExpiry { for key in access.connections { connections[key]?.watchExpiry() } }
   }
 
   /// The application says something new about a client that is connected.
   func replaceIdentity(of access: ClientAccess, with identity: Identity) {
     guard let control else { return }
-    let hasOtherExpiry = identity.expiresAt != access.identity.expiresAt
-    access.update(identity, by: control.policy)
-    if hasOtherExpiry { for key in access.connections { connections[key]?.watchExpiry() } }
+    update(access, to: identity, by: control)
     enforce(on: access.connections)
   }
 
