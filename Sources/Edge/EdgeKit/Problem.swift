@@ -91,7 +91,7 @@ extension Problem {
     case .noQuorum:
       self.init(
         .unavailable,
-        "The shard has no majority of brokers, so it cannot store messages. Try again when more brokers are reachable.")
+        "The shard has no majority of brokers, or has not answered in time. Try again later, and see 'tidings status'.")
     case .unknownOutcome, .retryTooLate:
       self.init(
         .unavailable,
