@@ -12,7 +12,7 @@ def sim(*words):
     return subprocess.run([LAB, "sim", *words], capture_output=True, text=True)
 
 
-# The seeds differ much in their cost, and five other tests share the processors.
+# The seeds differ much in their cost, and other tests share the processors.
 @pytest.mark.timeout(1500)
 def test_the_same_seed_gives_the_same_run_in_every_process():
     for seed in random.sample(range(1, 61), 3):
