@@ -1,5 +1,6 @@
 """What a client can make a node hold, compared with what it has sent. docs/operate/security.md states the multiple and the constants."""
 
+import contextlib
 import json
 import pathlib
 import socket
@@ -190,6 +191,19 @@ def stable_hash(name):
     """The hash that selects the shard, for a name of up to seven bytes."""
     first, second = 0xA0761D6478BD642F, 0xE7037ED1A0B428DB
     return mix(mix(first ^ int.from_bytes(name.encode(), "little"), second) ^ len(name), first)
+
+
+class WaitingInputTests(BudgetTestCase):
+    def test_behind_long_polls(self):
+        """Requests that wait behind a long-poll count for the memory of the node, however many connections they use"""
+        self.start("--memory", "256MiB", "--user-memory", "8MiB")
+        request = b"GET /v1/events?topic=silent&wait=60 HTTP/1.1\r\nHost: localhost\r\n\r\n"
+        for _ in range(900):
+            client = self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=10))
+            with contextlib.suppress(ConnectionError):  # The node may close it at once.
+                client.sendall(request * 2000)
+            self.assertEqual(self.node.get("/healthz")[0], 200)
+        self.assertLess(self.node.peak_memory() - self.before, 64 * MiB)
 
 
 class RandomnessTests(BudgetTestCase):

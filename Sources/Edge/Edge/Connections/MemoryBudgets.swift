@@ -165,15 +165,7 @@ final class MemoryBudgets: EdgeService {
 
   // MARK: Input and output
 
-  private func heldInput(of connection: Connection) -> Int {
-    var bytes = connection.keptBytes
-    if connection.undecodedBytes > 0 {
-      // Input that waits behind a complete message is at most one read, and a client that may do something cannot avoid
-      // it.
-      bytes += connection.undecodedBytes - (connection.isStranger ? 0 : connection.unseenBytes)
-    }
-    return bytes
-  }
+  private func heldInput(of connection: Connection) -> Int { connection.keptBytes + connection.undecodedBytes }
 
   /// Call this after a protocol has handled input.
   @inline(__always) func countInput(of connection: Connection) {
@@ -188,8 +180,11 @@ final class MemoryBudgets: EdgeService {
     let output = connection.heldBytes
     guard max(input, output) > Self.smallestAllowance else { return }
     let isCarried = connection.socket.isCarried
+    // Input that waits behind a complete message is at most one read, and a client that may do something cannot avoid
+    // it. It is part of the allowance, so it still counts for the node.
+    let unavoidable = connection.isStranger ? 0 : connection.unseenBytes
     let bytes =
-      excess(input, over: isCarried ? Self.streamInputAllowance : Self.inputAllowance)
+      excess(input, over: unavoidable + (isCarried ? Self.streamInputAllowance : Self.inputAllowance))
       + excess(output, over: isCarried ? Self.streamOutputAllowance : Self.outputAllowance)
     let (charge, total) = charge(.output, bytes, holding: input + output, to: connection)
     outputCharges[connection.key] = charge
