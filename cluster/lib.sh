@@ -44,7 +44,7 @@ package() {
   # Each compiler run leaves an empty folder among the temporary files. Those older than an hour are no longer in use.
   local temporary="$root/.build/tmp"
   mkdir -p "$temporary"
-  find "$temporary" -maxdepth 1 -name 'TemporaryDirectory.*' -mmin +60 -exec rm -rf {} +
+  find "$temporary" -ignore_readdir_race -maxdepth 1 -name 'TemporaryDirectory.*' -mmin +60 -exec rm -rf {} +
   # The compiler is a fifth faster with this allocator.
   local allocator
   allocator="$(compgen -G '/usr/lib/*/libmimalloc.so.2' | head -n 1 || true)"
