@@ -23,7 +23,7 @@ struct GroupCoordinator {
     /// Requests whose acknowledgements are not in the log yet.
     var acknowledging: [Requester] = []
     /// Requests that end the group, each with its answer if the group turns out to have members.
-    var leaving: [(requester: Requester, refusal: ShardError?)] = []
+    var leaving: [(requester: Requester, refusal: ShardError?, isPermanent: Bool)] = []
 
     var heldBytes: Int {
       assignments.edges.reduce(reading == nil && readAhead.isEmpty ? 0 : lastPageBytes) { $0 + $1.bytes }

@@ -67,18 +67,7 @@ public final class GroupFeature: ShardFeature {
     switch (request.operation, requester.identity) {
     case (.join, nil), (.leave, nil), (.release, nil), (.claim, nil): answer(requester, .notAttached, shard)
     case (.join(let membership), let edge?): join(name, membership, at: edge, requester, shard)
-    case (.leave(let isPermanent), let edge?):
-      if let index = groups.index(of: name) {
-        groups[index].assignments.leave(edge)
-        if isPermanent || shard.table[name]?.expiry == 0 {
-          groups[index].leaving.append((requester, nil))
-          return finishLeaving(index, shard)
-        }
-      } else if isPermanent, shard.table[name] != nil {
-        // If this leader is new, it will soon learn which other edges have members.
-        return groups[groups.entry(name)].leaving.append((requester, nil))
-      }
-      answer(requester, nil, shard)
+    case (.leave(let isPermanent), let edge?): leave(name, at: edge, isPermanent: isPermanent, requester, shard)
     case (.acknowledge(let offsets), _):
       guard let index = groups.index(of: name) ?? (shard.table[name] == nil ? nil : groups.entry(name)) else {
         return answer(requester, nil, shard)
@@ -110,7 +99,7 @@ public final class GroupFeature: ShardFeature {
       guard let progress = shard.table[name] else { return answer(requester, .noSuchGroup, shard) }
       let index = groups.entry(name)
       if case .finish(let offsets) = request.operation { return finish(offsets, index, progress, requester, shard) }
-      groups[index].leaving.append((requester, .groupHasMembers))
+      groups[index].leaving.append((requester, .groupHasMembers, true))
       finishLeaving(index, shard)
     case (.reset(let cursor), _):
       guard shard.meets(.upToDate) else { return answer(requester, .electing, shard) }
@@ -141,6 +130,18 @@ public final class GroupFeature: ShardFeature {
       finishJoining(name, at: edge, isAccepted: result.refusal == nil, shard)
       answer(requester, result.refusal, shard)
     }
+  }
+
+  private func leave(
+    _ name: GroupName, at edge: EdgeIdentity, isPermanent: Bool, _ requester: Requester, _ shard: Shard
+  ) {
+    guard groups.index(of: name) != nil || shard.table[name] != nil else { return answer(requester, nil, shard) }
+    if let index = groups.index(of: name) { groups[index].assignments.leave(edge) }
+    guard isPermanent || shard.table[name]?.expiry == 0 else { return answer(requester, nil, shard) }
+    // A new leader has no entry yet. It will soon learn which other edges have members.
+    let index = groups.entry(name)
+    groups[index].leaving.append((requester, nil, isPermanent))
+    finishLeaving(index, shard)
   }
 
   private func runResets(_ shard: Shard) {
@@ -272,10 +273,15 @@ public final class GroupFeature: ShardFeature {
     return ranges.count
   }
 
-  /// Ends a group that its last member has left permanently, as soon as it is known that there are no other members.
+  /// Ends a group that its last member has left, as soon as it is known that there are no other members.
   private func finishLeaving(_ index: Int, _ shard: Shard) {
     if groups[index].assignments.members > 0 { return answerLeaving(index, shard) }
     guard shard.isSettled, shard.mayPropose else { return }
+    if !groups[index].leaving.contains(where: \.isPermanent) {
+      // A new leader may not have applied the expiry of a stored session when the request arrived.
+      guard shard.meets(.upToDate) else { return }
+      guard shard.table[groups[index].group]?.expiry == 0 else { return answerLeaving(index, shard) }
+    }
     // Later acknowledgements belong to a group that no longer exists.
     propose(
       .close(groups[index].group), for: .upkeep,
@@ -283,9 +289,9 @@ public final class GroupFeature: ShardFeature {
     groups.remove(groups[index].group)
   }
 
-  /// Answers the edges that have left permanently, because the group has members again.
+  /// Answers the edges that have left, because the group continues.
   private func answerLeaving(_ index: Int, _ shard: Shard) {
-    for (requester, refusal) in groups[index].leaving { answer(requester, refusal, shard) }
+    for (requester, refusal, _) in groups[index].leaving { answer(requester, refusal, shard) }
     groups[index].leaving.removeAll()
   }
 

@@ -291,6 +291,22 @@ extension Harness {
     #expect(groups == 0)
   }
 
+  @Test(
+    "A group also ends if its last session leaves during a change of the leader, unless that is stored",
+    arguments: [false, true])
+  func endsAtNewLeader(isStored: Bool) throws {
+    let harness = try Harness()
+    _ = harness.join()
+    if isStored { harness.share(.extendExpiry(seconds: 90)) }
+    harness.settleTurns()
+    try harness.reopen()
+    let leaving = harness.share(.leave(isPermanent: false))
+    for _ in 0..<50 { harness.tick() }
+    harness.settleTurns()
+    #expect(harness.answer(leaving) == .some(nil))
+    #expect(harness.replica.state.groups.count == (isStored ? 1 : 0))
+  }
+
   @Test("A new leader waits only a moment for an edge that the old one had lost")
   func lostBefore() throws {
     let harness = try Harness()
