@@ -25,6 +25,7 @@ RETRY_REFUSED_WITHIN = 0.5  # the same if the only edge refuses connections
 READ_TIMEOUT = 10.0  # seconds without data after which a connection counts as dead; longer than the nodes' heartbeat
 MAX_CONNECTING = 256  # connections that are opened at the same time
 
+CHUNK_SIZE = re.compile(rb"([0-9a-fA-F]+)\r\n")
 EVENT = re.compile(rb"id: ([^\n]+)\ndata: (\d+):(\d+)\n\n|(event: tidings\.gap)\n|id: ([^\n]+)\n\n")
 POSITION = re.compile(rb'"position":"(\d+)\.(\d+)"')
 BODY = re.compile(rb'"data":"(\d+):(\d+)"')
@@ -112,6 +113,7 @@ class PooledSubscriber:
         self.socket = None
         self.is_open = False
         self.buffer = b""
+        self.events = b""  # the body of an event stream, without the framing of its chunks
         self.failed_edge = None
         self.last_received_at = self.last_message_at = None
         self.longest_pause = 0.0
@@ -171,7 +173,7 @@ class PoolProcess:
         subscriber.last_received_at = time.monotonic()
         subscriber.disconnects_at = subscriber.last_received_at + self.random.uniform(*self.connection_seconds)
         subscriber.is_open = subscriber.request_sent = False
-        subscriber.buffer = b""
+        subscriber.buffer = subscriber.events = b""
         self.connecting += 1
         self.by_descriptor[subscriber.socket.fileno()] = subscriber
         self.poll.register(subscriber.socket, select.EPOLLOUT)
@@ -237,18 +239,30 @@ class PoolProcess:
 
     # -- Messages
 
+    def read_chunks(self, subscriber):
+        """A proxy can end a chunk within an event."""
+        position = 0
+        while line := CHUNK_SIZE.match(subscriber.buffer, position):
+            end = line.end() + int(line[1], 16)
+            if len(subscriber.buffer) < end + 2:
+                break
+            subscriber.events += subscriber.buffer[line.end():end]
+            position = end + 2
+        subscriber.buffer = subscriber.buffer[position:]
+
     def read_events(self, subscriber):
-        end = subscriber.buffer.rfind(b"\n\n") + 2
+        self.read_chunks(subscriber)
+        end = subscriber.events.rfind(b"\n\n") + 2
         if end < 2:
             return
-        for found in EVENT.finditer(subscriber.buffer, 0, end):
+        for found in EVENT.finditer(subscriber.events, 0, end):
             event_id, topic, number, gap, id_without_data = found.groups()
             if topic is not None:
                 self.record(subscriber, int(topic), int(number))
             elif gap:
                 subscriber.gaps += 1
             subscriber.cursor = (event_id or id_without_data or b"").decode() or subscriber.cursor
-        subscriber.buffer = subscriber.buffer[end:]
+        subscriber.events = subscriber.events[end:]
 
     def read_frames(self, subscriber):
         while len(subscriber.buffer) >= 2:
