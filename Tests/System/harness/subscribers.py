@@ -86,6 +86,8 @@ class SSESubscriber(Subscriber):
         self.stream = SSEStream(self.node.port, self.query(format="json"), timeout=self.read_timeout, host=self.node.host)
         self.connections += 1
         try:
+            if self.stream.status != 200:
+                raise ValueError(f"status {self.stream.status}")
             while not self.should_disconnect():
                 cursor, kind, data = self.stream.event()
                 if kind == "tidings.gap":

@@ -148,7 +148,9 @@ class Wire:
                 raise Malformed(f"field line {line!r}")
             fields.append((field[1].decode(), (field[2] or b"").decode()))
         response = Response(int(match[1]), match[2].decode(), fields)
-        if response.status >= 200 and not HTTP_DATE.fullmatch(response["Date"] or ""):
+        # HTTP requires no date in a server error, and HAProxy sends none. A node always does.
+        is_from_proxy = response.status in (502, 503, 504) and response["Content-Type"] in (None, "text/html")
+        if response.status >= 200 and not is_from_proxy and not HTTP_DATE.fullmatch(response["Date"] or ""):
             raise Malformed(f"Date of {response!r}")
         return response
 
