@@ -288,6 +288,17 @@ struct BrokerScenarios {
     }
   }
 
+  @Test("Reports that have waited for a paused node are not taken for clocks that jumped back", arguments: [10, 70])
+  func lateReports(seconds: Int) {
+    scenario { cluster in
+      for machine in cluster.machines {
+        cluster.pause(machine, for: .seconds(seconds))
+        try cluster.wait(.seconds(seconds + 5))
+        try cluster.waitForAcknowledgements()
+      }
+    }
+  }
+
   @Test("A standalone node ignores a wrong clock for some seconds, and adopts one that stays changed after a minute")
   func standaloneClock() {
     scenario(with: { $0.makeStandalone() }) { cluster in

@@ -28,7 +28,13 @@ final class SimulatedMachine {
   /// How much too fast the monotonic clock is, in parts per million.
   var drift: Int64 = 0
   /// How far the system clock is ahead, in milliseconds.
-  var clockError: Int64 = 0 { didSet { if clockError >= 86_400_000 { hasBeenDayAhead = true } } }
+  var clockError: Int64 = 0 {
+    didSet {
+      if clockError != 0 { hasHadWrongClock = true }
+      if clockError >= 86_400_000 { hasBeenDayAhead = true }
+    }
+  }
+  var hasHadWrongClock = false
   private(set) var hasBeenDayAhead = false
   /// How long disk operations take, in tenths of the normal time.
   var diskTimeTenths = 10

@@ -143,6 +143,9 @@ extension SimulatedProcess: Host, LogOutput, Connections {
     if text.drop(while: \.isWhitespace).lowercased().hasPrefix("error") { lastError = text }
     if cluster.isLogging { logLines.append(text) }
     cluster.log("\(computer.name):\(text)")
+    if text.hasPrefix(" ERROR clock:"), !cluster.machines.contains(where: \.hasHadWrongClock) {
+      cluster.fail("all clocks are correct, but \(computer.name) logs:\(text)")
+    }
     return true
   }
 }

@@ -91,6 +91,7 @@ extension SimulatedCluster {
       // A new drift makes the monotonic clock jump, so it is only set while the process is stopped.
       guard crash(broker) else { return false }
       broker.drift = Int64(random.below(20_000)) - 10_000
+      broker.hasHadWrongClock = true
     case .slowDisk:
       broker.diskTimeTenths = 20 + random.below(400)
       after(randomFaultDuration) { broker.diskTimeTenths = 10 }

@@ -74,6 +74,7 @@ final class ClusterService: LinkHost, GossipHost {
     membership.tick()
     peers.tick()
     fitness.tick()
+    timekeeper.tick()
     settings.saveIfDue()
   }
 
@@ -116,7 +117,7 @@ final class ClusterService: LinkHost, GossipHost {
     plan.log.info(
       "linked", dialled ? "Connected to \(hello.name)." : "\(hello.name) has connected to this node.",
       ["node": LogValue(hello.node), "name": LogValue(hello.name)])
-    if plan.hasCluster, hello.cluster == plan.cluster { timekeeper.linked(hello) }
+    if plan.hasCluster, hello.cluster == plan.cluster { timekeeper.linked(hello, dialled: dialled) }
     settings.linked(hello, dialled: dialled, connection: connection)
     if !dialled { port?.acceptedLinks.append((hello.node, connection)) }
     guard dialled, hello.roles.contains(.broker) else { return }

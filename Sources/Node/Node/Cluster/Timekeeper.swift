@@ -20,9 +20,9 @@ final class Timekeeper {
   private var saveRetry = RetrySchedule(first: .seconds(1), longest: .seconds(60))
   private var clock: NodeClock
   private var last: (offset: Int64, isUsable: Bool)?
-  /// The clocks of linked nodes at the time when each link opened.
-  private var initialClocks: [NodeID: NodeClock.Peer] = [:]
+  private var readings = ClockReadings()
   private var linkedAt: [NodeID: Instant] = [:]
+  private var tickedAt = Instant.zero
   private var savedBrokerCount: Int
 
   init(_ peers: Peers, _ membership: MembershipService) {
@@ -38,23 +38,27 @@ final class Timekeeper {
 
   var agreedTime: WallTime? { clock.isSettled ? clock.time(at: now) : nil }
 
-  func linked(_ hello: NodeHello) {
+  /// Runs every 50 ms.
+  func tick() { tickedAt = now }
+
+  func linked(_ hello: NodeHello, dialled: Bool) {
     guard hello.roles.contains(.broker), let clock = hello.clock else { return }
     linkedAt[hello.node] = now
-    initialClocks[hello.node] = NodeClock.Peer(
+    let reading = NodeClock.Peer(
       name: hello.name, clock: NodeClock.offset(of: clock, at: now),
       time: hello.agreedTime.map { NodeClock.offset(of: $0, at: now) })
+    // The answer to this node's own greeting has a time limit, but after a pause it can be read before the timer runs.
+    let wasPaused = (now - tickedAt).milliseconds >= NodeClock.tolerance
+    readings.linked(to: hello.node, reading: reading, isPrompt: dialled && !wasPaused)
     compare()
   }
 
-  func unlinked(_ node: NodeID) {
-    initialClocks[node] = nil
-    linkedAt[node] = nil
-  }
+  func unlinked(_ node: NodeID) { linkedAt[node] = nil }
 
   /// Compares the clocks in the latest reports. Runs once a second, and when a link to a broker opens.
   func compare() {
-    var others = initialClocks
+    let brokers = brokers
+    var reported: [NodeID: NodeClock.Peer] = [:]
     let clocks = peers.reports.clocks(at: now)
     for member in brokers {
       // An older report can be from before a restart.
@@ -62,12 +66,15 @@ final class Timekeeper {
         continue
       }
       if let clock = clocks[member.id] {
-        others[member.id] = NodeClock.Peer(name: member.profile.name, clock: clock.system, time: clock.time)
+        reported[member.id] = NodeClock.Peer(name: member.profile.name, clock: clock.system, time: clock.time)
       }
     }
     let count = brokerCount
     save(brokerCount: count)
-    compare(with: others.sorted { $0.key < $1.key }.map(\.value), brokers: count)
+    let linked = Set(linkedAt.keys)
+    readings.keep(only: linked.union(brokers.map(\.id)))
+    let others = readings.update(with: reported, linked: linked, at: now)
+    compare(with: others, brokers: count)
   }
 
   private func save(brokerCount count: Int) {
@@ -114,6 +121,7 @@ final class Timekeeper {
     clock.compare(
       system: machine.systemTime(), at: machine.monotonicTime(), slept: machine.suspendedTime(), peers: others,
       brokers: brokers, isBroker: isBroker)
+    readings.ownOffset = clock.isSettled ? clock.offset : nil
     let current = (offset: clock.offset, isUsable: clock.isUsable)
     if last == nil || last! != current {
       last = current
