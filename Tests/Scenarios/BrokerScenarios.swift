@@ -299,6 +299,18 @@ struct BrokerScenarios {
     }
   }
 
+  @Test("A node whose machine was suspended continues with the correct time")
+  func suspendedMachine() {
+    scenario { cluster in
+      for machine in cluster.machines {
+        cluster.pause(machine, for: .seconds(20))
+        machine.suspendedTime = .seconds(20)
+        try cluster.wait(.seconds(30))
+        try cluster.waitForAcknowledgements()
+      }
+    }
+  }
+
   @Test("A standalone node ignores a wrong clock for some seconds, and adopts one that stays changed after a minute")
   func standaloneClock() {
     scenario(with: { $0.makeStandalone() }) { cluster in

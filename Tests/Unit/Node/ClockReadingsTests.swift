@@ -53,6 +53,12 @@ import Testing
     #expect(report(clock: -7000, time: -7000, second: 60) == [-7000, -7000])
   }
 
+  @Test("A second pause does not count towards that minute")
+  mutating func secondPause() {
+    _ = report(clock: -7000, time: -7000)
+    #expect(report(clock: -70_000, time: -70_000, second: 70) == [0, 0])
+  }
+
   @Test("Without a fresh report, the last one counts, and not the time when the link opened")
   mutating func silent() {
     _ = report(clock: 90_000, time: 90_000)

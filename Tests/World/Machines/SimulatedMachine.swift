@@ -35,6 +35,8 @@ final class SimulatedMachine {
     }
   }
   var hasHadWrongClock = false
+  /// The monotonic clock has stood still for this long.
+  var suspendedTime = TimeSpan.zero
   private(set) var hasBeenDayAhead = false
   /// How long disk operations take, in tenths of the normal time.
   var diskTimeTenths = 10
@@ -73,7 +75,8 @@ final class SimulatedMachine {
 
   /// No two machines have been running for the same time.
   func monotonicTime(_ now: Instant) -> Instant {
-    Instant(nanoseconds: now.nanoseconds + now.nanoseconds * drift / 1_000_000) + .seconds(1000 * (index + 1))
+    let awake = now.nanoseconds - suspendedTime.nanoseconds
+    return Instant(nanoseconds: awake + awake * drift / 1_000_000) + .seconds(1000 * (index + 1))
   }
 
   func systemTime(_ now: Instant) -> WallTime {

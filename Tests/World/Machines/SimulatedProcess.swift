@@ -153,7 +153,7 @@ extension SimulatedProcess: Host, LogOutput, Connections {
 extension SimulatedProcess: Machine {
   func monotonicTime() -> Instant { computer.monotonicTime(cluster.now) }
   func systemTime() -> WallTime { computer.systemTime(cluster.now) }
-  func suspendedTime() -> TimeSpan { .zero }
+  func suspendedTime() -> TimeSpan { computer.suspendedTime }
   func randomNumber() -> UInt64 { generator.next() }
   func allocatedBytes() -> Int { 0 }
   func descriptorLimit() -> Int { 1 << 20 }

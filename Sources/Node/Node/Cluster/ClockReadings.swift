@@ -13,7 +13,18 @@ struct ClockReadings {
   /// The offset of this node's time. Until that is settled, it is nil, and every reading is believed.
   var ownOffset: Int64?
   private var believed: [NodeID: NodeClock.Peer] = [:]
-  private var doubtingSince: Instant?
+  private var lateSince: [NodeID: Instant] = [:]
+  private var updatedAt = Instant.zero
+  private var suspendedTime = TimeSpan.zero
+
+  /// Monotonic time stands still while the machine is suspended, so all earlier readings are late afterwards.
+  mutating func note(suspendedTime total: TimeSpan) {
+    let missed = Int64(total.milliseconds - suspendedTime.milliseconds)
+    suspendedTime = total
+    guard missed > Self.harmlessDelay else { return }
+    believed = [:]
+    ownOffset? += missed
+  }
 
   /// `isPrompt` means that the reading cannot have waited for long.
   mutating func linked(to broker: NodeID, reading: NodeClock.Peer, isPrompt: Bool) {
@@ -30,11 +41,17 @@ struct ClockReadings {
   {
     let late = reported.filter { looksLate($0.value, from: $0.key) }
     for (broker, reading) in reported where late[broker] == nil { believed[broker] = reading }
-    doubtingSince = late.isEmpty ? nil : doubtingSince ?? now
     let brokers = linked.union(reported.keys).sorted()
-    if let doubtingSince, let ownOffset {
-      let isConfirmed = readings(of: brokers).contains { $0.timeOrClock < ownOffset - NodeClock.tolerance }
-      if isConfirmed || now - doubtingSince >= NodeClock.jumpDelay { believed.merge(late) { $1 } }
+    let earliest = ownOffset.map { $0 - NodeClock.tolerance } ?? .min
+    let isConfirmed = readings(of: brokers).contains { $0.timeOrClock < earliest }
+    // A pause of this node is no time in which a broker has stayed behind.
+    let wasPaused = (now - updatedAt).milliseconds >= NodeClock.tolerance
+    updatedAt = now
+    lateSince = lateSince.filter { late[$0.key] != nil && !wasPaused }
+    for (broker, reading) in late {
+      let since = lateSince[broker] ?? now
+      lateSince[broker] = since
+      if isConfirmed || now - since >= NodeClock.jumpDelay { believed[broker] = reading }
     }
     return readings(of: brokers)
   }

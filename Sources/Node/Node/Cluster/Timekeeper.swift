@@ -36,7 +36,8 @@ final class Timekeeper {
   private var plan: NodePlan { peers.plan }
   private var now: Instant { peers.now }
 
-  var agreedTime: WallTime? { clock.isSettled ? clock.time(at: now) : nil }
+  /// It is sent with the system clock, so it is read now too, and not at the start of the turn.
+  var agreedTime: WallTime? { clock.isSettled ? clock.time(at: plan.machine.monotonicTime()) : nil }
 
   /// Runs every 50 ms.
   func tick() { tickedAt = now }
@@ -72,6 +73,7 @@ final class Timekeeper {
     let count = brokerCount
     save(brokerCount: count)
     let linked = Set(linkedAt.keys)
+    readings.note(suspendedTime: plan.machine.suspendedTime())
     readings.keep(only: linked.union(brokers.map(\.id)))
     let others = readings.update(with: reported, linked: linked, at: now)
     compare(with: others, brokers: count)
