@@ -210,14 +210,19 @@ let strict: [SwiftSetting] = [
 /// Release builds omit assertions and the checks of exclusive access, which cost time. With `WITH_CHECKS=1` they keep
 /// them, and the unit tests can use the same optimised modules as the programs. `Tests/run` builds this way, so it
 /// compiles everything once.
-let checks =
-  Context.environment["WITH_CHECKS"] == nil
-  ? ["-enforce-exclusivity=unchecked"] : ["-assert-config", "Debug", "-enable-testing"]
+let hasChecks = Context.environment["WITH_CHECKS"] != nil
+let checks = hasChecks ? ["-assert-config", "Debug", "-enable-testing"] : ["-enforce-exclusivity=unchecked"]
 let release: [SwiftSetting] = [.unsafeFlags(checks + ["-cross-module-optimization"], .when(configuration: .release))]
 
 /// Without optimisation, the compiler would by default write the module in a second process, which repeats part of the
 /// work.
 let unoptimised = ["-Onone", "-no-emit-module-separately-wmo"]
+
+/// Four fifths of the compiler's time go into optimising. The tests spend almost none of theirs in these modules, so
+/// the build with checks leaves them as they are. A release optimises everything.
+let rarelyRun: Set = [
+  "Configuration", "Terminal", "tidings", "tidings-lab", "Bench", "Client", "Restore", "Admin", "Inspection",
+]
 
 func dependencies(_ names: [String]) -> [Target.Dependency] {
   names.map { .byName(name: $0) }
@@ -248,7 +253,8 @@ func closure(of name: String) -> Set<String> {
 }
 
 let moduleTargets: [Target] = modules.map { module in
-  let settings = strict + release
+  let skipsOptimiser = hasChecks && rarelyRun.contains(module.name)
+  let settings = strict + release + (skipsOptimiser ? [.unsafeFlags(unoptimised)] : [])
   if module.kind == .program {
     return .executableTarget(
       name: module.name, dependencies: dependencies(module.imports), path: module.path, swiftSettings: settings)
@@ -316,7 +322,7 @@ let testTargets: [Target] =
     tests("Unit/Features/Presence", ["Presence", "ShardAPI", "FeatureKit"]),
     tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "ShardAPI", "Placement"] + features),
     tests("Unit/Cluster/Wire", ["Wire", "ShardAPI", "Journal", "Raft", "Replica", "Placement"] + features),
-    tests("Scenarios", ["World"]),
+    tests("Scenarios", ["World", "Disks"]),
     tests("Unit/System/Linux", ["Hosting", "Linux", "Clocks"]),
     tests(
       "Unit/Cluster/Links",

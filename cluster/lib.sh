@@ -45,10 +45,10 @@ package() {
   local temporary="$root/.build/tmp"
   mkdir -p "$temporary"
   find "$temporary" -ignore_readdir_race -maxdepth 1 -name 'TemporaryDirectory.*' -mmin +60 -exec rm -rf {} +
-  # The compiler is a fifth faster with this allocator.
+  # The compiler is a fifth faster with this allocator, and gains a little more from large pages.
   local allocator
   allocator="$(compgen -G '/usr/lib/*/libmimalloc.so.2' | head -n 1 || true)"
-  LD_PRELOAD="$allocator" TMPDIR="$temporary" swift "$command" --package-path "$root" --scratch-path "$scratch" \
+  LD_PRELOAD="$allocator" MIMALLOC_LARGE_OS_PAGES=1 TMPDIR="$temporary" swift "$command" --package-path "$root" --scratch-path "$scratch" \
     --cache-path "$root/.build/cache" --config-path "$root/.build/configuration" --security-path "$root/.build/security" \
     --explicit-target-dependency-import-check error "$@"
 }
