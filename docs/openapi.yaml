@@ -2099,7 +2099,7 @@ paths:
       operationId: alive
       tags: [operate]
       security: []
-      summary: Check whether the node runs
+      summary: Check whether the node runs and none of its threads is stuck
       responses:
         "200": {description: The node runs., content: {text/plain: {schema: {const: "alive\n"}}}}
         "400": {$ref: "#/components/responses/Malformed"}
@@ -2108,6 +2108,7 @@ paths:
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /readyz:
     get:
       operationId: ready
@@ -2978,7 +2979,7 @@ components:
         id: {$ref: "#/components/schemas/Identity"}
         name: {type: string}
         role: {enum: [all, broker, edge]}
-        state: {enum: [alive, draining, suspect, dead, left]}
+        state: {enum: [alive, draining, suspect, dead, stopped, left]}
         memory: {type: integer, description: The bytes that the node may use.}
         http: {type: string}
         certificates:

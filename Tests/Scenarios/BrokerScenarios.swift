@@ -1,5 +1,6 @@
 import Core
 import Disks
+import Disks
 import Hosting
 import Journal
 import Raft
@@ -140,13 +141,13 @@ struct BrokerScenarios {
     plan.subscribers = 1
     let cluster = SimulatedCluster(plan)
     func hasPromised(_ broker: SimulatedMachine) -> Bool {
-      broker.disk.folder(at: SimulationPlan.dataPath)?.entries["birth"] != nil
+      broker.disk.nodeState?.formation.isEmpty == false
     }
     cluster.network.conditions.delayMicroseconds = 3000
     try cluster.run {
       try cluster.wait(until: "a broker proposes") { cluster.brokers.contains(where: hasPromised) }
       let proposer = try #require(cluster.brokers.first(where: hasPromised))
-      proposer.disk.failsSync = true
+      proposer.disk.singleFault = DiskFault(operation: .sync, cause: .inputOutput)
       try cluster.wait(until: "it has stopped") { !proposer.isUp }
       #expect(!cluster.brokers.contains { $0.process?.checker.hasStarted == true })
       try cluster.waitForAcknowledgements()
@@ -186,8 +187,8 @@ struct BrokerScenarios {
     scenario(with: { $0.makeStandalone() }) { cluster in
       let node = cluster.brokers[0]
       try cluster.wait(.milliseconds(milliseconds))
-      node.disk.failsSync = true
-      try cluster.wait(until: "a sync fails") { node.disk.hasFailedSync }
+      node.disk.singleFault = DiskFault(operation: .sync, cause: .inputOutput)
+      try cluster.wait(until: "a sync fails") { node.disk.hasReturnedError }
       cluster.restart(node)
       try cluster.waitForAcknowledgements()
       cluster.restart(node, cuttingPower: true)
@@ -244,9 +245,10 @@ struct BrokerScenarios {
       cluster.replaceDisk(of: broker, atNewAddress: false)
       cluster.start(broker)
       try cluster.wait(until: broker, logs: "The node accepts clients")
-      try cluster.wait(until: "it has tried to create a replica") {
-        broker.disk.failsSync = broker.disk.folder(at: "\(SimulationPlan.dataPath)/shards")?.entries.isEmpty == true
-        return !broker.disk.failsSync
+      broker.disk.onOperation = { [disk = broker.disk] operation, _, _ in
+        guard operation == .makeDirectory else { return }
+        disk.singleFault = DiskFault(operation: .sync, cause: .inputOutput)
+        disk.onOperation = nil
       }
       try cluster.wait(until: broker, logs: "cannot create or delete its replica")
       try cluster.wait(.seconds(1))

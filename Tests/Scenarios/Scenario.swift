@@ -9,7 +9,7 @@ import Testing
 
 /// It decides the timing of networks, disks and elections. `TIDINGS_SCENARIO_SEED` runs the same scripts with another
 /// one.
-private let seed = getenv("TIDINGS_SCENARIO_SEED").map { UInt64(String(cString: $0))! } ?? 1
+let scenarioSeed = getenv("TIDINGS_SCENARIO_SEED").map { UInt64(String(cString: $0))! } ?? 1
 
 /// Runs a script on three whole brokers and two edges, in virtual time, while clients publish and subscribe. The
 /// simulator checks all guarantees during the script, and afterwards that the cluster recovers and survives a power
@@ -19,7 +19,7 @@ func scenario(
   with change: (inout SimulationPlan) -> Void = { _ in }, sourceLocation: SourceLocation = #_sourceLocation,
   _ script: (SimulatedCluster) throws -> Void
 ) -> SimulationReport {
-  var plan = SimulationPlan(scenario: seed)
+  var plan = SimulationPlan(scenario: scenarioSeed)
   plan.publishers = 2
   plan.subscribers = 2
   plan.thinkMilliseconds = 300

@@ -18,6 +18,141 @@ struct ServiceScenarios {
     }
   }
 
+  @Test("Seeds can draw every fault that stays")
+  func allLastingFaultsAreDrawn() {
+    #expect(Set(FaultKind.allCases.flatMap(\.lastingForms)) == Set(LastingFault.allCases))
+  }
+
+  @Test("Any file operation that keeps failing on a leader stops nobody", arguments: DiskFault.all)
+  func failingOperation(fault: DiskFault) {
+    scenario { cluster in
+      let faults = LastingFaults(kinds: [.failingOperations], diskFault: fault)
+      try cluster.requireService(during: faults, on: [cluster.requireLeader()])
+    }
+  }
+
+  @Test(
+    "A standalone node that cannot write says that publishing is stopped",
+    arguments: DiskFault.all.filter(\.stopsAllWrites))
+  func standaloneFailing(fault: DiskFault) {
+    scenario(with: { $0.makeStandalone() }) { cluster in
+      try cluster.requireService(during: LastingFaults(kinds: [.failingMajority], diskFault: fault))
+    }
+  }
+
+  @Test("Without any client, the status notices that nothing commits, although no report has a reason")
+  func noEvidence() {
+    scenario(with: {
+      $0.makeStandalone()
+      $0.shards = 1
+      $0.consumers = 0
+    }) { cluster in
+      for publisher in cluster.publishers { publisher.isStopped = true }
+      try cluster.wait(.seconds(2))
+      let node = cluster.brokers[0]
+      let committed = cluster.leader(of: 0)?.status.committed
+      try cluster.wait(.seconds(20))
+      #expect(try cluster.ask(node, "GET", "/v1/cluster").text.contains(#""publishing":"ok""#))
+      #expect(cluster.leader(of: 0)?.status.committed == committed, "the evidence takes no position")
+      // The probe's syncs are so slow that the node waits long before it blames the disk.
+      node.syncTime = .seconds(1)
+      try cluster.wait(.seconds(10))
+      let writer = try #require(node.process?.threads.first { $0.name == "journal" })
+      writer.isStuck = true
+      try cluster.retry(until: "the status says so", within: .seconds(10)) {
+        try cluster.ask(node, "GET", "/v1/cluster").text.contains("no commit was confirmed")
+      }
+      writer.isStuck = false
+      node.syncTime = .zero
+      try cluster.waitForStatus(#""publishing":"ok""#)
+    }
+  }
+
+  @Test("A node is not alive while any thread is stuck that does not wait for other servers")
+  func stuckThreads() {
+    scenario(with: {
+      $0.makeStandalone()
+      $0.eventLoops = 2
+    }) { cluster in
+      let node = cluster.brokers[0]
+      for thread in node.process?.threads ?? [] where !["resolver", "journal-folders"].contains(thread.name) {
+        thread.isStuck = true
+        try cluster.wait(.seconds(12))
+        // A stuck event loop answers none of the requests that it gets.
+        var answers: [Int] = []
+        for _ in 0..<12 {
+          cluster.request("GET", "/healthz", to: node) { if let status = $0?.status { answers.append(status) } }
+        }
+        try cluster.wait(.seconds(1))
+        #expect(Set(answers) == [503], "\(thread.name)")
+        thread.isStuck = false
+        try cluster.wait(.seconds(3))
+        #expect(try cluster.ask(node, "GET", "/healthz").status == 200)
+      }
+    }
+  }
+
+  @Test("Fewer replicas cost the full ones, not the good ones")
+  func fewerReplicas() {
+    scenario(with: {
+      $0.brokers = 5
+      $0.replicas = 5
+    }) { cluster in
+      let full = Array(cluster.brokers.prefix(2))
+      for broker in full { broker.disk.foreignBytes += broker.disk.freeBytes }
+      try cluster.waitForStatus("\(full[1].name) (its disk is full)")
+      try cluster.require(200, "POST", "/v1/settings?confirm=true", body: #"{"replicas":3}"#)
+      try cluster.wait(until: "the full brokers have no replicas") { full.allSatisfy(\.disk.shardFolders.isEmpty) }
+      try cluster.waitForAcknowledgements(within: .seconds(3))
+    }
+  }
+
+  @Test("A replica that stays failed is replaced, and not on a spare whose disk is full")
+  func failedReplicaIsReplaced() {
+    scenario(with: {
+      $0.brokers = 5
+      $0.shards = 1
+      $0.replaceAfterSeconds = 10
+    }) { cluster in
+      let spares = cluster.brokers.filter(\.disk.shardFolders.isEmpty).sorted { $0.disk.nodeID! < $1.disk.nodeID! }
+      spares[0].disk.foreignBytes += spares[0].disk.freeBytes
+      // The probe takes no space for no failure, so the broker as a whole still counts as working.
+      let failed = try cluster.requireLeader()
+      failed.disk.faults = [DiskFault(operation: .sync, cause: .noSpace)]
+      try cluster.waitUntilVoter(spares[1])
+      try cluster.wait(until: "the failed replica has lost its vote") {
+        cluster.leader(of: 0)?.status.raft.membership.contains(failed.disk.nodeID!) == false
+      }
+      #expect(spares[0].disk.shardFolders.isEmpty)
+    }
+  }
+
+  @Test("The status names stopped brokers as the reason why publishing is stopped")
+  func stoppedBrokers() {
+    scenario { cluster in
+      for broker in cluster.brokers.suffix(2) { try cluster.stop(broker) }
+      try cluster.waitForStatus("start broker-2 or broker-3")
+      let status = try cluster.ask(cluster.edges[0], "GET", "/v1/cluster").text
+      #expect(status.contains("broker-2 is stopped") && status.contains(#""state":"stopped""#))
+    }
+  }
+
+  @Test("A broker that restarts while the resolver hangs finds the others, and blames DNS")
+  func hangingResolver() {
+    scenario { cluster in
+      let broker = cluster.brokers[0]
+      try cluster.wait(.seconds(2))
+      try cluster.stop(broker)
+      cluster.start(broker)
+      try cluster.wait(until: "it has a resolver") {
+        broker.process?.threads.contains { $0.name == "resolver" } == true
+      }
+      broker.process?.threads.first { $0.name == "resolver" }?.isStuck = true
+      try cluster.wait(until: broker, logs: "DNS does not answer")
+      try cluster.require(200, "GET", "/readyz/cluster")
+    }
+  }
+
   @Test(
     "A leader that cannot do its work hands over within six seconds, and logs why",
     arguments: [LastingFault.hungDisk, .cutFromEdges])
@@ -90,15 +225,15 @@ struct ServiceScenarios {
     }) { cluster in
       try cluster.require(200, "GET", "/readyz/cluster")
       let broker = cluster.brokers[3]
-      func folders() -> Int { broker.disk.folder(at: "\(SimulationPlan.dataPath)/shards")?.entries.count ?? -1 }
+      func folders() -> Int { broker.disk.shardFolders.count }
       #expect(folders() == 3)
-      broker.disk.lacksDescriptors = true
+      broker.disk.faults = [DiskFault(cause: .noDescriptors)]
       try cluster.wait(until: "its replicas have moved") {
         (0..<4).allSatisfy { broker.process?.checker.status(of: $0) == nil }
       }
       try cluster.wait(.seconds(1))
       #expect(folders() == 3)
-      broker.disk.lacksDescriptors = false
+      broker.disk.faults = []
       try cluster.wait(until: "their files are gone") { folders() == 0 }
     }
   }

@@ -136,6 +136,6 @@ struct SplitScenarios {
 extension SimulatedMachine {
   fileprivate func stores(_ text: String, in shard: Int) -> Bool {
     let files = disk.folder(at: "\(SimulationPlan.dataPath)/shards/\(shard)")?.files ?? []
-    return files.contains { $0.file.text.contains(text) }
+    return files.contains { $0.file.content.text.contains(text) }
   }
 }

@@ -1,4 +1,5 @@
 import Core
+import Disks
 import Journal
 import Raft
 import Replica
@@ -36,12 +37,12 @@ struct StorageScenarios {
     }) { cluster in
       try cluster.fillSegments()
       let processes = cluster.brokers.map(\.process)
-      for broker in cluster.brokers { broker.disk.lacksDescriptors = true }
+      for broker in cluster.brokers { broker.disk.faults = [DiskFault(cause: .noDescriptors)] }
       for broker in cluster.brokers { try cluster.wait(until: broker, logs: "Writes to the disk wait") }
       cluster.request("GET", "/v1/events?topic=h/%23&since=earliest", to: cluster.machines[cluster.machines.count - 1])
       { _ in }
       try cluster.wait(.seconds(5))
-      for broker in cluster.brokers { broker.disk.lacksDescriptors = false }
+      for broker in cluster.brokers { broker.disk.faults = [] }
       try cluster.waitForAcknowledgements(within: .seconds(5))
       #expect(try cluster.stored("h/#").count == SimulatedCluster.filledMessages)
       for (broker, process) in zip(cluster.brokers, processes) { #expect(broker.process === process) }
@@ -57,13 +58,139 @@ struct StorageScenarios {
       let node = cluster.brokers[0]
       try cluster.fillSegments()
       let before = try cluster.metric("tidings_journal_disk_reads_total", of: node)
-      node.disk.failsReads = true
+      node.disk.faults = [DiskFault(operation: .read, cause: .inputOutput)]
       #expect(try cluster.ask(node, "GET", "/v1/events?topic=h/%23&since=earliest").status == 503)
       try cluster.wait(until: node, logs: "cannot be read at the moment")
       // The subscriber may be reading too. Without a back-off, there would be many thousands.
       #expect(try cluster.metric("tidings_journal_disk_reads_total", of: node) - before < 100)
-      node.disk.failsReads = false
+      node.disk.faults = []
       #expect(try cluster.stored("h/#").count == SimulatedCluster.filledMessages)
+    }
+  }
+
+  @Test("Reads that fail now and then on all brokers are no damage", arguments: [15, 40, 70])
+  func unreliableReads(percent: Int) {
+    scenario(with: checkedShard) { cluster in
+      try cluster.fillSegments()
+      for broker in cluster.brokers {
+        broker.disk.faults = [DiskFault(operation: .read, cause: .inputOutput, percent: percent)]
+      }
+      try cluster.wait(.seconds(30))
+      for broker in cluster.brokers { broker.disk.faults = [] }
+      try cluster.require(200, "GET", "/readyz/cluster")
+      #expect(cluster.report.damageFound == 0)
+    }
+  }
+
+  @Test("A file that stays unreadable is damage, until it can be read again")
+  func badSector() {
+    scenario(with: {
+      $0.makeStandalone()
+      checkedShard(&$0)
+      // They would get the errors that this scenario is about.
+      $0.subscribers = 0
+      $0.consumers = 0
+    }) { cluster in
+      let node = cluster.brokers[0]
+      try cluster.fillSegments()
+      node.disk.failReads(of: JournalFileName.segment(Offset(1)).text)
+      try cluster.waitForStatus("although other files can be read")
+      #expect(try cluster.metric("tidings_shard_damaged", of: node) == 1)
+      node.disk.onOperation = nil
+      try cluster.waitForStatus("\"healthy\"")
+    }
+  }
+
+  @Test("A broker that cannot read a file at its start sets the shard aside after a minute, and copies it")
+  func badSectorAtStart() {
+    scenario(with: quietShard) { cluster in
+      let broker = cluster.brokers[0]
+      try cluster.fillSegments()
+      cluster.kill(broker)
+      // Otherwise the replay of the group log would need the file.
+      cluster.start(broker)
+      try cluster.wait(.seconds(5))
+      try cluster.stop(broker)
+      broker.disk.failReads(of: JournalFileName.hardState.text)
+      cluster.start(broker)
+      try cluster.wait(until: "the folder is set aside") { broker.disk.shardFolders.contains("0.set-aside-1") }
+      broker.disk.onOperation = nil
+      try cluster.wait(until: broker, logs: "is complete again")
+    }
+  }
+
+  @Test(
+    "After a second of failing syncs everywhere, publishing is back within ten seconds, and a power cut loses nothing",
+    arguments: [true, false], [DiskFault.Cause.inputOutput, .noSpace])
+  func failingSyncs(isStandalone: Bool, cause: DiskFault.Cause) {
+    scenario(with: {
+      if isStandalone { $0.makeStandalone() }
+      $0.thinkMilliseconds = 20
+    }) { cluster in
+      for _ in 0..<4 {
+        let processes = cluster.brokers.map(\.process)
+        for broker in cluster.brokers { broker.disk.faults = [DiskFault(operation: .sync, cause: cause)] }
+        try cluster.wait(.seconds(1))
+        for broker in cluster.brokers { broker.disk.faults = [] }
+        try cluster.waitForAcknowledgements(within: .seconds(10))
+        for (broker, process) in zip(cluster.brokers, processes) { #expect(broker.process === process) }
+        for broker in cluster.brokers { cluster.restart(broker, cuttingPower: true) }
+        try cluster.waitForAcknowledgements()
+      }
+    }
+  }
+
+  @Test("A shard's folder that is deleted while its idle broker runs is noticed, and copied again")
+  func deletedFolder() {
+    scenario(with: quietShard) { cluster in
+      try cluster.fillSegments()
+      try cluster.stopPublishers()
+      let leader = try cluster.requireLeader()
+      let follower = try #require(cluster.brokers.first { $0 !== leader })
+      follower.disk.isDamaged = true
+      follower.disk.folder(at: "\(SimulationPlan.dataPath)/shards")?.change { $0["0"] = nil }
+      try cluster.wait(until: "the broker notices it", within: .seconds(5)) {
+        follower.process?.checker.status(of: 0)?.condition != .ok
+      }
+      try cluster.wait(until: follower, logs: "is complete again")
+    }
+  }
+
+  @Test(
+    "A broker whose state has forgotten a shard sets its folder aside, and does not vote for a replica that is behind")
+  func forgottenShard() {
+    scenario(with: { $0.shards = 1 }) { cluster in
+      let (first, forgetful, lagging) = (cluster.brokers[0], cluster.brokers[1], cluster.brokers[2])
+      let before = forgetful.disk.copy()
+      try cluster.split(to: 2)
+      try cluster.stop(lagging)
+      try cluster.wait(.seconds(5))
+      for broker in [first, forgetful] { try cluster.stop(broker) }
+      forgetful.disk.isDamaged = true
+      forgetful.disk.folder(at: SimulationPlan.dataPath)?.change { entries in
+        for name in DataDirectory.stateNames {
+          entries[name] = before.folder(at: SimulationPlan.dataPath)?.entries[name]
+        }
+      }
+      for broker in [forgetful, lagging] { cluster.start(broker) }
+      try cluster.wait(.seconds(20))
+      #expect(cluster.leader(of: 1) == nil)
+      #expect(forgetful.disk.shardFolders.contains("1.set-aside-1"))
+      cluster.start(first)
+      try cluster.wait(until: forgetful, logs: "is complete again")
+      try cluster.waitForStatus("\(forgetful.name) has set aside the folder shards/1.set-aside-1")
+    }
+  }
+
+  @Test("A damaged copy of the state is written again while the node runs")
+  func damagedStateCopy() {
+    scenario(with: { $0.makeStandalone() }) { cluster in
+      let node = cluster.brokers[0]
+      let folder = try #require(node.disk.folder(at: SimulationPlan.dataPath))
+      for name in DataDirectory.stateNames {
+        #expect(FileDamage.flippedBit.apply(to: name, in: folder, older: nil, &cluster.random))
+        try cluster.wait(until: node, logs: "\(name) is damaged")
+      }
     }
   }
 
@@ -204,5 +331,17 @@ extension SimulatedCluster {
       file.sync()
     }
     return name
+  }
+}
+
+extension SimulatedDisk {
+  var shardFolders: [String] { folder(at: "\(SimulationPlan.dataPath)/shards")?.sorted.map(\.key) ?? [] }
+
+  /// Until `onOperation` is removed.
+  fileprivate func failReads(of file: String) {
+    isDamaged = true
+    onOperation = { [unowned self] operation, name, _ in
+      if operation == .read, name == file { singleFault = DiskFault(operation: .read, cause: .inputOutput) }
+    }
   }
 }

@@ -117,9 +117,8 @@ struct TopicScenarios {
       let users = ["batch", "socket", "device", "mortal", "modest"]
       // An owner has room for this only if it has nothing else.
       let large = String(repeating: "x", count: 260_000)
-      #expect(
-        try users.map { try cluster.ask(edge, "PUT", "/v1/topics/u/more", headers: headers($0), body: large).status }
-          == [507, 507, 507, 507, 200])
+      let statuses = try users.map { try cluster.ask(edge, "PUT", "/v1/topics/u/more", headers: headers($0), body: large).status }
+      #expect(statuses == [507, 507, 507, 507, 200])
     }
   }
 

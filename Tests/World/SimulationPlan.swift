@@ -280,7 +280,7 @@ public struct SimulationPlan: Sendable {
       hasPoller = false
       hasPipeliningProducer = false
       hasTicker = false
-      faults.removeAll { $0 == .failedSync || $0 == .fullDisk || $0 == .drain }
+      faults.removeAll { $0 == .fullDisk || $0 == .drain }
     case 9, 10:
       // Replicas move away from each broker that is down for a moment.
       replaceAfterSeconds = 2
@@ -292,12 +292,14 @@ public struct SimulationPlan: Sendable {
   private mutating func drawLastingFaults(_ draw: inout Draw) {
     // Such clusters need not serve even without further faults.
     guard !damagesMajority, retentionAge == nil else { return }
-    let kinds = LastingFault.allCases.filter { replicas >= 3 || !$0.needsReplicas }
+    let kinds = FaultKind.allCases.flatMap(\.lastingForms).filter { replicas >= 3 || !$0.needsReplicas }
     let first = kinds[draw.random.below(kinds.count)]
     let second = kinds[draw.random.below(kinds.count)]
     let isPair = first.isCombinable && second.isCombinable && draw.one(in: 2)
     let milliseconds = first == .restartOfAll ? draw(150, 300) : draw(0, 0, 0, 20, 150)
     lasting = LastingFaults(kinds: isPair ? [first, second] : [first], syncTime: .milliseconds(milliseconds))
+    var other = SeededGenerator(seed: seed)
+    lasting?.diskFault = DiskFault.all[other.below(DiskFault.all.count)]
     if milliseconds >= 150 { sizes.makeRoomForSlowDisks() }
   }
 
@@ -411,6 +413,7 @@ struct NodeSizes {
   var checkpointAfter = TimeSpan.seconds(1)
   var checkPause = TimeSpan.seconds(20)
   var segment = 32 << 10
+  var eraseAfter = TimeSpan.seconds(10)
 
   /// With the small sizes, most rounds of the writer begin a segment or empty the group log, which takes dozens of
   /// syncs. No real broker does that.
@@ -452,7 +455,7 @@ struct NodeSizes {
       settings.snapshotEveryEntries = snapshotEveryEntries
       settings.smallestSnapshotEveryBytes = 4 << 10
       settings.smallestErasure = 500
-      settings.eraseAfter = .seconds(10)
+      settings.eraseAfter = eraseAfter
       settings.examinedBytesPerErasure = 8 << 10
       settings.checkPause = checkPause
       settings.recentTailBytes = tail

@@ -22,6 +22,8 @@ public protocol Machine: AnyObject, Sendable {
   /// Linux keeps only 15 bytes of the name.
   func makeThread(named name: String) -> any MachineThread
   func makePoller(named name: String) throws(SystemError) -> any Poller
+  /// The threads and pollers that were started and have not ended.
+  func runningThreads() -> [RunningThread]
 
   /// All IP addresses of the host, without duplicates. This can block for seconds, so never call it on an event loop.
   func resolve(_ address: Address) throws(SystemError) -> [SocketAddress]
@@ -51,10 +53,24 @@ public enum Sleep: Hashable, Sendable {
 public protocol MachineThread: AnyObject, Sendable {
   /// Calls `begin` on the new thread, and then the step that it returns, until that has ended.
   func start(_ begin: @escaping @Sendable () -> () -> Sleep) throws(SystemError)
-  /// Ends the current sleep, or the next one.
+  /// Ends the current sleep, or the next one. A step must expect to be called without new work.
   func wake()
   /// Waits until the last step has returned. Call it once.
   func join()
+}
+
+/// A thread, and how far it has come.
+public struct RunningThread: Sendable {
+  public let thread: any MachineThread
+  public let name: String
+  /// The number of steps that it has completed.
+  public let steps: Int
+
+  public init(_ thread: any MachineThread, name: String, steps: Int) {
+    self.thread = thread
+    self.name = name
+    self.steps = steps
+  }
 }
 
 /// A thread that also wakes up when one of its sockets is ready. Except for the functions of `MachineThread`, only its

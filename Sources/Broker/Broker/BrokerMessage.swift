@@ -20,6 +20,8 @@ public enum BrokerMessage: Sendable {
   case reachable(Bool)
   /// The files of a new replica were created, or that failed. There is no replica if it was born meanwhile.
   indirect case created(ShardID, Result<CreatedReplica?, BrokerError>)
+  /// The files of a failed replica were opened again, or that failed too.
+  indirect case reopened(ShardID, Result<CreatedReplica, BrokerError>)
   /// A split has created a replica for this event loop.
   indirect case born(CreatedReplica, campaigns: Bool)
   /// The files of the parent are no longer in use for this birth.
@@ -30,7 +32,8 @@ public enum BrokerMessage: Sendable {
   case edgesRemoved([EdgeReactorID])
   /// The results of a journal thread, in order for each journal. The number of a journal is that of its shard.
   case written([DiskBatchResult])
-  indirect case readCompleted(ShardID, ReadTicket, Result<CheckedRead, DiskError>)
+  /// Each replica has its own handle of the directory, so it shows whether the read belongs to an earlier one.
+  indirect case readCompleted(ShardID, DirectoryHandle, ReadTicket, Result<CheckedRead, DiskError>)
 }
 
 /// A replica on its way from the thread that has created it to its event loop. That thread keeps no reference, which

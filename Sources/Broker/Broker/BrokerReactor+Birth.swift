@@ -9,7 +9,7 @@ internal import Synchronization
 /// the empty replicas, so only one of the two ways can succeed.
 ///
 /// ```
-///   parent's loop ─▶ link the segments ─▶ write a snapshot ─▶ open ─▶ save the map ─▶ hold ─▶ child's loop
+///   parent's loop ─▶ link the segments ─▶ write a snapshot ─▶ open ─▶ hold ─▶ child's loop
 /// ```
 extension BrokerReactor {
   /// How long the replica of a parent may take to catch up, before the child is copied instead.
@@ -56,7 +56,9 @@ extension BrokerReactor {
   func needsEmptyReplica(of id: ShardID, for message: RaftMessage, at now: Instant) -> Bool {
     let map = settings.shardMap
     guard id.index < map.count else { return false }
-    guard map.inherited(by: id) > .zero, store.heldShards?.hasEverHeld(id) == false else { return message.isFromLeader }
+    guard map.inherited(by: id) > .zero, !store.directory.state.shards.hasEverHeld(id) else {
+      return message.isFromLeader
+    }
     // A voter that has missed the birth can be needed to elect a leader. It has promised nothing so far.
     let isCandidate = if case .preVote = message { true } else { false }
     return (message.isFromLeader || isCandidate) && !awaitsBirth(of: id, at: now)
@@ -85,10 +87,11 @@ extension BrokerStore {
   /// Returns false if this broker has had the child before.
   fileprivate func createFiles(for birth: Birth, from parent: DirectoryHandle) throws(BrokerError) -> Bool {
     do throws(DataDirectoryError) {
-      let held = try openHeldShards(initial: directory.identity.shards.all)
       // A second birth would forget votes and entries, and bring back the first members.
-      guard !held.hasEverHeld(birth.child) else { return false }
-      try held.removeLeftovers(of: birth.child)
+      guard !directory.state.shards.hasEverHeld(birth.child) else { return false }
+      try directory.beginCreating(birth.child)
+      // That can have found a folder, and set it aside.
+      guard !directory.state.shards.hasEverHeld(birth.child) else { return false }
       try directory.create(birth.child, from: birth.log, of: parent, state: birth.makeSnapshot(), term: birth.term)
       return true
     } catch { throw .directory(error) }
@@ -96,7 +99,8 @@ extension BrokerStore {
 
   /// Removes the links, which would keep the space that the parent releases. Returns the error to report.
   fileprivate func abandonBirth(of child: ShardID, after cause: BrokerError) -> BrokerError {
-    do throws(DataDirectoryError) { try heldShards?.removeLeftovers(of: child) } catch { return .directory(error) }
+    guard !directory.state.shards.held.contains(child) else { return cause }
+    do throws(DataDirectoryError) { try directory.release(child) } catch { return .directory(error) }
     return cause
   }
 }

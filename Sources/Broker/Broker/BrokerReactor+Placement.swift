@@ -1,6 +1,7 @@
 internal import Core
 internal import Disks
 internal import Hosting
+internal import Journal
 internal import Placement
 internal import Raft
 internal import Replica
@@ -18,16 +19,13 @@ extension BrokerReactor {
   /// new member learns that it is one. The leader repeats its messages until the replica exists.
   func createReplica(_ id: ShardID, for message: ReplicaMessage, at now: Instant) {
     guard case .raft(let raft, _) = message, !isClosing, needsEmptyReplica(of: id, for: raft, at: now) else { return }
-    guard creationRetries[id]?.isDue(at: now) ?? true else { return }
+    guard creationRetries[id]?.isDue(at: now) ?? true, deletionRetries[id] == nil else { return }
     guard shardsWaitingForFiles.insert(id).inserted else { return }
-    let isLeftOver = deletionRetries[id] != nil
     store.folders.perform { [postToSelf, store, settings, seed] in
       guard !store.isStopping else { return }
       let result = Result { () throws(BrokerError) -> CreatedReplica? in
-        guard isLeftOver || store.heldShards?.contains(id) != true else { return nil }
-        do throws(DataDirectoryError) { try store.heldShards?.removeLeftovers(of: id) } catch {
-          throw .directory(error)
-        }
+        guard !store.directory.state.shards.held.contains(id) else { return nil }
+        do throws(DataDirectoryError) { try store.directory.beginCreating(id) } catch { throw .directory(error) }
         return try store.addReplica(of: id, settings, seed: seed, at: now)
       }
       postToSelf(.created(id, result))
@@ -43,7 +41,6 @@ extension BrokerReactor {
       output = created.output
       register(created.shard)
       creationRetries[id] = nil
-      deletionRetries[id] = nil
       onReplicaChange(id, .created)
     case .failure(let error):
       // A later message of the leader causes another attempt.
@@ -67,7 +64,7 @@ extension BrokerReactor {
       let status = shard.replica.status
       // No other replica has its diverged messages, so an operator must decide.
       if case .diverged = status.condition { return }
-      guard !shard.replica.isLogNeededForBirth else { return }
+      guard !shard.replica.isLogNeededForBirth, !shardsWaitingForFiles.contains(id) else { return }
       // If this replica knows of a newer term or entry, it may be a member again.
       guard !status.isServing, status.raft.term <= term, status.raft.term < term || status.raft.last <= last else {
         return
@@ -77,29 +74,23 @@ extension BrokerReactor {
   }
 
   private func deleteReplica(_ shard: HostedShard) {
-    let id = shard.id
-    hosted.removeAll { $0 === shard }
-    shardsByNumber[id.index] = nil
-    store.share(nil, of: shard)
-    changedShards.removeAll { $0 === shard }
-    journalBatches.removeAll { $0.journal == id.index }
-    shardsWaitingForFiles.insert(id)
-    // The writes and reads in progress end first. A crash before the list is changed only brings the whole replica
-    // back.
-    journals.detach(id.index) { [store, delete = deletion(of: id)] in
-      store.reader.perform { store.folders.perform(delete) }
-    }
-    onReplicaChange(id, .deleted)
+    unregister(shard)
+    deleteFiles(of: shard.id)
+    onReplicaChange(shard.id, .deleted)
   }
 
-  private func deletion(of id: ShardID) -> @Sendable () -> Void {
-    { [postToSelf, store, map = settings.shardMap] in
-      do throws(DataDirectoryError) {
-        try store.heldShards?.remove(id, isChild: map.inherited(by: id) > .zero)
-        try store.directory.remove(id)
-        postToSelf(.removed(id, nil))
-      } catch {
-        postToSelf(.removed(id, error))
+  /// The writes and reads in progress end first. A crash before the list is changed only brings the whole replica back.
+  private func deleteFiles(of id: ShardID) {
+    guard shardsWaitingForFiles.insert(id).inserted else { return }
+    journals.detach(id.index) { [postToSelf, store] problem in
+      if let problem { return postToSelf(.removed(id, .unusable(store.directory.path, problem))) }
+      store.reader.perform {
+        store.folders.perform {
+          do throws(DataDirectoryError) { try store.directory.release(id) } catch {
+            return postToSelf(.removed(id, error))
+          }
+          postToSelf(.removed(id, nil))
+        }
       }
     }
   }
@@ -107,16 +98,13 @@ extension BrokerReactor {
   func finishDeleting(_ id: ShardID, _ problem: DataDirectoryError?, at now: Instant) {
     shardsWaitingForFiles.remove(id)
     guard let problem else { return deletionRetries[id] = nil }
-    deletionRetries[id, default: RetrySchedule(first: .seconds(1), longest: .seconds(60))].failed(at: now)
+    deletionRetries[id, default: RetrySchedule(first: .seconds(1), longest: .seconds(5))].failed(at: now)
     onReplicaChange(id, .failed("\(problem)"))
   }
 
   /// The replica is no longer reported, so no leader repeats its order.
   func repeatFailedDeletions(at now: Instant) {
-    for id in deletionRetries.filter({ $0.value.isDue(at: now) }).keys.sorted()
-    where shardsWaitingForFiles.insert(id).inserted {
-      store.folders.perform(deletion(of: id))
-    }
+    for id in deletionRetries.filter({ $0.value.isDue(at: now) }).keys.sorted() { deleteFiles(of: id) }
   }
 }
 
@@ -126,12 +114,8 @@ extension BrokerStore {
     -> CreatedReplica
   {
     var output = ReplicaOutput()
-    let shard = try HostedShard(opening: id, isNewHere: true, in: self, settings, seed: seed, at: now, into: &output)
-    do throws(DataDirectoryError) {
-      // The next start needs the map to open the replica.
-      if settings.shardMap.inherited(by: id) > .zero { try directory.save(settings.shardMap) }
-      try heldShards?.add(id)
-    } catch { throw .directory(error) }
+    let shard = try HostedShard(opening: id, .newHere, in: self, settings, seed: seed, at: now, into: &output)
+    do throws(DataDirectoryError) { try directory.hold(id, of: settings.shardMap) } catch { throw .directory(error) }
     return CreatedReplica(shard: shard, output: output)
   }
 }
@@ -144,5 +128,10 @@ public enum ReplicaChange: Hashable, Sendable {
   case born
   /// No longer a member. Its data is deleted.
   case deleted
+  /// It could not be created or deleted.
   case failed(String)
+  /// After an error of the disk, it was made again from its files.
+  case reopened
+  /// The first attempt to do so has failed.
+  case stillFailing(String)
 }

@@ -65,7 +65,7 @@ public final class BrokerReactor {
   private static let tickMilliseconds = 50
   /// Called on this reactor's thread when a replica is created or deleted while the node runs.
   public var onReplicaChange: (ShardID, ReplicaChange) -> Void = { _, _ in }
-  /// Replicas whose files are being created or deleted.
+  /// Replicas whose files are being created, opened again or deleted.
   var shardsWaitingForFiles: Set<ShardID> = []
   /// Replicas that could not be created.
   var creationRetries: [ShardID: RetrySchedule] = [:]
@@ -113,7 +113,7 @@ public final class BrokerReactor {
     settings.observer?.started(self)
     store.journals.setAwaited(settings.cluster.waitsForDisk)
     for id in shards {
-      register(try HostedShard(opening: id, isNewHere: false, in: store, settings, seed: seed, at: now, into: &output))
+      register(try HostedShard(opening: id, .atStart, in: store, settings, seed: seed, at: now, into: &output))
     }
   }
 
@@ -143,6 +143,15 @@ public final class BrokerReactor {
     collectOutput(of: shard)
   }
 
+  /// Afterwards, nothing reaches the replica, and nothing of its output is carried out.
+  func unregister(_ shard: HostedShard) {
+    hosted.removeAll { $0 === shard }
+    shardsByNumber[shard.id.index] = nil
+    store.share(nil, of: shard)
+    changedShards.removeAll { $0 === shard }
+    journalBatches.removeAll { $0.journal == shard.id.index }
+  }
+
   public func receive(_ mailboxMessage: BrokerMessage, at now: Instant, wall: WallTime) {
     switch mailboxMessage {
     case .request(let id, let request):
@@ -156,6 +165,7 @@ public final class BrokerReactor {
       collectOutput(of: shard)
     case .message(let id, let node, let message):
       guard let shard = shard(id) else { return createReplica(id, for: message, at: now) }
+      if shard.outage != nil, case .raft(let raft, _) = message, raft.isFromLeader { shard.outage?.leaderHeardAt = now }
       shard.replica.receive(message, from: node, at: now, into: &output)
       collectOutput(of: shard)
     case .order(let id, let order): execute(order, for: id, at: now)
@@ -165,16 +175,16 @@ public final class BrokerReactor {
       for shard in hosted { shard.replica.use(usage) }
     case .reachable(let isReachable): self.isReachable = isReachable
     case .created(let id, let result): finishCreating(id, result, at: now)
+    case .reopened(let id, let result): finishReopening(id, result, at: now)
     case .born(let created, let campaigns): adopt(created, campaigns: campaigns, at: now)
     case .birthEnded(let child, let parent, let problem): endBirth(of: child, from: parent, problem, at: now)
     case .removed(let id, let problem): finishDeleting(id, problem, at: now)
     case .edgesRemoved(let edges):
       for shard in hosted { for edge in edges { shard.replica.removeEdge(edge) } }
     case .written(let results): handle(results, at: now)
-    case .readCompleted(let id, let ticket, let result):
-      guard let shard = shard(id) else { return }
-      // The read can be one of a replica that was deleted since.
-      shard.readsInProgress = max(0, shard.readsInProgress - 1)
+    case .readCompleted(let id, let directory, let ticket, let result):
+      guard let shard = shard(id), shard.directory === directory else { return }
+      shard.readsInProgress -= 1
       shard.ticksWithoutRead = 0
       shard.replica.readCompleted(ticket, result, at: now, wall: wall, into: &output)
       collectOutput(of: shard)
@@ -272,6 +282,7 @@ public final class BrokerReactor {
       shard.countTick()
       shard.replica.tick(at: now, wall: wall, into: &output)
       store.share(shard.replica.birthProspect, of: shard)
+      reopenIfDue(shard, at: now)
       if shard.replica.isErasing { erasing = shard.id }
       if !isEncoding, shard.replica.isEncodingSnapshot {
         isEncoding = true
@@ -378,7 +389,8 @@ public final class BrokerReactor {
     let directory = shard.directory
     for read in shard.reads {
       store.reader.perform {
-        post(.readCompleted(id, read.ticket, directory.read(read.plan).map { CheckedRead($0, of: read.plan) }))
+        let result = directory.read(read.plan).map { CheckedRead($0, of: read.plan) }
+        post(.readCompleted(id, directory, read.ticket, result))
       }
     }
     shard.readsInProgress += shard.reads.count
@@ -390,6 +402,8 @@ public final class BrokerReactor {
 public enum BrokerError: Error, Sendable, CustomStringConvertible {
   case directory(DataDirectoryError)
   case shard(ShardID, ReplicaOpenError)
+
+  var diskError: DiskError? { if case .shard(_, .disk(let error)) = self { error } else { nil } }
 
   public var description: String {
     switch self {

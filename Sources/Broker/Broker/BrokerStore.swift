@@ -1,9 +1,8 @@
 internal import Replica
-public import Core
+internal import Core
 public import Disks
 internal import GroupLogs
-public import Hosting
-public import Journal
+package import Hosting
 internal import Synchronization
 
 /// The disk access that the reactors of one node share: the locked data directory, and the threads that write and read.
@@ -12,26 +11,21 @@ public final class BrokerStore: Sendable {
   let journals: JournalThread
   /// Reads, so that no event loop waits for the disk.
   let reader: Worker
-  /// Creates and deletes replicas, so that no read waits for their syncs.
+  /// Creates, reopens and deletes replicas, so that no read waits for their syncs.
   let folders: Worker
   private let watch: DiskWatch
   public let probe: DiskProbe
-  /// Nil before the node joins a cluster, and on a standalone node until a shard splits.
-  private let openedHeldShards = Mutex<HeldShards?>(nil)
   private let stopping = Atomic(false)
   /// Those of all replicas, because a child can belong to another event loop than its parent.
   let birthProspects = Mutex<[ShardID: BirthProspect]>([:])
 
-  /// Starts the threads. `onGroupLogError` is called on any thread when journals have to continue without a group log,
-  /// and `onShortage` while writes wait for file descriptors.
-  public convenience init(
+  /// Starts the threads. `onEvent` is called on the writer thread.
+  package convenience init(
     _ directory: DataDirectory, on machine: any Machine, settings: BrokerSettings,
-    onGroupLogError: @escaping @Sendable (DiskError) -> Void, onShortage: @escaping @Sendable (DiskError) -> Void
+    onEvent: @escaping @Sendable (WriterEvent) -> Void
   ) throws(SystemError) {
     self.init(
-      directory,
-      try JournalThread.start(
-        on: machine, logsIn: directory, settings.groupLog, onLogFailure: onGroupLogError, onShortage: onShortage),
+      directory, try JournalThread.start(on: machine, logsIn: directory, settings.groupLog, onEvent: onEvent),
       try Worker(named: "journal-read", on: machine), try Worker(named: "journal-folders", on: machine),
       try DiskWatch(directory.reserve, on: machine),
       try DiskProbe(in: directory, on: machine))
@@ -49,33 +43,15 @@ public final class BrokerStore: Sendable {
     self.probe = probe
   }
 
-  var heldShards: HeldShards? { openedHeldShards.withLock { $0 } }
-
-  /// Starts to use the list of shards in the directory. If there is none yet, it is created with `first`.
-  public func openHeldShards(initial first: [ShardID]) throws(DataDirectoryError) -> HeldShards {
-    if let heldShards { return heldShards }
-    let made = try HeldShards(in: directory, first: first)
-    openedHeldShards.withLock { $0 = made }
-    return made
-  }
-
   /// From now on, replicas that wait to be created are not needed.
   var isStopping: Bool { stopping.load(ordering: .relaxed) }
 
-  /// Replaces a state file on another thread, and calls `done` there.
-  public func write(
-    _ file: DataDirectory.StateFile, _ text: String, then done: @escaping @Sendable (DataDirectoryError?) -> Void
+  /// Changes the node's state on another thread, and calls `done` there.
+  public func change(
+    _ body: @escaping @Sendable (inout NodeState) -> Void, then done: @escaping @Sendable (DataDirectoryError?) -> Void
   ) {
     folders.perform { [directory] in
-      do throws(DataDirectoryError) { try directory.write(file, text) } catch { return done(error) }
-      done(nil)
-    }
-  }
-
-  /// The same for the map, unless a newer one is stored.
-  public func save(_ map: ShardMap, then done: @escaping @Sendable (DataDirectoryError?) -> Void) {
-    folders.perform { [directory] in
-      do throws(DataDirectoryError) { try directory.save(map) } catch { return done(error) }
+      do throws(DataDirectoryError) { try directory.change(body) } catch { return done(error) }
       done(nil)
     }
   }

@@ -8,6 +8,14 @@ internal import ShardAPI
 /// One shard on its reactor: the replica, and its reads until the end of the turn. It must only be used on
 /// its reactor's thread.
 final class HostedShard {
+  enum Opening {
+    case atStart
+    /// The broker has become a member.
+    case newHere
+    /// The disk has failed while the node was running.
+    case again
+  }
+
   let id: ShardID
   let replica: ShardReplica
   let directory: DirectoryHandle
@@ -27,6 +35,8 @@ final class HostedShard {
   var hasClosed = false
   /// What the other event loops were told last.
   var birthProspect: BirthProspect?
+  /// Nil unless the disk has failed for this replica, or recently for the one that it has replaced.
+  var outage: Outage?
 
   init(id: ShardID, replica: ShardReplica, directory: DirectoryHandle) {
     self.id = id
@@ -36,7 +46,7 @@ final class HostedShard {
 
   /// Opens the replica's files, and waits for the disk.
   convenience init(
-    opening id: ShardID, isNewHere: Bool, in store: BrokerStore, _ settings: BrokerSettings, seed: UInt64,
+    opening id: ShardID, _ opening: Opening, in store: BrokerStore, _ settings: BrokerSettings, seed: UInt64,
     at now: Instant, into output: inout ReplicaOutput
   ) throws(BrokerError) {
     let directory: DirectoryHandle
@@ -44,12 +54,15 @@ final class HostedShard {
       directory = try store.directory.shard(id)
     } catch { throw .directory(error) }
     var disk = JournalDisk(directory: directory)
-    var replicaSettings = ReplicaSettings(shard: id, node: store.directory.identity.node)
+    let state = store.directory.state
+    var replicaSettings = ReplicaSettings(shard: id, node: state.node)
     replicaSettings.cluster = settings.cluster
     replicaSettings.shardMap = settings.shardMap
     replicaSettings.fitBuffers(into: ShardMemory(bytes: settings.memoryBytes, shards: settings.shardMap.count))
     let isChild = settings.shardMap.inherited(by: id) > .zero
-    replicaSettings.members = Membership(voters: isNewHere || isChild ? [] : settings.firstVoters(id))
+    // In a cluster, the start has stored the first members, and they may have changed since.
+    let hasFirstVoters = !isChild && (opening == .atStart || (opening == .again && !settings.isClustered))
+    replicaSettings.members = Membership(voters: hasFirstVoters ? settings.firstVoters(id) : [])
     replicaSettings.isClustered = settings.isClustered
     replicaSettings.features = settings.features
     replicaSettings.reportsCommits = settings.observer != nil
@@ -57,7 +70,13 @@ final class HostedShard {
     var journal = settings.journal
     journal.segmentBytes = min(journal.segmentBytes, store.directory.reserve.segmentBytes)
     journal.firstReserveBytes = min(journal.firstReserveBytes, store.directory.reserve.firstGrowthBytes)
-    if isNewHere || isChild { journal.allowsNewLog = isNewHere }
+    // An empty folder where no new log is allowed counts as damage, and a damaged replica does not vote.
+    journal.allowsNewLog =
+      switch opening {
+      case .atStart: journal.allowsNewLog && !isChild
+      case .newHere: !state.shards.doubted.contains(id)
+      case .again: false
+      }
     let replica: ShardReplica
     do throws(ReplicaOpenError) {
       replica = try ReplicaOpener.open(

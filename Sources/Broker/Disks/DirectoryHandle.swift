@@ -16,8 +16,6 @@ public final class DirectoryHandle: Sendable {
   let delayedWrites = Mutex(DelayedWrites())
 
   public static let temporarySuffix = ".new"
-  /// Much larger than any of the text files.
-  private static let maximumTextBytes = 256 << 10
 
   /// Opens an existing directory.
   public convenience init(path: String, in files: any FileSystem, shard: ShardID? = nil, reserve: DiskReserve? = nil)
@@ -87,9 +85,14 @@ public final class DirectoryHandle: Sendable {
     }
   }
 
-  /// The content of a small text file; nil if the file does not exist.
-  func text(of name: String) throws(DiskError) -> String? {
-    try openIfPresent(name, .read)?.text(atMost: Self.maximumTextBytes)
+  /// The content of a small file as the disk has it; nil if the file does not exist.
+  func contents(of name: String, atMost limit: Int) throws(DiskError) -> Bytes? {
+    guard let file = try openIfPresent(name, .read) else { return nil }
+    let size = min(try file.size(), limit)
+    file.dropCache(at: 0, count: size)
+    var buffer = ByteBuffer(capacity: size)
+    try file.read(at: 0, count: size, into: &buffer)
+    return buffer.freeze()
   }
 
   /// Reads the bytes of a plan. Blocks the calling thread. The error can be `missing` because retention removed the
@@ -97,7 +100,7 @@ public final class DirectoryHandle: Sendable {
   public func read(_ plan: ReadPlan) -> Result<Bytes, DiskError> {
     let first = readOnce(plan)
     // A bad sector is damage that a new copy repairs. A disk that fails all reads may recover, and a new copy on it
-    // would be of no use.
+    // would be of no use. One that fails some of them looks like both, so the replica waits whether this lasts.
     guard case .failure(let error) = first, error.kind == .failed || error.kind == .notPermitted, canReadMark else {
       return first
     }
@@ -160,30 +163,39 @@ public final class DirectoryHandle: Sendable {
     }
   }
 
-  /// Replaces a file atomically: it has either the new or the old content.
-  func replace(_ name: String, with parts: [Bytes]) throws(DiskError) {
-    let temporary = name + Self.temporarySuffix
-    try allocating(parts.reduce(0) { $0 + $1.count }, for: .replacement) { () throws(DiskError) in
-      try create(temporary, .overwrite) { file throws(DiskError) in
-        var position = 0
-        for part in parts {
-          try file.write(part, at: position)
-          position += part.count
+  /// Gives each of these files the same content, atomically: it has either the new or the old one.
+  func replace(_ names: [String], with parts: [Bytes]) throws(DiskError) {
+    try allocating(names.count * parts.reduce(0) { $0 + $1.count }, for: .replacement) { () throws(DiskError) in
+      for name in names {
+        let temporary = name + Self.temporarySuffix
+        try create(temporary, .overwrite) { file throws(DiskError) in
+          var position = 0
+          for part in parts {
+            try file.write(part, at: position)
+            position += part.count
+          }
+          try file.sync(withMetadata: true)
+          try entries.rename(temporary, to: name)
         }
-        try file.sync(withMetadata: true)
-        try entries.rename(temporary, to: name)
       }
       try entries.sync()
     }
   }
 
-  func replace(_ name: String, text: String) throws(DiskError) { try replace(name, with: [Bytes(text)]) }
+  /// The folder `shards` of this data directory; nil if it does not exist.
+  func shardsFolder() throws(DiskError) -> (any Directory)? {
+    do throws(DiskError) {
+      return try files.directory(at: "\(path)/\(DataDirectory.shardsName)")
+    } catch {
+      guard error.kind == .missing else { throw error }
+      return nil
+    }
+  }
 
   /// The shards that have a directory in this data directory, sorted.
   func shards() throws(DiskError) -> [ShardID] {
-    try files.directory(at: "\(path)/\(DataDirectory.shardsName)").list().compactMap { name, size in
-      size == nil ? UInt16(name).map { ShardID($0) } : nil
-    }.sorted()
+    let entries = try shardsFolder()?.list() ?? []
+    return entries.compactMap { name, size in size == nil ? UInt16(name).map { ShardID($0) } : nil }.sorted()
   }
 
   /// Opens the directory of a shard in this data directory.

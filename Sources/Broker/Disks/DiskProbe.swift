@@ -6,7 +6,7 @@ internal import Synchronization
 /// The thread that opens, writes, syncs and reads a small file once a second.
 ///
 /// The journal cannot tell how the disk is: an idle broker writes nothing, and the time of a busy one's round depends
-/// on its work.
+/// on its work. Now and then, the thread also checks the copies of the node's state.
 public final class DiskProbe: Sendable {
   public struct Findings: Sendable {
     /// The number of tries that have ended. It stands still while the disk hangs.
@@ -15,6 +15,10 @@ public final class DiskProbe: Sendable {
     public var times: [TimeSpan] = []
     /// Why the last two tries have failed. A single error is no reason to give up a broker.
     public var failure: DiskError?
+    /// What was wrong with a copy of the state, if the last check has repaired one.
+    public var repairedProblem: String?
+    /// See `DataDirectory.setAsideFolders`.
+    public var setAsideFolders: [String] = []
     fileprivate var hasJustFailed = false
   }
 
@@ -22,13 +26,14 @@ public final class DiskProbe: Sendable {
   public static let keptTimes = 4
   static let fileName = "probe"
   private static let fileSize = 512
+  private static let triesPerStateCheck = 30
 
-  private let directory: DirectoryHandle
+  private let directory: DataDirectory
   private let queue: WorkQueue<Never>
   private let latest = Mutex(Findings())
 
   public init(in directory: DataDirectory, on machine: any Machine) throws(SystemError) {
-    self.directory = directory.root
+    self.directory = directory
     queue = WorkQueue(for: machine.makeThread(named: "disk-probe"))
     try queue.thread.start { [self] in
       // A simulated disk takes its time between two steps, so a try ends in the step after it.
@@ -38,6 +43,7 @@ public final class DiskProbe: Sendable {
         guard queue.dequeueAll(into: &none) != .closed else { return .ended }
         if let (since, error) = running.take() {
           record(error, after: machine.monotonicTime() - since)
+          if error == nil, findings.count % Self.triesPerStateCheck == 1 { checkState() }
           return .atMost(Self.interval)
         }
         running = (machine.monotonicTime(), tryDisk())
@@ -55,7 +61,7 @@ public final class DiskProbe: Sendable {
 
   private func tryDisk() -> DiskError? {
     do throws(DiskError) {
-      let file = try directory.entries.open(Self.fileName, .createIfMissing)
+      let file = try directory.root.entries.open(Self.fileName, .createIfMissing)
       try file.write(Bytes([UInt8](repeating: 0, count: Self.fileSize)), at: 0)
       try file.sync(withMetadata: false)
       // A disk can be slow for reads only.
@@ -65,6 +71,19 @@ public final class DiskProbe: Sendable {
       return nil
     } catch {
       return error
+    }
+  }
+
+  private func checkState() {
+    do throws(DataDirectoryError) {
+      let problem = try directory.checkState()
+      let folders = try directory.setAsideFolders()
+      latest.withLock { findings in
+        findings.repairedProblem = problem
+        findings.setAsideFolders = folders
+      }
+    } catch {
+      // The next check tries again, and the tries in between report a disk that keeps failing.
     }
   }
 

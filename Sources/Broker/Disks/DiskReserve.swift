@@ -44,6 +44,7 @@ public final class DiskReserve: Sendable {
   private let snapshotBytes = Mutex<[Int: Int]>([:])
   private let level = Atomic(DiskLevel.ample.rawValue)
   private let freeBytes = Atomic(DiskReserve.unlimited)
+  private let isWithoutInodes = Atomic(false)
   private let checksWithSpace = Atomic(0)
   private let users = Atomic(1)
   /// The size that the file had last.
@@ -66,6 +67,9 @@ public final class DiskReserve: Sendable {
       level: DiskLevel(rawValue: level.load(ordering: .relaxed)) ?? .ample,
       freeBytes: freeBytes.load(ordering: .relaxed))
   }
+
+  /// Whether new files fail for lack of inodes, which looks like a full disk.
+  public var lacksInodes: Bool { isWithoutInodes.load(ordering: .relaxed) }
 
   /// The number of event loops that share the free space.
   public var userCount: Int { users.load(ordering: .relaxed) }
@@ -92,6 +96,7 @@ public final class DiskReserve: Sendable {
   /// The regular `refresh`, see `DiskWatch`.
   func check() {
     checksWithSpace.add(1, ordering: .relaxed)
+    isWithoutInodes.store(directory.entries.lacksInodes(), ordering: .relaxed)
     refresh()
   }
 

@@ -43,6 +43,8 @@ public protocol Directory: AnyObject, Sendable {
   func checkAccess() throws(DiskError)
   /// The size of the file system and its free part; nil if it reports none.
   func space() -> (capacity: Int, free: Int)?
+  /// Whether the file system cannot create a file, whatever space it has.
+  func lacksInodes() -> Bool
 }
 
 public enum FileMode: Sendable {
@@ -85,6 +87,8 @@ extension File {
     let length = try read(at: position, count: count, into: buffer.reserve(count))
     buffer.advance(length)
   }
+
+  func dropCache() throws(DiskError) { dropCache(at: 0, count: try size()) }
 
   func readAll() throws(DiskError) -> Bytes {
     var buffer = ByteBuffer()

@@ -78,7 +78,11 @@ struct GroupLogDirectory: GroupLogFiles, Sendable {
 struct GroupLogHandle: GroupLogFile {
   let file: any File
 
-  func readAll() throws(DiskError) -> Bytes { try file.readAll() }
+  /// After a failed sync, the page cache can have a round that the disk lacks.
+  func readAll() throws(DiskError) -> Bytes {
+    try file.dropCache()
+    return try file.readAll()
+  }
 
   func write(_ bytes: UnsafeRawBufferPointer, at position: Int) throws(DiskError) {
     try file.write(bytes, at: position)

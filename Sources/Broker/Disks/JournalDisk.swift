@@ -10,6 +10,8 @@ public final class JournalDisk: Disk {
   private var openFiles: [JournalFileName: any File] = [:]
   /// Nearly always the active segment.
   private var lastUsed: (name: JournalFileName, file: any File)?
+  /// The files whose pages were dropped from the cache.
+  private var uncached: Set<JournalFileName> = []
 
   public init(directory: DirectoryHandle) {
     self.directory = directory
@@ -32,10 +34,13 @@ public final class JournalDisk: Disk {
     return files
   }
 
+  /// Reads what is on the disk. After a failed sync, the page cache keeps bytes that the disk does not have, and can
+  /// lose them at any moment.
   public func read(
     _ name: JournalFileName, at position: Int, count: Int, into buffer: inout ByteBuffer
   ) throws(DiskError) {
     guard count > 0 else { return }
+    if uncached.insert(name).inserted { try directory.entries.open(name.text, .read).dropCache() }
     try file(name).read(at: position, count: count, into: &buffer)
   }
 
@@ -63,7 +68,7 @@ public final class JournalDisk: Disk {
       try directory.entries.sync()
     case .replace(_, let header, let body):
       closeFile(name)
-      try directory.replace(name.text, with: [header, body])
+      try directory.replace([name.text], with: [header, body])
     }
   }
 
@@ -86,6 +91,17 @@ public final class JournalDisk: Disk {
 
   package func open(_ name: JournalFileName) throws(DiskError) {
     do throws(DiskError) { _ = try file(name) } catch { if error.kind == .shortage { throw error } }
+  }
+
+  package func requireOpenFiles() throws(DiskError) {
+    do throws(DiskError) {
+      // The open directory would follow a folder that was moved away.
+      let named = try directory.files.directory(at: directory.path)
+      for name in openFiles.keys.map(\.text).sorted() { _ = try named.open(name, .read) }
+    } catch {
+      // Other errors prove nothing, and the writes report their own.
+      if error.kind == .missing { throw error }
+    }
   }
 
   package func startWriteback(_ name: JournalFileName) { openFiles[name]?.startWriteback() }

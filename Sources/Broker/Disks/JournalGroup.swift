@@ -31,9 +31,10 @@ public final class JournalGroup: Sendable {
       work.lazy.map { [number] in .batch(JournalKey(group: number, journal: $0.journal), $0.batch) }, size: entries)
   }
 
-  /// Removes a journal. When all earlier work is done, its files are closed and no log has writes for it. Then `after`
-  /// is called on the writer thread.
-  public func detach(_ journal: Int, after: @escaping @Sendable () -> Void) {
+  /// Removes a journal, if it is attached. When all earlier work is done, its files are closed and no log has writes for
+  /// it. Then `after` is called on the writer thread. If it gets an error, a log may still have such writes: leave the
+  /// files as they are, and call this again later.
+  public func detach(_ journal: Int, after: @escaping @Sendable (DiskError?) -> Void) {
     queue.add(CollectionOfOne(.detach(key(journal), after: after)))
   }
 

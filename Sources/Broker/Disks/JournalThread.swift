@@ -16,22 +16,15 @@ public final class JournalThread: Sendable {
   private let queue: WorkQueue<WriterWork>
   private let groups = Mutex(0)
 
-  /// Starts the thread. `onLogFailure` is called there, at most once, when it has to continue without its group log.
-  /// `onShortage` is called there every few seconds while writes wait for file descriptors.
+  /// Starts the thread, which calls `onEvent`.
   package static func start(
     on machine: any Machine, logsIn directory: DataDirectory? = nil,
-    _ settings: GroupLogSettings = GroupLogSettings(),
-    onLogFailure: @escaping @Sendable (DiskError) -> Void = { _ in },
-    onShortage: @escaping @Sendable (DiskError) -> Void = { _ in }
+    _ settings: GroupLogSettings = GroupLogSettings(), onEvent: @escaping @Sendable (WriterEvent) -> Void = { _ in }
   ) throws(SystemError) -> JournalThread {
     let queue = WorkQueue<WriterWork>(for: machine.makeThread(named: "journal"))
     let pace = WriterPace()
     try queue.thread.start {
-      let commits = GroupCommit(files: directory.map { GroupLogDirectory(root: $0.root) }, settings: settings)
-      let writer = JournalWriter(
-        commits: commits, pace: pace, queue: queue, machine: machine, onLogFailure: onLogFailure, onShortage: onShortage
-      )
-      return writer.step
+      JournalWriter(logsIn: directory, settings, pace: pace, queue: queue, machine: machine, onEvent: onEvent).step
     }
     return JournalThread(pace: pace, queue: queue)
   }
@@ -59,6 +52,17 @@ public final class JournalThread: Sendable {
     queue.finish()
     queue.thread.join()
   }
+}
+
+/// What an operator should know about the writer thread.
+package enum WriterEvent: Sendable {
+  /// It continues without its group log, and tries to create a new one from time to time.
+  case logFailed(DiskError)
+  case logRestarted
+  /// The writes of a failed log have reached their files.
+  case logReplayed(GroupLogReplayResult)
+  /// Writes wait for file descriptors. This is repeated every few seconds.
+  case shortage(DiskError)
 }
 
 final class WriterPace: Sendable {

@@ -10,9 +10,11 @@ final class JournalWriter {
   private let pace: WriterPace
   private let queue: WorkQueue<WriterWork>
   private let machine: any Machine
-  /// Nil once it was called.
-  private var onLogFailure: ((DiskError) -> Void)?
-  private let onShortage: (DiskError) -> Void
+  private let onEvent: (WriterEvent) -> Void
+  /// Whether the disk has room for a group log, beside what the shards need.
+  private let hasRoomForLog: () -> Bool
+  /// It is due only while there is no group log.
+  private var logRestart = RetrySchedule(first: .seconds(2), longest: .seconds(60))
   private var work: [WriterWork] = []
   /// The work that waits for the end of a shortage, in order, and its journals.
   private var postponed: [WriterWork] = []
@@ -39,23 +41,25 @@ final class JournalWriter {
   static let pauseUnlessAwaited = TimeSpan.milliseconds(2)
 
   init(
-    commits: consuming GroupCommit<GroupLogDirectory>, pace: WriterPace, queue: WorkQueue<WriterWork>,
-    machine: any Machine, onLogFailure: @escaping (DiskError) -> Void, onShortage: @escaping (DiskError) -> Void
+    logsIn directory: DataDirectory?, _ settings: GroupLogSettings, pace: WriterPace, queue: WorkQueue<WriterWork>,
+    machine: any Machine, onEvent: @escaping (WriterEvent) -> Void
   ) {
-    self.commits = commits
+    commits = GroupCommit(
+      files: directory.map { GroupLogDirectory(root: $0.root) }, settings: settings,
+      epoch: GroupLogSettings.firstEpoch(at: machine.systemTime()))
+    hasRoomForLog = { directory?.reserve.space.freeBytes ?? 0 > 4 * settings.length }
     self.pace = pace
     self.queue = queue
     self.machine = machine
-    self.onLogFailure = onLogFailure
-    self.onShortage = onShortage
+    self.onEvent = onEvent
   }
 
   private var isAwaited: Bool { pace.isAwaited.load(ordering: .relaxed) }
 
   func step() -> Sleep {
     if let start = undeliveredRound.take() { deliverRound(from: start) }
-    if let failure = commits.logFailure { onLogFailure.take()?(failure) }
     let now = machine.monotonicTime()
+    if let failure = commits.logFailure { restartLogIfDue(after: failure, at: now) }
     if !postponed.isEmpty, retry.isDue(at: now) {
       repeatPostponed(at: now)
       return .atMost(.zero)
@@ -88,6 +92,26 @@ final class JournalWriter {
     return .atMost(.zero)
   }
 
+  private func restartLogIfDue(after failure: DiskError, at now: Instant) {
+    if logRestart.dueAt == nil {
+      onEvent(.logFailed(failure))
+    } else if !logRestart.isDue(at: now) {
+      return
+    } else if hasRoomForLog(), replayFailedLog() == nil {
+      commits.restartLog(epoch: GroupLogSettings.firstEpoch(at: machine.systemTime()))
+    }
+    guard commits.logFailure == nil else { return logRestart.failed(at: now) }
+    logRestart.succeeded()
+    onEvent(.logRestarted)
+  }
+
+  private func replayFailedLog() -> DiskError? {
+    do throws(DiskError) {
+      if let result = try commits.replayFailedLog() { onEvent(.logReplayed(result)) }
+      return nil
+    } catch { return error }
+  }
+
   private func repeatPostponed(at now: Instant) {
     swap(&work, &postponed)
     postponedJournals.removeAll()
@@ -103,7 +127,7 @@ final class JournalWriter {
     if retry.dueAt == nil { retry.failed(at: now) }
     if let shortageReportedAt, now - shortageReportedAt < Self.shortageReportInterval { return }
     shortageReportedAt = now
-    onShortage(shortage)
+    onEvent(.shortage(shortage))
   }
 
   private func execute(at start: Instant) {
@@ -123,7 +147,7 @@ final class JournalWriter {
       case .detach(let key, let after):
         commits.detach(key)
         deliverResults()
-        after()
+        after(replayFailedLog())
       }
     }
     commits.finishRound(at: start)
@@ -153,7 +177,7 @@ final class JournalWriter {
 enum WriterWork: Sendable {
   indirect case attach(JournalKey, DirectoryHandle, JournalListener)
   case batch(JournalKey, DiskBatch)
-  indirect case detach(JournalKey, after: @Sendable () -> Void)
+  indirect case detach(JournalKey, after: @Sendable (DiskError?) -> Void)
 
   var journal: JournalKey {
     switch self {

@@ -5,6 +5,8 @@ public import Journal
 /// Read access to the data directory of a stopped node, or to a copy of one, for recovering messages.
 public final class OfflineDirectory {
   public let path: String
+  /// Nil if both copies are lost. The messages can be read without it.
+  public let state: NodeState?
   private let root: DirectoryHandle
   private let lock: DirectoryLock
   /// Writes in the group logs that are not in the files yet, because the node was not started since a crash.
@@ -17,39 +19,23 @@ public final class OfflineDirectory {
     root = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in
       try DirectoryHandle(path: path, in: files)
     }
-    if let problem = DataDirectory.problem(at: path, in: files) { throw problem }
     lock = try DirectoryLock(in: root, holder: nil)
+    state = try Self.readState(in: root)
     try readGroupLogs()
   }
 
-  /// The identity of the node; nil if it is not readable.
-  public func identity() throws(DataDirectoryError) -> NodeIdentity? {
-    try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in try root.text(of: DataDirectory.identityName) }
-      .flatMap {
-        NodeIdentity(text: $0)
-      }
-  }
-
-  /// Whether the node has never been part of a cluster with others.
-  public func wasStandalone() throws(DataDirectoryError) -> Bool {
-    try read(.shardsCreated) == DataDirectory.ShardOrigin.standalone.rawValue
-  }
-
-  public func read(_ file: DataDirectory.StateFile) throws(DataDirectoryError) -> String? {
-    try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in try root.text(of: file.rawValue) }
-  }
-
-  /// See `DataDirectory.shardMap`.
-  public func shardMap() throws(DataDirectoryError) -> ShardMap? {
-    try DataDirectory.shardMap(in: read(.map), of: path)
+  private static func readState(in root: DirectoryHandle) throws(DataDirectoryError) -> NodeState? {
+    do throws(DataDirectoryError) { return try DataDirectory.readState(in: root).newest?.state } catch {
+      guard case .lostState = error else { throw error }
+      return nil
+    }
   }
 
   /// The shards that have a directory here, sorted. Those that a node was just creating or deleting are left out.
   public func shards() throws(DataDirectoryError) -> [ShardID] {
     let folder = "\(path)/\(DataDirectory.shardsName)"
     let found = try DataDirectory.mappingDiskErrors(folder) { () throws(DiskError) in try root.shards() }
-    guard let list = try read(.heldShards).flatMap(ShardList.init(text:)) else { return found }
-    return found.filter(list.held.contains)
+    return found.filter { state?.shards.unfinished.contains($0) != true }
   }
 
   /// A shard's files, as the next start would find them.

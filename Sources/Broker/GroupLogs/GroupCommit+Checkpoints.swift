@@ -69,10 +69,8 @@ extension GroupCommit {
   mutating func failLog(because error: DiskError) {
     logFailure = error
     log = nil
-    for shard in loggedShards {
-      shard.fail(with: error)
-      if let id = shard.shard { failedShards.insert(id) }
-    }
+    needsReplay = true
+    for shard in loggedShards { shard.fail(with: error) }
     clearLogged()
   }
 

@@ -24,8 +24,9 @@ package struct GroupCommit<Files: GroupLogFiles> {
   var log: GroupLog<Files.Log>?
   /// The journals with writes in the log's current epoch.
   var loggedShards: [Shard] = []
-  /// Journals whose log failed. The next start replays that log, so nothing may be written to them before.
-  var failedShards: Set<ShardID> = []
+  /// A log has failed and is still on the disk. All journals with writes in it have failed too, and nothing may change
+  /// their files before it is replayed.
+  var needsReplay = false
   /// When the log last made a round faster.
   private var lastUsefulAt = Instant.zero
   /// When the current round started, and how many rounds in a row have followed each other quickly.
@@ -36,30 +37,56 @@ package struct GroupCommit<Files: GroupLogFiles> {
   package internal(set) var logFailure: DiskError?
 
   /// Creates the log of this writer thread in `files`. If `files` is nil, every file is synced separately.
-  package init(files: Files?, thread: Int = 0, settings: GroupLogSettings = GroupLogSettings()) {
+  package init(files: Files?, thread: Int = 0, settings: GroupLogSettings = GroupLogSettings(), epoch: UInt64 = 1) {
     self.settings = settings
     self.files = files
     self.thread = thread
+    createLog(epoch: epoch)
+  }
+
+  /// Tries to have a log again after `logFailure`.
+  package mutating func restartLog(epoch: UInt64) {
+    guard log == nil, !needsReplay else { return }
+    // A failed attempt can have left a mark, which would not belong to the new log.
+    do throws(DiskError) { try files?.remove(.mark(thread)) } catch { return logFailure = error }
+    createLog(epoch: epoch)
+  }
+
+  private mutating func createLog(epoch: UInt64) {
     guard let files else { return }
     do throws(DiskError) {
-      log = try GroupLog.create(in: files, thread: thread, length: settings.length, epoch: 1)
+      log = try GroupLog.create(in: files, thread: thread, length: settings.length, epoch: epoch)
+      logFailure = nil
     } catch {
       logFailure = error
     }
   }
 
-  package mutating func attach(_ shard: Shard) {
-    journals[shard.key] = shard
-    if let id = shard.shard, failedShards.contains(id), let logFailure { shard.fail(with: logFailure) }
-  }
+  package mutating func attach(_ shard: Shard) { journals[shard.key] = shard }
 
+  /// Afterwards, `replayFailedLog` must succeed before anybody changes the files of this journal.
   package mutating func detach(_ key: JournalKey) {
     guard let shard = journals[key] else { return }
     commit([shard])
     collectResults(of: shard)
     journals[key] = nil
-    // The next user of this journal may change its files in any way.
     if !shard.loggedFiles.isEmpty { checkpoint() }
+  }
+
+  /// Does with a failed log what the next start would do: its writes reach the files, and it is removed. Returns nil if
+  /// there is none.
+  package mutating func replayFailedLog() throws(DiskError) -> GroupLogReplayResult? {
+    guard needsReplay, let files else { return nil }
+    do throws(GroupLogError) {
+      let result = try GroupLogReplay.run(files)
+      needsReplay = false
+      return result
+    } catch {
+      switch error {
+      case .disk(let cause): throw cause
+      case .newer(let name, _): throw DiskError(.newerRelease, operation: "read \(name)")
+      }
+    }
   }
 
   /// Returns what a shortage has postponed. Pass that again in a later round, and no other batch of this journal before
@@ -106,7 +133,8 @@ package struct GroupCommit<Files: GroupLogFiles> {
     case .reserve(let file, _):
       try shard.perform(operation)
       // Make the new size durable. The replay can then distinguish a truncated file from one whose growth was lost.
-      guard log != nil else { return }
+      // A log can begin before the next sync of this file.
+      guard files != nil else { return }
       do throws(DiskError) {
         try shard.syncNow(file)
       } catch {
@@ -128,6 +156,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
     quickRounds = now - roundStartedAt < settings.markAfter ? quickRounds + 1 : 0
     roundStartedAt = now
     if log?.containsMessages != true { epochStartedAt = now }
+    for shard in roundShards { shard.checkFilesIfDue(at: now) }
     commit(roundShards)
     for shard in roundShards { collectResults(of: shard) }
     roundShards.clear()

@@ -24,10 +24,9 @@ struct GroupLogContents {
     }
     epoch = head.epoch
     if head.length != log.count { recordDamage(.wrongLength(log.count, expected: head.length), of: .all) }
-    readRounds(log)
-    if let mark, mark.epoch > epoch || mark.epoch == epoch && mark.round > lastRound {
-      recordDamage(.endsEarly, of: .all)
-    }
+    // The files have all writes of an earlier epoch. Repeating them would overwrite newer ones.
+    if epoch >= mark?.epoch ?? 0 { readRounds(log) }
+    if let mark, (mark.epoch, mark.round) > (epoch, lastRound) { recordDamage(.endsEarly, of: .all) }
   }
 
   private mutating func recordDamage(_ damage: GroupLogDamage, of shards: ShardSet) {

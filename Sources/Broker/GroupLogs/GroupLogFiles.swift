@@ -62,6 +62,8 @@ package protocol WritableDisk: Disk {
   /// Opens a file, so that its writes and syncs need no new descriptor. Throws only a `shortage`, and leaves other
   /// errors to them.
   func open(_ name: JournalFileName) throws(DiskError)
+  /// Throws if a file that is open has lost its name. Writes to it would succeed, and be gone at the next start.
+  func requireOpenFiles() throws(DiskError)
   /// Starts writing the file's changed pages to disk, so that a following sync takes less time.
   func startWriteback(_ name: JournalFileName)
   /// Gives access to memory that the readers of this directory share with its writer, and that is lost when the process
@@ -88,4 +90,9 @@ package struct GroupLogSettings: Sendable {
   package var longestEpoch = TimeSpan.seconds(20)
 
   package init() {}
+
+  /// The epoch with which a log begins. It is above those of earlier logs, so that an old copy of the file is noticed.
+  package static func firstEpoch(at time: WallTime) -> UInt64 {
+    (UInt64(clamping: time.milliseconds / 1000) & 0x7fff_ffff) << 8 | 1
+  }
 }

@@ -78,7 +78,7 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
   /// Marks a shard as in doubt. Durable on return.
   private mutating func markInDoubt(_ shard: ShardID, _ reason: String) throws(DiskError) {
     try withDisk(of: shard) { disk throws(DiskError) in
-      try disk.perform(.replace(.doubt, header: Bytes(reason), body: Bytes()))
+      try disk.perform(.replace(.doubt, header: InDoubtFile.encode(reason: reason), body: Bytes()))
     }
     result.inDoubt.insert(shard)
   }

@@ -30,6 +30,8 @@ package final class ShardWriter {
   private var confirmedCount = 0
   /// After a failure nothing more is carried out, because the content of the disk is unknown.
   private(set) var failure: DiskError?
+  private var filesCheckedAt = Instant.zero
+  private static let fileCheckInterval = TimeSpan.seconds(1)
 
   package init(disk: any WritableDisk, shard: ShardID?, key: JournalKey) {
     self.disk = disk
@@ -39,6 +41,13 @@ package final class ShardWriter {
 
   /// Call this before a write or a sync joins the round. Afterwards a shortage could no longer postpone it.
   func open(_ file: JournalFileName) throws(DiskError) { try disk.open(file) }
+
+  /// Fails the journal if somebody has deleted or moved the files that it writes.
+  func checkFilesIfDue(at now: Instant) {
+    guard now - filesCheckedAt >= Self.fileCheckInterval else { return }
+    filesCheckedAt = now
+    do throws(DiskError) { try disk.requireOpenFiles() } catch { fail(with: error) }
+  }
 
   func enqueue(_ write: FileWrite) {
     pending.append(write)
@@ -156,7 +165,7 @@ package final class ShardWriter {
     needsLog = false
   }
 
-  /// Fails the journal permanently, with all results that are not confirmed.
+  /// Fails the journal, with all results that are not confirmed. Only a new writer can continue it.
   func fail(with error: DiskError) {
     // A full disk may only be detected by the sync. Data is lost in that case, so this is fatal too.
     let kind = error.kind == .noSpace ? .failed : error.kind

@@ -1,4 +1,4 @@
-internal import Core
+public import Core
 
 extension UnsafeRawBufferPointer {
   /// Reads a little-endian number at `position`.
@@ -7,8 +7,8 @@ extension UnsafeRawBufferPointer {
   }
 }
 
-/// The header of every small file of the journal: `magic u64 | version u32 | CRC-32C u32` of everything after it.
-enum ChecksummedFile {
+/// The header of every small file in a data directory: `magic u64 | version u32 | CRC-32C u32` of everything after it.
+public enum ChecksummedFile {
   static let headerSize = 16
   static let version: UInt32 = 1
 
@@ -19,6 +19,20 @@ enum ChecksummedFile {
   static func isNewer(_ bytes: UnsafeRawBufferPointer) -> Bool {
     guard bytes.count >= headerSize, bytes[..<4].elementsEqual("TIDE".utf8) else { return false }
     return bytes[8] > version && bytes[8..<12].allSatisfy { $0 == bytes[8] }
+  }
+
+  /// The whole file with this content.
+  public static func encode(_ magic: StaticString, _ content: Bytes) -> Bytes {
+    var buffer = ByteBuffer(capacity: headerSize + content.count)
+    begin(magic, into: &buffer)
+    buffer.append(content)
+    seal(&buffer)
+    return buffer.freeze()
+  }
+
+  /// The content of a whole file; nil if the file is damaged.
+  public static func decode(_ magic: StaticString, _ file: Bytes) -> Bytes? {
+    file.withUnsafeBytes { open(magic, $0) != nil } ? file.slice(headerSize..<file.count) : nil
   }
 
   static func begin(_ magic: StaticString, into buffer: inout ByteBuffer) {

@@ -33,7 +33,7 @@ public struct DiskError: Error, Hashable, Sendable {
     case shortage
     /// The file does not exist.
     case missing
-    /// This file cannot be read, while others can.
+    /// This file cannot be read at the moment, while others can.
     case unreadable
     /// The permissions do not allow the operation, or the file system is read-only.
     case notPermitted

@@ -6,7 +6,7 @@ internal import Core
 struct DurableMark: Equatable {
   static let slotSpacing = 4096
   static let fileSize = 2 * slotSpacing
-  static let size = ChecksummedFile.headerSize + 56
+  static let size = ChecksummedFile.headerSize + 64
 
   /// The number of this mark. The newer slot has the higher number.
   var sequence: UInt64 = 0
@@ -25,6 +25,8 @@ struct DurableMark: Equatable {
   /// Whether the log is being reset. If so, the other fields describe the new log, or are 0 if no file in the directory
   /// counts.
   var isResetting = false
+  /// The `HardState.promise` that was durable. The file of term and vote cannot have a lower one.
+  var promise: UInt64 = 0
 
   var position: Int { sequence.isMultiple(of: 2) ? 0 : Self.slotSpacing }
 
@@ -35,6 +37,7 @@ struct DurableMark: Equatable {
       buffer.append(littleEndian: value)
     }
     buffer.append(littleEndian: UInt64(isResetting ? 1 : 0))
+    buffer.append(littleEndian: promise)
     ChecksummedFile.seal(&buffer)
     return buffer.freeze()
   }
@@ -61,6 +64,7 @@ struct DurableMark: Equatable {
     committed = Offset(body.number(32))
     fillTarget = Offset(body.number(40))
     isResetting = body.number(48) & 1 == 1
+    promise = body.number(56)
   }
 
   /// Reads the intact marks from the whole file, the older one first.

@@ -15,7 +15,7 @@ public enum JournalFileName: Hashable, Sendable {
   case hardState
   /// Entries that were durable outside of this directory are lost, and no file here shows which.
   ///
-  /// The log counts as damaged while this file exists. The file contains the reason as text. `reset` deletes it
+  /// The log counts as damaged while this file exists. The file contains the reason. `reset` deletes it
   /// together with the log.
   case doubt
   /// The leader of the shard lacks entries that are committed here. See `Divergence`.

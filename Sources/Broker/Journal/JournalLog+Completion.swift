@@ -14,6 +14,7 @@ extension JournalLog {
     case .replacement: finishReplacement(into: &output)
     case .hardState(let state):
       hasHardState = true
+      promise = state.promise
       output.facts.append(.hardStateSaved(state))
     case .reset(let restart): finishReset(restart, into: &output)
     case .mark, .close, .index, .cleanup, .truncation, .divergence: break

@@ -34,6 +34,12 @@ extension JournalLog {
     return mark.slotWrite
   }
 
+  /// Makes one of the next ticks write a mark, although nothing has changed.
+  public mutating func requestMark() { markIsStale = true }
+
+  /// Whether the disk has confirmed a mark since the last `requestMark`.
+  public var isMarkWritten: Bool { !markIsStale && marksInFlight == 0 && failure == nil }
+
   /// Sets the offset up to which entries are committed. The next mark includes it, but it does not trigger a mark.
   public mutating func note(committed offset: Offset) {
     committed = max(committed, offset)
@@ -61,6 +67,7 @@ extension DurableMark {
     committed = min(log.committed, log.durable)
     if log.fillTarget > log.durable { fillTarget = log.fillTarget }
     durable = log.durable
+    promise = log.promise
     first = log.first
     active = log.segments.last { $0.isCreated }?.first ?? .zero
   }

@@ -39,6 +39,12 @@ extension JournalLog {
     return .found(durable.next)
   }
 
+  /// About how many bytes the log has from this entry on. Before the first entry, that is the whole log.
+  public func bytes(from offset: Offset) -> Int {
+    guard let (number, point) = locate(max(offset, first)) else { return 0 }
+    return segments[number...].reduce(0) { $0 + $1.end } - segments[number].points[point].position
+  }
+
   /// Returns the segment that contains `offset`, and its last index point at or before it.
   private func locate(_ offset: Offset) -> (segment: Int, point: Int)? {
     guard offset >= first, offset <= durable else { return nil }

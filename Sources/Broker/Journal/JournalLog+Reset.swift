@@ -30,6 +30,8 @@ extension JournalLog {
     let stored = snapshot.map { StoredSnapshot($0) }
     discardLog(into: &output)
     startEmptyLog(after: base, snapshot: stored)
+    // The marks that name the new log follow the write of this term and vote.
+    promise = hardState.promise
 
     var begun = keepsOldLog ? DurableMark(of: self, sequence: 0) : DurableMark()
     begun.sequence = mark.sequence + 1

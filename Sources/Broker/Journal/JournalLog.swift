@@ -39,6 +39,8 @@ public struct JournalLog: ~Copyable, Sendable {
   var spaceRetryAt = Instant.zero
 
   var mark = DurableMark()
+  /// See `DurableMark.promise`.
+  var promise: UInt64 = 0
   /// Whether an intact mark file exists. It is false until a missing or damaged file is created again.
   var hasMark = true
   /// The same for the file with the term and vote.

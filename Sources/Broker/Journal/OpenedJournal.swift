@@ -63,6 +63,7 @@ extension Recovery {
     var log = JournalLog(settings: settings, segments: segments, snapshots: snapshots)
     log.damagedSnapshots = damagedSnapshots
     log.mark = mark ?? DurableMark()
+    log.promise = log.mark.promise
     log.hasMark = mark != nil
     log.hasHardState = hardState != .lost
     log.committed = min(committed, log.durable)

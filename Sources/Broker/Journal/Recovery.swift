@@ -53,7 +53,8 @@ struct Recovery {
     segmentOffsets = Set(segmentOffsets).sorted()
     snapshots.sort { $0.offset < $1.offset }
     if let bytes = try readFile(.hardState, &disk), let found = bytes.withUnsafeBytes({ HardStateFile.decode($0) }) {
-      hardState = .found(found.state)
+      // An older copy of the file has a correct checksum, and would let the replica vote twice in one term.
+      if found.state.promise >= mark?.promise ?? 0 { hardState = .found(found.state) }
       committed = found.committed
     }
     provenDurable = max(committed, mark?.durable ?? .zero)
@@ -129,8 +130,8 @@ struct Recovery {
 
   /// Reads the file `in.doubt`. Its existence means that entries are missing which no file here shows.
   mutating func readInDoubtFile(_ disk: inout some Disk & ~Copyable) throws(DiskError) {
-    guard let reason = try readFile(.doubt, &disk) else { return }
-    report(.inDoubt(reason.text))
+    guard let file = try readFile(.doubt, &disk) else { return }
+    report(.inDoubt(InDoubtFile.reason(in: file)))
   }
 
   /// Reports damage. Only the first damage counts.

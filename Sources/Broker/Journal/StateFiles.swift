@@ -1,4 +1,4 @@
-internal import Core
+public import Core
 
 /// Encodes `hard.state`: the Raft term and vote, and the offset up to which the log was committed when they were saved.
 ///
@@ -20,6 +20,20 @@ enum HardStateFile {
     guard let body = ChecksummedFile.open("TIDEVOTE", bytes), body.count == 32, body.number(8) <= 1 else { return nil }
     let state = HardState(term: body.number(0), vote: body.number(8) == 1 ? NodeID(body.number(16)) : nil)
     return (state, Offset(body.number(24)))
+  }
+}
+
+extension HardState {
+  /// A number that grows with each new term and each vote.
+  var promise: UInt64 { term << 1 | (vote == nil ? 0 : 1) }
+}
+
+/// Encodes `in.doubt`. Its existence counts, also if the reason in it is damaged.
+public enum InDoubtFile {
+  public static func encode(reason: String) -> Bytes { ChecksummedFile.encode("TIDEDOUB", Bytes(reason)) }
+
+  static func reason(in file: Bytes) -> String {
+    ChecksummedFile.decode("TIDEDOUB", file)?.text ?? "the file \(JournalFileName.doubt) exists"
   }
 }
 

@@ -1,4 +1,5 @@
 internal import Core
+internal import Placement
 internal import Raft
 
 /// The members of a shard that have found damage in their committed entries, and still take part.
@@ -14,8 +15,6 @@ internal import Raft
 struct DamagedMembers {
   private static var reportInterval: TimeSpan { .milliseconds(500) }
   private static var validity: TimeSpan { .seconds(3) }
-  /// A member that the leader has not heard from for this long cannot be relied on.
-  private static var silenceLimit: TimeSpan { .seconds(1) }
 
   /// How long a stored entry counts as proof that a member's disk works.
   private static var proofValidity: TimeSpan { .seconds(5) }
@@ -29,7 +28,7 @@ struct DamagedMembers {
   /// A subscriber or a follower has needed what is damaged here.
   var isDataNeeded = false
 
-  var nodes: [NodeID] { reports.map(\.node) }
+  var isEmpty: Bool { reports.isEmpty }
 
   func contains(_ node: NodeID) -> Bool { reports.contains { $0.node == node } }
 
@@ -53,10 +52,10 @@ struct DamagedMembers {
   /// As a damaged leader: hands over to an intact voter. If there is none and the data is needed, the damage of another
   /// voter may be elsewhere.
   mutating func handOverLeadership(
-    of group: inout RaftGroup, avoiding full: [NodeID], at now: Instant, _ consensus: inout RaftOutput
+    of group: inout RaftGroup, avoiding unfit: [UnfitMember], at now: Instant, _ consensus: inout RaftOutput
   ) {
     guard handOver.isDue(at: now) else { return }
-    let able = Self.workingVoters(of: group, avoiding: full, at: now)
+    let able = Self.workingVoters(of: group, avoiding: unfit)
     let intact = able.filter { !contains($0.node) }
     // Damaged voters take turns, so that each is tried.
     let own = group.node
@@ -72,12 +71,11 @@ struct DamagedMembers {
   /// As an intact leader: makes one damaged voter a learner, if the shard can do without it. Returns true if it needs a
   /// new entry to find that out.
   mutating func removeVote(
-    in group: inout RaftGroup, avoiding full: [NodeID], at now: Instant, _ consensus: inout RaftOutput
+    in group: inout RaftGroup, avoiding unfit: [UnfitMember], at now: Instant, _ consensus: inout RaftOutput
   ) -> Bool {
-    guard !reports.isEmpty else { return false }
     let membership = group.membership
     guard !membership.isJoint, membership.learners.isEmpty else { return false }
-    let working = Self.workingVoters(of: group, avoiding: full, at: now)
+    let working = Self.workingVoters(of: group, avoiding: unfit)
     guard spareVoter(of: membership, given: working.map(\.node) + [group.node]) != nil else { return false }
     guard let proof, now - proof.at < Self.proofValidity else {
       self.proof = (group.last.next, now)
@@ -97,11 +95,11 @@ struct DamagedMembers {
     membership.voters.first { voter in contains(voter) && membership.isQuorum { $0 != voter && working.contains($0) } }
   }
 
-  private static func workingVoters(of group: borrowing RaftGroup, avoiding full: [NodeID], at now: Instant)
-    -> [RaftStatus.Member]
+  /// Those that store new entries, whether their old ones are damaged or not.
+  private static func workingVoters(of group: borrowing RaftGroup, avoiding unfit: [UnfitMember]) -> [RaftStatus.Member]
   {
-    group.status.members.filter {
-      $0.isVoter && !$0.isBehind && $0.match > .zero && now - $0.heardAt < silenceLimit && !full.contains($0.node)
+    group.status.members.filter { member in
+      member.isVoter && !unfit.contains { $0.node == member.node && $0.reason != .damaged }
     }
   }
 }

@@ -15,7 +15,25 @@ final class DiskCheck {
     let last: Offset
   }
 
+  /// A read that has failed. The check repeats it, and forgets it when it succeeds.
+  ///
+  /// A wrong checksum is damage at once. An error is not: a disk or a cable that fails most reads for a while looks like
+  /// a bad sector in each single attempt, and all brokers would delete their intact replicas.
+  private struct Suspect {
+    var plan: ReadPlan
+    /// The plan is only valid until the log is truncated.
+    let cuts: UInt64
+    var reason: String
+    let since: Instant
+    var failures = 0
+    var isDamaged = false
+  }
+
   private static var failureReportInterval: TimeSpan { .seconds(60) }
+  private static var repeatInterval: TimeSpan { .milliseconds(500) }
+  /// An error is damage after so many attempts without a success, which have taken at least this time.
+  private static var lastingFailures: Int { 20 }
+  private static var lastingTime: TimeSpan { .seconds(10) }
 
   private let settings: ReplicaSettings
   private let store: ReplicaStore
@@ -28,7 +46,10 @@ final class DiskCheck {
   private var retry = RetrySchedule(first: .milliseconds(100), longest: .seconds(2))
   private var nextPassAt: Instant
   private var failureReportedAt: Instant?
-  private var damagedSegments: [(file: JournalFileName, reason: String)] = []
+  /// At most one for each file. The first one is repeated next.
+  private var suspects: [Suspect] = []
+  private var repeating: ReadTicket?
+  private var nextRepeatAt = Instant.zero
   /// Set until a new snapshot has replaced the damaged one.
   private(set) var snapshotDamage: String?
   private(set) var readsFailingSince: Instant?
@@ -43,15 +64,27 @@ final class DiskCheck {
   }
 
   var isReading: Bool { reading != nil }
-  var segmentDamage: String? { damagedSegments.first?.reason }
+  var segmentDamage: String? { suspects.filter(\.isDamaged).min { $0.since < $1.since }?.reason }
   var damage: String? { segmentDamage ?? snapshotDamage }
 
   /// Forgets segments that retention has deleted, and reads what cannot wait for its turn.
   func tick(at now: Instant, into output: inout ReplicaOutput) {
-    if !damagedSegments.isEmpty { damagedSegments.removeAll { [store] in store.log.lastOffset(in: $0.file) == nil } }
+    if !suspects.isEmpty { repeatSuspect(at: now, into: &output) }
     if snapshots.isEmpty { areSnapshotsUrgent = false }
     if readsFailingSince != nil { nextPassAt = min(nextPassAt, now) }
     if readsFailingSince != nil || areSnapshotsUrgent { _ = readNext(at: now, into: &output) }
+  }
+
+  private func repeatSuspect(at now: Instant, into output: inout ReplicaOutput) {
+    let cuts = store.log.counters.cuts
+    suspects.removeAll { [store] in store.log.lastOffset(in: $0.plan.file) == nil || ($0.cuts != cuts && !$0.isDamaged)
+    }
+    guard repeating == nil, now >= nextRepeatAt, !suspects.isEmpty else { return }
+    nextRepeatAt = now + Self.repeatInterval
+    var suspect = suspects.removeFirst()
+    suspect.plan.bypassesCache = true
+    suspects.append(suspect)
+    if suspect.cuts == cuts { repeating = store.read(suspect.plan, into: &output) }
   }
 
   /// Requests the next read, if one is due. Returns its size.
@@ -98,23 +131,32 @@ final class DiskCheck {
   }
 
   /// Learns from any read of the replica. Returns true if the read was its own.
-  func note(_ read: FinishedRead, at now: Instant, into output: inout ReplicaOutput) -> Bool {
+  func note(_ read: inout FinishedRead, at now: Instant, into output: inout ReplicaOutput) -> Bool {
+    if read.isUnreadable, case .unavailable(let reason) = read.outcome, hasLasted(read.plan, reason, at: now) {
+      read.outcome = .damaged(reason, offset: read.plan.from)
+    }
     switch read.outcome {
-    case .entries, .snapshotPart: readsFailingSince = nil
+    case .entries, .snapshotPart:
+      readsFailingSince = nil
+      if read.ticket == repeating { suspects.removeAll { [file = read.plan.file] in $0.plan.file == file } }
     case .outdated: break
     case .unavailable(let reason): noteFailure(reason, at: now, into: &output)
     case .damaged(let reason, _):
       readsFailingSince = nil
-      noteDamage(reason, in: read.plan.file, into: &output)
+      noteDamage(reason, in: read.plan, at: now, into: &output)
+    }
+    if read.ticket == repeating {
+      repeating = nil
+      return true
     }
     guard read.ticket == reading else { return false }
     reading = nil
     if case .unavailable = read.outcome { retry.failed(at: now) } else { retry.succeeded() }
-    advance(after: read, into: &output)
+    advance(after: read, at: now, into: &output)
     return true
   }
 
-  private func advance(after read: FinishedRead, into output: inout ReplicaOutput) {
+  private func advance(after read: FinishedRead, at now: Instant, into output: inout ReplicaOutput) {
     switch read.outcome {
     case .entries(let entries):
       pass?.next = entries.next.offset
@@ -122,7 +164,7 @@ final class DiskCheck {
     case .snapshotPart(let bytes):
       guard snapshots.first?.continues(with: read.plan) == true, let isIntact = snapshots[0].add(bytes) else { return }
       snapshots.removeFirst()
-      if !isIntact { noteDamage("the checksum of \(read.plan.file) is wrong", in: read.plan.file, into: &output) }
+      if !isIntact { noteDamage("the checksum of \(read.plan.file) is wrong", in: read.plan, at: now, into: &output) }
     case .damaged:
       if case .segment = read.plan.file, let last = store.log.lastOffset(in: read.plan.file) { pass?.next = last.next }
     case .outdated, .unavailable: break
@@ -136,17 +178,33 @@ final class DiskCheck {
     output.facts.append(.readFailed(reason))
   }
 
-  private func noteDamage(_ reason: String, in file: JournalFileName, into output: inout ReplicaOutput) {
-    if case .snapshot = file {
-      guard snapshotDamage == nil, store.log.lastOffset(in: file) != nil else { return }
+  /// Returns the index of the file's suspect, which it creates if there is none.
+  private func suspect(_ plan: ReadPlan, _ reason: String, at now: Instant) -> Int {
+    if let known = suspects.firstIndex(where: { $0.plan.file == plan.file }) { return known }
+    suspects.append(Suspect(plan: plan, cuts: store.log.counters.cuts, reason: reason, since: now))
+    return suspects.count - 1
+  }
+
+  private func hasLasted(_ plan: ReadPlan, _ reason: String, at now: Instant) -> Bool {
+    let index = suspect(plan, reason, at: now)
+    suspects[index].failures += 1
+    return suspects[index].failures >= Self.lastingFailures && now - suspects[index].since >= Self.lastingTime
+  }
+
+  private func noteDamage(_ reason: String, in plan: ReadPlan, at now: Instant, into output: inout ReplicaOutput) {
+    if case .snapshot = plan.file {
+      suspects.removeAll { $0.plan.file == plan.file }
+      guard snapshotDamage == nil, store.log.lastOffset(in: plan.file) != nil else { return }
       // The state in memory is intact, so this needs no other replica.
       snapshotDamage = reason
       store.snapshots.isReplacementNeeded = true
-      output.facts.append(.snapshotDamaged(reason))
-    } else if !damagedSegments.contains(where: { $0.file == file }) {
-      damagedSegments.append((file, reason))
-      output.facts.append(.damaged(reason))
+      return output.facts.append(.snapshotDamaged(reason))
     }
+    let index = suspect(plan, reason, at: now)
+    guard !exchange(&suspects[index].isDamaged, with: true) else { return }
+    suspects[index].plan = plan
+    suspects[index].reason = reason
+    output.facts.append(.damaged(reason))
   }
 
   /// Call this when a new snapshot is durable. If one was damaged, only the new one stays.

@@ -28,7 +28,7 @@ struct FeatureSet {
     needsTick = all.map { _ in true }
     self.time = time
     precondition(
-      Set(all.map(\.tag) + [.keys, .attachment, SettingsRequest.feature]).count == all.count + 3,
+      Set(all.map(\.tag) + [.keys, .attachment, SettingsRequest.feature, ProofRequest.feature]).count == all.count + 4,
       "two features have the same tag")
   }
 

@@ -10,13 +10,16 @@ struct FinishedRead {
     case outdated
     /// The disk cannot be read at the moment. This says nothing about the data.
     case unavailable(String)
-    /// The file is changed, cut, missing or unreadable. `offset` is the first entry that is affected.
+    /// The file is changed, cut, missing, or has been unreadable for long. `offset` is the first entry that is affected.
     case damaged(String, offset: Offset)
   }
 
   let ticket: ReadTicket
   let plan: ReadPlan
-  let outcome: Outcome
+  /// `DiskCheck` turns an error into damage when it has lasted.
+  var outcome: Outcome
+  /// The read has failed, although other files could be read.
+  let isUnreadable: Bool
 
   /// `cuts` is the journal's counter at the time of the plan.
   init(
@@ -25,6 +28,7 @@ struct FinishedRead {
   ) {
     self.ticket = ticket
     self.plan = plan
+    isUnreadable = if case .failure(let error) = result { error.kind == .unreadable } else { false }
     let found = cuts == log.counters.cuts ? Self.judge(result, of: plan) : .outdated
     if case .damaged = found, log.lastOffset(in: plan.file) == nil { outcome = .outdated } else { outcome = found }
   }
@@ -32,8 +36,7 @@ struct FinishedRead {
   private static func judge(_ result: Result<CheckedRead, DiskError>, of plan: ReadPlan) -> Outcome {
     switch result {
     case .failure(let error):
-      return error.kind == .missing || error.kind == .unreadable
-        ? .damaged("\(error)", offset: plan.from) : .unavailable("\(error)")
+      return error.kind == .missing ? .damaged("\(error)", offset: plan.from) : .unavailable("\(error)")
     case .success(let read):
       if case .snapshot = plan.file {
         return read.bytes.count == plan.length

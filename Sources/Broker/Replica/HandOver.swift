@@ -1,4 +1,5 @@
 internal import Core
+internal import Placement
 internal import Raft
 
 /// Passes the leadership of a shard to a broker that can do the work better. Heartbeats only prove that a leader runs.
@@ -18,10 +19,8 @@ struct HandOver {
   private var nextAttemptAt = Instant.zero
   private var openingSince: Instant?
 
-  /// The members in `unable` would hand the shard back, because their disks are full or their entries damaged.
   mutating func tick(
-    _ group: inout RaftGroup, excluding unable: @autoclosure () -> [NodeID], at now: Instant,
-    into output: inout RaftOutput
+    _ group: inout RaftGroup, excluding unfit: [UnfitMember], at now: Instant, into output: inout RaftOutput
   ) {
     group.campaignsLast = !fitterBrokers.isEmpty && fitterBrokers.joined().contains(where: group.membership.isVoter)
     guard group.campaignsLast, group.role == .leader else {
@@ -32,29 +31,18 @@ struct HandOver {
     }
     openingSince = group.isReadyToServe ? nil : openingSince ?? now
     if let openingSince, now - openingSince >= Self.longestOpening { return group.resign(at: now, into: &output) }
-    guard now >= nextAttemptAt, let successor = successor(in: group.status, excluding: unable(), at: now),
+    guard now >= nextAttemptAt, let successor = successor(in: group.status, excluding: unfit),
       group.transferLeadership(to: successor, within: patience, evenIfJoint: true, at: now, into: &output) == .started
     else { return }
     nextAttemptAt = now + TimeSpan(nanoseconds: Self.attemptSpacing * patience.nanoseconds)
     patience = min(TimeSpan(nanoseconds: 2 * patience.nanoseconds), Self.longestPatience)
   }
 
-  /// Of the fittest voters that answer and have nearly all entries, the one with the longest log.
-  private func successor(in status: RaftStatus, excluding unable: [NodeID], at now: Instant) -> NodeID? {
-    let able = status.members.filter { member in
-      member.isVoter && !unable.contains(member.node) && now - member.heardAt < Self.firstPatience
-        && status.hasCaughtUp(member.match)
-    }
+  /// Of the fit voters on the fittest brokers, the one with the longest log.
+  private func successor(in status: RaftStatus, excluding unfit: [UnfitMember]) -> NodeID? {
+    let able = status.members.filter { member in member.isVoter && !unfit.contains { $0.node == member.node } }
     return fitterBrokers.lazy.compactMap { equals in
       able.filter { equals.contains($0.node) }.max { $0.match < $1.match }
     }.first?.node
   }
-}
-
-extension RaftStatus {
-  /// A replica that lacks up to this many entries counts as complete. The rest is in transit.
-  private static var caughtUpWithin: UInt64 { 1000 }
-
-  /// A member that has confirmed nothing to this leader may be gone, however short the log is.
-  func hasCaughtUp(_ match: Offset) -> Bool { match > .zero && match.value + Self.caughtUpWithin >= committed.value }
 }

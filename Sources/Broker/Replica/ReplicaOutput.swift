@@ -68,7 +68,7 @@ public struct ReplicaRead: Sendable {
 public enum ReplicaFact: Sendable, Equatable {
   /// The log was opened, with this result and these limits.
   case opened(JournalVerdict, first: Offset, committed: Offset)
-  /// The journal has failed. The shard refuses publishes until the process is restarted.
+  /// The journal has failed. The replica refuses publishes until its owner has opened a new one.
   case journalFailed(String)
   /// The shard cannot be served completely. The text gives the cause.
   case damaged(String)

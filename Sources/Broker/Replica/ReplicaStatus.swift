@@ -1,6 +1,7 @@
 public import Core
 public import FeatureKit
 public import Journal
+public import Placement
 public import Raft
 public import ShardAPI
 
@@ -35,8 +36,8 @@ public struct ReplicaStatus: Sendable, Equatable {
   /// Whether this replica leads and accepts publishes.
   public var isServing: Bool
   public var raft: RaftStatus
-  /// The other members that have reported a full disk.
-  public var fullMembers: [NodeID]
+  /// As far as this replica knows. Only a leader knows about the others.
+  public var unfitMembers: [UnfitMember]
   public var first: Offset
   public var committed: Offset
   /// The size of the log on the disk.
@@ -54,8 +55,6 @@ public struct ReplicaStatus: Sendable, Equatable {
   /// of the replica measures it.
   public var diskWait = TimeSpan.zero
   public var counters: ReplicaCounters
-  /// The members with damaged entries that still take part, including this one.
-  public var damagedMembers: [NodeID] = []
   /// When the last check of all files ended. Before the first one, when the replica was opened.
   public var checkedAt = Instant.zero
   /// Set while reads from the disk keep failing, for any reason. The replica keeps trying, at least every two seconds.

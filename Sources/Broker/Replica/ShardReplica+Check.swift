@@ -23,8 +23,8 @@ extension ShardReplica {
   ) {
     clock = now
     _ = shardTime(of: wall)
-    guard let read = store.finishRead(ticket, result) else { return }
-    let wasForCheck = check.note(read, at: now, into: &output)
+    guard var read = store.finishRead(ticket, result) else { return }
+    let wasForCheck = check.note(&read, at: now, into: &output)
     if case .damaged(let reason, let offset) = read.outcome, case .segment = read.plan.file {
       if !wasForCheck { damagedMembers.isDataNeeded = true }
       // The shard may depend on this replica's promise for an entry that is not committed yet.
@@ -47,9 +47,9 @@ extension ShardReplica {
     guard mayCheck else { return }
     check.tick(at: clock, into: &output)
     guard let damage = check.segmentDamage else {
-      guard isServing, damagedMembers.removeVote(in: &group, avoiding: space.fullMembers, at: clock, &consensus) else {
-        return
-      }
+      guard isServing, !damagedMembers.isEmpty else { return }
+      let unfit = unfitMembers
+      guard damagedMembers.removeVote(in: &group, avoiding: unfit, at: clock, &consensus) else { return }
       if appendRefusal == nil { appendNonMessage(.noOp, body: ByteBuffer(), [], wall: features.time, into: &output) }
       return
     }
@@ -59,7 +59,8 @@ extension ShardReplica {
     }
     damagedMembers.report(to: group, at: clock, into: &output)
     if group.role == .leader {
-      damagedMembers.handOverLeadership(of: &group, avoiding: space.fullMembers, at: clock, &consensus)
+      let unfit = unfitMembers
+      damagedMembers.handOverLeadership(of: &group, avoiding: unfit, at: clock, &consensus)
     } else {
       damagedMembers.isDataNeeded = false
     }

@@ -36,6 +36,9 @@ extension ShardReplica {
       if group.membership.contains(node) { space.noteFullDisk(of: node, level, logBytes: logBytes, at: now) }
     case .repair(.damageFound):
       if group.membership.contains(node) { damagedMembers.note(node, at: now) }
+    case .repair(.prove(let term, let round)):
+      if term == group.term, group.leader == node { proof.owe(round: round, to: node, in: term, store) }
+    case .repair(.proven(let term, let round)): noteProven(by: node, term: term, round: round)
     case .repair(.startOver(let term)):
       guard term == group.term, group.leader == node, store.log.isFull, !isLogNeededForBirth else { break }
       beginRepair(.outdated("the disk is full, and the log of the leader is smaller"), into: &output)

@@ -110,8 +110,8 @@ extension ShardReplica {
     beginServing(into: &output)
   }
 
-  /// A page would lack the topics of the child.
-  private func refuseReads(into output: inout ReplicaOutput) {
+  /// The edges ask again. After a split, a page would lack the topics of the child.
+  func refuseReads(into output: inout ReplicaOutput) {
     var context = readContext
     context.canRead = false
     context.refusal = .electing

@@ -1,6 +1,6 @@
 internal import Core
 internal import FeatureKit
-internal import Journal
+public import Journal
 internal import Raft
 internal import Shard
 internal import ShardAPI
@@ -35,6 +35,17 @@ extension ShardReplica {
     answers.refuseUncommitted(isOnlyReplica ? .journalFailed(reason) : .unknownOutcome, into: &output)
     admission.gate.reset()
     refuseWaiting(.journalFailed(reason), into: &output)
+  }
+
+  /// The error that has stopped the journal. A replica that is opened from the same files may work.
+  public var diskFailure: DiskError? { if case .failed(let error) = store.log.admission { error } else { nil } }
+
+  /// Call this before a new replica takes the place of this failed one, so that no edge goes on waiting for it.
+  public func retire(into output: inout ReplicaOutput) {
+    answerProofRequests()
+    refuseReads(into: &output)
+    sendFeatureReplies(into: &output)
+    endFeeds(into: &output)
   }
 
   /// Continues after the log on the disk was emptied, for a snapshot of the leader or for a repair.

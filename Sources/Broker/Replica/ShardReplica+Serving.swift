@@ -44,6 +44,7 @@ extension ShardReplica {
     admission.gate.reset()
     admission.stamp(group.lastTime)
     leaseWatch = LeaseWatch()
+    proof.noteCommit(committed, at: clock)
     // After a slow birth, the parent no longer waits for the feeds.
     let isNewborn = epoch.current != .first && committed <= store.map.inherited(by: settings.shard).next
     if !isOnlyReplica || isNewborn { feeds.completeAt = clock + FeedTable.openingTime }

@@ -1,6 +1,7 @@
 internal import Core
 public import FeatureKit
 internal import Journal
+internal import Placement
 internal import Raft
 internal import Shard
 internal import ShardAPI
@@ -9,16 +10,39 @@ extension ShardReplica {
   public var status: ReplicaStatus {
     ReplicaStatus(
       shard: settings.shard, condition: condition, isServing: isServing, raft: group.status,
-      fullMembers: space.fullMembers, first: store.log.first, committed: committed,
+      unfitMembers: unfitMembers, first: store.log.first, committed: committed,
       bytes: store.log.retainedBytes,
       pendingBytes: max(store.pendingBytes, store.log.undurableBytes), topics: state.topics.count,
       retainedValues: state.topics.retainedCount, keys: state.keys.count, feeds: feeds.count,
       waitingReads: reader.waitingCount,
-      counters: counters, damagedMembers: damagedMembers.nodes + (check.segmentDamage == nil ? [] : [settings.node]),
+      counters: counters,
       checkedAt: check.completedAt,
       // A replica that has stopped reads nothing that could show the end of a failure.
       readsFailingSince: mayCheck ? check.readsFailingSince : nil, displacement: displacement,
       topicMemory: store.state.topicMemory, topicMemoryLimit: memory.topics, snapshotBytes: snapshotSizes.next)
+  }
+
+  /// This is the time of ten heartbeats.
+  private static var longestSilence: TimeSpan { .seconds(1) }
+  /// A member may lack this much of the log, and lack it for this long. The rest is in transit.
+  private static var largestLagBytes: Int { 16 << 20 }
+  private static var longestLag: TimeSpan { .seconds(5) }
+
+  /// What a leader knows against the members, see `Unfitness`.
+  var unfitMembers: [UnfitMember] {
+    let others = group.status.members.compactMap { member in unfitness(of: member).map { UnfitMember(member.node, $0) }
+    }
+    return others + (check.segmentDamage == nil ? [] : [UnfitMember(settings.node, .damaged)])
+  }
+
+  private func unfitness(of member: RaftStatus.Member) -> Unfitness? {
+    if clock - member.heardAt > Self.longestSilence { return .silent }
+    if space.fullMembers.contains(member.node) { return .full }
+    // A member that has confirmed nothing to this leader may be gone, however short the log is.
+    if member.match == .zero || member.lag >= Self.longestLag { return .behind }
+    let lacking = store.log.bytes(from: member.match.next) - store.log.bytes(from: committed.next)
+    if lacking > Self.largestLagBytes { return .behind }
+    return damagedMembers.contains(member.node) ? .damaged : nil
   }
 
   /// Retention deletes large parts at a time. So a displacement is reported for as long as the deleted messages were

@@ -52,6 +52,7 @@ public final class ShardReplica {
   var comparer: EntryComparer
   var space = ShardSpace()
   var handOver = HandOver()
+  var proof = CommitProof()
   var failure: String?
   /// This replica leads, and knows everything that is committed.
   var isServing = false
@@ -119,6 +120,7 @@ public final class ShardReplica {
     case .interest(let change): changeInterest(change, for: requester, into: &output)
     case .feature(let feature) where feature.feature == SettingsRequest.feature:
       handleSettings(feature, from: requester, into: &output)
+    case .feature(let feature) where feature.feature == ProofRequest.feature: handleProofRequest(from: requester)
     case .feature(let feature): featureHost.handle(feature, from: requester)
     case .epoch(let signal): handle(signal, from: request.edge, into: &output)
     case .owned(let operation): featureHost.handle(operation, from: requester)
@@ -183,7 +185,8 @@ public final class ShardReplica {
       group.erasedUpTo = state.deletions.erasable?.upperBound ?? .zero
       group.mayLead = (isTimeUsable && !store.log.isBeingFilled) || isOnlyReplica
       if isParticipating {
-        handOver.tick(&group, excluding: space.fullMembers + damagedMembers.nodes, at: now, into: &consensus)
+        let unfit = handOver.fitterBrokers.isEmpty ? [] : unfitMembers
+        handOver.tick(&group, excluding: unfit, at: now, into: &consensus)
       }
       if repair.isActive {
         repair.request(from: group.membership, at: now, into: &output)
@@ -203,6 +206,7 @@ public final class ShardReplica {
     }
     tickLeases(wall: wall, into: &output)
     tickSpace(into: &output)
+    tickProof(into: &output)
     tickCheck(into: &output)
     tickSplit(into: &output)
     runMaintenance(wall: wall, into: &output)

@@ -23,6 +23,10 @@ struct HealthAssessment {
   private(set) var outOfViewersReach = 0
   /// Shards that have a leader, but too few replicas that can write.
   private var stalled: [Int] = []
+  /// Shards that have not proved that they commit, although no reason is known.
+  private var unproven: [Int] = []
+  /// The voters that the shards in `underReplicated` cannot count on, each with the first reason found.
+  private var unfitVoters: [NodeID: Unfitness] = [:]
   /// The fewest voters that a shard has.
   private var fewestVoters = Int.max
   /// Shards whose leader is known but has not reported its status to this node.
@@ -66,7 +70,7 @@ struct HealthAssessment {
     guard let leader = replicas.filter({ $0.leaderStatus != nil }).max(by: { $0.term < $1.term }),
       let status = leader.leaderStatus
     else {
-      if let known = replicas.filter({ $0.leader != nil }).max(by: { $0.term < $1.term })?.leader, isLive(known) {
+      if let known = unheardLeader(among: replicas) {
         silentLeaders[shard] = known
         if isOutOfReach(known) { refuse(shard, outOfReach: known) }
       } else {
@@ -87,7 +91,23 @@ struct HealthAssessment {
       refuse(shard, outOfReach: leader.node)
     }
     if status.isChanging { isChangingMembers = true }
-    if isUnderReplicated(status) { underReplicated.append(shard) }
+    let unfit = status.completed(with: replicas) { isResponding($0) ? states[$0]?.fitness.disk : nil }.unfitVoters
+    if !unfit.isEmpty || status.voters.count < self.replicas { underReplicated.append(shard) }
+    for voter in unfit where unfitVoters[voter.node] == nil { unfitVoters[voter.node] = voter.reason }
+  }
+
+  /// The running broker that the replicas follow, unless it says itself that it does not serve.
+  private func unheardLeader(among replicas: [ReplicaView]) -> NodeID? {
+    guard let newest = replicas.filter({ $0.leader != nil }).max(by: { $0.term < $1.term }), let known = newest.leader,
+      isLive(known), !replicas.contains(where: { $0.node == known && $0.term >= newest.term })
+    else { return nil }
+    return known
+  }
+
+  mutating func refuse(unproven some: [ShardID]) {
+    let known = Set(refusingPublishes)
+    unproven = some.map(\.index).filter { $0 < shards && !known.contains($0) }
+    refusingPublishes += unproven
   }
 
   private mutating func refuse(_ shard: Int, outOfReach leader: NodeID) {
@@ -107,18 +127,11 @@ struct HealthAssessment {
 
   /// A voter that the viewer does not hear can still work for its leader.
   private func canWrite(_ voter: NodeID, _ shard: ShardStatus) -> Bool {
-    guard isResponding(voter) else { return !shard.missingVoters.contains(voter) }
+    guard isResponding(voter) else { return shard.unfitness(of: voter) == nil }
     return !hangs(voter) && byShard[shard.shard.index].allSatisfy { $0.node != voter || $0.condition == .ok }
   }
 
   private func hangs(_ node: NodeID) -> Bool { states[node]?.fitness.disk == .hangs }
-
-  private func isUnderReplicated(_ shard: ShardStatus) -> Bool {
-    // A voter that is being removed is not in `voters`, but it counts for the old majority until the change is
-    // committed.
-    !shard.missingVoters.isEmpty || shard.voters.contains { !isResponding($0) || hangs($0) }
-      || shard.voters.count < replicas
-  }
 
   // MARK: Describing the problems
 
@@ -132,9 +145,10 @@ struct HealthAssessment {
       let isMissed = !everyLeaderIsHeard || currentVoters.contains(node.id)
       switch node.state {
       case .dead where isMissed: reasons.append("\(node.name) is dead")
+      case .stopped where isMissed: reasons.append("\(node.name) is stopped")
       case .suspect where isMissed: reasons.append("\(node.name) does not answer")
       case .alive: reasons += linkReasons(of: node) + [node.slowDiskReason(among: nodes)].compactMap(\.self)
-      case .dead, .suspect, .left: break
+      case .dead, .suspect, .stopped, .left: break
       }
     }
     return reasons
@@ -158,6 +172,10 @@ struct HealthAssessment {
     if !stalled.isEmpty {
       reasons.append("\(stopped(stalled)): \(diskCause(of: stalled) ?? "too few of their brokers answer")")
     }
+    if !unproven.isEmpty {
+      reasons.append(
+        "\(stopped(unproven)): no commit was confirmed to this node in the last seconds; see the logs of the brokers")
+    }
     if !outOfReach.isEmpty {
       reasons.append(
         shards == 1
@@ -171,7 +189,9 @@ struct HealthAssessment {
       reasons.append("\(name(leader)) leads \(count(led.count)) and has not reported \(their) status to this node")
     }
     if !underReplicated.isEmpty {
-      reasons.append("\(count(underReplicated.count)) \(underReplicated.count == 1 ? "lacks" : "lack") a replica")
+      let lack = "\(count(underReplicated.count)) \(underReplicated.count == 1 ? "lacks" : "lack") a replica"
+      let voters = unfitVoters.map { describe($0.key, $0.value) }.sorted().joined(separator: ", ")
+      reasons.append(voters.isEmpty ? lack : "\(lack) on \(voters)")
     }
     if fewestVoters < replicas, liveBrokers < replicas {
       reasons.append(
@@ -179,6 +199,21 @@ struct HealthAssessment {
       )
     }
     return reasons
+  }
+
+  private func describe(_ voter: NodeID, _ reason: Unfitness) -> String {
+    guard states[voter] != nil else {
+      return "broker \(voter) (not running; if its disk is lost, remove it with 'tidings leave \(voter)')"
+    }
+    return switch reason {
+    // Another reason says what has happened to the broker.
+    case .absent: name(voter)
+    case .failed: "\(name(voter)) (its disk fails)"
+    case .full: "\(name(voter)) (its disk is full)"
+    case .silent: "\(name(voter)) (it does not answer its leader)"
+    case .behind: "\(name(voter)) (it is far behind)"
+    case .damaged: "\(name(voter)) (it is damaged)"
+    }
   }
 
   /// Nil while every shard has a leader.
@@ -193,6 +228,10 @@ struct HealthAssessment {
   /// The disks that keep these shards from storing messages, and what to do.
   private func diskCause(of shards: [Int]) -> String? {
     let full = Set(shards.flatMap { byShard[$0].filter { $0.condition == .full }.map(\.node) })
+    let withoutInodes = full.filter { states[$0]?.fitness.lacksInodes == true }
+    if !withoutInodes.isEmpty {
+      return "\(names(withoutInodes)) cannot create files for lack of inodes; delete files there"
+    }
     if !full.isEmpty {
       return full.count == 1
         ? "the disk of \(names(full)) is full; free some space there"
@@ -208,8 +247,10 @@ struct HealthAssessment {
   /// Why these shards have no leader, and what to do.
   private func cause(of shards: [Int]) -> String {
     if let cause = diskCause(of: shards) { return cause }
-    let missing = nodes.filter { $0.isBroker && ($0.state == .dead || $0.state == .suspect) }
-    if !missing.isEmpty { return "too few brokers answer; start \(missing.map(\.name).joined(separator: " or "))" }
+    let voters = Set(shards.flatMap { byShard[$0].flatMap(\.voters) })
+    let brokers = voters.isEmpty ? Set(nodes.filter { $0.isBroker && $0.state != .left }.map(\.id)) : voters
+    let missing = brokers.filter { !isResponding($0) }.map { states[$0]?.name ?? "broker \($0)" }.sorted()
+    if !missing.isEmpty { return "too few brokers answer; start \(missing.joined(separator: " or "))" }
     return "\(shards.count == 1 ? "the shard has" : "the shards have") no leader at the moment"
   }
 

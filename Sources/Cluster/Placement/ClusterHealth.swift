@@ -17,8 +17,7 @@ public struct ClusterHealth: Sendable {
   public private(set) var state: State
   /// The problems, as sentences without a full stop. Empty if `state` is `healthy`.
   public private(set) var reasons: [String] = []
-  /// The number of shards that accept no publishes, because they have no leader that can be reached, or too few
-  /// replicas can write.
+  /// The number of shards that accept no publishes for a known reason, or that have not proved the opposite.
   public private(set) var refusingPublishes = 0
   /// Shards without a leader.
   public private(set) var leaderless: [ShardID] = []
@@ -49,11 +48,15 @@ public struct ClusterHealth: Sendable {
   ///   - replicas: The number of replicas that each shard should have.
   ///   - notes: Other problems that nodes report, such as a wrong clock.
   ///   - viewer: The node that asks. A shard whose leader it cannot reach refuses the publishes of its clients.
+  ///   - unproven: The shards that have not confirmed a recent commit to that node. They count as stopped, whatever the
+  ///     reports say.
   public init(
-    shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView], notes: [String] = [], viewer: NodeID? = nil
+    shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView], notes: [String] = [], viewer: NodeID? = nil,
+    unproven: [ShardID] = []
   ) {
-    let assessment = HealthAssessment(
+    var assessment = HealthAssessment(
       shards: shards, replicas: replicas, nodes: nodes, reports: reports, viewer: viewer)
+    assessment.refuse(unproven: unproven)
     lacksLeaders = !assessment.leaderless.isEmpty || !assessment.unreported.isEmpty || !assessment.outOfReach.isEmpty
     lacksAllLeaders = assessment.leaderless.count + assessment.unreported.count + assessment.outOfViewersReach == shards
     reasons = notes + assessment.reasons
@@ -78,8 +81,13 @@ public struct ClusterHealth: Sendable {
 public struct NodeView: Sendable, Hashable {
   public enum State: String, Sendable {
     case alive, suspect, dead
-    /// The node was shut down or removed.
+    /// The node was shut down in order.
+    case stopped
+    /// An operator has removed the node.
     case left
+
+    /// Whether the node has ended on purpose.
+    public var hasEnded: Bool { self == .stopped || self == .left }
   }
 
   public var id: NodeID
@@ -124,11 +132,14 @@ public struct ReplicaView: Sendable, Hashable {
   public var leaderStatus: ShardStatus?
   /// The leader that it follows.
   public var leader: NodeID?
+  /// The voters, as far as it knows.
+  public var voters: [NodeID]
 
   public init(
     node: NodeID, shard: ShardID, term: UInt64, condition: Condition = .ok, leaderStatus: ShardStatus? = nil,
-    leader: NodeID? = nil
+    leader: NodeID? = nil, voters: [NodeID] = []
   ) {
+    self.voters = voters
     self.node = node
     self.shard = shard
     self.term = term

@@ -22,6 +22,8 @@ public struct BrokerFitness: Hashable, Sendable {
   }
 
   public var disk = Disk.works
+  /// If the disk counts as full, this is why.
+  public var lacksInodes = false
   /// Nil until enough syncs were measured.
   public var syncTimes: SyncTimes?
   /// The present handicap, or a larger one that has recently cost the broker its shards.

@@ -7,6 +7,8 @@ public import Core
 public struct PathWatch: Sendable {
   /// A path fails if it has had no answer for this time. A link pings every second.
   static let longestSilence = TimeSpan.milliseconds(2500)
+  /// An answer after this time has needed several attempts.
+  static let longestDelay = TimeSpan.milliseconds(1500)
   /// If a path fails again within this time, it stays unsteady until it has worked for this time.
   static let probation = TimeSpan.seconds(20)
 
@@ -16,10 +18,14 @@ public struct PathWatch: Sendable {
   private var silentSince = Instant.zero
   private var probationEndsAt = Instant.zero
   private var hasFailedAgain = false
+  private var lossyUntil = Instant.zero
 
   public init() {}
 
   public var isUnsteady: Bool { isFailing || (hasFailedAgain && now < probationEndsAt) }
+
+  /// Whether the path has recently lost packets, which need not have made it fail.
+  public var isLossy: Bool { now < lossyUntil }
 
   private var isFailing: Bool { now - silentSince >= Self.longestSilence }
 
@@ -31,5 +37,14 @@ public struct PathWatch: Sendable {
     lastAnswer = answeredAt
     if isFailing, !wasFailing { hasFailedAgain = now < probationEndsAt }
     if isFailing { probationEndsAt = now + Self.probation }
+    if answeredAt != nil, now - silentSince >= Self.longestDelay { lossyUntil = now + Self.probation }
+  }
+
+  /// The brokers that a node reports as unsteady. If its own network loses packets, one of its paths fails first by
+  /// chance. The node then names all of them, so that this broker is not blamed and keeps its shards.
+  public static func unsteady(among paths: [(broker: NodeID, watch: PathWatch)]) -> [NodeID] {
+    let unsteady = paths.filter(\.watch.isUnsteady)
+    let isOwnFault = !unsteady.isEmpty && paths.allSatisfy { $0.watch.isLossy || $0.watch.isUnsteady }
+    return (isOwnFault ? paths : unsteady).map(\.broker)
   }
 }

@@ -9,7 +9,12 @@ public struct BrokerObservation: Sendable, Hashable {
   public var isLeaving: Bool
   /// Another broker uses its address or has succeeded it under its name, so its disk is lost permanently.
   public var isReplaced: Bool
-  public var handicap = Handicap()
+  public var fitness = BrokerFitness()
+  /// The room for new replicas on its disk.
+  public var freeBytes = UInt64.max
+
+  /// The replicas on a bad disk protect no new message, so they are replaced like those of a dead broker.
+  var works: Bool { isAlive && fitness.disk == .works }
 
   public init(
     id: NodeID, rack: String = "", isAlive: Bool = true, isDraining: Bool = false, isLeaving: Bool = false,
@@ -28,9 +33,16 @@ public struct BrokerObservation: Sendable, Hashable {
 /// orders for the shards' leaders. Its view may be outdated, because each shard's Raft group checks every order before
 /// it is applied.
 public struct PlacementController: Sendable {
+  private struct Replica: Hashable {
+    let shard: ShardID
+    let node: NodeID
+  }
+
   public var policy: PlacementPolicy
   /// Since when a broker is not alive, as this controller has seen it.
   private var deadSince: [NodeID: Instant] = [:]
+  /// Since when a voter on a running broker has stored nothing.
+  private var stoppedSince: [Replica: Instant] = [:]
   /// Since when a leaving broker holds no replicas.
   private var emptySince: [NodeID: Instant] = [:]
   /// How long a leaving broker must hold no replicas. After this time, the reports include all earlier orders.
@@ -43,11 +55,8 @@ public struct PlacementController: Sendable {
     brokers: [BrokerObservation], reports: [ReplicaView], at now: Instant
   ) -> [(to: NodeID, shard: ShardID, order: PlacementOrder)] {
     let leaders = newestLeaders(reports)
-    var shards = leaders.values.compactMap(\.leaderStatus).sorted { $0.shard < $1.shard }
-    // Such a broker would pass on each leadership that it gets.
-    let least = brokers.filter(\.isAlive).map(\.handicap).min() ?? Handicap()
-    let handicapped = Set(brokers.filter { $0.handicap > least }.map(\.id))
-    for index in shards.indices { shards[index].unfitVoters += shards[index].voters.filter(handicapped.contains) }
+    var shards = judge(leaders.values.compactMap(\.leaderStatus), brokers: brokers, reports: reports)
+    findLostVoters(in: &shards, at: now)
     let brokerStatuses = statuses(of: brokers, holding: shards, at: now)
     var orders: [(to: NodeID, shard: ShardID, order: PlacementOrder)] = []
     for step in PlacementPlanner.steps(brokers: brokerStatuses, shards: shards, policy: policy, at: now) {
@@ -62,6 +71,32 @@ public struct PlacementController: Sendable {
       orders.append((leader.node, report.shard, .dismiss(report.node)))
     }
     return orders
+  }
+
+  private func judge(_ shards: [ShardStatus], brokers: [BrokerObservation], reports: [ReplicaView]) -> [ShardStatus] {
+    let disks = Dictionary(brokers.filter(\.isAlive).map { ($0.id, $0.fitness.disk) }) { first, _ in first }
+    let replicas = Dictionary(grouping: reports, by: \.shard)
+    // Such a broker would pass on each leadership that it gets.
+    let least = brokers.filter(\.works).map(\.fitness.handicap).min() ?? Handicap()
+    let handicapped = Set(brokers.filter { $0.fitness.handicap > least }.map(\.id))
+    return shards.sorted { $0.shard < $1.shard }.map { reported in
+      var shard = reported.completed(with: replicas[reported.shard] ?? []) { disks[$0] }
+      shard.slowVoters += shard.voters.filter(handicapped.contains)
+      return shard
+    }
+  }
+
+  /// A replica that is only behind or damaged is on its way back, and a new copy would take longer.
+  private mutating func findLostVoters(in shards: inout [ShardStatus], at now: Instant) {
+    let before = exchange(&stoppedSince, with: [:])
+    for index in shards.indices {
+      for voter in shards[index].unfitVoters where [.failed, .full, .silent].contains(voter.reason) {
+        let replica = Replica(shard: shards[index].shard, node: voter.node)
+        let since = before[replica] ?? now
+        stoppedSince[replica] = since
+        if now - since >= policy.replaceAfter { shards[index].lostVoters.append(voter.node) }
+      }
+    }
   }
 
   /// Returns the leaving brokers that have held no replica for a while, according to the leaders of all shards.
@@ -102,13 +137,14 @@ public struct PlacementController: Sendable {
     for broker in brokers {
       // The data of a replaced broker cannot return, so do not wait for it.
       let deadSince: Instant? =
-        broker.isAlive
+        broker.works
         ? nil
         : broker.isReplaced ? Instant(nanoseconds: now.nanoseconds - policy.replaceAfter.nanoseconds) : since(broker.id)
-      statuses.append(
-        BrokerStatus(
-          id: broker.id, rack: broker.rack, deadSince: deadSince, isDraining: broker.isDraining,
-          isLeaving: broker.isLeaving))
+      var status = BrokerStatus(
+        id: broker.id, rack: broker.rack, deadSince: deadSince, isDraining: broker.isDraining,
+        isLeaving: broker.isLeaving)
+      status.freeBytes = broker.freeBytes
+      statuses.append(status)
     }
     var known = Set(brokers.map(\.id))
     for shard in shards {

@@ -34,6 +34,8 @@ public struct BrokerStatus: Sendable, Hashable {
   public var isDraining: Bool
   /// Gives up all its replicas.
   public var isLeaving: Bool
+  /// The room for new replicas on its disk.
+  public var freeBytes = UInt64.max
 
   public init(
     id: NodeID, rack: String = "", deadSince: Instant? = nil, isDraining: Bool = false, isLeaving: Bool = false
@@ -67,22 +69,23 @@ public struct ShardStatus: Sendable, Hashable {
   public var leader: NodeID?
   /// Whether a change of members is not committed yet. The next step waits for it.
   public var isChanging: Bool
-  /// The cost of moving and serving the shard, for comparisons only.
+  /// The size of its log, which is the cost of moving and serving it.
   public var load: UInt64
-  /// Voters that do not answer the leader, or that lack part of the log.
-  public var missingVoters: [NodeID]
-  /// Voters that should not lead: their disk is full, or they store entries too late. A transfer to such a voter stops
-  /// the shard's writes until it fails, or until the new leader hands over again.
-  public var unfitVoters: [NodeID] = []
+  public var unfit: [UnfitMember]
+  /// Fit voters that would be slower leaders than others. A transfer to such a voter stops the shard's writes until it
+  /// fails, or until the new leader hands over again.
+  public var slowVoters: [NodeID] = []
+  /// Voters that have been unfit for so long that they are replaced. `PlacementController` finds them.
+  var lostVoters: [NodeID] = []
   /// The newest committed entry, and the newest entry that every voter has on disk.
   public var committed = Offset.zero
   public var replicated = Offset.zero
 
   public init(
     shard: ShardID, voters: [NodeID], learners: [LearnerStatus] = [], leader: NodeID? = nil,
-    isChanging: Bool = false, load: UInt64 = 0, missingVoters: [NodeID] = []
+    isChanging: Bool = false, load: UInt64 = 0, unfit: [UnfitMember] = []
   ) {
-    self.missingVoters = missingVoters
+    self.unfit = unfit
     self.shard = shard
     self.voters = voters
     self.learners = learners

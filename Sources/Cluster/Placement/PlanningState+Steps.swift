@@ -35,13 +35,16 @@ extension PlanningState {
     return removal(from: index, where: { self.brokers[$0].isLeaving })
   }
 
-  /// Removes one voter that is no longer wanted. Dead voters come first, because they reduce the margin of the
-  /// majority.
+  /// Removes one voter that is no longer wanted. Dead and unfit voters come first, because they reduce the margin of
+  /// the majority.
   private func removal(from index: Int, where isEligible: (Int) -> Bool) -> PlacementStep? {
     let shard = shards[index]
     let unwanted = shard.voters.filter { !targets[index].contains($0) && isEligible($0) }
-    for voter in unwanted.sorted(by: { (isLive($0) ? 1 : 0, $0) < (isLive($1) ? 1 : 0, $1) }) {
-      guard hasLiveMajority(shard.voters.filter { $0 != voter }) else { continue }
+    func worth(_ voter: Int) -> Int { isFit(voter, for: index) ? 2 : isLive(voter) ? 1 : 0 }
+    for voter in unwanted.sorted(by: { (worth($0), $0) < (worth($1), $1) }) {
+      let rest = shard.voters.filter { $0 != voter }
+      guard hasLiveMajority(rest), worth(voter) < 2 || hasFitMajority(rest, of: index) || brokers[voter].isLeaving
+      else { continue }
       guard voter == shard.leader else { return .remove(shard.id, brokers[voter].id) }
       if let successor = nextLeader(of: index) { return .transferLeadership(shard.id, to: brokers[successor].id) }
     }
@@ -52,7 +55,9 @@ extension PlanningState {
   /// that a broker can be drained even if all disks are full.
   private func nextLeader(of index: Int) -> Int? {
     let leading = leaderCounts()
-    func rank(_ voter: Int) -> (Int, Int, Int) { (shards[index].unfit.contains(voter) ? 1 : 0, leading[voter], voter) }
+    func rank(_ voter: Int) -> (Int, Int, Int) {
+      (shards[index].poorLeaders.contains(voter) ? 1 : 0, leading[voter], voter)
+    }
     return shards[index].voters
       .filter { $0 != shards[index].leader && brokers[$0].canLead && targets[index].contains($0) }
       .min { rank($0) < rank($1) }
@@ -66,6 +71,10 @@ extension PlanningState {
 
   func hasLiveMajority(_ voters: [Int]) -> Bool {
     voters.count(where: isLive) * 2 > voters.count
+  }
+
+  private func hasFitMajority(_ voters: [Int], of shard: Int) -> Bool {
+    voters.count { isFit($0, for: shard) } * 2 > voters.count
   }
 
   /// Balances the leaderships among shards that have no other step. A broker may hand over through others: a
@@ -109,7 +118,7 @@ extension PlanningState {
         }
         for shard in resting where leaders[shard] == current {
           for voter in shards[shard].voters where brokers[voter].canLead && voter != start && cameBy[voter] == nil {
-            if shards[shard].unfit.contains(voter) { continue }
+            if shards[shard].poorLeaders.contains(voter) { continue }
             cameBy[voter] = (shard, current)
             queue.append(voter)
           }

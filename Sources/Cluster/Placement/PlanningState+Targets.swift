@@ -9,16 +9,16 @@ extension PlanningState {
   mutating func assignCurrentReplicas() {
     for shard in shards.indices {
       for voter in shards[shard].voters where !brokers[voter].isLost && !brokers[voter].isLeaving {
-        assign(shard, to: voter)
+        if !shards[shard].lost.contains(voter) { assign(shard, to: voter) }
       }
       for learner in shards[shard].learners where brokers[learner].keepsLearners && !brokers[learner].isLeaving {
-        assign(shard, to: learner)
+        if !shards[shard].lost.contains(learner) { assign(shard, to: learner) }
       }
     }
   }
 
   /// Removes replicas above the wanted number, which exist during a move or after the number was lowered. Dead brokers
-  /// go first, then those that share a rack, then the broker with the most replicas.
+  /// go first, then unfit replicas, then those that share a rack, then the broker with the most replicas.
   mutating func removeExcessReplicas() {
     for shard in shards.indices {
       while targets[shard].count > policy.replicas {
@@ -33,6 +33,7 @@ extension PlanningState {
 
   private func isWorse(_ a: Int, than b: Int, in shard: Int) -> Bool {
     if isLive(a) != isLive(b) { return !isLive(a) }
+    if isFit(a, for: shard) != isFit(b, for: shard) { return !isFit(a, for: shard) }
     let sharingA = rackConflicts(shard, a)
     let sharingB = rackConflicts(shard, b)
     if sharingA != sharingB { return sharingA > sharingB }
@@ -63,7 +64,7 @@ extension PlanningState {
 
   private func bestBroker(for shard: Int) -> Int? {
     var best: Int?
-    for candidate in brokers.indices where brokers[candidate].acceptsReplicas && !targets[shard].contains(candidate) {
+    for candidate in brokers.indices where canReceive(candidate, shard) {
       guard let current = best else {
         best = candidate
         continue
@@ -103,7 +104,7 @@ extension PlanningState {
       for from in targets[shard] where rackConflicts(shard, from) > 0 {
         if let best, replicaCounts[best.from] >= replicaCounts[from] { continue }
         let free = brokers.indices.filter {
-          brokers[$0].acceptsReplicas && !targets[shard].contains($0) && rackConflicts(shard, $0, without: from) == 0
+          canReceive($0, shard) && rackConflicts(shard, $0, without: from) == 0
         }
         guard let to = free.min(by: { (replicaCounts[$0], $0) < (replicaCounts[$1], $1) }) else { continue }
         best = Move(shard: shard, from: from, to: to)
@@ -123,7 +124,7 @@ extension PlanningState {
       for to in receivers {
         guard replicaCounts[from] - replicaCounts[to] >= 2 else { break }
         let movable = shards.indices.filter { shard in
-          isSettled(shard) && targets[shard].contains(from) && !targets[shard].contains(to)
+          isSettled(shard) && targets[shard].contains(from) && canReceive(to, shard)
             && rackConflicts(shard, to, without: from) <= rackConflicts(shard, from)
         }
         let lightest = movable.min { a, b in

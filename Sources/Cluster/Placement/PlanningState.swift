@@ -13,6 +13,7 @@ struct PlanningState {
     let isLost: Bool
     /// Alive, or dead for such a short time that its learners are kept.
     let keepsLearners: Bool
+    var freeBytes = UInt64.max
 
     /// Whether the broker may get new replicas.
     var acceptsReplicas: Bool { isAlive && !isDraining && !isLeaving }
@@ -25,8 +26,12 @@ struct PlanningState {
     let voters: [Int]
     let learners: [Int]
     let caughtUp: [Int]
-    /// The voters that are full, behind or missing.
+    /// The members that protect no new message. A learner that is still copying is not among them.
     let unfit: [Int]
+    /// The voters that should not lead, which includes the unfit ones.
+    let poorLeaders: [Int]
+    /// Members on running brokers that are replaced.
+    let lost: [Int]
     let leader: Int?
     let isChanging: Bool
     let load: UInt64
@@ -55,16 +60,20 @@ struct PlanningState {
         Broker(
           id: broker.id, rack: broker.rack, isAlive: broker.deadSince == nil, isDraining: broker.isDraining,
           isLeaving: broker.isLeaving, isLost: dead.map { $0 >= policy.replaceAfter } ?? false,
-          keepsLearners: dead.map { $0 < policy.learnerGrace } ?? true))
+          keepsLearners: dead.map { $0 < policy.learnerGrace } ?? true, freeBytes: broker.freeBytes))
     }
     for shard in shardStatuses.sorted(by: { $0.shard < $1.shard }) {
       let voters = shard.voters.map { index(of: $0, &indexByID) }
       let learners = shard.learners.map { index(of: $0.id, &indexByID) }
       let caughtUp = zip(learners, shard.learners).filter { $0.1.isCaughtUp }.map(\.0)
-      let unfit = (shard.unfitVoters + shard.missingVoters).compactMap { indexByID[$0] }
+      let stuckLearners = shard.learners.map(\.id).filter { [.full, .failed].contains(shard.unfitness(of: $0)) }
+      let unfit = (shard.unfitVoters.map(\.node) + stuckLearners).compactMap { indexByID[$0] }
+      let slow = shard.slowVoters.compactMap { indexByID[$0] }
+      let lost = (shard.lostVoters + stuckLearners).compactMap { indexByID[$0] }
       shards.append(
         Shard(
           id: shard.shard, voters: voters, learners: learners, caughtUp: caughtUp, unfit: unfit,
+          poorLeaders: unfit + slow, lost: lost,
           leader: shard.leader.map { index(of: $0, &indexByID) }, isChanging: shard.isChanging, load: shard.load))
     }
     targets = Array(repeating: [], count: shards.count)
@@ -101,6 +110,14 @@ struct PlanningState {
   }
 
   func isLive(_ broker: Int) -> Bool { brokers[broker].isAlive }
+
+  func isFit(_ broker: Int, for shard: Int) -> Bool { isLive(broker) && !shards[shard].unfit.contains(broker) }
+
+  /// Whether the broker can get a replica of this shard.
+  func canReceive(_ broker: Int, _ shard: Int) -> Bool {
+    brokers[broker].acceptsReplicas && brokers[broker].freeBytes > shards[shard].load
+      && !targets[shard].contains(broker) && !shards[shard].lost.contains(broker)
+  }
 
   /// Whether the shard has exactly its target voters, and no change is in progress.
   func isSettled(_ shard: Int) -> Bool {

@@ -52,6 +52,8 @@ struct FollowerProgress {
   var heartbeatMark: (sentAt: Instant, upTo: Offset)?
   /// Whether the member takes longer to store committed entries than a leadership transfer may take.
   private(set) var isBehind = false
+  /// For how long the member has lacked a committed entry, or how long it took to store the last one that was measured.
+  private(set) var lag = TimeSpan.zero
   /// What was committed at a heartbeat. It is replaced when the member has it.
   private var goal: (offset: Offset, since: Instant)
 
@@ -64,8 +66,9 @@ struct FollowerProgress {
 
   /// Call this at each heartbeat.
   mutating func measureLag(committed: Offset, limit: TimeSpan, at now: Instant) {
-    let isLate = now - goal.since >= limit
-    if isLate || match >= goal.offset { isBehind = isLate }
+    let waited = now - goal.since
+    lag = match >= goal.offset ? waited : max(lag, waited)
+    isBehind = lag >= limit
     if match >= goal.offset { goal = (committed, now) }
   }
 

@@ -10,6 +10,8 @@ public struct RaftStatus: Hashable, Sendable {
     public var heardAt: Instant
     /// Whether the member takes longer to store committed entries than a leadership transfer may take.
     public var isBehind: Bool
+    /// How long it takes.
+    public var lag: TimeSpan
   }
 
   public var term: Term
@@ -53,6 +55,7 @@ extension RaftGroup {
 
 extension FollowerProgress {
   fileprivate var status: RaftStatus.Member {
-    RaftStatus.Member(node: node, isVoter: isVoter || isOutgoing, match: match, heardAt: heardAt, isBehind: isBehind)
+    RaftStatus.Member(
+      node: node, isVoter: isVoter || isOutgoing, match: match, heardAt: heardAt, isBehind: isBehind, lag: lag)
   }
 }

@@ -10,7 +10,7 @@ public enum ReplicaMessage: Hashable, Sendable {
   case repair(RepairMessage)
 }
 
-/// How a replica that cannot trust its disk starts again.
+/// What replicas tell each other about their disks, and how one that cannot trust its disk starts again.
 ///
 /// ```
 ///  damaged ── request ──▶ leader   removes the replica's vote
@@ -33,4 +33,8 @@ public enum RepairMessage: Hashable, Sendable {
   /// Some committed entries on the replica's disk are damaged. It repeats this to all members until it has lost its
   /// vote, see `DamagedMembers`.
   case damageFound
+  /// The leader of an idle shard asks the replica to show that it could store an entry, see `CommitProof`.
+  case prove(term: Term, round: UInt64)
+  /// The replica has written and synced a file of its log since it was asked.
+  case proven(term: Term, round: UInt64)
 }

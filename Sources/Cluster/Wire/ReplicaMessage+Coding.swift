@@ -14,7 +14,7 @@ extension RepairMessage: Coded {
   public static let blanks: [Self] = [
     .request(incident: 0), .begin(term: 0, incident: 0, last: .zero), .missing(term: 0, upTo: .zero, incarnation: 0),
     .diskFull(.ample, logBytes: 0),
-    .startOver(term: 0), .damageFound,
+    .startOver(term: 0), .damageFound, .prove(term: 0, round: 0), .proven(term: 0, round: 0),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -32,6 +32,8 @@ extension RepairMessage: Coded {
     case .diskFull(let level, let logBytes): c.kind(3, .diskFull(c.choice(level), logBytes: c.number(logBytes)))
     case .startOver(let term): c.kind(4, .startOver(term: checked(term)))
     case .damageFound: c.kind(5, .damageFound)
+    case .prove(let term, let round): c.kind(6, .prove(term: checked(term), round: c.number(round)))
+    case .proven(let term, let round): c.kind(7, .proven(term: checked(term), round: c.number(round)))
     }
   }
 }

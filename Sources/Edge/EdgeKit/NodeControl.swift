@@ -5,6 +5,8 @@ public import Core
 public protocol NodeControl: AnyObject {
   /// Why the node is not ready; nil if it is.
   var notReadyReason: String? { get }
+  /// Names a thread that the node needs and that is stuck; nil if all of them run.
+  var notAliveReason: String? { get }
 
   /// The status of the cluster, as JSON.
   func status(then: @escaping (Bytes) -> Void)

@@ -75,8 +75,8 @@ extension ShardRouter {
     }
   }
 
-  /// A broker whose journal has failed does not recover. If there is no other one to ask, the client learns the reason
-  /// at once.
+  /// Nobody knows when the disk of a broker will work again. If there is no other broker to ask, the client learns the
+  /// reason at once.
   private func isWorthRetrying(_ refusal: ShardError) -> Bool {
     if case .journalFailed = refusal { brokers.count > 1 } else { refusal.isRetryable || refusal == .split }
   }

@@ -47,8 +47,9 @@ final class NodeBootstrap {
   private let configuration: NodeConfiguration
   private let log: Log
   private let store: BrokerStore?
-  private var identity: NodeIdentity
-  private var settings: SettingsFile
+  /// An edge has no disk, but it also runs twice with one identity: before and after it has found its cluster.
+  private var stateOfEdge: NodeState
+  private var settings: StoredSettings
   private let secret: ClusterSecret
   private let host: any Host
   private var machine: any Machine { host.machine }
@@ -61,7 +62,6 @@ final class NodeBootstrap {
   private let access: AccessStore?
   private var clusterEndpoint: Endpoint
   private let started: Instant
-  private var lastIncarnation: UInt64 = 0
 
   init(_ configuration: NodeConfiguration, _ host: any Host, _ log: Log) throws(NodeStartError) {
     let machine = host.machine
@@ -71,7 +71,7 @@ final class NodeBootstrap {
     self.log = log
     addresses = configuration.clientAddresses
     clusterEndpoint = configuration.clusterEndpoint
-    settings = SettingsFile(configuration.settings)
+    settings = StoredSettings(configuration.settings)
     secret = try NodeBootstrap.secret(configuration)
     do throws(UsageError) { connections = try host.connections(for: configuration, secret: secret) } catch {
       throw NodeStartError(event: "certificate", message: error.description, isConfiguration: true)
@@ -85,26 +85,31 @@ final class NodeBootstrap {
       throw NodeStartError(event: "access", message: error.description, isConfiguration: true)
     }
     let isAlone = !configuration.isClustered
-    let newIdentity = NodeIdentity(
+    stateOfEdge = NodeState(
       node: NodeID(machine.randomNumber()), cluster: isAlone ? ClusterID(machine.randomNumber()) : nil,
-      shards: configuration.shardMap)
+      shardMap: configuration.shardMap)
     guard configuration.role != .edge else {
       store = nil
-      identity = newIdentity
       return
     }
     try NodeBootstrap.checkFirstRules(configuration, access, host)
-    let store = try NodeBootstrap.open(configuration, newIdentity, host, log)
-    self.store = store
-    identity = store.directory.identity
-    logReplay(store.directory.replayResult)
-    if identity.cluster != nil { compareOptions(with: try shardMap(), of: "data directory") }
-    if isAlone, identity.cluster == nil {
+    store = try NodeBootstrap.open(configuration, stateOfEdge, host, log)
+    if state.cluster != nil { compareOptions(with: state.shardMap, of: "data directory") }
+    if isAlone, state.cluster == nil {
       throw NodeStartError(
         event: "data-directory",
         message: "This data directory belongs to a broker whose cluster was not formed yet."
           + " Start the node with --join as before, or choose another directory with --data.",
         fields: ["path": LogValue(configuration.dataDirectory)])
+    }
+  }
+
+  private var state: NodeState { store?.directory.state ?? stateOfEdge }
+
+  private func changeState(_ body: (inout NodeState) -> Void) throws(NodeStartError) {
+    guard let store else { return body(&stateOfEdge) }
+    do throws(DataDirectoryError) { try store.directory.change(body) } catch {
+      throw NodeStartError(error, at: configuration.dataDirectory)
     }
   }
 
@@ -116,7 +121,7 @@ final class NodeBootstrap {
     do throws(TopicError) { try splits.keepWhole(access?.control.applications.withCommonOrder ?? []) } catch {
       let path = configuration.dataDirectory
       let wasUsed: Bool
-      do throws(DataDirectoryError) { wasUsed = try DataDirectory.hasIdentity(at: path, in: host.files) } catch {
+      do throws(DataDirectoryError) { wasUsed = try DataDirectory.wasUsed(at: path, in: host.files) } catch {
         throw NodeStartError(error, at: path)
       }
       // An application that was added later must not keep the node from starting.
@@ -125,28 +130,25 @@ final class NodeBootstrap {
   }
 
   private static func open(
-    _ configuration: NodeConfiguration, _ newIdentity: NodeIdentity, _ host: any Host, _ log: Log
+    _ configuration: NodeConfiguration, _ fresh: NodeState, _ host: any Host, _ log: Log
   ) throws(NodeStartError) -> BrokerStore {
     let holder = "node \(configuration.name), process \(host.processID), since \(host.machine.systemTime().timestamp)"
     let directory: DataDirectory
     do throws(DataDirectoryError) {
       directory = try DataDirectory(
-        path: configuration.dataDirectory, in: host.files, fresh: newIdentity, holder: holder)
+        path: configuration.dataDirectory, in: host.files, fresh: fresh, holder: holder)
     } catch {
       throw NodeStartError(error, at: configuration.dataDirectory)
     }
+    if let problem = directory.repairedProblem { log.logRepairedState(problem) }
+    log.logDamage(in: directory.replayResult)
+    if directory.replayResult.rounds > 0 {
+      log.info(
+        "group-log", "The node did not stop cleanly. The newest messages were recovered from the group log.",
+        ["rounds": LogValue(directory.replayResult.rounds), "writes": LogValue(directory.replayResult.writes)])
+    }
     do throws(SystemError) {
-      return try BrokerStore(directory, on: host.machine, settings: brokerSettings(configuration)) { error in
-        log.error(
-          "group-log",
-          "The group log cannot be used, so each shard syncs its own files. Publishing is slower, but no data is lost.",
-          ["error": LogValue(error)])
-      } onShortage: { error in
-        log.warning(
-          "shortage",
-          "Writes to the disk wait, because the node cannot open a file; retrying. No data is lost. Raise the limit of open files.",
-          ["error": LogValue(error)])
-      }
+      return try BrokerStore(directory, on: host.machine, settings: brokerSettings(configuration)) { log.logEvent($0) }
     } catch { throw NodeStartError(threadFailure: error) }
   }
 
@@ -156,32 +158,6 @@ final class NodeBootstrap {
     log.warning(
       "shards", "--shards \(count) is ignored, because the \(place) exists. Use 'tidings shards split --to \(count)'.",
       ["shards": LogValue(actual.count), "asked-for": LogValue(count)])
-  }
-
-  /// The newest map that the node knows before its event loops run.
-  private func shardMap() throws(NodeStartError) -> ShardMap {
-    guard identity.cluster != nil else { return configuration.shardMap }
-    do throws(DataDirectoryError) { return try store?.directory.shardMap() ?? identity.shards } catch {
-      throw NodeStartError(event: "data-directory", message: error.description)
-    }
-  }
-
-  private func logReplay(_ replay: GroupLogReplayResult) {
-    for each in replay.damaged {
-      let shards = each.shards.map { "\($0)" }.joined(separator: " ")
-      log.error(
-        "group-log",
-        "\(each.name) is damaged, so these shards may lack their newest messages. In a cluster, this broker copies them from the others."
-          + " Without other replicas, they can be read but refuse publishes: see 'Damage' in docs/operate/operations.md.",
-        [
-          "damage": LogValue("\(each.damage)"), "shards": LogValue(shards),
-          "kept-as": LogValue(each.quarantinedAs ?? "nothing"),
-        ])
-    }
-    guard replay.rounds > 0 else { return }
-    log.info(
-      "group-log", "The node did not stop cleanly. The newest messages were recovered from the group log.",
-      ["rounds": LogValue(replay.rounds), "writes": LogValue(replay.writes)])
   }
 
   private static func secret(_ configuration: NodeConfiguration) throws(NodeStartError) -> ClusterSecret {
@@ -200,19 +176,21 @@ final class NodeBootstrap {
   /// Makes the node a member of a cluster. Later plans use this cluster.
   func join(_ cluster: ClusterDescription) throws(NodeStartError) {
     if store != nil { compareOptions(with: cluster.shards, of: "cluster") }
-    identity.cluster = cluster.cluster
-    identity.shards = cluster.shards
-    settings = SettingsFile(cluster.settings)
-    guard let store else { return }
-    var formedHere = false
-    if case .formed = try formationRecord() { formedHere = true }
-    do throws(DataDirectoryError) {
-      // A broker that joins an existing cluster stores no shards until it is assigned some.
-      if !formedHere { _ = try store.openHeldShards(initial: []) }
-      try store.directory.write(.settings, settings.text)
-      try store.directory.save(identity)
-    } catch {
-      throw NodeStartError(event: "data-directory", message: error.description)
+    settings = StoredSettings(cluster.settings)
+    // A broker that joins an existing cluster stores no shards until it is assigned some.
+    var held: Set<ShardID> = []
+    if case .formed(let certificate) = try formationRecord() {
+      let placement = InitialPlacement(certificate)
+      held = Set(cluster.shards.all.filter { placement.brokers(of: $0).contains(state.node) })
+    }
+    try changeState { [settings] state in
+      state.cluster = cluster.cluster
+      state.shardMap = cluster.shards
+      state.shards.held = held
+      settings.store(in: &state)
+    }
+    do throws(DataDirectoryError) { try store?.directory.settleShards() } catch {
+      throw NodeStartError(error, at: configuration.dataDirectory)
     }
   }
 
@@ -227,25 +205,26 @@ final class NodeBootstrap {
   /// `mailboxes` are those of the event loops.
   func plan(mailboxes: [Mailbox<ReactorMessage>]) throws(NodeStartError) -> NodePlan {
     let record = try formationRecord()
-    // If the last run ended between these two writes, the cluster was formed, but the node's identity does not contain
-    // it yet.
-    if case .formed(let certificate) = record, identity.cluster == nil {
+    // If the last run ended between these two writes, the cluster was formed, but the node has not joined it yet.
+    if case .formed(let certificate) = record, state.cluster == nil {
       try join(ClusterDescription(certificate))
     }
-    let cluster = identity.cluster
+    let cluster = state.cluster
     let listeners = try bindListeners()
     let clusterPlan = ClusterPlan(
       role: configuration.role, port: configuration.isClustered ? try bindClusterPort() : nil,
-      awaitsBrokers: try awaitsBrokers(),
+      awaitsBrokers: configuration.isClustered && configuration.expectedBrokers > 1 && state.origin != .cluster,
       formationSettings: ClusterFormationSettings(
         expectedBrokers: configuration.expectedBrokers, first: configuration.settings),
-      formationRecord: record, earlierBrokerCount: try earlierBrokerCount())
+      formationRecord: record, earlierBrokerCount: configuration.isClustered ? state.brokerCount : 0)
     var broker = NodeBootstrap.brokerSettings(configuration)
-    let shards = try shardMap()
+    let shards = cluster == nil ? configuration.shardMap : state.shardMap
     broker.shardMap = shards
-    let heldShards = cluster == nil ? nil : try prepareShards(record, &broker)
     broker.memoryBytes = configuration.memoryBytes
-    if cluster != nil, let store { try loadSettings(from: store.directory, shards: shards) }
+    if cluster != nil, store != nil {
+      try prepareShards(record, &broker)
+      try loadSettings(shards: shards)
+    }
     broker.cluster = settings.settings
     var edge = edgeSettings(cluster ?? ClusterID(0), shards: shards)
     edge.isForming = cluster == nil
@@ -253,41 +232,19 @@ final class NodeBootstrap {
       addresses.first?.endpoint.reachable(at: clusterPlan.port?.advertisedAddress.host ?? configuration.hostName)
       .description ?? ""
     return NodePlan(
-      configuration: configuration, node: identity.node, cluster: cluster ?? ClusterID(0), seed: machine.randomNumber(),
+      configuration: configuration, node: state.node, cluster: cluster ?? ClusterID(0), seed: machine.randomNumber(),
       store: store,
       broker: broker, edge: edge, listeners: listeners, log: log, httpAddress: httpAddress, started: started,
       host: host, connections: connections, mailboxes: mailboxes, access: access,
-      clusterPlan: clusterPlan, hasCluster: cluster != nil, settings: KnownSettings(settings, configuration),
-      holdings: heldShards)
+      clusterPlan: clusterPlan, hasCluster: cluster != nil, settings: KnownSettings(settings, configuration))
   }
 
-  private func loadSettings(from directory: DataDirectory, shards: ShardMap) throws(NodeStartError) {
-    let text: String?
-    let origin: DataDirectory.ShardOrigin?
-    do throws(DataDirectoryError) {
-      text = try directory.read(.settings)
-      origin = try directory.read(.shardsCreated).flatMap(DataDirectory.ShardOrigin.init)
-    } catch { throw NodeStartError(event: "data-directory", message: error.description) }
-    let stored = text.flatMap { SettingsFile(text: $0) }
-    guard !configuration.isClustered || origin == .standalone || origin == .growing else {
-      if stored == nil {
-        log.warning(
-          "settings",
-          "The file 'settings' is missing or damaged. This broker gets them from the others. Check the disk.")
-      }
-      settings = stored ?? SettingsFile(.unknown)
-      return
-    }
-    guard stored != nil || text == nil else {
-      throw NodeStartError(
-        event: "data-directory",
-        message:
-          "The file 'settings' in data directory \(directory.path) is damaged. Nothing was changed. Delete it, and give the settings as options."
-      )
-    }
-    if stored == nil, origin != nil { try requireRules(for: shards) }
+  private func loadSettings(shards: ShardMap) throws(NodeStartError) {
+    let stored = StoredSettings(state)
+    guard state.origin != .cluster else { return settings = stored ?? StoredSettings(.unknown) }
+    if stored == nil, state.hasCreatedShards { try requireRules(for: shards) }
     if !configuration.isClustered { settings.settings.replicas = 1 }
-    // If the file is missing, --shards must not become a plan for the existing shards.
+    // If a restore has found no settings, --shards must not become a plan for the existing shards.
     settings.settings.plannedMap = shards
     settings = stored ?? settings
     do throws(TopicError) {
@@ -304,9 +261,7 @@ final class NodeBootstrap {
     for rule in stored?.settings.rules ?? [] where !settings.settings.rules.map(\.filter).contains(rule.filter) {
       log.warning("settings", "--topic-retention has removed the rule for \(rule.filter), so other limits apply there.")
     }
-    do throws(DataDirectoryError) { try directory.write(.settings, settings.text) } catch {
-      throw NodeStartError(event: "data-directory", message: error.description)
-    }
+    try changeState(settings.store)
   }
 
   /// A node that has lost its rules would delete the messages that they have kept.
@@ -315,91 +270,40 @@ final class NodeBootstrap {
     for case .filter(let filter) in shards.splits.map(\.test) {
       throw NodeStartError(
         event: "shards",
-        message: "The file 'settings' is missing, and \(filter) may have had a retention rule. Nothing was changed."
+        message: "The restore has found no settings, and \(filter) may have had a retention rule. Nothing was changed."
           + " Give all rules with --topic-retention, or 'none'.", isConfiguration: true)
     }
   }
 
-  private func awaitsBrokers() throws(NodeStartError) -> Bool {
-    guard let store, configuration.isClustered, configuration.expectedBrokers > 1 else { return false }
-    do throws(DataDirectoryError) {
-      let origin = try store.directory.read(.shardsCreated).flatMap(DataDirectory.ShardOrigin.init)
-      return origin == .standalone || origin == .growing
-    } catch {
-      throw NodeStartError(event: "data-directory", message: error.description)
-    }
-  }
-
-  private func earlierBrokerCount() throws(NodeStartError) -> Int {
-    guard let store, configuration.isClustered else { return 0 }
-    do throws(DataDirectoryError) {
-      return try store.directory.read(.brokerCount).flatMap { UInt16($0) }.map(Int.init) ?? 0
-    } catch {
-      throw NodeStartError(event: "data-directory", message: error.description)
-    }
-  }
-
   private func formationRecord() throws(NodeStartError) -> ClusterFormationRecord {
-    guard let store else { return .none }
-    let text: String?
-    do throws(DataDirectoryError) {
-      text = try store.directory.read(.formation)
-    } catch {
-      throw NodeStartError(event: "data-directory", message: error.description)
+    guard !state.formation.isEmpty else { return .none }
+    do throws(CodingError) { return try ClusterFormationRecord(decoding: state.formation) } catch {
+      throw NodeStartError(
+        event: "data-directory",
+        message: "This release cannot read how the cluster was formed: \(error). Start the release that has formed it.")
     }
-    guard let text else { return .none }
-    guard let record = FormationRecordText.record(in: text) else {
+  }
+
+  /// Decides which members the shards start with. Only the formation record and the origin of a standalone directory
+  /// name any, and only until the shards have stored them. A broker that has joined a cluster has neither.
+  private func prepareShards(_ record: ClusterFormationRecord, _ broker: inout BrokerSettings) throws(NodeStartError) {
+    guard configuration.isClustered || state.origin == .standalone else {
       throw NodeStartError(
         event: "data-directory",
         message:
-          "The file 'birth' in data directory \(configuration.dataDirectory) is damaged. Nothing was changed. Restore the file"
-          + " from a copy of the directory (it never changes in a cluster), or see 'A broker is lost' in docs/operate/operations.md."
-      )
+          "This data directory belongs to a broker of a cluster, and may lack messages that the other brokers have. Nothing was changed."
+          + " Start the node with --cluster or --join as before. If most brokers are lost for good, make a new cluster from this directory:"
+          + " 'tidings restore --data NEW \(configuration.dataDirectory)'.",
+        fields: ["path": LogValue(configuration.dataDirectory)], isConfiguration: true)
     }
-    return record
-  }
-
-  /// Decides which members the shards start with. Only the formation record and the record of a standalone directory
-  /// name any, and only until the shards have stored them. A broker that has joined a cluster has neither. Returns the
-  /// held shards, unless the node has always had all.
-  private func prepareShards(_ record: ClusterFormationRecord, _ broker: inout BrokerSettings) throws(NodeStartError)
-    -> HeldShards?
-  {
-    guard let store else { return nil }
-    let node = identity.node
-    do throws(DataDirectoryError) {
-      let made = try store.directory.read(.shardsCreated)
-      broker.journal.allowsNewLog = made == nil
-      broker.isClustered = configuration.isClustered
-      let wasStandalone = made == DataDirectory.ShardOrigin.standalone.rawValue
-      if !configuration.isClustered || wasStandalone {
-        broker.firstVoters = { _ in [node] }
-      } else if made == nil, case .formed(let certificate) = record {
-        let placement = InitialPlacement(certificate)
-        broker.firstVoters = { placement.brokers(of: $0) }
-      }
-      let hasList = try store.directory.read(.heldShards) != nil
-      let hasSplit = broker.shardMap.count > identity.shards.count
-      let wasInCluster = made == DataDirectory.ShardOrigin.cluster.rawValue
-      // Only the list knows the children in which this broker has voted.
-      if wasInCluster, hasSplit, !hasList { throw .damagedShardList(store.directory.path) }
-      if configuration.isClustered || (wasStandalone && (hasList || hasSplit)) {
-        let held = try store.openHeldShards(
-          initial: identity.shards.all.filter { broker.firstVoters($0).contains(node) })
-        guard held.all.isSubset(of: broker.shardMap.all) else { throw .damagedMap(store.directory.path) }
-        return held
-      }
-      if !hasList, !wasInCluster { return nil }
-    } catch {
-      throw NodeStartError(event: "data-directory", message: error.description)
+    broker.journal.allowsNewLog = !state.hasCreatedShards
+    broker.isClustered = configuration.isClustered
+    if state.origin == .standalone {
+      broker.firstVoters = { [node = state.node] _ in [node] }
+    } else if !state.hasCreatedShards, case .formed(let certificate) = record {
+      let placement = InitialPlacement(certificate)
+      broker.firstVoters = { placement.brokers(of: $0) }
     }
-    throw NodeStartError(
-      event: "data-directory",
-      message:
-        "This data directory belongs to a broker of a cluster, and may lack messages that the other brokers have. Nothing was changed."
-        + " Start the node with --cluster or --join as before. If most brokers are lost for good, make a new cluster from this directory:"
-        + " 'tidings restore --data NEW \(configuration.dataDirectory)'.",
-      fields: ["path": LogValue(configuration.dataDirectory)], isConfiguration: true)
   }
 
   private func bindListeners() throws(NodeStartError) -> [[ClientListener]] {
@@ -469,21 +373,16 @@ final class NodeBootstrap {
     return ClusterPort.Plan(
       secret: secret, join: configuration.join, listener: listener, datagrams: datagrams, resolver: resolver,
       advertisedAddress: try advertised(bound),
+      earlierBrokers: state.brokerAddresses.compactMap { SocketAddress(text: $0) },
       incarnation: try incarnation())
   }
 
   /// Higher than in all earlier runs, even if the clock was set back. Other nodes refuse a node that looks like an
   /// older copy of one that they know.
   private func incarnation() throws(NodeStartError) -> UInt64 {
-    do throws(DataDirectoryError) {
-      // An edge has no disk, but it also runs twice with one identity: before and after it has found its cluster.
-      let stored = try store?.directory.read(.incarnation).flatMap { UInt64($0) } ?? 0
-      lastIncarnation = max(UInt64(max(0, machine.systemTime().milliseconds)), max(stored, lastIncarnation) + 1)
-      try store?.directory.write(.incarnation, String(lastIncarnation))
-      return lastIncarnation
-    } catch {
-      throw NodeStartError(event: "data-directory", message: error.description)
-    }
+    let time = UInt64(max(0, machine.systemTime().milliseconds))
+    try changeState { $0.incarnation = max(time, $0.incarnation + 1) }
+    return state.incarnation
   }
 
   /// The address that other nodes connect to: the configured one, or the bound one. If the node listens on all
@@ -524,7 +423,7 @@ final class NodeBootstrap {
 
   private func edgeSettings(_ cluster: ClusterID, shards: ShardMap) -> EdgeSettings {
     var settings = EdgeSettings(
-      cluster: cluster, node: identity.node, nodeName: configuration.name, version: TidingsNode.version,
+      cluster: cluster, node: state.node, nodeName: configuration.name, version: TidingsNode.version,
       shardMap: shards)
     settings.trustedProxies = configuration.trustedProxies
     settings.userMemory = configuration.userMemoryBytes ?? configuration.memory.user

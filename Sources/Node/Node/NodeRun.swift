@@ -105,10 +105,10 @@ final class NodeRun {
     if plan.hasCluster, let store = plan.store {
       do throws(DataDirectoryError) {
         // The shards have stored their members when they were opened. From now on, these can change.
-        let origin: DataDirectory.ShardOrigin =
-          plan.clusterPlan.awaitsBrokers ? .growing : plan.configuration.isClustered ? .cluster : .standalone
-        if try store.directory.read(.shardsCreated) != origin.rawValue {
-          try store.directory.write(.shardsCreated, origin.rawValue)
+        try store.directory.change { state in
+          state.hasCreatedShards = true
+          state.origin =
+            plan.clusterPlan.awaitsBrokers ? .growing : plan.configuration.isClustered ? .cluster : .standalone
         }
       } catch { throw NodeStartError(event: "data-directory", message: error.description) }
     }

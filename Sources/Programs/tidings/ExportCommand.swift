@@ -51,7 +51,7 @@ enum ExportCommand {
         "tidings: \(log) is damaged: its readable part is exported, but the newest messages of every shard may be missing"
       )
     }
-    var export = MessageExport(cluster: try directory.identity()?.cluster?.description ?? "unknown", filters: filters)
+    var export = MessageExport(cluster: directory.state?.cluster?.description ?? "unknown", filters: filters)
     for shard in chosen.map({ [$0] }) ?? shards { try export.print(shard, of: directory, from: from ?? .zero) }
     export.finish()
     return export.isWhole && directory.damagedLogs.isEmpty ? ExitCode.ok : ExitCode.failed

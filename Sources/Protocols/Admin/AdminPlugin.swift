@@ -17,7 +17,7 @@ public struct AdminPlugin: Plugin {
     let status = StatusRoutes(registry)
     let forPeople: Route.Traits = [.isForPeople, .needsNoCluster]
     let health: Route.Traits = [.isPublic, .isHealthCheck, .acceptsAnyHost, .needsNoCluster, .isPipelined]
-    http.add([.get, .head], "/healthz", health) { $0.respond(text: "alive") }
+    http.add([.get, .head], "/healthz", health, Self.checkLiveness)
     http.add([.get, .head], "/readyz", health, Self.checkReadiness)
     http.add([.get, .head], "/readyz/cluster", [.isPublic, .needsNoCluster], Self.awaitMaintenance)
     http.add([.get, .head], "/metrics", forPeople.union(.isHealthCheck), for: .status) { request in
@@ -74,6 +74,11 @@ public struct AdminPlugin: Plugin {
       return nil
     }
     try run(.leave(isConfirmed: isConfirmed), request)
+  }
+
+  private static func checkLiveness(_ request: Request) throws(Problem) {
+    if let reason = request.edge.node.notAliveReason { throw Problem(.unavailable, reason) }
+    request.respond(text: "alive")
   }
 
   private static func checkReadiness(_ request: Request) throws(Problem) {

@@ -34,11 +34,13 @@ public struct NodeAdminClient {
     /// Whether the node has no leaderships and no clients left. Its state must confirm the drain, because a node that
     /// has not started to drain may still accept both.
     public var hasDrained: Bool {
-      ledShards == 0 && connections == 0 && (state == "draining" || state == "left" || state == "dead")
+      ledShards == 0 && connections == 0 && (state == "draining" || hasEnded)
     }
     /// Whether the node accepts clients again.
     public var hasResumed: Bool { state != "draining" }
-    public var hasLeft: Bool { storedShards == 0 && (state == nil || state == "left" || state == "dead") }
+    public var hasLeft: Bool { storedShards == 0 && (state == nil || hasEnded) }
+
+    private var hasEnded: Bool { state == "stopped" || state == "left" || state == "dead" }
   }
 
   public func progress(of identity: String) throws(ClientError) -> Progress {

@@ -48,7 +48,9 @@ public final class EPoller: Poller, @unchecked Sendable {
   }
 
   public func start(_ begin: @escaping @Sendable () -> () -> Sleep) throws(SystemError) {
-    let started = try POSIXThread.start(named: name) { self.run(begin()) }
+    let started = try POSIXThread.start(named: name) {
+      self.run(StepCounter.counting(begin(), of: self, named: self.name))
+    }
     thread.withLock { $0 = started }
   }
 

@@ -23,7 +23,7 @@ final class FutexThread: MachineThread {
 
   func start(_ begin: @escaping @Sendable () -> () -> Sleep) throws(SystemError) {
     let started = try POSIXThread.start(named: name) {
-      let step = begin()
+      let step = StepCounter.counting(begin(), of: self, named: self.name)
       while true {
         switch step() {
         case .untilWoken: self.sleep(nanoseconds: -1)

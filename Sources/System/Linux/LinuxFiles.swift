@@ -107,6 +107,11 @@ private final class LinuxDirectory: Directory {
     guard access(path, R_OK | W_OK | X_OK) == 0 else { throw DiskError(errno: errno, "write") }
   }
 
+  func lacksInodes() -> Bool {
+    var found = statvfs()
+    return fstatvfs(descriptor, &found) == 0 && found.f_files > 0 && found.f_favail == 0
+  }
+
   func space() -> (capacity: Int, free: Int)? {
     var found = statvfs()
     guard fstatvfs(descriptor, &found) == 0, found.f_blocks > 0 else { return nil }

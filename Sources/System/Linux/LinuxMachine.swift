@@ -19,6 +19,7 @@ public final class LinuxMachine: Machine {
 
   public func makeThread(named name: String) -> any MachineThread { FutexThread(named: name) }
   public func makePoller(named name: String) throws(SystemError) -> any Poller { try EPoller.make(named: name) }
+  public func runningThreads() -> [RunningThread] { StepCounter.runningThreads }
   public func resolve(_ address: Address) throws(SystemError) -> [SocketAddress] { try address.resolve() }
 
   public func listen(on address: Address, loops: Int, unsentBytes: Int?) throws(SystemError) -> [[any Listener]] {

@@ -206,9 +206,6 @@ class DeploymentTests(unittest.TestCase):
             spare = cluster.add("broker-2", "broker").start()
             for broker, is_emptied in ((spare, True), (cluster.brokers[0], False)):
                 broker.kill()
-                # The second line lists the children of splits that the broker has given away.
-                with open(f"{broker.data}/holds", "a") as holds:
-                    holds.write("1 2\n")
                 before = set(os.listdir(broker.data))
                 subprocess.run(["sh", CHART / "scripts" / "reuse-volume.sh"], env=os.environ | {"TIDINGS_DATA": broker.data}, check=True)
                 self.assertEqual(set(os.listdir(broker.data)), set() if is_emptied else before)

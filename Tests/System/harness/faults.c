@@ -1,4 +1,4 @@
-// Gives one process a slow or frozen disk, or cuts its paths to some ports. Load it with LD_PRELOAD. It needs no root, unlike fsfreeze and nftables.
+// Gives one process a slow, frozen or failing disk, or cuts its paths to some ports. Load it with LD_PRELOAD. It needs no root, unlike fsfreeze and nftables.
 // FAULTS names a file with a `struct faults`, which the test changes while the process runs.
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -17,6 +17,7 @@ enum { MAXIMUM_PORTS = 8 };
 struct faults {
   int sync_milliseconds;
   int is_frozen;
+  int sync_error;
   int cut_ports[MAXIMUM_PORTS];
 };
 
@@ -45,7 +46,9 @@ static void wait_for_thaw(void) {
 int fsync(int file) {
   wait_for_thaw();
   usleep(1000 * faults->sync_milliseconds);
-  return 0;
+  int error = faults->sync_error;
+  if (error) errno = error;
+  return error ? -1 : 0;
 }
 
 int fdatasync(int file) { return fsync(file); }

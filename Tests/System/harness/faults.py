@@ -1,4 +1,4 @@
-"""A cluster whose nodes stay alive while their disks are slow or frozen, or while they cannot reach each other. See faults.c."""
+"""A cluster whose nodes stay alive while their disks are slow, frozen or failing, or while they cannot reach each other. See faults.c."""
 
 import pathlib
 import struct
@@ -7,7 +7,7 @@ import subprocess
 from .cluster import Cluster
 
 # The fields of `struct faults`, as indices of its integers.
-SYNC_MILLISECONDS, IS_FROZEN, CUT_PORTS = 0, 1, 2
+SYNC_MILLISECONDS, IS_FROZEN, SYNC_ERROR, CUT_PORTS = 0, 1, 2, 3
 MAXIMUM_PORTS = 8
 
 
@@ -33,6 +33,11 @@ class FaultyCluster(Cluster):
     def slow_down_syncs(self, milliseconds):
         for broker in self.brokers:
             self._set(broker, SYNC_MILLISECONDS, milliseconds)
+
+    def fail_syncs(self, error):
+        """`error` is a number from `errno`, or 0 to end the fault."""
+        for broker in self.brokers:
+            self._set(broker, SYNC_ERROR, error)
 
     def freeze_disk(self, broker):
         self._set(broker, IS_FROZEN, 1)

@@ -78,7 +78,7 @@ class Node:
 
     def command(self):
         mqtt = [] if "--mqtt" in self.options else ["--mqtt", "off"]
-        is_decided = not self.shards or "--shards" in self.options or pathlib.Path(self.data, "identity").exists()
+        is_decided = not self.shards or "--shards" in self.options or pathlib.Path(self.data, "state.a").exists()
         shards = [] if is_decided else ["--shards", str(self.shards)]
         return [str(self.program), "serve", "--data", self.data, "--http", self.address, *mqtt, *shards, *self.options]
 

@@ -5,6 +5,7 @@ import json
 import os
 import pathlib
 import re
+import struct
 import time
 import unittest
 
@@ -142,14 +143,17 @@ class FormatTests(unittest.TestCase):
         with Node() as node:
             publish(node, range(3))
             node.kill()
-            pathlib.Path(node.data, "format").write_text("tidings 11\nneeds release 4.0.0 or newer\n")
+            state = pathlib.Path(node.data, "state.a")
+            written = state.read_bytes()
+            content = struct.pack("<II", 12, 5) + b"4.0.0"
+            state.write_bytes(b"TIDENODE" + struct.pack("<II", 1, crc32c(content)) + content)
             before = self.contents(node.data)
             code, output = run_to_exit(node.command())
             self.assertEqual(code, 1, output)
             self.assertIn("needs release 4.0.0 or newer", output)
             self.assertEqual(self.contents(node.data), before)
             # The release that wrote it can still use it.
-            pathlib.Path(node.data, "format").write_text("tidings 10\nneeds release 0.2.0 or newer\n")
+            state.write_bytes(written)
             node.start()
             self.assertEqual(len(node.json(f"/v1/events?topic={TOPICS[0]}&since=earliest")["events"]), 3)
 

@@ -202,8 +202,9 @@ def test_wrong_directories_are_refused(remains, tmp_path):
     refuse("must stay as it is", "restore", "--data", tmp_path / "link/new/data", current)
     refuse(f"tidings restore --data NEW {current}", "restore", "--data", current, tmp_path / "backup")
     assert fingerprint(current) == before
-    (current / "identity").write_text("damaged")
-    refuse("identity file", "restore", "--data", target, current)
+    for name in ("state.a", "state.b"):
+        (current / name).write_text("damaged")
+    refuse("both missing or damaged", "restore", "--data", target, current)
     assert not target.exists()
 
 

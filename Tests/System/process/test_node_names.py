@@ -1,5 +1,6 @@
 """Nodes that have ended: which node a name means on the command line."""
 
+import shutil
 import unittest
 
 from harness.cluster import Cluster, run_to_exit
@@ -12,7 +13,7 @@ def identities(node):
 
 class NodeNameTests(unittest.TestCase):
     def test_leave_with_two_brokers_of_one_name(self):
-        """Of two brokers that have run under one name, neither replaces the other. `leave` with that name changes nothing, and names both identities"""
+        """Of two brokers that have run under one name, neither replaces the other. The name means the one that lives"""
         with Cluster(edges=0, options=("--shards", "2")) as cluster:
             first, lost = cluster.brokers[0], cluster.brokers[2]
             old = identities(first)[lost.name]
@@ -28,18 +29,25 @@ class NodeNameTests(unittest.TestCase):
             edge = cluster.add("edge", "edge").start()
             for node in (first, edge):
                 until(lambda: all(each in node.get("/v1/cluster")[2].decode() for each in (old, new)), 10, "both brokers in the status")
+                # Only two brokers would remain, so the command asks. The last report of the lost one counts as a sign of life for some seconds.
                 leave = [BINARY, "leave", "--no-wait", lost.name, "--url", node.url]
-                # The last report of the lost broker counts as a sign of life for some seconds.
-                until(lambda: f"{old} (not running)" in run_to_exit(leave)[1], 15, "the node to know which broker has died")
-                code, output = run_to_exit(leave)
-                self.assertEqual(code, 1, output)
-                self.assertIn(f"{old} (not running)", output)
-                self.assertIn(f"{new} (running)", output)
+                until(lambda: "needs your confirmation" in run_to_exit(leave)[1], 15, "the name to mean the running broker")
             self.assertEqual(run_to_exit([BINARY, "leave", old, "--url", first.url], 60)[0], 0)
-            # Now the name has one meaning. Only two brokers would remain, so the command asks.
-            leave = [BINARY, "leave", lost.name, "--url", first.url]
-            until(lambda: "needs your confirmation" in run_to_exit(leave)[1], 30, "the name to mean the running broker")
             self.assertTrue(namesake.is_running)
+
+    def test_replaced_broker_is_listed_once(self):
+        """A broker that was replaced under its name has one row, also while it is stopped"""
+        with Cluster(edges=0, shards=1) as cluster:
+            first, replaced = cluster.brokers[0], cluster.brokers[2]
+            old = identities(first)[replaced.name]
+            replaced.kill()
+            shutil.rmtree(replaced.data)
+            replaced.start(wait=False)
+            until(lambda: old not in first.get("/v1/cluster")[2].decode(), 60, "the new broker to take the place of the old one")
+            cluster.wait_healthy()
+            replaced.terminate()
+            until(lambda: f"{replaced.name} is stopped" in first.status()["cluster"]["why"], 30, "the status to miss the broker")
+            self.assertEqual([each["state"] for each in first.status()["nodes"] if each["name"] == replaced.name], ["stopped"])
 
 
 if __name__ == "__main__":

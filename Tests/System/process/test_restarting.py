@@ -113,13 +113,14 @@ class FormerStandaloneTests(RestartTestCase):
             self.assertIn("belongs to a broker of a cluster", output)
             self.assertIn("tidings restore --data NEW", output)
 
-    def test_lost_list_of_shards(self):
-        """A broker that has lost the list of its shards says so, and deletes none of them"""
+    def test_lost_state(self):
+        """A broker that has lost both copies of its state says so, and deletes none of its shards"""
         with Cluster(shards=16, brokers=1, edges=0) as cluster:
             broker = cluster.brokers[0]
             broker.kill()
-            os.remove(f"{broker.data}/holds")
+            for name in ("state.a", "state.b"):
+                os.remove(f"{broker.data}/{name}")
             for _ in range(2):
                 self.assertEqual(broker.start(wait=False).process.wait(20), 1)
-            self.assertIn("is missing or damaged", broker.log())
+            self.assertIn("are both missing or damaged", broker.log())
             self.assertEqual(len(os.listdir(f"{broker.data}/shards")), 16)

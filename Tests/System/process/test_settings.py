@@ -394,7 +394,7 @@ def test_a_lost_file_brings_no_older_settings_back(tmp_path):
         node.publish("brief", "x")
         until(lambda: not node.json("/v1/topics?topic=brief")["topics"], 30, "the shard's maintenance, which also logs the settings")
         node.terminate()
-        (tmp_path / "settings").unlink()
+        (tmp_path / "state.a").unlink()
         node.start()
         # Unlike GET, a dry run asks the log.
         assert post(node, {"retention": "365d"}, "dry-run=true")[1]["changes"] == []

@@ -38,8 +38,10 @@ import Testing
     situation.load = random.next()
     situation.committed = Offset(random.next())
     situation.replicated = Offset(random.next())
-    situation.missingVoters = (0..<random.below(3)).map { _ in NodeID(random.next()) }
-    situation.unfitVoters = (0..<random.below(3)).map { _ in NodeID(random.next()) }
+    situation.unfit = (0..<random.below(3)).map { _ in
+      UnfitMember(NodeID(random.next()), Unfitness.allCases[random.below(6)])
+    }
+    situation.slowVoters = (0..<random.below(3)).map { _ in NodeID(random.next()) }
     return situation
   }
 
@@ -137,24 +139,6 @@ import Testing
     #expect(clocks[NodeID(1)]?.system == 9_902_000)
     #expect(clocks[NodeID(1)]?.time == 8_902_000)
     #expect(reports.clocks(at: now + PeerReports.maximumAge).isEmpty)
-  }
-
-  @Test("A saved formation record is read back; a corrupted one is rejected")
-  func formationRecords() {
-    let certificate = ClusterDefinition(
-      cluster: ClusterID(0xabcd_ef01_2345),
-      settings: ClusterFormationSettings(expectedBrokers: 3, first: ClusterSettings()),
-      members: [NodeID(1), NodeID(5), NodeID(9)])
-    for record in [ClusterFormationRecord.none, .promised(certificate), .formed(certificate)] {
-      let text = FormationRecordText.text(of: record)
-      #expect(FormationRecordText.record(in: text) == record)
-      for index in text.utf8.indices {
-        var altered = Array(text.utf8)
-        altered[text.utf8.distance(from: text.utf8.startIndex, to: index)] ^= 1
-        #expect(FormationRecordText.record(in: String(decoding: altered, as: UTF8.self)) == nil)
-      }
-    }
-    #expect(FormationRecordText.record(in: "") == nil)
   }
 
   @Test("In a new cluster, every broker stores and leads an equal share of the shards", arguments: [1, 2, 3, 5, 7])

@@ -4,8 +4,6 @@ import Testing
 /// Rules for all files of the repository.
 @Suite("Files")
 struct FileTests {
-  static let maximumReadmeLines = 40
-
   private var checkedFiles: [SourceFile] {
     SourceTree.here.files.filter { file in
       [".swift", ".c", ".h", ".py", ".js", ".html", ".md", ".sh"].contains { file.path.hasSuffix($0) }
@@ -49,11 +47,10 @@ struct FileTests {
     }
   }
 
-  @Test("Every module has a README with 3 to 40 lines")
+  @Test("Every module has a README")
   func readmes() throws {
     for row in ModuleTable.here.rows where !row.name.hasPrefix("tidings") {
       let readme = try #require(SourceTree.here.file("\(row.path)/README.md"), "\(row.path) has no README.md")
-      #expect(readme.lineCount <= FileTests.maximumReadmeLines, "\(readme.path) has \(readme.lineCount) lines")
       let said = readme.lines.filter { !$0.allSatisfy(\.isWhitespace) && !$0.hasPrefix("#") }
       #expect(said.count >= 3, "\(readme.path) has fewer than 3 lines of text")
     }

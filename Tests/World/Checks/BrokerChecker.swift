@@ -26,8 +26,6 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   private var sessionRequests: [Request: SessionChange] = [:]
   /// The correct time at which a majority had confirmed the time of this node.
   private(set) var clockConfirmedAt: WallTime?
-  /// A journal has failed, so the node must be restarted.
-  private(set) var hasFailed = false
 
   init(of process: SimulatedProcess) { self.process = process }
 
@@ -131,9 +129,12 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       if verdict == .fresh { cluster.ambush(machine, percent: cluster.plan.ambushPercent) }
       if verdict == .corrupt(.unfinishedReset), machine.disk.resetShards.contains(shard) { excused.insert(shard) }
     case .readFailed(let reason):
-      guard machine.disk.hasRefusedAccess else {
+      guard machine.disk.hasReturnedError else {
         throw CheckError("\(name) cannot read shard \(shard), but its disk works: \(reason)")
       }
+    // The old log was deleted already.
+    case .damaged(let reason) where reason.contains("no space") && (machine.disk.isFull || machine.disk.hasReturnedError):
+      excused.insert(shard)
     case .damaged(let reason), .snapshotDamaged(let reason):
       guard mayBeDamaged(shard) else {
         throw CheckError("\(name) reports damage to shard \(shard), but no fault has damaged its disk: \(reason)")
@@ -150,16 +151,13 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       }
       throw CheckError("\(name) votes in shard \(shard), but its log cannot be continued: \(reason)")
     case .unreadable(let reason):
-      guard machine.disk.isDamaged || machine.disk.failsReads || machine.disk.isFull || machine.disk.hasFailedSync
-      else {
+      guard machine.disk.isDamaged || machine.disk.isFull || machine.disk.hasReturnedError else {
         throw CheckError("\(name) cannot read shard \(shard), but no fault has damaged its disk: \(reason)")
       }
-      hasFailed = true
     case .journalFailed(let reason):
-      guard machine.disk.isFull || machine.disk.hasFailedSync else {
+      guard machine.disk.isFull || machine.disk.hasReturnedError || machine.disk.isDamaged else {
         throw CheckError("the journal of shard \(shard) on \(name) has failed: \(reason)")
       }
-      hasFailed = true
     case .rebuilding: cluster.ambush(machine, percent: cluster.plan.ambushPercent)
     // Every replica reports several of these.
     case .membershipChanged: cluster.ambush(machine, percent: cluster.plan.ambushPercent / 10)

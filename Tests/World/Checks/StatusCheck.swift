@@ -9,6 +9,7 @@ struct StatusCheck {
     var state = ""
     var publishing = ""
     var reasons = ""
+    var isAlive = false
     var isReady = false
     var isSafe = false
     var metrics: [Substring] = []
@@ -17,19 +18,23 @@ struct StatusCheck {
   let cluster: SimulatedCluster
   let service: ServiceCheck
   let truth: FaultTruth
+  /// What the shards had committed at some time after the faults began.
+  let committed: (offsets: [Int], at: Instant)
 
-  /// A disagreement may pass, because replicas can still be moving and reports take time. It must not last.
-  func run(within limit: TimeSpan) throws {
-    let deadline = cluster.now + limit
-    while let disagreement = try findDisagreement() {
-      cluster.log("the status is not true: \(disagreement)")
-      guard cluster.now < deadline else { throw CheckError("the status is not true: \(disagreement)") }
-      try cluster.wait(.seconds(1))
-    }
+  /// A voter that still lacks an entry after this time is far behind.
+  private static let longestLag = TimeSpan.seconds(10)
+
+  /// The status must be true all the time. One that is only true now and then would pass a check that waits for it.
+  func run(for span: TimeSpan) throws {
+    let end = cluster.now + span
+    repeat {
+      if let disagreement = try findDisagreement() { throw CheckError("the status is not true: \(disagreement)") }
+      try cluster.wait(.milliseconds(700))
+    } while cluster.now < end
   }
 
   private func findDisagreement() throws -> String? {
-    let nodes = cluster.machines.filter(\.isUp)
+    let nodes = cluster.machines.filter { $0.process?.isPaused == false }
     let acknowledged = try service.countAcknowledged(through: nodes)
     let isAnyServed = zip(nodes, acknowledged).contains { servesClients($0) && $1 == service.topics.count }
     let areEdgesServed = zip(nodes, acknowledged).allSatisfy { $0.isBroker || $1 == service.topics.count }
@@ -40,6 +45,7 @@ struct StatusCheck {
         if truth.isFit(node) { return "\(node.name) does not answer" }
         continue
       }
+      if truth.isFit(node), !claims.isAlive { return "\(node.name) works, but says that it is stuck" }
       let problem =
         checkService(
           claims, isServed: acknowledged[index] == service.topics.count,
@@ -72,7 +78,7 @@ struct StatusCheck {
     let needed = truth.suspects.filter { suspect in
       memberships.contains { voters in voters.contains { $0 == suspect.disk.nodeID } }
     }
-    if !needed.isEmpty || memberships.contains(where: { $0.count < cluster.plan.replicas }) {
+    if !needed.isEmpty || hasLaggingVoter || memberships.contains(where: { $0.count < cluster.plan.replicas }) {
       if claims.state == "healthy" || claims.isSafe {
         return "says that a broker can stop, but a shard lacks a fit replica"
       }
@@ -80,6 +86,16 @@ struct StatusCheck {
       return "reports a problem that does not exist"
     }
     return needed.first { isInformed && !claims.reasons.contains($0.name) }.map { "does not name \($0.name)" }
+  }
+
+  private var hasLaggingVoter: Bool {
+    guard cluster.now - committed.at >= Self.longestLag else { return false }
+    return committed.offsets.enumerated().contains { shard, offset in
+      let voters = cluster.leader(of: shard)?.status.raft.membership.voters ?? []
+      return cluster.replicas(of: shard).contains { machine, status in
+        machine.disk.nodeID.map(voters.contains) == true && status.raft.last.value < offset
+      }
+    }
   }
 
   private func checkMetrics(_ claims: Claims) -> String? {
@@ -91,7 +107,7 @@ struct StatusCheck {
 
   /// Nil for a node that does not answer.
   private func collectClaims(of nodes: [SimulatedMachine]) throws -> [Claims?] {
-    let targets = ["/v1/cluster", "/readyz", "/readyz/cluster", "/metrics"]
+    let targets = ["/v1/cluster", "/readyz", "/readyz/cluster", "/metrics", "/healthz"]
     var responses: [[SimulatedRequest.Response?]] = nodes.map { _ in targets.map { _ in nil } }
     var waiting = nodes.count * targets.count
     for (index, node) in nodes.enumerated() {
@@ -108,7 +124,7 @@ struct StatusCheck {
       let summary = try ReceivedJSON.members(of: Bytes(ReceivedJSON.members(of: status.body)["cluster"] ?? ""))
       return Claims(
         state: summary["state"] ?? "", publishing: summary["publishing"] ?? "", reasons: summary["why"] ?? "",
-        isReady: answers[1]?.status == 200, isSafe: answers[2]?.status == 200,
+        isAlive: answers[4]?.status == 200, isReady: answers[1]?.status == 200, isSafe: answers[2]?.status == 200,
         metrics: metrics.body.text.split(separator: "\n"))
     }
   }

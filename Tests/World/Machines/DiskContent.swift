@@ -18,6 +18,12 @@ final class DiskFolder: DiskEntry {
   var files: [(name: String, file: DiskContent)] {
     sorted.compactMap { name, entry in (entry as? DiskContent).map { (name, $0) } }
   }
+  /// The files in this folder and in all folders within it.
+  var allFiles: [(path: String, folder: DiskFolder, name: String)] {
+    sorted.flatMap { name, entry in
+      (entry as? DiskFolder)?.allFiles.map { ("\(name)/\($0.path)", $0.folder, $0.name) } ?? [(name, self, name)]
+    }
+  }
   var size: Int {
     var counted: Set<ObjectIdentifier> = []
     return size(without: &counted)
@@ -64,7 +70,11 @@ final class DiskContent: DiskEntry {
   /// The same for sectors whose sync failed. A later sync does not make them durable, unless they are written again.
   private var unsyncable: [Sector] = []
 
-  var text: String { String(decoding: bytes.prefix(size), as: UTF8.self) }
+  /// Without the zeroes at the end.
+  var writtenBytes: ArraySlice<UInt8> { bytes[..<min(size, (bytes.lastIndex { $0 != 0 } ?? -1) + 1)] }
+  var content: Bytes { Bytes(Array(bytes.prefix(size))) }
+
+  func hasSameContent(as other: DiskContent) -> Bool { size == other.size && writtenBytes == other.writtenBytes }
 
   func size(without counted: inout Set<ObjectIdentifier>) -> Int {
     !wasLinked || counted.insert(ObjectIdentifier(self)).inserted ? size : 0
@@ -112,6 +122,16 @@ final class DiskContent: DiskEntry {
 
   func failSync() { unsyncable += exchange(&dirty, with: []) }
 
+  /// As in Linux, the sectors of a failed sync count as clean. So they are dropped, and the disk's content is back.
+  func dropCache() {
+    for (number, old) in exchange(&unsyncable, with: []) { restore(number, to: old) }
+  }
+
+  private func restore(_ sector: Int, to old: [UInt8]) {
+    let start = sector * SimulatedDisk.sector
+    for index in old.indices where start + index < bytes.count { bytes[start + index] = old[index] }
+  }
+
   func copy() -> DiskContent {
     let copy = DiskContent()
     copy.size = size
@@ -122,8 +142,7 @@ final class DiskContent: DiskEntry {
 
   func losePower(keeping share: Int, _ random: inout SeededGenerator) {
     for (number, old) in dirty + exchange(&unsyncable, with: []) where random.below(100) >= share {
-      let start = number * SimulatedDisk.sector
-      for index in old.indices where start + index < bytes.count { bytes[start + index] = old[index] }
+      restore(number, to: old)
     }
     resize(to: size > syncedSize && random.below(2) == 0 ? syncedSize : size)
     sync()

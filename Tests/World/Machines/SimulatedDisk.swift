@@ -15,15 +15,19 @@ final class SimulatedDisk: @unchecked Sendable {
   var hasHardLinks = true
   /// What other programs have taken.
   var foreignBytes = 0
-  /// The next sync of a file fails. A power cut can then lose what it did not sync.
-  var failsSync = false
-  private(set) var hasFailedSync = false
-  /// Reading the content of any file fails.
-  var failsReads = false
-  /// No file or directory can be opened or listed. Those that are open can still be used.
-  var lacksDescriptors = false
-  /// Whether one of these two has made an operation of the current process fail.
-  fileprivate(set) var hasRefusedAccess = false
+  /// They last until somebody removes them.
+  var faults: [DiskFault] = []
+  /// It makes one operation fail, and is then gone.
+  var singleFault: DiskFault?
+  /// Learns of each operation before it can fail, with its file and its thread.
+  var onOperation: ((FileOperation, _ name: String, _ thread: String) -> Void)?
+  var currentThread = ""
+  /// Whether a fault has made an operation of the current process fail.
+  private(set) var hasReturnedError = false
+  /// Small files of the data directory as they were at the last start.
+  var earlierFiles: [String: DiskContent] = [:]
+  /// What the state in the data directory says, once it has a cluster.
+  var identity: (node: NodeID, cluster: ClusterID?)?
   private(set) var isOff = false
   /// The shards whose log was deleted before the new one was written. If that is interrupted, the files contain neither
   /// the old log nor the new one.
@@ -71,19 +75,23 @@ final class SimulatedDisk: @unchecked Sendable {
   func restart(afterPowerLoss: Bool, _ random: inout SeededGenerator) {
     operationsLeft = nil
     isOff = false
-    failsSync = false
-    hasRefusedAccess = false
+    hasReturnedError = false
+    identity = nil
     generation += 1
     guard afterPowerLoss else { return }
-    hasFailedSync = false
     // Half of the time all of it is lost, or all is kept. Otherwise this is decided for each sector.
     root.losePower(keeping: [0, 0, 100, 50, 80, 20][random.below(6)], &random)
   }
 
-  fileprivate func requireDescriptor(for name: String) throws(DiskError) {
-    guard lacksDescriptors else { return }
-    hasRefusedAccess = true
-    throw DiskError(.shortage, operation: "open", file: JournalFileName(name), code: 24)
+  /// Throws if a fault makes this operation fail.
+  fileprivate func attempt(_ operation: FileOperation, _ name: String) throws(DiskError) {
+    onOperation?(operation, name, currentThread)
+    let single = singleFault?.affects(operation) == true ? singleFault.take() : nil
+    guard let fault = single ?? faults.first(where: { $0.affects(operation) && random.below(100) < $0.percent }) else {
+      return
+    }
+    hasReturnedError = true
+    throw fault.error(in: operation, of: name)
   }
 
   /// Counts an operation. If the disk stops during it, `body` gets false, and the operation fails after it.
@@ -98,15 +106,6 @@ final class SimulatedDisk: @unchecked Sendable {
   /// Performs an operation that takes effect completely or not at all.
   fileprivate func perform(atomically body: () -> Void) throws(DiskError) {
     try perform { (isComplete: Bool) in if isComplete || random.below(2) == 0 { body() } }
-  }
-
-  fileprivate func sync(_ file: DiskContent) throws(DiskError) {
-    syncCount += 1
-    let fails = exchange(&failsSync, with: false)
-    try perform(atomically: { if fails { file.failSync() } else { file.sync() } })
-    guard fails else { return }
-    hasFailedSync = true
-    throw DiskError(.failed, operation: "sync", code: 5)
   }
 }
 
@@ -129,7 +128,7 @@ struct SimulatedFileSystem: FileSystem {
   let operatorFiles: OperatorFiles
 
   func directory(at path: String) throws(DiskError) -> any Directory {
-    try disk.requireDescriptor(for: path)
+    try disk.attempt(.openDirectory, path)
     guard let folder = disk.folder(at: path) else { throw DiskError(.missing, operation: "open \(path)", code: 2) }
     return OpenFolder(disk: disk, folder: folder)
   }
@@ -142,11 +141,13 @@ struct SimulatedFileSystem: FileSystem {
   func makeDirectory(at path: String) throws(DiskError) -> Bool {
     guard case (let parent?, let name) = split(path) else { throw DiskError(.missing, operation: "make", code: 2) }
     guard parent.entries[name] == nil else { return false }
+    try disk.attempt(.makeDirectory, path)
     try disk.perform(atomically: { parent.change { $0[name] = DiskFolder() } })
     return true
   }
 
   func removeDirectory(at path: String) throws(DiskError) {
+    try disk.attempt(.removeDirectory, path)
     let (parent, name) = split(path)
     guard disk.folder(at: path)?.entries.isEmpty ?? true else {
       throw DiskError(.failed, operation: "delete", code: 39)
@@ -172,13 +173,13 @@ private final class OpenFolder: Directory, @unchecked Sendable {
   }
 
   func list() throws(DiskError) -> [(name: String, size: Int?)] {
-    try disk.requireDescriptor(for: ".")
+    try disk.attempt(.list, ".")
     return folder.sorted.map { ($0.key, ($0.value as? DiskContent)?.size) }
   }
 
   func open(_ name: String, _ mode: FileMode) throws(DiskError) -> any File {
-    try disk.requireDescriptor(for: name)
     let existing = folder.entries[name] as? DiskContent
+    try disk.attempt(existing == nil && mode != .read && mode != .write ? .create : .open, name)
     let file = existing ?? DiskContent()
     switch mode {
     case .read, .write:
@@ -193,6 +194,7 @@ private final class OpenFolder: Directory, @unchecked Sendable {
   }
 
   func rename(_ old: String, to new: String) throws(DiskError) {
+    try disk.attempt(.rename, new)
     guard folder.entries[old] != nil else {
       throw DiskError(.missing, operation: "rename", file: JournalFileName(new), code: 2)
     }
@@ -200,6 +202,7 @@ private final class OpenFolder: Directory, @unchecked Sendable {
   }
 
   func link(_ name: String, from source: String) throws(DiskError) -> Bool {
+    try disk.attempt(.link, name)
     guard let file = disk.folder(at: source)?.entries[name] else {
       throw DiskError(.missing, operation: "link", file: JournalFileName(name), code: 2)
     }
@@ -212,14 +215,19 @@ private final class OpenFolder: Directory, @unchecked Sendable {
     return true
   }
 
-  func remove(_ name: String) throws(DiskError) { try disk.perform(atomically: { folder.change { $0[name] = nil } }) }
+  func remove(_ name: String) throws(DiskError) {
+    try disk.attempt(.remove, name)
+    try disk.perform(atomically: { folder.change { $0[name] = nil } })
+  }
 
   func sync() throws(DiskError) {
+    try disk.attempt(.syncDirectory, ".")
     disk.syncCount += 1
     try disk.perform(atomically: folder.sync)
   }
 
-  func checkAccess() {}
+  func checkAccess() throws(DiskError) { try disk.attempt(.checkAccess, ".") }
+  func lacksInodes() -> Bool { false }
   func space() -> (capacity: Int, free: Int)? { (disk.capacity, disk.freeBytes) }
 }
 
@@ -236,41 +244,69 @@ private final class OpenFile: File {
 
   private func requireSpace(upTo end: Int) throws(DiskError) {
     guard end > content.size, end - content.size > disk.freeBytes else { return }
-    // An error names the file that a temporary one replaces.
-    let known = JournalFileName(name) ?? JournalFileName(String(name.dropLast(DirectoryHandle.temporarySuffix.count)))
-    throw DiskError(.noSpace, operation: "write", file: known, code: 28)
+    throw DiskError(.noSpace, operation: "write", file: JournalFileName(replacedBy: name), code: 28)
   }
 
-  func size() -> Int { content.size }
+  func size() throws(DiskError) -> Int {
+    try disk.attempt(.size, name)
+    return content.size
+  }
 
   func read(at position: Int, count: Int, into start: UnsafeMutableRawPointer) throws(DiskError) -> Int {
-    guard disk.failsReads else { return content.read(at: position, count: count, into: start) }
-    disk.hasRefusedAccess = true
-    throw DiskError(.failed, operation: "read", file: JournalFileName(name), code: 5)
+    try disk.attempt(.read, name)
+    return content.read(at: position, count: count, into: start)
   }
 
-  /// Writes only the first sectors if the disk stops.
+  /// Writes only the first sectors if it fails, or if the disk stops.
   func write(_ bytes: UnsafeRawBufferPointer, at position: Int) throws(DiskError) {
-    try requireSpace(upTo: position + bytes.count)
-    try disk.perform { (isComplete: Bool) in
+    func write(isComplete: Bool) {
       let sector = SimulatedDisk.sector
       let count =
         isComplete ? bytes.count : (position / sector + disk.random.below(bytes.count / sector + 2)) * sector - position
       content.write(UnsafeRawBufferPointer(rebasing: bytes.prefix(max(0, count))), at: position)
     }
+    try requireSpace(upTo: position + bytes.count)
+    do throws(DiskError) { try disk.attempt(.write, name) } catch {
+      if !disk.isOff { write(isComplete: false) }
+      throw error
+    }
+    try disk.perform(partly: write)
   }
 
   func allocate(from start: Int, to end: Int) throws(DiskError) {
+    try disk.attempt(.allocate, name)
     try requireSpace(upTo: end)
     if end > content.size { try disk.perform(atomically: { content.resize(to: end) }) }
   }
 
   func truncate(to length: Int) throws(DiskError) {
+    try disk.attempt(.truncate, name)
     if length != content.size { try disk.perform(atomically: { content.resize(to: length) }) }
   }
-  func sync(withMetadata: Bool) throws(DiskError) { try disk.sync(content) }
+
+  func sync(withMetadata: Bool) throws(DiskError) {
+    disk.syncCount += 1
+    do throws(DiskError) { try disk.attempt(.sync, name) } catch {
+      content.failSync()
+      throw error
+    }
+    try disk.perform(atomically: content.sync)
+  }
+
+  func lock() throws(DiskError) -> Bool {
+    try disk.attempt(.lock, name)
+    return exchange(&content.lockedIn, with: disk.generation) != disk.generation
+  }
+
   func startWriteback() {}
-  func dropCache(at position: Int, count: Int) {}
+  func dropCache(at position: Int, count: Int) { content.dropCache() }
   func beginSequentialWrites() {}
-  func lock() -> Bool { exchange(&content.lockedIn, with: disk.generation) != disk.generation }
+}
+
+extension JournalFileName {
+  /// An error names the file that a temporary one replaces.
+  init?(replacedBy name: String) {
+    let suffix = DirectoryHandle.temporarySuffix
+    self.init(name.hasSuffix(suffix) ? String(name.dropLast(suffix.count)) : name)
+  }
 }

@@ -45,6 +45,8 @@ final class SimulatedMachine {
   var syncTime = TimeSpan.zero
   /// No operation of the disk ends while this is set, as on a frozen file system.
   var isDiskHung = false
+  /// What each of its links carries, in each direction; nil if there is no limit.
+  var linkBytesPerSecond: Int?
   /// When it applies the next split, its disk stops after so many further operations.
   var operationsAfterSplit: Int?
   /// How many syncs its event loops have waited for.
@@ -107,6 +109,8 @@ extension SimulatedCluster {
     if machine.isBroker, injectsFaults, random.below(100) < plan.interruptedStartPercent {
       machine.disk.scheduleStop(after: random.below([30, 150, 600][random.below(3)]), seed: random.next())
     }
+    let files = machine.disk.folder(at: SimulationPlan.dataPath)?.files.filter { $0.file.size < 8 << 10 } ?? []
+    machine.disk.earlierFiles = Dictionary(uniqueKeysWithValues: files.map { ($0.name, $0.file.copy()) })
     let process = SimulatedProcess(on: machine, of: self)
     machine.process = process
     if plan.changesSettings, plan.isClustered, ledger.acknowledgedCount > 0,
@@ -138,7 +142,7 @@ extension SimulatedCluster {
 
   /// The disk has stopped in the middle of an operation, during a start or a split.
   func diskStopped(on machine: SimulatedMachine) {
-    let cutsPower = random.below(3) > 0 || machine.disk.hasFailedSync
+    let cutsPower = random.below(3) > 0
     log("\(machine.name) \(cutsPower ? "loses power" : "is killed") during an operation of its disk")
     report.interruptedStarts += 1
     end(machine, cuttingPower: cutsPower)
@@ -150,10 +154,10 @@ extension SimulatedCluster {
     let machine = process.computer
     log("\(machine.name) exits with \(code)")
     // A node that cannot read its directory at the start, or cannot save that it has joined, stops and says why.
-    let lacksFiles =
-      ["too many open files", "input/output error"].contains(where: process.lastError.contains)
-      && machine.disk.hasRefusedAccess
-    let isExcused = lacksFiles || machine.disk.hasFailedSync || (machine.disk.isFull && !machine.disk.hasReserve)
+    let namesError = ["too many open files", "input/output error", "no space left"].contains(
+      where: process.lastError.contains)
+    let hasReason = machine.disk.hasReturnedError || (machine.disk.isFull && !machine.disk.hasReserve)
+    let isExcused = !process.hasServed && namesError && hasReason
     // If it was killed just before, it reports an error: it has left, and cannot return.
     if machine.isLeaving, !process.isAskedToStop, !isExcused,
       code == 0 || process.lastError.contains("has left its cluster")
@@ -163,7 +167,7 @@ extension SimulatedCluster {
     } else if !isExcused, code != 0 || !process.isAskedToStop {
       fail("\(machine.name) has stopped by itself with the code \(code): \(process.lastError)")
     }
-    end(machine, cuttingPower: machine.disk.hasFailedSync)
+    end(machine, cuttingPower: false)
     after(.milliseconds(100 + random.below(2000))) { self.start(machine) }
   }
 }

@@ -28,14 +28,17 @@ final class SimulatedProcess: @unchecked Sendable {
   /// The process is suspended until this time, as by a debugger.
   var pausedUntil = Instant.zero
   var isAskedToStop = false
-  private(set) var lastError = ""
+  private(set) var errors: [String] = []
+  var lastError: String { errors.last ?? "" }
+  /// Whether it has completed its start as a member of a cluster.
+  private(set) var hasServed = false
   /// Only kept while the cluster is logging.
   private(set) var logLines: [String] = []
   /// By descriptor. Only used for lookup, and sorted when the process ends.
   var sockets: [Int32: any Watchable] = [:]
   var listeners: [SimulatedListener] = []
   var datagrams: SimulatedDatagramSocket?
-  private var threads: [SimulatedThread] = []
+  private(set) var threads: [SimulatedThread] = []
   private var signals: [Signal] = []
   private var generator: SeededGenerator
   private var hasEnded = false
@@ -96,6 +99,11 @@ final class SimulatedProcess: @unchecked Sendable {
     threads.first?.wake()
   }
 
+  func resume() {
+    pausedUntil = cluster.now
+    for thread in threads { thread.wake() }
+  }
+
   /// Lets the journal thread carry out only some operations of the round that it has before it.
   func interruptJournal(after operations: Int, seed: UInt64) {
     hasEnded = true
@@ -140,7 +148,8 @@ extension SimulatedProcess: Host, LogOutput, Connections {
     guard isAlive else { return true }
     // Without the time, and the end of the line.
     let text = String(decoding: line.drop { $0 != UInt8(ascii: " ") }.dropLast(), as: UTF8.self)
-    if text.drop(while: \.isWhitespace).lowercased().hasPrefix("error") { lastError = text }
+    if text.drop(while: \.isWhitespace).lowercased().hasPrefix("error") { errors.append(text) }
+    if text.contains("The node accepts clients") { hasServed = true }
     if cluster.isLogging { logLines.append(text) }
     cluster.log("\(computer.name):\(text)")
     if text.hasPrefix(" ERROR clock:"), !cluster.machines.contains(where: \.hasHadWrongClock) {
@@ -159,6 +168,8 @@ extension SimulatedProcess: Machine {
   func descriptorLimit() -> Int { 1 << 20 }
   func openDescriptors() -> Int? { sockets.count }
   func makeThread(named name: String) -> any MachineThread { makePoller(named: name) }
+
+  func runningThreads() -> [RunningThread] { threads.compactMap(\.running) }
 
   func makePoller(named name: String) -> any Poller {
     threads.append(SimulatedThread(named: name, in: self))

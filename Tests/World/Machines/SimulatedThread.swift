@@ -18,6 +18,9 @@ final class SimulatedThread: Poller, @unchecked Sendable {
   /// When the syncs of the last step end.
   private var syncsEndAt = Instant.zero
   private var isWaitingForHungDisk = false
+  private var steps = 0
+  /// It makes no step while this is set, as if it were in an endless loop.
+  var isStuck = false
 
   init(named name: String, in process: SimulatedProcess) {
     self.name = name
@@ -33,6 +36,8 @@ final class SimulatedThread: Poller, @unchecked Sendable {
     self.begin = begin
     wake()
   }
+
+  var running: RunningThread? { step == nil ? nil : RunningThread(self, name: name, steps: steps) }
 
   func wake() { schedule(after: .zero) }
 
@@ -86,7 +91,9 @@ final class SimulatedThread: Poller, @unchecked Sendable {
     guard process.isAlive else { return }
     guard !process.isPaused, cluster.now >= syncsEndAt else { return wake() }
     let computer = process.computer
-    if computer.isDiskHung, usesDisk || isWaitingForHungDisk { return schedule(after: .milliseconds(200)) }
+    if isStuck || (computer.isDiskHung && (usesDisk || isWaitingForHungDisk)) {
+      return schedule(after: .milliseconds(200))
+    }
     let disk = computer.disk
     let before = disk.syncCount
     runStep()
@@ -98,6 +105,8 @@ final class SimulatedThread: Poller, @unchecked Sendable {
   }
 
   func runStep() {
+    process.computer.disk.currentThread = name
+    steps += 1
     if let begin = begin.take() { step = begin() }
     if pending.count > storage.count { exchange(&storage, with: .allocate(capacity: 2 * pending.count)).deallocate() }
     events = UnsafeBufferPointer(rebasing: storage[..<storage.initialize(fromContentsOf: pending)])

@@ -153,6 +153,11 @@ final class SimulatedSocket: Watchable {
     }
     peer.packets.append(packet)
     peer.lastArrival = max(peer.lastArrival, cluster.now + delay)
+    if isLink, case .bytes(let bytes) = packet,
+      let rate = machine?.linkBytesPerSecond ?? peer.machine?.linkBytesPerSecond
+    {
+      peer.lastArrival = peer.lastArrival + .milliseconds(1000 * bytes.count / rate)
+    }
     cluster.at(peer.lastArrival) {
       peer.heldCount += 1
       if peer.heldCount == 1 { peer.deliver(from: self) }

@@ -24,9 +24,9 @@ public enum FaultKind: String, CaseIterable, Sendable {
   case slowDisk = "slow disk"
   case stalledDisk = "stalled disk"
   case fullDisk = "full disk"
-  case failedSync = "failed sync"
-  case failingReads = "failing reads"
-  case noDescriptors = "no file descriptors"
+  case failedOperation = "one file operation fails"
+  case failingOperations = "file operations fail for a while"
+  case damagedState = "damaged file beside the logs"
   case bitRot = "flipped bit"
   case missingFile = "missing file"
   case shortFile = "truncated file"
@@ -48,6 +48,12 @@ extension SimulatedCluster {
   /// Draws how long a fault lasts. Each access draws again.
   private var randomFaultDuration: TimeSpan {
     .milliseconds(([500, 3000, 15_000][random.below(3)] / 2 + random.below(3000)) * plan.faultDurationPercent / 100)
+  }
+
+  /// Half of them are in the operations that a broker uses all the time.
+  private var randomDiskFault: DiskFault {
+    let frequent = DiskFault.all.filter { [nil, .write, .sync, .read].contains($0.operation) }
+    return pick(random.below(2) == 0 ? frequent : DiskFault.all)!
   }
 
   private func pick<Element>(_ elements: [Element]) -> Element? {
@@ -100,19 +106,17 @@ extension SimulatedCluster {
       log("another program fills the disk of \(broker.name)")
       broker.disk.foreignBytes += broker.disk.freeBytes
       after(randomFaultDuration) { broker.disk.foreignBytes = 0 }
-    case .failedSync:
-      guard let process = broker.process else { return false }
-      broker.disk.failsSync = true
-      // An operator notices the failure and restarts the machine.
-      after(.seconds(5) + randomFaultDuration) { if broker.process === process { self.crashIfInjecting(broker) } }
-    case .failingReads:
-      log("the disk of \(broker.name) fails all reads")
-      broker.disk.failsReads = true
-      after(randomFaultDuration) { [disk = broker.disk] in disk.failsReads = false }
-    case .noDescriptors:
-      log("\(broker.name) cannot open files")
-      broker.disk.lacksDescriptors = true
-      after(randomFaultDuration) { [disk = broker.disk] in disk.lacksDescriptors = false }
+    case .failedOperation:
+      broker.disk.singleFault = randomDiskFault
+      log("on the disk of \(broker.name), once: \(broker.disk.singleFault!)")
+    case .failingOperations:
+      guard broker.disk.faults.isEmpty else { return false }
+      var fault = randomDiskFault
+      fault.percent = [100, 100, 70, 15][random.below(4)]
+      log("on the disk of \(broker.name), \(fault)")
+      broker.disk.faults = [fault]
+      after(randomFaultDuration) { [self, disk = broker.disk] in if injectsFaults { disk.faults = [] } }
+    case .damagedState: return damageFileBesideLogs(of: broker)
     case .bitRot, .missingFile, .shortFile, .damagedSnapshot, .lostVote: return damageFile(kind)
     case .silentDamage: return damageOldFile()
     case .damagedGroupLog: return damageGroupLog()
@@ -122,8 +126,7 @@ extension SimulatedCluster {
 
   private func crash(_ machine: SimulatedMachine, cuttingPower: Bool = false) -> Bool {
     guard machine.isUp else { return false }
-    // After a failed sync, the page cache shows what the disk does not have.
-    kill(machine, cuttingPower: cuttingPower || machine.disk.hasFailedSync)
+    kill(machine, cuttingPower: cuttingPower)
     after(randomFaultDuration) { self.start(machine) }
     return true
   }
@@ -217,6 +220,17 @@ extension SimulatedCluster {
       default: false
       }
     }
+  }
+
+  /// Damages any file that has no messages. That must have no effect at all, so it can happen to every broker.
+  private func damageFileBesideLogs(of broker: SimulatedMachine) -> Bool {
+    guard broker.process?.hasServed == true, crash(broker),
+      let folder = broker.disk.folder(at: SimulationPlan.dataPath),
+      let name = pick(folder.files.map(\.name).filter { !$0.hasPrefix("group-") }),
+      let damage = pick(FileDamage.allCases)
+    else { return false }
+    log("\(broker.name), \(name): \(damage.rawValue)")
+    return damage.apply(to: name, in: folder, older: broker.disk.earlierFiles[name], &random)
   }
 
   /// Damages a snapshot or a closed segment of a broker that keeps running.

@@ -50,13 +50,12 @@ extension SimulatedCluster {
       machine.diskStalledUntil = now
       machine.clockError = 0
       machine.disk.foreignBytes = 0
-      machine.disk.failsSync = false
+      machine.disk.singleFault = nil
       machine.syncTime = .zero
       machine.isDiskHung = false
-      machine.disk.failsReads = false
-      machine.disk.lacksDescriptors = false
+      machine.disk.faults = []
+      machine.linkBytesPerSecond = nil
       machine.disk.cancelStop()
-      if machine.process?.checker.hasFailed == true || machine.disk.hasFailedSync { kill(machine, cuttingPower: true) }
       start(machine)
     }
     try wait(until: "the operator has finished", within: .seconds(180)) { !simulatedOperator.isBusy }
@@ -79,7 +78,7 @@ extension SimulatedCluster {
     report.mqttDeliveries + report.redisDeliveries + report.webhookDeliveries + ledger.checkedDeliveries
   }
 
-  private func recover(_ occasion: String) throws {
+  func recover(_ occasion: String) throws {
     var deadline = now + recoveryTimeout
     while let problem = recoveryProblem() {
       guard now < deadline else {

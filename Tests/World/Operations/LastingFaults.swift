@@ -1,4 +1,5 @@
 internal import Core
+internal import Hosting
 internal import Raft
 internal import Replica
 
@@ -6,8 +7,13 @@ internal import Replica
 public enum LastingFault: String, CaseIterable, Sendable {
   case hungDisk = "hung disk"
   case slowDisk = "disk far slower than the others"
-  case failingReads = "reads that fail"
-  case noDescriptors = "no file descriptors"
+  case fullDisk = "full disk"
+  /// See `LastingFaults.diskFault`.
+  case failingOperations = "file operations that fail"
+  case wrongClock = "wrong clock"
+  case narrowLinks = "broker with narrow links"
+  case pause = "paused broker"
+  case stop = "stopped broker"
   case death = "dead broker"
   case cutFromEdges = "broker that no edge reaches"
   case cutFromOneEdge = "broker that one edge cannot reach"
@@ -19,15 +25,45 @@ public enum LastingFault: String, CaseIterable, Sendable {
   case restartOfAll = "restart of all brokers on slow disks"
   /// No fit majority is left. Nobody need be served, but the status must say so.
   case hungMajority = "hung disks on most brokers"
+  case failingMajority = "writes or syncs that fail on most brokers"
 
-  var needsReplicas: Bool { self != .restartOfAll && self != .hungMajority }
+  var needsReplicas: Bool { ![.restartOfAll, .hungMajority, .failingMajority].contains(self) }
   var isCombinable: Bool { needsReplicas && self != .faultyEdge && self != .removal }
+}
+
+extension FaultKind {
+  /// What this fault is if it does not pass. Seeds draw from these, so a new kind of fault cannot be left out unnoticed.
+  var lastingForms: [LastingFault] {
+    switch self {
+    case .kill: [.death]
+    case .powerCut: [.removal]
+    case .allPowerCut: [.restartOfAll]
+    case .pause: [.pause]
+    case .termination: [.stop]
+    case .partition: [.cutFromEdges, .cutFromBrokers, .flappingPath]
+    case .oneWayPartition: [.cutFromOneEdge, .cutFromOneBroker]
+    case .isolation: [.faultyEdge]
+    case .linkCut: [.narrowLinks]
+    case .clockJump: [.wrongClock]
+    case .slowDisk: [.slowDisk]
+    case .stalledDisk: [.hungDisk, .hungMajority]
+    case .fullDisk: [.fullDisk]
+    case .failedOperation: [.failingOperations, .failingMajority]
+    case .failingOperations: [.failingOperations, .failingOperations]
+    // Clocks always drift. An edge that stays away is no part of the cluster, and a drain is an operator's wish.
+    case .newLeaderKill, .clockDrift, .edgeKill, .edgePause, .drain: []
+    // Damage stays by itself, until the broker has repaired it.
+    case .damagedState, .bitRot, .missingFile, .shortFile, .damagedSnapshot, .lostVote, .silentDamage, .damagedGroupLog:
+      []
+    }
+  }
 }
 
 struct LastingFaults {
   var kinds: [LastingFault]
   /// What each sync takes on all brokers.
   var syncTime = TimeSpan.zero
+  var diskFault = DiskFault(operation: .sync, cause: .inputOutput)
 
   /// The time in which clients must be served again, and in which the status must be true.
   var bound: TimeSpan { .seconds(10) + TimeSpan(nanoseconds: 150 * syncTime.nanoseconds) }
@@ -47,7 +83,7 @@ struct FaultTruth {
 
 /// Chooses a fit majority, gives the other nodes faults that stay, and requires service and a true status meanwhile.
 extension SimulatedCluster {
-  /// For how long the leaders are watched after the cluster has adapted.
+  /// For how long the status and the leaders are watched after the cluster has adapted.
   private static let calmTime = TimeSpan.seconds(10)
 
   /// The faults fall on `victims` first. Without them, they fall on damaged brokers, which must stay a minority, and
@@ -64,7 +100,7 @@ extension SimulatedCluster {
     let victims = victims.isEmpty ? chooseMinority() : victims
     for (index, kind) in faults.kinds.enumerated() {
       log("from now on: \(kind.rawValue); syncs take \(faults.syncTime.milliseconds) ms")
-      inject(kind, on: victims[index % victims.count], besides: victims, &truth)
+      inject(kind, faults.diskFault, on: victims[index % victims.count], besides: victims, &truth)
     }
     let start = now
     let entrances = machines.filter { truth.isFit($0) && (!$0.isBroker || plan.brokersServeClients) }
@@ -72,6 +108,7 @@ extension SimulatedCluster {
       service.keepLease(through: entrances)
       try service.requirePublishing(through: entrances, until: start + faults.bound)
     }
+    let committed = (offsets: ledger.shards.map(\.entries.count), at: now)
     for kind in faults.kinds { report.lastingFaults[kind] = (1, faults.syncTime == .zero ? now - start : .zero) }
     if let broker = truth.removed, let identity = broker.disk.nodeID {
       try require(202, "POST", "/v1/cluster/nodes/\(identity)/leave?confirm=true")
@@ -82,10 +119,8 @@ extension SimulatedCluster {
     try wait(max(.zero, start + faults.bound - now))
 
     let termsBefore = termSum
-    let calmEnd = now + Self.calmTime
-    try StatusCheck(cluster: self, service: service, truth: truth).run(within: faults.bound)
+    try StatusCheck(cluster: self, service: service, truth: truth, committed: committed).run(for: Self.calmTime)
     if truth.hasFitMajority {
-      try wait(max(.zero, calmEnd - now))
       // Balancing can still move each shard once.
       let elections = termSum - termsBefore
       guard elections <= shards.count else {
@@ -102,7 +137,10 @@ extension SimulatedCluster {
     }
     service.end()
     if let broker = truth.removed { replaceDisk(of: broker, atNewAddress: false) }
-    for broker in brokers { broker.isHeld = false }
+    for broker in brokers {
+      broker.isHeld = false
+      broker.process?.resume()
+    }
   }
 
   private var termSum: Int {
@@ -118,7 +156,8 @@ extension SimulatedCluster {
   }
 
   private func inject(
-    _ kind: LastingFault, on broker: SimulatedMachine, besides victims: [SimulatedMachine], _ truth: inout FaultTruth
+    _ kind: LastingFault, _ diskFault: DiskFault, on broker: SimulatedMachine, besides victims: [SimulatedMachine],
+    _ truth: inout FaultTruth
   ) {
     let fitBrokers = brokers.filter { other in !victims.contains { $0 === other } }
     let edges = machines.filter { !$0.isBroker }
@@ -126,8 +165,22 @@ extension SimulatedCluster {
     case .hungDisk: broker.isDiskHung = true
     case .slowDisk:
       broker.syncTime = max(.milliseconds(400), TimeSpan(nanoseconds: 12 * fitBrokers[0].syncTime.nanoseconds))
-    case .failingReads: broker.disk.failsReads = true
-    case .noDescriptors: broker.disk.lacksDescriptors = true
+    case .fullDisk: broker.disk.foreignBytes += broker.disk.freeBytes
+    case .failingOperations:
+      log("on the disk of \(broker.name), \(diskFault)")
+      broker.disk.faults.append(diskFault)
+      // The broker's probe uses these too.
+      let isNoticed = [nil, .open, .read].contains(diskFault.operation) || diskFault.stopsAllWrites
+      guard isNoticed else { return truth.unfit.append(broker) }
+    case .wrongClock: broker.clockError = -900_000
+    case .narrowLinks:
+      // Whether it falls behind depends on the load.
+      broker.linkBytesPerSecond = 1000
+      return truth.unfit.append(broker)
+    case .pause: broker.process?.pausedUntil = now + .seconds(3600)
+    case .stop:
+      broker.isHeld = true
+      if broker.process?.isAskedToStop == false { broker.process?.signal(.terminate) }
     case .death, .removal:
       broker.isHeld = true
       kill(broker, cuttingPower: random.below(2) == 0)
@@ -147,11 +200,14 @@ extension SimulatedCluster {
       for broker in brokers { kill(broker, cuttingPower: random.below(2) == 0) }
       for broker in brokers { start(broker) }
       return
-    case .hungMajority:
+    case .hungMajority, .failingMajority:
       truth.hasFitMajority = false
       truth.unfit = brokers.count == 1 ? brokers : brokers.filter { $0 !== broker }
       truth.suspects = truth.unfit
-      for hung in truth.unfit { hung.isDiskHung = true }
+      let fault = diskFault.stopsAllWrites ? diskFault : DiskFault(operation: .sync, cause: .noSpace)
+      for unfit in truth.unfit {
+        if kind == .hungMajority { unfit.isDiskHung = true } else { unfit.disk.faults = [fault] }
+      }
       return
     }
     truth.unfit.append(broker)

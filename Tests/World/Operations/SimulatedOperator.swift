@@ -1,4 +1,5 @@
 internal import Core
+internal import Disks
 internal import Hosting
 internal import Raft
 internal import Replica
@@ -92,14 +93,19 @@ final class SimulatedOperator {
 }
 
 extension SimulatedDisk {
-  private func identity(_ name: String) -> String? {
-    let file = folder(at: SimulationPlan.dataPath)?.entries["identity"] as? DiskContent
-    return file?.text.split(separator: "\n").first { $0.hasPrefix(name) }.map { String($0.dropFirst(name.count + 1)) }
+  /// The newest intact copy in the node's data directory.
+  var nodeState: NodeState? {
+    let files = StateCopies.names.compactMap { folder(at: SimulationPlan.dataPath)?.entries[$0] as? DiskContent }
+    return files.compactMap { try? StateCopies.decode($0.content, of: "") }.max { $0.number < $1.number }?.state
   }
 
-  /// From the file in the node's data directory.
-  var nodeID: NodeID? { identity("node").flatMap { NodeID($0) } }
-  var clusterID: ClusterID? { identity("cluster").flatMap { ClusterID($0) } }
+  private var currentIdentity: (node: NodeID, cluster: ClusterID?)? {
+    if identity?.cluster == nil { identity = nodeState.map { ($0.node, $0.cluster) } }
+    return identity
+  }
+
+  var nodeID: NodeID? { currentIdentity?.node }
+  var clusterID: ClusterID? { currentIdentity?.cluster }
 }
 
 extension SimulatedCluster {

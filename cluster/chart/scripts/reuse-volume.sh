@@ -3,11 +3,12 @@
 set -eu
 
 cd "$TIDINGS_DATA"
-if [ -f holds ] && [ "$(head -n 1 holds)" = none ]; then
+# The folder exists once the broker belongs to a cluster.
+if [ -d shards ] && [ -z "$(ls -A shards)" ]; then
   echo "This volume stores no shard, so the broker starts with an empty data directory."
-  # 'holds' goes last, so that an interrupted run is repeated.
+  # 'shards' goes last, so that an interrupted run is repeated.
   for entry in *; do
-    case $entry in holds | lost+found) ;; *) rm -r "./$entry" ;; esac
+    case $entry in shards | lost+found) ;; *) rm -r "./$entry" ;; esac
   done
-  rm holds
+  rmdir shards
 fi

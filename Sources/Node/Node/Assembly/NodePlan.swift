@@ -6,6 +6,7 @@ internal import EdgeKit
 internal import Hosting
 internal import Journal
 internal import Logging
+internal import Placement
 internal import Replica
 internal import Synchronization
 
@@ -45,14 +46,12 @@ final class NodePlan: Sendable {
   let hasCluster: Bool
   let settings: KnownSettings
   var replicas: Int { settings.current.replicas }
-  /// The shards that are stored here; nil if that is all shards.
-  private let holdings: HeldShards?
 
   init(
     configuration: NodeConfiguration, node: NodeID, cluster: ClusterID, seed: UInt64, store: BrokerStore?,
     broker: BrokerSettings, edge: EdgeSettings, listeners: [[ClientListener]], log: Log, httpAddress: String,
     started: Instant, host: any Host, connections: any Connections, mailboxes: [Mailbox<ReactorMessage>],
-    access: AccessStore?, clusterPlan: ClusterPlan, hasCluster: Bool, settings: KnownSettings, holdings: HeldShards?
+    access: AccessStore?, clusterPlan: ClusterPlan, hasCluster: Bool, settings: KnownSettings
   ) {
     self.host = host
     machine = host.machine
@@ -62,7 +61,6 @@ final class NodePlan: Sendable {
     self.clusterPlan = clusterPlan
     self.hasCluster = hasCluster
     self.settings = settings
-    self.holdings = holdings
     self.configuration = configuration
     self.node = node
     self.cluster = cluster
@@ -98,14 +96,11 @@ final class NodePlan: Sendable {
 
   func owner(ofSlot slot: Int) -> Int { slot % reactors }
 
-  /// Whether this node has a replica of the shard.
-  func holds(_ shard: ShardID) -> Bool { holdings?.contains(shard) ?? true }
-
   var certificates: (any Certificates)? { connections.certificates }
 
   var hasShards: Bool { store != nil && hasCluster }
 
-  /// Logs that a replica was created or deleted on this node.
+  /// Logs that a replica was created, opened again or deleted on this node.
   func logEvent(of shard: ShardID, _ move: ReplicaChange) {
     let number = LogValue(Int(shard.value))
     switch move {
@@ -120,6 +115,12 @@ final class NodePlan: Sendable {
       log.info(
         "replica-removed", "Other brokers store shard \(shard) now. This broker deletes its replica.", ["shard": number]
       )
+    case .reopened:
+      log.info("reopened", "The disk works again, and this node has opened shard \(shard) from it.", ["shard": number])
+    case .stillFailing(let reason):
+      log.error(
+        "reopen-failed", "This node cannot open shard \(shard) again yet; retrying. Check the disk.",
+        ["shard": number, "error": LogValue(reason)])
     case .failed(let reason):
       log.error(
         "shard-move", "This broker cannot create or delete its replica of shard \(shard). Check its disk.",
@@ -161,7 +162,7 @@ final class NodePlan: Sendable {
     case .journalFailed(let reason):
       log.error(
         "journal-failed",
-        "A disk write failed. This node stores nothing in shard \(shard) until you restart it. Check the disk first.",
+        "A disk write failed. This node stores nothing in shard \(shard) until it has opened it again, which it keeps trying. Check the disk.",
         ["shard": number, "error": LogValue(reason)])
     case .damaged(let reason):
       log.error(
@@ -182,14 +183,19 @@ final class NodePlan: Sendable {
     case .unreadable(let reason):
       log.error(
         "unreadable",
-        "The files of shard \(shard) cannot be read, so this node serves only its other shards. Check the disk and the folder shards/\(shard),"
-          + " then restart the node. See 'Damage' in docs/operate/operations.md.",
+        "The files of shard \(shard) cannot be read, so this node serves only its other shards; retrying. Check the disk and the folder"
+          + " shards/\(shard). See 'Damage' in docs/operate/operations.md.",
         ["shard": number, "error": LogValue(reason)])
     case .outdated(let reason):
       log.info(
         "outdated",
         "This broker cannot continue its log of shard \(shard). It copies the whole log from the other brokers.",
         ["shard": number, "reason": LogValue(reason)])
+    case .full where store?.directory.reserve.lacksInodes == true:
+      log.error(
+        "disk-full",
+        "The file system has no free inodes. Shard \(shard) stores no messages here until it can create files. Delete other files.",
+        ["shard": number])
     case .full:
       log.error(
         "disk-full",
@@ -262,7 +268,7 @@ extension NodePlan {
 
   /// How many clients the node accepts now. It changes with the number of other nodes.
   var connectionLimit: Int {
-    let peers = sharedState.peers.members.count { $0.status != .left }
+    let peers = sharedState.peers.members.count { !$0.status.hasEnded }
     return min(
       edge.maximumConnections,
       DescriptorBudget.connections(within: machine.descriptorLimit(), configuration, shards: shardCount, peers: peers))

@@ -21,7 +21,7 @@ extension NodeReactor {
       index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
       rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
       routing: routing.counters, clusterPort: clusterService?.peers.portReport, busyShard: busyShard,
-      mapVersion: usedMap.version)
+      mapVersion: usedMap.version, unproven: evidence.unproven(at: loop.now))
   }
 
   /// Calls `then` when all reactors have sent their reports.
@@ -165,6 +165,11 @@ extension NodeReactor: NodeServices {
     }
     guard plan.hasCluster else { return then(.failure(Problem(.unavailable, plan.sharedState.formationStatus))) }
     send(.adminCommand(command, node, pendingAnswers.add(then, on: index)), to: 0)
+  }
+
+  var notAliveReason: String? {
+    guard let name = threadWatch.stuck.first else { return nil }
+    return "The thread '\(name)' of this node is stuck. Check its disk and its processors, or restart it."
   }
 
   var notReadyReason: String? {

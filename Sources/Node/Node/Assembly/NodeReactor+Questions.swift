@@ -3,6 +3,7 @@ internal import Core
 internal import Edge
 internal import EdgeKit
 internal import Hosting
+internal import Placement
 internal import Wire
 
 /// A `ClusterQuestion` of this event loop that waits for answers.
@@ -27,7 +28,7 @@ extension NodeReactor {
     // A random number, because an answer can arrive after this node has restarted.
     var pending = PendingQuestion(
       number: plan.machine.randomNumber(), deadline: loop.now + QuestionLimits.timeout, then: then)
-    for (node, name, status) in knownNodes where status != .left && nodes?.contains(name) != false {
+    for (node, name, status) in knownNodes where !status.hasEnded && nodes?.contains(name) != false {
       guard status != .dead else {
         pending.answers.addMissing(name)
         continue

@@ -2,6 +2,7 @@ internal import Broker
 internal import Clocks
 internal import Configuration
 internal import Core
+internal import Disks
 internal import Edge
 internal import EdgeKit
 internal import Hosting
@@ -62,6 +63,9 @@ final class NodeReactor: EventLoopApplication {
   /// Updated once a second.
   var rateMeter = RateMeter()
   var latencyWindow: LatencyWindow!
+  /// Only the first reactor asks for it.
+  var evidence = PublishingEvidence()
+  private(set) var threadWatch = ThreadWatch()
   private var loadWatch: LoadWatch
   private(set) var busyShard: BusyShard?
   private var lastSecondAt: Instant
@@ -114,12 +118,16 @@ final class NodeReactor: EventLoopApplication {
       return
     }
     if let broker { clusterService?.timekeeper.voters = Set(broker.statuses().flatMap(\.raft.membership.voters)) }
+    // The answers of a standalone node are there before its first client.
+    requestEvidence()
+    loop.requestImmediateTurn()
     scheduleTick()
     plan.sharedState.reactorOpened()
   }
 
   private func makeBroker(_ store: BrokerStore, _ mailbox: Mailbox<ReactorMessage>) -> BrokerReactor {
-    let shards = shardMap.all.filter { plan.owner(of: $0, in: shardMap) == index && plan.holds($0) }
+    let held = store.directory.state.shards.held
+    let shards = shardMap.all.filter { plan.owner(of: $0, in: shardMap) == index && held.contains($0) }
     var settings = plan.broker
     settings.ownEdge = EdgeReactorID(UInt32(index))
     let broker = BrokerReactor(
@@ -230,6 +238,7 @@ final class NodeReactor: EventLoopApplication {
       scheduleSnapshotPart()
       routing.tick(at: loop.now)
       clusterService?.tick()
+      requestEvidence()
       if isClosing, broker?.isClosed ?? true { loop.stop() }
       plan.sharedState.setIdle(plan.sharedState.isStopping && edge.connectionCount == 0, at: index)
       tickEverySecond()
@@ -252,6 +261,17 @@ final class NodeReactor: EventLoopApplication {
     }
   }
 
+  private func requestEvidence() {
+    guard index == 0, plan.hasCluster, !isClosing else { return }
+    for (shard, request) in evidence.requests(for: edge.shardMap, at: loop.now) { send(request, to: shard) }
+  }
+
+  private func watchThreads() {
+    let wasAlive = threadWatch.stuck.isEmpty
+    threadWatch.check(plan.machine.runningThreads())
+    if wasAlive, let reason = notAliveReason { plan.log.error("stuck", reason) }
+  }
+
   private func scheduleTick() {
     _ = loop.schedule(TimerKey(PollToken(kind: Self.brokerTimer).rawValue), at: loop.now + Self.tickPeriod)
   }
@@ -272,6 +292,7 @@ final class NodeReactor: EventLoopApplication {
     rateMeter.sample(published: totals.published, delivered: totals.delivered, over: elapsed)
     latencyWindow.sample(edge.latencies, at: loop.now)
     watchLoad()
+    if !acceptors.isEmpty { watchThreads() }
     if clusterService != nil { shareReport() }
     edge.statusChanged()
   }
@@ -322,11 +343,10 @@ final class NodeReactor: EventLoopApplication {
     case .handOff(let window): handOff(over: window)
     case .resume: edge.resume()
     case .settingsChanged: useSettings()
-    case .settingsSaved(let version, let problem):
-      clusterService?.settings.saved(version, problem: problem)
-      if problem == nil { edge.service(SettingsSaves.self).saved(version) }
+    case .stateSaved(let saved, let problem):
+      clusterService?.saver.finish(saved, problem: problem)
+      if problem == nil { edge.service(SettingsSaves.self).saved(saved.settings.settings.version) }
     case .shardMapChanged: useShardMap()
-    case .shardMapSaved(let version, let problem): clusterService?.settings.saved(map: version, problem: problem)
     case .accessChanged: edge.accessChanged()
     case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
     case .passwordTurn(let turn): edge.beginTurn(turn)

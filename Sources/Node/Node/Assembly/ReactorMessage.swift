@@ -43,12 +43,10 @@ enum ReactorMessage: Sendable {
   case accessChanged
   /// `NodePlan.settings` has a newer version.
   case settingsChanged
-  /// The data directory has this version of the settings, or why not.
-  indirect case settingsSaved(UInt64, problem: String?)
   /// `NodePlan.shardMap` has a newer version.
   case shardMapChanged
-  /// The data directory has this version of the map, or why not.
-  indirect case shardMapSaved(Int, problem: String?)
+  /// The data directory has this, or why not.
+  indirect case stateSaved(ClusterKnowledge, problem: String?)
   /// The result of a check with this number.
   indirect case credentialsChecked(UInt32, CredentialResult)
   /// A password that waited may be tried now.

@@ -1,4 +1,5 @@
 internal import Core
+internal import Placement
 
 /// The memory of the cluster's brokers. A broker that has gone down since this node started still counts: when it
 /// returns, it must load what the others have accepted.
@@ -8,7 +9,7 @@ struct BrokerMemories {
   mutating func smallest(after status: StatusPage) -> Int {
     for report in status.reports { bytes[report.node] = Int(clamping: report.memory) }
     bytes = bytes.filter { node, _ in
-      node == status.own.node || status.peers.member(node).map { $0.isBroker && $0.status != .left } == true
+      node == status.own.node || status.peers.member(node).map { $0.isBroker && !$0.status.hasEnded } == true
     }
     return bytes.values.min() ?? .max
   }

@@ -21,6 +21,8 @@ final class ClusterPort {
     let resolver: Worker
     /// The address that other nodes connect to.
     let advertisedAddress: SocketAddress
+    /// Where other brokers were in earlier runs.
+    let earlierBrokers: [SocketAddress]
     /// Increases with every start.
     let incarnation: UInt64
   }
@@ -39,7 +41,10 @@ final class ClusterPort {
   private let loop: EventLoop<NodeReactor>
   private let network: any LinkNetwork
   private var acceptor: ListenerBox?
-  private var isResolving = false
+  /// Nil unless the resolver has work.
+  private var resolvingSince: Instant?
+  private var hasReportedResolver = false
+  private static let resolverPatience = TimeSpan.seconds(3)
 
   init(_ plan: Plan, of node: NodePlan, loop: EventLoop<NodeReactor>, host: any LinkHost) {
     self.plan = plan
@@ -134,8 +139,8 @@ final class ClusterPort {
 
   /// Each attempt resolves all names in `--join` again, and uses all addresses of a name. They arrive as a message.
   func resolveJoinAddresses() {
-    guard !plan.join.isEmpty, !isResolving else { return }
-    isResolving = true
+    guard !plan.join.isEmpty, resolvingSince == nil else { return }
+    resolvingSince = loop.now
     plan.resolver.perform { [mailbox = loop.mailbox, machine = node.machine, endpoints = plan.join] in
       var found: [SocketAddress] = []
       var problems: [String] = []
@@ -150,9 +155,36 @@ final class ClusterPort {
     }
   }
 
+  /// The resolver cannot be interrupted. If it hangs, a broker still finds the others where they were before.
+  func tick() {
+    guard let since = resolvingSince, loop.now - since >= Self.resolverPatience else { return }
+    resolvingSince = loop.now
+    if !exchange(&hasReportedResolver, with: true) {
+      node.log.warning(
+        "join",
+        "DNS does not answer for the names in --join. This node tries the addresses that it knows already. Check the resolver."
+      )
+    }
+    gossip?.join(plan.earlierBrokers + plan.join.compactMap { SocketAddress($0) })
+  }
+
   func joinGossip(_ addresses: [SocketAddress], _ problems: [String]) {
-    isResolving = false
+    resolvingSince = nil
+    if problems.isEmpty { hasReportedResolver = false }
     for problem in problems { node.log.debug("join", "Cannot resolve an address in --join: \(problem)") }
-    gossip?.join(addresses)
+    gossip?.join(addresses.isEmpty ? plan.earlierBrokers : addresses)
+  }
+}
+
+extension SocketAddress {
+  /// Nil if the host is a name.
+  init?(_ endpoint: Endpoint) {
+    self.init(numericHost: endpoint.host)
+    port = endpoint.port
+  }
+
+  /// The reverse of `description`.
+  init?(text: String) {
+    do throws(TextParseError) { self.init(try Endpoint(reading: text)) } catch { return nil }
   }
 }

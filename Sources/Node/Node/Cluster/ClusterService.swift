@@ -28,6 +28,7 @@ final class ClusterService: LinkHost, GossipHost {
   let timekeeper: Timekeeper
   let fitness: FitnessService
   let settings: SettingsService
+  let saver: KnowledgeSaver
   private let plan: NodePlan
   private let joining: JoinService
   private let placement: PlacementService
@@ -47,6 +48,7 @@ final class ClusterService: LinkHost, GossipHost {
     joining = JoinService(peers)
     fitness = FitnessService(peers)
     settings = SettingsService(peers)
+    saver = KnowledgeSaver(plan)
     placement = PlacementService(peers, membership)
     peers.port = plan.clusterPlan.port.map { ClusterPort($0, of: plan, loop: loop, host: self) }
   }
@@ -75,7 +77,19 @@ final class ClusterService: LinkHost, GossipHost {
     peers.tick()
     fitness.tick()
     timekeeper.tick()
-    settings.saveIfDue()
+    port?.tick()
+    if saver.saved?.settings != plan.settings.file || saver.saved?.shardMap != peers.shardMap { saveKnowledge() }
+  }
+
+  private func saveKnowledge() {
+    guard var knowledge = saver.saved else { return }
+    knowledge.settings = plan.settings.file
+    knowledge.shardMap = peers.shardMap
+    if port != nil, case let count = timekeeper.brokerCount, count > 0 { knowledge.brokerCount = count }
+    knowledge.remember(
+      brokers: members.filter { $0.profile.role.ownsShards && $0.profile.cluster == plan.cluster && $0.status.isLive }
+        .map { SocketAddress($0.address).description })
+    saver.saveIfDue(knowledge, at: peers.now)
   }
 
   /// Runs once a second.
@@ -84,6 +98,7 @@ final class ClusterService: LinkHost, GossipHost {
     report.clusterTime = timekeeper.agreedTime
     peers.share(report)
     timekeeper.compare()
+    saveKnowledge()
     placement.update(from: report)
     plan.sharedState.setPeers(peers.view(removed: membership.state.removed))
     guard plan.hasCluster else { return }

@@ -12,6 +12,7 @@ struct OwnFitness: Sendable {
   var reported = BrokerFitness()
   /// What is wrong with the disk, as a sentence without a full stop.
   var diskProblem: String?
+  var setAsideFolders: [String] = []
   /// Why clients should use another node.
   var notReadyReason: String?
 }
@@ -44,6 +45,7 @@ final class FitnessService {
   /// What the shards have found, although the probe may work.
   private var shardProblem: (disk: BrokerFitness.Disk, text: String)?
   private var isSlow = false
+  private var repairedProblem: String?
   private var unservedSince: Instant?
 
   init(_ peers: Peers) { self.peers = peers }
@@ -58,7 +60,7 @@ final class FitnessService {
     pauses.tick(at: peers.now)
     guard let findings = plan.store?.probe.findings else { return }
     ticksWithoutProbe = exchange(&probeCount, with: findings.count) == findings.count ? ticksWithoutProbe + 1 : 0
-    if ticksWithoutProbe == 0 { recordSyncTimes(findings.times) }
+    if ticksWithoutProbe == 0 { record(findings) }
     let wait = TimeSpan(
       nanoseconds: ticksWithoutProbe * NodeReactor.tickPeriod.nanoseconds - DiskProbe.interval.nanoseconds)
     if wait > hangLimit(atLeast: Self.probeLimit, sharers: 1) {
@@ -95,10 +97,24 @@ final class FitnessService {
       TimeSpan(nanoseconds: (own.reported.syncTimes?.shortest.nanoseconds ?? 0) * Self.syncsPerHang * Int64(sharers)))
   }
 
+  private func record(_ findings: DiskProbe.Findings) {
+    if let problem = findings.repairedProblem, problem != repairedProblem { plan.log.logRepairedState(problem) }
+    repairedProblem = findings.repairedProblem
+    for folder in findings.setAsideFolders where !own.setAsideFolders.contains(folder) {
+      plan.log.error(
+        "set-aside",
+        "The folder shards/\(folder) was set aside, because the node did not expect it or could not read it. It may have messages."
+          + " See 'Damage' in docs/operate/operations.md.")
+    }
+    own.setAsideFolders = findings.setAsideFolders
+    own.reported.lacksInodes = plan.store?.directory.reserve.lacksInodes ?? false
+    recordSyncTimes(findings.times)
+    plan.sharedState.setFitness(own)
+  }
+
   private func recordSyncTimes(_ times: [TimeSpan]) {
     guard times.count == DiskProbe.keptTimes, let shortest = times.min(), let longest = times.max() else { return }
     own.reported.syncTimes = BrokerFitness.SyncTimes(shortest: shortest, longest: longest)
-    plan.sharedState.setFitness(own)
     let fields: KeyValuePairs<String, LogValue> = ["milliseconds": LogValue(shortest.milliseconds)]
     if !isSlow, shortest >= NodeView.slowSync {
       isSlow = true
@@ -179,17 +195,24 @@ final class FitnessService {
   /// If no node could serve more, an edge stays ready: its clients can still read, and a balancer would hide the status
   /// that explains the outage. A broker without any leader cannot know whether the others have a majority without it.
   private func reasonToUseAnotherNode(_ status: StatusPage, _ health: ClusterHealth) -> String? {
-    guard health.lacksLeaders else { return nil }
     if plan.store != nil, health.lacksAllLeaders {
       return
         "This broker reaches no leader of any shard, so it cannot serve clients. Start the other brokers, or check the network to them."
     }
-    let isAnotherLinkedToAll = status.reports.dropFirst().contains {
-      $0.unreachable.isEmpty && status.peers.member($0.node)?.servesClients == true
+    let others = status.reports.dropFirst().filter { $0.mapVersion != nil }
+    let alternatives = others.filter { status.peers.member($0.node)?.servesClients == true }
+    if health.lacksLeaders, !status.own.unreachable.isEmpty, alternatives.contains(where: \.unreachable.isEmpty) {
+      let brokers = status.own.unreachable.map(plan.sharedState.name).joined(separator: ", ")
+      return
+        "This node cannot reach \(brokers), but other nodes can. Use another node, and check the network of this one."
     }
-    guard !status.own.unreachable.isEmpty, isAnotherLinkedToAll else { return nil }
-    let brokers = status.own.unreachable.map(plan.sharedState.name).joined(separator: ", ")
-    return
-      "This node cannot reach \(brokers), but other nodes can. Use another node, and check the network of this one."
+    // Links that are too narrow for publishes are also too narrow for the reports of the nodes that do better.
+    let missesReports = status.peers.members.contains { member in
+      member.servesClients && [.alive, .suspect].contains(member.status) && !others.contains { $0.node == member.node }
+    }
+    guard !status.own.unproven.isEmpty, missesReports || alternatives.contains(where: \.unproven.isEmpty) else {
+      return nil
+    }
+    return "Publishes through this node are not confirmed. Use another node, and check the network of this one."
   }
 }

@@ -60,7 +60,7 @@ final class JoinService {
     guard let missing = plan.missingBrokers else { return }
     guard candidates.count + 1 >= cluster.formationSettings.expectedBrokers else { return reportWaiting(missing + ".") }
     do throws(DataDirectoryError) {
-      try plan.store?.directory.write(.shardsCreated, DataDirectory.ShardOrigin.cluster.rawValue)
+      try plan.store?.directory.change { $0.origin = .cluster }
     } catch {
       return plan.sharedState.failed("The node stops, because it cannot write to its data directory: \(error)")
     }
@@ -130,7 +130,7 @@ final class JoinService {
   private func execute(_ output: ClusterFormationOutput) {
     if let record = output.record {
       do throws(DataDirectoryError) {
-        try plan.store?.directory.write(.formation, FormationRecordText.text(of: record))
+        try plan.store?.directory.change { $0.formation = record.encodedWithinLimits() }
       } catch {
         // The node runs for a few more turns. It must not tell anybody of a decision that it will have forgotten.
         formation = nil
@@ -142,18 +142,5 @@ final class JoinService {
     if let formed = output.formed {
       plan.sharedState.setJoinedCluster(ClusterDescription(formed))
     }
-  }
-}
-
-/// The text form of a formation record, as stored in the data directory.
-enum FormationRecordText {
-  static func text(of record: ClusterFormationRecord) -> String {
-    CheckedText.text(of: record.encodedWithinLimits())
-  }
-
-  /// nil if the text is damaged.
-  static func record(in text: String) -> ClusterFormationRecord? {
-    guard let body = CheckedText.bytes(in: text) else { return nil }
-    return try? ClusterFormationRecord(decoding: body)
   }
 }

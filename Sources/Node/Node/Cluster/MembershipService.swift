@@ -146,16 +146,12 @@ final class MembershipService {
     var matches = known.filter { $0.id.description == name }
     if matches.isEmpty {
       matches = known.filter { $0.name == name }
-      // A node that has left accepts no command, so its name means its successor.
-      let remaining = matches.filter { !state.removed.contains($0.id) }
+      // A node that has left or was replaced needs no command, so its name means its successor.
+      let predecessors = peers.members.filter { $0.profile.name == name && peers.isPredecessor($0) }.map(\.id)
+      let remaining = matches.filter { !state.removed.contains($0.id) && !predecessors.contains($0.id) }
       if !remaining.isEmpty { matches = remaining }
-      if case .leave = request, matches.contains(where: \.isBroker) {
-        // Leaving cannot be undone. A broker that has replaced a lost one often has its name, and either of them can be
-        // meant.
-        if matches.contains(where: \.isLive) { matches += known.filter { nameless.contains($0.id) } }
-      } else if matches.contains(where: \.isLive) {
-        matches = matches.filter(\.isLive)
-      }
+      // A broker that has replaced a lost one often has its name. The lost one is then removed by its identity.
+      if matches.contains(where: \.isLive) { matches = matches.filter(\.isLive) }
     }
     guard let node = matches.first else {
       return refuse(

@@ -133,6 +133,17 @@ final class Peers {
       now - member.statusChangedAt >= (member.status == .left ? Self.stoppedEdgeListing : Self.deadEdgeListing)
     // Gossip remembers the edges of a whole day, and `isReplaced` searches all members.
     return (member.profile.role.ownsShards || status(of: member).isLive || !isOld) && !isReplaced(member)
+      && !isPredecessor(member)
+  }
+
+  /// Whether a later broker has the name of this one, which has ended and which no shard needs. Unlike `isReplaced`, this
+  /// also holds while the later one is down, when an operator least wants to see the name several times.
+  func isPredecessor(_ member: Member) -> Bool {
+    guard member.profile.role.ownsShards, !member.status.isLive else { return false }
+    let hasSuccessor = members.contains {
+      $0.profile.role.ownsShards && $0.profile.name == member.profile.name && $0.profile.boot > member.profile.boot
+    }
+    return hasSuccessor && !reports.fresh(at: now).contains { $0.shards.contains { $0.voters.contains(member.id) } }
   }
 
   /// It is longer than a report counts, which would otherwise bring the edge back.
@@ -170,7 +181,7 @@ final class Peers {
       links: port.links.counters, linkCount: status.count { $0.state == .linked },
       queuedBytes: status.reduce(0) { $0 + $1.queuedBytes }, gossip: gossip.node.counters, packets: gossip.portCounters,
       membersAlive: gossip.node.liveCount, remoteEdges: port.remoteEdges.count, unreachable: unreachable,
-      unsteady: paths.filter { $0.watch.isUnsteady && isLinked(to: $0.broker) }.map(\.broker))
+      unsteady: PathWatch.unsteady(among: paths.filter { isLinked(to: $0.broker) }))
   }
 
   private func isLinked(to node: NodeID) -> Bool { port?.links.isLinked(to: node) ?? false }
@@ -192,7 +203,7 @@ final class Peers {
       case .suspect: .suspect
       // An operator has removed this node, and others store its shards, so its death is no problem.
       case .dead: isRemoved ? .left : .dead
-      case .left: .left
+      case .left: isRemoved ? .left : .stopped
       }
     return PeerView.Member(
       node: member.id, name: member.profile.name, role: "\(member.profile.role)", status: status,

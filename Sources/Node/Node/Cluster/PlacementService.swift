@@ -70,12 +70,11 @@ final class PlacementService {
           isDraining: member.profile.isDraining || membership.state.draining.contains(member.id),
           isLeaving: leaves(member.id), isReplaced: peers.isReplaced(member)))
     }
-    let reports = Dictionary(peers.reports.fresh(at: peers.now).map { ($0.node, $0.fitness) }) { first, _ in first }
+    let reports = Dictionary(peers.reports.fresh(at: peers.now).map { ($0.node, $0) }) { first, _ in first }
     for index in sightings.indices {
-      guard let fitness = reports[sightings[index].id] else { continue }
-      sightings[index].handicap = fitness.handicap
-      // Its replicas protect no new message, so they are replaced like those of a dead broker.
-      if fitness.disk != .works { sightings[index].isAlive = false }
+      guard let report = reports[sightings[index].id] else { continue }
+      sightings[index].fitness = report.fitness
+      if let disk = report.disk { sightings[index].freeBytes = disk.isFull ? 0 : disk.freeBytes }
     }
     return sightings
   }

@@ -2,7 +2,6 @@ internal import Broker
 internal import Clocks
 internal import Configuration
 internal import Core
-internal import Disks
 internal import Gossip
 internal import Hosting
 internal import Logging
@@ -17,20 +16,17 @@ final class Timekeeper {
   var voters: Set<NodeID>?
   private let peers: Peers
   private let membership: MembershipService
-  private var saveRetry = RetrySchedule(first: .seconds(1), longest: .seconds(60))
   private var clock: NodeClock
   private var last: (offset: Int64, isUsable: Bool)?
   private var readings = ClockReadings()
   private var linkedAt: [NodeID: Instant] = [:]
   private var tickedAt = Instant.zero
-  private var savedBrokerCount: Int
 
   init(_ peers: Peers, _ membership: MembershipService) {
     self.peers = peers
     self.membership = membership
     let machine = peers.plan.machine
     clock = NodeClock(system: machine.systemTime(), at: machine.monotonicTime(), suspendedTime: machine.suspendedTime())
-    savedBrokerCount = peers.plan.clusterPlan.earlierBrokerCount
   }
 
   private var plan: NodePlan { peers.plan }
@@ -50,7 +46,10 @@ final class Timekeeper {
       time: hello.agreedTime.map { NodeClock.offset(of: $0, at: now) })
     // The answer to this node's own greeting has a time limit, but after a pause it can be read before the timer runs.
     let wasPaused = (now - tickedAt).milliseconds >= NodeClock.tolerance
-    readings.linked(to: hello.node, reading: reading, isPrompt: dialled && !wasPaused)
+    // Until its own time is settled, the node could not tell a greeting that has waited from a clock that is behind.
+    if !wasPaused || self.clock.isSettled {
+      readings.linked(to: hello.node, reading: reading, isPrompt: dialled && !wasPaused)
+    }
     compare()
   }
 
@@ -71,31 +70,11 @@ final class Timekeeper {
       }
     }
     let count = brokerCount
-    save(brokerCount: count)
     let linked = Set(linkedAt.keys)
     readings.note(suspendedTime: plan.machine.suspendedTime())
     readings.keep(only: linked.union(brokers.map(\.id)))
     let others = readings.update(with: reported, linked: linked, at: now)
     compare(with: others, brokers: count)
-  }
-
-  private func save(brokerCount count: Int) {
-    guard peers.port != nil, plan.hasCluster, count > 0, savedBrokerCount != count, saveRetry.isDue(at: now) else {
-      return
-    }
-    // The write would stop this event loop, and with it the reports that name the disk.
-    guard plan.sharedState.fitness.reported.disk != .hangs else { return }
-    do throws(DataDirectoryError) {
-      try plan.store?.directory.write(.brokerCount, String(count))
-      savedBrokerCount = count
-      saveRetry.succeeded()
-    } catch {
-      saveRetry.failed(at: now)
-      plan.log.warning(
-        "clock",
-        "This node cannot save the number of brokers. After a restart, it may trust too few clocks. Check the disk.",
-        ["error": LogValue(error.description)])
-    }
   }
 
   private var brokers: [Member] {
@@ -106,7 +85,7 @@ final class Timekeeper {
 
   /// The number of brokers in the cluster: those that store the same shards as this node, and all others that are
   /// known. A node without shards may not know all brokers yet. 0 while nothing is known.
-  private var brokerCount: Int {
+  var brokerCount: Int {
     guard let voters else { return 0 }
     var known = voters.union(brokers.filter { !peers.isReplaced($0) && $0.status != .left }.map(\.id))
     if plan.clusterPlan.isBroker { known.insert(plan.node) }

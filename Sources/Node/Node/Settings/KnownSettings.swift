@@ -5,22 +5,20 @@ internal import Synchronization
 /// The newest settings that this node knows. Its threads share them; each edge and each replica works with a copy.
 final class KnownSettings: Sendable {
   private struct State {
-    var file: SettingsFile
+    var file: StoredSettings
     var ignored: [Setting]
   }
 
-  let versionAtStart: UInt64
   private let given: ClusterSettings
   private let state: Mutex<State>
 
-  init(_ file: SettingsFile, _ configuration: NodeConfiguration) {
-    versionAtStart = file.settings.version
+  init(_ file: StoredSettings, _ configuration: NodeConfiguration) {
     given = configuration.settings
     let ignored = configuration.givenSettings.filter { $0.differs(configuration.settings, file.settings) }
     state = Mutex(State(file: file, ignored: ignored))
   }
 
-  var file: SettingsFile { state.withLock { $0.file } }
+  var file: StoredSettings { state.withLock { $0.file } }
   var current: ClusterSettings { file.settings }
 
   /// Returns whether they are newer. All event loops must then get `ReactorMessage.settingsChanged`.

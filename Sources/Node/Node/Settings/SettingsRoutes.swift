@@ -4,6 +4,7 @@ internal import EdgeKit
 internal import HTTP
 internal import HTTPServer
 internal import JSON
+internal import Placement
 internal import Replica
 internal import Security
 internal import ShardAPI

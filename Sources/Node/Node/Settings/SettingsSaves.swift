@@ -11,7 +11,7 @@ final class SettingsSaves {
     var then: (() -> Void)?
   }
 
-  /// The change is in force even if the disk takes no copy. `SettingsService` reports that.
+  /// The change is in force even if the disk takes no copy. `KnowledgeSaver` reports that.
   private static let longestWait = TimeSpan.seconds(3)
 
   private unowned let registry: Registry

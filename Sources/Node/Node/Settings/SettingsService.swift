@@ -1,33 +1,24 @@
 internal import Broker
 internal import Configuration
 internal import Core
-internal import Disks
 internal import Hosting
 internal import Links
 internal import Logging
 internal import Wire
 
-/// Passes new settings and new maps of the shards on: to the other nodes, and to the data directory. It runs on the
-/// first event loop.
+/// Passes new settings and new maps of the shards on to the other nodes. It runs on the first event loop.
 ///
 /// Every hello has both, and every node sends newer ones once on each of its links. So they need no leader to
 /// spread.
 final class SettingsService {
   private let peers: Peers
   private var announced: ClusterSettings
-  /// The versions with which a broker would start again.
-  private var savedVersion: UInt64
-  private var savedMapVersion: Int
-  private var isSaving = false
-  private var saveRetry = RetrySchedule(first: .seconds(1), longest: .seconds(60))
   /// The links that this node has opened.
   private var dialledLinks: [ConnectionID] = []
 
   init(_ peers: Peers) {
     self.peers = peers
     announced = peers.plan.broker.cluster
-    savedVersion = peers.plan.settings.versionAtStart
-    savedMapVersion = peers.shardMap.version
   }
 
   private var plan: NodePlan { peers.plan }
@@ -76,51 +67,7 @@ final class SettingsService {
 
   private func spread(_ news: NodeMessage) {
     plan.sharedState.statusChanged()
-    saveIfDue()
     guard let port = peers.port else { return }
     for connection in dialledLinks + port.acceptedLinks.map(\.connection) { port.links.answer(news, on: connection) }
-  }
-
-  func saveIfDue() {
-    guard !isSaving, saveRetry.isDue(at: peers.now), plan.hasCluster, let store = plan.store else { return }
-    if savedVersion < announced.version {
-      saveSettings(in: store)
-    } else if savedMapVersion < peers.shardMap.version {
-      saveMap(in: store)
-    }
-  }
-
-  private func saveMap(in store: BrokerStore) {
-    isSaving = true
-    store.save(peers.shardMap) { [mailbox = plan.mailboxes[0], version = peers.shardMap.version] error in
-      mailbox.post(.shardMapSaved(version, problem: error?.description))
-    }
-  }
-
-  private func saveSettings(in store: BrokerStore) {
-    isSaving = true
-    let file = plan.settings.file
-    store.write(.settings, file.text) { [mailboxes = plan.mailboxes] error in
-      for mailbox in mailboxes { mailbox.post(.settingsSaved(file.settings.version, problem: error?.description)) }
-    }
-  }
-
-  func saved(_ version: UInt64, problem: String?) {
-    if problem == nil { savedVersion = version }
-    finishSaving("settings", problem: problem)
-  }
-
-  func saved(map version: Int, problem: String?) {
-    if problem == nil { savedMapVersion = version }
-    finishSaving("map of the shards", problem: problem)
-  }
-
-  private func finishSaving(_ subject: String, problem: String?) {
-    isSaving = false
-    guard let problem else { return saveRetry.succeeded() }
-    saveRetry.failed(at: peers.now)
-    plan.log.warning(
-      "settings", "This node uses the new \(subject), but cannot save its copy; retrying. Check the disk.",
-      ["error": LogValue(problem)])
   }
 }

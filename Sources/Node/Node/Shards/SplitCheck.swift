@@ -57,7 +57,7 @@ struct SplitCheck {
 
 extension SplitCheck {
   init(_ status: StatusPage) {
-    let members = status.peers.members.filter { $0.status != .left && ($0.isBroker || $0.status != .dead) }
+    let members = status.peers.members.filter { !$0.status.hasEnded && ($0.isBroker || $0.status != .dead) }
     self.init(
       reports: status.reports, names: Dictionary(status.nodes.map { ($0.id, $0.name) }) { first, _ in first },
       releases: Set(members.map(\.version) + [TidingsNode.version]))

@@ -38,8 +38,8 @@ extension NodeReport: Coded {
       ignoredOptions: c.list(ignoredOptions, atMost: mostNames, blank: "") { c.text($0, atMost: unlimited) },
       mapVersion: c.optional(mapVersion, blank: 0) { c.number($0, atMost: unlimited) },
       disk: c.optional(disk, blank: Disk()) {
-        Disk(freeBytes: c.number($0.freeBytes), emptyLogBytes: c.number($0.emptyLogBytes))
-      })
+        Disk(freeBytes: c.number($0.freeBytes), isFull: c.flag($0.isFull), emptyLogBytes: c.number($0.emptyLogBytes))
+      }, unproven: c.list(unproven, atMost: unlimited))
   }
 }
 
@@ -69,8 +69,10 @@ extension ShardStatus {
   fileprivate func coded(by c: Coder) -> Self {
     var status = self
     status.voters = c.nodes(voters)
-    status.missingVoters = c.nodes(missingVoters)
-    status.unfitVoters = c.nodes(unfitVoters)
+    status.unfit = c.list(unfit, atMost: unlimited, blank: UnfitMember(.blank, .absent)) {
+      UnfitMember(c.value($0.node), c.choice($0.reason))
+    }
+    status.slowVoters = c.nodes(slowVoters)
     status.isChanging = c.flag(isChanging)
     status.load = c.number(load)
     status.committed = Offset(c.number(committed.value))
@@ -89,6 +91,7 @@ extension BrokerFitness {
     }
     var fitness = self
     fitness.disk = c.choice(disk)
+    fitness.lacksInodes = c.flag(lacksInodes)
     fitness.syncTimes = c.optional(syncTimes, blank: SyncTimes(shortest: .zero, longest: .zero)) {
       SyncTimes(shortest: time($0.shortest), longest: time($0.longest))
     }

@@ -30,6 +30,7 @@ struct NodeReport: Sendable {
 
   struct Disk: Sendable {
     var freeBytes: UInt64 = 0
+    var isFull = false
     var emptyLogBytes: UInt64 = 0
   }
 
@@ -70,6 +71,8 @@ struct NodeReport: Sendable {
   var mapVersion: Int?
   /// Nil on an edge.
   var disk: Disk?
+  /// See `PublishingEvidence`.
+  var unproven: [ShardID] = []
 
   /// The brokers that this node's report may not reach directly.
   var hardToReach: [NodeID] { unreachable + unsteady }
@@ -79,7 +82,7 @@ struct NodeReport: Sendable {
     shards.map { shard in
       ReplicaView(
         node: node, shard: shard.id, term: shard.term, condition: shard.condition,
-        leaderStatus: shard.isLeader ? shard.leaderStatus : nil, leader: shard.leader)
+        leaderStatus: shard.isLeader ? shard.leaderStatus : nil, leader: shard.leader, voters: shard.voters)
     }
   }
 

@@ -53,6 +53,7 @@ struct NodeReportBuilder {
     report.fingerprints = plan.fingerprints
     report.ignoredOptions = plan.settings.ignoredOptions
     report.notices = [displacementNotice, memoryNotice].compactMap { $0 }
+    report.notices += fitness.setAsideFolders.map(setAsideNotice)
     report.notices += reports.compactMap(\.busyShard?.notice)
     report.memory = UInt64(plan.configuration.memoryBytes)
     report.fitness = fitness.reported
@@ -60,7 +61,8 @@ struct NodeReportBuilder {
     report.mapVersion = plan.hasCluster ? reports.map(\.mapVersion).min() : nil
     report.disk = (plan.store?.directory).map {
       NodeReport.Disk(
-        freeBytes: UInt64(clamping: $0.reserve.space.freeBytes), emptyLogBytes: UInt64($0.reserve.firstGrowthBytes))
+        freeBytes: UInt64(clamping: $0.reserve.space.freeBytes), isFull: $0.reserve.space.level != .ample,
+        emptyLogBytes: UInt64($0.reserve.firstGrowthBytes))
     }
     report.json = node(report)
     report.shards = shards.map { status in
@@ -74,6 +76,7 @@ struct NodeReportBuilder {
         voters: status.raft.membership.voters, usage: status.usage,
         bytesForSplit: UInt64(status.bytes + 2 * status.snapshotBytes))
     }
+    report.unproven = reports.flatMap(\.unproven)
     report.unreachable = reports.compactMap(\.clusterPort).flatMap(\.unreachable)
     report.unsteady = reports.compactMap(\.clusterPort).flatMap(\.unsteady)
     return report
@@ -92,6 +95,8 @@ struct NodeReportBuilder {
     var explanation: [String] = shards.compactMap { status in
       switch status.condition {
       case .ok: nil
+      case .full where fitness.reported.lacksInodes:
+        "\(prefix)shard \(status.shard): the file system has no free inodes"
       case .full: "\(prefix)shard \(status.shard): the disk is full"
       case .damaged(let reason): "\(prefix)shard \(status.shard): \(reason); see 'Damage' in docs/operate/operations.md"
       case .repairing(let reason): "\(prefix)shard \(status.shard): \(reason); copying it again from the other brokers"
@@ -110,6 +115,10 @@ struct NodeReportBuilder {
         plan.clusterPlan.port == nil ? "the node is draining" : "\(plan.configuration.name) is draining")
     }
     return explanation
+  }
+
+  private func setAsideNotice(_ folder: String) -> String {
+    "\(plan.configuration.name) has set aside the folder shards/\(folder); see 'Damage' in docs/operate/operations.md"
   }
 
   /// Names the worst of the shards that this node leads.

@@ -25,7 +25,7 @@ extension NodeSummary {
     }
     var versions: Set<String> = [plan.edge.version]
     count(plan.configuration.role.rawValue, isAlive: true)
-    for member in status.peers.members where member.node != plan.node && member.status != .left {
+    for member in status.peers.members where member.node != plan.node && !member.status.hasEnded {
       count(member.role, isAlive: member.status == .alive)
       if member.status == .alive, !member.version.isEmpty { versions.insert(member.version) }
     }

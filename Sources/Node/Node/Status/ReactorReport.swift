@@ -24,6 +24,8 @@ struct ReactorReport: Sendable {
   var busyShard: BusyShard?
   /// Of the newest map whose shards the reactor's clients can use.
   var mapVersion = 0
+  /// See `PublishingEvidence`.
+  var unproven: [ShardID] = []
 }
 
 /// The counters of the cluster port.

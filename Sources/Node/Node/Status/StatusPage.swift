@@ -18,7 +18,8 @@ struct StatusPage {
     self.peers = peers
     map = plan.shardMap
     reports =
-      [own] + peers.reports.filter { $0.node != own.node && ![.left, .dead].contains(peers.status(of: $0.node)) }
+      [own]
+      + peers.reports.filter { $0.node != own.node && ![.stopped, .left, .dead].contains(peers.status(of: $0.node)) }
   }
 
   func render() -> Bytes {
@@ -73,7 +74,7 @@ struct StatusPage {
     guard plan.hasCluster else { return ClusterHealth(forming: plan.sharedState.formationStatus) }
     return ClusterHealth(
       shards: map.count, replicas: plan.replicas, nodes: nodes, reports: reports.flatMap(\.replicas),
-      notes: reports.flatMap(\.problems), viewer: own.node)
+      notes: reports.flatMap(\.problems), viewer: own.node, unproven: own.unproven)
   }
 
   /// All nodes, this one first.
@@ -83,11 +84,11 @@ struct StatusPage {
       // This node is not in the list of its own peers, and it is alive.
       return NodeView(
         id: report.node, name: member?.name ?? plan.configuration.name,
-        isBroker: member.map(\.isBroker) ?? (plan.store != nil), state: member?.status.nodeState ?? .alive,
+        isBroker: member.map(\.isBroker) ?? (plan.store != nil), state: member?.status ?? .alive,
         unreachable: report.unreachable, unsteady: report.unsteady, fitness: report.fitness)
     }
     let silent = membersWithoutReport.map {
-      NodeView(id: $0.node, name: $0.name, isBroker: $0.isBroker, state: $0.status.nodeState)
+      NodeView(id: $0.node, name: $0.name, isBroker: $0.isBroker, state: $0.status)
     }
     return views + silent
   }
@@ -148,19 +149,7 @@ struct StatusPage {
 
 /// The other nodes, as seen from this node.
 struct PeerView: Sendable {
-  enum Status: String, Sendable {
-    case alive, suspect, dead
-    case left = "left"
-
-    var nodeState: NodeView.State {
-      switch self {
-      case .alive: .alive
-      case .suspect: .suspect
-      case .dead: .dead
-      case .left: .left
-      }
-    }
-  }
+  typealias Status = NodeView.State
 
   struct Member: Sendable {
     var node: NodeID

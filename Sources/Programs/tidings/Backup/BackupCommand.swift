@@ -1,6 +1,7 @@
 import Client
 import Configuration
 import Core
+import Disks
 import Glibc
 import HTTP
 import JSON
@@ -35,7 +36,7 @@ enum BackupCommand {
     guard try store.read(BackupManifest.name) == nil else {
       throw BackupError("\(place) has a backup already; choose another place")
     }
-    guard try store.read(RestoreCommand.formatName) == nil else {
+    guard try DataDirectory.stateNames.allSatisfy({ try store.read($0) == nil }) else {
       throw BackupError("\(place) is a data directory; choose another place")
     }
     let backup = BackupWriter(from: client, to: store, timeout: timeout)

@@ -4,7 +4,6 @@ import Disks
 import Glibc
 import JSON
 import Linux
-import Node
 import Restore
 import Terminal
 
@@ -28,8 +27,6 @@ enum RestoreCommand {
   /// The data directory is built in this folder within it. It can be a mount point, which cannot be replaced by
   /// renaming.
   private static let unfinishedName = "restoring"
-  /// Without this file, no node starts with a directory that has other files.
-  static let formatName = "format"
 
   static let description = CommandDescription(
     name: "tidings restore", synopsis: "--data DIR [OPTION…] PLACE…",
@@ -108,28 +105,32 @@ enum RestoreCommand {
     if settings == nil {
       Console.show(warning: "the settings of the cluster are lost", hint: "give them as options at the first start")
     }
-    let identity = NodeIdentity(
-      node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: cluster, shards: restoration.newShards)
+    var state = NodeState(
+      node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: cluster, shardMap: restoration.newShards)
+    state.settings = settings
+    state.hasCreatedShards = true
 
     let unfinished = "\(path)/\(unfinishedName)"
     try Folder.create(path)
     guard mkdir(unfinished, 0o700) == 0 else { throw Folder.failure(unfinished, "created") }
     let messages: UInt64
     do {
-      messages = try build(identity, settings, in: unfinished, with: restoration)
+      messages = try build(state, in: unfinished, with: restoration)
     } catch {
       try Folder.remove(unfinished)
       if content == nil { rmdir(path) }
       throw error
     }
-    for name in try (Folder.list(unfinished) ?? []).filter({ $0 != formatName }) + [formatName] {
+    // Without the state, no node starts with a directory that has other files.
+    let last = DataDirectory.stateNames
+    for name in try (Folder.list(unfinished) ?? []).filter({ !last.contains($0) }) + last {
       guard rename("\(unfinished)/\(name)", "\(path)/\(name)") == 0 else {
         throw Folder.failure("\(path)/\(name)", "created")
       }
       try Folder.sync(path)
     }
     try Folder.remove(unfinished)
-    return (messages, identity.shards.count, source.time)
+    return (messages, state.shardMap.count, source.time)
   }
 
   /// Without options, the shards stay as they are, and the new cluster makes the splits that were still planned.
@@ -172,14 +173,9 @@ enum RestoreCommand {
 
   /// Creates the directory of a standalone node, which can also be the first broker of a cluster. Returns the number of
   /// messages.
-  private static func build(
-    _ identity: NodeIdentity, _ settings: ClusterSettings?, in path: String, with restoration: Restoration
-  ) throws -> UInt64 {
-    let directory = try DataDirectory(path: path, in: LinuxFiles(), fresh: identity, holder: "tidings restore")
-    let disks = try (0..<identity.shards.count).map { JournalDisk(directory: try directory.shard(ShardID($0))) }
-    let messages = try restoration.write(to: disks, of: identity.node)
-    if let settings { try directory.write(.settings, SettingsFile(settings).text) }
-    try directory.write(.shardsCreated, DataDirectory.ShardOrigin.standalone.rawValue)
-    return messages
+  private static func build(_ state: NodeState, in path: String, with restoration: Restoration) throws -> UInt64 {
+    let directory = try DataDirectory(path: path, in: LinuxFiles(), fresh: state, holder: "tidings restore")
+    let disks = try state.shardMap.all.map { JournalDisk(directory: try directory.shard($0)) }
+    return try restoration.write(to: disks, of: state.node)
   }
 }

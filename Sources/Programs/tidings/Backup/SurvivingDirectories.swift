@@ -2,7 +2,6 @@ import Core
 import Disks
 import Glibc
 import Linux
-import Node
 import Restore
 import Terminal
 
@@ -13,14 +12,16 @@ struct SurvivingDirectories {
   static let hint =
     "if most brokers are lost for good, stop the others and run 'tidings restore --data NEW DIR…' with their data directories"
 
-  private let directories: [(files: OfflineDirectory, identity: NodeIdentity)]
+  private let directories: [(files: OfflineDirectory, state: NodeState)]
   private let savedMap: ShardMap
 
-  static func isDataDirectory(_ path: String) -> Bool { access("\(path)/\(RestoreCommand.formatName)", F_OK) == 0 }
+  static func isDataDirectory(_ path: String) -> Bool {
+    DataDirectory.stateNames.contains { access("\(path)/\($0)", F_OK) == 0 }
+  }
 
   /// `target` is the directory that the restore creates.
   init(_ paths: [String], target: String) throws {
-    var directories: [(files: OfflineDirectory, identity: NodeIdentity)] = []
+    var directories: [(files: OfflineDirectory, state: NodeState)] = []
     var seen: Set<String> = []
     let resolvedTarget = Self.resolved(target)
     for path in paths {
@@ -30,28 +31,18 @@ struct SurvivingDirectories {
       }
       guard seen.insert(resolved).inserted else { continue }
       let files = try Self.open(path)
-      guard let identity = try files.identity() else { throw DataDirectoryError.damagedIdentity(path) }
-      guard identity.cluster != nil else {
+      guard let state = files.state else { throw DataDirectoryError.lostState(path) }
+      guard state.cluster != nil else {
         throw BackupError("\(path) has never belonged to a cluster, so it has no data; leave it out")
       }
-      if let first = directories.first, first.identity.cluster != identity.cluster {
+      if let first = directories.first, first.state.cluster != state.cluster {
         throw BackupError(
           "\(first.files.path) and \(path) belong to different clusters; name the directories of one cluster")
       }
-      directories.append((files, identity))
+      directories.append((files, state))
     }
     self.directories = directories
-    let maps = directories.map { Self.shardMap(in: $0.files) ?? $0.identity.shards }
-    savedMap = maps.max { $0.version < $1.version } ?? .blank
-  }
-
-  private static func shardMap(in files: OfflineDirectory) -> ShardMap? {
-    do throws(DataDirectoryError) { return try files.shardMap() } catch {
-      Console.show(
-        warning: "\(files.path)/map is damaged or cannot be read, so the splits are taken from the logs and snapshots",
-        hint: "check the disk")
-      return nil
-    }
+    savedMap = directories.map(\.state.shardMap).max { $0.version < $1.version } ?? .blank
   }
 
   private static func open(_ path: String) throws -> OfflineDirectory {
@@ -85,8 +76,8 @@ struct SurvivingDirectories {
   func read(acceptingLoss: Bool) throws -> RestoreSource {
     var replicas = [ShardID: [ReplicaFiles<OfflineDisk>]]()
     var hadOtherBrokers = false
-    for (files, identity) in directories {
-      let broker = try files.wasStandalone() ? nil : identity.node
+    for (files, state) in directories {
+      let broker = state.origin == .standalone ? nil : state.node
       if broker != nil { hadOtherBrokers = true }
       let losses = files.damagedLogs.map { "\($0) is damaged, so the newest messages may be missing" }
       for shard in try files.shards() {
@@ -114,9 +105,7 @@ struct SurvivingDirectories {
       )
     }
     let time = shards.map(\.time).max() ?? WallTime(milliseconds: 0)
-    let copies = try directories.compactMap {
-      try $0.files.read(.settings).flatMap { SettingsFile(text: $0)?.settings }
-    }
+    let copies = directories.compactMap(\.state.settings)
     return RestoreSource(shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp, savedSettings: copies)
   }
 

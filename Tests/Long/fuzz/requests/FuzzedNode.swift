@@ -323,6 +323,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   // MARK: NodeServices
 
   let notReadyReason: String? = nil
+  let notAliveReason: String? = nil
 
   func status(then: @escaping (Bytes) -> Void) { then(Bytes("{}")) }
   func metrics(then: @escaping (Bytes) -> Void) { then(Bytes()) }

@@ -7,7 +7,7 @@ import Linux
 import Testing
 
 @Suite("Data directories") struct DataDirectoryTests {
-  static let fresh = NodeIdentity(node: NodeID(0xabc), cluster: ClusterID(0x123), shards: ShardMap(16))
+  static let fresh = NodeState(node: NodeID(0xabc), cluster: ClusterID(0x123), shardMap: ShardMap(16))
 
   func open(_ path: String, holder: String = "node a\npid 1") throws -> DataDirectory {
     try DataDirectory(path: path, in: LinuxFiles(), fresh: Self.fresh, holder: holder)
@@ -28,57 +28,69 @@ import Testing
     fclose(file)
   }
 
-  func text(_ path: String) -> String {
-    let file = fopen(path, "r")!
-    defer { fclose(file) }
-    var bytes = [UInt8](repeating: 0, count: 4096)
-    let count = fread(&bytes, 1, bytes.count, file)
-    return String(decoding: bytes[..<count], as: UTF8.self)
+  func write(_ bytes: Bytes, to path: String) {
+    let file = fopen(path, "w")!
+    bytes.withUnsafeBytes { _ = fwrite($0.baseAddress, 1, $0.count, file) }
+    fclose(file)
   }
 
-  @Test("A directory that cannot be read is not taken for a new one")
-  func unreadableIdentity() throws {
+  func contents(_ path: String) throws -> Bytes { try LinuxFiles().contents(of: path, atMost: 1 << 20) }
+
+  @Test("A directory whose state cannot be read is not taken for a new one")
+  func unreadableState() throws {
     let temporary = TemporaryDirectory()
     let path = temporary.path + "/data"
-    #expect(try !DataDirectory.hasIdentity(at: path, in: LinuxFiles()))
+    #expect(try !DataDirectory.wasUsed(at: path, in: LinuxFiles()))
     _ = try open(path)
-    #expect(try DataDirectory.hasIdentity(at: path, in: LinuxFiles()))
-    unlink(path + "/identity")
-    symlink("identity", path + "/identity")
-    #expect(throws: DataDirectoryError.self) { try DataDirectory.hasIdentity(at: path, in: LinuxFiles()) }
+    for name in DataDirectory.stateNames {
+      unlink("\(path)/\(name)")
+      symlink(name, "\(path)/\(name)")
+    }
+    #expect(failure(path) != nil)
   }
 
-  @Test("A new directory is created with its parents and keeps its identity")
+  @Test("A new directory is created with its parents and keeps its state")
   func newDirectory() throws {
     let temporary = TemporaryDirectory()
     let path = temporary.path + "/x/y/data"
     let map = try ShardMap(32, together: [Filter("a b/+")])
     do {
       let first = try open(path)
-      #expect(first.isNew && first.identity == Self.fresh)
-      var changed = first.identity
-      changed.shards = map
-      try first.save(changed)
+      #expect(first.state == Self.fresh && first.repairedProblem == nil)
+      try first.change { $0.shardMap = map }
     }
-    let again = try DataDirectory(path: path, in: LinuxFiles(), fresh: NodeIdentity(node: NodeID(1)), holder: "node c")
-    #expect(!again.isNew)
-    #expect(again.identity.node == NodeID(0xabc) && again.identity.shards == map)
-    #expect(again.identity.cluster == ClusterID(0x123))
+    let other = NodeState(node: NodeID(1), cluster: nil, shardMap: ShardMap(1))
+    let again = try DataDirectory(path: path, in: LinuxFiles(), fresh: other, holder: "node c")
+    #expect(again.state.node == NodeID(0xabc) && again.state.cluster == ClusterID(0x123) && again.state.shardMap == map)
     let shard = try again.shard(ShardID(3))
     #expect(shard.path == path + "/shards/3")
   }
 
-  @Test("The stored map never goes back, also after a restart, and damage to it is reported")
-  func storedMap() throws {
+  @Test(
+    "No flipped bit, no cut and no older version of one copy changes the state", arguments: DataDirectory.stateNames)
+  func damagedCopy(name: String) throws {
     let temporary = TemporaryDirectory()
-    let split = try ShardMap(1).adding(ShardMap.Split(ShardID(0), by: .hash(together: []), at: Offset(7)))
-    #expect(try open(temporary.path).shardMap() == nil)
-    try open(temporary.path).save(split.completed())
-    let directory = try open(temporary.path)
-    try directory.save(split)
-    #expect(try directory.shardMap() == split.completed())
-    try directory.write(.map, "0000000000\n")
-    #expect(throws: DataDirectoryError.damagedMap(temporary.path)) { try directory.shardMap() }
+    let path = "\(temporary.path)/\(name)"
+    _ = try open(temporary.path)
+    let older = try contents(path)
+    try open(temporary.path).change { $0.incarnation = 5 }
+    let whole = try contents(path).withUnsafeBytes { [UInt8]($0) }
+    let flipped = whole.indices.map { index in whole.enumerated().map { $0 == index ? $1 ^ 1 << (index % 8) : $1 } }
+    for damaged in (flipped + whole.indices.map { Array(whole[..<$0]) }).map(Bytes.init) + [older] {
+      write(damaged, to: path)
+      #expect(try OfflineDirectory(path: temporary.path, in: LinuxFiles()).state?.incarnation == 5)
+    }
+    #expect(try open(temporary.path).repairedProblem == "\(name) is out of date")
+    #expect(try open(temporary.path).repairedProblem == nil)
+  }
+
+  @Test("The stored map never goes back")
+  func storedMap() throws {
+    let split = try ShardMap(16).adding(ShardMap.Split(ShardID(0), by: .hash(together: []), at: Offset(7)))
+    var state = Self.fresh
+    state.learn(split.completed())
+    state.learn(split)
+    #expect(state.shardMap == split.completed())
   }
 
   @Test("A second node gets an error with the holder of the directory, until the first one stops")
@@ -102,23 +114,27 @@ import Testing
     #expect(access(temporary.path + "/lock", F_OK) != 0)
   }
 
-  @Test("An unsupported format, a damaged or missing identity and a file instead of a directory are reported")
+  @Test("A newer format, a lost state, the state of another node and a file instead of a directory are reported")
   func refusals() throws {
     let temporary = TemporaryDirectory()
+    let paths = DataDirectory.stateNames.map { "\(temporary.path)/\($0)" }
     _ = try open(temporary.path)
-    let newer = "tidings 11\nneeds release 3.1.0 or newer\n"
-    write(newer, to: temporary.path + "/format")
+    let newer = ChecksummedFile.encode("TIDENODE", Bytes([12, 0, 0, 0, 5, 0, 0, 0] + "3.1.0 and anything".utf8))
+    write(newer, to: paths[0])
     let refusal = try #require(failure(temporary.path))
-    #expect(refusal == .unsupportedFormat(temporary.path, found: newer))
     #expect("\(refusal)".contains("needs release 3.1.0 or newer") && "\(refusal)".contains("nothing was changed"))
-    #expect(text(temporary.path + "/format") == newer)
-    write("tidings 2\n", to: temporary.path + "/format")
-    #expect(try "\(#require(failure(temporary.path)))".contains("tidings export"))
-    write("tidings 10\n", to: temporary.path + "/format")
-    write("node 0000000000000abd\ncluster none\nshards 16\nchecksum 00000000\n", to: temporary.path + "/identity")
-    #expect(failure(temporary.path) == .damagedIdentity(temporary.path))
-    unlink(temporary.path + "/identity")
-    #expect(failure(temporary.path) == .damagedIdentity(temporary.path))
+    #expect(try contents(paths[0]) == newer)
+
+    let other = TemporaryDirectory()
+    let stranger = NodeState(node: NodeID(1), cluster: nil, shardMap: ShardMap(1))
+    _ = try DataDirectory(path: other.path, in: LinuxFiles(), fresh: stranger, holder: "node c")
+    write(try contents(other.path + "/state.a"), to: paths[0])
+    #expect(failure(temporary.path) == .mixedState(temporary.path))
+
+    for path in paths { write("damaged", to: path) }
+    #expect(failure(temporary.path) == .lostState(temporary.path))
+    for path in paths { unlink(path) }
+    #expect(failure(temporary.path) == .lostState(temporary.path))
     let file = temporary.path + "/lock"
     guard case .unusable(file, _) = failure(file) else {
       Issue.record("a file was accepted as a directory")
@@ -153,10 +169,7 @@ import Testing
   func interruptedFirstStart() throws {
     let temporary = TemporaryDirectory()
     write("node a", to: temporary.path + "/lock")
-    _ = try open(temporary.path)
-    unlink(temporary.path + "/identity")
-    rmdir(temporary.path + "/shards")
-    let again = try open(temporary.path)
-    #expect(again.isNew)
+    write("half of it", to: temporary.path + "/state.a.new")
+    #expect(try open(temporary.path).state == Self.fresh)
   }
 }

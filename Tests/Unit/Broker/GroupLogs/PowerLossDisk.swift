@@ -215,6 +215,7 @@ final class PowerLossDisk: GroupLogFiles {
     func read(_ name: JournalFileName, at position: Int, count: Int, into buffer: inout ByteBuffer) throws(DiskError) {}
     func perform(_ operation: DiskOperation) throws(DiskError) { try virtualDisk.perform(operation, of: shard) }
     func open(_ name: JournalFileName) {}
+    func requireOpenFiles() {}
     func startWriteback(_ name: JournalFileName) {}
     func withDelayedWrites<Result>(_ body: (inout DelayedWrites) -> Result) -> Result {
       body(&virtualDisk.delayedWrites[shard, default: DelayedWrites()])

@@ -36,7 +36,7 @@ import Testing
   @Test("A log that may lack entries stays damaged after restarts, can be read to its end, and is intact after a reset")
   func inDoubt() throws {
     var disk = try log(of: 5)
-    try disk.perform(.replace(.doubt, header: Bytes("group-0.log was damaged"), body: Bytes()))
+    try disk.perform(.replace(.doubt, header: InDoubtFile.encode(reason: "group-0.log was damaged"), body: Bytes()))
     for _ in 0..<2 {
       let before = disk.files.mapValues(\.bytes)
       var opening = try JournalLog.open(disk: &disk, settings: JournalSettings())

@@ -103,7 +103,7 @@ import Testing
     let old = try group.elect()
     group.stop(old)
     let new = try group.elect()
-    #expect(new.replica?.status.situation(on: new.node)?.missingVoters == [old.node])
+    #expect(new.replica?.status.situation(on: new.node)?.unfitVoters.map(\.node) == [old.node])
     try group.start(old)
     #expect(group.run { new.replica?.status.lacksReplica(of: 3, on: new.node) == false })
   }
@@ -116,7 +116,7 @@ import Testing
     func unfitAfterTwoSeconds() throws -> [NodeID]? {
       _ = try group.publishUntilAccepted("at \(group.now)")
       group.run(milliseconds: 2000)
-      return leader.replica?.status.situation(on: leader.node)?.unfitVoters
+      return leader.replica?.status.situation(on: leader.node).map { $0.unfitVoters.map(\.node) + $0.slowVoters }
     }
     follower.replica?.diskSpace.level = .low
     #expect(try unfitAfterTwoSeconds() == [follower.node])

@@ -41,13 +41,27 @@ import Testing
         leaderStatus: ShardStatus(shard: ShardID(1), voters: [NodeID(1), NodeID(2), NodeID(3)], leader: NodeID(1))))
     #expect(health.state == .degraded)
     #expect(health.underReplicated == 3)
-    #expect(health.reasons == ["3 of 3 shards lack a replica"])
+    let old = NodeID(2)
+    #expect(health.reasons == ["3 of 3 shards lack a replica on broker \(old) (not running; if its disk is lost, remove it with 'tidings leave \(old)')"])
+  }
+
+  @Test("A shard without evidence of a commit counts as stopped, although all reports are good")
+  func unproven() {
+    let health = ClusterHealth(shards: 3, replicas: 3, nodes: nodes, reports: reports, unproven: [ShardID(1)])
+    #expect(health.refusingPublishes == 1 && !health.isSafeToContinue)
+    #expect(health.reasons.count == 1 && health.reasons[0].contains("no commit was confirmed"))
+  }
+
+  @Test("A leader that says itself that it does not serve is no leader")
+  mutating func notServing() {
+    for index in reports.indices { reports[index].leaderStatus = nil }
+    #expect(health.state == .unavailable)
   }
 
   @Test("A replica counts as missing if it does not answer its leader or lacks part of the log")
   mutating func behind() {
-    changeLeaders { if $0.shard == ShardID(1) { $0.missingVoters = [NodeID(3)] } }
-    #expect(health.reasons == ["1 of 3 shards lacks a replica"])
+    changeLeaders { if $0.shard == ShardID(1) { $0.unfit = [UnfitMember(NodeID(3), .behind)] } }
+    #expect(health.reasons == ["1 of 3 shards lacks a replica on broker-3 (it is far behind)"])
     #expect(!health.isSafeToContinue)
   }
 
@@ -56,10 +70,10 @@ import Testing
     changeLeaders {
       if $0.shard == ShardID(1) {
         $0.isChanging = true
-        $0.missingVoters = [NodeID(9)]
+        $0.unfit = [UnfitMember(NodeID(9), .silent)]
       }
     }
-    #expect(health.reasons == ["1 of 3 shards lacks a replica"])
+    #expect(health.reasons.count == 1 && health.reasons[0].hasPrefix("1 of 3 shards lacks a replica on broker \(NodeID(9))"))
   }
 
   @Test("A replica that lost its vote to copy the log again counts as missing until it votes")
@@ -94,7 +108,7 @@ import Testing
   )
   mutating func hungDisks() {
     nodes[1].fitness.disk = .hangs
-    #expect(health.reasons == ["3 of 3 shards lack a replica"])
+    #expect(health.reasons == ["3 of 3 shards lack a replica on broker-2 (its disk fails)"])
     #expect(health.refusingPublishes == 0)
     nodes[2].fitness.disk = .hangs
     #expect(health.state == .unavailable)
@@ -164,7 +178,7 @@ import Testing
 
   @Test("If a leader has not reported to this node, the cluster is not healthy")
   mutating func unheard() {
-    for index in reports.indices { reports[index].leaderStatus = nil }
+    reports.removeAll { $0.leaderStatus != nil }
     #expect(health.state == .degraded)
     #expect(health.reasons.count == 3)
     #expect(health.leaderless == [])
@@ -181,7 +195,7 @@ import Testing
   mutating func oneShard() {
     nodes[2].state = .dead
     let health = ClusterHealth(shards: 1, replicas: 3, nodes: nodes, reports: reports)
-    #expect(health.reasons.prefix(2) == ["broker-3 is dead", "the shard lacks a replica"])
+    #expect(health.reasons.prefix(2) == ["broker-3 is dead", "the shard lacks a replica on broker-3"])
   }
 
   @Test("A node that has just started and has no reports is not healthy")

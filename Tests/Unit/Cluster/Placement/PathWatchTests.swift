@@ -27,6 +27,18 @@ struct PathWatchTests {
     }
   }
 
+  @Test("If one path fails while all others lose packets too, the node names all of them")
+  mutating func ownFault() {
+    _ = pass(seconds: 5, answers: true)
+    let steady = watch
+    _ = pass(seconds: 2, answers: false)
+    let lossy = watch
+    _ = pass(seconds: 2, answers: false)
+    #expect(PathWatch.unsteady(among: [(NodeID(1), watch), (NodeID(2), lossy), (NodeID(3), steady)]) == [NodeID(1)])
+    #expect(PathWatch.unsteady(among: [(NodeID(1), watch), (NodeID(2), lossy)]) == [NodeID(1), NodeID(2)])
+    #expect(PathWatch.unsteady(among: [(NodeID(1), lossy), (NodeID(2), lossy)]) == [])
+  }
+
   @Test("A path that fails again stays unsteady until it has worked for 20 s")
   mutating func flapping() {
     #expect(pass(seconds: 4, answers: false) == true)

@@ -109,7 +109,7 @@ struct PlannerTests {
     }
     for index in cluster.shards.indices {
       cluster.shards[index].leader = Cluster.id(0)
-      cluster.shards[index].unfitVoters = [Cluster.id(2)]
+      cluster.shards[index].slowVoters = [Cluster.id(2)]
     }
     #expect(leads() == [3, 3, 0])
     cluster.brokers[0].isDraining = true

@@ -43,6 +43,8 @@ struct MessageSource {
       .replica(shard(), .repair(.diskFull(.exhausted, logBytes: random.next()))),
       .replica(shard(), .repair(.startOver(term: term()))),
       .replica(shard(), .repair(.damageFound)),
+      .replica(shard(), .repair(.prove(term: 7, round: 3))),
+      .replica(shard(), .repair(.proven(term: 7, round: 3))),
       .replica(shard(), .repair(.begin(term: term(), incident: random.next(), last: offset()))),
       .replica(shard(), .repair(.missing(term: term(), upTo: offset(), incarnation: 7))),
     ]

@@ -237,6 +237,7 @@ final class EdgeHarness: ShardTransport {
 final class FakeNodeServices: NodeServices {
   weak var edge: EdgeReactor?
   var notReadyReason: String?
+  var notAliveReason: String?
   private var waiting: [(Bytes) -> Void] = []
 
   func status(then: @escaping (Bytes) -> Void) { waiting.append(then) }

@@ -1,29 +1,25 @@
+internal import Configuration
+internal import Core
 internal import Disks
-import Configuration
-package import Core
 
 /// A broker's copy of the settings in its data directory, so that it has them before any shard has a leader.
-package struct SettingsFile: Coded, Equatable {
-  package static let blanks = [SettingsFile(.blank)]
-
-  package var settings: ClusterSettings
+struct StoredSettings: Equatable {
+  var settings: ClusterSettings
   /// For each `Setting`, a digest of its option at the last start as the only broker; 0 if it was not given.
   private var options = Setting.allCases.map { _ in UInt64(0) }
 
-  package init(_ settings: ClusterSettings) { self.settings = settings }
+  init(_ settings: ClusterSettings) { self.settings = settings }
 
-  /// nil if the text is damaged.
-  package init?(text: String) {
-    guard let bytes = CheckedText.bytes(in: text) else { return nil }
-    do throws(CodingError) { try self.init(decoding: bytes) } catch { return nil }
+  /// Nil if the state has no settings.
+  init?(_ state: NodeState) {
+    guard let stored = state.settings else { return nil }
+    settings = stored
+    for (index, digest) in zip(options.indices, state.optionDigests) { options[index] = digest }
   }
 
-  package var text: String { CheckedText.text(of: encodedWithinLimits()) }
-
-  package func coded(by c: Coder) -> SettingsFile {
-    var file = SettingsFile(c.value(settings))
-    file.options = options.map(c.number)
-    return file
+  func store(in state: inout NodeState) {
+    state.settings = settings
+    state.optionDigests = options
   }
 
   /// A broker that has the only copy of the data obeys the options that have changed since its last start. So a restart

@@ -1,0 +1,92 @@
+public import Core
+
+/// Everything that a broker remembers apart from the logs of its shards. It is one value, so that its parts cannot
+/// contradict each other after a crash, and so that a new field is checked and repaired like all others. `StateCopies`
+/// stores it.
+public struct NodeState: Equatable, Sendable {
+  /// Where the shards of a directory take their members from.
+  public enum Origin: UInt8, Sendable {
+    /// The node has always been standalone, so it is the only member of every shard.
+    case standalone
+    /// The node was standalone or restored. Its shards have their members on disk, but it has not met the brokers that
+    /// it expects yet.
+    case growing
+    /// Each shard has its members on disk, or gets them from its leader.
+    case cluster
+  }
+
+  public static let maximumBrokerAddresses = 16
+
+  /// It stays the same for the lifetime of the data directory.
+  public let node: NodeID
+  /// Nil until the node belongs to a cluster.
+  public var cluster: ClusterID?
+  public var origin: Origin
+  /// The newest map that the node knows. It has no meaning without a cluster.
+  public var shardMap: ShardMap
+  public var shards = ShardList()
+  /// The first shards were created. If one of them is empty later, data was lost.
+  public var hasCreatedShards = false
+  /// What the node has agreed to while its cluster was formed, as the node encodes it. Empty if there is nothing.
+  public var formation = Bytes()
+  /// The newest settings of the cluster that the node knows.
+  public var settings: ClusterSettings?
+  /// Shows which options for settings have changed since the last start.
+  public var optionDigests: [UInt64] = []
+  /// That of the last start. The next start uses a higher one, even if the clock went back.
+  public var incarnation: UInt64 = 0
+  /// The number of brokers in the cluster, as far as this one knew.
+  public var brokerCount = 0
+  /// Where some other brokers were last, for a start at which their names cannot be resolved.
+  public var brokerAddresses: [String] = []
+
+  /// The state of a new directory. With a cluster, the node is standalone and stores all its shards.
+  public init(node: NodeID, cluster: ClusterID?, shardMap: ShardMap) {
+    self.node = node
+    self.cluster = cluster
+    self.shardMap = shardMap
+    origin = cluster == nil ? .cluster : .standalone
+    if cluster != nil { shards.held = Set(shardMap.all) }
+  }
+}
+
+/// What a broker knows about the folders in `shards`.
+public struct ShardList: Equatable, Sendable {
+  /// The shards that are stored here. A shard is added before its replica counts, and removed before its files are
+  /// deleted.
+  public var held: Set<ShardID> = []
+  /// Their folders are being created or deleted. No other folder is ever deleted.
+  var unfinished: Set<ShardID> = []
+  /// The children of splits that were stored here earlier.
+  var earlier: Set<ShardID> = []
+  /// They had a folder although they were not held, so the broker cannot tell what it has promised in them.
+  public internal(set) var doubted: Set<ShardID> = []
+
+  /// For the child of a split: whether this broker can have voted or acknowledged in it.
+  public func hasEverHeld(_ shard: ShardID) -> Bool {
+    held.contains(shard) || earlier.contains(shard) || doubted.contains(shard)
+  }
+}
+
+extension NodeState: Coded {
+  public static let blanks = [NodeState(node: .blank, cluster: nil, shardMap: .blank)]
+
+  public func coded(by c: Coder) -> NodeState {
+    func set(_ shards: Set<ShardID>) -> Set<ShardID> { Set(c.list(shards.sorted(), atMost: Int(UInt16.max))) }
+    var state = NodeState(node: c.value(node), cluster: c.optional(cluster), shardMap: c.value(shardMap))
+    state.origin = c.choice(origin)
+    state.shards = ShardList(
+      held: set(shards.held), unfinished: set(shards.unfinished), earlier: set(shards.earlier),
+      doubted: set(shards.doubted))
+    state.hasCreatedShards = c.flag(hasCreatedShards)
+    state.formation = c.bytes(formation, atMost: StateCopies.maximumBytes)
+    state.settings = c.optional(settings)
+    state.optionDigests = c.list(optionDigests, atMost: Int(UInt8.max), blank: 0, c.number)
+    state.incarnation = c.number(incarnation)
+    state.brokerCount = c.number(brokerCount, atMost: Int(UInt16.max))
+    state.brokerAddresses = c.list(brokerAddresses, atMost: Self.maximumBrokerAddresses, blank: "") {
+      c.text($0, atMost: Int(UInt8.max))
+    }
+    return state
+  }
+}

@@ -1,0 +1,46 @@
+internal import Core
+internal import Disks
+internal import GroupLogs
+internal import Journal
+internal import Logging
+
+/// What an operator reads about the files that all shards of a broker share.
+extension Log {
+  func logRepairedState(_ problem: String) {
+    warning(
+      "state",
+      "The node has written its state again, because \(problem). Nothing is lost. Check the disk, unless the node has crashed."
+    )
+  }
+
+  func logDamage(in replay: GroupLogReplayResult) {
+    for each in replay.damaged {
+      let shards = each.shards.map { "\($0)" }.joined(separator: " ")
+      error(
+        "group-log",
+        "\(each.name) is damaged, so these shards may lack their newest messages. In a cluster, this broker copies them from the others."
+          + " Without other replicas, they can be read but refuse publishes: see 'Damage' in docs/operate/operations.md.",
+        [
+          "damage": LogValue("\(each.damage)"), "shards": LogValue(shards),
+          "kept-as": LogValue(each.quarantinedAs ?? "nothing"),
+        ])
+    }
+  }
+
+  func logEvent(_ event: WriterEvent) {
+    switch event {
+    case .logFailed(let cause):
+      error(
+        "group-log",
+        "The group log cannot be used, so each shard syncs its own files until it can. Publishing is slower, but no data is lost.",
+        ["error": LogValue(cause)])
+    case .logRestarted: info("group-log", "The group log is in use again.")
+    case .logReplayed(let replay): logDamage(in: replay)
+    case .shortage(let cause):
+      warning(
+        "shortage",
+        "Writes to the disk wait, because the node cannot open a file; retrying. No data is lost. Raise the limit of open files.",
+        ["error": LogValue(cause)])
+    }
+  }
+}

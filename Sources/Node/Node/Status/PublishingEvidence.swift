@@ -1,0 +1,59 @@
+internal import Core
+internal import Replica
+internal import ShardAPI
+
+/// Knows which shards have recently confirmed a commit to this node.
+///
+/// The reports of the nodes name the faults that somebody has thought of. After any other one, the status would say
+/// that publishing works. So it says that only with this evidence, which the node gets as its publishers get theirs:
+/// through a router, a link and the shard's leader. See `CommitProof`.
+struct PublishingEvidence {
+  private struct Shard {
+    var confirmedAt: Instant?
+    /// Nil while the router has a request. It answers each one, at the latest when a publish would time out.
+    var askAt: Instant? = .zero
+  }
+
+  /// How long an answer may take. An election ends sooner.
+  private static let patience = TimeSpan.seconds(5)
+  private static let owner = Ticket.Owner.feature(ProofRequest.feature)
+
+  private var shards: [Shard] = []
+
+  private var interval: TimeSpan { TimeSpan(nanoseconds: ProofRequest.validity(shards: shards.count).nanoseconds / 2) }
+
+  /// Returns the requests that are due. `map` has the shards that the router knows.
+  mutating func requests(for map: ShardMap, at now: Instant) -> [(shard: ShardID, request: ShardRequest)] {
+    while shards.count < map.count {
+      // Requests wait during a split, so the evidence of the parent holds for the child.
+      let parent = map.origin(of: ShardID(shards.count))?.parent
+      shards.append(Shard(confirmedAt: parent.flatMap { shards[$0.index].confirmedAt }))
+    }
+    return shards.indices.compactMap { index in
+      guard let due = shards[index].askAt, now >= due else { return nil }
+      shards[index].askAt = nil
+      let request = ShardRequest(
+        edge: EdgeReactorID(0), ticket: Ticket(Self.owner, UInt32(index)),
+        .feature(FeatureRequest(ProofRequest(), .repeated)))
+      return (ShardID(index), request)
+    }
+  }
+
+  /// Returns false if the reply is for somebody else.
+  mutating func consume(_ reply: ShardReply, at now: Instant) -> Bool {
+    guard let answer = FeatureAnswer<ProofRequest>(reply) else { return false }
+    let index = Int(answer.ticket.number)
+    guard shards.indices.contains(index) else { return true }
+    if case .success = answer.result {
+      shards[index] = Shard(confirmedAt: now, askAt: now + interval)
+    } else {
+      shards[index].askAt = now + TimeSpan(nanoseconds: interval.nanoseconds / 10)
+    }
+    return true
+  }
+
+  func unproven(at now: Instant) -> [ShardID] {
+    shards.indices.filter { index in shards[index].confirmedAt.map { now >= $0 + interval + Self.patience } ?? true }
+      .map { ShardID($0) }
+  }
+}

@@ -1,0 +1,32 @@
+internal import Hosting
+
+/// Finds threads that are stuck, for `/healthz`. Each event loop has one, because any loop can get the request, and any
+/// other one can be the stuck one.
+///
+/// It watches every thread of the process, unless its name is among the exceptions. A thread that sleeps looks like one
+/// that is stuck, so it is woken, and must then complete a step.
+struct ThreadWatch {
+  /// These wait for other servers, hash passwords, or copy files of any size. Clients are served meanwhile.
+  private static let mayBlock = ["resolver", "post", "access-", "token-keys", "passwords", "journal-folders"]
+  /// Counted in checks, one a second. Unlike a clock, they stop while the whole process is paused.
+  private static let checksUntilWaking = 3
+  private static let checksUntilStuck = 10
+
+  private var progress: [ObjectIdentifier: (steps: Int, idleChecks: Int)] = [:]
+  /// The names of the stuck threads.
+  private(set) var stuck: [String] = []
+
+  /// Call this once a second.
+  mutating func check(_ threads: [RunningThread]) {
+    let before = progress
+    progress = [:]
+    stuck = []
+    for running in threads where !Self.mayBlock.contains(where: running.name.hasPrefix) {
+      let id = ObjectIdentifier(running.thread)
+      let idleChecks = before[id].map { $0.steps == running.steps ? $0.idleChecks + 1 : 0 } ?? 0
+      progress[id] = (running.steps, idleChecks)
+      if idleChecks == Self.checksUntilWaking { running.thread.wake() }
+      if idleChecks >= Self.checksUntilStuck { stuck.append(running.name) }
+    }
+  }
+}
