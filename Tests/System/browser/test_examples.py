@@ -179,6 +179,18 @@ class ExampleTests(BrowserTestCase):
             ann.until(f'({MEMBERS}) === "Ann"')
             self.check(ann)
 
+    def test_hostile_chat(self):
+        """Chat: malformed messages are not shown, cause no error and remove no other message"""
+        with Example("chat") as example:
+            page = self.enter(example.serve_page(), "Ann")
+            first, last = {"id": "1", "from": "Bob", "text": "first"}, {"id": "1", "from": "Eve", "text": "last"}
+            hostile = [None, 7, {"text": {}}, {"text": "a"}, {"from": {}, "text": "a"}, {"id": {"toString": 0}, "from": "E" * 99, "text": "e" * 9_999}]
+            for data in (first, *hostile, last):
+                example.node.publish("chat/lobby", json.dumps(data), {"Content-Type": "application/json"})
+            page.until(f'({MESSAGES}).at(-1)?.[1] === "last"')
+            self.assertEqual(page.evaluate(MESSAGES), [["Bob", "first"], ["E" * 24, "e" * 2_000], ["Eve", "last"]])
+            self.check(page)
+
     def test_notification_bell(self):
         """Notification bell: the count is correct without an open page, after a reload, sleep and a restart of the node, and in a second tab"""
         with Example("notification-bell") as example:
