@@ -1,7 +1,7 @@
 import type { Client, Filters, Gap, Member, Run, RunOptions, Start, TidingsError, TidingsEvent } from "./tidings.js";
 
 export interface Live {
-  /** Why the hook receives nothing more. */
+  /** Why the hook receives nothing more, or nothing more of `error.topics`. */
   error?: TidingsError;
   /** Starts again with an empty state, for example after the user was given access. */
   retry(): void;

@@ -1,12 +1,16 @@
 // React hooks for the Tidings client. Each hook subscribes in an effect and undoes this in its cleanup, so StrictMode can run it twice.
 
 import { useCallback, useEffect, useMemo, useRef, useState } from "react";
+import { Refused } from "./tidings.js";
 
 const KEEP = 1_000; // events that useSubscription returns by default
 const NO_EVENTS = { events: [], ended: false };
 const NO_MEMBERS = { members: [], count: 0 };
 const NO_HISTORY = { events: [], hasOlder: false, isLoading: false, loadOlder: async () => {} };
 const NO_RUN = { text: "", pieces: [], state: "running" };
+
+/** If `token` or `grants` fails, the client tries again and tells its own `onError`, so that is no error of a hook. */
+const ifRefused = (handler) => (error) => error instanceof Refused && handler(error);
 
 /**
  * Runs `start(update, signal)` for a client and a target, and returns the state that it builds. The state belongs to one start, so that no render
@@ -46,7 +50,7 @@ export function useSubscription(client, filters, options = {}) {
       cursor, since, last, retained, signal,
       onGap: (gap) => latest.current.onGap?.(gap),
       onClose: (_, { ended }) => update({ ended }),
-      onError: (error) => update({ error }),
+      onError: ifRefused((error) => update({ error })),
     });
   });
 }
@@ -87,7 +91,7 @@ export function useHistory(client, topic, { pageSize = 50 } = {}) {
         oldest = null;
         update({ events: [], hasOlder: false });
       },
-      onError: (error) => update({ error }),
+      onError: ifRefused((error) => update({ error })),
     });
   });
 }
@@ -101,7 +105,7 @@ export function usePresence(client, topic, { enter = false } = {}) {
     let room = client.rooms.get(topic);
     if (!usersOfRoom.has(room)) {
       const tellAll = (change) => usersOfRoom.get(room).forEach((user) => user.update(change));
-      room = client.presence(topic, () => tellAll(list(room)), { enter, onError: (error) => tellAll({ ...NO_MEMBERS, error }) });
+      room = client.presence(topic, () => tellAll(list(room)), { enter, onError: ifRefused((error) => tellAll({ ...NO_MEMBERS, error })) });
       usersOfRoom.set(room, new Set());
     } else {
       if (enter && !room.isEntered) room.enter();

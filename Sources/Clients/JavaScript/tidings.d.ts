@@ -5,13 +5,17 @@ export function connect(url?: string | URL, options?: ClientOptions): Client;
 export function matches(filter: string, topic: string): boolean;
 
 export type Filters = string | readonly string[];
+export type Grants = Record<string, string | null | undefined>;
 export type Transport = "websocket" | "sse" | "longpoll";
 
 export interface ClientOptions {
   /** A token, or a function that returns one. The client calls it again before the token expires, and after a refusal. */
   token?: string | (() => string | null | Promise<string | null>);
-  /** Returns the user's grant for one topic, or null if it gets or needs none. The client calls it when it first uses a topic, and again like `token`. */
-  grant?(topic: string): string | null | Promise<string | null>;
+  /**
+   * Returns the user's grants by topic, and leaves out the topics that it gets none for. The client calls it when it first uses topics that the token does
+   * not allow, with up to 500 at once, and again like `token`.
+   */
+  grants?(topics: string[]): Grants | null | Promise<Grants | null>;
   /** The transports to try, in order. */
   transports?: readonly Transport[];
   /** The name and data with which this client enters topics. Without `id`, it has the name of its user. */
@@ -23,8 +27,8 @@ export interface ClientOptions {
   /** Replaces the global class, for example with that of the package `ws`. */
   WebSocket?: new (url: any, protocol: string) => unknown;
   onStatus?(status: Status): void;
-  /** Reports refused subscriptions and rooms that have no `onError` of their own. */
-  onError?(error: Refused, refused: Subscription | Room): void;
+  /** Reports refused subscriptions and rooms that have no `onError` of their own, and each failure of `token` or `grants`. */
+  onError?(error: Refused | UnavailableError, refused?: Subscription | Room): void;
 }
 
 export interface Status {
@@ -37,7 +41,8 @@ export interface Status {
   error?: TidingsError;
 }
 
-export interface Client {
+export class Client {
+  constructor(url?: string | URL, options?: ClientOptions);
   readonly status: Status;
   /** Calls the handler for every message, once and in order. `Data` is your claim about the messages; nothing checks it. */
   subscribe<Data = unknown>(filters: Filters, handler: (event: TidingsEvent<Data>, subscription: Subscription) => void, options?: SubscribeOptions): Subscription;
@@ -49,8 +54,6 @@ export interface Client {
   readRun(topic: string, options?: RunOptions): AsyncGenerator<Run, void, undefined>;
   /** Publishes text, bytes or JSON, and resolves when the message is on disk. Retries store no duplicates. */
   publish(topic: string, data?: unknown, options?: PublishOptions): Promise<Published>;
-  /** Publishes what the source yields, and then closes the topic. */
-  relay(topic: string, source: Source | ((signal: AbortSignal) => Source | Promise<Source>), options?: RelayOptions): Promise<{ messages: number; stopped: boolean }>;
   /** Asks the producer of a topic to stop. */
   stop(topic: string, options?: Abortable): Promise<Published>;
   /** Watches the members of a topic. A client can watch each topic once. */
@@ -83,7 +86,8 @@ export interface SubscribeOptions extends Start, Abortable {
   storage?: string;
   onGap?(gap: Gap, subscription: Subscription): void;
   onClose?(topic: string, subscription: Subscription): void;
-  onError?(error: Refused, subscription: Subscription): void;
+  /** After `Refused`, the subscription continues without `error.topics`, unless it has `ended`. After `UnavailableError`, the client tries again. */
+  onError?(error: Refused | UnavailableError, subscription: Subscription): void;
 }
 
 export interface EventsOptions extends Omit<SubscribeOptions, "onError"> {
@@ -95,7 +99,7 @@ export interface Subscription {
   readonly filters: readonly string[];
   /** Pass it as `cursor` to resume from here. It is null until the node has confirmed the start. */
   readonly cursor: string | null;
-  /** Whether all topics are closed. */
+  /** Whether all topics are closed or refused. */
   readonly ended: boolean;
   unsubscribe(): void;
 }
@@ -140,18 +144,12 @@ export interface HistoryOptions extends Abortable {
   limit?: number;
 }
 
-/** A part of a run. The usual types are `text`, `reasoning`, `tool-call` and `tool-result`. */
-export class Piece<Data = unknown> {
-  constructor(type: string, data: Data);
-  readonly type: string;
-  readonly data: Data;
-}
-
 export interface Run {
   state: "running" | "complete" | "stopped" | "failed" | "expired";
   /** The pieces of the type `text`, joined. */
   text: string;
-  pieces: readonly Piece[];
+  /** The usual types are `text`, `reasoning`, `tool-call` and `tool-result`. */
+  pieces: readonly { type: string; data: unknown }[];
   /** Why it has failed or expired. */
   reason?: string;
 }
@@ -163,20 +161,19 @@ export interface RunOptions extends Abortable {
   timeout?: number;
 }
 
-export interface RelayOptions extends Abortable {
+export interface PublishOptions extends Abortable, MessageProperties {
   /** A duration such as `"30s"`. */
   ttl?: string;
   contentType?: string;
-  /** Milliseconds without a message or a renewal after which the node closes the topic as `failed`. `relay` renews it; its default is 20,000. */
+  /** Milliseconds without a message or a renewal after which the node closes the topic as `failed`. */
   lease?: number;
-}
-
-export interface PublishOptions extends RelayOptions, MessageProperties {
   type?: string;
   /** Makes the message the current value of its topic. */
   retain?: boolean;
   /** The idempotency key; random by default. */
   key?: string;
+  /** Publishes only if the topic's newest message has this position, or with `"0"` if it has none. */
+  ifMatch?: string;
   /** Makes the message the last one of its topic. */
   close?: boolean;
   /** With `false`, the message only reaches those who are subscribed now. */
@@ -191,12 +188,10 @@ export interface Published {
   duplicate?: boolean;
 }
 
-export type Source = Iterable<unknown> | AsyncIterable<unknown>;
-
 export interface PresenceOptions extends Abortable {
   /** Also enters the topic as the client's `member`. */
   enter?: boolean;
-  onError?(error: Refused, room: Room): void;
+  onError?(error: Refused | UnavailableError, room: Room): void;
 }
 
 export interface Member<Data = unknown> {
@@ -232,13 +227,13 @@ export class TidingsError extends Error {
   outcome?: "refused" | "unknown";
   /** For a publish: its idempotency key. Publish again with this key to avoid a duplicate. */
   key?: string;
+  /** For `onError`: the filters that are refused, or whose grants could not be fetched. */
+  topics?: string[];
 }
 /** The node or the token is not available now. A later attempt can succeed. */
 export class UnavailableError extends TidingsError { name: "UnavailableError"; }
 /** `events` has waited too long for the next event. */
 export class TimeoutError extends TidingsError { name: "TimeoutError"; }
-/** A source throws this to tell the readers why its run has failed. */
-export class RunError extends Error { name: "RunError"; }
 /** The base of the errors that a retry would cause again. */
 export class Refused extends TidingsError {
   /** The node's answer. It has `status` over HTTP, and `code` over a WebSocket. */

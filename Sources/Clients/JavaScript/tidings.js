@@ -29,7 +29,7 @@ const BUFFERING = 1_000; // events that wait for a slow `for await` loop, or for
 const CHANGING = 100; // unanswered requests to subscribe or unsubscribe; the node closes a WebSocket on which 256 wait
 const MOST_FILTERS = 1_024; // of one request
 const MOST_ROOMS = 256; // whose presence one request can have
-const GRANTING = 16; // calls of the function `grant` that run at the same time
+const GRANTING = 500; // topics in one call of the function `grants`; web frameworks accept bodies of about 100 kB
 const ADMITTING = 1_000; // ms without a further grant after which new subscriptions no longer wait for the others
 const LONGEST_GRANT = 86_400; // s that a node accepts a grant
 const UNUSED_GRANTS = 1_000; // that the client keeps for topics that it has only read or published to
@@ -37,12 +37,8 @@ const FEW = 8; // grants that fit into a header; suspects that are examined one 
 // The HTTP status for WebSocket error codes. All others count as 400.
 const STATUS = { unauthorized: 401, forbidden: 403, "grant-refused": 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, "memory-full": 507, "user-full": 507, unavailable: 503 };
 const CLOSED = "tidings.closed"; // the type of the notice that no message follows on a topic
-const LEASE = 20_000; // ms after which the node ends the topic of a relay that has disappeared
-const RELAYING = 1_000; // pieces that a relay reads before the earlier ones are stored
-const JOINING = 8_192; // characters of text that a relay joins into one message
 const JOINED = ["text", "reasoning"]; // the types whose consecutive pieces are one text
 const FIRST_EVENT = "first-event"; // a property of the end of a complete run: the type of the message with which it has begun
-const LONGEST_REASON = 500; // characters, so that the message that closes a topic is never too large
 const STARTING = 5_000; // ms after which a run that is not stored counts as expired
 const CHECKING = 30_000; // ms between the checks that a run is still stored
 const LONGEST_TIMER = 2 ** 31 - 1; // ms; `setTimeout` fires immediately for more
@@ -80,18 +76,6 @@ export class UnavailableError extends TidingsError { name = "UnavailableError"; 
 
 /** `events` has waited too long for the next event. */
 export class TimeoutError extends TidingsError { name = "TimeoutError"; }
-
-/** A source throws this to tell the readers why its run has failed. Of other errors they only learn the name, because a message can hold secrets. */
-export class RunError extends Error { name = "RunError"; }
-
-/** A part of a run. The usual types are "text", "reasoning", "tool-call" and "tool-result". */
-export class Piece {
-  constructor(type, data) {
-    if (["started", "stopped", "failed"].includes(type)) throw new TypeError(`The type '${type}' begins or ends a run. Throw a RunError to fail, or choose another type.`);
-    this.type = type;
-    this.data = data;
-  }
-}
 
 /** The server rejected a request, and would reject it again. `problem` contains the reason. */
 export class Refused extends TidingsError {
@@ -180,15 +164,15 @@ class Subscription {
   joining = null; // `{target, events, isClosed}` while it catches up with an open WebSocket
   latest = null; // the position of the last message, until a notice about it follows
   closing = null; // the latest notice that a topic is closed
+  isRefused = false;
   #closed = new Set(); // topics without further messages
   #saving = false;
   #exact; // the filters without wildcards, which can be thousands
   #wildcards;
 
   constructor(client, filters, handler, options) {
-    Object.assign(this, { client, filters, handler, options });
-    this.#exact = new Set(filters.filter((filter) => !hasWildcard(filter)));
-    this.#wildcards = filters.filter(hasWildcard);
+    Object.assign(this, { client, handler, options });
+    this.setFilters(filters);
     const stored = options.storage && globalThis.localStorage?.getItem(options.storage);
     const cursor = stored || options.cursor;
     const { since, last, retained } = options;
@@ -207,6 +191,12 @@ class Subscription {
 
   unsubscribe() {
     this.client.forget(this);
+  }
+
+  setFilters(filters) {
+    this.filters = filters;
+    this.#exact = new Set(filters.filter((filter) => !hasWildcard(filter)));
+    this.#wildcards = filters.filter(hasWildcard);
   }
 
   wants(topic) {
@@ -267,28 +257,19 @@ class Subscription {
       this.closing = event;
       return this.#end(event.topic);
     }
-    try {
-      this.handler(event, this);
-    } catch (error) {
-      // An error in one handler must not interrupt the stream for the others.
-      globalThis.reportError ? reportError(error) : console.error(error);
-    }
+    callSafely(this.handler, event, this);
   }
 
-  /** Whether all topics are closed, so that nothing follows. */
+  /** Whether nothing follows, because all topics are closed or refused. */
   get ended() {
-    return this.filters.every((filter) => this.#closed.has(filter));
+    return this.isRefused || this.filters.every((filter) => this.#closed.has(filter));
   }
 
   /** No message follows on this topic. The subscription ends with its last topic. */
   #end(topic) {
     if (this.filters.includes(topic)) this.#closed.add(topic);
     if (this.ended) this.client.remove(this);
-    try {
-      this.options.onClose?.(topic, this);
-    } catch (error) {
-      globalThis.reportError ? reportError(error) : console.error(error);
-    }
+    callSafely(this.options.onClose, topic, this);
     if (this.ended) this.client.finish();
   }
 
@@ -350,11 +331,7 @@ class Room {
     for (const member of joined) this.members.set(member.id, member);
     if (members) this.#isPartial = partial;
     this.count = this.#isPartial ? Math.max(count, this.members.size) : count;
-    try {
-      this.handler?.(this, { joined, left });
-    } catch (error) {
-      globalThis.reportError ? reportError(error) : console.error(error);
-    }
+    callSafely(this.handler, this, { joined, left });
   }
 }
 
@@ -363,9 +340,10 @@ class Token {
   current = "";
   #renewAt = 0;
   #pending = null;
+  #allowed = {}; // its claim `tidings`
 
-  constructor(source, onChange) {
-    Object.assign(this, { source, onChange });
+  constructor(source, onChange, onFailure) {
+    Object.assign(this, { source, onChange, onFailure });
   }
 
   async get() {
@@ -375,10 +353,18 @@ class Token {
   }
 
   async renew() {
-    this.#pending ??= this.#load().finally(() => (this.#pending = null));
-    return this.#pending.catch((cause) => {
-      throw Object.assign(new UnavailableError(`The function 'token' has failed: ${cause?.message ?? cause}`, { cause }), { outcome: "refused" });
-    });
+    this.#pending ??= this.#load().catch((cause) => {
+      this.onFailure(failureOf("token", cause));
+      throw cause;
+    }).finally(() => (this.#pending = null));
+    // Each caller gets an error of its own, because a publish adds its key.
+    return this.#pending.catch((cause) => Promise.reject(failureOf("token", cause)));
+  }
+
+  /** Whether the token itself lets its user "subscribe" or "publish" to a topic. Only the node knows what its rules allow. */
+  allows(action, topic) {
+    const filters = this.#allowed[action];
+    return Array.isArray(filters) && filters.some((filter) => matches(String(filter), topic));
   }
 
   /** Returns a newer token than the refused one. Another request may have fetched it already. */
@@ -390,7 +376,9 @@ class Token {
     const { source } = this;
     const token = typeof source === "function" ? await abortable(source(), AbortSignal.timeout(OPENING)) : source;
     this.current = String(token ?? "").trim();
-    const left = claimsOf(this.current).exp * 1000 - Date.now();
+    const { exp, tidings } = claimsOf(this.current);
+    this.#allowed = tidings ?? {};
+    const left = exp * 1000 - Date.now();
     // If the expiry is unknown or this clock is wrong, the node's refusal causes the renewal.
     this.#renewAt = left > 0 ? Date.now() + Math.max(left / 2, left - RENEWING) : Infinity;
     this.onChange();
@@ -398,80 +386,95 @@ class Token {
   }
 }
 
-/** The grants for single topics, which `source(topic)` gets from the application. It returns nothing for a topic without one. */
+/** The grants for single topics, which `source(topics)` gets from the application. An `action` is "subscribe" or "publish". */
 class Grants {
   changes = 0;
   #known = new Map(); // by topic, `{token, staleAt, dueAt}`; the token is empty if there is no grant
   #loading = new Map(); // promises by topic
-  #lanes = Array(GRANTING).fill(Promise.resolve());
-  #calls = 0;
+  #next = null; // the call of `source` that still collects topics, as `{topics, done}`
   #room = UNUSED_GRANTS;
 
-  constructor(source, topicsInUse) {
-    Object.assign(this, { source, topicsInUse });
+  constructor(source, userToken, topicsInUse, onFailure) {
+    Object.assign(this, { source, userToken, topicsInUse, onFailure });
   }
 
-  token(topic) {
-    return this.#known.get(topic)?.token;
+  /** A filter with wildcards has no grant, and a topic that the user's token allows needs none. */
+  #needing(filters, action = "subscribe") {
+    return this.source ? filters.filter((filter) => !hasWildcard(filter) && !this.userToken.allows(action, filter)) : [];
   }
 
-  tokens(topics) {
-    return [...new Set(topics)].map((topic) => this.token(topic)).filter(Boolean);
+  tokens(topics, action) {
+    return this.#needing([...new Set(topics)], action).map((topic) => this.#known.get(topic)?.token).filter(Boolean);
   }
 
   /** When the first of these grants must be renewed. */
   dueAt(topics) {
-    return topics.reduce((first, topic) => Math.min(first, this.#known.get(topic)?.dueAt ?? Infinity), Infinity);
+    return this.#needing(topics).reduce((first, topic) => Math.min(first, this.#known.get(topic)?.dueAt ?? Infinity), Infinity);
   }
 
-  /** The topics about which the application must be asked. A filter with wildcards has no grant. */
-  missing(filters, limit = "dueAt") {
-    return this.source ? filters.filter((filter) => !hasWildcard(filter) && !(Date.now() < this.#known.get(filter)?.[limit])) : [];
+  /** The topics about which the application must be asked. */
+  missing(filters, { limit = "dueAt", action } = {}) {
+    return this.#needing(filters, action).filter((topic) => !(Date.now() < this.#known.get(topic)?.[limit]));
   }
 
-  /** Asks about these topics, and returns whether a grant has changed. Requests for the same topic share one call. */
-  async load(topics) {
-    const [before, errors] = [this.changes, []];
+  /** Asks about these topics. Those that are requested together, such as the rooms of a sidebar, share one call. */
+  async load(topics, action) {
+    if (topics.length === 0) return;
+    await this.userToken.get();
     const withoutGrant = new Set();
-    await Promise.all(topics.map((topic) => {
-      if (!this.#loading.has(topic)) {
-        const lane = this.#calls++ % GRANTING;
-        // If the application is down, it would take minutes to learn that for each topic.
-        const call = this.#lanes[lane].then(() => (errors.length < GRANTING ? this.#ask(topic) : Promise.reject(errors[0])));
-        this.#loading.set(topic, call.finally(() => this.#loading.delete(topic)));
-        this.#lanes[lane] = call.catch(() => {});
-      }
-      return this.#loading.get(topic).catch((error) => {
-        errors.push(error);
-        withoutGrant.add(topic);
-      });
-    }));
-    const [cause] = errors;
-    if (errors.length === 0) return this.changes !== before;
-    throw Object.assign(new UnavailableError(`The function 'grant' has failed: ${cause?.message ?? cause}`, { cause }), { outcome: "refused", withoutGrant });
+    let cause;
+    await Promise.all(this.#needing(topics, action).map((topic) => (this.#loading.get(topic) ?? this.#enqueue(topic)).catch((error) => {
+      cause = error;
+      withoutGrant.add(topic);
+    })));
+    if (withoutGrant.size > 0) throw Object.assign(failureOf("grants", cause), { withoutGrant });
   }
 
   forget(topics) {
     for (const topic of topics) this.#known.delete(topic);
   }
 
-  /** Asks again after a refusal. */
-  async replace(filters) {
-    const topics = this.missing(filters, "never");
-    const before = topics.map((topic) => this.token(topic));
-    await this.load(topics);
-    return topics.some((topic, index) => this.token(topic) !== before[index]);
+  /** Asks again after a refusal, and returns whether a grant has changed. */
+  async replace(filters, action) {
+    const before = this.tokens(filters, action).join();
+    await this.load(this.#needing(filters, action), action);
+    return this.tokens(filters, action).join() !== before;
   }
 
-  async #ask(topic) {
+  #enqueue(topic) {
+    if (!this.#next || this.#next.topics.length >= GRANTING) {
+      const call = { topics: [] };
+      const stopCollecting = () => this.#next === call && (this.#next = null);
+      // A call that follows a full one waits for it and fails with it. Otherwise an application that is down would get them all.
+      call.done = Promise.resolve(this.#next?.done).finally(stopCollecting).then(() => this.#ask(call.topics))
+        .finally(() => call.topics.forEach((each) => this.#loading.delete(each)));
+      this.#next = call;
+    }
+    this.#next.topics.push(topic);
+    this.#loading.set(topic, this.#next.done);
+    return this.#next.done;
+  }
+
+  async #ask(topics) {
     const { source } = this;
-    const token = String((await abortable(source(topic), AbortSignal.timeout(OPENING))) ?? "").trim();
-    if (!/^[\w.-]*$/.test(token)) throw new TypeError("it must return a token, or null");
+    try {
+      const answer = (await abortable(source([...topics]), AbortSignal.timeout(OPENING))) ?? {};
+      const tokens = topics.map((topic) => String((Object.hasOwn(answer, topic) && answer[topic]) || "").trim());
+      const isValid = Object.prototype.toString.call(answer) === "[object Object]" && tokens.every((token) => /^[\w.-]*$/.test(token));
+      if (!isValid) throw new TypeError('it must return an object such as {"rooms/7": GRANT}, or null');
+      if (this.#known.size >= this.#room) this.#forgetUnused();
+      topics.forEach((topic, index) => this.#keep(topic, tokens[index]));
+    } catch (cause) {
+      this.onFailure(Object.assign(failureOf("grants", cause), { topics }));
+      throw cause;
+    }
+  }
+
+  #keep(topic, token) {
     // The clock of this device may be wrong, so only the length of the grant's life counts.
     const { iat, exp } = claimsOf(token);
     const life = token ? 1000 * Math.max(1, Math.min(LONGEST_GRANT, exp - iat || LONGEST_GRANT)) : Infinity;
-    if (this.#known.size >= this.#room) this.#forgetUnused();
-    if (token !== (this.token(topic) ?? "")) this.changes += 1;
+    if (token !== (this.#known.get(topic)?.token ?? "")) this.changes += 1;
     this.#known.set(topic, { token, staleAt: Date.now() + life * 0.5, dueAt: Date.now() + life * 0.75 });
   }
 
@@ -558,14 +561,15 @@ class Part extends Stream {
 /**
  * Options: `transports` selects the transports and their order. `onStatus({state, transport, node, cluster, retryIn,
  * error})` reports the state: connecting, connected, waiting or closed. `onError(error, subscription)` reports requests
- * that the server rejects. `member: {id, data}` is the member that this client enters topics as; without `id`, it has
- * the name of its user. `token` is the token to sign in with, or a function that returns one; it is called again before
- * the token expires and after a refusal. `grant(topic)` returns the user's grant for one topic, or null; it is called
- * when the client first uses the topic, and again like `token`. `retryFor` is the time in ms for which a publish is repeated. With `newest`,
- * the client gets only the newest message of each topic while it is behind; its subscriptions share one stream, so this
- * applies to all of them. `WebSocket` replaces the global class of that name.
+ * that the server rejects, and each failure of `token` and `grants`. `member: {id, data}` is the member that this
+ * client enters topics as; without `id`, it has the name of its user. `token` is the token to sign in with, or a
+ * function that returns one; it is called again before the token expires and after a refusal. `grants(topics)` returns
+ * the user's grants by topic; it is called when the client first uses topics that the token does not allow, and again
+ * like `token`. `retryFor` is the time in ms for which a publish is repeated. With `newest`, the client gets only the
+ * newest message of each topic while it is behind; its subscriptions share one stream, so this applies to all of them.
+ * `WebSocket` replaces the global class of that name.
  */
-class Client {
+export class Client {
   subscriptions = new Set();
   rooms = new Map();
   status = { state: "closed" };
@@ -583,6 +587,7 @@ class Client {
   #grants;
   #waiting = new Map(); // new subscriptions, and whether they have their grants
   #admission = null; // the timer after which those that have them start
+  #grantRetry = null; // the pause after which all that wait for grants ask again
   #socketGrants = new Map(); // what was sent on the WebSocket, by topic, as `{token, id, error}`
   #wires = new Map(); // the subscriptions of the WebSocket by ID, as `{filters, successor}`
   #changes = []; // requests to subscribe or unsubscribe that wait for their turn
@@ -597,8 +602,9 @@ class Client {
     this.options = options;
     this.WebSocket = options.WebSocket ?? globalThis.WebSocket;
     this.transports = options.transports ?? TRANSPORTS.filter((name) => name !== "websocket" || this.WebSocket);
-    this.#token = new Token(options.token, () => this.#sendToken());
-    this.#grants = new Grants(options.grant, () => [...this.#topics, ...[...this.#waiting.keys()].flatMap(({ filters }) => filters)]);
+    const onFailure = (error) => this.#reportFailure(error);
+    this.#token = new Token(options.token, () => this.#sendToken(), onFailure);
+    this.#grants = new Grants(options.grants, this.#token, () => this.#users.flatMap(topicsOf), onFailure);
   }
 
   /** Listens only while the client runs, so that an unused client holds no resources. */
@@ -623,7 +629,8 @@ class Client {
    * By default it starts with new messages. `storage` is a localStorage key under which the cursor is stored between
    * visits. `onGap(gap, subscription)` reports messages that have been permanently removed. `onClose(topic, subscription)`
    * reports that a topic is closed. If all are, `subscription.ended` is true, and nothing follows. `onError(error,
-   * subscription)` reports that the server has refused the subscription; by default, the client's `onError` does.
+   * subscription)` reports that the server has refused `error.topics`, and the subscription continues with its other
+   * filters; by default, the client's `onError` does. It also reports when `token` or `grants` fails, and is tried again.
    * `signal` unsubscribes when it is aborted.
    */
   subscribe(filters, handler, options = {}) {
@@ -636,7 +643,7 @@ class Client {
 
   /**
    * Returns the events of a subscription for `for await`. The loop ends when all topics are closed, and fails if the
-   * server refuses the subscription, `signal` is aborted, or no event arrives for `timeout` ms.
+   * server refuses one of them, `signal` is aborted, or no event arrives for `timeout` ms.
    * The other options are the same as for `subscribe`.
    */
   async *events(filters, { signal, timeout = Infinity, ...options } = {}) {
@@ -652,7 +659,7 @@ class Client {
       if (waiting.length < BUFFERING || !each.received) return;
       isPaused = true;
       each.unsubscribe();
-    }, { ...options, ...start, signal, onClose: (topic, each) => (options.onClose?.(topic, each), wake()), onError: fail });
+    }, { ...options, ...start, signal, onClose: (topic, each) => (options.onClose?.(topic, each), wake()), onError: (error) => error instanceof Refused && fail(error) });
     let subscription = subscribe();
     const detach = onAbort(signal, () => wake());
     try {
@@ -711,7 +718,7 @@ class Client {
   async #whileStored(topic, firstDelay, signal) {
     for (let delay = firstDelay; ; delay = CHECKING) {
       await pause(Math.min(delay, LONGEST_TIMER), signal);
-      const { events, isBehind } = await this.#retry((each) => this.#get("v1/history", { topic, limit: 1 }, "events", each), signal, Infinity);
+      const { events, isBehind } = await this.#retry((each) => this.#callOnce("GET", "v1/history", { topic, limit: 1 }, "events", each), signal, Infinity);
       if (events.length === 0 && !isBehind) return;
     }
   }
@@ -725,7 +732,7 @@ class Client {
     // A response can end before the limit: it has a maximum size, and the end of a topic counts as a message.
     while (found.length < limit) {
       const parameters = { topic, limit: limit - found.length, ...(before !== undefined && { before }) };
-      const page = await this.#retry((each) => this.#get("v1/history", parameters, "events", each), signal).catch((error) => {
+      const page = await this.call("GET", "v1/history", parameters, "events", signal).catch((error) => {
         // Retention has passed between two responses.
         if (error instanceof PositionGoneError && found.length > 0) return { events: [] };
         throw error;
@@ -738,14 +745,21 @@ class Client {
   }
 
   /** Returns the JSON of a response that has this field. With `isBehind`, its shard has no leader, and may lack the newest messages. */
-  async #get(path, parameters, field, signal) {
+  async #callOnce(method, path, parameters, field, signal) {
     const url = new URL(path, this.base);
-    url.search = Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
-    const response = await this.#fetch(url, { signal, cache: "no-store" }, [parameters.topic]);
+    const init = { method, signal, cache: "no-store" };
+    if (method === "POST") Object.assign(init, { json: parameters, headers: { "Content-Type": "application/json" } });
+    else url.search = Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
+    const response = await this.#fetch(url, init, method === "GET" ? [parameters.topic] : []);
     return { ...(await this.#read(response, field)), isBehind: response.headers.has("Tidings-Behind") };
   }
 
-  /** Repeats a read that can succeed later, for `retryFor` ms. Each attempt gets a signal that limits its time. */
+  /** Sends a request that is safe to repeat, until a node answers or `retryFor` has passed. */
+  call(method, path, parameters, field, signal) {
+    return this.#retry((each) => this.#callOnce(method, path, parameters, field, each), signal);
+  }
+
+  /** Repeats a request that can succeed later, for `retryFor` ms. Each attempt gets a signal that limits its time. */
   async #retry(read, signal, retryFor = this.options.retryFor ?? RETRYING) {
     const deadline = Date.now() + retryFor;
     for (let attempt = 0; ; attempt += 1) {
@@ -801,12 +815,12 @@ class Client {
 
   /** A subscription or a room has ended. Without any, the client needs no connection, unless the same task opens the next one. */
   finish() {
-    queueMicrotask(() => this.#isIdle && this.#waiting.size === 0 && this.#replace());
+    queueMicrotask(() => this.#isIdle && this.#waiting.size === 0 && this.rooms.size === 0 && this.#replace());
   }
 
   close() {
     for (const room of this.rooms.values()) this.#leaveOnSocket(room);
-    for (const each of [...this.subscriptions, ...this.#waiting.keys(), ...this.rooms.values()]) each.detach();
+    for (const each of this.#users) each.detach();
     this.#waiting.clear();
     this.subscriptions.clear();
     this.rooms.clear();
@@ -824,7 +838,8 @@ class Client {
     if (this.rooms.has(topic)) throw new TypeError(`the presence of '${topic}' is already watched`);
     this.rooms.set(topic, room);
     room.detach = onAbort(options.signal, () => room.close());
-    this.changed(room);
+    if (this.#grants.missing([topic]).length > 0) this.#admitRoom(room);
+    else this.changed(room);
     return room;
   }
 
@@ -837,7 +852,7 @@ class Client {
 
   /** Applies a change of a room's state. */
   changed(room) {
-    if (this.rooms.get(room.topic) !== room) return;
+    if (this.rooms.get(room.topic) !== room || room.awaitsGrant) return;
     if (!this.#running) return void this.#run();
     if (this.#socket) return this.#enterOnSocket(room);
     this.#replace();
@@ -876,7 +891,12 @@ class Client {
   }
 
   get #isIdle() {
-    return this.subscriptions.size === 0 && this.rooms.size === 0;
+    return this.subscriptions.size === 0 && this.#readyRooms.length === 0;
+  }
+
+  /** All subscriptions and rooms, also those that wait for grants. */
+  get #users() {
+    return [...this.subscriptions, ...this.#waiting.keys(), ...this.rooms.values()];
   }
 
   /** The presence parameters of a stream. Long-polls receive no notifications; they query the members instead. */
@@ -924,7 +944,7 @@ class Client {
   }
 
   #askRoom({ topic }, { signal }) {
-    return this.#get("v1/presence", { limit: 1000, topic }, "count", signal);
+    return this.#callOnce("GET", "v1/presence", { limit: 1000, topic }, "count", signal);
   }
 
   // -- Connecting and reconnecting
@@ -935,7 +955,7 @@ class Client {
     this.#watchPage(running.signal);
     while (!this.#isIdle) {
       // A grant that cannot be renewed may still be valid. If not, its refusal reports the failure.
-      if (this.options.grant) await this.#grants.load(this.#grants.missing(this.#topics)).catch(() => {});
+      if (this.options.grants) await this.#grants.load(this.#grants.missing(this.#topics)).catch(() => {});
       if (this.#isIdle) break;
       let { stream, error } = await this.#follow();
       if (stream.replaced) continue;
@@ -1167,13 +1187,13 @@ class Client {
     url.search = pairs.map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
     const init = { headers, signal: stream.signal, cache: "no-store" };
     const topics = [...filters, ...(question.presence ?? []), ...(question.enter ?? [])];
-    if (url.href.length > LONGEST_URL || (this.options.grant && topics.length > FEW)) {
+    if (url.href.length > LONGEST_URL || (this.options.grants && topics.length > FEW)) {
       url.search = "";
       Object.assign(init, { method: "POST", json: { topics: filters, ...question } });
       headers["Content-Type"] = "application/json";
     }
     // If a stream is refused, `#refuseSome` finds out which of its grants must be replaced.
-    return this.#fetch(url, init, topics, !stream.keepsGrants);
+    return this.#fetch(url, init, topics, { keepsGrants: stream.keepsGrants });
   }
 
   // -- The parts of a stream
@@ -1244,9 +1264,9 @@ class Client {
   // -- Signing in
 
   /** Returns a successful response. After a refusal it tries once more with a new token and new grants, which may allow more. */
-  async #fetch(url, { json, ...init }, topics = [], replacesGrants = true) {
+  async #fetch(url, { json, ...init }, topics = [], { keepsGrants, action } = {}) {
     const send = async (token) => {
-      const grants = this.#grants.tokens(topics);
+      const grants = this.#grants.tokens(topics, action);
       const headers = { ...init.headers, ...(token && { Authorization: `Bearer ${token}` }) };
       if (!json && grants.length > 0) headers["Tidings-Grant"] = grants.join(",");
       const body = json ? JSON.stringify({ ...json, ...(grants.length > 0 && { grants }) }) : init.body;
@@ -1260,16 +1280,17 @@ class Client {
         throw error;
       });
     };
-    const missing = this.#grants.missing(topics);
+    const missing = this.#grants.missing(topics, { action });
     // As with the token, the old grants may still be valid while the application does not answer.
-    if (missing.length > 0) await abortable(this.#grants.load(missing).catch((error) => missing.every((topic) => this.#grants.token(topic)) || Promise.reject(error)), init.signal);
+    const hasOld = (topic) => this.#grants.tokens([topic], action).length > 0;
+    if (missing.length > 0) await abortable(this.#grants.load(missing, action).catch((error) => missing.every(hasOld) || Promise.reject(error)), init.signal);
     const token = await abortable(this.#token.get(), init.signal);
     try {
       return await send(token);
     } catch (error) {
       if (!isAboutAccess(error)) throw error;
       const renewed = await abortable(this.#token.replace(token), init.signal);
-      const hasNewGrants = replacesGrants && (await abortable(this.#grants.replace(topics), init.signal));
+      const hasNewGrants = !keepsGrants && (await abortable(this.#grants.replace(topics, action), init.signal));
       if (renewed === token && !hasNewGrants) throw error;
       return send(renewed);
     }
@@ -1294,7 +1315,7 @@ class Client {
 
   /** The topics and filters that the stream needs. */
   get #topics() {
-    return [...[...this.subscriptions].flatMap(({ filters }) => filters), ...this.rooms.keys()];
+    return [...this.subscriptions, ...this.#readyRooms].flatMap(topicsOf);
   }
 
   /** Starts a subscription when it has its grants. Until then it is no part of the stream, which therefore need not wait for it. */
@@ -1318,6 +1339,20 @@ class Client {
     this.#scheduleChanges();
   }
 
+  async #admitRoom(room) {
+    room.awaitsGrant = true;
+    await this.#awaitGrants([room.topic], () => this.rooms.get(room.topic) === room);
+    room.awaitsGrant = false;
+    this.changed(room);
+  }
+
+  /** Takes a subscription out of the stream. `#admit` continues it where it was. */
+  #suspend(subscription) {
+    this.subscriptions.delete(subscription);
+    if (subscription.received) subscription.start = { cursor: subscription.cursor };
+    subscription.received = subscription.wire = subscription.joining = null;
+  }
+
   get #readyRooms() {
     return [...this.rooms.values()].filter(({ awaitsGrant }) => !awaitsGrant);
   }
@@ -1330,18 +1365,10 @@ class Client {
     if (count === 0 || count === this.subscriptions.size + this.#readyRooms.length) return false;
     this.#grants.forget(topics);
     for (const subscription of subscriptions) {
-      this.subscriptions.delete(subscription);
-      if (subscription.received) subscription.start = { cursor: subscription.cursor };
-      subscription.received = null;
+      this.#suspend(subscription);
       this.#admit(subscription);
     }
-    for (const room of rooms) {
-      room.awaitsGrant = true;
-      this.#awaitGrants([room.topic], () => this.rooms.get(room.topic) === room).then(() => {
-        room.awaitsGrant = false;
-        this.changed(room);
-      });
-    }
+    for (const room of rooms) this.#admitRoom(room);
     return true;
   }
 
@@ -1352,15 +1379,15 @@ class Client {
         return await this.#grants.load(this.#grants.missing(filters));
       } catch (error) {
         this.#tell({ error });
-        await pause(backoff(attempt));
+        await (this.#grantRetry ??= pause(backoff(attempt)).then(() => (this.#grantRetry = null)));
       }
     }
   }
 
   /** Gives the WebSocket the grants that it does not have. The node applies them before the operations that follow. */
-  #sendGrants(topics) {
+  #sendGrants(topics, action) {
     for (const topic of topics) {
-      const token = this.#grants.token(topic);
+      const [token] = this.#grants.tokens([topic], action);
       if (!token || this.#socketGrants.get(topic)?.token === token) continue;
       const id = this.#name("g");
       this.#socketGrants.set(topic, { token, id });
@@ -1379,7 +1406,7 @@ class Client {
   /** Also renews the grants that are due a little later, because an event stream needs a new request for them. */
   async #renewGrants(stream) {
     const before = this.#grants.changes;
-    await this.#grants.load(this.#grants.missing(this.#topics, "staleAt")).catch((error) => (this.#tell({ error }), pause(backoff(3), stream.signal)));
+    await this.#grants.load(this.#grants.missing(this.#topics, { limit: "staleAt" })).catch((error) => (this.#tell({ error }), pause(backoff(3), stream.signal)));
     if (stream.signal.aborted) return;
     stream.renewalAt = Infinity;
     if (this.#socket) this.#sendGrants(this.#topics);
@@ -1428,7 +1455,7 @@ class Client {
       for (const subscription of started) subscription.wire = id;
     }
     this.#changeSocket();
-    for (const room of this.rooms.values()) {
+    for (const room of this.#readyRooms) {
       room.isOnSocket = false;
       this.#enterOnSocket(room);
     }
@@ -1587,7 +1614,7 @@ class Client {
       stream.suspects = senders;
       stream.end(error);
     } else if (error instanceof ForbiddenError && !message.id.endsWith("-again")) this.#repeat(message.id, stream);
-    else this.#refuse(first, (first.filters ?? [first.topic]).map((topic) => this.#socketGrants.get(topic)?.error).find((each) => each instanceof Refused) ?? error);
+    else this.#refuse(first, topicsOf(first).map((topic) => this.#socketGrants.get(topic)?.error).find((each) => each instanceof Refused) ?? error);
   }
 
   /** Repeats a forbidden request once with a new token and new grants. The connection stays, so the client does not leave other rooms. */
@@ -1596,7 +1623,7 @@ class Client {
       // A token that is already on its way may be older than the permission.
       await this.#token.get();
       await this.#token.renew();
-      const topics = this.#senders(id).flatMap((each) => each.filters ?? each.topic);
+      const topics = this.#senders(id).flatMap(topicsOf);
       await this.#grants.replace(topics);
       for (const topic of topics) this.#socketGrants.delete(topic);
     } catch {
@@ -1631,18 +1658,19 @@ class Client {
 
   /**
    * Publishes `data`: text, bytes, or any other value as JSON. Options: `type`, `retain`, `ttl` ("30s"), `contentType`,
-   * `key`, `close` (this is the topic's last message; without data, it only closes the topic), `lease` (the topic fails
-   * after this many ms without a message or a renewal; without data, it only renews). Returns `{position,
-   * duplicate}` when the message is stored on disk. Until then it is repeated with the same key, so there are no
-   * duplicates. If it fails, the error has an `outcome`: "refused" if the message was certainly not stored, otherwise
-   * "unknown". After `signal` is aborted, the message may be stored or not. With `stored: false`, it only reaches
-   * those who are subscribed now, and has no position. Subscribers on every transport get `properties` (an object of
-   * strings, such as `traceparent`), `responseTopic` and `correlationData` (text or bytes).
+   * `key`, `ifMatch` (the position of the topic's newest message, or "0"), `close` (this is the topic's last message;
+   * without data, it only closes the topic), `lease` (the topic fails after this many ms without a message or a
+   * renewal; without data, it only renews). Returns `{position, duplicate}` when the message is stored on disk. Until
+   * then it is repeated with the same key, so there are no duplicates. If it fails, the error has an `outcome`:
+   * "refused" if the message was certainly not stored, otherwise "unknown". After `signal` is aborted, the message may
+   * be stored or not. With `stored: false`, it only reaches those who are subscribed now, and has no position.
+   * Subscribers on every transport get `properties` (an object of strings, such as `traceparent`), `responseTopic` and
+   * `correlationData` (text or bytes).
    */
   async publish(topic, data, options = {}) {
-    const { type, retain, ttl, contentType, close, lease, stored, properties, responseTopic, correlationData, key = randomKey(), signal } = options;
+    const { type, retain, ttl, contentType, ifMatch, close, lease, stored, properties, responseTopic, correlationData, key = randomKey(), signal } = options;
     signal?.throwIfAborted();
-    const message = { topic, type, retain, ttl, key, close, stored, ...((close || lease) && data === undefined ? {} : encoded(data, contentType)) };
+    const message = { topic, type, retain, ttl, key, ifMatch, close, stored, ...((close || lease) && data === undefined ? {} : encoded(data, contentType)) };
     if (lease !== undefined) message.lease = `${Math.ceil(lease)}ms`;
     Object.assign(message, { properties, responseTopic });
     if (isBytes(correlationData)) message.correlationData_base64 = toBase64(correlationData);
@@ -1673,93 +1701,14 @@ class Client {
     throw Object.assign(error, { outcome, key });
   }
 
-  /**
-   * Publishes everything that `source` yields, while it does, and then closes the topic. `source` is an iterable, or a
-   * function that gets an `AbortSignal` and returns one. It yields text, or a `Piece` with another type. Text of one type
-   * that arrives together becomes one message. If somebody calls `stop(topic)`, on any node, the signal is aborted and the
-   * last message has the type "stopped". If the source fails, it has the type "failed" and a reason (see `RunError`), and
-   * the error is thrown. Aborting `signal` is the same as `stop`.
-   * If this process disappears, the node writes "failed" after `lease` ms. Returns `{messages, stopped}`.
-   */
-  async relay(topic, source, { ttl, contentType, lease = LEASE, signal } = {}) {
-    const control = new AbortController();
-    const stopped = new Promise((resolve) => control.signal.addEventListener("abort", () => resolve({ done: true })));
-    // A request to stop that came before this call counts as well.
-    const requests = this.subscribe(`${topic}/stop`, () => control.abort(), { since: "earliest" });
-    const detach = onAbort(signal, () => control.abort());
-    // Readers cannot see a lease. Without a message, a model that thinks would look like a run that has expired.
-    const pieces = [{ type: "started", data: "" }];
-    let messages = 0;
-    let storing = null;
-    let problem;
-    let isClosing = false;
-    // A renewal that arrives after the end is refused, which is no failure.
-    const endRenewals = this.#keepLease(topic, lease, (error) => isClosing || ((problem ??= error), control.abort()));
-    const store = async () => {
-      try {
-        while (pieces.length > 0) {
-          const { type, data } = nextMessage(pieces);
-          // Plain text has no event type, so that `EventSource` passes it to `onmessage`.
-          await this.publish(topic, data, type === "text" ? { ttl, contentType } : { ttl, type });
-          if (type !== "started") messages += 1;
-        }
-      } catch (error) {
-        problem = error;
-      } finally {
-        storing = null;
-      }
-    };
-    storing = store();
-    try {
-      const iterable = typeof source === "function" ? await source(control.signal) : source;
-      const steps = (iterable[Symbol.asyncIterator] ?? iterable[Symbol.iterator]).call(iterable);
-      for (;;) {
-        const { done, value } = await Promise.race([stopped, steps.next()]);
-        if (done || problem) break;
-        const piece = value instanceof Piece ? value : new Piece("text", value);
-        // Models send empty text between their words. The result of a tool counts even if it is empty.
-        if (JOINED.includes(piece.type) && (piece.data ?? "") === "") continue;
-        pieces.push(piece);
-        storing ??= store();
-        if (pieces.length >= RELAYING) await storing;
-      }
-      // The source may still wait for its next piece, so nobody waits for its end.
-      if (control.signal.aborted || problem) Promise.resolve(steps.return?.()).catch(() => {});
-    } catch (error) {
-      // After a request to stop, it is normal that the source fails.
-      if (!control.signal.aborted) problem = error;
-    }
-    requests.unsubscribe();
-    detach();
-    await storing;
-    isClosing = true;
-    const ending = problem ? "failed" : control.signal.aborted ? "stopped" : undefined;
-    const fields = ending ? { type: ending, ttl } : { properties: { [FIRST_EVENT]: "started" } };
-    await this.publish(topic, ending && (problem ? reasonOf(problem) : ""), { ...fields, close: true }).catch((error) => (problem ??= error));
-    // Only now, so that a complete text does not fail while its end is retried.
-    endRenewals();
-    if (problem) throw problem;
-    return { messages, stopped: ending === "stopped" };
-  }
-
-  /** Renews a lease until the returned function is called. No renewal waits for an earlier one, whose node may hang. */
-  #keepLease(topic, lease, onRefusal) {
-    const control = new AbortController();
-    const renew = () => this.publish(topic, undefined, { lease, signal: control.signal }).catch((error) => {
-      if (error instanceof Refused) onRefusal(error);
-    });
-    const timer = setInterval(renew, lease / 4);
-    renew();
-    return () => (clearInterval(timer), control.abort());
-  }
-
   /** Asks the producer of a topic to stop. */
   stop(topic, { signal } = {}) {
     return this.publish(`${topic}/stop`, "", { signal });
   }
 
   async #publishOnce(message, attempt, signal) {
-    if (this.#grants.missing([message.topic]).length > 0) await this.#grants.load([message.topic]);
+    const missing = this.#grants.missing([message.topic], { action: "publish" });
+    if (missing.length > 0) await this.#grants.load(missing, "publish");
     try {
       // It takes longer than a lease to notice that the node of a WebSocket hangs.
       const isRenewal = message.lease && !message.datacontenttype;
@@ -1767,7 +1716,7 @@ class Client {
       if (this.#socket && attempt === 0 && !isRenewal) return await this.#publishOnSocket(message);
     } catch (error) {
       // The request below renews the token if it is refused too.
-      if (!isAboutAccess(error) || (typeof this.options.token !== "function" && !this.options.grant)) throw error;
+      if (!isAboutAccess(error) || (typeof this.options.token !== "function" && !this.options.grants)) throw error;
     }
     signal.throwIfAborted();
     return this.#publishByRequest(message, signal);
@@ -1777,19 +1726,19 @@ class Client {
     return new Promise((resolve, reject) => {
       const ref = this.#name("p");
       this.#published.set(ref, { resolve, reject });
-      this.#sendGrants([message.topic]);
+      this.#sendGrants([message.topic], "publish");
       this.#send({ op: "publish", ref, ...message });
     });
   }
 
   async #publishByRequest(message, signal) {
     const init = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify([message]), signal };
-    const send = async () => (await this.#read(await this.#fetch(new URL("v1/publish", this.base), init, [message.topic]), "results")).results[0];
+    const send = async () => (await this.#read(await this.#fetch(new URL("v1/publish", this.base), init, [message.topic], { action: "publish" }), "results")).results[0];
     const token = await this.#token.get();
     let result = await send();
     // The refusal of one message is part of a successful response.
     if (result.error && isAboutAccess(refusal(result.error))) {
-      const hasNewGrant = await this.#grants.replace([message.topic]);
+      const hasNewGrant = await this.#grants.replace([message.topic], "publish");
       if ((await this.#token.replace(token)) !== token || hasNewGrant) result = await send();
     }
     if (result.error) throw refusal(result.error);
@@ -1813,22 +1762,69 @@ class Client {
     this.#wake?.();
   }
 
-  /** Ends a subscription or a room. */
+  /** Ends a room, or the part of a subscription that is refused. */
   #refuse(refused, error) {
     if (refused instanceof Room) return this.#refuseRoom(refused, error);
-    if (!this.remove(refused)) return;
-    this.#report(refused, error);
+    if (!this.subscriptions.has(refused)) return;
+    if (error instanceof ForbiddenError && refused.filters.length > 1) this.#narrow(refused, error);
+    else this.#endRefused(refused, error);
+  }
+
+  #endRefused(subscription, error, topics) {
+    this.remove(subscription);
+    subscription.isRefused = true;
+    this.#report(subscription, error, topics);
     this.finish();
   }
 
-  #report(refused, error) {
-    const onError = refused.options.onError ?? this.options.onError;
-    try {
-      if (onError) onError(error, refused);
-      else console.error(`tidings: ${refused.filters ?? refused.topic}: ${error.message}`);
-    } catch (thrown) {
-      globalThis.reportError ? reportError(thrown) : console.error(thrown);
+  /** Continues a subscription without the filters that are refused. The node's answer does not list them. */
+  async #narrow(subscription, error) {
+    this.#suspend(subscription);
+    this.#waiting.set(subscription, false);
+    this.#scheduleChanges();
+    const { filters } = subscription;
+    const isWanted = () => this.#waiting.has(subscription);
+    let lost;
+    for (let attempt = 0; !lost && isWanted(); attempt += 1) {
+      lost = await this.#refusedAmong(filters, isWanted).catch((problem) => (this.#tell({ error: this.#typed(problem) }), pause(backoff(attempt))));
     }
+    if (!isWanted()) return;
+    const kept = filters.filter((filter) => !lost.includes(filter));
+    if (lost.length === 0 || kept.length === 0) return this.#endRefused(subscription, error);
+    subscription.setFilters(kept);
+    if (subscription.ended) return this.#endRefused(subscription, error, lost);
+    this.#waiting.delete(subscription);
+    this.#admit(subscription);
+    this.#report(subscription, error, lost);
+  }
+
+  /** Returns which of these filters are to blame for their refusal. Those without a grant are the likely ones; otherwise halving finds them. */
+  async #refusedAmong(filters, isWanted) {
+    if (filters.length === 1 || !isWanted()) return filters;
+    const likely = new Set(filters.filter((filter) => !this.#token.allows("subscribe", filter) && this.#grants.tokens([filter]).length === 0));
+    const isFirst = likely.size > 0 && likely.size < filters.length ? (filter) => likely.has(filter) : (_, index) => index < filters.length / 2;
+    const parts = [filters.filter(isFirst), filters.filter((filter, index) => !isFirst(filter, index))];
+    const refused = await Promise.all(parts.map((part) => this.ask(part, { limit: 1 }, { signal: AbortSignal.timeout(LISTENING), keepsGrants: true })
+      .then(() => [], (problem) => (problem instanceof Refused ? this.#refusedAmong(part, isWanted) : Promise.reject(problem)))));
+    return refused.flat();
+  }
+
+  /** Several subscriptions can be refused with one error, so each gets a copy with its own `topics`. */
+  #report(refused, error, topics = topicsOf(refused)) {
+    const copy = Object.assign(new error.constructor(error.problem ?? error.message), { topics });
+    callSafely(refused.options.onError ?? this.options.onError ?? logError, copy, refused);
+  }
+
+  /** The function `token` or `grants` has failed. The client's handler is told once, however many subscriptions need the answer. */
+  #reportFailure(error) {
+    const topics = error.topics && new Set(error.topics);
+    for (const each of this.#users) if (!topics || topicsOf(each).some((topic) => topics.has(topic))) callSafely(each.options.onError, error, each);
+    this.warn(error);
+  }
+
+  /** Reports a failure that ends nothing. */
+  warn(error) {
+    callSafely(this.options.onError ?? logError, error);
   }
 
   /**
@@ -1864,10 +1860,9 @@ class Client {
     }
     // Usually one of many is to blame, and halving finds it with few requests.
     const halves = [suspects.slice(0, suspects.length >> 1), suspects.slice(suspects.length >> 1)];
-    const topicsOf = (some) => some.flatMap((each) => each.filters ?? each.topic);
-    const problems = await Promise.all(halves.map((half) => problemOf(this.ask(topicsOf(half), { limit: 1 }, { signal, keepsGrants: true }))));
+    const problems = await Promise.all(halves.map((half) => problemOf(this.ask(half.flatMap(topicsOf), { limit: 1 }, { signal, keepsGrants: true }))));
     // If both are refused, probably all grants are, because the user has signed out everywhere.
-    const failure = isWhole && problems.every(isAboutAccess) && (await problemOf(abortable(this.#grants.replace(topicsOf(suspects)), signal)));
+    const failure = isWhole && problems.every(isAboutAccess) && (await problemOf(abortable(this.#grants.replace(suspects.flatMap(topicsOf)), signal)));
     if (failure) return suspects.map(() => failure);
     const results = halves.map((half, index) => (problems[index] instanceof Refused ? this.#examine(half, { signal }, false) : half.map(() => problems[index])));
     return (await Promise.all(results)).flat();
@@ -1979,7 +1974,7 @@ function divide(users) {
   const groups = [];
   let topics = new Set();
   for (const user of users) {
-    const own = user.filters ?? [user.topic];
+    const own = topicsOf(user);
     for (const topic of own) topics.add(topic);
     if (groups.length === 0 || topics.size > MOST_FILTERS) {
       groups.push([]);
@@ -2026,20 +2021,6 @@ const NO_RUN = { state: "running", text: "", pieces: [] };
 
 const isText = ({ type, data }) => JOINED.includes(type) && typeof data === "string";
 
-/** Removes the first piece, and the text that continues it. */
-function nextMessage(pieces) {
-  const first = { ...pieces.shift() };
-  const continues = (next) => next?.type === first.type && isText(next) && first.data.length + next.data.length <= JOINING;
-  while (isText(first) && continues(pieces[0])) first.data += pieces.shift().data;
-  return first;
-}
-
-function reasonOf(error) {
-  // The limit must not divide a character.
-  if (error instanceof RunError && error.message) return [...error.message].slice(0, LONGEST_REASON).join("");
-  return `The producer has failed (${error.name ?? "Error"}).`;
-}
-
 /** Returns the run after this event. */
 function withEvent(run, { type, data }) {
   if (type === "stopped") return { ...run, state: type };
@@ -2078,6 +2059,28 @@ function readable({ op, data_base64: data, correlationData_base64: correlationDa
   if (data !== undefined) event.data = fromBase64(data);
   if (correlationData !== undefined) event.correlationData = fromBase64(correlationData);
   return event;
+}
+
+/** The filters of a subscription, or the topic of a room. */
+function topicsOf(user) {
+  return user.filters ?? [user.topic];
+}
+
+/** An error in one handler of the application must not interrupt the stream for the others. */
+function callSafely(handler, ...values) {
+  try {
+    handler?.(...values);
+  } catch (error) {
+    globalThis.reportError ? reportError(error) : console.error(error);
+  }
+}
+
+function logError({ topics, message }) {
+  console.error(`tidings: ${topics ? `${topics}: ` : ""}${message}`);
+}
+
+function failureOf(name, cause) {
+  return Object.assign(new UnavailableError(`The function '${name}' has failed: ${cause?.message ?? cause}`, { cause }), { outcome: "refused" });
 }
 
 function hasWildcard(filter) {
@@ -2124,17 +2127,28 @@ function randomKey() {
 /** Returns the claims of a JWT. Any other token has none. */
 function claimsOf(token) {
   try {
-    return JSON.parse(atob(token.split(".")[1].replaceAll("-", "+").replaceAll("_", "/"))) ?? {};
+    return JSON.parse(new TextDecoder().decode(fromBase64(token.split(".")[1].replaceAll("-", "+").replaceAll("_", "/")))) ?? {};
   } catch {
     return {};
   }
 }
 
+// The actions of a signal share one listener, because Node.js warns of a leak at the eleventh.
+const abortActions = new WeakMap();
+
 /** Calls `action` when the optional `signal` is aborted, or now if it already is. Returns a function that cancels this. */
 function onAbort(signal, action) {
   if (signal?.aborted) action();
-  else signal?.addEventListener("abort", action);
-  return () => signal?.removeEventListener("abort", action);
+  if (!signal || signal.aborted) return () => {};
+  if (!abortActions.has(signal)) abortActions.set(signal, new Set());
+  const actions = abortActions.get(signal);
+  actions.add(action);
+  signal.addEventListener("abort", runAbortActions);
+  return () => actions.delete(action) && actions.size === 0 && signal.removeEventListener("abort", runAbortActions);
+}
+
+function runAbortActions() {
+  for (const action of abortActions.get(this)) action();
 }
 
 /** Waits for `promise`, but fails as soon as `signal` is aborted. */

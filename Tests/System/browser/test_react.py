@@ -6,7 +6,6 @@ import runpy
 import secrets
 import sys
 import threading
-import urllib.parse
 
 from harness import javascript
 from harness.access import create_token
@@ -67,13 +66,13 @@ class ReactTests(BrowserTestCase):
 
             def do_GET(self):
                 kind, body = "text/plain", ""
-                path, _, topic = self.path.partition("?topic=")
                 user = self.headers.get("Referer", "").rpartition("/")[2]
-                match path.split("/")[1:]:
+                match self.path.split("/")[1:]:
                     case ["token"]:
                         body = tokens["token_for"](cls.secret, user)
-                    case ["grant"]:
-                        body = tokens["grant_for"](cls.secret, user, cls.rooms[user], urllib.parse.unquote(topic))
+                    case ["grants"]:
+                        topics = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+                        body = json.dumps(tokens["grants_for"](cls.secret, user, cls.rooms[user], topics))
                     case ["chat.js" | "hooks.js" as name]:
                         kind, body = "text/javascript", (project / name).read_text()
                     case [script, _]:
@@ -82,6 +81,8 @@ class ReactTests(BrowserTestCase):
                 self.send_header("Content-Type", f"{kind}; charset=utf-8")
                 self.end_headers()
                 self.wfile.write(body.encode())
+
+            do_POST = do_GET
 
             def log_message(self, *_):
                 pass
@@ -115,7 +116,7 @@ class ReactTests(BrowserTestCase):
             "chat.tsx", cwd=self.project)
 
     def test_chat(self):
-        """JavaScript: in the React guide, users sign in, chat, see each other, stop an answer, get a room later and lose their access"""
+        """JavaScript: in the React guide, users sign in, chat despite malformed messages, see each other, stop an answer, get a room later and lose their access"""
         ann, bob = pages = [self.browser.open(f"{self.site}/chat/{user}") for user in ("ann", "bob")]
         for page in pages:
             self.shows(page, "h1", "ann, bob")
@@ -125,11 +126,16 @@ class ReactTests(BrowserTestCase):
         ann.until(f'{LINES} === "ann: hello|bob: hi"')
 
         forged = bob.run(f"""
-          const ask = async (path) => (await fetch(path)).text();
-          const headers = {{ Authorization: `Bearer ${{await ask("/token")}}`, "Tidings-Grant": await ask("/grant?topic=rooms/lobby/people") }};
+          const grants = await (await fetch("/grants", {{ method: "POST", body: '["rooms/lobby/people"]' }})).json();
+          const headers = {{ Authorization: `Bearer ${{await (await fetch("/token")).text()}}`, "Tidings-Grant": grants["rooms/lobby/people"] }};
           return (await fetch("{self.node.url}/v1/events?topic=rooms/lobby/people&enter=rooms/lobby/people&member=ann&wait=1", {{ headers }})).status;
         """)
         self.assertEqual(forged, 403)
+
+        # Neither page shows what a hostile member publishes, now or after the reload below.
+        hostile = [{"data": data} for data in ({"text": {}}, {"text": ["a"]}, None, 7, "plain")] + [{"data_base64": "/w=="}, {"data": {"text": "a"}, "stored": False}]
+        batch = json.dumps([{"topic": "rooms/lobby/chat", **event} for event in hostile])
+        self.assertEqual(json.loads(self.node.request("POST", "/v1/publish", batch, {"Authorization": f"Bearer {self.everything}"})[2])["failed"], 0)
 
         self.publish("rooms/lobby/answer", "Six times ")
         self.shows(bob, "output", "Six times  (running)")

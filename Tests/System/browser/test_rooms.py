@@ -23,7 +23,7 @@ async function sign(claims) {
   const text = [{ alg: "HS256" }, { sub: user, iat: Math.floor(Date.now() / 1000), ...claims }].map((part) => encode(bytes(JSON.stringify(part)))).join(".");
   return `${text}.${encode(await crypto.subtle.sign("HMAC", key, bytes(text)))}`;
 }
-Object.assign(window, { states: [], reasons: [], errors: [], heard: [], asked: {}, taken: new Set() });
+Object.assign(window, { states: [], reasons: [], errors: [], heard: [], asked: {}, calls: [], taken: new Set() });
 // The first topic of each event stream and of each series of long-polls.
 window.requests = [];
 const send = fetch;
@@ -34,9 +34,10 @@ window.fetch = (url, init) => {
 };
 window.client = connect(undefined, {
   transports: [transport], token: () => sign({}),
-  grant(topic) {
-    asked[topic] = (asked[topic] ?? 0) + 1;
-    return taken.has(topic) ? null : sign({ tidings: { topic } });
+  async grants(topics) {
+    calls.push(topics.length);
+    for (const topic of topics) asked[topic] = (asked[topic] ?? 0) + 1;
+    return Object.fromEntries(await Promise.all(topics.filter((topic) => !taken.has(topic)).map(async (topic) => [topic, await sign({ tidings: { topic } })])));
   },
   onStatus({ state, error }) {
     states.push(state);
@@ -89,6 +90,7 @@ class RoomTests(BrowserTestCase):
     def test_websocket(self):
         """The removal from one room leaves the connection and all other rooms. After signing out everywhere, they continue with new credentials"""
         self.open("ann", "websocket", 1_100)
+        self.assertEqual(self.page.evaluate("calls"), [500, 500, 100])
         self.take(7)
         self.publish_to_all()
         self.expect_all_rooms()

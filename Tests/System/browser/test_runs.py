@@ -1,16 +1,27 @@
 """Text that is published while it is produced, on a cluster: nobody loses a word, and everybody can stop it."""
 
+import json
+import pathlib
+import secrets
+import tempfile
+
 from harness.browser import BrowserTestCase
 from harness.cluster import Cluster
-from harness.node import Node
+from harness.node import ROOT, Node
 from harness import thinking_model
 
 # An empty page of the node, in which the tests run their scripts.
 EMPTY_PAGE = "/healthz"
 TOKENS = 2_000
 
+# Nodes do not serve the module for servers. A page shows that it needs nothing of Node.js.
+LOAD_SERVER = """
+  const source = %s.replace('"./tidings.js"', `"${location.origin}/tidings.js"`);
+  window.server = await import(URL.createObjectURL(new Blob([source], { type: "text/javascript" })));
+""" % json.dumps((ROOT / "Sources/Clients/JavaScript/server.js").read_text())
+
 PRODUCE = """
-  const { connect } = await import("/tidings.js");
+  const { connect } = server;
   const client = connect();
   window.result = null;
   window.client = client;
@@ -47,6 +58,7 @@ class RunTests(BrowserTestCase):
             # The browser slows down the timers of all pages except the newest one.
             readers = [self.open(edge) for edge in cluster.edges]
             producer = self.open(cluster.edges[0])
+            producer.run(LOAD_SERVER)
             producer.run(PRODUCE % (TOKENS, 25, "runs/1"))
             for reader in readers:
                 reader.run(READ % "runs/1")
@@ -88,10 +100,10 @@ class RunTests(BrowserTestCase):
         with Node() as node:
             page = self.open(node)
             page.run(READ % "runs/3")
+            page.run(LOAD_SERVER)
             error = page.run("""
-              const { connect } = await import("/tidings.js");
               async function* broken() { yield "half "; yield "a sen"; throw new Error("out of words"); }
-              return connect().relay("runs/3", broken()).catch((error) => error.message);
+              return server.connect().relay("runs/3", broken()).catch((error) => error.message);
             """)
             self.assertEqual(error, "out of words")
             self.assertEqual((page.until("ending"), page.evaluate("text")), ("failed", "half a sen"))
@@ -100,15 +112,32 @@ class RunTests(BrowserTestCase):
         """The loop over the events fails if the server refuses the subscription, and a relay to a closed topic fails and stops its source"""
         with Node() as node:
             page = self.open(node)
-            page.run('window.connect = (await import("/tidings.js")).connect')
+            page.run(LOAD_SERVER + "window.connect = server.connect")
             self.assertIn("+", page.run('try { for await (const _ of connect().events("a+b")); } catch (error) { return error.message; }'))
             node.publish("runs/4", "", {"Tidings-Close": "true"})
             error = page.run("""
               async function* endless() { try { for (;;) { yield "more "; await new Promise((resolve) => setTimeout(resolve, 5)); } } finally { window.isOver = true; } }
-              return connect().relay("runs/4", endless()).catch((error) => error.message);
+              const source = endless();
+              await source.next();
+              return connect().relay("runs/4", source).catch((error) => error.message);
             """)
-            self.assertIn("closed", error)
+            self.assertIn("has already ended", error)
             page.until("window.isOver")
+
+    def test_signing(self):
+        """A runtime that has only fetch and Web Crypto signs tokens and grants, and removes a user from a room"""
+        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (folder / "secret").write_text(secret := secrets.token_hex(32))
+        page = self.open(self.enterContext(Node("--jwt-secret-file", f"{folder}/secret")))
+        self.assertEqual(page.run(LOAD_SERVER + f"""
+          const {{ connect, createGrants, createToken }} = server;
+          const granted = await createGrants("{secret}", "ann", {{ publish: "room" }});
+          const ann = connect(undefined, {{ token: await createToken("{secret}", "ann"), grants: () => granted }});
+          await ann.publish("room", "hello");
+          const lost = new Promise((onError) => ann.subscribe("room", () => {{}}, {{ onError }}));
+          await connect(undefined, {{ token: await createToken("{secret}", "app", {{ admin: true }}) }}).removeFromRoom("ann", "room");
+          return (await lost).name;
+        """), "ForbiddenError")
 
 
 if __name__ == "__main__":

@@ -14,26 +14,25 @@ from harness.python_client import PATIENCE, Retries, tidings
 SECRET = secrets.token_hex(32)
 ADMIN = {"Authorization": f"Bearer {tidings.create_token(SECRET, 'root', expires_in=86_400)}"}
 
-# The function `grant` fails for the topics in `broken`.
+# The function `grants` fails if it is asked for a topic in `broken`, and leaves out those in `taken`. The token allows what is below `own`.
 PRELUDE = """
-  const { createHmac } = await import("node:crypto");
-  const sign = (claims) => {
-    const parts = [{ alg: "HS256" }, { sub: user, iat: Math.floor(Date.now() / 1000), ...claims }];
-    const text = parts.map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
-    return `${text}.${createHmac("sha256", secret).update(text).digest("base64url")}`;
-  };
-  Object.assign(globalThis, { broken: new Set(), failures: 0, heard: [], errors: [], socket: null });
+  Object.assign(globalThis, { user, broken: new Set(), taken: new Set(), calls: [], failures: 0, heard: [], errors: [], warnings: [], socket: null });
+  globalThis.hear = ({ data }) => heard.push(data);
   globalThis.client = connect(url, {
-    transports: [transport], token: sign({}), onError: (error, { topic }) => errors.push([error.name, topic]),
+    transports: [transport],
+    token: () => (broken.has("token") ? Promise.reject(new Error("down")) : createToken(secret, user, { subscribe: `${user}/own/#`, publish: `${user}/own/out` })),
+    onError: (error, refused) => (refused ? errors.push([error.name, ...error.topics]) : warnings.push(error.message)),
     WebSocket: class extends Socket { constructor(...options) { socket = super(...options); } },
-    grant(topic) {
-      if (!broken.has(topic)) return sign({ tidings: { topic } });
+    grants(topics) {
+      calls.push(topics);
+      if (!topics.some((topic) => broken.has(topic))) return createGrants(secret, user, { publish: topics.filter((topic) => !taken.has(topic)) });
       failures += 1;
       throw new Error("status 500");
     },
   });
-  globalThis.all = ["kept", "lost"].map((name) => client.subscribe(`${user}/${name}`, ({ data }) => heard.push(data)));
+  globalThis.all = ["kept", "lost"].map((name) => client.subscribe(`${user}/${name}`, hear));
 """
+TRANSPORTS = ("websocket", "sse", "longpoll")
 
 
 class GrantTests(unittest.TestCase):
@@ -52,14 +51,17 @@ class GrantTests(unittest.TestCase):
         js.until("all.every(({ cursor }) => cursor) && client.status.state === 'connected'", PATIENCE)
         return js
 
+    def revoke(self, user, topic):
+        self.assertEqual(self.node.request("POST", "/v1/revocations", f'{{"user":"{user}","topic":"{topic}"}}', ADMIN, timeout=PATIENCE)[0], 200)
+
     def test_failing_renewal(self):
         """JavaScript: while the application fails to replace one grant, the other rooms continue. That room later continues where it was"""
-        for transport in ("websocket", "sse", "longpoll"):
+        for transport in TRANSPORTS:
             with self.subTest(transport):
                 user = f"ann-{transport}"
                 js = self.open(user, transport)
                 js.run(f"broken.add('{user}/lost')")
-                self.assertEqual(self.node.request("POST", "/v1/revocations", f'{{"user":"{user}","topic":"{user}/lost"}}', ADMIN)[0], 200)
+                self.revoke(user, f"{user}/lost")
                 js.until("failures > 0", PATIENCE)
                 js.run("socket?.terminate()")
                 for name in ("lost", "kept"):
@@ -68,6 +70,75 @@ class GrantTests(unittest.TestCase):
                 js.run("broken.clear()")
                 js.until("heard.length > 1", PATIENCE)
                 self.assertEqual(js.evaluate("[heard, errors]"), [["kept", "lost"], []])
+
+    def test_sidebar(self):
+        """JavaScript: the grants of 200 rooms, their presence and their history are one call, without the topics that the token allows"""
+        for transport in TRANSPORTS:
+            with self.subTest(transport):
+                js = self.open(f"eva-{transport}", transport)
+                self.assertEqual(js.run("""
+                  client.close();
+                  calls.length = 0;
+                  globalThis.rooms = ["a", "b", "own/c"].map((name) => client.presence(`${user}/${name}`));
+                  all = Array.from({ length: 20 }, (_, number) => client.subscribe(`${user}/${number}`, hear));
+                  all.push(client.subscribe(Array.from({ length: 180 }, (_, number) => `${user}/${20 + number}`), hear), client.subscribe(`${user}/own/in`, hear));
+                  await Promise.all([client.history(`${user}/old`), client.history(`${user}/own/old`), client.publish(`${user}/own/out`, "")]);
+                  return calls.map(({ length }) => length);
+                """), [203])
+                js.until("all.every(({ cursor }) => cursor) && client.status.state === 'connected'", PATIENCE)
+                js.run("await client.publish(`${user}/own/in`, 'needs a grant'); await client.publish(`${user}/199`, 'has one')")
+                js.until("heard.length === 2", PATIENCE)
+                self.assertEqual(js.evaluate("[calls.slice(1), errors, warnings]"), [[[f"eva-{transport}/own/in"]], [], []])
+
+    def test_losing_one_of_many(self):
+        """JavaScript: a subscription continues without the rooms that it never had or loses, misses nothing of the others, and ends with the last"""
+        for transport in TRANSPORTS:
+            with self.subTest(transport):
+                user = f"fay-{transport}"
+                js = self.open(user, transport)
+                js.run("""
+                  all.forEach((each) => each.unsubscribe());
+                  taken.add(`${user}/0`);
+                  globalThis.sidebar = client.subscribe(Array.from({ length: 20 }, (_, number) => `${user}/${number}`), hear);
+                """)
+                js.until("sidebar.cursor && client.status.state === 'connected'", PATIENCE)
+                js.run("taken.add(`${user}/7`)")
+                self.revoke(user, f"{user}/7")
+                sent = []
+
+                def is_reported():
+                    sent.append(str(len(sent)))
+                    self.node.publish(f"{user}/8", sent[-1], ADMIN)
+                    return js.evaluate("errors.length === 2")
+                until(is_reported, PATIENCE, "the loss")
+                self.node.publish(f"{user}/7", "secret", ADMIN)
+                is_reported()
+                js.until(f"heard.length >= {len(sent)}", PATIENCE)
+                lost = [["ForbiddenError", f"{user}/{number}"] for number in (0, 7)]
+                self.assertEqual(js.evaluate("[heard, errors, sidebar.filters.length, sidebar.ended]"), [sent, lost, 18, False])
+                js.run("sidebar.filters.forEach((topic) => taken.add(topic))")
+                self.revoke(user, f"{user}/#")
+                js.until("sidebar.ended && client.status.state === 'closed'", PATIENCE)
+                self.assertEqual(js.evaluate("errors.slice(2).flatMap((error) => error.slice(1)).length"), 18)
+
+    def test_reported_failures(self):
+        """JavaScript: each failure of `grants` or `token` reaches onError, and all that wait try again together"""
+        js = self.open("gus", "websocket")
+        js.run("""
+          broken.add("gus/a");
+          calls.length = 0;
+          globalThis.told = new Set();
+          const onError = (error, each) => told.add(`${each.topic ?? each.filters} ${error.name}`);
+          all = [client.subscribe("gus/a", hear, { onError }), client.subscribe("gus/b", hear)];
+          globalThis.room = client.presence("gus/c", undefined, { enter: true, onError });
+        """)
+        js.until("failures > 1", PATIENCE)
+        js.run("broken.clear()")
+        js.until("all.every(({ cursor }) => cursor) && room.count === 1", PATIENCE)
+        self.assertEqual(js.evaluate("[[...told], errors, calls.every(({ length }) => length === 3)]"), [["gus/a UnavailableError", "gus/c UnavailableError"], [], True])
+        self.assertEqual(js.evaluate("warnings.splice(0)"), ["The function 'grants' has failed: status 500"] * js.evaluate("failures"))
+        js.run("broken.add('token'); taken.add('gus/d'); client.subscribe('gus/d', hear)")
+        self.assertEqual(js.until("warnings[0]", PATIENCE), "The function 'token' has failed: down")
 
     def test_presence_without_its_grant(self):
         """JavaScript: an event stream does not wait for the grant of a room that is only entered"""

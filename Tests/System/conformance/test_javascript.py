@@ -26,7 +26,7 @@ PRELUDE = """
     return Object.assign(record, { keep: ({ data }) => record.got.push(data), client: connect(url, {
       transports: [transport], WebSocket: Socket, member: { id: transport }, ...options(record),
       onStatus: (status) => record.statuses.push(status),
-      onError: (error, refused) => record.errors.push(`${refused.topic ?? refused.filters} ${error.name}`),
+      onError: (error, refused) => record.errors.push(`${refused?.topic ?? refused?.filters} ${error.name}`),
     }) });
   }));
   globalThis.each = (action) => Promise.all(clients.map(action));
@@ -71,8 +71,8 @@ class ClientTests(JavaScriptTestCase):
         """JavaScript: the package has the server's version, declares all its exports, and a program that passes tsc --strict works"""
         package = self.project / "node_modules/tidings"
         self.assertIn(json.loads((package / "package.json").read_text())["version"], javascript.run(BINARY, "--version").split())
-        for name in ("tidings", "react"):
-            exported, declared = (set(re.findall(r"^export (?:class|function) (\w+)", (package / (name + end)).read_text(), re.M)) for end in (".js", ".d.ts"))
+        for name in ("tidings", "react", "server"):
+            exported, declared = (set(re.findall(r"^export (?:class|function|async function) (\w+)", (package / (name + end)).read_text(), re.M)) for end in (".js", ".d.ts"))
             self.assertEqual(exported, declared)
         shutil.copy(pathlib.Path(__file__).parents[1] / "harness/usage.ts", self.project)
         javascript.run("tsc", "--strict", "--skipDefaultLibCheck", "--target", "es2022", "--module", "node16", "--typeRoots", "none", "usage.ts", cwd=self.project)

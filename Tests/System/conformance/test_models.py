@@ -28,39 +28,6 @@ READ_RUN = """
   (async () => { for await (window.run of connect().readRun("runs/44", { startWithin: %d })); })();
 """
 
-# The SDK cannot be installed here. This is how it resumes an answer.
-SDK = """
-class DefaultChatTransport {
-  constructor(options) { this.options = options; }
-  async reconnectToStream({ chatId }) {
-    const response = await fetch(this.options.prepareReconnectToStreamRequest({ id: chatId }).api);
-    if (response.status === 204) return null;
-    if (!response.ok) throw new Error(await response.text());
-    return response.body;
-  }
-}
-"""
-
-RESUME = """
-import { strictEqual as equal } from "node:assert";
-const pause = (milliseconds) => new Promise((resolve) => setTimeout(resolve, milliseconds));
-const resume = async () => { const body = await transport.reconnectToStream({ chatId: "1" }); return body && new Response(body).text(); };
-equal(await resume(), null);
-for (const round of [1, 2]) {
-  const parts = Array.from({ length: 40 }, (_, number) => `data: {"delta":"${round} ${number} é"}\\n\\n`);
-  const stream = new ReadableStream({ async start(controller) {
-    for (const part of parts) { controller.enqueue(part); await pause(20); }
-    controller.close();
-  } });
-  const kept = keepAnswer("1", stream);
-  await pause(200);
-  for (const answer of await Promise.all([resume(), resume()])) equal(answer, parts.join(""));
-  await kept;
-  equal(await resume(), null);
-}
-console.log("complete");
-"""
-
 
 class FakeModel(http.server.BaseHTTPRequestHandler):
     """Answers like the servers of OpenAI and Anthropic, as far as their clients need it."""
@@ -198,15 +165,6 @@ class ModelTests(NodeTest):
         node.start()
         until(lambda: not node.json("/v1/history?topic=runs/44")["events"], 60, "the run to expire")
         self.assertEqual(reload("expired", 0)["pieces"], [])
-
-    def test_resuming(self):
-        """With the recipe for the AI SDK, an answer can be read from its beginning while it is written, and afterwards there is none"""
-        recipes = ["\n".join(block.lines) for block in blocks(ROOT / "docs" / "guides" / "models.md") if block.kind == "js"]
-        server, client = [recipe for recipe in recipes if "keepAnswer" in recipe or "DefaultChatTransport" in recipe]
-        client = client.replace('import { DefaultChatTransport } from "ai";', SDK)
-        program = (server + client).replace("127.0.0.1:8080", f"127.0.0.1:{self.port}") + RESUME
-        done = subprocess.run(["node", "--input-type=module", "--eval", program], capture_output=True, text=True, timeout=60)
-        self.assertEqual((done.stdout, done.stderr), ("complete\n", ""))
 
 
 if __name__ == "__main__":

@@ -146,7 +146,9 @@ class Document:
                 self.await_output(process, output, shown, location)
 
     def write(self, block):
-        (self.directory / block.words[0]).write_text(self.localize("\n".join(block.lines) + "\n"))
+        file = self.directory / block.words[0]
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(self.localize("\n".join(block.lines) + "\n"))
 
     def localize(self, text):
         text = text.replace(ADDRESS, f"127.0.0.1:{self.port}")

@@ -11,13 +11,14 @@ from .node import ROOT, until
 DEBIAN_MODULES = pathlib.Path("/usr/share/nodejs")
 TIMEOUT = 30  # seconds for one script
 
-# Runs each line of its input as the body of an async function. The exports of the package are global.
+# Runs each line of its input as the body of an async function. The exports of the package are global, and `connect` is that for servers.
 SHELL = """
 import { createInterface } from "node:readline";
 import * as tidings from "tidings";
+import * as server from "tidings/server";
 import Socket from "ws";
 
-Object.assign(globalThis, tidings, { Socket });
+Object.assign(globalThis, tidings, server, { Socket });
 for await (const line of createInterface({ input: process.stdin })) {
   const result = await (0, eval)(`(async () => { ${JSON.parse(line)} })()`).then((value) => ({ value }), (error) => ({ error: error.stack }));
   console.log(JSON.stringify(result));

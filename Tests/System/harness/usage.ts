@@ -1,7 +1,8 @@
 // Uses the declarations of the JavaScript package. test_javascript.py checks this file with `tsc --strict`, and then runs it against a node.
 
-import { connect, Cursor, matches, Piece, Published, Refused, Status, TidingsEvent, TopicClosedError } from "tidings";
+import { connect, Cursor, matches, Published, Refused, Status, TidingsEvent, TopicClosedError } from "tidings";
 import { useHistory, usePresence, useRun, useSubscription } from "tidings/react";
+import { connect as connectServer, createGrants, createToken, Piece } from "tidings/server";
 
 declare const process: { argv: string[] };
 type Order = { cups: number };
@@ -16,7 +17,8 @@ console.log(event.data.cups, event.position === published.position, published.du
 
 const seat = await new Promise<number | undefined>((resolve) =>
   client.presence<number>("typed/room", (room) => room.count > 0 && resolve(room.members.get("ann")?.data), { enter: true }));
-const { stopped } = await client.relay("typed/run", async function* () { yield new Piece("reasoning", "6 × 7"); yield "forty-two"; });
+const server = connectServer(process.argv[2], { token: () => createToken("secret", 7, { admin: true }), grants: (subscribe) => createGrants("secret", 7, { subscribe }) });
+const { stopped } = await server.relay("typed/run", async function* () { yield new Piece("reasoning", "6 × 7"); yield "forty-two"; });
 for await (const { state, text } of client.readRun("typed/run", { timeout: 10_000 })) if (state === "complete") console.log(seat, stopped, text.toUpperCase());
 for await (const { data } of client.events<string>("typed/run", { last: 2, timeout: 10_000 })) console.log(data.length, (await client.history<Order>("typed/1"))[0].data.cups);
 
@@ -44,6 +46,8 @@ export function useWrongly() {
   client.subscribe("a", ({ data }) => data.cups);
   // @ts-expect-error: the loop throws its errors.
   client.events("a", { onError() {} });
+  // @ts-expect-error: only servers manage rooms.
+  client.removeFromRoom("ann", "a");
   // @ts-expect-error: there is no such state.
   useRun(client, "a").state === "done";
 }

@@ -31,8 +31,9 @@ const commands = {
 
   connect({ name, urls: [url], retryFor, tokenUrl, grantUrl }) {
     const token = tokenUrl && (async () => (await fetch(tokenUrl)).text());
-    const grant = grantUrl && (async (topic) => (await (await fetch(`${grantUrl}/${topic}`)).text()) || null);
-    clients[name] = connect(url, { transports: [process.argv[2]], WebSocket: Uncompressed, retryFor: retryFor * 1000, token, grant });
+    const grant = async (topic) => [topic, await (await fetch(`${grantUrl}/${topic}`)).text()];
+    const grants = grantUrl && (async (topics) => Object.fromEntries(await Promise.all(topics.map(grant))));
+    clients[name] = connect(url, { transports: [process.argv[2]], WebSocket: Uncompressed, retryFor: retryFor * 1000, token, grants });
   },
 
   async publish({ client, topic, text, json, hex, type, key, retain, close, properties, responseTopic, correlation }) {

@@ -1,0 +1,74 @@
+import { Refused } from "./tidings.js";
+import type { Abortable, Client, ClientOptions, Filters, Member, PublishOptions, TidingsError } from "./tidings.js";
+
+/** Creates a client that also has the calls of a server. One is enough for a process. */
+export function connect(url: string | URL, options?: ClientOptions): ServerClient;
+
+/** Signs a token that says who the user is, and what it may do. It lasts 600 seconds by default. */
+export function createToken(secret: Secret, user: User, options?: TokenOptions): Promise<string>;
+
+/** Signs a grant for each topic, and returns them as the option `grants` of a page expects them. They last 3,600 seconds by default, and a day at most. */
+export function createGrants(secret: Secret, user: User, options: GrantOptions): Promise<Record<string, string>>;
+
+/** The content of the node's `--jwt-secret-file`. If it has several lines, the first one signs. */
+export type Secret = string | Uint8Array;
+export type User = string | number | bigint;
+
+export interface GrantOptions {
+  subscribe?: Filters;
+  /** A grant to publish also allows subscribing; a token does not. */
+  publish?: Filters;
+  expiresInSeconds?: number;
+  /** Further claims, such as `iss` and `aud`. */
+  claims?: Record<string, unknown>;
+}
+
+export interface TokenOptions extends GrantOptions {
+  /** On these topics, the user's messages have its name as their `sender`. */
+  stamp?: Filters;
+  /** Allows managing the whole cluster. Never give such a token to a page. */
+  admin?: boolean;
+}
+
+export interface ServerClient extends Client {
+  /**
+   * Publishes what the source yields as a run, and then closes the topic. It throws if the node refuses the run, before it reads the source, and if
+   * the source throws. No other trouble with publishing ends the source; see `error` of the result.
+   */
+  relay(topic: string, source: Source | ((signal: AbortSignal) => Source | Promise<Source>), options?: RelayOptions): Promise<Relayed>;
+  /** Returns the number of members that are present in a topic, and the first 1,000. */
+  members<Data = unknown>(topic: string, options?: Abortable): Promise<{ count: number; members: Member<Data>[] }>;
+  /** Revokes the user's grants for a topic, or with `/#` also for those below. Refuse new grants first. It needs `admin`. */
+  removeFromRoom(user: User, topic: string, options?: Abortable): Promise<void>;
+  /** Revokes all tokens and grants that the user has got so far. It needs `admin`. */
+  signOut(user: User, options?: Abortable): Promise<void>;
+  /** Ends the user's connections, which can come back. `missing` names the nodes that have not answered. It needs `admin`. */
+  disconnect(user: User, options?: Abortable): Promise<{ disconnected: number; missing: string[] }>;
+}
+
+export type Source = Iterable<unknown> | AsyncIterable<unknown>;
+
+/** `lease` is 20,000 by default, and the relay renews it. Aborting `signal` is the same as `stop`. */
+export interface RelayOptions extends Pick<PublishOptions, "ttl" | "contentType" | "lease" | "signal"> {
+  /** Milliseconds for which the work waits for a node that stores nothing; 10,000 by default. */
+  wait?: number;
+}
+
+export interface Relayed {
+  messages: number;
+  stopped: boolean;
+  /** Why the readers may not get the whole run. */
+  error?: TidingsError;
+}
+
+/** A part of a run. The usual types are `text`, `reasoning`, `tool-call` and `tool-result`. */
+export class Piece<Data = unknown> {
+  constructor(type: string, data: Data);
+  readonly type: string;
+  readonly data: Data;
+}
+
+/** A source throws this to tell the readers why its run has failed. */
+export class RunError extends Error { name: "RunError"; }
+/** The run has another writer, or has ended. This happens when a queue delivers a job twice. */
+export class RunTakenError extends Refused { name: "RunTakenError"; }

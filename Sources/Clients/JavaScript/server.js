@@ -1,0 +1,404 @@
+// Tidings for an application's server: it signs tokens and grants, relays the answers of models and manages rooms.
+//
+//   import { connect, createToken } from "tidings/server";
+//   const tidings = connect("http://127.0.0.1:8080", { token: () => createToken(secret, "app", { publish: "#", subscribe: "#", admin: true }) });
+//   await tidings.relay("runs/7", model.textStream);
+//   await tidings.removeFromRoom("ann", "rooms/7/#");
+//
+// It needs only `fetch` and Web Crypto. Pages load tidings.js alone.
+
+import { Client, InvalidRequestError, Refused, TopicClosedError, UnavailableError } from "./tidings.js";
+
+const TOKEN_LIFE = 600; // s
+const GRANT_LIFE = 3_600; // s
+const MOST_MEMBERS = 1_000; // that a node lists in one answer
+const LEASE = 20_000; // ms after which the node ends the topic of a relay that has disappeared
+const WAIT = 10_000; // ms for which the work waits for a node that stores nothing
+const LONGEST_RETRY = 480_000; // ms. A node forgets a key after ten minutes, and could then store a piece twice
+const LONGEST_TIMER = 2 ** 31 - 1; // ms; `setTimeout` fires immediately for more
+const MOST_PIECES = 1_000; // that wait to be stored; beyond that, a relay slows its source down
+const LARGEST_BUFFER = 64 << 20; // characters that wait to be stored; beyond that, the run fails for its readers
+const PIECE_OVERHEAD = 200; // what a waiting piece counts besides its data
+const JOINING = 8_192; // characters of text that a relay joins into one message
+const JOINED = ["text", "reasoning"]; // the types whose consecutive pieces are one text
+const LONGEST_REASON = 500; // characters, so that the message that closes a topic is never too large
+const INCOMPLETE = "The producer could not store all of its output.";
+
+/** Creates a client that also has the calls of a server. The options are those of tidings.js. */
+export function connect(url, options) {
+  return new ServerClient(url, options);
+}
+
+/** A source throws this to tell the readers why its run has failed. Of other errors they only learn the name, because a message can hold secrets. */
+export class RunError extends Error { name = "RunError"; }
+
+/** The run has another writer, or has ended. This happens when a queue delivers a job twice. */
+export class RunTakenError extends Refused { name = "RunTakenError"; }
+
+/** A part of a run. The usual types are "text", "reasoning", "tool-call" and "tool-result". */
+export class Piece {
+  constructor(type, data) {
+    if (["started", "stopped", "failed"].includes(type)) throw new TypeError(`The type '${type}' begins or ends a run. Throw a RunError to fail, or choose another type.`);
+    this.type = type;
+    this.data = data;
+  }
+}
+
+// -- Tokens and grants
+
+/** Signs a token (a JWT with HS256) that allows `user` to use these filters. `secret` is the content of the node's `--jwt-secret-file`. */
+export async function createToken(secret, user, { publish = [], subscribe = [], stamp = [], admin = false, expiresInSeconds = TOKEN_LIFE, claims } = {}) {
+  const sign = await signer(secret, user, expiresInSeconds);
+  const tidings = { publish: [publish].flat(), subscribe: [subscribe].flat(), stamp: [stamp].flat(), admin };
+  return sign({ jti: (await webCrypto()).randomUUID(), tidings, ...claims });
+}
+
+/** Signs a grant for each topic, and returns them by topic, as the option `grants` of a page expects them. A grant to publish also allows subscribing. */
+export async function createGrants(secret, user, { subscribe = [], publish = [], expiresInSeconds = GRANT_LIFE, claims } = {}) {
+  const sign = await signer(secret, user, expiresInSeconds);
+  const writable = new Set([publish].flat());
+  return Object.fromEntries(await Promise.all([...new Set([subscribe, ...writable].flat())].map(async (topic) => {
+    if (typeof topic !== "string" || !/^[^+#]+$/.test(topic)) throw new TypeError(`A grant is for one topic, which '${topic}' is not. Put filters into the token.`);
+    return [topic, await sign({ tidings: { topic, publish: writable.has(topic) }, ...claims })];
+  })));
+}
+
+/** Returns a function that signs claims for this user. */
+async function signer(secret, user, seconds) {
+  if (!(seconds > 0 && Number.isFinite(seconds))) throw new TypeError("'expiresInSeconds' must be a number above 0.");
+  const sub = nameOf(user);
+  const { subtle } = await webCrypto();
+  const key = await subtle.importKey("raw", keyOf(secret), { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
+  return async (claims) => {
+    const now = Date.now() / 1000;
+    const parts = [{ alg: "HS256", typ: "JWT" }, { sub, iat: Math.floor(now), exp: Math.ceil(now + seconds), ...claims }];
+    const signed = parts.map((part) => base64URL(utf8(JSON.stringify(part)))).join(".");
+    return `${signed}.${base64URL(new Uint8Array(await subtle.sign("HMAC", key, utf8(signed))))}`;
+  };
+}
+
+/** Of a text with several lines, the first one signs. The node splits only printable ASCII into lines. */
+function keyOf(secret) {
+  const bytes = ArrayBuffer.isView(secret) ? secret : utf8(typeof secret === "string" ? secret : "");
+  const text = new TextDecoder().decode(bytes);
+  const key = /^[ -~\r\n]*$/.test(text) ? utf8(/[^\r\n]+/.exec(text)?.[0] ?? "") : bytes;
+  if (key.byteLength === 0) throw new TypeError("The secret is missing. Pass the content of the node's --jwt-secret-file.");
+  return key;
+}
+
+/** Without this check, all visitors who are not logged in would be the user "undefined". */
+function nameOf(user) {
+  if ((typeof user === "string" && user !== "") || Number.isSafeInteger(user) || typeof user === "bigint") return String(user);
+  throw new TypeError("The user must be a name or an integer. Check that the visitor is logged in, and pass its ID.");
+}
+
+async function webCrypto() {
+  // Node.js 18 has no global `crypto`. Bundlers for other runtimes must not look for the module.
+  const name = "node:crypto";
+  return globalThis.crypto ?? (await import(/* webpackIgnore: true */ /* @vite-ignore */ name)).webcrypto;
+}
+
+function utf8(text) {
+  return new TextEncoder().encode(text);
+}
+
+function base64URL(bytes) {
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+}
+
+// -- The client. server.d.ts describes its methods.
+
+class ServerClient extends Client {
+  async relay(topic, source, options) {
+    return new Relay(this, topic, options).run(source);
+  }
+
+  async members(topic, { signal } = {}) {
+    const { count, members } = await this.call("GET", "v1/presence", { topic, limit: MOST_MEMBERS }, "count", signal);
+    return { count, members };
+  }
+
+  async removeFromRoom(user, topic, { signal } = {}) {
+    // Without a topic, the same request would ban the user from everything.
+    if (typeof topic !== "string" || topic === "") throw new TypeError("Pass the topic of the room, such as 'rooms/7' or 'rooms/7/#'.");
+    await this.call("POST", "v1/revocations", { user: nameOf(user), topic }, "user", signal);
+  }
+
+  async signOut(user, { signal } = {}) {
+    await this.call("POST", "v1/revocations", { user: nameOf(user), before: "now" }, "user", signal);
+  }
+
+  async disconnect(user, { signal } = {}) {
+    const { disconnected, missing = [] } = await this.call("DELETE", "v1/clients", { user: nameOf(user) }, "disconnected", signal);
+    return { disconnected, missing };
+  }
+}
+
+// -- Runs
+
+/**
+ * The one writer of a run. The source only fills a buffer, so trouble with publishing does not reach the work. The
+ * buffer is stored one message at a time, which keeps the pieces in order through retries.
+ */
+class Relay {
+  #pieces = []; // `{type, data, size}`
+  #size = 0;
+  #messages = 0;
+  #stop = new AbortController();
+  #ending = null; // `{type, reason}` when the source has ended; a complete run has no type
+  #error; // why the readers do not get the whole run
+  #state = "claiming"; // then "writing", "closing" and "done"
+  #hasBegun = false; // reading the source; until then, an error is thrown
+  #sendingSince = Date.now();
+  #waiters = new Set(); // functions that are called after each change
+
+  constructor(client, topic, { ttl, contentType, lease = LEASE, wait = WAIT, signal } = {}) {
+    Object.assign(this, { client, topic, ttl, contentType, lease, wait, signal });
+  }
+
+  async run(source) {
+    const stop = () => (this.#stop.abort(), this.#notify());
+    if (this.signal?.aborted) stop();
+    this.signal?.addEventListener("abort", stop);
+    // A request to stop that came before this call counts as well.
+    const requests = this.client.subscribe(`${this.topic}/stop`, stop, { since: "earliest" });
+    let failure;
+    try {
+      this.#write();
+      await this.#waitForNode(() => this.#state !== "claiming");
+      if (this.#state === "done") {
+        if (typeof source !== "function") release(iteratorOf(source));
+        throw this.#error;
+      }
+      this.#hasBegun = true;
+      // After a request to stop, it is normal that the source fails.
+      await this.#read(source).catch((error) => this.#stop.signal.aborted || (failure = { error }));
+    } finally {
+      requests.unsubscribe();
+      this.signal?.removeEventListener("abort", stop);
+    }
+    const stopped = this.#stop.signal.aborted;
+    this.#ending = failure ? { type: "failed", reason: reasonOf(failure.error) } : stopped ? { type: "stopped", reason: "" } : {};
+    this.#sendingSince = Date.now();
+    this.#notify();
+    await this.#waitForNode(() => this.#state === "done");
+    if (failure) throw failure.error;
+    const error = this.#error ?? (this.#state !== "done" && new UnavailableError(`No node has stored the end of ${this.topic} yet. If this process exits first, the run fails.`));
+    return { messages: this.#messages, stopped, ...(error && { error }) };
+  }
+
+  // -- The source's side
+
+  async #read(source) {
+    const { signal } = this.#stop;
+    const steps = iteratorOf(typeof source === "function" ? await source(signal) : source);
+    while (!signal.aborted) {
+      let step;
+      const next = Promise.resolve(steps.next()).then((value) => (step = value));
+      next.catch(() => (step = {})).then(() => this.#notify());
+      await this.#waitUntil(() => step || signal.aborted);
+      if (signal.aborted) break;
+      const { done, value } = await next;
+      if (done) return;
+      this.#add(value instanceof Piece ? value : new Piece("text", value));
+      await this.#waitForNode(() => signal.aborted || (this.#pieces.length < MOST_PIECES && this.#size < LARGEST_BUFFER / 2));
+    }
+    release(steps);
+  }
+
+  #add(piece) {
+    // Models send empty text between their words. The result of a tool counts even if it is empty.
+    if (this.#error || (JOINED.includes(piece.type) && (piece.data ?? "") === "")) return;
+    const last = this.#pieces.at(-1);
+    if (last?.type === piece.type && isText(last) && isText(piece) && last.data.length + piece.data.length <= JOINING) {
+      last.data += piece.data;
+      last.size += piece.data.length;
+      this.#size += piece.data.length;
+    } else {
+      const copy = this.#copy(piece);
+      this.#pieces.push(copy);
+      this.#size += copy.size;
+    }
+    if (this.#size > LARGEST_BUFFER) this.#giveUp(new UnavailableError(`More than ${LARGEST_BUFFER >> 20} MiB of output wait to be stored. Check the cluster, or write less.`));
+    this.#notify();
+  }
+
+  /** The source may change an object or reuse a buffer while the piece waits. */
+  #copy({ type, data }) {
+    const sized = (value, length) => ({ type, data: value, size: length + PIECE_OVERHEAD });
+    if (typeof data === "string") return sized(data, data.length);
+    if (data instanceof ArrayBuffer || ArrayBuffer.isView(data)) return sized(new Uint8Array(data.buffer ?? data, data.byteOffset, data.byteLength).slice(), data.byteLength);
+    try {
+      const json = JSON.stringify(data) ?? "null";
+      return json.length > LARGEST_BUFFER / 2 ? this.#omit(type, "It is too large for a message.") : sized(JSON.parse(json), json.length);
+    } catch (error) {
+      return this.#omit(type, error.message);
+    }
+  }
+
+  /** Returns what the readers get in place of a piece. */
+  #omit(type, reason) {
+    this.client.warn(new InvalidRequestError({ detail: `The run ${this.topic} omits a piece of the type '${type}'. ${reason}` }));
+    return { type: "omitted", data: { type }, size: PIECE_OVERHEAD };
+  }
+
+  // -- The node's side
+
+  async #write() {
+    let endRenewals;
+    try {
+      await this.#claim();
+      this.#enter("writing");
+      endRenewals = this.#keepLease();
+      await this.#storeAll().catch((error) => this.#giveUp(error));
+      this.#enter("closing");
+      const { type, reason } = this.#error ? { type: "failed", reason: INCOMPLETE } : this.#ending;
+      // With this property, readers notice if the beginning of a complete run has expired.
+      await this.#publish(reason, { close: true, ...(type ? { type, ttl: this.ttl } : { properties: { "first-event": "started" } }) });
+    } catch (error) {
+      this.#giveUp(error);
+    }
+    // Only now, so that a complete text does not fail while its end is retried.
+    endRenewals?.();
+    this.#enter("done");
+  }
+
+  /** Stores "started" if the topic is empty or queued. Of two writers, the node lets only one do that. */
+  async #claim() {
+    const taken = (problem, detail) => new RunTakenError({ ...problem, detail: `The run ${this.topic} ${detail}` });
+    for (let ifMatch = "0"; ; ) {
+      try {
+        // Readers cannot see a lease. Without a message, a model that thinks would look like a run that has expired.
+        return await this.#publish("", { type: "started", ttl: this.ttl, lease: this.lease, ifMatch });
+      } catch (error) {
+        const { problem } = error;
+        if (error instanceof TopicClosedError) throw taken(problem, "has already ended. Use a new topic for another attempt.");
+        if (problem?.status !== 412 && problem?.code !== "precondition-failed") throw error;
+        const [newest] = ifMatch === "0" ? await this.#persist(() => this.client.history(this.topic, { limit: 1 })) : [];
+        if (newest?.type !== "queued") throw taken(problem, "already has a writer. Leave the work to it, or use a new topic.");
+        ifMatch = newest.position;
+      }
+    }
+  }
+
+  async #storeAll() {
+    for (;;) {
+      await this.#waitUntil(() => this.#pieces.length > 0 || this.#ending || this.#error);
+      const piece = this.#pieces.shift();
+      if (!piece) return;
+      this.#size -= piece.size;
+      await this.#store(piece);
+    }
+  }
+
+  async #store(piece) {
+    const { type, data } = piece;
+    try {
+      // Plain text has no event type, so that `EventSource` passes it to `onmessage`.
+      await this.#publish(data, { ttl: this.ttl, ...(type === "text" ? { contentType: this.contentType } : { type }) });
+      this.#messages += 1;
+    } catch (error) {
+      if (!(error instanceof InvalidRequestError) || type === "omitted") throw error;
+      // Only the node knows how large a message may be.
+      const isDivisible = isText(piece) && error.problem.status === 413 && data.length > 2;
+      for (const part of isDivisible ? halves(data).map((half) => ({ type, data: half })) : [this.#omit(type, error.message)]) await this.#store(part);
+    }
+  }
+
+  #publish(data, options) {
+    let key;
+    return this.#persist(() => this.client.publish(this.topic, data, { ...options, key }).catch((error) => {
+      key = error.key;
+      throw error;
+    }));
+  }
+
+  /** Repeats a request while no node answers. Each round lasts for the client's `retryFor`. */
+  async #persist(request) {
+    const deadline = (this.#sendingSince = Date.now()) + LONGEST_RETRY;
+    this.#notify();
+    for (;;) {
+      try {
+        return await request();
+      } catch (error) {
+        if (!(error instanceof UnavailableError) || Date.now() > deadline) throw error;
+      }
+    }
+  }
+
+  /** Renews the lease until the returned function is called. No renewal waits for an earlier one, whose node may hang. */
+  #keepLease() {
+    const control = new AbortController();
+    const timer = setInterval(() => this.client.publish(this.topic, undefined, { lease: this.lease, signal: control.signal }).catch((error) => {
+      // Later renewals are already trying to reach a node. One that arrives after the end is refused, which is no failure.
+      if (error instanceof Refused && this.#state === "writing") this.#giveUp(error);
+    }), this.lease / 4);
+    return () => (clearInterval(timer), control.abort());
+  }
+
+  // -- Between the two
+
+  /** Ends the run for its readers, because a piece is missing. The work continues. */
+  #giveUp(error) {
+    if (this.#error) return;
+    this.#error = error;
+    this.#pieces = [];
+    this.#size = 0;
+    if (this.#hasBegun) this.client.warn(Object.assign(error, { topics: [this.topic] }));
+    this.#notify();
+  }
+
+  #enter(state) {
+    this.#state = state;
+    this.#notify();
+  }
+
+  #notify() {
+    for (const wake of this.#waiters) wake();
+  }
+
+  /** Waits as long as messages are being stored, and for `wait` ms if none is. */
+  #waitForNode(condition) {
+    return this.#waitUntil(condition, () => this.#sendingSince + this.wait - Date.now());
+  }
+
+  async #waitUntil(condition, timeLeft = () => Infinity) {
+    while (!condition() && timeLeft() > 0) {
+      let wake, timer;
+      await new Promise((resolve) => {
+        this.#waiters.add((wake = resolve));
+        if (timeLeft() <= LONGEST_TIMER) timer = setTimeout(resolve, timeLeft());
+      });
+      this.#waiters.delete(wake);
+      clearTimeout(timer);
+    }
+  }
+}
+
+function isText({ type, data }) {
+  return JOINED.includes(type) && typeof data === "string";
+}
+
+/** Divides text between two characters. */
+function halves(text) {
+  let middle = text.length >> 1;
+  if (text.codePointAt(middle - 1) > 0xffff) middle += 1;
+  return [text.slice(0, middle), text.slice(middle)];
+}
+
+function iteratorOf(source) {
+  const iterate = source?.[Symbol.asyncIterator] ?? source?.[Symbol.iterator];
+  if (!iterate) throw new TypeError("The source of a relay must be an iterable, or a function that returns one.");
+  return iterate.call(source);
+}
+
+/** Ends a source early. It may still wait for its next piece, so nobody waits for its end, or for a failure that this causes. */
+function release(steps) {
+  Promise.resolve(steps.return?.()).catch(() => {});
+}
+
+function reasonOf(error) {
+  // The limit must not divide a character.
+  if (error instanceof RunError && error.message) return [...error.message].slice(0, LONGEST_REASON).join("");
+  return `The producer has failed (${error?.name ?? "Error"}).`;
+}
