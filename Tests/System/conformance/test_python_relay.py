@@ -6,7 +6,7 @@ import itertools
 import unittest
 
 from harness.cluster import Cluster
-from harness.node import until
+from harness.node import Node, until
 from harness.node_test import NodeTest
 from harness.python_client import PATIENCE, Retries, lossy_proxy, tidings
 
@@ -76,12 +76,31 @@ class RelayTests(NodeTest):
         for name in ("async", "KeyError", "KeyboardInterrupt"):
             self.assertEqual(self.read(f"failed/{name}"), ("so far", "failed"))
 
+    def test_large_pieces(self):
+        """Python: text that is too large is divided, and readers are told of any other piece that cannot be stored"""
+        text = "é🙂" * 200_000
+        refused = [tidings.Piece("tool-result", value) for value in ({"a": "x" * 1_200_000}, bytes(12 << 20), bytes(70 << 20), {1, 2})]
+        self.assertIsNone(self.client.relay("large", [text, *refused, "after"]).error)
+        *_, run = self.client.read_run("large")
+        omitted = tidings.Piece("omitted", {"type": "tool-result"})
+        self.assertEqual(run, tidings.Run("complete", (tidings.Piece("text", text), *[omitted] * 4, tidings.Piece("text", "after"))))
+        self.assertEqual(len(self.retries.warnings), 1, self.retries.warnings)
+        with Node("--max-message", "2KiB") as node, tidings.Client(node.url) as client:
+            client.relay("small", [text[:3_000]])
+            self.assertEqual(list(client.read_run("small"))[-1], tidings.Run("complete", (tidings.Piece("text", text[:3_000]),)))
+
     def test_refused_piece(self):
-        """Python: if a piece is refused, a relay publishes nothing after it, and fails"""
-        for topic, rest in [("refused/endless", itertools.repeat("after")), ("refused/short", ["after"])]:
-            with self.assertRaises(tidings.InvalidRequestError):
-                self.client.relay(topic, itertools.chain(["before", "x" * 70_000], rest))
-            self.assertEqual(self.read(topic), ("before", "failed"))
+        """Python: if a piece is refused, a relay publishes nothing after it, lets its source finish, and returns the reason"""
+        def source():
+            self.client.publish("refused", "before", close=True)
+            yield "refused"
+            until(lambda: self.retries.warnings, PATIENCE, "the refusal")
+            yield "after"
+            finished.append(True)
+
+        finished = []
+        self.assertIsInstance(self.client.relay("refused", source()).error, tidings.TopicClosedError)
+        self.assertEqual((self.read("refused"), finished, len(self.retries.warnings)), (("before", None), [True], 1))
 
     def test_stop_and_cancel(self):
         """Python: stop or a cancellation interrupts a source that waits, and readers are told which it was"""

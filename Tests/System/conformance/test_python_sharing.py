@@ -34,7 +34,7 @@ class SharingTests(unittest.TestCase):
         asyncio.run(run())
 
     def test_many_answers(self):
-        """Python: 100 answers that wait for a stop and have a reader hold one request, and each stop reaches only its own"""
+        """Python: 100 answers that wait for a stop hold one request, their readers another, and each stop reaches only its own"""
         async def source(number):
             yield str(number)
             await asyncio.Future()
@@ -46,7 +46,7 @@ class SharingTests(unittest.TestCase):
             beginnings = await asyncio.gather(*(take(reader, 2) for reader in readers))
             self.assertEqual([data(each) for each in beginnings], [["", str(number)] for number in range(100)])
             endings = await wait_together(readers)
-            await asyncio.to_thread(until, lambda: len(balancer.reading) == 1, PATIENCE, "one long-poll")
+            await asyncio.to_thread(until, lambda: len(balancer.reading) == 2, PATIENCE, "two long-polls")
             await client.stop(topics[7])
             self.assertEqual(((await endings[7]).type, (await relays[7]).stopped, await anext(readers[7], None)), ("stopped", True, None))
             self.assertEqual(sum(task.done() for task in relays + endings), 2)

@@ -17,13 +17,16 @@ PATIENCE = 30  # seconds after which a test stops waiting for something that mus
 
 
 class Retries(logging.Handler):
-    """Collects the retries that the library logs during a test."""
+    """Collects what the library logs during a test: every retry, and the warnings about runs."""
 
     def __init__(self, test):
         super().__init__()
         self.records = []
-        logging.getLogger("tidings").addHandler(self)
-        test.addCleanup(logging.getLogger("tidings").removeHandler, self)
+        log = logging.getLogger("tidings")
+        log.addHandler(self)
+        test.addCleanup(log.removeHandler, self)
+        test.addCleanup(log.setLevel, log.level)
+        log.setLevel(logging.DEBUG)
 
     def emit(self, record):
         self.records.append(record)
@@ -31,6 +34,10 @@ class Retries(logging.Handler):
     @property
     def delays(self):
         return [record.args[1] for record in self.records]
+
+    @property
+    def warnings(self):
+        return [record.getMessage() for record in self.records if record.levelno >= logging.WARNING]
 
 
 def take(subscription, count):

@@ -3,18 +3,18 @@
 from ._blocking import Client, Subscription
 from ._client import AsyncClient
 from ._errors import (
-    AddressError, AuthenticationError, ConflictError, ForbiddenError, InvalidRequestError, PositionGoneError, TidingsError, TopicClosedError,
-    UnavailableError,
+    AddressError, AuthenticationError, ConflictError, ForbiddenError, InvalidRequestError, PositionGoneError, RunTakenError, TidingsError,
+    TopicClosedError, UnavailableError,
 )
 from ._messages import Gap, Message
 from ._publishing import Published
-from ._relay import Relayed
 from ._runs import Piece, Run, RunError
 from ._subscription import AsyncSubscription
 from ._tokens import create_grant, create_token
+from ._writing import Relayed, RunWriter
 
 __all__ = [
     "AddressError", "AsyncClient", "AsyncSubscription", "AuthenticationError", "Client", "ConflictError", "ForbiddenError", "Gap",
-    "InvalidRequestError", "Message", "Piece", "PositionGoneError", "Published", "Relayed", "Run", "RunError", "Subscription", "TidingsError",
-    "TopicClosedError", "UnavailableError", "create_grant", "create_token",
+    "InvalidRequestError", "Message", "Piece", "PositionGoneError", "Published", "Relayed", "Run", "RunError", "RunTakenError", "RunWriter",
+    "Subscription", "TidingsError", "TopicClosedError", "UnavailableError", "create_grant", "create_token",
 ]

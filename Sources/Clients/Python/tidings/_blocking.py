@@ -1,57 +1,19 @@
 """The client for plain code. It runs an `AsyncClient` on a background thread."""
 
-import asyncio
-import concurrent.futures
+import contextlib
 import datetime
 import functools
 import os
 import ssl
-import threading
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
+from ._background import block_on
 from ._client import AsyncClient
 from ._messages import Gap, Message
 from ._publishing import Published
-from ._relay import LEASE, Relay, Relayed
 from ._runs import START_WITHIN, Run
 from ._subscription import AsyncSubscription
-
-T = TypeVar("T")
-
-# By process ID: a forked worker inherits the loop of its parent without its thread, and must neither use nor close it.
-_loops: dict[int, asyncio.AbstractEventLoop] = {}
-
-
-class _Executor(concurrent.futures.ThreadPoolExecutor):
-    """Resolves names and calls token functions. The default executor refuses that once the main thread has ended."""
-
-    def submit(self, function: Callable[..., T], /, *arguments: Any, **options: Any) -> concurrent.futures.Future[T]:
-        def run() -> None:
-            if future.set_running_or_notify_cancel():
-                try:
-                    future.set_result(function(*arguments, **options))
-                except BaseException as error:
-                    future.set_exception(error)
-
-        future: concurrent.futures.Future[T] = concurrent.futures.Future()
-        threading.Thread(target=run, daemon=True).start()
-        return future
-
-
-def _run(coroutine: Coroutine[Any, Any, T]) -> T:
-    if os.getpid() not in _loops:
-        loop = asyncio.new_event_loop()
-        loop.set_default_executor(_Executor())
-        if _loops.setdefault(os.getpid(), loop) is loop:
-            threading.Thread(target=loop.run_forever, name="tidings", daemon=True).start()
-        else:
-            loop.close()
-    future = asyncio.run_coroutine_threadsafe(coroutine, _loops[os.getpid()])
-    try:
-        return future.result()
-    finally:
-        future.cancel()  # After a KeyboardInterrupt.
+from ._writing import LEASE, WAIT, Relayed, RunWriter
 
 
 class Subscription:
@@ -70,14 +32,14 @@ class Subscription:
 
     def __next__(self) -> Message | Gap:
         if not self._subscription._has_item():
-            _run(self._subscription._fill())
+            block_on(self._subscription._fill())
         if not self._subscription._has_item():
             raise StopIteration
         return self._subscription._pop()
 
     def ack(self, item: Message | Gap) -> None:
         """Acknowledges this item and all earlier ones, so that the consumer does not deliver them again."""
-        _run(self._subscription.ack(item))
+        block_on(self._subscription.ack(item))
 
 
 class Client:
@@ -102,7 +64,7 @@ class Client:
 
     def close(self) -> None:
         """Closes the connections. See `AsyncClient.aclose`."""
-        _run(self._client.aclose())
+        block_on(self._client.aclose())
 
     def publish(
         self, topic: str, data: object, *, type: str | None = None, content_type: str | None = None, key: str | None = None,
@@ -111,7 +73,7 @@ class Client:
         correlation_data: bytes | None = None,
     ) -> Published:
         """Publishes a message, and returns when it is on disk. See `AsyncClient.publish`."""
-        return _run(self._client.publish(
+        return block_on(self._client.publish(
             topic, data, type=type, content_type=content_type, key=key, ttl=ttl, retain=retain, if_match=if_match, close=close, lease=lease,
             stored=stored, properties=properties, response_topic=response_topic, correlation_data=correlation_data))
 
@@ -121,40 +83,53 @@ class Client:
         timeout: float | None = None, newest: bool = False,
     ) -> Subscription:
         """Starts a subscription. See `AsyncClient.subscribe`."""
-        return Subscription(_run(self._client.subscribe(
+        return Subscription(block_on(self._client.subscribe(
             filters, cursor=cursor, since=since, last=last, retained=retained, consumer=consumer, include_closed=include_closed, timeout=timeout,
             newest=newest)))
 
     def history(self, topic: str, *, before: str | None = None, limit: int = 50) -> list[Message]:
         """Returns older messages of a topic. See `AsyncClient.history`."""
-        return _run(self._client.history(topic, before=before, limit=limit))
+        return block_on(self._client.history(topic, before=before, limit=limit))
 
-    def relay(self, topic: str, source: Iterable[object], *, ttl: float | None = None, lease: float = LEASE) -> Relayed:
-        """Publishes what `source` yields, and then closes the topic and the source. See `AsyncClient.relay`.
+    @contextlib.contextmanager
+    def write_run(self, topic: str, *, ttl: float | None = None, lease: float = LEASE, wait: float = WAIT) -> Iterator[RunWriter]:
+        """Shows the work inside the `with` block as a run. See `AsyncClient.write_run`."""
+        with self._writing(topic, ttl, lease, wait, is_relay=False) as writer:
+            yield writer
+
+    def relay(self, topic: str, source: Iterable[object], *, ttl: float | None = None, lease: float = LEASE, wait: float = WAIT) -> Relayed:
+        """Writes what `source` yields as a run, and then closes the source. See `AsyncClient.relay`.
 
         The source runs on the calling thread. After `stop(topic)` the topic is closed at once, but this call only returns when the source
         yields its next piece.
         """
-        async def create() -> Relay:
-            return Relay(self._client, topic, ttl, lease)
+        try:
+            with self._writing(topic, ttl, lease, wait, is_relay=True) as writer:
+                for piece in () if writer._has_ended else source:
+                    writer.write(piece)
+                    if writer._is_full:
+                        block_on(writer._wait_for_room())
+                    if writer._has_ended:
+                        break
+        finally:
+            if close := getattr(source, "close", None):
+                close()
+        return writer._result()
 
-        relay = _run(create())
+    @contextlib.contextmanager
+    def _writing(self, topic: str, ttl: float | None, lease: float, wait: float, is_relay: bool) -> Iterator[RunWriter]:
+        async def create() -> RunWriter:
+            return self._client._create_writer(topic, ttl, lease, wait, is_relay)
+
+        writer = block_on(create())
         error = None
         try:
-            try:
-                if _run(relay.start()):
-                    for piece in source:
-                        if not _run(relay.write(piece)):
-                            break
-            finally:
-                if close := getattr(source, "close", None):
-                    close()
+            block_on(writer._begin())
+            yield writer
         except BaseException as caught:
             error = caught
-        result = _run(relay.finish(error))
-        if isinstance(result, BaseException):
-            raise result
-        return result
+        if failure := block_on(writer._finish(error)):
+            raise failure
 
     def read_run(self, topic: str, *, start_within: float = START_WITHIN) -> Iterator[Run]:
         """Reads a run from its beginning. See `AsyncClient.read_run`."""
@@ -162,9 +137,9 @@ class Client:
             return await anext(runs, None)
 
         runs = self._client.read_run(topic, start_within=start_within)
-        while run := _run(step()):
+        while run := block_on(step()):
             yield run
 
     def stop(self, topic: str) -> None:
         """Asks the producer of a topic to stop."""
-        _run(self._client.stop(topic))
+        block_on(self._client.stop(topic))

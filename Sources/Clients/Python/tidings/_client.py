@@ -1,23 +1,25 @@
 """The client for asyncio."""
 
 import asyncio
+import contextlib
 import datetime
 import inspect
 import math
 import secrets
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Mapping, Sequence
 
+from ._background import bound_to, in_background
 from ._errors import TidingsError
 from ._history import read_history
 from ._messages import Message
 from ._polling import Poller
-from ._publishing import Properties, Published, Publisher
-from ._relay import LEASE, Relay, Relayed, encode
+from ._publishing import Properties, Published, Publisher, encode
 from ._runs import START_WITHIN, Run, read_run
 from ._subscription import AsyncSubscription
 from ._tokens import Grant, Token, as_list
 from ._transport import Transport
+from ._writing import LEASE, RETRY_ROUND, WAIT, Relayed, RunWriter, Writers
 
 
 class AsyncClient:
@@ -36,7 +38,9 @@ class AsyncClient:
         self._transport = Transport(urls, token, auth, tls, timeout, retry_for, grant)
         self._publisher = Publisher(self._transport)
         self._poller = Poller(self._transport)
-        self._relays: set[Relay] = set()
+        self._writers: Writers | None = None
+        self._connect_writers: Callable[[asyncio.AbstractEventLoop], AsyncClient] = lambda loop: AsyncClient(
+            urls, token=bound_to(loop, token), auth=auth, tls=tls, timeout=timeout, retry_for=RETRY_ROUND, grant=bound_to(loop, grant))
 
     async def __aenter__(self) -> "AsyncClient":
         return self
@@ -45,9 +49,10 @@ class AsyncClient:
         await self.aclose()
 
     async def aclose(self) -> None:
-        """Closes the connections. Relays first tell their readers that they have failed. Calls in progress raise `TidingsError`."""
+        """Closes the connections. Unfinished runs first tell their readers that they have failed. Calls in progress raise `TidingsError`."""
         try:
-            await asyncio.gather(*(relay.abort() for relay in self._relays))
+            if self._writers:
+                await in_background(self._writers.close())
         finally:
             await self._transport.close()
 
@@ -105,30 +110,40 @@ class AsyncClient:
         """
         return await read_history(self._transport, topic, before, limit)
 
-    async def relay(self, topic: str, source: AsyncIterable[object], *, ttl: float | None = None, lease: float = LEASE) -> Relayed:
-        """Publishes what `source` yields, while it does, and then closes the topic and the source.
+    @contextlib.asynccontextmanager
+    async def write_run(self, topic: str, *, ttl: float | None = None, lease: float = LEASE, wait: float = WAIT) -> AsyncIterator[RunWriter]:
+        """Shows the work inside the `with` block as a run, which ends with the block: as `complete`, `stopped` or `failed` (see `RunError`).
 
-        The source yields text, or a `Piece` with another type. Text of one type that arrives together becomes one message; `None` and empty
-        text are skipped. After `stop(topic)`, the source is cancelled and the last message has the type `stopped`. If the source raises or
-        this call is cancelled, the last message has the type `failed` and a reason (see `RunError`), and the exception is raised again. If
-        this process disappears, the node writes `failed` after `lease` seconds.
+        Entering raises if a node refuses the run, for example `RunTakenError` for a second writer. After that, no trouble with publishing
+        reaches the work; see `RunWriter.error`. Entering and leaving each wait `wait` seconds for a node that does not answer, and the writer
+        then keeps trying in the background. If this process disappears, the node writes `failed` after `lease` seconds.
         """
-        relay = Relay(self, topic, ttl, lease)
-        error = None
+        async with _writing(self._create_writer(topic, ttl, lease, wait, is_relay=False)) as writer:
+            yield writer
+
+    async def relay(
+        self, topic: str, source: AsyncIterable[object], *, ttl: float | None = None, lease: float = LEASE, wait: float = WAIT,
+    ) -> Relayed:
+        """Writes what `source` yields as a run, like `write_run` and `RunWriter.write`, and then closes the source.
+
+        After `stop(topic)`, the run ends at once and the source is cancelled. A source that is faster than the node is slowed down.
+        """
+        writer = self._create_writer(topic, ttl, lease, wait, is_relay=True)
         try:
-            try:
-                if await relay.start():
-                    await _read(source, relay)
-            finally:
-                close = getattr(source, "aclose", None) or getattr(source, "close", None)
-                if close and inspect.isawaitable(closing := close()):
-                    await closing
-        except BaseException as caught:
-            error = caught
-        result = await relay.finish(error)
-        if isinstance(result, BaseException):
-            raise result
-        return result
+            async with _writing(writer):
+                if not writer._has_ended:
+                    await _read(source, writer)
+        finally:
+            close = getattr(source, "aclose", None) or getattr(source, "close", None)
+            if close and inspect.isawaitable(closing := close()):
+                await closing
+        return writer._result()
+
+    def _create_writer(self, topic: str, ttl: float | None, lease: float, wait: float, is_relay: bool) -> RunWriter:
+        self._transport.check_open()
+        loop = asyncio.get_running_loop()
+        self._writers = self._writers or Writers(lambda: self._connect_writers(loop))
+        return RunWriter(self._writers, topic, ttl, lease, wait, is_relay)
 
     async def read_run(self, topic: str, *, start_within: float = START_WITHIN) -> AsyncGenerator[Run, None]:
         """Reads a run from its beginning, and yields all that has arrived after each message. The last item has the ending.
@@ -147,17 +162,34 @@ def _duration(seconds: float | None) -> str | None:
     return None if seconds is None else f"{math.ceil(seconds * 1000)}ms"
 
 
-async def _read(source: AsyncIterable[object], relay: Relay) -> None:
-    """Passes the pieces to the relay. If the relay ends first, this interrupts a source that waits for its next piece."""
+@contextlib.asynccontextmanager
+async def _writing(writer: RunWriter) -> AsyncIterator[RunWriter]:
+    error = None
+    try:
+        await in_background(writer._begin())
+        yield writer
+    except BaseException as caught:
+        error = caught
+    # A second cancellation must not keep the writer from learning that the work has ended.
+    if failure := await asyncio.shield(in_background(writer._finish(error))):
+        raise failure
+
+
+async def _read(source: AsyncIterable[object], writer: RunWriter) -> None:
+    """Passes the pieces to the writer. If the run ends first, this interrupts a source that waits for its next piece."""
     async def copy() -> None:
         async for piece in source:
-            if not await relay.write(piece):
+            writer.write(piece)
+            # A source that never waits must not keep the other tasks from running.
+            await (in_background(writer._wait_for_room()) if writer._is_full else asyncio.sleep(0))
+            if writer._has_ended:
                 return
 
     reader = asyncio.create_task(copy())
-    ended = asyncio.create_task(relay.ended.wait())
+    ended = in_background(writer._wait_for_end())
     try:
-        await asyncio.wait([reader, ended], return_when=asyncio.FIRST_COMPLETED)
+        either: list[asyncio.Future[None]] = [reader, ended]
+        await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
     finally:
         ended.cancel()
         was_interrupted = reader.cancel()

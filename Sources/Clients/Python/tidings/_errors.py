@@ -44,3 +44,7 @@ class TopicClosedError(TidingsError):
 
 class ConflictError(TidingsError):
     """The topic has changed since `if_match`, or the consumer exists with other topics."""
+
+
+class RunTakenError(TidingsError):
+    """The run has another writer, or has ended. This happens when a queue delivers a job twice."""

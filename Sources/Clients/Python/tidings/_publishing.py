@@ -21,11 +21,21 @@ MAX_BATCH = 262_144  # bytes in one request, until a node or a proxy refuses tha
 MAX_GRANT_HEADER = 6_000  # bytes of the grants of one request. Common proxies accept a header of 8 KiB
 STALL = 0.1  # seconds after which a request no longer holds up the next one, because its node or one of its shards may hang
 BATCH_PATH = "/v1/publish"
+TEXT = "text/plain; charset=utf-8"
 # The header of a single publish for each field of an event. `retain` is its method.
 HEADERS = {
     "datacontenttype": "Content-Type", "key": "Idempotency-Key", "type": "Tidings-Event", "ifMatch": "If-Match", "ttl": "Tidings-TTL",
     "lease": "Tidings-Lease", "close": "Tidings-Close", "stored": "Tidings-Stored",
 }
+
+
+def encode(data: object) -> tuple[bytes, str]:
+    """Returns the payload and its content type."""
+    if isinstance(data, str):
+        return data.encode(), TEXT
+    if isinstance(data, (bytes, bytearray, memoryview)):
+        return bytes(data), "application/octet-stream"
+    return json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode(), "application/json"
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -8,6 +8,7 @@ from typing import Any, Literal
 
 import httpx
 
+from ._errors import UnavailableError
 from ._messages import CLOSED, Gap, Message
 from ._subscription import AsyncSubscription
 from ._transport import Transport
@@ -15,14 +16,17 @@ from ._transport import Transport
 START_WITHIN = 5  # seconds after which a run that is not stored counts as expired
 CHECK_EVERY = 30  # seconds between the checks that a quiet run is still stored
 JOINED = ("text", "reasoning")  # the types whose consecutive pieces are one text
+QUEUED = "queued"  # announces a run whose writer has not begun
 STARTED = "started"
+PROGRESS = "progress"
+OMITTED = "omitted"  # stands for a piece that cannot be stored
 FIRST_EVENT = "first-event"  # a property of the end of a complete run: the type of the message with which it has begun
 DISAPPEARED = "The producer has disappeared."
 EXPIRED = "The run has expired, was deleted, or has never started."
 
 
 class RunError(Exception):
-    """A source raises this to tell the readers why its run has failed. Of other exceptions they only learn the class, because a text can hold secrets."""
+    """A producer raises this to tell the readers why its run has failed. Of other exceptions they only learn the class, because a text can hold secrets."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -49,6 +53,11 @@ class Run:
     @property
     def text(self) -> str:
         return "".join(piece.data for piece in self.pieces if piece.type == "text" and isinstance(piece.data, str))
+
+    @property
+    def progress(self) -> Any:
+        """The newest report of progress, or `None`."""
+        return next((piece.data for piece in reversed(self.pieces) if piece.type == PROGRESS), None)
 
 
 def _with_message(run: Run, message: Message) -> Run:
@@ -85,7 +94,7 @@ async def read_run(transport: Transport, subscription: AsyncSubscription, topic:
         if item is None and run:
             yield Run("complete", run.pieces)
             return
-        # A relay begins with a message, so a topic that is closed and empty has lost them.
+        # A writer begins with a message, so a topic that is closed and empty has lost them.
         if item is None or isinstance(item, Gap):
             break
         if item.type == CLOSED:
@@ -106,5 +115,18 @@ async def _may_be_stored(transport: Transport, topic: str) -> bool:
         # A shard without a leader may lack the newest messages.
         return bool(response.json()["events"]) or "Tidings-Behind" in response.headers
 
-    query = urllib.parse.urlencode({"topic": topic, "limit": 1}, quote_via=urllib.parse.quote)
-    return await transport.request("GET", f"/v1/history?{query}", decode, topics=[topic], forever=True)
+    return await transport.request("GET", _newest_path(topic), decode, topics=[topic], forever=True)
+
+
+async def queued_at(transport: Transport, topic: str) -> str | None:
+    """Returns the position of the topic's newest message, if that has the type `queued`."""
+    def decode(response: httpx.Response) -> str | None:
+        if "Tidings-Behind" in response.headers:
+            raise UnavailableError(f"The shard of {topic} has no leader.")
+        return next((event["position"] for event in response.json()["events"] if event.get("type") == QUEUED), None)
+
+    return await transport.request("GET", _newest_path(topic), decode, topics=[topic])
+
+
+def _newest_path(topic: str) -> str:
+    return "/v1/history?" + urllib.parse.urlencode({"topic": topic, "limit": 1}, quote_via=urllib.parse.quote)

@@ -5,6 +5,7 @@ import contextlib
 import dataclasses
 import json
 import logging
+import math
 import random
 import ssl
 import time
@@ -22,6 +23,7 @@ from ._tokens import Grant, GrantCaches, Token, TokenCache, as_list
 FIRST_BACKOFF = 0.25  # seconds; the limit of the random delay doubles each time that all nodes have failed
 LONGEST_BACKOFF = 10
 LONGEST_RETRY = 540  # seconds; a node forgets an idempotency key after ten minutes
+WARN_EVERY = 60  # seconds between two warnings about retries. The retries in between are logged at the level DEBUG
 MAX_REQUESTS = 4  # reads in flight, without shared polls. The time that httpx needs for a request grows with the square of its connections
 LONGEST_TURN = 1  # seconds after which a read no longer holds up the next one, because its node or its shard may hang
 JSON_HEADERS = {"Content-Type": "application/json", "Accept": "application/json"}
@@ -65,6 +67,7 @@ class Transport:
         self._turns = asyncio.Semaphore(MAX_REQUESTS)
         self._http = httpx.AsyncClient(auth=auth, verify=tls or True, limits=limits)
         self._current = 0
+        self._warned_at = -math.inf
         self._has_reached_node = False
         self._is_closed = False
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -169,12 +172,18 @@ class Transport:
                         last.status = failure.status
                         raise last from failure.__cause__
                     delay = max(0, min(delay, deadline - time.monotonic()))
-                log.warning("%s Retrying in %.2f s.", failure, delay)
+                self._log_retry(failure, delay)
                 await self._run(asyncio.sleep(delay))
         except TidingsError as error:
             if is_uncertain:
                 error.outcome = "unknown"
             raise
+
+    def _log_retry(self, failure: TidingsError, delay: float) -> None:
+        """In an outage, every request fails again and again for the same reason."""
+        if is_due := time.monotonic() >= self._warned_at + WARN_EVERY:
+            self._warned_at = time.monotonic()
+        log.log(logging.WARNING if is_due else logging.DEBUG, "%s Retrying in %.2f s.", failure, delay)
 
     def _delay(self, failures: int, failure: TidingsError) -> float:
         """Returns a random delay, so that clients that fail together do not retry together."""

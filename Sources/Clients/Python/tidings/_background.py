@@ -1,0 +1,70 @@
+"""The library's own thread and event loop, for plain code and for work that must not depend on the application's loop."""
+
+import asyncio
+import concurrent.futures
+import inspect
+import os
+import threading
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+# By process ID: a forked worker inherits the loop of its parent without its thread, and must neither use nor close it.
+_loops: dict[int, asyncio.AbstractEventLoop] = {}
+
+
+class _Executor(concurrent.futures.ThreadPoolExecutor):
+    """Resolves names and calls token functions. The default executor refuses that once the main thread has ended."""
+
+    def submit(self, function: Callable[..., T], /, *arguments: Any, **options: Any) -> concurrent.futures.Future[T]:
+        def run() -> None:
+            if future.set_running_or_notify_cancel():
+                try:
+                    future.set_result(function(*arguments, **options))
+                except BaseException as error:
+                    future.set_exception(error)
+
+        future: concurrent.futures.Future[T] = concurrent.futures.Future()
+        threading.Thread(target=run, daemon=True).start()
+        return future
+
+
+def background_loop() -> asyncio.AbstractEventLoop:
+    if os.getpid() not in _loops:
+        loop = asyncio.new_event_loop()
+        loop.set_default_executor(_Executor())
+        if _loops.setdefault(os.getpid(), loop) is loop:
+            threading.Thread(target=loop.run_forever, name="tidings", daemon=True).start()
+        else:
+            loop.close()
+    return _loops[os.getpid()]
+
+
+def block_on(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine on the background loop, while the calling thread waits."""
+    future = asyncio.run_coroutine_threadsafe(coroutine, background_loop())
+    try:
+        return future.result()
+    finally:
+        future.cancel()  # After a KeyboardInterrupt.
+
+
+def in_background(coroutine: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
+    """Runs a coroutine on the background loop, for a caller on another loop."""
+    return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(coroutine, background_loop()))
+
+
+def bound_to(loop: asyncio.AbstractEventLoop, function: Any) -> Any:
+    """Makes a function for tokens or grants usable on the background loop. A coroutine stays on `loop`, to which its connections belong."""
+    async def finish(awaitable: Any) -> Any:
+        return await awaitable
+
+    async def finish_on_loop(awaitable: Any) -> Any:
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(finish(awaitable), loop))
+
+    def call(*arguments: str) -> Any:
+        result = function(*arguments)
+        return finish_on_loop(result) if inspect.isawaitable(result) else result
+
+    return call if callable(function) else function
