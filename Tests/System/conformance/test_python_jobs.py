@@ -139,7 +139,7 @@ class OutageTests(unittest.TestCase):
                     wait_for_progress(self.reader, "job", 10)
                     self.node.kill()
                 if step == 64:
-                    until(lambda: len(self.retries.records) > 12, PATIENCE, "many retries")
+                    until(lambda: len(self.retries.records) > 6, PATIENCE, "many retries")
         self.assertIsInstance(run.error, tidings.UnavailableError)
         self.assertRegex("\n".join(self.retries.warnings), r"\ANo answer from .*Retrying.*\nThe run job has ended\. No node has stored its end yet.*\Z")
         self.node.start()

@@ -5,6 +5,7 @@ import collections
 import contextlib
 import dataclasses
 import functools
+import itertools
 import math
 import random
 import secrets
@@ -100,7 +101,7 @@ class RunWriter:
         self._wait = wait
         self._is_relay = is_relay
         self._loop = background_loop()
-        self._lock = threading.Lock()  # for the next three
+        self._lock = threading.Lock()  # for the next three, and for giving up
         self._pieces: collections.deque[_Encoded] = collections.deque()
         self._size = 0
         self._progress: _Encoded | None = None
@@ -163,7 +164,8 @@ class RunWriter:
 
     @property
     def _is_full(self) -> bool:
-        return (len(self._pieces) >= MAX_PIECES or self._size > MAX_BUFFER // 2) and time.monotonic() < self._sending_since + self._wait
+        is_draining = not self._has_given_up and time.monotonic() < self._sending_since + self._wait
+        return is_draining and (len(self._pieces) >= MAX_PIECES or self._size > MAX_BUFFER // 2)
 
     @property
     def _has_ended(self) -> bool:
@@ -206,8 +208,6 @@ class RunWriter:
             if self._has_given_up:
                 return
             self.error, self._has_given_up = error, True
-            self._pieces.clear()
-            self._size = 0
         if self._is_working:  # Otherwise `_begin` raises it.
             log.warning("Nothing more of the run %s is published: %s: %s", self._topic, type(error).__name__, error)
         self._loop.call_soon_threadsafe(self._notify)
@@ -296,28 +296,29 @@ class RunWriter:
                 assert progress
                 await self._store(progress)
                 progress_at = time.monotonic() + PROGRESS_INTERVAL
-            elif message := self._next_message():
-                await self._store(message)
+            elif self._pieces:
+                await self._store_next()
             elif self._has_ended:
                 return
             else:
                 await self._wait_until(
                     lambda: self._pieces or self._has_ended or self._has_given_up, lambda: progress_at if self._progress else math.inf)
 
-    def _next_message(self) -> _Encoded | None:
+    async def _store_next(self) -> None:
+        """Stores the first piece, together with the text that follows it. They count as waiting until they are stored."""
         with self._lock:
-            if not self._pieces:
-                return None
-            first = self._pieces.popleft()
-            self._size -= first.size
-            payload = bytearray(first.payload)
-            while first.is_text and self._pieces:
-                following = self._pieces[0]
-                if not following.is_text or following.type != first.type or len(payload) + len(following.payload) > MAX_JOINED:
+            first = self._pieces[0]
+            payload, count = bytearray(first.payload), 1
+            for following in itertools.islice(self._pieces, 1, None):
+                if not (first.is_text and following.is_text and following.type == first.type) or len(payload) + len(following.payload) > MAX_JOINED:
                     break
-                payload += self._pieces.popleft().payload
-                self._size -= following.size
-        return dataclasses.replace(first, payload=bytes(payload))
+                payload += following.payload
+                count += 1
+        await self._store(dataclasses.replace(first, payload=bytes(payload)))
+        with self._lock:
+            for _ in range(count):
+                self._size -= self._pieces.popleft().size
+        self._notify()
 
     async def _store(self, message: _Encoded) -> None:
         # Once the node has forgotten the key, a retry could store a piece twice. That does no harm to a report of progress.
