@@ -2,7 +2,9 @@
 
 import asyncio
 import concurrent.futures
+import contextlib
 import datetime
+import http.client
 import http.server
 import os
 import pathlib
@@ -14,6 +16,7 @@ import tempfile
 import time
 import unittest
 import unittest.mock
+import urllib.request
 
 from harness.documents import PYTHON_CLIENT
 from harness.node import BINARY, free_port, until
@@ -301,6 +304,33 @@ class AccessTests(ClientTest):
             rules.write("revoke user eve\n")
         with self.assertRaisesRegex(tidings.AuthenticationError, "revoked"):
             next(subscription)
+
+    def test_remove_from_room(self):
+        """Python: an administrator takes one room from a user, whose other room continues"""
+        def grant(topic):
+            return tidings.create_grant(self.SECRET, 7, topic) if topic in rooms else None
+
+        rooms = ["rooms/lost", "rooms/kept"]
+        member = self.connect(self.node.url, token=self.token(7), grant=grant)
+        server = self.connect(self.node.url, token=self.token("server", publish="rooms/#", admin=True))
+        lost, kept = [member.subscribe(room, timeout=PATIENCE) for room in rooms]
+        self.refusal(tidings.ForbiddenError, member.remove_from_room, "ann", "rooms/kept")
+        rooms.remove("rooms/lost")
+        server.remove_from_room(7, "rooms/lost")
+        self.refusal(tidings.ForbiddenError, next, lost)
+        server.publish("rooms/kept", "still here")
+        self.assertEqual(next(kept).data, "still here")
+
+    def test_disconnect(self):
+        """Python: an administrator closes the connections of one user"""
+        server = self.connect(self.node.url, token=self.token("server", admin=True))
+        user = "kim & co/1"
+        request = urllib.request.Request(
+            f"{self.node.url}/v1/events?topic=a", headers={"Accept": "text/event-stream", "Authorization": f"Bearer {self.token(user, subscribe='a')}"})
+        with urllib.request.urlopen(request, timeout=PATIENCE) as stream:
+            self.assertEqual([server.disconnect(name) for name in ("kim", user)], [tidings.Disconnected(0, ()), tidings.Disconnected(1, ())])
+            with contextlib.suppress(http.client.IncompleteRead):
+                stream.read()  # Only returns when the connection has ended.
 
     def test_rate_limit(self):
         """Python: a client beyond its limit waits as long as Retry-After says"""

@@ -13,6 +13,7 @@ from ._messages import Gap, Message
 from ._publishing import Published
 from ._runs import START_WITHIN, Run
 from ._subscription import AsyncSubscription
+from ._users import Disconnected
 from ._writing import LEASE, WAIT, Relayed, RunWriter
 
 
@@ -143,3 +144,11 @@ class Client:
     def stop(self, topic: str) -> None:
         """Asks the producer of a topic to stop."""
         block_on(self._client.stop(topic))
+
+    def remove_from_room(self, user: str | int, topic: str) -> None:
+        """Revokes the grants that `user` has for a topic. See `AsyncClient.remove_from_room`."""
+        block_on(self._client.remove_from_room(user, topic))
+
+    def disconnect(self, user: str | int) -> Disconnected:
+        """Closes the connections of `user` on all nodes. See `AsyncClient.disconnect`."""
+        return block_on(self._client.disconnect(user))

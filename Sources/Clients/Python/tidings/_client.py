@@ -19,6 +19,7 @@ from ._runs import START_WITHIN, Run, read_run
 from ._subscription import AsyncSubscription
 from ._tokens import Grant, Token, as_list
 from ._transport import Transport
+from ._users import Disconnected, disconnect, remove_from_room
 from ._writing import LEASE, RETRY_ROUND, WAIT, Relayed, RunWriter, Writers
 
 
@@ -156,6 +157,17 @@ class AsyncClient:
     async def stop(self, topic: str) -> None:
         """Asks the producer of a topic to stop."""
         await self.publish(f"{topic}/stop", "")
+
+    async def remove_from_room(self, user: str | int, topic: str) -> None:
+        """Revokes the grants that `user` has for a topic, on all nodes; with `rooms/7/#` also those below. It needs `admin`.
+
+        Make your application refuse new grants first, because the user's clients ask for one.
+        """
+        await remove_from_room(self._transport, str(user), topic)
+
+    async def disconnect(self, user: str | int) -> Disconnected:
+        """Closes the connections of `user` on all nodes, except for polls. Its clients may connect again. It needs `admin`."""
+        return await disconnect(self._transport, str(user))
 
 
 def _duration(seconds: float | None) -> str | None:

@@ -20,14 +20,18 @@ Grant = Callable[[str], str | None | Awaitable[str | None]]
 
 def create_token(
     secret: str | bytes, user: str | int, *, publish: str | Sequence[str] = (), subscribe: str | Sequence[str] = (),
-    stamp: str | Sequence[str] = (), expires_in: float = 600, claims: Mapping[str, object] | None = None,
+    stamp: str | Sequence[str] = (), admin: bool = False, expires_in: float = 600, claims: Mapping[str, object] | None = None,
 ) -> str:
     """Signs a token (a JWT with HS256) that allows `user` to use these filters for `expires_in` seconds.
 
     `secret` is the content of the node's `--jwt-secret-file`. If it has several lines, the first one signs. On the topics of `stamp`, the
-    user's messages have its name as their `sender`.
+    user's messages have its name as their `sender`. `admin` allows the calls that manage users and the cluster, so never give it to a browser.
     """
-    grants = {"publish": as_list(publish), "subscribe": as_list(subscribe)} | ({"stamp": as_list(stamp)} if stamp else {})
+    grants: dict[str, object] = {"publish": as_list(publish), "subscribe": as_list(subscribe)}
+    if stamp:
+        grants["stamp"] = as_list(stamp)
+    if admin:
+        grants["admin"] = True
     return _sign(secret, user, expires_in, {"jti": secrets.token_hex(8), "tidings": grants, **(claims or {})})
 
 
