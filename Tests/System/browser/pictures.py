@@ -37,16 +37,17 @@ def model_answer(browser, example):
 def progress_bar(browser, example):
     page = browser.open(example.serve_page(), size=(1000, 560))
     set_color_scheme(page, "light")
+    headers = JSON | {"Tidings-Event": "progress"}
     for job, progress in {
         "photos": {"name": "photos-2026.zip", "step": "Done", "percent": 100},
         "holiday": {"name": "holiday.mp4", "step": "Encoding video", "percent": 20},
         "report": {"name": "Report for the third quarter", "step": "Drawing charts", "percent": 5},
     }.items():
-        example.node.publish(f"jobs/{job}", json.dumps(progress), JSON, method="PUT")
+        example.node.publish(f"jobs/{job}", json.dumps(progress), headers)
     page.until('document.querySelectorAll("article:not(.empty)").length === 3')
     page.run("await new Promise((resolve) => setTimeout(resolve, 2600))")  # Long enough for the page to estimate the remaining time.
-    example.node.publish("jobs/holiday", json.dumps({"name": "holiday.mp4", "step": "Encoding video", "percent": 62}), JSON, method="PUT")
-    example.node.publish("jobs/report", json.dumps({"name": "Report for the third quarter", "step": "Drawing charts", "percent": 18}), JSON, method="PUT")
+    example.node.publish("jobs/holiday", json.dumps({"name": "holiday.mp4", "step": "Encoding video", "percent": 62}), headers)
+    example.node.publish("jobs/report", json.dumps({"name": "Report for the third quarter", "step": "Drawing charts", "percent": 18}), headers)
     page.until('document.title.startsWith("62 %")')
     page.run("await new Promise((resolve) => setTimeout(resolve, 600))")
     return page

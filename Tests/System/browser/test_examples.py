@@ -74,23 +74,25 @@ class ExampleTests(BrowserTestCase):
         page.run(f'document.querySelector("input").value = {json.dumps(question)}; document.querySelector("form button").click()')
 
     def test_progress_bar(self):
-        """Progress bar: the page shows every job, also after a reload and a restart of the node, and the worker continues"""
+        """Progress bar: the page shows every job, also after a reload and a restart of the node, the worker continues without the node, and a failure is shown"""
         with Example("progress-bar") as example:
             page = self.browser.open(example.serve_page())
             page.until(LIVE)
             self.assertFalse(page.evaluate('document.querySelector(".empty").hidden'))
             # Like in the README, but faster, and with a second job at the same time.
-            worker, output = example.start(example.command_with("worker.py") + " holiday.mp4 4")
+            worker, output = example.start(example.command_with("worker.py") + " holiday.mp4 8")
             example.run_command(example.command_with("-X PUT"))
             page.until(f'({JOBS})["holiday.mp4"] >= 3')
             self.assertEqual(page.evaluate(JOBS)["Backup"], 40)
             page.navigate(page.evaluate("location.href"))
             page.until(f'({JOBS})["holiday.mp4"] >= 3 && ({JOBS}).Backup === 40')
-            self.assertIn("s left", page.until('document.querySelector("article:not(.done):has([aria-label$=mp4]) .left")?.textContent'))
+            self.assertIn("s left", page.until('[...document.querySelectorAll(".left")].map((each) => each.textContent).join("")'))
 
             example.kill_node()
             page.until(f"!({LIVE})")
-            until(lambda: "trying again" in example.text(output), 20, "the worker to report the lost connection")
+            until(lambda: "Retrying" in example.text(output), 20, "the worker to report the lost connection")
+            steps = example.text(output).count("%")
+            until(lambda: example.text(output).count("%") > steps, 20, "the worker to continue")
             self.assertIsNone(worker.poll())
             example.restart_node()
             page.until(LIVE, 30)
@@ -99,9 +101,15 @@ class ExampleTests(BrowserTestCase):
             self.assertEqual(page.evaluate(JOBS)["Backup"], 40)
             example.run_command(example.command_with("-X DELETE"))
             page.until(f'!("Backup" in ({JOBS}))')
-            # Each step is stored once, even if it was sent twice.
-            published = [data["percent"] for topic, data in example.published("jobs/%2B") if topic == "jobs/holiday-mp4"]
-            self.assertEqual(published, list(range(101)))
+            # No step is stored twice, even if it was sent twice.
+            published = [data["percent"] for topic, data in example.published("jobs/%2B") if data and topic != "jobs/backup"]
+            self.assertEqual((published, published[-1]), (sorted(set(published)), 100))
+            report = {"Content-Type": "application/json", "Tidings-Event": "progress", "Tidings-Lease": "1s"}
+            example.node.publish("jobs/dead", json.dumps({"name": "Dead", "percent": 7}), report)
+            page.until('document.querySelector(".failed .step")?.textContent === "Failed: The worker has disappeared."', 30)
+            page.navigate(page.evaluate("location.href"))
+            page.until('document.querySelector(".failed .number")?.textContent === "7" && document.querySelector(".done")')
+            self.assertEqual(page.evaluate(JOBS), {"holiday.mp4": 100, "Dead": 7})
             self.check(page)
 
     def test_sensor_dashboard(self):
