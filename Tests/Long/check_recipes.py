@@ -53,7 +53,7 @@ class RecipeTests(BrowserTestCase):
 
     def start_jobs(self):
         self.open_guide("tutorials/progress.md")
-        self.guide.run_console(self.guide.blocks[0])
+        self.guide.run_console(next(block for block in self.guide.blocks if block.kind == "console"))
         self.sign_in("ann")
 
     def sign_in(self, user):
@@ -107,11 +107,14 @@ class RecipeTests(BrowserTestCase):
         port = free_port()
         self.guide.start(f"redis-server --port {port} --bind 127.0.0.1 --save ''")
         self.guide.variables["CELERY_BROKER_URL"] = f"redis://127.0.0.1:{port}"
-        queued = self.open_job(start(0.1))
+        topic = start(0.1)
+        queued = self.open_job(topic)
         self.assertEqual(self.shows(queued, "running"), 0)
         (command,) = ["\n".join(block.lines) for block in self.guide.blocks if block.kind == "sh"]
-        worker, _ = self.guide.start(f"{programs}/{command}")
+        worker, output = self.guide.start(f"{programs}/{command} --loglevel info")
         self.assertEqual(self.shows(queued, "complete"), 100)
+        self.shell(f"""{programs}/python -c 'import tasks; tasks.run_export.delay("{topic}", 0.1)'""")
+        until(lambda: "raised expected: RunTakenError" in self.guide.text(output), PATIENCE, "the second delivery to be refused")
         self.check_death(start(40), worker)
 
     def test_html(self):
