@@ -84,6 +84,8 @@ export interface Start {
 export interface SubscribeOptions extends Start, Abortable {
   /** A key of `localStorage` under which the cursor is kept between visits. */
   storage?: string;
+  /** The node has confirmed the start. With `retained`, the handler has received all current values. */
+  onStart?(subscription: Subscription): void;
   onGap?(gap: Gap, subscription: Subscription): void;
   onClose?(topic: string, subscription: Subscription): void;
   /** After `Refused`, the subscription continues without `error.topics`, unless it has `ended`. After `UnavailableError`, the client tries again. */

@@ -167,6 +167,7 @@ class Subscription {
   isRefused = false;
   #closed = new Set(); // topics without further messages
   #saving = false;
+  #hasStarted = false;
   #exact; // the filters without wildcards, which can be thousands
   #wildcards;
 
@@ -204,6 +205,8 @@ class Subscription {
   }
 
   moveTo(cursor, origins = {}) {
+    if (!this.#hasStarted) queueMicrotask(() => this.options.onStart?.(this));
+    this.#hasStarted = true;
     this.received = cursor;
     this.lastShard = Math.max(...cursor.places.keys(), ...Object.keys(origins));
     for (const shard of this.client.children) this.expect(shard);
