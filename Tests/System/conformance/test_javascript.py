@@ -71,7 +71,7 @@ class ClientTests(JavaScriptTestCase):
         """JavaScript: the package has the server's version, declares all its exports, and a program that passes tsc --strict works"""
         package = self.project / "node_modules/tidings"
         self.assertIn(json.loads((package / "package.json").read_text())["version"], javascript.run(BINARY, "--version").split())
-        for name in ("tidings", "react", "server"):
+        for name in ("tidings", "react", "server", "yjs"):
             exported, declared = (set(re.findall(r"^export (?:class|function|async function) (\w+)", (package / (name + end)).read_text(), re.M)) for end in (".js", ".d.ts"))
             self.assertEqual(exported, declared)
         shutil.copy(pathlib.Path(__file__).parents[1] / "harness/usage.ts", self.project)

@@ -3,6 +3,7 @@
 import json
 import pathlib
 import select
+import shutil
 import subprocess
 import tempfile
 
@@ -46,6 +47,14 @@ def install(test_class):
         (modules / name).symlink_to(DEBIAN_MODULES / name)
     (folder / "package.json").write_text('{"type": "module"}')
     (folder / "shell.js").write_text(SHELL)
+    return folder
+
+
+def install_with_yjs(test_class):
+    """Like `install`. These packages are copies, because an ES module looks for its imports beside its real path."""
+    folder = install(test_class)
+    for name in ("yjs", "y-protocols", "lib0", "isomorphic.js"):
+        shutil.copytree(DEBIAN_MODULES / name, folder / "node_modules" / name, ignore=shutil.ignore_patterns("*.map", "*.cjs"))
     return folder
 
 

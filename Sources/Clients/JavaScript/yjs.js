@@ -1,0 +1,396 @@
+// A provider for Yjs. docs/guides/yjs.md explains why it loses no edit.
+//
+// Retention deletes messages, but never a current value. So every edit is part of a current value from the moment it is stored:
+//
+//   TOPIC/updates/ID      a Yjs update, or a manifest `{pieces}` if the update is too large for one message
+//   TOPIC/updates/ID/N    the pieces of such an update
+//   TOPIC/awareness/ID    the awareness state of one editor, which expires
+//
+// The document is the sum of all updates, in any order. A value is only replaced by one that contains it, and only cleared after another
+// one that contains it is stored. Both happen with `ifMatch`, so they fail if the value has changed meanwhile.
+
+import * as Y from "yjs";
+import { Awareness, applyAwarenessUpdate, encodeAwarenessUpdate, outdatedTimeout } from "y-protocols/awareness";
+
+const TAIL_SIZE = 1_024; // bytes up to which an editor adds edits to its latest value; each edit sends that value again
+const PIECE_SIZE = 256 * 1_024; // bytes of one message; in base64, they fit well into the default of --max-message
+const SNAPSHOT_VALUES = 100; // values that make a snapshot worthwhile
+const QUEUED_UPDATES = 100; // unsaved updates that are kept apart before they are merged into one
+const MANIFEST = "manifest";
+const UNFINISHED = { pieces: 0 }; // the manifest while its pieces are written or cleared
+const CLEARED = "tidings.cleared";
+const NO_MESSAGE = "0"; // for `ifMatch`
+
+/** Keeps a `Y.Doc` in the topics below `topic`, and in step with all other editors. */
+export class TidingsProvider {
+  status = { isLoaded: false, isSaved: true };
+  #client;
+  #topic;
+  #options;
+  #subscription;
+  #values; // what the node has, by ID
+  #queue = []; // updates that wait for those in `#saving`
+  #saving = null;
+  #tail = null; // the latest value that this editor has written, as `{id, update, position}`
+  #waiters = []; // of `whenSynced`
+  #ending = null; // why the provider receives nothing more
+  #isSnapshotting = false;
+  #isDamaged = false; // Yjs has failed in the middle of an update
+  #hasAnnounced = false;
+  #announcing = null; // `{isOutdated}` while an awareness state is on its way
+
+  constructor(client, topic, doc, { pieceSize = PIECE_SIZE, ...options } = {}) {
+    if (typeof topic !== "string" || !/^[^+#]+$/.test(topic)) throw new TypeError("The topic of a document must be a name without wildcards, such as 'docs/42'.");
+    if (!Number.isInteger(pieceSize) || pieceSize < TAIL_SIZE) throw new TypeError(`'pieceSize' must be a number of bytes, at least ${TAIL_SIZE}.`);
+    this.#client = client;
+    this.#topic = topic;
+    this.#options = { pieceSize, ...options };
+    this.doc = doc;
+    doc.on("update", this.#onUpdate);
+    doc.on("destroy", this.#onDestroy);
+    this.awareness = new Awareness(doc);
+    this.awareness.on("update", (_, origin) => origin === "local" && this.#announce());
+    globalThis.addEventListener?.("pagehide", this.#onPageHide);
+    this.#load();
+  }
+
+  /** Resolves when the document is loaded and all its edits are stored. Rejects if the node refuses either. */
+  whenSynced() {
+    if (this.#ending) return Promise.reject(this.#ending);
+    return new Promise((resolve, reject) => {
+      this.#waiters.push({ resolve, reject });
+      this.#save();
+    });
+  }
+
+  /** Stops receiving. Edits that are not yet stored are still sent, until the client's `retryFor` has passed. */
+  destroy() {
+    this.#subscription.unsubscribe();
+    this.doc.off("update", this.#onUpdate);
+    this.doc.off("destroy", this.#onDestroy);
+    globalThis.removeEventListener?.("pagehide", this.#onPageHide);
+    this.awareness.destroy();
+    this.#ending ??= new Error("The provider was destroyed.");
+    this.#reject(this.#ending);
+  }
+
+  #onDestroy = () => this.destroy();
+
+  // -- Reading
+
+  /** Reads all values, and then their changes. */
+  #load() {
+    this.#subscription?.unsubscribe();
+    this.#values = new Map();
+    // A subscription that has ended still delivers the rest of a response.
+    const whileCurrent = (action) => (argument) => this.#subscription === subscription && !this.#ending && action(argument);
+    const filters = [`${this.#topic}/updates/#`, `${this.#topic}/awareness/+`];
+    const subscription = (this.#subscription = this.#client.subscribe(filters, whileCurrent((event) => this.#receive(event)), {
+      retained: true,
+      onStart: whileCurrent(() => this.#finishLoading()),
+      // The values contain all that the missing messages did.
+      onGap: whileCurrent(() => this.#load()),
+      onError: (error) => this.#fail((this.#ending = error)),
+    }));
+    this.#setStatus({ isLoaded: false });
+  }
+
+  #finishLoading() {
+    const own = this.doc.store.clients.size > 0 ? Y.encodeStateAsUpdate(this.doc) : null;
+    // In another order, Yjs would have to set most updates aside until those that they build on have come.
+    const values = [...this.#values.values()].sort((a, b) => a.time - b.time);
+    for (const value of values) this.#apply(value);
+    // The document may have edits from an earlier visit, or from before a backup was restored.
+    if (own) {
+      const stored = values.filter(({ isApplied }) => isApplied).map(({ update }) => update);
+      this.#queue.push(...missingFrom([...stored, this.#saving, ...this.#queue].filter(Boolean), own));
+    }
+    this.#save();
+    this.#setStatus({ isLoaded: true });
+  }
+
+  #receive(event) {
+    const [kind, id, piece] = event.topic.slice(this.#topic.length + 1).split("/");
+    if (kind === "awareness") return this.#receiveAwareness(event, id);
+    if (id === undefined) return;
+    const value = this.#values.get(id) ?? new Value(id);
+    value.take(event, piece);
+    if (value.isGone) this.#values.delete(id);
+    else this.#values.set(id, value);
+    if (this.status.isLoaded) this.#apply(value);
+  }
+
+  #apply(value) {
+    if (value.isApplied || !value.isComplete) return;
+    let update;
+    try {
+      // Yjs would apply the beginning of a broken update before it notices the rest.
+      Y.decodeUpdate((update = value.update));
+    } catch (cause) {
+      return this.#report(new Error(`The value of '${this.#topicOf(value.id)}' is not a Yjs update, and is ignored. Clear it.`, { cause }));
+    }
+    try {
+      Y.applyUpdate(this.doc, update, this);
+      value.isApplied = true;
+      value.size = update.length;
+    } catch (cause) {
+      // The document may now lack parts of other updates, so it must not replace them.
+      this.#isDamaged = true;
+      this.#report(new Error(`Yjs or an observer has failed on the value of '${this.#topicOf(value.id)}'. This editor writes no more snapshots.`, { cause }));
+    }
+  }
+
+  // -- Saving edits
+
+  #onUpdate = (update, origin, _, { local }) => {
+    // Another provider, such as y-indexeddb, begins with the whole document. `#finishLoading` sends only what the node lacks of it.
+    if (origin === this || (!local && !this.status.isLoaded)) return;
+    if (this.#queue.push(update) > QUEUED_UPDATES) this.#queue = [Y.mergeUpdates(this.#queue)];
+    this.#save();
+  };
+
+  /** Stores one update at a time. The edits that are made meanwhile become the next one. */
+  async #save() {
+    if (this.#saving) return;
+    while (this.#queue.length > 0) {
+      this.#saving = Y.mergeUpdates(this.#queue.splice(0));
+      this.#setStatus({ isSaved: false });
+      try {
+        await this.#append(this.#saving);
+      } catch (error) {
+        this.#queue.unshift(this.#saving);
+        this.#saving = null;
+        return this.#fail(error);
+      }
+    }
+    this.#saving = null;
+    this.#setStatus({ isSaved: true });
+  }
+
+  /** Adds the update to the tail, because a topic for each key press would fill the memory of the node. */
+  async #append(update) {
+    const tail = this.#tail;
+    if (tail && tail.update.length + update.length <= TAIL_SIZE) {
+      const longer = Y.mergeUpdates([tail.update, update]);
+      const position = await this.#put(tail.id, longer, { ifMatch: tail.position });
+      if (position) return void Object.assign(tail, { update: longer, position });
+    }
+    this.#tail = await this.#create(update);
+    // Only an editor that adds a value checks this, so that not all of them write a snapshot at once.
+    if (this.#needsSnapshot) this.#snapshot();
+  }
+
+  /** The page cannot wait for its turn any longer. An update that is stored twice does no harm. */
+  #onPageHide = () => {
+    const report = (error) => this.#report(error);
+    if (this.#saving && this.#queue.length > 0) this.#create(Y.mergeUpdates([this.#saving, ...this.#queue])).catch(report);
+    // The local state stays, because the browser may show the page again.
+    if (this.#hasAnnounced) this.#publishAwareness(new Map()).catch(report);
+  };
+
+  /** Stores an update as a new value. */
+  async #create(update) {
+    const { pieceSize } = this.#options;
+    for (;;) {
+      const id = randomId();
+      const position = update.length <= pieceSize ? await this.#put(id, update) : await this.#putPieces(id, update);
+      if (position) return { id, update, position };
+    }
+  }
+
+  /** Returns null if another editor has taken the update for abandoned. That editor changes the manifest before it clears a piece. */
+  async #putPieces(id, update) {
+    const { pieceSize } = this.#options;
+    const pieces = Math.ceil(update.length / pieceSize);
+    const begun = await this.#put(id, UNFINISHED, { type: MANIFEST });
+    for (let index = 0; index < pieces; index++) await this.#put(`${id}/${index}`, update.subarray(index * pieceSize, (index + 1) * pieceSize));
+    return this.#put(id, { pieces }, { type: MANIFEST, ifMatch: begun });
+  }
+
+  // -- Snapshots
+
+  /** A large document waits for more edits, so that snapshots do not write much more than the edits do. */
+  get #needsSnapshot() {
+    if (this.#isSnapshotting || this.#isDamaged || this.#ending) return false;
+    const sizes = [...this.#values.values()].filter(({ size }) => size > 0).map(({ size }) => Math.max(size, TAIL_SIZE));
+    return sizes.length >= SNAPSHOT_VALUES && sizes.reduce((a, b) => a + b) >= 2 * sizes.reduce((a, b) => Math.max(a, b));
+  }
+
+  /** Stores the whole document as one value, and then clears the values that it contains. */
+  async #snapshot() {
+    this.#isSnapshotting = true;
+    // The values can change while the snapshot is written. It contains them as they are now.
+    const replaced = [];
+    for (const value of this.#values.values()) {
+      if (value.isApplied || value.seemsAbandoned) replaced.push({ id: value.id, position: value.position, pieces: [...value.pieces.keys()] });
+      value.size = 0;
+    }
+    try {
+      const snapshot = Y.encodeStateAsUpdate(this.doc);
+      // It will be the only copy, so make sure that others can read it.
+      Y.applyUpdate(new Y.Doc(), snapshot);
+      await this.#create(snapshot);
+      for (const value of replaced) await this.#remove(value);
+    } catch (error) {
+      this.#report(error);
+    }
+    this.#isSnapshotting = false;
+  }
+
+  /** Clears a value, unless it has changed. If this is interrupted, what remains seems abandoned to the next editor. */
+  async #remove({ id, position, pieces }) {
+    const ifMatch = pieces.length > 0 ? await this.#put(id, UNFINISHED, { type: MANIFEST, ifMatch: position }) : position;
+    if (!ifMatch) return;
+    for (const piece of pieces) await this.#put(`${id}/${piece}`, "", { type: CLEARED, retain: false });
+    await this.#put(id, "", { type: CLEARED, retain: false, ifMatch });
+  }
+
+  /** Sets or clears a value, however long the node is away. Returns its position, or null if `ifMatch` has failed. */
+  async #put(id, data, options = {}) {
+    for (let key; ; ) {
+      try {
+        return (await this.#client.publish(this.#topicOf(id), data, { retain: true, ...options, key })).position;
+      } catch (error) {
+        const { problem } = error;
+        if (options.ifMatch && (problem?.status === 412 || problem?.code === "precondition-failed" || error.name === "TopicClosedError")) return null;
+        if (error.name !== "UnavailableError" || this.#ending) throw error;
+        this.#report(error);
+        key = error.key;
+      }
+    }
+  }
+
+  #topicOf(id) {
+    return `${this.#topic}/updates/${id}`;
+  }
+
+  // -- Awareness
+
+  /** Sends one state at a time, and then the newest. After a failure, Yjs renews the state by itself. */
+  async #announce() {
+    if (this.#announcing) return void (this.#announcing.isOutdated = true);
+    // A reader that has never shown itself needs no permission to publish.
+    this.#hasAnnounced ||= this.awareness.getLocalState() !== null;
+    if (!this.#hasAnnounced) return;
+    do {
+      this.#announcing = { isOutdated: false };
+      await this.#publishAwareness(this.awareness.getStates()).catch((error) => this.#report(error));
+    } while (this.#announcing.isOutdated);
+    this.#announcing = null;
+  }
+
+  async #publishAwareness(states) {
+    const { clientID } = this.awareness;
+    const update = encodeAwarenessUpdate(this.awareness, [clientID], states);
+    await this.#client.publish(`${this.#topic}/awareness/${clientID}`, update, { retain: true, ttl: `${outdatedTimeout}ms` });
+  }
+
+  #receiveAwareness({ topic, type, data }, id) {
+    if (type === CLEARED || id === String(this.awareness.clientID)) return;
+    try {
+      applyAwarenessUpdate(this.awareness, bytesOf(data), this);
+    } catch (cause) {
+      this.#report(new Error(`The awareness state in '${topic}' could not be applied, and is ignored.`, { cause }));
+    }
+  }
+
+  // -- Status
+
+  #setStatus(news) {
+    const isNew = Object.entries(news).some(([name, value]) => this.status[name] !== value);
+    const status = (this.status = { ...this.status, ...news });
+    if (status.isLoaded && status.isSaved) for (const { resolve } of this.#waiters.splice(0)) resolve();
+    // The application runs later, so that neither its edits nor its errors interrupt the provider.
+    if (isNew) queueMicrotask(() => this.#options.onStatus?.(status));
+  }
+
+  #fail(error) {
+    this.#reject(error);
+    this.#report(error);
+  }
+
+  #reject(error) {
+    for (const { reject } of this.#waiters.splice(0)) reject(error);
+  }
+
+  #report(error) {
+    const { onError = () => console.error(`tidings: ${this.#topic}: ${error.message}`) } = this.#options;
+    queueMicrotask(() => onError(error));
+  }
+}
+
+/** The current value of one topic below `updates`, with its pieces. They can arrive in any order, because topics can be in different shards. */
+class Value {
+  position = NO_MESSAGE;
+  time = 0;
+  pieces = new Map();
+  isApplied = false;
+  size = 0; // bytes that are applied, and not yet part of a snapshot of this editor
+  #event = null;
+  #isQuiet = true; // nothing has arrived since the document was loaded
+
+  constructor(id) {
+    this.id = id;
+  }
+
+  take(event, piece) {
+    const isCleared = event.type === CLEARED;
+    this.#isQuiet &&= event.retained === true;
+    if (piece !== undefined) return void (isCleared ? this.pieces.delete(piece) : this.pieces.set(piece, event.data));
+    this.#event = isCleared ? null : event;
+    Object.assign(this, { position: event.position, time: Date.parse(event.time), isApplied: false, size: 0 });
+  }
+
+  get isGone() {
+    return !this.#event && this.pieces.size === 0;
+  }
+
+  get #isUnfinished() {
+    return !this.#event || (this.#event.type === MANIFEST && !this.#event.data?.pieces);
+  }
+
+  /** This is only a guess. If it is wrong, the writer stores its update again. */
+  get seemsAbandoned() {
+    return this.#isUnfinished && this.#isQuiet;
+  }
+
+  get isComplete() {
+    return !this.#isUnfinished && (this.#event.type !== MANIFEST || this.#event.data.pieces === this.pieces.size);
+  }
+
+  get update() {
+    if (this.#event.type !== MANIFEST) return bytesOf(this.#event.data);
+    const pieces = Array.from({ length: this.pieces.size }, (_, index) => bytesOf(this.pieces.get(String(index))));
+    const update = new Uint8Array(pieces.reduce((sum, { length }) => sum + length, 0));
+    pieces.reduce((offset, piece) => (update.set(piece, offset), offset + piece.length), 0);
+    return update;
+  }
+}
+
+/** Returns the part of `update` that the stored updates lack, as a list that is empty if they have all of it. */
+function missingFrom(stored, update) {
+  const doc = new Y.Doc();
+  const missing = [];
+  try {
+    for (const each of stored) Y.applyUpdate(doc, each);
+    doc.on("update", (news) => missing.push(news));
+    Y.applyUpdate(doc, update);
+  } catch {
+    // A stored update contradicts the others. It is always safe to send everything.
+    return [update];
+  }
+  return missing;
+}
+
+/** The node sends a payload as text if it happens to be UTF-8. */
+function bytesOf(data) {
+  if (data instanceof Uint8Array) return data;
+  if (typeof data !== "string") throw new TypeError("The payload is not binary.");
+  return new TextEncoder().encode(data);
+}
+
+function randomId() {
+  // Node.js 18 has no global `crypto`. An ID must be unique, but need not be secret.
+  const numbers = globalThis.crypto?.getRandomValues(new Uint32Array(3)) ?? Uint32Array.from({ length: 3 }, () => Math.random() * 2 ** 32);
+  return Array.from(numbers, (number) => number.toString(36).padStart(7, "0")).join("");
+}

@@ -1,0 +1,333 @@
+"""The provider for Yjs, in Node.js. Tests/System/browser/test_shared_text.py has its example."""
+
+import json
+import secrets
+import unittest
+
+from harness import javascript
+from harness.access import create_token
+from harness.documents import blocks
+from harness.javascript import NodeJS
+from harness.node import ROOT, Node, until
+
+PATIENCE = 60  # seconds
+
+PRELUDE = """
+  const net = await import("node:net");
+  globalThis.Y = await import("yjs");
+  const { TidingsProvider } = await import("tidings/yjs");
+  globalThis.editors = [];
+
+  // `hold(topic, data, options)` can return a promise for which a publish waits.
+  globalThis.open = (url, { doc = new Y.Doc(), pieceSize, ...options } = {}) => {
+    const client = connect(url, { WebSocket: Socket, ...options });
+    const editor = { doc, text: doc.getText(), errors: [], loads: 0 };
+    const publish = async (...message) => {
+      await editor.hold?.(...message);
+      return client.publish(...message);
+    };
+    const subscribe = (...all) => ((editor.loads += 1), client.subscribe(...all));
+    editor.provider = new TidingsProvider({ publish, subscribe }, "doc", doc, { pieceSize, onError: (error) => editor.errors.push(error) });
+    editor.type = (text) => (editor.text.insert(editor.text.length, text), editor.provider.whenSynced());
+    editors.push(editor);
+    return editor;
+  };
+
+  // Makes the next publish that matches wait for `editor.release()`.
+  globalThis.holdAt = (editor, matches) => {
+    editor.release = null;
+    editor.hold = (...message) => matches(...message) && new Promise((resolve) => Object.assign(editor, { hold: null, release: resolve }));
+  };
+  globalThis.isClear = (topic, data, { type }) => type === "tidings.cleared";
+
+  // Each line is one value, because it is too long to share it with another.
+  globalThis.typeLines = async (editor, count) => {
+    await editor.provider.whenSynced();
+    for (let line = 0; line < count; line++) await editor.type(`${"x".repeat(600)}\\n`);
+  };
+
+  // A network that can be cut.
+  globalThis.cable = async (port) => {
+    const sockets = [];
+    const cable = { isCut: false, cut: () => ((cable.isCut = true), sockets.splice(0).forEach((socket) => socket.destroy())) };
+    const server = net.createServer((near) => {
+      if (cable.isCut) return near.destroy();
+      const far = net.connect(port, "127.0.0.1");
+      for (const [from, to] of [[near, far], [far, near]]) sockets.push(from.unref().on("error", () => to.destroy())), from.pipe(to);
+    }).unref();
+    await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
+    return Object.assign(cable, { url: `http://127.0.0.1:${server.address().port}` });
+  };
+"""
+
+
+class YjsTests(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.project = javascript.install_with_yjs(cls)
+
+    def start(self, *options):
+        self.node = self.enterContext(Node(*options))
+        self.js = self.enterContext(NodeJS(self.project))
+        self.js.run(f"{PRELUDE}; globalThis.url = '{self.node.url}'")
+        self.addCleanup(self.js.run, "for (const { doc } of editors) doc.destroy()")
+
+    def start_with_short_log(self):
+        self.start("--shards", "1", "--retention", "1h,1MiB")
+
+    def expire(self):
+        """Makes retention delete all messages so far."""
+        last = int(self.node.publish("filler", "")["position"].split(".")[1])
+
+        def is_deleted():  # Retention deletes whole files, and only after further messages.
+            self.node.publish("filler", "x" * 200_000)
+            return self.node.json("/v1/cluster")["shards"][0]["first"] > last
+        until(is_deleted, PATIENCE, "retention to delete the messages")
+
+    def until(self, script):
+        return self.js.until(script, PATIENCE)
+
+    def values(self):
+        """Returns the topics of the document that have a current value."""
+        page = self.node.json("/v1/events?topic=doc/updates/%23&retained=true")
+        events = page["events"]
+        while "~values~" in page["cursor"]:
+            page = self.node.json(f"/v1/events?topic=doc/updates/%23&cursor={page['cursor']}")
+            events += page["events"]
+        return {event["topic"] for event in events if event.get("retained")}
+
+    def stored_text(self):
+        """Returns what a new editor gets."""
+        return self.js.run("const { provider, text, doc } = open(url); await provider.whenSynced(); doc.destroy(); return text.toString()")
+
+    def assert_no_errors(self):
+        self.assertEqual(self.js.evaluate("editors.flatMap(({ errors }) => errors.map(String))"), [])
+
+    def test_offline(self):
+        """Yjs: two editors, one offline for a while, agree after a killed node and expired retention, and a later one gets it all"""
+        self.start_with_short_log()
+        self.js.run(f"""
+          globalThis.line = await cable({self.node.port});
+          globalThis.ann = open(url);
+          globalThis.bob = open(line.url, {{ retryFor: 1000 }});
+          await ann.type("Both see this. ");
+        """)
+        self.until("bob.text.length > 0")
+        self.js.run("line.cut(); bob.text.delete(0, 5); for (const letter of 'Offline. '.repeat(20)) bob.text.insert(bob.text.length, letter)")
+        self.js.run("await ann.type('Before the kill. ')")
+        self.node.kill()
+        self.js.run("ann.text.insert(0, 'Without a node. ')")
+        self.assertEqual(self.js.evaluate("editors.map(({ provider }) => provider.status.isSaved)"), [False, False])
+        self.node.start()
+        self.until("ann.provider.status.isSaved")
+        self.js.run("ann.doc.destroy()")
+        self.expire()
+        self.until("bob.errors.some(({ name }) => name === 'UnavailableError')")
+        self.js.run("line.isCut = false")
+        self.until("bob.loads > 1 && bob.provider.status.isLoaded && bob.provider.status.isSaved")
+        text = self.js.evaluate("bob.text.toString()")
+        self.assertIn(text, ["Without a node. see this. " + end for end in ("Offline. " * 20 + "Before the kill. ", "Before the kill. " + "Offline. " * 20)])
+        self.js.run("bob.doc.destroy()")
+        self.expire()
+        self.assertEqual(self.stored_text(), text)
+
+    def test_key_presses(self):
+        """Yjs: key presses share few values, and reach editors on every transport"""
+        self.start()
+        self.js.run("""
+          for (const transport of ["websocket", "sse", "longpoll"]) await open(url, { transports: [transport] }).provider.whenSynced();
+          for (let count = 0; count < 20; count++) await Promise.all(editors.map((editor) => editor.type("ä")));
+        """)
+        self.until("editors.every(({ text }) => text.length === 60)")
+        self.assertEqual(len(self.values()), 3)
+        self.assert_no_errors()
+
+    def test_snapshot(self):
+        """Yjs: a snapshot replaces values whose messages have expired, but not one that has changed meanwhile"""
+        self.start_with_short_log()
+        self.js.run("globalThis.ann = open(url); globalThis.bob = open(url); await bob.provider.whenSynced(); await bob.type('early '); await typeLines(ann, 90)")
+        self.expire()
+        self.js.run("holdAt(ann, isClear); while (!ann.release) await typeLines(ann, 1)")
+        before = len(self.values())
+        self.js.run("await bob.type('late'); bob.doc.destroy(); ann.release()")
+        until(lambda: len(self.values()) <= before - 99, PATIENCE, "the values to be cleared")
+        self.expire()
+        self.assertIn("late", self.stored_text())
+        self.assertEqual(self.stored_text(), self.js.evaluate("ann.text.toString()"))
+        self.assert_no_errors()
+
+    def test_two_snapshots(self):
+        """Yjs: two editors write snapshots in pieces at the same time, and both clear the same values"""
+        self.start()
+        self.js.run(f"""
+          globalThis.ann = open(url, {{ pieceSize: 16384 }});
+          globalThis.bob = open(url, {{ pieceSize: 16384 }});
+          await bob.provider.whenSynced();
+          for (const editor of editors) holdAt(editor, (topic, data, {{ type }}) => type === "manifest");
+          while (!ann.release) await typeLines(ann, 1);
+        """)
+        self.until("bob.text.length === ann.text.length")
+        self.js.run("await bob.type('Bob'); await ann.type('Ann')")
+        self.until("Boolean(bob.release)")
+        self.js.run("for (const editor of editors) editor.release()")
+        until(lambda: len(self.values()) < 20, PATIENCE, "the values to be cleared")
+        self.js.run("await bob.type('!')")
+        self.until("ann.text.toString() === bob.text.toString()")
+        self.assertEqual(self.stored_text(), self.js.evaluate("ann.text.toString()"))
+        self.assert_no_errors()
+
+    def test_missing_predecessor(self):
+        """Yjs: a snapshot keeps an update that Yjs cannot apply yet, because the one before it is missing"""
+        self.start()
+        self.js.run("""
+          const doc = new Y.Doc();
+          globalThis.updates = [];
+          doc.on("update", (update) => updates.push(update));
+          for (const word of ["first ", "second ", "third"]) doc.getText("other").insert(doc.getText("other").length, word);
+          doc.getText("other").delete(0, 1);
+          for (const index of [1, 2, 3]) await connect(url).publish(`doc/updates/${index}`, updates[index], { retain: true });
+          await typeLines(open(url), 105);
+        """)
+        until(lambda: not self.values() & {f"doc/updates/{index}" for index in (1, 2, 3)}, PATIENCE, "the values to be cleared")
+        self.js.run("await connect(url).publish('doc/updates/0', updates[0], { retain: true }); globalThis.late = open(url)")
+        self.until("late.doc.getText('other').toString() === 'irst second third'")
+
+    def test_large(self):
+        """Yjs: an edit that is larger than a message outlives retention"""
+        self.start_with_short_log()
+        self.js.run("globalThis.ann = open(url); await ann.type('0123456789'.repeat(250_000))")
+        self.expire()
+        self.assertTrue(self.stored_text() == "0123456789" * 250_000)
+
+    def test_abandoned_pieces(self):
+        """Yjs: a snapshot clears the pieces of a writer that seems gone, and that writer stores them again if it is not"""
+        self.start()
+        self.js.run("""
+          globalThis.ann = open(url, { pieceSize: 1024 });
+          await ann.provider.whenSynced();
+          holdAt(ann, (topic, data) => data.pieces > 0);
+          ann.text.insert(0, "a".repeat(3000));
+        """)
+        self.until("Boolean(ann.release)")
+        unfinished = self.values()
+        self.assertEqual(len(unfinished), 4)
+        self.js.run("globalThis.bob = open(url); await typeLines(bob, 105)")
+        until(lambda: len(values := self.values()) < 20 and not values & unfinished, PATIENCE, "the pieces to be cleared")
+        # A snapshot of Ann would hide the loss.
+        self.js.run("ann.hold = (topic, data) => data.pieces > 3 && new Promise(() => {})")
+        self.js.run("ann.release(); await ann.provider.whenSynced(); globalThis.late = open(url)")
+        self.until("late.text.toString().includes('a'.repeat(3000))")
+        self.assert_no_errors()
+
+    def test_closing(self):
+        """Yjs: edits that wait for an earlier one are sent when the page is hidden, or after the provider is destroyed"""
+        self.start()
+        self.js.run("""
+          const page = new EventTarget();
+          globalThis.addEventListener = (...all) => page.addEventListener(...all);
+          const [ann, bob] = [open(url), open(url)];
+          await Promise.all(editors.map(({ provider }) => provider.whenSynced()));
+          for (const letter of "Bob") bob.text.insert(bob.text.length, letter);
+          bob.provider.destroy();
+          holdAt(ann, () => true);
+          for (const letter of "Ann") ann.text.insert(ann.text.length, letter);
+          page.dispatchEvent(new Event("pagehide"));
+          globalThis.late = open(url);
+        """)
+        self.until("['AnnBob', 'BobAnn'].includes(late.text.toString())")
+
+    def test_earlier_visit(self):
+        """Yjs: of a document from local storage, only what the node lacks is sent"""
+        self.start()
+        self.js.run("""
+          const ann = open(url);
+          await ann.type("Stored, and longer than the rest. ");
+          ann.text.delete(0, 1);
+          await ann.provider.whenSynced();
+          ann.provider.destroy();
+          globalThis.visit = async () => {
+            const [next, sent] = [open(url), []];
+            next.hold = (topic, data) => void sent.push(Buffer.from(data).toString());
+            Y.applyUpdate(next.doc, Y.encodeStateAsUpdate(ann.doc), "storage");
+            await next.provider.whenSynced();
+            next.provider.destroy();
+            return sent;
+          };
+          ann.text.insert(ann.text.length, "Offline.");
+        """)
+        sent, = self.js.evaluate("visit()")
+        self.assertNotIn("longer", sent)
+        self.assertEqual(self.js.evaluate("visit()"), [])
+        self.assertEqual(self.stored_text(), "tored, and longer than the rest. Offline.")
+
+    def test_malformed(self):
+        """Yjs: values that are no updates are reported, change nothing, and are not cleared"""
+        self.start()
+        self.js.run("""
+          globalThis.ann = open(url);
+          await ann.type("good");
+          const doc = new Y.Doc();
+          doc.getText().insert(0, "evil");
+          const publish = (topic, data, type) => connect(url).publish(`doc/${topic}`, data, { retain: true, type });
+          await publish("updates/cut", Y.encodeStateAsUpdate(doc).slice(0, -1));
+          await publish("updates/json", { text: {} });
+          await publish("updates/pieces/7", "out of place");
+          await publish("updates/pieces", { pieces: 1 }, "manifest");
+          await publish("awareness/1", "nonsense");
+        """)
+        self.until("ann.errors.length === 4")
+        self.assertIn("The value of 'doc/updates/cut' is not a Yjs update, and is ignored. Clear it.", self.js.evaluate("ann.errors.map(({ message }) => message)"))
+        self.assertEqual(self.stored_text(), "good")
+        self.js.run("await typeLines(ann, 105)")
+        until(lambda: len(self.values()) < 20, PATIENCE, "the values to be cleared")
+        self.assertLessEqual({"doc/updates/cut", "doc/updates/json", "doc/updates/pieces"}, self.values())
+
+    def test_contradiction(self):
+        """Yjs: an editor on which a well-formed update has failed still saves its edits, but replaces no values"""
+        self.start()
+        # The text "x" of the client 1, after a character of the same client that does not exist.
+        self.node.publish("doc/updates/bad", bytes([1, 1, 1, 0, 0x84, 1, 9, 1, ord("x"), 0]), method="PUT")
+        self.js.run("globalThis.ann = open(url); await typeLines(ann, 105)")
+        self.assertIn("'doc/updates/bad'. This editor writes no more snapshots.", self.js.evaluate("ann.errors.join()"))
+        self.assertEqual(len(self.values()), 106)
+        self.assertEqual(len(self.stored_text()), 105 * 601)
+
+    def test_awareness(self):
+        """Yjs: editors see the state of those who were there before them, its changes, and who leaves"""
+        self.start()
+        names = "[...bob.provider.awareness.getStates().values()].map(({ name }) => name).join('')"
+        self.js.run("globalThis.ann = open(url); ann.provider.awareness.setLocalState({ name: 'Ann' })")
+        until(lambda: self.node.json("/v1/events?topic=doc/awareness/%2B&retained=true")["events"], PATIENCE, "the state to be stored")
+        self.js.run("globalThis.bob = open(url); await bob.provider.whenSynced()")
+        self.assertEqual(self.js.evaluate(names), "Ann")
+        self.js.run("for (let count = 1; count <= 50; count++) ann.provider.awareness.setLocalState({ name: `Ann ${count}` })")
+        self.until(f"{names} === 'Ann 50'")
+        self.js.run("ann.provider.destroy()")
+        self.until(f"{names} === ''")
+        self.assert_no_errors()
+
+    def test_access(self):
+        """Yjs: a reader needs no permission to publish, and refusals reach the application"""
+        secret = self.project / "token.secret"
+        secret.write_text(secrets.token_hex(32))
+        self.start("--jwt-secret-file", str(secret))
+        tokens = {name: create_token(secret.read_bytes(), name, 3600, tidings=grants) for name, grants in {
+            "ann": {"subscribe": ["doc/#"], "publish": ["doc/#"]}, "bob": {"subscribe": ["doc/#"]}, "eve": {"subscribe": ["other"]}}.items()}
+        self.js.run(f"""
+          for (const [name, token] of Object.entries({json.dumps(tokens)})) globalThis[name] = open(url, {{ token }});
+          bob.provider.awareness.setLocalState(null);
+          await ann.type("Read me.");
+        """)
+        self.until("bob.text.length > 0")
+        self.assertEqual(self.js.evaluate("bob.errors.map(String)"), [])
+        self.assertEqual(self.js.evaluate("bob.type('No.').catch(({ name }) => [name, bob.provider.status.isSaved])"), ["ForbiddenError", False])
+        self.assertEqual(self.js.evaluate("eve.provider.whenSynced().catch(({ name }) => name)"), "ForbiddenError")
+
+    def test_guide(self):
+        """Yjs: the program of the guide passes tsc --strict, and works"""
+        self.start()
+        program = next(block for block in blocks(ROOT / "docs/guides/yjs.md") if block.kind == "js")
+        (self.project / "guide.ts").write_text("\n".join(program.lines).replace("http://127.0.0.1:8080", self.node.url).replace("docs/42", "doc"))
+        javascript.run("tsc", "--strict", "--skipLibCheck", "--target", "es2022", "--module", "node16", "--typeRoots", "none", "guide.ts", cwd=self.project)
+        javascript.run("timeout", "30", "node", "guide.js", cwd=self.project)
+        self.assertEqual(self.stored_text(), "Hello")
