@@ -7,11 +7,13 @@ import pathlib
 import re
 import signal
 import sys
+import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
+from harness import javascript
 from harness.browser import Browser
-from harness.examples import Example
+from harness.examples import Example, bundle_editor, type_at
 from harness.node import ROOT, until
 
 PICTURES = ROOT / "docs" / "images" / "examples"
@@ -82,6 +84,28 @@ def chat(browser, example):
         page.until(f'document.querySelectorAll("#messages li:not(.pending)").length === {number}')
     pages["Bob"].run('document.querySelector("#write input").dispatchEvent(new InputEvent("input"))')
     page.until('document.getElementById("typing").textContent === "Bob is typing"')
+    return page
+
+
+def shared_text(browser, example):
+    class Installation(unittest.TestCase):
+        """Owns the folder of the packages."""
+    bundle_editor(example, javascript.install_with_yjs(Installation))
+    Installation.doClassCleanups()
+    address = example.serve_page()
+    pages = {name: browser.open(address, size=(1000, 440)) for name in ("Ann", "Bob", "Cleo")}
+    written = ""
+    for name, text in [
+        ("Ann", "Plan for the launch\n\n"), ("Bob", "Monday: freeze the code, and write the release notes."), ("Ann", "\nTuesday: upgrade the brokers, one at a time.\n"),
+        ("Cleo", "Wednesday: tea and ca"),
+    ]:
+        type_at(pages[name], name, len(written), text)
+        written += text
+        for page in pages.values():
+            page.until(f'document.querySelector("textarea").value === {json.dumps(written)}')
+    page = pages["Ann"]
+    set_color_scheme(page, "light")
+    page.until('document.querySelector("[data-name=Cleo]")?.nextSibling.length === 0 && document.querySelector("[data-name=Bob]") !== null')
     return page
 
 
@@ -164,7 +188,7 @@ def draw_terminals(browser, panes, size):
 
 def main(wanted):
     with Browser() as browser:
-        for draw in (model_answer, progress_bar, sensor_dashboard, chat, notification_bell, private_messages, log_tail, worker_group):
+        for draw in (model_answer, progress_bar, sensor_dashboard, chat, shared_text, notification_bell, private_messages, log_tail, worker_group):
             name = draw.__name__.replace("_", "-")
             if wanted and name not in wanted:
                 continue

@@ -25,3 +25,21 @@ class Example(Document):
 
     def restart_node(self):
         self.node.start()
+
+
+def bundle_editor(example, project):
+    """Bundles the script of the shared text with the command of its README. `project` has the packages, in place of npm."""
+    (example.directory / "node_modules").symlink_to(project / "node_modules")
+    command, = [line for block in example.blocks for line in block.lines if line.startswith("npx ")]
+    example.run_command(command.removeprefix("npx "))
+
+
+def type_at(page, name, index, text):
+    """Types into the shared text."""
+    page.call("Page.bringToFront")
+    page.run(f"""
+      document.getElementById("name").value = "{name}";
+      document.querySelector("textarea").focus();
+      document.querySelector("textarea").setSelectionRange({index}, {index});
+    """)
+    page.call("Input.insertText", text=text)
