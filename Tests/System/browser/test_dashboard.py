@@ -1,8 +1,10 @@
 """The node's web page: the status of the cluster."""
 
+import json
+
 from harness.browser import BrowserTestCase
 from harness.cluster import Cluster
-from harness.dashboard import CONTRAST
+from harness.dashboard import CONTRAST, Dashboard
 from harness.node import Node, until
 
 # The values on the page, for comparisons.
@@ -81,15 +83,38 @@ class DashboardTests(BrowserTestCase):
             self.assertTrue(page.evaluate(FIGURES)["publish-note"].startswith("0 "))
             for number in range(40):
                 node.publish("orders/1", str(number))
-            page.until("document.querySelector('#publish-note').textContent === '40 so far'")
+            page.until("document.querySelector('#publish-note').textContent === '40 on running nodes'")
             page.until("Number(document.querySelector('#publish-rate').textContent) > 0")
-            page.until("document.querySelector('#deliver-note').textContent === '40 so far'")
+            page.until("document.querySelector('#deliver-note').textContent === '40 on running nodes'")
             page.until("document.querySelector('#latency').textContent.startsWith('≤')")
             page.until("[...document.querySelectorAll('#transports tr')].some((row) => row.textContent.startsWith('WebSocket1≤'))")
             page.until("document.querySelector('#publish-spark .line').getAttribute('d').includes('L')")
             page.run("document.querySelector('#shard-details').open = true")
             page.until("document.querySelectorAll('#shard-rows tr').length === 16")
             self.assertEqual(page.console, [])
+
+    def test_what_comes_first(self):
+        """The overview has the nodes above its lists, no empty list, and a scale on each chart"""
+        with Node() as node:
+            node.publish("orders/1", "x")
+            page = self.open(node, size=(1280, 800))
+            dashboard = Dashboard(page)
+            dashboard.wait_for("orders/1", "#highlights")
+            self.assertEqual(dashboard.texts("#home h2"), ["Nodes", "Busiest topics", "Shards", "Transports"])
+            self.assertRegex(" ".join(dashboard.texts(".scale .top")), r"^([125]0* ){4}m?s$")
+
+    def test_any_state(self):
+        """The page shows a node's state even if it does not know the word, and counts the node's replicas as down"""
+        with Node() as node:
+            status = node.json("/v1/cluster")
+            status["nodes"][0]["state"] = "hibernating"
+            event = json.dumps(f"data: {json.dumps(status)}\n\n")
+            page = self.browser.open(node.url + "/", before=f"""
+              const plain = fetch;
+              fetch = async (url, init) => (url.endsWith("/v1/cluster/events") ? new Response({event}) : plain(url, init));
+            """)
+            Dashboard(page).wait_for("hibernating", "#nodes .state")
+            self.assertEqual(set(page.evaluate("[...document.querySelectorAll('#shards .pip')].map((pip) => pip.dataset.is)")), {"dead"})
 
     def test_narrow(self):
         """On a phone, the page fits the screen, in light and dark mode, and with long node names"""

@@ -1,5 +1,6 @@
 """The dashboard's pages for administrators."""
 
+import http.client
 import json
 
 from harness.browser import BrowserTestCase
@@ -70,7 +71,7 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard.sign_in("ann", "secret")
         dashboard.wait_for("1 online · 2 offline", "#highlights")
         self.assertEqual(dashboard.texts("#publish, #follow"), [])
-        dashboard.click("Devices")
+        dashboard.click("All devices")
         dashboard.type("pump-11")
         dashboard.wait_for("online", "#page tbody tr:first-child")
         dashboard.click("pump-11")
@@ -87,11 +88,44 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard.wait_for("Publish", "#publish")
         self.assertEqual(page.console, [])
 
+    def test_reload(self):
+        """A sign-in with a token survives a reload, and one with a password if the user wishes. Signing out ends both"""
+        node = self.start(RULES)
+        page = self.browser.open(node.url + "/")
+        dashboard = Dashboard(page)
+        for user, secret, keep in (("", self.token("ann"), False), ("ann", "secret", True)):
+            dashboard.sign_in(user, secret, keep)
+            dashboard.reload()
+            dashboard.wait_for("ann", "#user")
+            dashboard.sign_out()
+            self.assertEqual(page.evaluate("[sessionStorage.length, localStorage.length, document.cookie]"), [0, 0, ""])
+
+    def test_topic_of_an_application(self):
+        """The page of a topic shows who is present, and follows a run until it ends"""
+        node = self.start(RULES, "--heartbeat", "5m")  # A member's stream ends after two heartbeats.
+        member = http.client.HTTPConnection(node.address)
+        self.addCleanup(member.close)
+        member.request("GET", "/v1/events?topic=plant/1&enter=plant/1&memberData=%22busy%22", headers=basic("bob") | {"Accept": "text/event-stream"})
+        node.publish("plant/1", "", basic("bob") | {"Tidings-Event": "started"})
+        node.publish("plant/1", "Forty", basic("bob"))
+
+        page = self.browser.open(node.url + "/#/presence")
+        dashboard = Dashboard(page)
+        dashboard.sign_in("ann", "secret")
+        dashboard.click("plant/1")
+        self.assertIn("bob", dashboard.wait_for("busy", "#page tr"))
+        self.assertIn("running", dashboard.wait_for("Forty", ".facts"))
+        node.publish("plant/1", "-two", basic("bob"))
+        node.publish("plant/1", "Out of coffee", basic("bob") | {"Tidings-Event": "failed", "Tidings-Close": "true"})
+        self.assertEqual(dashboard.wait_for("Out of coffee", ".facts").split("\n"), ["Run", "failed", "Reason", "Out of coffee", "Text", "Forty-two"])
+        self.assertEqual(page.console, [])
+
     def test_split(self):
         """A split shows its plan and the order that is given up, and changes nothing before it is confirmed"""
         node = self.enterContext(Cluster(brokers=1, edges=0, shards=1)).brokers[0]
         page = self.browser.open(node.url + "/")
         dashboard = Dashboard(page)
+        dashboard.click("Cluster")
         dashboard.click("Shards")
         dashboard.wait_for("The cluster has 1 shard.")
         steps = [
@@ -118,7 +152,7 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         page = self.browser.open(node.url + "/", size=(390, 844))
         dashboard = Dashboard(page)
         self.assertIn("edge-1", dashboard.wait_for("max-message", "#why li"))
-        dashboard.click("Settings")
+        dashboard.click("Cluster")
 
         def review(value):
             page.until("document.activeElement.name === 'value'")
@@ -160,12 +194,19 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
             page.until("document.querySelector('dialog').open")
             page.run(f"const form = document.querySelector('dialog form'); for (const [name, value] of Object.entries({values})) form.elements[name].value = value; form.requestSubmit()")
 
-        for tab in dashboard.texts("nav a")[1:-1]:
+        seen = []
+        for tab in dashboard.texts("header nav a")[1:-1]:
             dashboard.click(tab)
-            dashboard.wait_for(tab, "#page h1")
-            page.until("document.querySelector('#page section').ariaBusy === 'false'")
-            self.assertEqual(dashboard.texts("#page .notice:not(:empty)"), [], tab)
+            page.until("document.querySelector('#page nav a')?.hash === location.hash")
+            for name in dashboard.texts("#page nav a"):
+                dashboard.click(name)
+                dashboard.wait_for({"Tree": "Topic tree"}.get(name, name), "#page h1")
+                page.until("document.querySelector('#page section').ariaBusy === 'false'")
+                self.assertEqual(dashboard.texts("#page .notice:not(:empty)"), [], name)
+                seen.append(name)
+        self.assertEqual(len(set(seen)), 13)
 
+        dashboard.click("Clients")
         dashboard.click("Traces")
         dashboard.click("Start a trace")
         submit(what="topic", value="plant/#")
@@ -175,6 +216,7 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         submit()
         dashboard.wait_for("There are no traces.")
 
+        dashboard.click("Consumers")
         dashboard.click("Webhooks")
         dashboard.click("Create a webhook")
         submit(created="plant", url=f"http://127.0.0.1:{free_port()}/", filters="plant/#", since="earliest")

@@ -46,7 +46,7 @@ class PageTests(BrowserTestCase):
             dashboard.wait_for("a topic, with spaces", "#highlights")
             for number in range(200):
                 node.publish(f"busy/{number % 4}", "x" * 1000)
-            dashboard.wait_for("203 so far", "#publish-note")
+            dashboard.wait_for("203 on running nodes", "#publish-note")
             self.assertEqual(page.evaluate('document.querySelectorAll("#list li").length'), 0)
             totals = node.json("/v1/cluster")["totals"]
             self.assertEqual((totals["published"], totals["delivered"]), (203, 0))

@@ -44,17 +44,22 @@ class Dashboard:
         for kind in ("keyDown", "keyUp"):
             self.page.call("Input.dispatchKeyEvent", type=kind, key=key, windowsVirtualKeyCode=code, text=text)
 
-    def submit_credentials(self, user, secret):
+    def submit_credentials(self, user, secret, keep=False):
         self.wait_for("Sign in", "#login")
-        self.page.run("const { user } = document.getElementById('login').elements; user.form.reset(); user.focus()")
+        self.page.run(f"const {{ user, keep }} = document.getElementById('login').elements; user.form.reset(); keep.checked = {json.dumps(keep)}; user.focus()")
         self.type(user)
         self.press("Tab")
         self.type(secret)
         self.press("Enter")
 
-    def sign_in(self, user, secret):
-        self.submit_credentials(user, secret)
+    def sign_in(self, user, secret, keep=False):
+        self.submit_credentials(user, secret, keep)
         self.page.until('document.body?.dataset.link === "live"')
+
+    def reload(self):
+        loads = self.page.loads
+        self.page.call("Page.reload")
+        self.page.wait_for_load(loads + 1)
 
     def sign_out(self):
         loads = self.page.loads

@@ -2,11 +2,22 @@
 
 // -- Requests
 
-/** The header `Authorization` of the user who has signed in. It is only in memory, because browsers write even session storage to disk. */
-export let authorization;
+const KEPT = "tidings-dashboard-authorization";
 
-export function authorize(header) {
+/** The header `Authorization` of the user who has signed in. */
+export let authorization = sessionStorage.getItem(KEPT);
+
+/** With `isKept`, the header survives a reload. It is not a cookie, which the application's pages on the same host would send too. */
+export function authorize(header, isKept = false) {
   authorization = header;
+  if (isKept) sessionStorage.setItem(KEPT, header);
+  else sessionStorage.removeItem(KEPT);
+}
+
+/** Returns the options with which tidings.js acts as the user. A browser's WebSocket can sign in with a token, but not with a password. */
+export function signedIn() {
+  const [scheme, token] = authorization?.split(" ") ?? [];
+  return { Basic: { transports: ["sse", "longpoll"] }, Bearer: { token } }[scheme];
 }
 
 // This covers the requests of tidings.js too, which knows no passwords. The page's policy allows requests only to this node.
@@ -124,9 +135,9 @@ export function age(seconds) {
 
 export function bytes(value) {
   if (value === undefined) return NONE;
-  const units = ["B", "kB", "MB", "GB", "TB"];
+  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let power = 0;
-  while (value >= 1000 && power < units.length - 1) { value /= 1000; power += 1; }
+  while (value >= 1024 && power < units.length - 1) { value /= 1024; power += 1; }
   return `${power && value < 10 ? value.toFixed(1) : Math.round(value)} ${units[power]}`;
 }
 

@@ -1,6 +1,6 @@
 // The overview of the cluster, and signing in. The node sends its status every second, and whenever something changes.
 
-import { NONE, age, authorization, authorize, byId, bytes, count, each, element, many, mark, now, rate, request, say, send, whole } from "/common.js";
+import { NONE, age, authorization, authorize, byId, bytes, count, each, element, many, mark, now, rate, request, say, send, signedIn, whole } from "/common.js";
 import { TRANSPORTS, showPages } from "/pages.js";
 import "/messages.js";
 
@@ -74,6 +74,7 @@ async function enter(signal) {
   byId("sign-out").hidden = !authorization;
   byId("sign-in").hidden = !enforced || Boolean(authorization);
   byId("access").hidden = !enforced || !admin;
+  byId("follow").querySelector("[value=websocket]").disabled = Boolean(signedIn()?.transports);
   showPages(admin);
 }
 
@@ -91,15 +92,16 @@ function askToSignIn(reason) {
 
 byId("login").addEventListener("submit", async (event) => {
   event.preventDefault();
-  const { user, secret } = event.target.elements;
+  const { user, secret, keep } = event.target.elements;
   const pair = new TextEncoder().encode(`${user.value}:${secret.value}`);
   const header = user.value ? `Basic ${btoa(String.fromCharCode(...pair))}` : `Bearer ${encodeURI(secret.value.trim())}`;
   say(byId("refused"), "");
   try {
     await request("GET", "/v1/access", {}, { headers: { Authorization: header } });
-    event.target.reset();
     listening.abort(); // The form can be submitted twice.
-    authorize(header);
+    // Browsers write even session storage to disk, so a password is kept only if the user asks for it.
+    authorize(header, !user.value || keep.checked);
+    event.target.reset();
     link("connecting", "connecting");
     listen();
   } catch (error) {
@@ -109,7 +111,10 @@ byId("login").addEventListener("submit", async (event) => {
 });
 
 byId("sign-in").addEventListener("click", () => askToSignIn(""));
-byId("sign-out").addEventListener("click", () => location.reload());
+byId("sign-out").addEventListener("click", () => {
+  authorize(undefined);
+  location.reload();
+});
 
 // -- Status
 
@@ -173,12 +178,13 @@ function showTotals(totals) {
   if (samples.length > 1 && samples.at(-1).at - samples.at(-2).at < span() / 360) samples.pop();
   samples.push(sampleOf(totals, now()));
   while (samples[0].at < now() - HOUR) samples.shift();
-  say(byId("span"), span() > HOUR - 60_000 ? "The charts show the last hour." : `The charts show the last ${many(Math.round(span() / 60_000), "minute")}.`);
+  const minutes = Math.round(span() / 60_000);
+  say(byId("span"), `The charts show the last ${{ 1: "minute", 60: "hour" }[minutes] ?? `${minutes} minutes`}.`);
 
   say(byId("publish-rate"), rate(totals.publishRate));
-  say(byId("publish-note"), `${count(totals.published)} so far`);
+  say(byId("publish-note"), `${count(totals.published)} on running nodes`);
   say(byId("deliver-rate"), rate(totals.deliverRate));
-  say(byId("deliver-note"), `${count(totals.delivered)} so far`);
+  say(byId("deliver-note"), `${count(totals.delivered)} on running nodes`);
   say(byId("connections"), count(totals.connections));
   say(byId("behind"), totals.behind > 0 ? `${count(totals.behind)} behind` : "none behind");
   byId("behind").classList.toggle("alarm", totals.behind > 0);
@@ -199,9 +205,16 @@ for (const [name, format] of Object.entries(CHARTS)) {
   });
 }
 
+/** Returns the next number of the series 1, 2, 5, 10, 20, …, so that a scale is easy to read and seldom changes. */
+function roundUp(value) {
+  const power = 10 ** Math.floor(Math.log10(value));
+  return power * [1, 2, 5, 10].find((step) => step * power >= value);
+}
+
 /** Draws a line for each period without interruptions. The latest sample is at the right end. */
 function curve(picture, name, latest, length) {
-  const top = Math.max(1, ...samples.map((sample) => sample[name] ?? 0)) * 1.08;
+  const top = roundUp(Math.max(1, ...samples.map((sample) => sample[name] ?? 0)));
+  say(picture.parentElement.querySelector(".top"), name !== "latency" ? count(top) : top < 1000 ? `${top} ms` : `${top / 1000} s`);
   let line = "";
   let area = "";
   let start = null;
@@ -291,17 +304,19 @@ function makeShard() {
   return cell;
 }
 
+/** Names the states in which a node may still work, because it can be down in several ways. */
+const isDown = (node) => node && !["alive", "draining", "suspect"].includes(node.state);
+
 /** The state of a replica. Without a leader its lag is unknown. */
 function conditionOf(replica, shard, nodes) {
-  const state = nodes.get(replica.node)?.state;
-  if (state === "dead" || state === "left") return "dead";
+  if (isDown(nodes.get(replica.node))) return "dead";
   if (replica.lag === undefined) return "unknown";
   return replica.lag > 0 || replica.role === "learner" ? "behind" : "level";
 }
 
 function showShards(shards, nodes, hues) {
   const nameOf = (id) => nodes.get(id)?.name ?? id;
-  const isLed = (shard) => shard.leader && nodes.get(shard.leader)?.state !== "dead";
+  const isLed = (shard) => shard.leader && !isDown(nodes.get(shard.leader));
   const stateOf = (shard) => (isLed(shard) || shard.state === "stalled" ? shard.state : "electing");
   const wrong = ["stalled", "electing", "under-replicated"].map((state) => [shards.filter((shard) => stateOf(shard) === state).length, state]).filter(([number]) => number > 0);
   say(byId("shards-note"), wrong.map(([number, state]) => `${number} ${state}`).join(", ") || (shards.length === 0 ? "none yet" : "all have a leader and all replicas"));
@@ -343,7 +358,7 @@ const COLUMNS = [
   ["number", (shard) => whole.format(shard.first)],
   ["number", (shard) => whole.format(shard.committed)],
   ["number", (shard) => bytes(shard.bytes)],
-  ["", (shard, nameOf) => (shard.replicas ?? []).map(({ node, lag }) => nameOf(node) + (lag > 0 ? ` −${whole.format(lag)}` : "")).join(", ")],
+  ["", (shard, nameOf) => (shard.replicas ?? []).map(({ node, lag }) => nameOf(node) + (lag > 0 ? ` (${whole.format(lag)} behind)` : "")).join(", ")],
 ];
 
 function showRows(shards, nameOf) {

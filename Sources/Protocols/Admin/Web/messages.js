@@ -1,18 +1,13 @@
 // The playground, which publishes and subscribes. It does not subscribe automatically, because a busy cluster
 // has more messages than a browser can handle.
 
-import { authorization, byId, element, payload, say } from "/common.js";
+import { byId, element, payload, say, signedIn } from "/common.js";
 import { connect } from "/tidings.js";
 
 const SHOWN = 300; // maximum number of messages on the page
 const list = byId("list");
 const follow = byId("follow");
 const publish = byId("publish");
-
-// A browser's WebSocket can sign in with a token, but not with a password.
-const [scheme, token] = authorization?.split(" ") ?? [];
-const connection = { Basic: { transports: ["sse", "longpoll"] }, Bearer: { token } }[scheme];
-follow.querySelector("[value=websocket]").disabled = scheme === "Basic";
 
 let client = null;
 let subscription = null;
@@ -44,7 +39,7 @@ function begin(cursor) {
   const options = cursor ? { cursor } : Object.fromEntries(new URLSearchParams(start.value));
   byId("followed").textContent = "";
   client = connect(location.origin, {
-    ...connection,
+    ...signedIn(),
     ...(transport.value && { transports: [transport.value] }),
     onStatus: (status) => show(status),
     onError: (error) => report("followed", error.message, "bad"),
@@ -138,7 +133,7 @@ publish.addEventListener("submit", async (event) => {
   const { topic, payload: body, type, retain } = publish.elements;
   try {
     const options = { type: type.value || undefined, retain: retain.checked, contentType: contentType(body.value) };
-    const { position } = await (client ?? connect(location.origin, connection)).publish(topic.value, body.value, options);
+    const { position } = await (client ?? connect(location.origin, signedIn())).publish(topic.value, body.value, options);
     report("published", position ? `stored on disk at ${position}` : "sent, but not stored", "good");
   } catch (error) {
     report("published", error.message, "bad");

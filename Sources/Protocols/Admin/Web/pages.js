@@ -1,6 +1,7 @@
 // The pages for administrators. The address of a page is `#/NAME?PARAMETERS`, so that it can be bookmarked and passed on.
 
-import { NONE, age, byId, bytes, count, element, many, payload, rate, request, send } from "/common.js";
+import { NONE, age, byId, bytes, count, element, many, payload, rate, request, send, signedIn } from "/common.js";
+import { connect } from "/tidings.js";
 import { actions, address, ask, badge, button, clock, facts, field, link, list, small, title, when } from "/widgets.js";
 
 export const TRANSPORTS = { websocket: "WebSocket", sse: "SSE", ndjson: "NDJSON", longpoll: "long-poll", mqtt: "MQTT", redis: "Redis", pusher: "Pusher", mercure: "Mercure", webhook: "webhook", http: "HTTP" };
@@ -175,7 +176,7 @@ const TOPICS = {
 };
 
 const topics = (parameters) => [
-  title("Topics", "All stored topics. The counts include messages that have expired, but not unstored ones.", link("Browse as a tree", "tree")),
+  title("Topics", "All stored topics. The counts include messages that have expired, but not unstored ones."),
   list({ ...TOPICS, summary: sumOf }, { sort: "rate", ...parameters }, {
     hint: "Search by name", choices: { sort: { rate: "Busiest first", messages: "Most messages first", bytes: "Largest first", name: "By name" } },
   }),
@@ -220,7 +221,62 @@ async function readMessages(topic, { since, limit, after }, signal) {
   return { items: events, next: since ? events.length > 0 && cursor : before };
 }
 
-function topic({ name, since }) {
+const RUN_STATES = { running: "good", complete: "good", failed: "bad" };
+
+/** Shows a run as tidings.js reports it to a page, until `leaving` is aborted. For other topics, the section stays empty. */
+function runOf(topic, leaving) {
+  let reading, run, problem, frame;
+  async function read() {
+    const client = connect(location.origin, signedIn());
+    try {
+      for await (run of client.readRun(topic, { signal: leaving })) {
+        cancelAnimationFrame(frame);
+        frame = requestAnimationFrame(() => section.dispatchEvent(new Event("refresh")));
+      }
+    } catch (error) {
+      problem = error;
+    } finally {
+      client.close();
+    }
+  }
+  const section = facts(async (signal) => {
+    if (problem) throw problem;
+    if (!reading) {
+      const { items } = await readMessages(topic, { since: "earliest", limit: 1 }, signal);
+      if (items[0]?.type === "started") reading ??= read();
+    }
+    return run ? { Run: badge(run.state, RUN_STATES[run.state]), Reason: run.reason, Text: payload(run.text) } : {};
+  });
+  return section;
+}
+
+const MEMBERS = {
+  load: async ({ topic, limit, after }, signal) => {
+    const { count, members, truncated } = await request("GET", "/v1/presence", { topic, limit, after }, { signal });
+    return { count, items: members, next: truncated && members.at(-1).id };
+  },
+  key: ({ id }) => id, empty: "Nobody has entered it.", summary: ({ count }) => count > 0 && many(count, "member"),
+  columns: [
+    ["Member", ({ id }) => found(id)],
+    ["Data", ({ data }) => payload(data), "long"],
+    ["Entered", ({ since }) => when(since), "short"],
+    ["Connections", ({ connections }) => count(connections), "number"],
+  ],
+};
+
+const presence = (parameters) => [
+  title("Presence", "The topics that users have entered, such as chat rooms."),
+  list({
+    load: async ({ search, limit }, signal) => {
+      const { topics, truncated } = await request("GET", "/v1/presence", { topic: search || "#", count: true, limit }, { signal });
+      return { items: topics, truncated };
+    },
+    key: ({ topic }) => topic, empty: "Nobody is present.", summary: ({ truncated }) => truncated && "There are more. Use a filter to see them.",
+    columns: [["Topic", ({ topic }) => link(topic, "topic", { name: topic })], ["Members", (room) => count(room.count), "number"]],
+  }, parameters, { hint: "Topic filter, such as rooms/#" }),
+];
+
+function topic({ name, since }, leaving) {
   const path = `/v1/topics/${segment(name)}`;
   const load = async (signal) => {
     const { items, missing } = await request("GET", "/v1/cluster/topics", { topic: name, limit: 1 }, { signal });
@@ -245,6 +301,8 @@ function topic({ name, since }) {
       const figures = Object.fromEntries(FIGURES.map(([label, content]) => [label, content(topic)]));
       return { ...figures, State: topic.closed ? "closed" : "open", "Current value": topic.hasValue && (await valueOf(path, signal)) };
     }),
+    runOf(name, leaving),
+    list(MEMBERS, { topic: name }, { heading: "Present", rows: 5 }),
     list({ ...CLIENTS, empty: "No connected client subscribes to it." }, { topic: name }, { heading: "Subscribers", rows: 5 }),
     list({
       load: (parameters, signal) => readMessages(name, parameters, signal),
@@ -594,7 +652,7 @@ const find = ({ search }) => [
 ];
 
 const STRUGGLING = {
-  key: ({ name }) => name, empty: "None is failing or behind.",
+  key: ({ name }) => name,
   load: async ({ limit }, signal) => {
     const { items, missing } = await request("GET", "/v1/webhooks", {}, { signal });
     return { items: items.filter(({ state }) => state !== "ok").slice(0, limit), missing };
@@ -602,48 +660,55 @@ const STRUGGLING = {
   columns: [["Webhook", ({ name }) => link(name, "webhooks", { search: name })], ["State", ({ state }) => badge(state, "bad")], ["Lag", ({ lagSeconds }) => delay(lagSeconds), "number"]],
 };
 
+/** Trouble comes first. The style sheet hides a list that is empty. */
 const highlights = () => [
-  list({ ...only(DEVICES, "Device", "State", "Last seen"), empty: "None is offline." }, { state: "offline", sort: "newest" }, { heading: "Offline devices", every: 30_000, more: link("All devices", "devices") }),
-  list(only(REFUSALS, "Client", "When", "Reason"), {}, { heading: "Latest refusals", more: link("All refusals", "refusals") }),
-  list(only(TOPICS, "Topic", "Messages /s"), { sort: "rate" }, { heading: "Busiest topics", more: link("All topics", "topics") }),
-  list({ ...only(CLIENTS, "Client", "Behind"), empty: "All keep up." }, { behind: true }, { heading: "Clients that are behind", more: link("All that are behind", "clients", { behind: true }) }),
-  list(only(CONSUMERS, "Name", "Waiting", "Lag"), { sort: "lag" }, { heading: "Slowest consumers", more: link("All consumers", "consumers") }),
   list(STRUGGLING, {}, { heading: "Webhooks in trouble", more: link("All webhooks", "webhooks") }),
+  list(only(CLIENTS, "Client", "Behind"), { behind: true }, { heading: "Clients that are behind", more: link("All", "clients", { behind: true }) }),
+  list(only(REFUSALS, "Client", "When", "Reason"), {}, { heading: "Latest refusals", more: link("All refusals", "refusals") }),
+  list(only(DEVICES, "Device", "State", "Last seen"), { state: "offline", sort: "newest" }, { heading: "Offline devices", every: 30_000, more: link("All devices", "devices") }),
+  list(only(CONSUMERS, "Name", "Waiting", "Lag"), { sort: "lag" }, { heading: "Slowest consumers", more: link("All consumers", "consumers") }),
+  list(only(TOPICS, "Topic", "Messages /s"), { sort: "rate" }, { heading: "Busiest topics", more: link("All topics", "topics") }),
 ];
 
 // -- Navigation
 
-const PAGES = new Map(Object.entries({ devices, device, clients, client, refusals, traces, trace, topics, tree, topic, consumers, groups, webhooks, revocations, settings, shards, find }));
+/** The pages of each tab. The tab leads to the first. */
+const TABS = [{ topics, tree, presence }, { clients, devices, traces }, { consumers, groups, webhooks }, { refusals, revocations }, { settings, shards }];
+const PAGES = new Map([...TABS, { topic, client, device, trace, find }].flatMap(Object.entries));
 let isAdministrator = false;
-let visits = 0;
+let visit = new AbortController(); // aborted when the user leaves the page
 
 export function showPages(mayAdminister) {
   isAdministrator = mayAdminister;
   document.querySelector("nav").hidden = false;
-  for (const part of document.querySelectorAll("nav a:not(:first-child, :last-child), #find, #highlights")) part.hidden = !isAdministrator;
+  for (const part of document.querySelectorAll("header nav a:not(:first-child, :last-child), #find, #highlights")) part.hidden = !isAdministrator;
   navigate();
 }
 
 async function navigate() {
-  const visit = ++visits;
+  visit.abort();
+  const { signal } = (visit = new AbortController());
   const [name, parameters] = location.hash.slice(2).split("?");
   const page = isAdministrator && PAGES.get(name);
   const shown = page ? "page" : name === "playground" ? name : "home";
   for (const id of ["page", "playground", "home"]) byId(id).hidden = id !== shown;
   byId("page").replaceChildren();
   byId("highlights").replaceChildren(...(isAdministrator && shown === "home" ? highlights() : []));
-  const tabs = shown !== "home" ? [`#/${name}`, `#/${name}s`, name === "tree" && "#/topics"] : ["#/"];
-  for (const tab of document.querySelectorAll("nav a")) tab.ariaCurrent = tabs.includes(tab.hash) ? "page" : null;
-  document.querySelector("nav [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
+  // The page of one item, such as `device`, belongs to its list.
+  const isCurrent = (each) => each === name || each === `${name}s`;
+  const siblings = TABS.map(Object.keys).find((names) => names.some(isCurrent)) ?? [];
+  const current = shown === "home" ? "" : siblings[0] ?? name;
+  for (const tab of document.querySelectorAll("header nav a")) tab.ariaCurrent = tab.hash === address(current) ? "page" : null;
   if (!page) return;
   let content;
   try {
-    content = await page(Object.fromEntries(new URLSearchParams(parameters)));
+    content = await page(Object.fromEntries(new URLSearchParams(parameters)), signal);
   } catch (error) {
     content = [title("This page cannot be shown", error.message)];
   }
-  if (visit !== visits) return;
-  byId("page").replaceChildren(...content.flat());
+  if (signal.aborted) return;
+  const links = siblings.map((each) => Object.assign(link(each[0].toUpperCase() + each.slice(1), each), { ariaCurrent: isCurrent(each) ? "page" : null }));
+  byId("page").replaceChildren(Object.assign(element("nav", "", links), { ariaLabel: "Pages of this tab", hidden: links.length === 0 }), ...content.flat());
   // On a phone, the focus in a field would open the keyboard.
   ((matchMedia("(pointer: coarse)").matches ? null : byId("page").querySelector("input")) ?? byId("page").querySelector("h1")).focus();
 }

@@ -83,12 +83,12 @@ export function facts(load) {
  * Shows a list of the API, page by page.
  *
  * `kind` has the `path` of the list, or a function `load`; `key`, which identifies an item; `columns`, each with a label, a function that
- * returns the content, and a class; the text for an `empty` list; and optionally `summary`, for a line above it.
+ * returns the content, and a class; and optionally the text for an `empty` list, and `summary`, for a line above it.
  * With a `hint`, the list has a search field. `choices` has the labels of each parameter's values. The page's address keeps both.
  * With `more`, it shows only its first rows, and that link. `every` is the time between two loads, for a list that is much work.
  */
 export function list(kind, parameters, { heading, hint, choices = {}, more, every, rows = more ? 5 : ROWS } = {}) {
-  const { path, key, columns, empty, summary, load = (parameters, signal) => request("GET", path, parameters, { signal }) } = kind;
+  const { path, key, columns, empty = "", summary, load = (parameters, signal) => request("GET", path, parameters, { signal }) } = kind;
   const [notice, above, nothing, body, pager] = [makeNotice(), element("p", "aside"), element("p", "empty", "Loading…"), element("tbody"), actions()];
   const heads = columns.map(([label, , className]) => Object.assign(element("th", className, label || element("span", "unseen", "Actions")), { scope: "col" }));
   const table = Object.assign(element("table", "", element("thead", "", element("tr", "", heads)), body), { hidden: true });
