@@ -90,7 +90,13 @@ export class TidingsProvider {
       onStart: whileCurrent(() => this.#finishLoading()),
       // The values contain all that the missing messages did.
       onGap: whileCurrent(() => this.#load()),
-      onError: (error) => this.#fail((this.#ending = error)),
+      onError: whileCurrent((error) => {
+        // If `token` fails, the client tries again, and tells its own `onError`.
+        if (error.name === "UnavailableError") return;
+        // The client would continue with the filter that is not refused.
+        subscription.unsubscribe();
+        this.#fail((this.#ending = error));
+      }),
     }));
     this.#setStatus({ isLoaded: false });
   }
@@ -114,7 +120,7 @@ export class TidingsProvider {
     if (kind === "awareness") return this.#receiveAwareness(event, id);
     if (id === undefined) return;
     const value = this.#values.get(id) ?? new Value(id);
-    value.take(event, piece);
+    value.receive(event, piece);
     if (value.isGone) this.#values.delete(id);
     else this.#values.set(id, value);
     if (this.status.isLoaded) this.#apply(value);
@@ -333,7 +339,7 @@ class Value {
     this.id = id;
   }
 
-  take(event, piece) {
+  receive(event, piece) {
     const isCleared = event.type === CLEARED;
     this.#isQuiet &&= event.retained === true;
     if (piece !== undefined) return void (isCleared ? this.pieces.delete(piece) : this.pieces.set(piece, event.data));

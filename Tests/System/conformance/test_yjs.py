@@ -21,7 +21,7 @@ PRELUDE = """
   // `hold(topic, data, options)` can return a promise for which a publish waits.
   globalThis.open = (url, { doc = new Y.Doc(), pieceSize, ...options } = {}) => {
     const client = connect(url, { WebSocket: Socket, ...options });
-    const editor = { doc, text: doc.getText(), errors: [], loads: 0 };
+    const editor = { client, doc, text: doc.getText(), errors: [], loads: 0 };
     const publish = async (...message) => {
       await editor.hold?.(...message);
       return client.publish(...message);
@@ -312,7 +312,8 @@ class YjsTests(unittest.TestCase):
         secret.write_text(secrets.token_hex(32))
         self.start("--jwt-secret-file", str(secret))
         tokens = {name: create_token(secret.read_bytes(), name, 3600, tidings=grants) for name, grants in {
-            "ann": {"subscribe": ["doc/#"], "publish": ["doc/#"]}, "bob": {"subscribe": ["doc/#"]}, "eve": {"subscribe": ["other"]}}.items()}
+            "ann": {"subscribe": ["doc/#"], "publish": ["doc/#"]}, "bob": {"subscribe": ["doc/#"]}, "eve": {"subscribe": ["other"]},
+            "fay": {"subscribe": ["doc/awareness/+"]}}.items()}
         self.js.run(f"""
           for (const [name, token] of Object.entries({json.dumps(tokens)})) globalThis[name] = open(url, {{ token }});
           bob.provider.awareness.setLocalState(null);
@@ -321,7 +322,20 @@ class YjsTests(unittest.TestCase):
         self.until("bob.text.length > 0")
         self.assertEqual(self.js.evaluate("bob.errors.map(String)"), [])
         self.assertEqual(self.js.evaluate("bob.type('No.').catch(({ name }) => [name, bob.provider.status.isSaved])"), ["ForbiddenError", False])
-        self.assertEqual(self.js.evaluate("eve.provider.whenSynced().catch(({ name }) => name)"), "ForbiddenError")
+        for name in ("eve", "fay"):
+            self.assertEqual(self.js.evaluate(f"{name}.provider.whenSynced().catch(({{ name }}) => name)"), "ForbiddenError")
+        self.assertEqual(self.js.evaluate("fay.client.subscriptions.size"), 0)
+
+    def test_token_fails(self):
+        """Yjs: a document loads although the function for the token has failed at first"""
+        self.start()
+        self.js.run("""
+          await open(url).type("Stored.");
+          let calls = 0;
+          globalThis.late = open(url, { token: () => (++calls === 1 ? Promise.reject(new Error("down")) : null), onError() {} });
+          await late.provider.whenSynced();
+        """)
+        self.assertEqual(self.js.evaluate("late.text.toString()"), "Stored.")
 
     def test_guide(self):
         """Yjs: the program of the guide passes tsc --strict, and works"""
