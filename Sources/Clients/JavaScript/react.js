@@ -1,7 +1,6 @@
 // React hooks for the Tidings client. Each hook subscribes in an effect and undoes this in its cleanup, so StrictMode can run it twice.
 
 import { useCallback, useEffect, useMemo, useRef, useState } from "react";
-import { Refused } from "./tidings.js";
 
 const KEEP = 1_000; // events that useSubscription returns by default
 const NO_EVENTS = { events: [], ended: false };
@@ -10,7 +9,7 @@ const NO_HISTORY = { events: [], hasOlder: false, isLoading: false, loadOlder: a
 const NO_RUN = { text: "", pieces: [], state: "running" };
 
 /** If `token` or `grants` fails, the client tries again and tells its own `onError`, so that is no error of a hook. */
-const ifRefused = (handler) => (error) => error instanceof Refused && handler(error);
+const ifRefused = (handler) => (error) => error.name !== "UnavailableError" && handler(error);
 
 /**
  * Runs `start(update, signal)` for a client and a target, and returns the state that it builds. The state belongs to one start, so that no render
