@@ -106,7 +106,8 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         member = http.client.HTTPConnection(node.address)
         self.addCleanup(member.close)
         member.request("GET", "/v1/events?topic=plant/1&enter=plant/1&memberData=%22busy%22", headers=basic("bob") | {"Accept": "text/event-stream"})
-        node.publish("plant/1", "", basic("bob") | {"Tidings-Event": "started"})
+        for event in ("queued", "started"):
+            node.publish("plant/1", "", basic("bob") | {"Tidings-Event": event})
         node.publish("plant/1", "Forty", basic("bob"))
 
         page = self.browser.open(node.url + "/#/presence")

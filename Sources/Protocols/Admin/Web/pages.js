@@ -243,7 +243,7 @@ function runOf(topic, leaving) {
     if (problem) throw problem;
     if (!reading) {
       const { items } = await readMessages(topic, { since: "earliest", limit: 1 }, signal);
-      if (items[0]?.type === "started") reading ??= read();
+      if (["queued", "started"].includes(items[0]?.type)) reading ??= read();
     }
     return run ? { Run: badge(run.state, RUN_STATES[run.state]), Reason: run.reason, Text: payload(run.text) } : {};
   });
