@@ -43,7 +43,7 @@ export interface ServerClient extends Client {
   /** Revokes all tokens and grants that the user has got so far. It needs `admin`. */
   signOut(user: User, options?: Abortable): Promise<void>;
   /** Ends the user's connections, which can come back. `missing` names the nodes that have not answered. It needs `admin`. */
-  disconnect(user: User, options?: Abortable): Promise<{ disconnected: number; missing: string[] }>;
+  disconnect(user: User, options?: Abortable): Promise<{ connections: number; missing: string[] }>;
 }
 
 export type Source = Iterable<unknown> | AsyncIterable<unknown>;

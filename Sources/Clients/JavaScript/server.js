@@ -130,7 +130,7 @@ class ServerClient extends Client {
 
   async disconnect(user, { signal } = {}) {
     const { disconnected, missing = [] } = await this.call("DELETE", "v1/clients", { user: nameOf(user) }, "disconnected", signal);
-    return { disconnected, missing };
+    return { connections: disconnected, missing };
   }
 }
 

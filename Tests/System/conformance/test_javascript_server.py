@@ -120,7 +120,7 @@ class ServerTests(ServerTestCase):
           page.presence("hall", undefined, { enter: true });
         """)
         self.js.until("server.members('hall').then(({ count, members }) => count === 1 && members[0].id === 'cy')", PATIENCE)
-        self.assertEqual(self.js.evaluate("server.disconnect('cy')"), {"disconnected": 1, "missing": []})
+        self.assertEqual(self.js.evaluate("server.disconnect('cy')"), {"connections": 1, "missing": []})
         self.js.until("states.includes('waiting') && states.at(-1) === 'connected'", PATIENCE)
         self.js.run("await server.signOut('cy')")
         self.assertEqual(self.js.until("errors[0]", PATIENCE), "AuthenticationError")

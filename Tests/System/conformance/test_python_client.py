@@ -332,6 +332,22 @@ class AccessTests(ClientTest):
             with contextlib.suppress(http.client.IncompleteRead):
                 stream.read()  # Only returns when the connection has ended.
 
+    def test_sign_out(self):
+        """Python: an administrator revokes the tokens that a user has"""
+        subscription = self.connect(self.node.url, token=self.token("lee", subscribe="a")).subscribe("a", timeout=PATIENCE)
+        self.connect(self.node.url, token=self.token("server", admin=True)).sign_out("lee")
+        self.refusal(tidings.AuthenticationError, next, subscription)
+
+    def test_missing_user_or_room(self):
+        """Python: a missing user or topic is an error, and signs or revokes nothing"""
+        server = self.connect(self.node.url, token=self.token("server", admin=True))
+        for missing in (None, ""):
+            for call, *arguments in [
+                (tidings.create_token, self.SECRET, missing), (tidings.create_grant, self.SECRET, missing, "a"), (server.sign_out, missing),
+                (server.disconnect, missing), (server.remove_from_room, missing, "a"), (server.remove_from_room, "max", missing),
+            ]:
+                self.assertRaises(ValueError, call, *arguments)
+
     def test_rate_limit(self):
         """Python: a client beyond its limit waits as long as Retry-After says"""
         client = self.connect(self.node.url, token=self.token("limited", publish="limited"))

@@ -149,6 +149,10 @@ class Client:
         """Revokes the grants that `user` has for a topic. See `AsyncClient.remove_from_room`."""
         block_on(self._client.remove_from_room(user, topic))
 
+    def sign_out(self, user: str | int) -> None:
+        """Revokes all tokens and grants that `user` has got so far. See `AsyncClient.sign_out`."""
+        block_on(self._client.sign_out(user))
+
     def disconnect(self, user: str | int) -> Disconnected:
         """Closes the connections of `user` on all nodes. See `AsyncClient.disconnect`."""
         return block_on(self._client.disconnect(user))

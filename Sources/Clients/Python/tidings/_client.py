@@ -17,9 +17,9 @@ from ._polling import Poller
 from ._publishing import Properties, Published, Publisher, encode
 from ._runs import START_WITHIN, Run, read_run
 from ._subscription import AsyncSubscription
-from ._tokens import Grant, Token, as_list
+from ._tokens import Grant, Token, as_list, name_of
 from ._transport import Transport
-from ._users import Disconnected, disconnect, remove_from_room
+from ._users import Disconnected, disconnect, remove_from_room, sign_out
 from ._writing import LEASE, RETRY_ROUND, WAIT, Relayed, RunWriter, Writers
 
 
@@ -163,11 +163,15 @@ class AsyncClient:
 
         Make your application refuse new grants first, because the user's clients ask for one.
         """
-        await remove_from_room(self._transport, str(user), topic)
+        await remove_from_room(self._transport, name_of(user), topic)
+
+    async def sign_out(self, user: str | int) -> None:
+        """Revokes all tokens and grants that `user` has got so far. It needs `admin`."""
+        await sign_out(self._transport, name_of(user))
 
     async def disconnect(self, user: str | int) -> Disconnected:
         """Closes the connections of `user` on all nodes, except for polls. Its clients may connect again. It needs `admin`."""
-        return await disconnect(self._transport, str(user))
+        return await disconnect(self._transport, name_of(user))
 
 
 def _duration(seconds: float | None) -> str | None:

@@ -52,9 +52,16 @@ def _sign(secret: str | bytes, user: str | int, expires_in: float, claims: Mappi
     if not key:
         raise ValueError("The secret is empty. Pass the content of the node's --jwt-secret-file.")
     now = time.time()
-    payload = {"sub": str(user), "iat": int(now), "exp": math.ceil(now + expires_in), **claims}
+    payload = {"sub": name_of(user), "iat": int(now), "exp": math.ceil(now + expires_in), **claims}
     signed = _encode(b'{"alg":"HS256","typ":"JWT"}') + "." + _encode(json.dumps(payload).encode())
     return signed + "." + _encode(hmac.digest(key, signed.encode(), "sha256"))
+
+
+def name_of(user: str | int | None) -> str:
+    """Without this check, all visitors who are not logged in would be the user "None"."""
+    if user is None or user == "":
+        raise ValueError("The user is missing. Check that the visitor is logged in, and pass its ID.")
+    return str(user)
 
 
 def as_list(values: str | Sequence[str]) -> list[str]:

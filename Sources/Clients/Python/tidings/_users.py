@@ -18,7 +18,18 @@ class Disconnected:
 
 
 async def remove_from_room(transport: Transport, user: str, topic: str) -> None:
-    await transport.request("POST", "/v1/revocations", lambda response: str(response.json()["topic"]), body={"user": user, "topic": topic})
+    # Without a topic, the same request would ban the user from everything.
+    if not topic:
+        raise ValueError("Pass the topic of the room, such as 'rooms/7' or 'rooms/7/#'.")
+    await _revoke(transport, user=user, topic=topic)
+
+
+async def sign_out(transport: Transport, user: str) -> None:
+    await _revoke(transport, user=user, before="now")
+
+
+async def _revoke(transport: Transport, **revocation: str) -> None:
+    await transport.request("POST", "/v1/revocations", lambda response: str(response.json()["user"]), body=revocation)
 
 
 async def disconnect(transport: Transport, user: str) -> Disconnected:
