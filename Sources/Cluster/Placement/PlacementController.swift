@@ -43,6 +43,9 @@ public struct PlacementController: Sendable {
   private var deadSince: [NodeID: Instant] = [:]
   /// Since when a voter on a running broker has stored nothing.
   private var stoppedSince: [Replica: Instant] = [:]
+  /// When a broker whose disk was filled by a copy may get the next one. Removing the copy frees the space, so the same
+  /// copy would begin again at once.
+  private var overfilled: [NodeID: RetrySchedule] = [:]
   /// Since when a leaving broker holds no replicas.
   private var emptySince: [NodeID: Instant] = [:]
   /// How long a leaving broker must hold no replicas. After this time, the reports include all earlier orders.
@@ -57,6 +60,7 @@ public struct PlacementController: Sendable {
     let leaders = newestLeaders(reports)
     var shards = judge(leaders.values.compactMap(\.leaderStatus), brokers: brokers, reports: reports)
     findLostVoters(in: &shards, at: now)
+    findOverfilledBrokers(in: shards, at: now)
     let brokerStatuses = statuses(of: brokers, holding: shards, at: now)
     var orders: [(to: NodeID, shard: ShardID, order: PlacementOrder)] = []
     for step in PlacementPlanner.steps(brokers: brokerStatuses, shards: shards, policy: policy, at: now) {
@@ -95,6 +99,18 @@ public struct PlacementController: Sendable {
         let since = before[replica] ?? now
         stoppedSince[replica] = since
         if now - since >= policy.replaceAfter { shards[index].lostVoters.append(voter.node) }
+      }
+    }
+  }
+
+  private mutating func findOverfilledBrokers(in shards: [ShardStatus], at now: Instant) {
+    let longestPause = TimeSpan.seconds(600)
+    overfilled = overfilled.filter { now < ($0.value.dueAt ?? now) + longestPause }
+    for shard in shards {
+      for learner in shard.learners.map(\.id) where shard.unfitness(of: learner) == .full {
+        var retry = overfilled[learner] ?? RetrySchedule(first: .seconds(5), longest: longestPause)
+        if retry.isDue(at: now) { retry.failed(at: now) }
+        overfilled[learner] = retry
       }
     }
   }
@@ -143,7 +159,7 @@ public struct PlacementController: Sendable {
       var status = BrokerStatus(
         id: broker.id, rack: broker.rack, deadSince: deadSince, isDraining: broker.isDraining,
         isLeaving: broker.isLeaving)
-      status.freeBytes = broker.freeBytes
+      status.freeBytes = overfilled[broker.id]?.isDue(at: now) == false ? 0 : broker.freeBytes
       statuses.append(status)
     }
     var known = Set(brokers.map(\.id))

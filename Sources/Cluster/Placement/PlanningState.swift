@@ -46,6 +46,8 @@ struct PlanningState {
   /// For each broker, the number of replicas that it should hold and their total load.
   private(set) var replicaCounts: [Int] = []
   private(set) var loads: [UInt64] = []
+  /// The part of each load that is not on the broker's disk yet.
+  private var incoming: [UInt64] = []
 
   init(
     brokers brokerStatuses: [BrokerStatus], shards shardStatuses: [ShardStatus], policy: PlacementPolicy,
@@ -79,6 +81,7 @@ struct PlanningState {
     targets = Array(repeating: [], count: shards.count)
     replicaCounts = Array(repeating: 0, count: brokers.count)
     loads = Array(repeating: 0, count: brokers.count)
+    incoming = loads
   }
 
   /// The index of a broker. A broker that is not in the input is treated as lost.
@@ -94,12 +97,18 @@ struct PlanningState {
     targets[shard].append(broker)
     replicaCounts[broker] += 1
     loads[broker] &+= shards[shard].load
+    incoming[broker] &+= bytesToCopy(of: shard, to: broker)
   }
 
   mutating func unassign(_ shard: Int, from broker: Int) {
     targets[shard].removeAll { $0 == broker }
     replicaCounts[broker] -= 1
     loads[broker] &-= shards[shard].load
+    incoming[broker] &-= bytesToCopy(of: shard, to: broker)
+  }
+
+  private func bytesToCopy(of shard: Int, to broker: Int) -> UInt64 {
+    shards[shard].voters.contains(broker) || shards[shard].caughtUp.contains(broker) ? 0 : shards[shard].load
   }
 
   /// The number of other replicas of the shard in the same rack. Brokers without a rack share none.
@@ -113,9 +122,10 @@ struct PlanningState {
 
   func isFit(_ broker: Int, for shard: Int) -> Bool { isLive(broker) && !shards[shard].unfit.contains(broker) }
 
-  /// Whether the broker can get a replica of this shard.
+  /// Whether the broker can get a replica of this shard. A third of its room must stay free: a copy that only just fits
+  /// would take the place of a good replica, and then be full.
   func canReceive(_ broker: Int, _ shard: Int) -> Bool {
-    brokers[broker].acceptsReplicas && brokers[broker].freeBytes > shards[shard].load
+    brokers[broker].acceptsReplicas && brokers[broker].freeBytes / 3 * 2 > incoming[broker] &+ shards[shard].load
       && !targets[shard].contains(broker) && !shards[shard].lost.contains(broker)
   }
 

@@ -38,6 +38,37 @@ import Testing
     #expect(found == ["\(nodes[1]) \(PlacementOrder.step(.addLearner(ShardID(0), nodes[2])))"])
   }
 
+  @Test("A broker gets only as many replicas as fit on its disk together, with room to spare")
+  func room() {
+    for (free, expected) in [(40, 0), (50, 1), (80, 1), (100, 2)] {
+      var controller = PlacementController(policy: Self.policy)
+      var brokers = seen(Array(nodes[0...2]))
+      brokers[2].freeBytes = UInt64(free)
+      let shards = (0...2).map { shard in
+        var report = led(shard, by: nodes[shard % 2], voters: Array(nodes[0...1]))
+        report.leaderStatus?.load = 30
+        return report
+      }
+      #expect(orders(&controller, brokers, shards, at: 0).count { $0.contains("addLearner") } == expected)
+    }
+  }
+
+  @Test("A copy that has filled a disk is tried again after longer and longer pauses")
+  func overfilled() {
+    var controller = PlacementController(policy: Self.policy)
+    let brokers = seen(Array(nodes[0...2]))
+    let waiting = led(0, by: nodes[0], voters: Array(nodes[0...1]))
+    let copying = [
+      led(0, by: nodes[0], voters: Array(nodes[0...1]), learners: [LearnerStatus(id: nodes[2], isCaughtUp: false)]),
+      ReplicaView(node: nodes[2], shard: ShardID(0), term: 1, condition: .full),
+    ]
+    for (start, pause) in [(0, 5), (6, 10), (17, 20)] {
+      #expect(orders(&controller, brokers, copying, at: start).contains { $0.contains("remove") })
+      #expect(orders(&controller, brokers, [waiting], at: start + pause - 1).isEmpty)
+      #expect(orders(&controller, brokers, [waiting], at: start + pause).contains { $0.contains("addLearner") })
+    }
+  }
+
   @Test("The replicas of a dead broker are replaced after the grace period, counted from when its death was first seen")
   func grace() {
     var controller = PlacementController(policy: Self.policy)
