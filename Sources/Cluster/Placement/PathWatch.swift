@@ -7,8 +7,8 @@ public import Core
 public struct PathWatch: Sendable {
   /// A path fails if it has had no answer for this time. A link pings every second.
   static let longestSilence = TimeSpan.milliseconds(2500)
-  /// An answer after this time has needed several attempts.
-  static let longestDelay = TimeSpan.milliseconds(1500)
+  /// An answer after this time has needed a second attempt, for which TCP waits at least 200 ms.
+  static let longestDelay = TimeSpan.milliseconds(1200)
   /// If a path fails again within this time, it stays unsteady until it has worked for this time.
   static let probation = TimeSpan.seconds(20)
 
@@ -44,7 +44,7 @@ public struct PathWatch: Sendable {
   /// chance. The node then names all of them, so that this broker is not blamed and keeps its shards.
   public static func unsteady(among paths: [(broker: NodeID, watch: PathWatch)]) -> [NodeID] {
     let unsteady = paths.filter(\.watch.isUnsteady)
-    let isOwnFault = !unsteady.isEmpty && paths.allSatisfy { $0.watch.isLossy || $0.watch.isUnsteady }
+    let isOwnFault = !unsteady.isEmpty && 2 * paths.count { $0.watch.isLossy || $0.watch.isUnsteady } > paths.count
     return (isOwnFault ? paths : unsteady).map(\.broker)
   }
 }

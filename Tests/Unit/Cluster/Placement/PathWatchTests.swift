@@ -27,15 +27,15 @@ struct PathWatchTests {
     }
   }
 
-  @Test("If one path fails while all others lose packets too, the node names all of them")
+  @Test("If one path fails while most lose packets, the node names all of them")
   mutating func ownFault() {
     _ = pass(seconds: 5, answers: true)
     let steady = watch
     _ = pass(seconds: 2, answers: false)
     let lossy = watch
     _ = pass(seconds: 2, answers: false)
-    #expect(PathWatch.unsteady(among: [(NodeID(1), watch), (NodeID(2), lossy), (NodeID(3), steady)]) == [NodeID(1)])
-    #expect(PathWatch.unsteady(among: [(NodeID(1), watch), (NodeID(2), lossy)]) == [NodeID(1), NodeID(2)])
+    #expect(PathWatch.unsteady(among: [(NodeID(1), watch), (NodeID(2), steady), (NodeID(3), steady)]) == [NodeID(1)])
+    #expect(PathWatch.unsteady(among: [(NodeID(1), watch), (NodeID(2), lossy), (NodeID(3), steady)]).count == 3)
     #expect(PathWatch.unsteady(among: [(NodeID(1), lossy), (NodeID(2), lossy)]) == [])
   }
 
