@@ -14,6 +14,8 @@ extension JournalLog {
     case .replacement: finishReplacement(into: &output)
     case .hardState(let state):
       hasHardState = true
+      // Only the mark can show that an older copy of this file was put back.
+      if promise != state.promise { markIsStale = true }
       promise = state.promise
       output.facts.append(.hardStateSaved(state))
     case .reset(let restart): finishReset(restart, into: &output)

@@ -322,6 +322,21 @@ import Testing
     #expect(opening.hardState == .lost)
   }
 
+  @Test("An older copy of the vote is noticed, even if no entry has followed the vote")
+  func olderVote() throws {
+    var bench = try JournalHarness()
+    bench.runUntilIdle()
+    let older = try #require(bench.disk.files[.hardState])
+    bench.log.saveHardState(HardState(term: 7, vote: NodeID(9)), into: &bench.output)
+    bench.collect()
+    bench.run()
+    bench.tick(milliseconds: 9_000_000)
+    bench.run()
+    var disk = bench.disk
+    disk.files[.hardState] = older
+    #expect(try JournalLog.open(disk: &disk, settings: JournalHarness.small).hardState == .lost)
+  }
+
   @Test("A directory that has lost its log stays damaged until the log is reset")
   func lostLog() throws {
     var settings = JournalHarness.small
