@@ -21,8 +21,12 @@ extension GroupCommit {
   }
 
   private func syncLoggedFiles() throws(DiskError) {
-    for shard in loggedShards { try shard.startLoggedWriteback() }
-    for shard in loggedShards { try shard.syncLogged() }
+    for shard in loggedShards {
+      do throws(DiskError) { try shard.startLoggedWriteback() } catch { throw error.caused(by: shard.shard) }
+    }
+    for shard in loggedShards {
+      do throws(DiskError) { try shard.syncLogged() } catch { throw error.caused(by: shard.shard) }
+    }
   }
 
   /// If the mark cannot be written, the disk may have lost more than that, so the log is given up.
@@ -77,5 +81,14 @@ extension GroupCommit {
   private mutating func clearLogged() {
     for shard in loggedShards { shard.clearLogged() }
     loggedShards.removeAll(keepingCapacity: true)
+  }
+}
+
+extension DiskError {
+  /// The log passes the error of one shard on to the others, whose status must not blame their own files.
+  func caused(by shard: ShardID?) -> DiskError {
+    var error = self
+    if let shard { error.operation = "the group log waits for shard \(shard): \(operation)" }
+    return error
   }
 }

@@ -77,16 +77,19 @@ package struct GroupCommit<Files: GroupLogFiles> {
   /// there is none.
   package mutating func replayFailedLog() throws(DiskError) -> GroupLogReplayResult? {
     guard needsReplay, let files else { return nil }
+    let result: GroupLogReplayResult
     do throws(GroupLogError) {
-      let result = try GroupLogReplay.run(files)
-      needsReplay = false
-      return result
+      result = try GroupLogReplay.run(files)
     } catch {
       switch error {
       case .disk(let cause): throw cause
       case .newer(let name, _): throw DiskError(.newerRelease, operation: "read \(name)")
       }
     }
+    // An earlier attempt may have removed the log, but not durably. A power cut would then bring its old writes back.
+    try files.remove(.log(thread))
+    needsReplay = false
+    return result
   }
 
   /// Returns what a shortage has postponed. Pass that again in a later round, and no other batch of this journal before
@@ -138,7 +141,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
       do throws(DiskError) {
         try shard.syncNow(file)
       } catch {
-        if shard.needsLog { failLog(because: error) }
+        if shard.needsLog { failLog(because: error.caused(by: shard.shard)) }
         throw error
       }
     case .create, .truncate, .delete, .replace:
@@ -208,7 +211,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
     if group.count > 1 { for shard in group { shard.startWriteback() } }
     for shard in group { shard.syncAndConfirm() }
     for shard in group where shard.needsLog {
-      if let failure = shard.failure { return failLog(because: failure) }
+      if let failure = shard.failure { return failLog(because: failure.caused(by: shard.shard)) }
     }
   }
 

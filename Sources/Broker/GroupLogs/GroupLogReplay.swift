@@ -88,7 +88,7 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
   {
     var disk = if let known = disks[shard] { known } else { try files.disk(of: shard) }
     defer { disks[shard] = disk }
-    try body(&disk)
+    do throws(DiskError) { try body(&disk) } catch { throw error.caused(by: shard) }
   }
 
   /// Applies the writes to the files. Durable on return.

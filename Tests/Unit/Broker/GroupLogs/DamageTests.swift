@@ -79,7 +79,8 @@ private struct CrashedLog {
       let scene = try CrashedLog(rounds: 2)
       try scene.virtualDisk.write(CrashedLog.log, longer, at: 0)
       scene.virtualDisk.powerCutAt = scene.virtualDisk.operations + operation
-      #expect(throws: GroupLogError.disk(PowerLossDisk.off)) { try scene.replay() }
+      let error = try #require(throws: GroupLogError.self) { try scene.replay() }
+      #expect("\(error)".contains("\(PowerLossDisk.off)"))
       scene.virtualDisk.discardUnsynced()
       scene.virtualDisk.cutPower()
       _ = try scene.replay()
