@@ -12,6 +12,9 @@ internal import Wire
 /// offset changes. Each node sends its time when a link opens, before any vote, so that no leader uses a clock that is
 /// known to be wrong.
 final class Timekeeper {
+  /// The time in which a node accepts and reads the connections that have waited for it.
+  private static let catchUpTime = TimeSpan.milliseconds(200)
+
   /// The brokers that store the same shards as this one; nil until its shards have reported them.
   var voters: Set<NodeID>?
   private let peers: Peers
@@ -21,6 +24,7 @@ final class Timekeeper {
   private var readings = ClockReadings()
   private var linkedAt: [NodeID: Instant] = [:]
   private var tickedAt = Instant.zero
+  private var caughtUpAt = Instant.zero
 
   init(_ peers: Peers, _ membership: MembershipService) {
     self.peers = peers
@@ -36,7 +40,12 @@ final class Timekeeper {
   var agreedTime: WallTime? { clock.isSettled ? clock.time(at: plan.machine.monotonicTime()) : nil }
 
   /// Runs every 50 ms.
-  func tick() { tickedAt = now }
+  func tick() {
+    if wasPaused { caughtUpAt = now + Self.catchUpTime }
+    tickedAt = now
+  }
+
+  private var wasPaused: Bool { (now - tickedAt).milliseconds >= NodeClock.tolerance }
 
   func linked(_ hello: NodeHello, dialled: Bool) {
     guard hello.roles.contains(.broker), let clock = hello.clock else { return }
@@ -45,9 +54,9 @@ final class Timekeeper {
       name: hello.name, clock: NodeClock.offset(of: clock, at: now),
       time: hello.agreedTime.map { NodeClock.offset(of: $0, at: now) })
     // The answer to this node's own greeting has a time limit, but after a pause it can be read before the timer runs.
-    let wasPaused = (now - tickedAt).milliseconds >= NodeClock.tolerance
+    let hasWaited = wasPaused || !dialled && now < caughtUpAt
     // Until its own time is settled, the node could not tell a greeting that has waited from a clock that is behind.
-    if !wasPaused || self.clock.isSettled {
+    if !hasWaited || self.clock.isSettled {
       readings.linked(to: hello.node, reading: reading, isPrompt: dialled && !wasPaused)
     }
     compare()
