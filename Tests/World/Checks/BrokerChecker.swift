@@ -133,7 +133,8 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
         throw CheckError("\(name) cannot read shard \(shard), but its disk works: \(reason)")
       }
     // The old log was deleted already.
-    case .damaged(let reason) where reason.contains("no space") && (machine.disk.isFull || machine.disk.hasReturnedError):
+    case .damaged(let reason)
+    where reason.contains("no space") && (machine.disk.isFull || machine.disk.hasReturnedError):
       excused.insert(shard)
     case .damaged(let reason), .snapshotDamaged(let reason):
       guard mayBeDamaged(shard) else {

@@ -46,11 +46,13 @@ struct StatusCheck {
         continue
       }
       if truth.isFit(node), !claims.isAlive { return "\(node.name) works, but says that it is stuck" }
+      let isServed = acknowledged[index] == service.topics.count
+      let wasLucky = isServed && truth.erratic.contains { $0 === node }
+      let aboutService = checkService(
+        claims, isServed: isServed, isReplaceable: isAnyServed && servesClients(node), areEdgesServed: areEdgesServed)
       let problem =
-        checkService(
-          claims, isServed: acknowledged[index] == service.topics.count,
-          isReplaceable: isAnyServed && servesClients(node), areEdgesServed: areEdgesServed)
-        ?? checkRedundancy(claims, isInformed: truth.isFit(node)) ?? checkMetrics(claims)
+        (wasLucky ? nil : aboutService) ?? checkRedundancy(claims, isInformed: truth.isFit(node))
+        ?? checkMetrics(claims)
       if let problem {
         return "\(node.name) \(problem) (\(claims.state), publishing \(claims.publishing): \(claims.reasons))"
       }

@@ -88,8 +88,7 @@ extension SimulatedCluster {
         for: randomFaultDuration)
     case .isolation: return separate([node], from: machines, for: randomFaultDuration)
     case .linkCut:
-      let sockets = node.process?.sockets.sorted { $0.key < $1.key }.compactMap { $0.value as? SimulatedSocket } ?? []
-      guard let link = pick(sockets.filter(\.isLink)) else { return false }
+      guard let link = pick(node.links) else { return false }
       log("a link of \(node.name) breaks")
       link.cut()
     case .clockJump: return jumpClock(of: broker, and: edge)
@@ -297,5 +296,11 @@ extension SimulatedCluster {
     ]
     let (kind, suffix, bytes) = choices[random.below(choices.count)]
     return damage(kind, in: SimulationPlan.dataPath, of: broker, lastBytes: bytes) { $0.hasSuffix(suffix) }
+  }
+}
+
+extension SimulatedMachine {
+  var links: [SimulatedSocket] {
+    process?.sockets.sorted { $0.key < $1.key }.compactMap { $0.value as? SimulatedSocket }.filter(\.isLink) ?? []
   }
 }

@@ -54,7 +54,8 @@ extension SimulatedCluster {
       machine.syncTime = .zero
       machine.isDiskHung = false
       machine.disk.faults = []
-      machine.linkBytesPerSecond = nil
+      // What waits in these links is already scheduled to arrive at the low rate.
+      if machine.linkBytesPerSecond.take() != nil { for link in machine.links { link.cut() } }
       machine.disk.cancelStop()
       start(machine)
     }

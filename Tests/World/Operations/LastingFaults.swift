@@ -75,6 +75,8 @@ struct FaultTruth {
   var unfit: [SimulatedMachine] = []
   /// Brokers that the status must name, as long as a shard depends on them.
   var suspects: [SimulatedMachine] = []
+  /// Nodes whose publishes get through now and then. They should not be ready, whatever became of the last ones.
+  var erratic: [SimulatedMachine] = []
   var hasFitMajority = true
   var removed: SimulatedMachine?
 
@@ -176,6 +178,7 @@ extension SimulatedCluster {
     case .narrowLinks:
       // Whether it falls behind depends on the load.
       broker.linkBytesPerSecond = 1000
+      truth.erratic.append(broker)
       return truth.unfit.append(broker)
     case .pause: broker.process?.pausedUntil = now + .seconds(3600)
     case .stop:

@@ -34,6 +34,9 @@ final class FitnessService {
   private static let syncsPerHang: Int64 = 8
   /// A node is not ready after it has lacked leaders for this time. Elections and hand-overs are over by then.
   private static let readinessDelay = TimeSpan.seconds(3)
+  /// For this time after a node was not ready, a lack of evidence counts at once. Otherwise, a node whose publishes get
+  /// through now and then would be ready for most of the time.
+  private static let probation = TimeSpan.seconds(20)
 
   private let peers: Peers
   private var own = OwnFitness()
@@ -47,6 +50,7 @@ final class FitnessService {
   private var isSlow = false
   private var repairedProblem: String?
   private var unservedSince: Instant?
+  private var probationEnd = Instant.zero
 
   init(_ peers: Peers) { self.peers = peers }
 
@@ -187,7 +191,9 @@ final class FitnessService {
   private func judgeReadiness(_ status: StatusPage, _ health: ClusterHealth) {
     let reason = reasonToUseAnotherNode(status, health)
     unservedSince = reason == nil ? nil : unservedSince ?? peers.now
-    let lasting = unservedSince.map { peers.now - $0 >= Self.readinessDelay } == true ? reason : nil
+    let delay = peers.now < probationEnd && !status.own.unproven.isEmpty ? .zero : Self.readinessDelay
+    let lasting = unservedSince.map { peers.now - $0 >= delay } == true ? reason : nil
+    if lasting != nil { probationEnd = peers.now + Self.probation }
     if own.notReadyReason == nil, let lasting { plan.log.warning("not-ready", lasting) }
     own.notReadyReason = lasting
   }
