@@ -150,7 +150,8 @@ private final class UsedCluster {
   /// All messages that do not expire can be read, and the newest settings are in force.
   private func requireContents(of cluster: SimulatedCluster) throws {
     let positions = try cluster.storedPositions()
-    for record in ledger.topics.flatMap(\.records) where record.expiresAt == nil && !positions.contains(record.position) {
+    for record in ledger.topics.flatMap(\.records) where record.expiresAt == nil && !positions.contains(record.position)
+    {
       throw CheckError("\(record) is gone")
     }
     let settings = try cluster.ask(cluster.brokers[0], "GET", "/v1/settings").text
@@ -168,7 +169,8 @@ private final class UsedCluster {
     }
     try cluster.retry(until: "the damaged broker has all committed entries") {
       cluster.shards.allSatisfy { shard in
-        cluster.brokers[0].process?.checker.status(of: shard)?.committed.value ?? 0 >= ledger.shards[shard].entries.count
+        cluster.brokers[0].process?.checker.status(of: shard)?.committed.value ?? 0
+          >= ledger.shards[shard].entries.count
       }
     }
     try requireContents(of: cluster)
@@ -247,7 +249,9 @@ extension SimulatedCluster {
       let page = try ReceivedJSON.members(of: require(200, "GET", "/v1/events?topic=%2B&limit=1000&\(from)"))
       let events = try ReceivedJSON.elements(of: page["events"] ?? "[]")
       guard !events.isEmpty else { return positions }
-      for event in events { positions.insert(try ReceivedJSON.position(ReceivedJSON.members(of: event)["position"] ?? "")) }
+      for event in events {
+        positions.insert(try ReceivedJSON.position(ReceivedJSON.members(of: event)["position"] ?? ""))
+      }
       from = "cursor=\(page["cursor"] ?? "")"
     }
   }

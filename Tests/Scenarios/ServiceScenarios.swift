@@ -50,10 +50,11 @@ struct ServiceScenarios {
       for publisher in cluster.publishers { publisher.isStopped = true }
       try cluster.wait(.seconds(2))
       let node = cluster.brokers[0]
-      let committed = cluster.leader(of: 0)?.status.committed
+      let committed = try #require(cluster.leader(of: 0)).status.committed.value
       try cluster.wait(.seconds(20))
       #expect(try cluster.ask(node, "GET", "/v1/cluster").text.contains(#""publishing":"ok""#))
-      #expect(cluster.leader(of: 0)?.status.committed == committed, "the evidence takes no position")
+      // The timer of an earlier client can still append an entry. Entries as evidence would be ten.
+      #expect(try #require(cluster.leader(of: 0)).status.committed.value <= committed + 2, "no entries")
       // The probe's syncs are so slow that the node waits long before it blames the disk.
       node.syncTime = .seconds(1)
       try cluster.wait(.seconds(10))

@@ -114,10 +114,14 @@ struct TopicScenarios {
       }
       try cluster.retry(until: "all are stored") { try cluster.stored("u/#").count == 8 }
       cluster.kill(try cluster.requireLeader())
+      // A request that the edge still sends to the dead leader has an unknown outcome.
+      _ = try cluster.requireLeader()
       let users = ["batch", "socket", "device", "mortal", "modest"]
       // An owner has room for this only if it has nothing else.
       let large = String(repeating: "x", count: 260_000)
-      let statuses = try users.map { try cluster.ask(edge, "PUT", "/v1/topics/u/more", headers: headers($0), body: large).status }
+      let statuses = try users.map {
+        try cluster.ask(edge, "PUT", "/v1/topics/u/more", headers: headers($0), body: large).status
+      }
       #expect(statuses == [507, 507, 507, 507, 200])
     }
   }

@@ -45,19 +45,18 @@ def test_a_script_must_name_the_result():
             assert node.json(PATH)["planned"] == 3
 
 
-def test_a_damaged_map_stops_the_start_and_a_restore_replaces_it(tmp_path):
-    with Node("--shards", "1") as node:
+def test_a_damaged_copy_of_the_state_loses_neither_the_map_nor_the_rules():
+    with Node("--shards", "1", "--topic-retention", "audit/#=365d") as node:
         node.publish("a/1", "old")
         assert command(node, "shards", "split", "--topics", "a/#", "--yes").returncode == 0
         node.publish("a/1", "new")
+        shards = node.json(PATH)
         node.kill()
-        os.truncate(f"{node.data}/map", 7)
-        refused = run("serve", "--data", node.data, "--http", node.address, "--mqtt", "off")
-        assert refused.returncode == 1 and "tidings restore" in refused.stderr
-        done = run("restore", "--data", tmp_path / "new", node.data)
-        assert done.returncode == 0 and "map is damaged" in done.stderr, done.stderr
-        with Node(data=str(tmp_path / "new")) as restored:
-            assert [event["data"] for event in read(restored, "#")] == ["old", "new"]
+        os.truncate(f"{node.data}/state.a", 7)
+        with Node(data=node.data) as again:
+            assert again.json(PATH)["version"] == shards["version"]
+            assert [event["data"] for event in read(again, "#")] == ["old", "new"]
+            assert "audit/#" in command(again, "settings").stdout
 
 
 def test_a_rule_in_the_options_keeps_a_hub_whole_and_logs_the_lost_order(tmp_path):
@@ -86,13 +85,3 @@ def test_bad_input():
             assert status == 400 and b"Nothing was changed" in answer, body
         assert node.request("POST", f"{PATH}?version={before['version'] + 1}", '{"to":2}', JSON)[0] == 409
         assert node.json(PATH) == before
-
-
-def test_lost_rules():
-    """A node that has lost its settings does not start without its rules."""
-    with Node("--shards", "1", "--topic-retention", "audit/#=365d") as node:
-        node.kill()
-        os.remove(f"{node.data}/settings")
-        done = subprocess.run([BINARY, "serve", "--data", node.data, "--http", node.address, "--mqtt", "off"], capture_output=True, text=True, timeout=30)
-        assert done.returncode == 2 and "audit/# may have had a retention rule" in done.stderr
-        node.start()

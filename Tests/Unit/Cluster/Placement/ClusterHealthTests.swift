@@ -42,7 +42,10 @@ import Testing
     #expect(health.state == .degraded)
     #expect(health.underReplicated == 3)
     let old = NodeID(2)
-    #expect(health.reasons == ["3 of 3 shards lack a replica on broker \(old) (not running; if its disk is lost, remove it with 'tidings leave \(old)')"])
+    #expect(
+      health.reasons == [
+        "3 of 3 shards lack a replica on broker \(old) (not running; if its disk is lost, remove it with 'tidings leave \(old)')"
+      ])
   }
 
   @Test("A shard without evidence of a commit counts as stopped, although all reports are good")
@@ -73,7 +76,8 @@ import Testing
         $0.unfit = [UnfitMember(NodeID(9), .silent)]
       }
     }
-    #expect(health.reasons.count == 1 && health.reasons[0].hasPrefix("1 of 3 shards lacks a replica on broker \(NodeID(9))"))
+    #expect(
+      health.reasons.count == 1 && health.reasons[0].hasPrefix("1 of 3 shards lacks a replica on broker \(NodeID(9))"))
   }
 
   @Test("A replica that lost its vote to copy the log again counts as missing until it votes")
