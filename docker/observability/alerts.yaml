@@ -32,7 +32,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ if $labels.shard }}Publishing to shard {{ $labels.shard }} is stopped{{ else }}Publishing is stopped, because no broker responds{{ end }}: see the brokers' logs for the reason"
-          description: Half of its brokers or more are down, or the leader's disk is full or has failed. Restart the brokers, or free disk space.
+          description: Half of its brokers or more are down, or the leader's disk is full or has failed. Start the brokers that are down, and check their disks.
 
       - alert: TidingsNodeCannotPublish
         expr: tidings_cluster_refusing_shards > 0
