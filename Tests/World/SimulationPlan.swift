@@ -247,7 +247,7 @@ public struct SimulationPlan: Sendable {
       faultDurationPercent = draw(20, 50)
       setFaults([
         .kill: 2, .allPowerCut: 4, .powerCut: 2, .isolation: 3, .shortFile: 4, .bitRot: 4, .damagedGroupLog: 4,
-        .stalledDisk: 1,
+        .stalledDisk: 1, .damagedState: 6,
       ])
     case 4:
       // The disks of all brokers are damaged, one after another, between power cuts.

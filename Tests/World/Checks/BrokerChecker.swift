@@ -159,6 +159,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       guard machine.disk.isFull || machine.disk.hasReturnedError || machine.disk.isDamaged else {
         throw CheckError("the journal of shard \(shard) on \(name) has failed: \(reason)")
       }
+      if machine.firstFailures[shard] == nil { machine.firstFailures[shard] = cluster.now }
     case .rebuilding: cluster.ambush(machine, percent: cluster.plan.ambushPercent)
     // Every replica reports several of these.
     case .membershipChanged: cluster.ambush(machine, percent: cluster.plan.ambushPercent / 10)

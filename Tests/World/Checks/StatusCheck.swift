@@ -23,14 +23,24 @@ struct StatusCheck {
 
   /// A voter that still lacks an entry after this time is far behind.
   private static let longestLag = TimeSpan.seconds(10)
+  /// The time for an election, and for the reports about it.
+  private static let newsTime = TimeSpan.seconds(3)
 
   /// The status must be true all the time. One that is only true now and then would pass a check that waits for it.
   func run(for span: TimeSpan) throws {
     let end = cluster.now + span
     repeat {
-      if let disagreement = try findDisagreement() { throw CheckError("the status is not true: \(disagreement)") }
+      let start = cluster.now
+      if let disagreement = try findDisagreement(), !hasNewFailure(at: start) {
+        throw CheckError("the status is not true: \(disagreement)")
+      }
       try cluster.wait(.milliseconds(700))
     } while cluster.now < end
+  }
+
+  /// A rare operation, such as a rename, can fail long after its fault began. The election that follows is news.
+  private func hasNewFailure(at time: Instant) -> Bool {
+    cluster.brokers.contains { $0.firstFailures.values.contains { time < $0 + Self.newsTime } }
   }
 
   private func findDisagreement() throws -> String? {

@@ -47,6 +47,8 @@ final class SimulatedMachine {
   var isDiskHung = false
   /// What each of its links carries, in each direction; nil if there is no limit.
   var linkBytesPerSecond: Int?
+  /// When each replica first failed since the lasting faults began.
+  var firstFailures: [ShardID: Instant] = [:]
   /// When it applies the next split, its disk stops after so many further operations.
   var operationsAfterSplit: Int?
   /// How many syncs its event loops have waited for.

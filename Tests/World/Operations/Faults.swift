@@ -226,7 +226,8 @@ extension SimulatedCluster {
     guard broker.process?.hasServed == true, crash(broker),
       let folder = broker.disk.folder(at: SimulationPlan.dataPath),
       let name = pick(folder.files.map(\.name).filter { !$0.hasPrefix("group-") }),
-      let damage = pick(FileDamage.allCases)
+      // Only a flipped bit leaves a file that can be taken for a good one.
+      let damage = pick(FileDamage.allCases + repeatElement(.flippedBit, count: 3))
     else { return false }
     log("\(broker.name), \(name): \(damage.rawValue)")
     return damage.apply(to: name, in: folder, older: broker.disk.earlierFiles[name], &random)

@@ -94,7 +94,10 @@ extension SimulatedCluster {
     try endFaults()
     try require(200, "GET", "/readyz/cluster?wait=20")
     let service = try ServiceCheck(self)
-    for broker in brokers { broker.syncTime = faults.syncTime }
+    for broker in brokers {
+      broker.syncTime = faults.syncTime
+      broker.firstFailures = [:]
+    }
     // Faults begin at any moment between two reports.
     try wait(.milliseconds(random.below(1000)))
 
