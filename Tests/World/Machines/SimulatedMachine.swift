@@ -49,6 +49,8 @@ final class SimulatedMachine {
   var linkBytesPerSecond: Int?
   /// When each replica first failed since the lasting faults began.
   var firstFailures: [ShardID: Instant] = [:]
+  /// The copy of the state that the next start must find damaged.
+  var flippedState: String?
   /// When it applies the next split, its disk stops after so many further operations.
   var operationsAfterSplit: Int?
   /// How many syncs its event loops have waited for.

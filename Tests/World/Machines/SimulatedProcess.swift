@@ -43,11 +43,15 @@ final class SimulatedProcess: @unchecked Sendable {
   private var generator: SeededGenerator
   private var hasEnded = false
 
+  /// See `SimulatedMachine.flippedState`. Nil when the node has reported it.
+  private var flippedState: String?
+
   init(on computer: SimulatedMachine, of cluster: SimulatedCluster) {
     self.cluster = cluster
     self.computer = computer
     processID = Int(cluster.nextDescriptor())
     generator = SeededGenerator(seed: cluster.random.next())
+    flippedState = computer.flippedState.take()
     checker = BrokerChecker(of: self)
   }
 
@@ -154,6 +158,10 @@ extension SimulatedProcess: Host, LogOutput, Connections {
     cluster.log("\(computer.name):\(text)")
     if text.hasPrefix(" ERROR clock:"), !cluster.machines.contains(where: \.hasHadWrongClock) {
       cluster.fail("all clocks are correct, but \(computer.name) logs:\(text)")
+    }
+    // Most wrong bits would do their harm only long after the end of a seed.
+    if text.hasPrefix(" WARN  state:"), let name = flippedState.take(), text.contains("is out of date") {
+      cluster.fail("\(computer.name) takes \(name) for intact, although a bit in it is flipped:\(text)")
     }
     return true
   }

@@ -230,6 +230,7 @@ extension SimulatedCluster {
       let damage = pick(FileDamage.allCases + repeatElement(.flippedBit, count: 3))
     else { return false }
     log("\(broker.name), \(name): \(damage.rawValue)")
+    if damage == .flippedBit, name.hasPrefix("state.") { broker.flippedState = name }
     return damage.apply(to: name, in: folder, older: broker.disk.earlierFiles[name], &random)
   }
 
