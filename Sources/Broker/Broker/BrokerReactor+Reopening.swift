@@ -6,7 +6,7 @@ internal import Replica
 
 /// The time during which the disk fails for one shard.
 struct Outage {
-  /// A disk can fail again right after each opening. So the pauses begin anew only after this time without a failure.
+  /// A disk can fail again right after each opening. So the pauses are reset only after this time without a failure.
   static let probation = TimeSpan.seconds(60)
   /// A file that cannot be read for this long, while the disk works otherwise, has a bad sector.
   static let longestUnreadable = TimeSpan.seconds(60)

@@ -31,7 +31,7 @@ final class DiskCheck {
 
   private static var failureReportInterval: TimeSpan { .seconds(60) }
   private static var repeatInterval: TimeSpan { .milliseconds(500) }
-  /// An error is damage after so many attempts without a success, which have taken at least this time.
+  /// An error is damage after this number of failed attempts in a row, if they have taken at least this time.
   private static var lastingFailures: Int { 20 }
   private static var lastingTime: TimeSpan { .seconds(10) }
 
