@@ -49,12 +49,10 @@ let modules: [Module] = [
   Module(
     path: "Sources/Features/Presence", kind: .plugin,
     imports: ["Core", "Clocks", "JSON", "Security", "ShardAPI", "Reading", "EdgeKit", "FeatureKit"]),
-  Module(
-    path: "Sources/Features/SubscriberCounts", kind: .plugin,
-    imports: ["Core", "Security", "ShardAPI", "EdgeKit", "FeatureKit"]),
+  Module(path: "Sources/Features/Failures", kind: .plugin, imports: ["Core", "Access", "ShardAPI", "EdgeKit"]),
   Module(
     path: "Sources/Features/SharedSubscriptions", kind: .plugin,
-    imports: ["Core", "ShardAPI", "Reading", "EdgeKit", "FeatureKit"]),
+    imports: ["Core", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "Failures"]),
   Module(
     path: "Sources/Protocols/MQTTSessions", kind: .plugin,
     imports: ["Core", "ShardAPI", "FeatureKit", "MQTT", "SharedSubscriptions"]),
@@ -67,8 +65,7 @@ let modules: [Module] = [
     imports: ["Core", "Clocks", "JSON", "Access", "ShardAPI", "EdgeKit", "FeatureKit"]),
   Module(
     path: "Sources/Features/Webhooks", kind: .plugin,
-    imports: ["Core", "JSON", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "COpenSSL"]),
-  Module(path: "Sources/Features/Rosters", kind: .plugin, imports: ["Core", "ShardAPI", "EdgeKit", "FeatureKit"]),
+    imports: ["Core", "JSON", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "Failures", "COpenSSL"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
@@ -88,7 +85,7 @@ let modules: [Module] = [
     path: "Sources/Protocols/API", kind: .plugin,
     imports: [
       "Core", "JSON", "Security", "Access", "ShardAPI", "Reading", "EdgeKit", "Consumers", "Presence",
-      "SharedSubscriptions", "SubscriberCounts", "HTTP", "SSE", "HTTPServer",
+      "SharedSubscriptions", "HTTP", "SSE", "HTTPServer",
     ]),
   Module(
     path: "Sources/Protocols/WebSocketAPI", kind: .plugin,
@@ -102,7 +99,7 @@ let modules: [Module] = [
     imports: ["Core", "JSON", "Security", "ShardAPI", "Reading", "EdgeKit", "Streams", "HTTP", "SSE", "HTTPServer"]),
   Module(
     path: "Sources/Protocols/Mercure", kind: .plugin,
-    imports: ["Core", "JSON", "Access", "ShardAPI", "Reading", "EdgeKit", "Rosters", "HTTP", "SSE", "HTTPServer"]),
+    imports: ["Core", "JSON", "Access", "ShardAPI", "Reading", "EdgeKit", "Presence", "HTTP", "SSE", "HTTPServer"]),
   Module(
     path: "Sources/Protocols/MQTTServer", kind: .plugin,
     imports: [
@@ -112,11 +109,11 @@ let modules: [Module] = [
     ]),
   Module(
     path: "Sources/Protocols/Redis", kind: .plugin,
-    imports: ["Core", "Security", "Access", "ShardAPI", "Reading", "EdgeKit", "SubscriberCounts"]),
+    imports: ["Core", "Security", "Access", "ShardAPI", "Reading", "EdgeKit", "Presence"]),
   Module(
     path: "Sources/Protocols/Pusher", kind: .plugin,
     imports: [
-      "Core", "JSON", "Access", "ShardAPI", "Reading", "EdgeKit", "Rosters", "Webhooks", "HTTP", "WebSocket",
+      "Core", "JSON", "Access", "ShardAPI", "Reading", "EdgeKit", "Presence", "Webhooks", "HTTP", "WebSocket",
       "HTTPServer",
       "COpenSSL",
     ]),
@@ -126,7 +123,7 @@ let modules: [Module] = [
       "Core", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "Consumers", "MQTTSessions", "SharedSubscriptions",
       "HTTP",
       "SSE", "HTTPServer", "API", "CWeb", "ManagedAccess", "FeatureKit", "Inspection", "Clocks", "Reading", "MQTT",
-      "Webhooks",
+      "Webhooks", "Failures", "CZlib",
     ]),
   Module(
     path: "Sources/Broker/Replica", kind: .pure,
@@ -135,7 +132,7 @@ let modules: [Module] = [
     path: "Sources/Programs/Restore", kind: .pure,
     imports: [
       "Core", "ShardAPI", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "MQTTSessions",
-      "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks", "Rosters",
+      "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks", "Presence",
     ]),
   Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "ShardAPI", "Raft", "Gossip", "Placement"]),
   Module(
@@ -153,8 +150,8 @@ let modules: [Module] = [
     imports: [
       "Core", "Routing", "Hosting", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "FeatureKit", "Consumers",
       "Presence",
-      "SubscriberCounts", "SharedSubscriptions", "MQTTSessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
-      "Rosters", "Pusher", "Mercure",
+      "SharedSubscriptions", "MQTTSessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
+      "Failures", "Pusher", "Mercure",
       "Sealing", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Links",
       "Broker", "Logging",
     ]),
@@ -272,7 +269,7 @@ let moduleTargets: [Target] = modules.map { module in
 let testSupport = ["Core", "TestSupport"]
 /// The tests of shards, replicas and the wire run with all features.
 let features = [
-  "FeatureKit", "Consumers", "Presence", "MQTTSessions", "SharedSubscriptions", "Streams", "SubscriberCounts",
+  "FeatureKit", "Consumers", "Presence", "MQTTSessions", "SharedSubscriptions", "Streams",
 ]
 
 /// Optimising the tests themselves only pays if they run long simulations.
@@ -308,8 +305,8 @@ let testTargets: [Target] =
     tests("Unit/Edge/Reading", ["Reading", "ShardAPI"]),
     tests("Unit/Protocols/MQTTSessions", ["MQTTSessions", "SharedSubscriptions", "MQTT", "ShardAPI"]),
     tests("Unit/Features/ManagedAccess", ["ManagedAccess", "Access", "Security", "ShardAPI", "FeatureKit"]),
-    tests("Unit/Features/Webhooks", ["Webhooks"]),
-    tests("Unit/Features/Rosters", ["Rosters"]),
+    tests("Unit/Features/Failures", ["Failures", "EdgeKit", "ShardAPI"]),
+    tests("Unit/Features/Webhooks", ["Webhooks", "EdgeKit"]),
     tests("Unit/Protocols/Pusher", ["Pusher", "EdgeKit"]),
     tests("Unit/Cluster/Gossip", ["Gossip"], isOptimised: true),
     tests("Unit/Cluster/Sealing", ["Sealing", "Gossip"]),
@@ -319,7 +316,7 @@ let testTargets: [Target] =
     tests("Unit/Broker/GroupLogs", ["GroupLogs", "Journal"], isOptimised: true),
     tests("Unit/Cluster/Raft", ["Raft"], exclude: ["Scenarios"], isOptimised: true),
     tests("Unit/Broker/Shard", ["Shard", "ShardAPI"] + features),
-    tests("Unit/Features/Presence", ["Presence", "ShardAPI", "FeatureKit"]),
+    tests("Unit/Features/Presence", ["Presence", "ShardAPI", "FeatureKit", "EdgeKit"]),
     tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "ShardAPI", "Placement"] + features),
     tests("Unit/Cluster/Wire", ["Wire", "ShardAPI", "Journal", "Raft", "Replica", "Placement"] + features),
     tests("Scenarios", ["World", "Disks"]),
@@ -337,7 +334,8 @@ let testTargets: [Target] =
         "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin",
         "Access", "Clocks", "HTTP", "JSON", "MQTT",
         "WebSocket", "SSE", "ShardAPI", "Reading", "Presence", "Security", "MQTTSessions", "Hosting",
-        "Linux", "Consumers", "SharedSubscriptions", "Streams", "SubscriberCounts", "Inspection", "FeatureKit",
+        "Linux", "Consumers", "SharedSubscriptions", "Streams", "Inspection", "FeatureKit",
+        "Failures",
       ]),
     tests(
       "Unit/Node",

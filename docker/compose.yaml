@@ -86,6 +86,16 @@ services:
       # Only the load balancer may say where a client is.
       TIDINGS_TRUSTED_PROXIES: &balancer ${CLUSTER_NETWORK:-10.74.0}.2
       TIDINGS_PROXY_PROTOCOL: mqtt,redis
+    # Replicas cannot have host names of their own, and the default is the container's ID. So an edge asks Docker's DNS for the name that
+    # `docker compose ps` shows, such as tidings-edge-1.
+    entrypoint:
+      - sh
+      - -c
+      - |
+        name=$$(getent -s dns hosts $$(hostname -i) | sed -n '1s/^[^ ]* *\([^. ]*\).*/\1/p')
+        TIDINGS_NODE=$${name:-$$(hostname)} exec tidings "$$@"
+      - tidings
+    command: [serve]
     volumes: ["secrets:/secrets:ro"]
     deploy:
       replicas: 2

@@ -309,6 +309,7 @@ paths:
       operationId: deleteStream
       tags: [streams]
       summary: Delete the stream and its data
+      description: "It needs the permission `manage`."
       parameters:
         - {name: force, in: query, description: Frees the name although the stream has forks., schema: {type: boolean, default: false}}
       responses:
@@ -354,7 +355,9 @@ paths:
         - {name: ack, in: query, description: "Whether the node acknowledges for the consumer, or the client.", schema: {enum: [auto, explicit], default: auto}}
         - {name: group, in: query, description: "Share the messages of one filter with the other workers of this group. `limit` and `wait` then default to 1.", schema: {$ref: "#/components/schemas/GroupName"}}
         - {name: ackWait, in: query, description: "With `group`: seconds after which an unacknowledged message is delivered again.", schema: {type: integer, minimum: 1, maximum: 43200}}
+        - {name: attempts, in: query, description: "With `group`: after this many deliveries without an acknowledgement, a message goes to the topic of failures. 10 by default; never with 0.", schema: {type: integer, minimum: 0, maximum: 1000}}
         - {name: wait, in: query, description: "Long-poll: seconds to wait for the first event. Higher values than 60 count as 60.", schema: {type: integer, minimum: 0, default: 0}}
+        - {name: round, in: query, description: "Lets a cache answer a long-poll. Send 0 with a new cursor, and count up while it stays the same.", schema: {type: integer, minimum: 0}}
         - {name: limit, in: query, description: Maximum number of events in the answer of a poll. Higher values than 1000 count as 1000., schema: {type: integer, minimum: 1, default: 1000}, example: 10}
         - {name: format, in: query, description: "SSE only. `json`: `data` has the whole event; `raw`: only the payload.", schema: {enum: [raw, json], default: raw}}
         - {name: enter, in: query, description: Enter this topic as a member; can be repeated. For streams and long-polls., schema: {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Topic"}}}
@@ -493,6 +496,30 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "500": {$ref: "#/components/responses/Damaged"}
         "503": {$ref: "#/components/responses/Unavailable"}
+    delete:
+      operationId: removeMessage
+      tags: [publish]
+      summary: Remove one message
+      description: "It needs the permission `manage`. Unless the topic is closed, an event of type `tidings.removed` follows, with the position in its property `removed`."
+      parameters:
+        - {name: topic, in: query, required: true, schema: {$ref: "#/components/schemas/Topic"}, example: orders/42}
+        - {name: position, in: query, required: true, description: The position of the message., schema: {$ref: "#/components/schemas/Position"}, example: "0.17"}
+      responses:
+        "204": {description: "Nobody can read the message any more, over any protocol."}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "500": {$ref: "#/components/responses/Damaged"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
 
   /v1/presence:
     get:
@@ -504,7 +531,7 @@ paths:
         - {name: topics, in: query, description: The same as `topic`., schema: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}}
         - {name: count, in: query, description: Return only the number of members., schema: {type: boolean, default: false}}
         - {name: limit, in: query, description: "Maximum number of members in the answer; with `count=true`, of topics.", schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
-        - {name: after, in: query, description: "For a single topic: only members whose id comes after this one.", schema: {$ref: "#/components/schemas/MemberName"}}
+        - {name: after, in: query, description: "For a single topic: only members whose id comes after this one.", schema: {$ref: "#/components/schemas/ListedMemberName"}}
         - {name: access_token, in: query, description: Ignored in this version., schema: {type: string}}
         - {name: _, in: query, description: Ignored., schema: {type: string}}
       responses:
@@ -572,6 +599,7 @@ paths:
       description: Publish, subscribe, and use consumers and presence over one connection. See reference/websocket.md for the messages.
       externalDocs: {description: WebSocket reference, url: reference/websocket.md}
       parameters:
+        - {name: binary, in: query, description: "`true`: events with a binary payload arrive as binary frames, not in base64.", schema: {type: boolean, default: false}}
         - {name: Connection, in: header, required: true, schema: {const: Upgrade}}
         - {name: Upgrade, in: header, required: true, schema: {const: websocket}}
         - {name: Sec-WebSocket-Version, in: header, required: true, schema: {const: "13"}}
@@ -643,9 +671,9 @@ paths:
       operationId: explainAccess
       tags: [operate]
       summary: Who the client is, or whether another one may do something
-      description: "With `action`, it needs the grant `admin`."
+      description: "With `action`, it needs the permission `admin`."
       parameters:
-        - {name: action, in: query, description: "What the other client wants to do.", schema: {enum: [publish, subscribe, status, admin]}, example: subscribe}
+        - {name: action, in: query, description: "What the other client wants to do.", schema: {enum: [publish, subscribe, manage, status, server, admin]}, example: subscribe}
         - {name: topic, in: query, description: "The topic, or for `subscribe` a filter.", schema: {type: string}, example: orders/42}
         - {name: user, in: query, description: "The name of the user. Without it, the client has not signed in.", schema: {type: string}, example: ann}
         - {name: claim, in: query, description: "A claim of the client's token: `NAME=VALUE`.", schema: {type: array, items: {type: string}}}
@@ -660,7 +688,7 @@ paths:
                 properties:
                   enforced: {type: boolean, description: Whether the node has access rules.}
                   user: {type: string, description: "The name of this client. Only without `action`."}
-                  admin: {type: boolean, description: "Whether this client has the grant `admin`. Only without `action`."}
+                  admin: {type: boolean, description: "Whether this client has the permission `admin`. Only without `action`."}
                   allowed: {type: boolean}
                   reason: {type: string, description: The rule that decides.}
               example: {enforced: true, allowed: true, reason: "line 1 allows 'subscribe orders/#': user ann subscribe orders/#"}
@@ -747,7 +775,7 @@ paths:
       operationId: disconnectClients
       tags: [operate]
       summary: Disconnect all clients of a user or with an identifier
-      description: "Requires `name`, `user` or `clientId`."
+      description: "Requires `name`, `user` or `clientId`. With `user`, the permission `server` is enough, for connections that use topics which it may manage."
       responses:
         "200":
           description: The clients were disconnected.
@@ -1065,7 +1093,7 @@ paths:
       operationId: revoke
       tags: [operate]
       summary: Revoke a user, a token, or the grants of a user for a topic, on all nodes
-      description: "Requires either `user` or `token`."
+      description: "Requires either `user` or `token`. With `topic`, the permissions `server` and `manage` are enough."
       requestBody:
         required: true
         content:
@@ -1102,7 +1130,7 @@ paths:
       operationId: undoRevocation
       tags: [operate]
       summary: Undo a revocation
-      description: "Requires either `user` or `token`."
+      description: "Requires either `user` or `token`. With `topic`, the permissions `server` and `manage` are enough."
       parameters:
         - {name: user, in: query, schema: {type: string, minLength: 1, maxLength: 1024}, example: bob}
         - {name: token, in: query, schema: {type: string, minLength: 1, maxLength: 1024}}
@@ -1178,8 +1206,8 @@ paths:
               additionalProperties: false
               properties:
                 names: {type: array, minItems: 1, maxItems: 1000, uniqueItems: true, items: {$ref: "#/components/schemas/DeviceName"}}
-                grants: {$ref: "#/components/schemas/DeviceGrants"}
-            example: {names: [pump-1, pump-2], grants: "publish devices/{user}/#"}
+                permissions: {$ref: "#/components/schemas/DevicePermissions"}
+            example: {names: [pump-1, pump-2], permissions: "publish devices/{user}/#"}
       responses:
         "201":
           description: All devices were created. No other response contains these secrets.
@@ -1280,24 +1308,24 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "507": {$ref: "#/components/responses/DiskFull"}
-  /v1/devices/{name}/grants:
+  /v1/devices/{name}/permissions:
     parameters:
       - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/DeviceName"}, example: pump-1}
     put:
-      operationId: setDeviceGrants
+      operationId: setDevicePermissions
       tags: [operate]
-      summary: Replace the grants of a device
+      summary: Replace the permissions of a device
       requestBody:
         required: true
         content:
           application/json:
             schema:
               type: object
-              required: [grants]
+              required: [permissions]
               additionalProperties: false
               properties:
-                grants: {$ref: "#/components/schemas/DeviceGrants"}
-            example: {grants: "subscribe commands/{user}"}
+                permissions: {$ref: "#/components/schemas/DevicePermissions"}
+            example: {permissions: "subscribe commands/{user}"}
       responses:
         "200":
           description: The device.
@@ -1681,7 +1709,108 @@ paths:
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/groups/{name}/fail:
+    parameters:
+      - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/GroupName"}, example: printers}
+      - {name: topic, in: query, required: true, description: The group's filter., schema: {$ref: "#/components/schemas/Filter"}, example: pages}
+      - {name: owner, in: query, description: "For administrators: the owner of the group.", schema: {type: string}}
+    post:
+      operationId: giveUpForGroup
+      tags: [consumers]
+      summary: Move a message of a group to the topic of failures
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [topic, position]
+              properties:
+                topic: {$ref: "#/components/schemas/Topic"}
+                position: {type: string, pattern: '^[0-9]+\.[0-9]+$'}
+                answer: {type: string, description: Why it has failed. The first 512 characters are kept.}
+            example: {topic: pages, position: "0.1", answer: out of paper}
+      responses:
+        "204": {description: "The message is among the failures, and no worker gets it again."}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
 
+  /v1/failures/{position}:
+    parameters:
+      - {name: position, in: path, required: true, description: The position in the topic `$tidings/failures`., schema: {type: string, pattern: '^[0-9]+\.[0-9]+$'}, example: "0.1"}
+    post:
+      operationId: resendFailure
+      tags: [webhooks]
+      summary: Send a message again that a webhook or a group has given up
+      requestBody:
+        description: "For a webhook: data to post instead of the message's."
+        content:
+          application/octet-stream:
+            schema: {type: string}
+      responses:
+        "204": {description: "The webhook's receiver has accepted it, or the group has it again. It is no longer among the failures."}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "410": {$ref: "#/components/responses/Gone"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
+    delete:
+      operationId: discardFailure
+      tags: [webhooks]
+      summary: Remove a message from the topic of failures
+      responses:
+        "204": {description: It is removed.}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
+
+  /v1/webhooks/{name}/skip:
+    parameters:
+      - $ref: "#/components/parameters/consumerInPath"
+    post:
+      operationId: skipForWebhook
+      tags: [webhooks]
+      summary: Try the message of `lastError` once more, and then give it up
+      responses:
+        "202": {$ref: "#/components/responses/Webhook"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /v1/webhooks:
     get:
       operationId: listWebhooks
@@ -2276,7 +2405,7 @@ components:
       schema: {$ref: "#/components/schemas/Topic"}
       example: orders/42
     consumerInPath: {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/ConsumerName"}, example: billing}
-    owner: {name: owner, in: query, description: "An owner such as `user:ann` or `anonymous`; empty for what was created without access control. Others than the client's own need the grant `admin`.", schema: {type: string, pattern: '^[!-~]{0,159}$'}}
+    owner: {name: owner, in: query, description: "An owner such as `user:ann` or `anonymous`; empty for what was created without access control. Others than the client's own need the permission `admin`.", schema: {type: string, pattern: '^[!-~]{0,159}$'}}
     ownedName: {name: name, in: query, description: "Only the things with this name, client identifier or key.", schema: {type: string, maxLength: 1024}}
     lagOrder: {name: sort, in: query, description: "`lag` begins with the slowest, and has only one page.", schema: {enum: [name, lag], default: name}}
     resetSince: {name: since, in: query, required: true, description: "`earliest`, `latest`, a duration such as `5m`, or an RFC 3339 time.", schema: {type: string}, example: earliest}
@@ -2298,7 +2427,7 @@ components:
     Stream-Closed: {description: "Only if the stream is closed, and this is its end.", schema: {const: "true"}}
     ETag: {description: "For a poll, the cursor. For a current value, its position.", schema: {type: string}}
     Last-Modified: {description: Time of publication., schema: {type: string}}
-    Cache-Control: {description: Caches must revalidate every response., schema: {type: string}}
+    Cache-Control: {description: Only reads that anyone may make are `public`. See reference/http.md., schema: {type: string}}
     Retry-After: {description: "Seconds to wait before the next request. For a poll, only a suggestion.", schema: {type: integer}}
     Tidings-Outcome: {description: "After a failed publish. `refused`: the message is not stored. `unknown`: it may be stored.", schema: {enum: [refused, unknown]}}
     Tidings-Position: {schema: {$ref: "#/components/schemas/Position"}}
@@ -2458,14 +2587,14 @@ components:
         by: {type: string, description: The administrator.}
         time: {type: string, format: date-time}
     DeviceName: {type: string, pattern: "^[A-Za-z0-9][A-Za-z0-9._@-]{0,127}$"}
-    DeviceGrants: {type: string, maxLength: 1024, description: "What the device may do in addition to the rules, written as in a rule."}
+    DevicePermissions: {type: string, maxLength: 1024, description: "What the device may do in addition to the rules, written as in a rule."}
     Device:
       type: object
       required: [name, created]
       additionalProperties: false
       properties:
         name: {$ref: "#/components/schemas/DeviceName"}
-        grants: {$ref: "#/components/schemas/DeviceGrants"}
+        permissions: {$ref: "#/components/schemas/DevicePermissions"}
         created: {type: string, format: date-time}
         rotated: {type: string, format: date-time}
         previousSecretExpires: {type: string, format: date-time}
@@ -2498,7 +2627,7 @@ components:
             expiry: {type: integer, minimum: 1, description: For how many seconds the session outlives a connection.}
             expiresAt: {type: string, format: date-time}
             willAt: {type: string, format: date-time, description: When a delayed will is published.}
-        grants: {$ref: "#/components/schemas/DeviceGrants"}
+        permissions: {$ref: "#/components/schemas/DevicePermissions"}
         created: {type: string, format: date-time, description: Only for a stored device.}
         rotated: {type: string, format: date-time}
         previousSecretExpires: {type: string, format: date-time}
@@ -2654,6 +2783,7 @@ components:
     ConsumerName: {type: string, pattern: '^[A-Za-z0-9._:-]{1,128}$'}
     GroupName: {type: string, minLength: 1, maxLength: 256, pattern: '^[^/+#\x00]+$', description: At most 256 bytes.}
     MemberName: {type: string, minLength: 1, maxLength: 128, pattern: '^[^\x00-\x1f\x7f]+$', description: At most 128 bytes.}
+    ListedMemberName: {type: string, minLength: 1, maxLength: 1024, pattern: '^[^\x00-\x1f\x7f]+$', description: The members of Pusher can have more than 128 bytes.}
     Identity: {type: string, pattern: '^[0-9a-f]{16}$'}
     OneOrMoreTopics: {anyOf: [{$ref: "#/components/schemas/Topic"}, {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Topic"}}]}
     OneOrMoreFilters: {anyOf: [{$ref: "#/components/schemas/Filter"}, {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}]}
@@ -2674,7 +2804,9 @@ components:
         ack: {enum: [auto, explicit]}
         group: {$ref: "#/components/schemas/GroupName"}
         ackWait: {type: integer, minimum: 1, maximum: 43200}
+        attempts: {type: integer, minimum: 0, maximum: 1000}
         wait: {type: integer, minimum: 0}
+        round: {type: integer, minimum: 0}
         limit: {type: integer, minimum: 1}
         format: {enum: [raw, json]}
         enter: {$ref: "#/components/schemas/OneOrMoreTopics"}
@@ -2778,10 +2910,11 @@ components:
       additionalProperties: false
       description: Messages after the cursor are missing.
       properties:
-        reason: {enum: [expired, future, foreign]}
+        reason: {enum: [expired, deleted, future, foreign]}
         from: {$ref: "#/components/schemas/Cursor"}
         to: {$ref: "#/components/schemas/Cursor"}
         skipped: {type: integer, minimum: 0}
+        topics: {type: array, maxItems: 16, items: {$ref: "#/components/schemas/Filter"}, description: "With `deleted`: the subscriber's filters that match a deleted topic. If it is missing, any may."}
     Events:
       type: object
       required: [events]
@@ -2817,17 +2950,23 @@ components:
         topics: {type: array, minItems: 1, maxItems: 32, items: {$ref: "#/components/schemas/Filter"}}
         since: {anyOf: [{enum: [latest, earliest]}, {$ref: "#/components/schemas/Span"}, {$ref: "#/components/schemas/Time"}], description: Where it starts or continues. Not together with `cursor`.}
         cursor: {$ref: "#/components/schemas/Cursor"}
-        format: {enum: [standard, pusher], default: standard, description: The form of bodies and signatures.}
+        format: {enum: [standard, data, pusher], default: standard, description: The form of bodies and signatures.}
+        headers: {type: object, maxProperties: 16, propertyNames: {pattern: '^[A-Za-z0-9_-]{1,128}$'}, additionalProperties: {type: string, pattern: '^[ -~]{1,2048}$'}, description: They replace all earlier ones.}
+        batch: {type: integer, minimum: 1, maximum: 10000, default: 1, description: "The most messages in a request. Above 1, the body has a line for each."}
+        attempts: {type: integer, minimum: 0, maximum: 1000, default: 10, description: A message that is refused this often goes to the topic of failures; never with 0.}
         newSecret: {type: boolean, default: false, description: Replace the secret.}
     Webhook:
       type: object
-      required: [name, url, topics, cursor, created, updated, state, lagSeconds, delivered, failures, gaps]
+      required: [name, url, topics, batch, attempts, cursor, created, updated, state, lagSeconds, delivered, givenUp, failures, gaps]
       additionalProperties: false
       properties:
         name: {$ref: "#/components/schemas/ConsumerName"}
         url: {type: string}
         topics: {type: array, minItems: 1, items: {$ref: "#/components/schemas/Filter"}}
         format: {type: string, description: Missing for the standard format.}
+        headers: {type: array, items: {type: string}, description: Only their names.}
+        batch: {type: integer}
+        attempts: {type: integer}
         cursor: {$ref: "#/components/schemas/Cursor"}
         created: {$ref: "#/components/schemas/Time"}
         updated: {$ref: "#/components/schemas/Time"}
@@ -2835,7 +2974,8 @@ components:
         node: {type: string, description: The node that posts.}
         lagSeconds: {type: integer, minimum: 0, description: The age of the oldest message that waits.}
         delivered: {type: integer, minimum: 0}
-        failures: {type: integer, minimum: 0, description: Failed attempts in a row.}
+        givenUp: {type: integer, minimum: 0, description: Messages that went to the topic of failures.}
+        failures: {type: integer, minimum: 0, description: "Failed attempts in a row, for the message that has most."}
         lastError:
           type: object
           required: [time, reason]
@@ -2843,6 +2983,8 @@ components:
           properties:
             time: {$ref: "#/components/schemas/Time"}
             reason: {type: string}
+            topic: {type: string}
+            position: {type: string}
         gaps: {type: integer, minimum: 0, description: How often messages had expired before they were posted.}
         lastGap: {$ref: "#/components/schemas/Time"}
         secret: {type: string, pattern: '^whsec_', description: Only in the response to the request that has generated it.}
@@ -2905,7 +3047,7 @@ components:
       required: [id, since, connections]
       additionalProperties: false
       properties:
-        id: {$ref: "#/components/schemas/MemberName"}
+        id: {$ref: "#/components/schemas/ListedMemberName"}
         data: true
         since: {$ref: "#/components/schemas/Time"}
         connections: {type: integer, minimum: 1}

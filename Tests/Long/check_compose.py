@@ -373,7 +373,7 @@ def check_scaling(release, _):
         with no_request_fails(balancer, workload, "killing a broker"):
             run("docker", "kill", *containers.of("broker-2"))
             workload.wait_for_publishes(60)
-        # The name of an edge is the identifier of its container.
+        assert edge["name"].startswith(PROJECT), f"the edge {edge['name']} does not have the name of its container"
         run("docker", "kill", edge["name"])
         workload.wait_for_publishes(60)
         containers.up(3)

@@ -13,7 +13,7 @@ import tempfile
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
-from harness.bursts import BURST, http, mqtt, subscribe
+from harness.bursts import BURST, batch, http, mqtt, subscribe
 from harness.node import BINARY, Node, free_port
 
 BURSTS = 100
@@ -57,6 +57,7 @@ class CountedNode(Node):
 def main(folder):
     with CountedNode(folder) as node:
         node.count("HTTP, one topic", http(node, ["one"] * BURST))
+        node.count("HTTP, one topic, in a batch", batch(node, ["one"] * BURST))
         node.count("MQTT with QoS 1, one topic", mqtt(node))
         topics = [f"each/{number}" for number in range(BURST)]
         node.count(f"HTTP, {BURST} topics with one SSE subscriber each", http(node, topics, [subscribe(node, topic) for topic in topics]))

@@ -1,6 +1,6 @@
 #!/usr/bin/python3 -B
 """Measures what `tidings-lab bench` cannot measure alone.
-usage: Tests/Long/measure_speed.py latency | idle | access | subscribing | snapshots | silence | loops | replay
+usage: Tests/Long/measure_speed.py latency | tail | idle | access | subscribing | snapshots | silence | loops | replay
 
 This is not a test; docs/operate/performance.md contains the results.
 """
@@ -27,6 +27,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
 from harness.bursts import PAYLOAD, connect, receive, subscribe
 from harness.cluster import Cluster
+from harness.faults import FaultyCluster
 from harness.node import LAB, Node, free_port, until
 
 Node.shards = None
@@ -37,9 +38,9 @@ def bench(node, words):
     return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
 
 
-def print_latency(name, node, seconds=10):
-    times = bench(node, f"fanout --subs 1 --rate 1000 --duration {seconds}s")["deliveryMicroseconds"]
-    print(f"{name}: " + ", ".join(f"{key} {times[key] / 1000:.2f} ms" for key in ("p50", "p99", "p999", "max")))
+def print_latency(name, node, seconds=10, load="--subs 1 --rate 1000"):
+    times = bench(node, f"fanout {load} --duration {seconds}s")["deliveryMicroseconds"]
+    print(f"{name}: " + ", ".join(f"{key} {times[key] / 1000:.2f} ms" for key in ("p50", "p99", "p999", "max")), flush=True)
 
 
 def terms(cluster):
@@ -75,6 +76,15 @@ def latency():
         with Cluster(shards=1, options=("--reactors", "1"), broker_options=("--durability", durability)) as cluster:
             wait_balanced(cluster)
             print_latency(f"3 brokers and 2 edges, {durability}", cluster.edges[0])
+
+
+def tail():
+    """The slowest messages of two minutes, through an edge and three brokers, with syncs that are made slower."""
+    with FaultyCluster(edges=1, shards=1) as cluster:
+        wait_balanced(cluster)
+        for milliseconds in (0, 2, 5):
+            cluster.slow_down_syncs(milliseconds)
+            print_latency(f"syncs take {milliseconds} ms more", cluster.edges[0], 120, "--subs 1 --rate 300 --size 16384 --window 256")
 
 
 def connect_mqtt(port, number, persistent=False):
@@ -171,7 +181,7 @@ def subscribing():
 
 def snapshots():
     """The latency while a node writes a snapshot of a million topics, and then removes these. The short retention makes both due after 20 s."""
-    with Node("--reactors", "1", "--durability", "memory", "--retention", "20s,10GiB") as node:
+    with Node("--reactors", "1", "--retention", "20s,10GiB") as node:
         for first in range(0, 1_000_000, 1000):
             batch = json.dumps([{"topic": f"device/{number}/state", "data": "on"} for number in range(first, first + 1000)])
             assert node.request("POST", "/v1/publish", batch)[0] == 200
@@ -270,7 +280,7 @@ def replay():
 
 
 if __name__ == "__main__":
-    measurements = {each.__name__: each for each in (latency, idle, access, subscribing, snapshots, silence, loops, replay)}
+    measurements = {each.__name__: each for each in (latency, tail, idle, access, subscribing, snapshots, silence, loops, replay)}
     if len(sys.argv) != 2 or sys.argv[1] not in measurements:
         sys.exit(__doc__)
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -107,7 +107,7 @@ struct ClientScenarios {
     }
     // Without stored progress, each of the takeovers would post everything again.
     #expect((report.acknowledged / 2..<report.acknowledged * 3 / 2).contains(report.webhookDeliveries))
-    #expect(report.webhookOvertakings > 0)
+    #expect(report.webhookOvertakings > 0 && report.webhookFailures > 0)
   }
 
   @Test("Redis clients stay connected and miss nothing while each broker dies")
@@ -140,7 +140,7 @@ struct ClientScenarios {
   }
 
   @Test(
-    "The unstored messages of a Redis client keep their order across shards, and those that a transfer of leadership loses are counted"
+    "The unstored messages of a Redis client keep their order in each shard, and those that a transfer of leadership loses are counted"
   )
   func unstoredRedis() {
     scenario(with: {
@@ -152,11 +152,10 @@ struct ClientScenarios {
         cluster.ticker?.redis.listeners.allSatisfy { !$0.received.isEmpty } == true
       }
       let ticker = try #require(cluster.ticker).redis
-      ticker.isNetworkEven = true
       ticker.isStopped = true
       ticker.publish(to: (0..<120).map { $0 % SimulatedRedisTicker.channels.count }, cluster)
-      try cluster.wait(until: "the last message arrives") {
-        ticker.listeners.allSatisfy { $0.received.last == ticker.sent.count - 1 }
+      try cluster.wait(until: "all messages arrive") {
+        ticker.listeners.allSatisfy { Set($0.received).isSuperset(of: ticker.sent.indices.suffix(120)) }
       }
 
       let first = ticker.sent.count
@@ -365,13 +364,13 @@ struct ClientScenarios {
     }
   }
 
-  @Test("A user who loses a grant receives nothing newer, also over HTTP/2")
+  @Test("A user who loses a permission receives nothing newer, also over HTTP/2")
   func revocation() {
     let report = scenario(with: {
       $0.hasAccessRules = true
       $0.http2Percent = 100
     }) { cluster in
-      try cluster.wait(until: "the guest loses its grant") {
+      try cluster.wait(until: "the guest loses its permission") {
         cluster.report.guestDeliveries > 0 && cluster.report.revocations > 1
       }
       try cluster.wait(.seconds(5))

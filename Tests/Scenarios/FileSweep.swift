@@ -201,7 +201,9 @@ private final class UsedCluster {
     let after = node.disk.dataFiles
     for (old, file) in before.dataFiles where old.hasSuffix(".log") && (old == path || !before.hasGroupLog) {
       let isKept = after.contains { $0.path.hasPrefix(old) && $0.file.writtenBytes.count >= file.writtenBytes.count }
-      guard isKept else { throw CheckError("the node has deleted or cut \(old)") }
+      // Erasing can replace an intact segment by a copy without its deleted messages, but never the damaged one.
+      let isErased = after.contains { $0.path != old && $0.path.hasPrefix(old.prefix { $0 != "." }) }
+      guard isKept || (old != path && isErased) else { throw CheckError("the node has deleted or cut \(old)") }
     }
     return true
   }

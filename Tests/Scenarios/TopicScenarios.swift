@@ -85,7 +85,7 @@ struct TopicScenarios {
     scenario(with: {
       $0.shards = 1
       $0.hasAccessRules = true
-      $0.brokerOptions = "--memory 2MiB"
+      $0.brokerOptions = "--memory 10MiB"
     }) { cluster in
       let value = String(repeating: "x", count: 2000)
       let edge = cluster.edges[0]

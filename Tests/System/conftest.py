@@ -4,13 +4,15 @@ import signal
 
 import pytest
 
+from harness import long_turns
+
 # A shell starts background jobs with SIGINT ignored. Restore it, because processes that the tests start inherit it.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 # The files with the longest classes, and those that install or compile programs in a new clone.
 LONGEST = [
-    "process/test_docs.py", "process/test_tls.py", "conformance/test_clients.py", "conformance/test_openapi.py",
+    "process/test_docs.py", "process/test_tls.py", "process/test_neighbours.py", "conformance/test_clients.py", "conformance/test_openapi.py",
     "conformance/test_models.py", "conformance/test_python_package.py", "conformance/test_client_libraries.py", "conformance/test_python_relay.py",
 ]
 
@@ -25,8 +27,16 @@ def pytest_collection_modifyitems(items):
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport():
-    """A skipped test counts as failed, because its check did not run."""
+def pytest_runtest_makereport(item):
+    """A skipped test counts as failed, because its check did not run. So does a test in which a node had a long turn."""
     report = (yield).get_result()
     if report.skipped:
         report.outcome = "failed"
+    turn = long_turns.take_too_long(item.nodeid)
+    if turn and report.passed and not item.get_closest_marker("known_long_turn"):
+        report.outcome = "failed"
+        report.longrepr = f"A turn of an event loop took {turn[0]} ms of processor time, mostly for {turn[1]}."
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "known_long_turn(cause): a node is known to have a long turn in this test")

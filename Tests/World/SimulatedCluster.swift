@@ -52,12 +52,16 @@ public final class SimulatedCluster {
   private(set) var mercure: SimulatedMercureClients?
   private(set) var outcasts: SimulatedOutcasts?
   private(set) var lodgers: SimulatedLodgers?
+  private(set) var moderator: SimulatedModerator?
   let receiver: SimulatedReceiver?
   var nextMessage: UInt32 = 1
   /// Whether random faults and the operator's procedures may begin.
   var injectsFaults = true
   /// All faults have ended, and the cluster must recover.
   var isHealing = false
+  /// False while faults stay. The checks of that phase must know all of them.
+  var hasPassingFaults = true
+  var lastElection = Instant.zero
   private var events = PriorityQueue<Event>()
   private var eventCount = 0
   private var lastDescriptor: Int32 = 0
@@ -165,6 +169,7 @@ public final class SimulatedCluster {
       events = PriorityQueue()
       report.simulatedTime = now - .zero
       report.acknowledged = ledger.acknowledgedCount
+      report.webhookFailures = ledger.givenUpByWebhook.count
       report.deliveries = ledger.checkedDeliveries
       report.splits = ledger.earlierCursors.count
     }
@@ -200,6 +205,8 @@ public final class SimulatedCluster {
     }
     if plan.hasHostileClient {
       soon { HostileClient(random: SeededGenerator(seed: self.clientRandom.next())).performNextAction(self) }
+      moderator = SimulatedModerator(seed: plan.seed)
+      soon { self.moderator?.performNextAction(self) }
     }
     if plan.workers > 0, plan.hasHTTPWorker { soon { SimulatedWorker(index: self.clients.count).poll(self) } }
     if plan.managesClients { soon(disconnectRandomStream) }

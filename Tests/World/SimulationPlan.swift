@@ -172,6 +172,8 @@ public struct SimulationPlan: Sendable {
     sizes.readerBuffer = draw(500, 4 << 10, 64 << 10)
     sizes.sharedFilters = [64, 0, 2][Int(seed % 3)]
     sizes.hasShortTurns = seed % 5 == 1
+    if seed % 5 == 2 { sizes.timeOfWork = .microseconds(20) }
+    sizes.hasBackgroundWork = seed % 3 == 1
     sizes.limitsReads = seed % 5 < 2
     sizes.window = draw(500, 4 << 10, 64 << 10)
     sizes.snapshotEveryEntries = draw(50, 300, 2000)
@@ -403,6 +405,10 @@ struct NodeSizes {
   var limitsReads = false
   /// Whether all input and nearly all reads must wait for their turn, as beside an expensive client.
   var hasShortTurns = false
+  /// How long an event loop works between two looks at the clock. Each loop over much data looks after each step.
+  var timeOfWork = TimeSpan.microseconds(1)
+  /// Whether another thread encodes, decodes and divides each state, as it does with large ones.
+  var hasBackgroundWork = false
   var tail = 16 << 10
   var append = 8 << 10
   var snapshotEveryEntries = 400
@@ -436,13 +442,15 @@ struct NodeSizes {
       settings.inputTime = .zero
       settings.unansweredBytes = 16 << 10
       settings.waitingPageBytes = 0
-      settings.fanout.appendsPerTurn = -1
+      settings.jobTime = .zero
+      settings.fanout.deliveryTime = .zero
+      settings.fanout.burstTime = .seconds(-1)
       settings.fanout.burstPerSubscriber = 2
     }
   }
 
   func adjust(_ settings: inout BrokerSettings) {
-    if hasShortTurns { settings.readStepsPerTurn = 1 }
+    if hasShortTurns { settings.jobTime = .zero }
     settings.groupLog.length = groupLog
     settings.groupLog.checkpointAfter = checkpointAfter
     settings.journal.segmentBytes = segment
@@ -452,6 +460,8 @@ struct NodeSizes {
     settings.journal.indexSaveBytes = segment / 4
     settings.journal.scanBytes = 8 << 10
     settings.adjustReplica = { settings in
+      if hasShortTurns { settings.rowsPerStep = 1 }
+      if hasBackgroundWork { settings.largestStateInTurn = 0 }
       settings.snapshotEveryEntries = snapshotEveryEntries
       settings.smallestSnapshotEveryBytes = 4 << 10
       settings.smallestErasure = 500

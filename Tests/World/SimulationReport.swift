@@ -41,17 +41,21 @@ public struct SimulationReport: Sendable {
   public var ruleChanges = 0
   public var faultsInSplits = 0
   public var forks = 0
-  /// How often the guest lost its grant, and the messages that it received.
+  /// How often the guest lost its permission, and the messages that it received.
   public var revocations = 0
   public var guestDeliveries = 0
   /// Users, tokens and devices that an administrator has revoked by a request.
   public var outcasts = 0
   /// How often a connection was told that it has lost a room.
   public var roomsLost = 0
+  public var removedMessages = 0
   public var workerDeliveries = 0
   public var webhookDeliveries = 0
   /// Those that arrived before an earlier message of another topic in their shard.
   public var webhookOvertakings = 0
+  public var webhookFailures = 0
+  /// Messages that the group of workers has given up, and got again.
+  public var resentFailures = 0
   public var unstoredDeliveries = 0
   public var hostileRequests = 0
   public var http2Connections = 0
@@ -74,8 +78,9 @@ public struct SimulationReport: Sendable {
       \.streamsCreated, \.streamsClosed, \.streamsDeleted, \.streamsExpired, \.streamReads, \.erasedBytes,
       \.damageFound, \.repaired, \.restarts, \.replacements, \.removals, \.restores, \.stoppedShards, \.forks,
       \.revocations, \.outcasts, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
-      \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.webhookOvertakings, \.unstoredDeliveries,
-      \.roomsLost, \.splits, \.ruleChanges, \.faultsInSplits,
+      \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.webhookOvertakings, \.webhookFailures,
+      \.resentFailures, \.unstoredDeliveries,
+      \.roomsLost, \.removedMessages, \.splits, \.ruleChanges, \.faultsInSplits,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
   }

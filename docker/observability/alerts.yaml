@@ -206,7 +206,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} webhooks keep failing: see the last error with `tidings webhooks`, and repair the receiver or change the URL"
-          description: A webhook tries again about once a minute. Its messages wait until they expire.
+          description: A webhook tries again about once a minute. Its messages wait until they expire. If only one is bad, `tidings webhooks skip` gives it up.
 
       - alert: TidingsWebhookLags
         expr: max by (job) (tidings_shard_webhook_lag_seconds) > 900
@@ -215,6 +215,13 @@ groups:
         annotations:
           summary: "A message has waited {{ $value | humanizeDuration }} for a webhook: find it with `tidings webhooks`, and speed up its receiver"
           description: A webhook posts one message of each topic at a time. If the receiver cannot be faster, use more topics.
+
+      - alert: TidingsMessagesGivenUp
+        expr: sum by (job) (increase(tidings_failures_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A webhook or a group has given up messages: see why with `tidings failures`, and send them again or discard them"
+          description: Their receiver does not have them. They stay in the topic of failures until they expire.
 
       - alert: TidingsDiskLow
         expr: tidings_disk_free_bytes < 1e9 or tidings_disk_free_bytes < on (job, instance) 0.1 * sum by (job, instance) (tidings_journal_bytes)

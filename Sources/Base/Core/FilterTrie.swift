@@ -107,14 +107,28 @@ public struct FilterTrie {
     }
   }
 
-  /// Removes `value` from every filter. O(filters).
-  public mutating func removeAll(_ value: UInt32) {
-    for index in stride(from: exactFilters.count - 1, through: 0, by: -1) {
+  /// How far a removal from all filters has come. It goes backwards, because a removal moves the last exact filter.
+  public struct Sweep {
+    fileprivate var exactFilters = Int.max, nodes = Int.max
+
+    public init() {}
+
+    public var isFinished: Bool { exactFilters == 0 && nodes == 0 }
+  }
+
+  /// Removes `value` from the next `count` filters of each kind. Other values may change between the steps.
+  public mutating func remove(_ value: UInt32, continuing sweep: inout Sweep, by count: Int) {
+    func step(_ remaining: inout Int, of total: Int) -> Range<Int> {
+      let end = min(remaining, total)
+      remaining = max(0, end - count)
+      return remaining..<end
+    }
+    for index in step(&sweep.exactFilters, of: exactFilters.count).reversed() {
       guard exactFilters[at: index].first == value || exactFilters[at: index].hasOthers else { continue }
       let key = exactFilters.withKey(at: index) { Array($0) }
       key.withUnsafeBytes { while remove(value, fromExact: $0) {} }
     }
-    for node in nodes.indices {
+    for node in step(&sweep.nodes, of: nodes.count) {
       let before = nodes[node].values.count + nodes[node].multiLevelValues.count
       nodes[node].values.removeAll { $0 == value }
       nodes[node].multiLevelValues.removeAll { $0 == value }

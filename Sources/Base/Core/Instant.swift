@@ -32,6 +32,7 @@ public struct TimeSpan: Hashable, Comparable, Sendable {
     nanoseconds = !isTooLong ? product : count < 0 ? Int64.min : Int64.max
   }
 
+  public static func microseconds(_ count: Int) -> TimeSpan { TimeSpan(count, times: 1000) }
   public static func milliseconds(_ count: Int) -> TimeSpan { TimeSpan(count, times: 1_000_000) }
   public static func seconds(_ count: Int) -> TimeSpan { TimeSpan(count, times: 1_000_000_000) }
   public static let zero = TimeSpan(nanoseconds: 0)

@@ -25,6 +25,9 @@ public final class EventLoop<Application: EventLoopApplication> {
   private let machine: any Machine
   /// When the loop last woke up or went to sleep.
   private var changedAt: Instant
+  private var turnTimer = TurnTimer()
+  /// Is told of each turn that has taken too long.
+  public var onLongTurn: (LongTurn) -> Void = { _ in }
 
   /// Creates the loop on the thread of `poller`, which `mailbox` wakes.
   public init(index: Int, machine: any Machine, poller: any Poller, mailbox: Mailbox<Application.MailboxMessage>) {
@@ -68,6 +71,12 @@ public final class EventLoop<Application: EventLoopApplication> {
 
   /// The monotonic time at this moment. Unlike `now`, it advances within a turn.
   public func readClock() -> Instant { machine.monotonicTime() }
+
+  /// Names what the application does from now on, for the report of a long turn.
+  public func beginWork(_ name: StaticString) { turnTimer.begin(name, machine) }
+
+  /// How long the turns have taken, in milliseconds.
+  public var turnTimes: LatencyHistogram { turnTimer.histogram }
 
   /// Updates `now` and `wallTime`. Use it within a long turn.
   public func refreshClock() {
@@ -129,13 +138,16 @@ public final class EventLoop<Application: EventLoopApplication> {
   func endSleep() {
     refreshClock()
     counters.idleTime.nanoseconds += (now - exchange(&changedAt, with: now)).nanoseconds
+    turnTimer.beginTurn(at: now, machine)
     timers.advance(to: now)
   }
 
   @usableFromInline
   func beginSleep() -> Sleep {
     let began = machine.monotonicTime()
-    counters.busyTime.nanoseconds += (began - exchange(&changedAt, with: began)).nanoseconds
+    let duration = began - exchange(&changedAt, with: began)
+    counters.busyTime.nanoseconds += duration.nanoseconds
+    if let long = turnTimer.endTurn(of: duration, at: began, machine) { onLongTurn(long) }
     let remaining = exchange(&skipsNextSleep, with: false) ? .zero : timers.nextDeadline.map { $0 - began }
     guard remaining.map({ $0 > .zero }) ?? true, mailbox.beginSleep() else { return .atMost(.zero) }
     return remaining.map { .atMost($0) } ?? .untilWoken

@@ -10,10 +10,16 @@ public protocol Machine: AnyObject, Sendable {
   func systemTime() -> WallTime
   /// How long the machine has been suspended since it was started. Monotonic time does not include this.
   func suspendedTime() -> TimeSpan
+  /// How long the calling thread has run, for itself and in the kernel.
+  func processorTime() -> TimeSpan
   /// A number that reveals nothing about the others.
   func randomNumber() -> UInt64
   /// The number of bytes that the process has allocated and not freed.
   func allocatedBytes() -> Int
+  /// The size of the process in memory, which the kernel compares with its limit. 0 if it is unknown.
+  func residentBytes() -> Int
+  /// Returns freed memory to the kernel. This can take milliseconds.
+  func releaseFreeMemory()
   /// How many files and sockets the process may have open.
   func descriptorLimit() -> Int
   /// How many it has open. Nil if the system cannot count them quickly.

@@ -28,32 +28,49 @@ extension ByteBuffer {
           continue
         }
         at &+= bytesToEscape.trailingZeroBitCount &>> 3
+      } else if text[at] >= 0x20, text[at] != UInt8(ascii: "\""), text[at] != UInt8(ascii: "\\") {
+        at &+= 1
+        continue
       }
-      let byte = text[at]
-      if byte < 0x20 || byte == UInt8(ascii: "\"") || byte == UInt8(ascii: "\\") {
-        append(UnsafeRawBufferPointer(rebasing: text[runStart..<at]))
-        append(jsonEscapeOf: byte)
-        runStart = at + 1
-      }
-      at &+= 1
+      // Such bytes seldom come alone, and a call for each would make a megabyte of them take many milliseconds.
+      append(UnsafeRawBufferPointer(rebasing: text[runStart..<at]))
+      runStart = min(count, at &+ 32)
+      append(escapingEachByteOf: UnsafeRawBufferPointer(rebasing: text[at..<runStart]))
+      at = runStart
     }
     append(UnsafeRawBufferPointer(rebasing: text[runStart..<count]))
   }
 
-  private mutating func append(jsonEscapeOf byte: UInt8) {
-    append(UInt8(ascii: "\\"))
-    switch byte {
-    case 0x08: append(UInt8(ascii: "b"))
-    case 0x09: append(UInt8(ascii: "t"))
-    case 0x0A: append(UInt8(ascii: "n"))
-    case 0x0C: append(UInt8(ascii: "f"))
-    case 0x0D: append(UInt8(ascii: "r"))
-    case 0..<0x20:
-      let low = byte & 0x0F
-      append(byte < 0x10 ? "u000" : "u001")
-      append(low < 10 ? UInt8(ascii: "0") + low : UInt8(ascii: "a") + low - 10)
-    default: append(byte)
+  private mutating func append(escapingEachByteOf text: UnsafeRawBufferPointer) {
+    let start = reserve(6 * text.count).assumingMemoryBound(to: UInt8.self)
+    var end = start
+    func put(_ byte: UInt8) {
+      end.pointee = byte
+      end += 1
     }
+    for byte in text {
+      guard byte < 0x20 || byte == UInt8(ascii: "\"") || byte == UInt8(ascii: "\\") else {
+        put(byte)
+        continue
+      }
+      put(UInt8(ascii: "\\"))
+      switch byte {
+      case 0x08: put(UInt8(ascii: "b"))
+      case 0x09: put(UInt8(ascii: "t"))
+      case 0x0A: put(UInt8(ascii: "n"))
+      case 0x0C: put(UInt8(ascii: "f"))
+      case 0x0D: put(UInt8(ascii: "r"))
+      case 0..<0x20:
+        let low = byte & 0x0F
+        put(UInt8(ascii: "u"))
+        put(UInt8(ascii: "0"))
+        put(UInt8(ascii: "0"))
+        put(UInt8(ascii: "0") + byte >> 4)
+        put(low < 10 ? UInt8(ascii: "0") + low : UInt8(ascii: "a") + low - 10)
+      default: put(byte)
+      }
+    }
+    advance(end - start)
   }
 
   /// Appends the shortest decimal number that parses back to `number`, or `null` for infinity and NaN.

@@ -11,17 +11,38 @@ public enum JSONText {
   public static func decodeString(_ bytes: RawSpan, _ range: Range<Int>, into buffer: inout ByteBuffer)
     throws(JSONError)
   {
+    try decode(bytes, content(ofString: range, in: bytes), into: &buffer)
+  }
+
+  private static func content(ofString range: Range<Int>, in bytes: RawSpan) -> Range<Int> {
     precondition(
       range.count >= 2 && bytes.byte(at: range.lowerBound) == UInt8(ascii: "\""),
       "the range must contain a string value")
-    try decode(bytes, range.lowerBound + 1..<range.upperBound - 1, into: &buffer)
+    return range.lowerBound + 1..<range.upperBound - 1
   }
 
   /// Returns the decoded string at `range`. The range includes the quotes.
   public static func string(_ bytes: RawSpan, _ range: Range<Int>) throws(JSONError) -> String {
+    if let content = plainContent(bytes, range) { return bytes.text(content) }
+    return try self.bytes(bytes, range).text
+  }
+
+  /// Returns the decoded string at `range` as UTF-8. The range includes the quotes.
+  public static func bytes(_ bytes: RawSpan, _ range: Range<Int>) throws(JSONError) -> Bytes {
+    if let content = plainContent(bytes, range) { return Bytes(copying: bytes.extracting(content)) }
     var buffer = ByteBuffer()
     try decodeString(bytes, range, into: &buffer)
-    return buffer.bytes.text(0..<buffer.count)
+    return buffer.freeze()
+  }
+
+  /// The range without the quotes, unless the string has an escape. Most have none, and need no decoding.
+  private static func plainContent(_ bytes: RawSpan, _ range: Range<Int>) -> Range<Int>? {
+    let content = content(ofString: range, in: bytes)
+    // Without an early end, the compiler compares many bytes at once.
+    let escapes = bytes.extracting(content).withUnsafeBytes {
+      $0.reduce(0 as UInt8) { $0 | ($1 == UInt8(ascii: "\\") ? 1 : 0) }
+    }
+    return escapes == 0 ? content : nil
   }
 
   /// Returns the number at `range` as an integer, or nil if it is not an integer or does not fit.

@@ -4,8 +4,7 @@ public import Core
 ///
 /// It consists of a zero byte, with which no publisher's key begins, a random number that the edge chose at its start,
 /// and the number of the message at this edge. The number tells in which order the edge received messages that are
-/// stored in different shards. Its highest bit is set if the message directly follows one that the same publisher sent
-/// to another shard and that is not acknowledged yet.
+/// stored in different shards.
 ///
 /// It is also the idempotency key with which the edge can send the record again without creating a duplicate.
 ///
@@ -14,7 +13,6 @@ public import Core
 public struct EdgeKey: Sendable {
   @inlinable static var mark: UInt8 { 0 }
   @inlinable public static var length: Int { 17 }
-  @inlinable static var followsOtherShard: UInt64 { 1 << 63 }
 
   private let edge: UInt64
   private var number: UInt64 = 0
@@ -23,11 +21,9 @@ public struct EdgeKey: Sendable {
   public init(edge: UInt64) { self.edge = edge }
 
   /// Passes the next key to `body`. The key is valid only during the call.
-  @inline(__always) public mutating func withNext<T>(
-    followsOtherShard: Bool = false, _ body: (UnsafeRawBufferPointer) -> T
-  ) -> T {
+  @inline(__always) public mutating func withNext<T>(_ body: (UnsafeRawBufferPointer) -> T) -> T {
     number += 1
-    return EdgeKey.withKey(edge: edge, number: followsOtherShard ? number | EdgeKey.followsOtherShard : number, body)
+    return EdgeKey.withKey(edge: edge, number: number, body)
   }
 
   @inline(__always) public static func withKey<T>(edge: UInt64, number: UInt64, _ body: (UnsafeRawBufferPointer) -> T)
@@ -47,7 +43,7 @@ public struct EdgeKey: Sendable {
   )? {
     guard isEdgeKey(key) else { return nil }
     let number = UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 9, as: UInt64.self))
-    return (UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 1, as: UInt64.self)), number & ~followsOtherShard)
+    return (UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 1, as: UInt64.self)), number)
   }
 
   @inlinable public static func isEdgeKey(_ key: UnsafeRawBufferPointer) -> Bool {
@@ -78,22 +74,10 @@ public struct PublishOrder: Equatable, Sendable {
   /// 0 if the publisher chose the key.
   package let edge: UInt64
   package let number: UInt64
-  /// Whether the message with the previous number is from the same publisher and may arrive later, from another shard.
-  package let followsOtherShard: Bool
 
   @inline(__always) public init(_ record: RecordView) {
     time = record.time.milliseconds
-    let key = record.messageKey
-    guard EdgeKey.isEdgeKey(key), let start = key.baseAddress else {
-      edge = 0
-      number = 0
-      followsOtherShard = false
-      return
-    }
-    edge = UInt64(littleEndian: start.loadUnaligned(fromByteOffset: 1, as: UInt64.self))
-    let word = UInt64(littleEndian: start.loadUnaligned(fromByteOffset: 9, as: UInt64.self))
-    number = word & ~EdgeKey.followsOtherShard
-    followsOtherShard = word != number
+    (edge, number) = EdgeKey.parts(of: record.messageKey) ?? (0, 0)
   }
 
   @inline(__always) public func precedes(_ other: PublishOrder) -> Bool {

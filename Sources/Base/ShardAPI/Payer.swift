@@ -10,11 +10,18 @@ public struct Payer: Hashable, Sendable {
   public static let node = Payer(0)
 
   public init(_ value: UInt32) { self.value = value }
-  public init(name: UnsafeRawBufferPointer) { value = UInt32(truncatingIfNeeded: StableHash.of(name)) }
+  public init(name: UnsafeRawBufferPointer, isServer: Bool = false) {
+    value = UInt32(truncatingIfNeeded: StableHash.of(name)) & ~Self.serverBit | (isServer ? Self.serverBit : 0)
+  }
 
-  /// Whether a payer that holds `own` of the `used` places may take another one. One payer can reach the limit alone,
-  /// so there is a quarter more for those that hold few.
+  private static var serverBit: UInt32 { 1 << 31 }
+
+  /// Whether the request may use what a `Quota` keeps for servers.
+  public var isServer: Bool { value & Self.serverBit != 0 }
+
+  /// Whether a payer that holds `own` of the `used` places in a queue may take another one. A queue empties by itself, so
+  /// one payer can fill it up to `limit`, as an application can. That is three quarters of its `Quota`.
   public static func hasRoom(used: Int, own: @autoclosure () -> Int, limit: Int) -> Bool {
-    used < limit || (used - limit < limit / 4 && own() < limit / 8)
+    used < limit || Quota.allows(own() + 1, total: used + 1, of: limit + limit / 3, for: .application, least: limit / 8)
   }
 }

@@ -175,6 +175,8 @@ public struct ReadGap: Sendable, Equatable {
     case foreign
     /// The cursor is beyond the newest committed message.
     case future
+    /// A client has deleted their topic.
+    case deleted
   }
 
   public var reason: Reason
@@ -184,8 +186,13 @@ public struct ReadGap: Sendable, Equatable {
   public var to: Offset
   /// The number of messages in the range that match the filters, or nil if it is unknown.
   public var skipped: UInt64?
+  /// Those of the reader's filters that have lost messages. Empty if all may have.
+  public var filters: [Filter]
 
-  public init(reason: Reason, from: Offset, to: Offset, skipped: UInt64? = nil) {
+  public static let maximumFilters = 16
+
+  public init(reason: Reason, from: Offset, to: Offset, skipped: UInt64? = nil, filters: [Filter] = []) {
+    self.filters = filters
     self.reason = reason
     self.from = from
     self.to = to
@@ -201,7 +208,7 @@ extension ReadGap: Coded {
     return ReadGap(
       reason: reasons[c.number(reasons.prefix { $0 != reason }.count, atMost: reasons.count - 1)],
       from: Offset(c.number(from.value)), to: c.value(to),
-      skipped: c.optional(skipped, blank: 0, c.number))
+      skipped: c.optional(skipped, blank: 0, c.number), filters: c.list(filters, atMost: Self.maximumFilters))
   }
 }
 

@@ -101,10 +101,14 @@ public struct PublishEntry: Sendable {
   public var wantsAnswer: Bool
   /// The message belongs to the same request as the previous one. They must reach the shard in one batch.
   public var continuesRequest: Bool
+  /// A new topic or value may use what the `Quota` keeps for servers.
+  public var isFromServer: Bool
 
   public init(
-    ticket: Ticket, length: Int, expectedHead: Offset? = nil, wantsAnswer: Bool = true, continuesRequest: Bool = false
+    ticket: Ticket, length: Int, expectedHead: Offset? = nil, wantsAnswer: Bool = true, continuesRequest: Bool = false,
+    isFromServer: Bool = false
   ) {
+    self.isFromServer = isFromServer
     self.ticket = ticket
     self.length = length
     self.expectedHead = expectedHead

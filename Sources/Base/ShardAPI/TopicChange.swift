@@ -12,7 +12,7 @@ public import Core
 ///  0  u8   2: this layout
 ///  1  u8   effect
 ///  2  u16  number of the record within its request
-///  4       details, which only the feature with the `TopicTable` reads
+///  4       details, which are for the feature with the `TopicTable`, unless a message is removed
 /// ```
 public struct TopicChange: Sendable {
   public enum Effect: UInt8, Sendable {
@@ -24,6 +24,8 @@ public struct TopicChange: Sendable {
     case begin
     /// Deletes all messages of the topic.
     case delete
+    /// Removes one message of the topic. The details are a `MessageRemoval`.
+    case remove
   }
 
   /// The most records of one request.
@@ -69,5 +71,37 @@ public struct TopicChange: Sendable {
     buffer.append(Self.layout)
     buffer.append(effect.rawValue)
     buffer.append(littleEndian: index)
+  }
+}
+
+/// Names the message that a record removes. The edge has read that message, so the shard needs no read from its disk.
+public struct MessageRemoval: Hashable, Sendable {
+  public let offset: Offset
+  /// The message before it in its topic. History goes back from message to message, and must get past an erased one.
+  public let previous: Offset
+
+  public init?(offset: Offset, previous: Offset) {
+    guard previous < offset else { return nil }
+    self.offset = offset
+    self.previous = previous
+  }
+
+  /// Nil unless the record removes a message.
+  public init?(in record: RecordView) {
+    let details = TopicChange.details(of: record)
+    guard record.isSilent, TopicChange(record)?.effect == .remove, details.count == 16 else { return nil }
+    func offset(at start: Int) -> Offset {
+      Offset(UInt64(littleEndian: details.loadUnaligned(fromByteOffset: start, as: UInt64.self)))
+    }
+    self.init(offset: offset(at: 0), previous: offset(at: 8))
+  }
+
+  /// The properties of the record.
+  public var encoded: Bytes {
+    var buffer = ByteBuffer()
+    TopicChange(.remove).encode(into: &buffer)
+    buffer.append(littleEndian: offset.value)
+    buffer.append(littleEndian: previous.value)
+    return buffer.freeze()
   }
 }

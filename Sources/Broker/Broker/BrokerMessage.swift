@@ -26,6 +26,8 @@ public enum BrokerMessage: Sendable {
   indirect case born(CreatedReplica, campaigns: Bool)
   /// The files of the parent are no longer in use for this birth.
   indirect case birthEnded(ShardID, parent: ShardID, BrokerError?)
+  /// The thread for folders has run this work of a replica.
+  indirect case computed(ShardID, any BackgroundWork)
   /// A deleted replica was removed from the disk, or the removal failed.
   indirect case removed(ShardID, DataDirectoryError?)
   /// These edges are gone. Nothing more is sent to them.

@@ -15,7 +15,7 @@ public import ShardAPI
 /// mailbox ──▶ receive ──▶ replicas ──▶ finishTurn ──▶ journal thread, read thread, edges
 /// ```
 ///
-/// It must only be used on its reactor's thread. Call `open`, then `receive`, `continueReads` and `finishTurn` in every
+/// It must only be used on its reactor's thread. Call `open`, then `receive`, `runJobs` and `finishTurn` in every
 /// turn and `tick` regularly. To stop, call `close` and continue with turns and ticks until `isClosed`.
 public final class BrokerReactor {
   private let shards: [ShardID]
@@ -39,20 +39,17 @@ public final class BrokerReactor {
   let journals: JournalGroup
   /// The batches for the journals from this turn.
   var journalBatches: [JournalBatch] = []
-  /// The shard that last began a snapshot of several parts.
-  private var lastSnapshot: (shard: ShardID?, continuedAt: Instant) = (nil, .zero)
-  /// 40 MB per second, which takes about a third of the event loop's time.
-  private static let nanosecondsPerSnapshotByte = 25
-  private static let largestSnapshotPart = 512 << 10
+  /// The shard that last began a snapshot in the background.
+  private var lastSnapshotShard: ShardID?
   /// Selects the shards that apply their retention in this tick. Each has its turn about once a second.
   private var trimTurn = 0
   private static let ticksPerTrim = 20
   /// With more free disk space than this, the appends in progress cannot matter.
   private static let watchedFreeBytes = 4 << 30
   private var checkPace = CheckPace()
-  private let readAllowance: ReadAllowance
-  /// The shards whose reads wait for their turn.
-  private var readingShards = Queue<HostedShard>()
+  private let jobs: Jobs
+  /// The times of the turn in which the jobs run.
+  private var turn = (now: Instant.zero, wall: WallTime(milliseconds: 0))
   let seed: UInt64
   var isClosing = false
   /// Whether entries may get the node's time.
@@ -85,7 +82,7 @@ public final class BrokerReactor {
   ///   - postOrder: Sends a placement order to another node. Called on this reactor's thread.
   ///   - onFact: Called on this reactor's thread.
   public init(
-    shards: [ShardID], store: BrokerStore, settings: BrokerSettings, seed: UInt64,
+    shards: [ShardID], store: BrokerStore, settings: BrokerSettings, seed: UInt64, clock: @escaping () -> Instant,
     postToSelf: @escaping @Sendable (BrokerMessage) -> Void,
     postToSlot: @escaping @Sendable (Int, BrokerMessage) -> Void,
     postToEdge: @escaping (EdgeReactorID, [ShardReply]) -> Void,
@@ -104,7 +101,7 @@ public final class BrokerReactor {
     self.postToPeer = postToPeer
     self.postOrder = postOrder
     self.onFact = onFact
-    readAllowance = ReadAllowance(stepsPerTurn: settings.readStepsPerTurn)
+    jobs = Jobs(slice: settings.jobTime, clock: clock)
     journals = store.journals.group { results in postToSelf(.written(results)) }
   }
 
@@ -131,7 +128,7 @@ public final class BrokerReactor {
 
   func register(_ shard: HostedShard) {
     journals.attach(shard.directory, as: shard.id.index)
-    shard.replica.limitReads(to: readAllowance)
+    shard.replica.limitReads(to: jobs.slice)
     shard.replica.use(usage)
     shard.replica.learn(settings.cluster)
     shard.replica.learn(settings.shardMap)
@@ -178,9 +175,16 @@ public final class BrokerReactor {
     case .reopened(let id, let result): finishReopening(id, result, at: now)
     case .born(let created, let campaigns): adopt(created, campaigns: campaigns, at: now)
     case .birthEnded(let child, let parent, let problem): endBirth(of: child, from: parent, problem, at: now)
+    case .computed(let id, let work):
+      guard let shard = shard(id) else { return }
+      shard.replica.finish(work, at: now, into: &output)
+      collectOutput(of: shard)
     case .removed(let id, let problem): finishDeleting(id, problem, at: now)
     case .edgesRemoved(let edges):
-      for shard in hosted { for edge in edges { shard.replica.removeEdge(edge) } }
+      for shard in hosted {
+        for edge in edges { shard.replica.removeEdge(edge) }
+        collectOutput(of: shard)
+      }
     case .written(let results): handle(results, at: now)
     case .readCompleted(let id, let directory, let ticket, let result):
       guard let shard = shard(id), shard.directory === directory else { return }
@@ -222,20 +226,22 @@ public final class BrokerReactor {
   }
 
   /// While this is true, the next turn should follow at once.
-  public var hasQueuedReads: Bool { !readingShards.isEmpty }
+  public var hasJobs: Bool { !jobs.isEmpty }
 
-  /// Call this once in every turn. The reads that wait get one allowance, and those that arrive until the next call get
-  /// another.
-  public func continueReads(at now: Instant, wall: WallTime) {
-    readAllowance.renew()
-    while !readingShards.isEmpty, !readAllowance.isUsedUp {
-      let shard = readingShards.removeFirst()
-      shard.isReading = false
-      guard self.shard(shard.id) === shard else { continue }
-      shard.replica.continueRead(at: now, wall: wall, into: &output)
+  /// Call this once in every turn.
+  public func runJobs(at now: Instant, wall: WallTime) {
+    turn = (now, wall)
+    jobs.run()
+  }
+
+  /// The queue of a shard is one job. Within it, the payers of reads and the node's own loops take turns.
+  private func startReading(_ shard: HostedShard) {
+    jobs.start(for: shard) { [unowned self] in
+      guard self.shard(shard.id) === shard else { return false }
+      shard.replica.continueRead(at: turn.now, wall: turn.wall, into: &output)
       collectOutput(of: shard)
+      return shard.replica.hasQueuedReads
     }
-    readAllowance.renew()
   }
 
   /// Ends a turn: submits all writes to the journal thread together, and sends each edge its replies in one message.
@@ -246,6 +252,7 @@ public final class BrokerReactor {
       collectOutput(of: shard)
       if !shard.reads.isEmpty { submitReads(of: shard) }
       if shard.replica.hasUnbornChild { beginBirth(from: shard, at: now) }
+      for work in shard.replica.removeBackgroundWork() { submit(work, of: shard.id) }
       let appended = shard.replica.appendedCount
       entries += Int(appended - exchange(&shard.submittedEntries, with: appended))
       shard.isDirty = false
@@ -262,13 +269,13 @@ public final class BrokerReactor {
   /// Call this every 50 ms. `finishTurn` must follow in the same turn.
   public func tick(at now: Instant, wall: WallTime) {
     var erasing = hosted.first { $0.replica.isErasing }?.id
-    var isEncoding = isEncodingSnapshot
+    var isEncoding = hosted.contains { $0.replica.isEncodingSnapshot }
     trimTurn = (trimTurn + 1) % Self.ticksPerTrim
     let space = store.directory.reserve.space
     if trimTurn.isMultiple(of: 4) { reserveSpaceForSnapshots() }
     if trimTurn == 0 { repeatFailedDeletions(at: now) }
     // The shards take turns, so that one with frequent snapshots cannot keep the others from theirs.
-    let first = hosted.firstIndex { $0.id == lastSnapshot.shard }.map { $0 + 1 } ?? 0
+    let first = hosted.firstIndex { $0.id == lastSnapshotShard }.map { $0 + 1 } ?? 0
     for index in first..<first + hosted.count {
       let shard = hosted[index % hosted.count]
       let allowance = MaintenanceAllowance(
@@ -286,24 +293,13 @@ public final class BrokerReactor {
       if shard.replica.isErasing { erasing = shard.id }
       if !isEncoding, shard.replica.isEncodingSnapshot {
         isEncoding = true
-        lastSnapshot = (shard.id, now)
+        lastSnapshotShard = shard.id
       }
       collectOutput(of: shard)
     }
     if let shard = checkPace.advance(hosted, loops: store.directory.reserve.userCount, at: now, into: &output) {
       collectOutput(of: shard)
     }
-  }
-
-  /// While this is true, call `continueSnapshot` about every millisecond.
-  public var isEncodingSnapshot: Bool { hosted.contains { $0.replica.isEncodingSnapshot } }
-
-  /// Encodes a small part of a large snapshot, so that messages wait only briefly. After a long turn, the part is
-  /// larger.
-  public func continueSnapshot(at now: Instant) {
-    let elapsed = now - exchange(&lastSnapshot.continuedAt, with: now)
-    let bytes = min(Int(elapsed.nanoseconds) / Self.nanosecondsPerSnapshotByte, Self.largestSnapshotPart)
-    for shard in hosted { shard.replica.continueSnapshot(by: bytes) }
   }
 
   /// Transfers the leadership of all shards to other nodes. This takes several turns.
@@ -349,7 +345,7 @@ public final class BrokerReactor {
       shard.isDirty = true
       changedShards.append(shard)
     }
-    if shard.replica.hasQueuedReads, !exchange(&shard.isReading, with: true) { readingShards.append(shard) }
+    if shard.replica.hasQueuedReads { startReading(shard) }
     if let observer = settings.observer {
       observer.produced(output, by: shard.id, committed: shard.replica.committed)
       output.commits.clear()
@@ -380,6 +376,14 @@ public final class BrokerReactor {
       outbox[index].replies.append(reply)
     } else {
       outbox.append((edge, [reply]))
+    }
+  }
+
+  private func submit(_ work: any BackgroundWork, of id: ShardID) {
+    store.folders.perform { [postToSelf, store] in
+      guard !store.isStopping else { return }
+      work.run()
+      postToSelf(.computed(id, work))
     }
   }
 

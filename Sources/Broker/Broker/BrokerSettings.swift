@@ -13,8 +13,8 @@ public struct BrokerSettings: Sendable {
   /// The memory of this broker.
   public var memoryBytes = Int.max
   public var features: [any ShardFeature.Type] = []
-  /// See `ReadAllowance`. This is one to three milliseconds.
-  package var readStepsPerTurn = 1 << 14
+  /// What the reads and jobs that wait get in a turn. Those that arrive get as much again.
+  package var jobTime = TimeSpan.milliseconds(1)
   package var groupLog = GroupLogSettings()
   public var journal = JournalSettings()
   /// Changes the sizes and times of replicas that no option sets.

@@ -11,7 +11,7 @@ public final class BrokerStore: Sendable {
   let journals: JournalThread
   /// Reads, so that no event loop waits for the disk.
   let reader: Worker
-  /// Creates, reopens and deletes replicas, so that no read waits for their syncs.
+  /// Creates, reopens and deletes replicas, so that no read waits for their syncs. Also runs their `BackgroundWork`.
   let folders: Worker
   private let watch: DiskWatch
   public let probe: DiskProbe

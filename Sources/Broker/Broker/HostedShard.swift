@@ -16,6 +16,9 @@ final class HostedShard {
     case again
   }
 
+  /// About a thousand topics. For less, a message to another thread is not worth its delay.
+  private static let largestStateInTurn = 256 << 10
+
   let id: ShardID
   let replica: ShardReplica
   let directory: DirectoryHandle
@@ -30,8 +33,6 @@ final class HostedShard {
   /// The replica's `appendedCount` when batches were last submitted.
   var submittedEntries: UInt64 = 0
   var isDirty = false
-  /// Whether it is in the line of shards whose reads wait for their turn.
-  var isReading = false
   var hasClosed = false
   /// What the other event loops were told last.
   var birthProspect: BirthProspect?
@@ -66,6 +67,8 @@ final class HostedShard {
     replicaSettings.isClustered = settings.isClustered
     replicaSettings.features = settings.features
     replicaSettings.reportsCommits = settings.observer != nil
+    replicaSettings.largestStateInTurn = Self.largestStateInTurn
+    replicaSettings.prepareSnapshot = { directory.prepare($0) }
     settings.adjustReplica(&replicaSettings)
     var journal = settings.journal
     journal.segmentBytes = min(journal.segmentBytes, store.directory.reserve.segmentBytes)

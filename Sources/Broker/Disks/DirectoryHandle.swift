@@ -15,6 +15,9 @@ public final class DirectoryHandle: Sendable {
   /// Because of these, the writer and the readers of a journal must use the same handle.
   let delayedWrites = Mutex(DelayedWrites())
 
+  /// The temporary file that `prepare` has written last, and the header that identifies its content.
+  private let prepared = Mutex<(name: String, header: Bytes)?>(nil)
+
   public static let temporarySuffix = ".new"
 
   /// Opens an existing directory.
@@ -168,17 +171,39 @@ public final class DirectoryHandle: Sendable {
     try allocating(names.count * parts.reduce(0) { $0 + $1.count }, for: .replacement) { () throws(DiskError) in
       for name in names {
         let temporary = name + Self.temporarySuffix
-        try create(temporary, .overwrite) { file throws(DiskError) in
-          var position = 0
-          for part in parts {
-            try file.write(part, at: position)
-            position += part.count
-          }
-          try file.sync(withMetadata: true)
+        let isPrepared = prepared.withLock { $0?.name == temporary ? $0.take()?.header : nil } == parts[0]
+        try create(temporary, isPrepared ? .write : .overwrite) { file throws(DiskError) in
+          if !isPrepared { try write(parts, to: file) }
           try entries.rename(temporary, to: name)
         }
       }
       try entries.sync()
+    }
+  }
+
+  private func write(_ parts: [Bytes], to file: any File) throws(DiskError) {
+    var position = 0
+    for part in parts {
+      try file.write(part, at: position)
+      position += part.count
+    }
+    try file.sync(withMetadata: true)
+  }
+
+  /// Writes the temporary file of a snapshot, so that its `replace` only has to rename it. All commits wait for the
+  /// thread that replaces, and a hundred megabytes take a good part of a second. It first removes an earlier one that was not used.
+  public func prepare(_ snapshot: Snapshot?) {
+    do throws(DiskError) {
+      if let unused = prepared.withLock({ $0.take() }) { try entries.remove(unused.name) }
+      guard let snapshot, reserve?.space.level == .ample else { return }
+      let temporary = JournalFileName.snapshot(snapshot.offset).text + Self.temporarySuffix
+      try create(temporary, .createNew) { file throws(DiskError) in
+        try write([snapshot.header, snapshot.body], to: file)
+      }
+      prepared.withLock { $0 = (temporary, snapshot.header) }
+    } catch {
+      // Then `replace` writes the file from its start, and reports the error if it remains.
+      return
     }
   }
 

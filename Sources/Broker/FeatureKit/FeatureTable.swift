@@ -3,6 +3,9 @@ public import ShardAPI
 
 /// The replicated state of a feature in one shard. It is a value, changes only by entries of the log, and is the same
 /// on all replicas.
+///
+/// Other threads encode and divide copies of it, so it must contain no objects that change. A table that can be large
+/// keeps its rows in a `PagedTable` or in `Rows`.
 public protocol FeatureTable: SendableMetatype {
   associatedtype Command: Coded
   /// What the leader learns about a command that it has proposed.
@@ -62,8 +65,8 @@ public struct NoTable: FeatureTable {
 public struct FeatureTables {
   /// Sorted by tag.
   private var others: [any FeatureTable]
-  /// Its index is after those of the others.
-  package var ofTopics: (any TopicTable)? { didSet { topicCount = ofTopics?.count ?? 0 } }
+  /// Its index is after those of the others. It has no `didSet`, because that would copy the table for each change.
+  package private(set) var ofTopics: (any TopicTable)?
   /// The number of rows in `ofTopics`. While there are none, a message costs only a look at this.
   package private(set) var topicCount = 0
   private let tags: [FeatureTag]
@@ -79,6 +82,22 @@ public struct FeatureTables {
     precondition(topicTypes.count <= 1, "a shard can have only one table of topics")
   }
 
+  private mutating func countTopics() { topicCount = ofTopics?.count ?? 0 }
+
+  /// See `TopicTable.apply`.
+  package mutating func apply(_ record: RecordView, newest: @autoclosure () -> Offset) {
+    ofTopics?.apply(record, newest: newest())
+    countTopics()
+  }
+
+  /// See `TopicTable.forget`.
+  package mutating func forget(rowAt index: Int, before first: Offset, _ newest: (UnsafeRawBufferPointer) -> Offset)
+    -> Bool
+  {
+    defer { countTopics() }
+    return ofTopics?.forget(rowAt: index, before: first, newest) ?? false
+  }
+
   package var all: [any FeatureTable] { tags.indices.map { self[$0] } }
 
   package func index(of feature: FeatureTag) -> Int? { tags.firstIndex(of: feature) }
@@ -91,7 +110,10 @@ public struct FeatureTables {
       } else {
         var table = self[index]
         ofTopics = nil
-        defer { ofTopics = table as? any TopicTable }
+        defer {
+          ofTopics = table as? any TopicTable
+          countTopics()
+        }
         yield &table
       }
     }

@@ -25,13 +25,17 @@ extension Row {
 /// Rows by their keys, within the quota of each owner.
 public struct Rows<Element: Row> {
   /// In the same order on all replicas, so that a snapshot need not sort them.
-  public private(set) var values: [Element] = []
-  private var indices: [Element.Key: Int] = [:]
+  public private(set) var values = PagedArray<Element>()
+  private var lookup = PagedLookup()
   fileprivate var quota = Element.quota
 
   public init() {}
 
-  public subscript(key: Element.Key) -> Element? { indices[key].map { values[$0] } }
+  public subscript(key: Element.Key) -> Element? { index(of: key).map { values[$0] } }
+
+  private static func hash(_ key: Element.Key) -> UInt32 { UInt32(truncatingIfNeeded: key.hashValue) }
+
+  private func index(of key: Element.Key) -> Int? { lookup.row(withHash: Self.hash(key)) { values[$0].key == key } }
 
   /// Adds a row whose key is new.
   public mutating func insert(_ row: Element) -> Result<Element, ShardError> {
@@ -42,15 +46,15 @@ public struct Rows<Element: Row> {
   @discardableResult public mutating func update<Value>(_ key: Element.Key, _ change: (inout Element) -> Value)
     -> Value?
   {
-    guard let index = indices[key] else { return nil }
+    guard let index = index(of: key) else { return nil }
     return change(&values[index])
   }
 
   @discardableResult public mutating func remove(_ key: Element.Key) -> Element? {
-    guard let index = indices.removeValue(forKey: key) else { return nil }
-    values.swapAt(index, values.count - 1)
-    let row = values.removeLast()
-    if index < values.count { indices[values[index].key] = index }
+    guard let index = index(of: key) else { return nil }
+    let row = values.removeUnordered(at: index)
+    lookup.remove(index, hash: Self.hash(key))
+    if index < values.count { lookup.move(values.count, to: index, hash: Self.hash(values[index].key)) }
     quota.remove(row.amount, for: Owner(of: row.label.name))
     return row
   }
@@ -62,9 +66,9 @@ public struct Rows<Element: Row> {
 
   /// Adds a row regardless of the quota: a backup can be restored into fewer shards. Returns false if its key exists.
   public mutating func restore(_ row: Element) -> Bool {
-    guard indices[row.key] == nil else { return false }
+    guard index(of: row.key) == nil else { return false }
     quota.add(row.amount, for: Owner(of: row.label.name))
-    indices[row.key] = values.count
+    lookup.add(values.count, hash: Self.hash(row.key))
     values.append(row)
     return true
   }

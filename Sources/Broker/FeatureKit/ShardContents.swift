@@ -12,6 +12,8 @@ public protocol ShardContents {
   /// The newest offset of each matching topic that has messages after `offset`. Nil if there are more than `most`, or
   /// too many topics to examine.
   func newestOffsets(matching filters: [Filter], after offset: Offset, atMost most: Int) -> [Offset]?
+  /// Whether a message that was read earlier has been removed since, or deleted with its topic.
+  func isDeleted(_ record: RecordView) -> Bool
   /// Another feature of the same replica.
   func feature<Feature: ShardFeature>(_ type: Feature.Type) -> Feature?
 }

@@ -39,6 +39,11 @@ public struct ShardContext<Table: FeatureTable> {
   /// Starts or stops the event `turnEnded`, which costs a little time for each batch of messages.
   public func observeTurns(_ isOn: Bool) { host.observeTurns(isOn, for: feature) }
 
+  /// Runs a loop over a table in steps that take turns with the reads of clients. A step handles at most the given
+  /// number of rows, and returns whether more remain. The first one runs at once. Nothing ends a job but its step, so
+  /// that must return false for a table which the feature has emptied meanwhile.
+  public func runJob(_ step: @escaping (_ rows: Int) -> Bool) { host.runJob(step) }
+
   // MARK: Edges
 
   public func reply<Value: FeatureValue>(to requester: Requester, _ result: Result<Value, ShardError>) {
@@ -63,12 +68,13 @@ public struct ShardContext<Table: FeatureTable> {
   public var mayPropose: Bool { host.mayPropose }
 
   /// Appends the command at the end of the turn. `then` gets its outcome after it was applied, or a refusal, which can
-  /// come at once.
+  /// come at once. Name the requester of a command that needs room in a `Quota`, because a server has more.
   @discardableResult
   public func propose(
-    _ command: Table.Command, for purpose: Proposal.Purpose = .client, then: @escaping Completion = { _ in }
+    _ command: Table.Command, for purpose: Proposal.Purpose = .client, by requester: Requester? = nil,
+    then: @escaping Completion = { _ in }
   ) -> Proposal? {
-    host.propose(.value(command), of: feature, for: purpose, then: erased(then))
+    host.propose(.value(command), of: feature, for: purpose, paidBy: requester?.payer ?? .node, then: erased(then))
   }
 
   /// Replaces a proposed command by one that includes its effect, and adds a completion. Returns false if it is too
@@ -160,12 +166,13 @@ package protocol FeatureHost: ShardContents {
 
   func refusal(unless requirement: ShardRequirement) -> ShardError?
   func observeTurns(_ isOn: Bool, for feature: FeatureTag)
+  func runJob(_ step: @escaping (_ rows: Int) -> Bool)
   func contact(with edge: EdgeIdentity, for feature: FeatureTag) -> EdgeContact
   func isSettled(_ feature: FeatureTag) -> Bool
   func push(_ value: some FeatureValue, pieces: [Bytes], to edge: EdgeIdentity)
   func send(_ reply: ShardReply, to edge: EdgeReactorID?)
   func propose(
-    _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose,
+    _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, paidBy payer: Payer,
     then: @escaping (Result<Any, ShardError>) -> Void
   ) -> Proposal?
   func amend(

@@ -9,7 +9,7 @@ public import ShardAPI
 public protocol TopicTable: FeatureTable {
   associatedtype Row
 
-  var rows: ByteKeyTable<Row> { get }
+  var rows: PagedTable<Row> { get }
   /// The number of rows.
   var count: Int { get }
   /// The memory of the rows beyond their usual size, which their topics pay for. Its limit is `ShardMemory.Part.rows`.
@@ -28,8 +28,9 @@ public protocol TopicTable: FeatureTable {
   /// retention does not delete it.
   func keepsTopic(_ row: Row) -> Offset?
 
-  /// Retention has deleted the log before `first`. `newest` returns the newest offset of a topic.
-  mutating func forget(before first: Offset, _ newest: (UnsafeRawBufferPointer) -> Offset)
+  /// Retention has deleted the log before `first`. Returns whether this has removed the row. `newest` returns the
+  /// newest offset of a topic.
+  mutating func forget(rowAt index: Int, before first: Offset, _ newest: (UnsafeRawBufferPointer) -> Offset) -> Bool
 }
 
 /// Where a topic ends.
@@ -41,18 +42,6 @@ public struct TopicHead {
   package init(newest: Offset, isClosed: Bool) {
     self.newest = newest
     self.isClosed = isClosed
-  }
-}
-
-/// For tables whose keys are topics.
-extension ByteKeyTable {
-  /// The keys that belong to other shards.
-  public func topics(outside half: ShardHalf) -> [Bytes] {
-    (0..<count).compactMap { index in withKey(at: index) { half.has(topic: $0) ? nil : Bytes(copying: $0) } }
-  }
-
-  public mutating func keep(_ half: ShardHalf) {
-    for topic in topics(outside: half) { topic.withUnsafeBytes { _ = remove($0) } }
   }
 }
 

@@ -4,16 +4,19 @@ internal import Journal
 /// Checkpoints, which empty the log, and the handling of log failures.
 extension GroupCommit {
   /// Syncs all files that the log has writes for, then empties the log. The order matters.
-  mutating func checkpoint() {
+  ///
+  /// An early one, for a single file, ends a short epoch. Overwriting what the long one before has left would hold up
+  /// the commits for 16 MiB of zeroes. So it leaves that to the next checkpoint, and does not put that off.
+  mutating func checkpoint(isEarly: Bool = false) {
     guard let log, log.containsMessages else { return }
-    epochStartedAt = roundStartedAt
+    if !isEarly { epochStartedAt = roundStartedAt }
     do throws(DiskError) {
       try syncLoggedFiles()
     } catch {
       return failLog(because: error)
     }
     do throws(DiskError) {
-      try log.reset()
+      try log.reset(clearing: !isEarly)
       clearLogged()
     } catch {
       removeLog(because: error)

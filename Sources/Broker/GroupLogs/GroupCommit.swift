@@ -148,7 +148,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
       commit([shard])
       // Other files of this journal can stay in the log. Writes to this file must not, because the replay would apply
       // them to its new content.
-      if shard.isLogged(operation.file) { checkpoint() }
+      if shard.isLogged(operation.file) { checkpoint(isEarly: true) }
       if let failure = shard.failure { throw failure }
       try shard.perform(operation)
     }
@@ -245,6 +245,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
     for shard in group where shard.shard != nil && !shard.pending.isEmpty {
       if shard.loggedFiles.isEmpty { loggedShards.append(shard) }
       shard.writeLogged()
+      shard.startLoggedWriteback(from: settings.writebackBytes)
     }
   }
 }

@@ -18,7 +18,7 @@ final class GroupLog<File: GroupLogFile> {
   private var epoch: UInt64
   /// The position of the next round in `file`.
   private var position = GroupLogFormat.roundsBegin
-  /// Up to this position, the file can contain rounds of the previous epoch.
+  /// Up to this position, the file can contain rounds of earlier epochs.
   private var previousEnd = GroupLogFormat.roundsBegin
   /// The number of durable rounds in this epoch.
   private var rounds: UInt64 = 0
@@ -75,11 +75,11 @@ final class GroupLog<File: GroupLogFile> {
 
   /// Empties the log durably. All its writes must be durable in the files. After an error, the log must not be used
   /// again.
-  func reset() throws(DiskError) {
+  func reset(clearing: Bool) throws(DiskError) {
     epoch += 1
     try Self.writeTwice(GroupLogFormat.header(epoch: epoch, length: length), to: file)
-    try clearPreviousEpoch()
-    previousEnd = position
+    if clearing { try clearPreviousEpoch() }
+    previousEnd = clearing ? position : max(previousEnd, position)
     position = GroupLogFormat.roundsBegin
     rounds = 0
     isMarkStale = false

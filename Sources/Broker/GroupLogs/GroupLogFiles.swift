@@ -82,11 +82,13 @@ package struct GroupLogSettings: Sendable {
   /// `markAfter`. For rare writes, the mark and the checkpoint would cost more than the log saves.
   package var smallRoundBytes = 32 << 10
   package var quickRounds = 8
+  /// The disk begins to write the logged part of a journal when that has this size.
+  package var writebackBytes = 128 << 10
   /// The mark is updated after this time without work.
   package var markAfter = TimeSpan.milliseconds(100)
   /// A checkpoint is made after this time without a round that benefited from the log.
   package var checkpointAfter = TimeSpan.seconds(1)
-  /// A checkpoint is made after this time in any case. A message leaves the log at the second checkpoint after it.
+  /// A checkpoint is made after this time in any case. A message leaves the log at the second such checkpoint after it.
   package var longestEpoch = TimeSpan.seconds(20)
 
   package init() {}

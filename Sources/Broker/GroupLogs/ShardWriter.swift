@@ -30,6 +30,8 @@ package final class ShardWriter {
   private var confirmedCount = 0
   /// After a failure nothing more is carried out, because the content of the disk is unknown.
   private(set) var failure: DiskError?
+  /// The logged bytes that the disk has not been asked to write yet.
+  private var loggedBytes = 0
   private var filesCheckedAt = Instant.zero
   private static let fileCheckInterval = TimeSpan.seconds(1)
 
@@ -114,9 +116,18 @@ package final class ShardWriter {
   func writeLogged() {
     for write in pending {
       if !loggedFiles.contains(write.file) { loggedFiles.append(write.file) }
+      loggedBytes += write.bytes.count
     }
     unsynced.removeAll { file, _ in !dirtyFiles.contains(file) && pending.contains { $0.file == file } }
     performPending(areLogged: true)
+  }
+
+  /// Lets the disk write what is logged in small parts. All commits wait for a checkpoint, which would otherwise find
+  /// the whole log's worth of pages in the cache, and need a tenth of a second for them.
+  func startLoggedWriteback(from least: Int) {
+    guard loggedBytes >= least else { return }
+    loggedBytes = 0
+    for file in loggedFiles { disk.startWriteback(file) }
   }
 
   func startWriteback() {
@@ -151,7 +162,7 @@ package final class ShardWriter {
 
   func startLoggedWriteback() throws(DiskError) {
     try finishDelayedWrites()
-    for file in loggedFiles { disk.startWriteback(file) }
+    startLoggedWriteback(from: 0)
   }
 
   /// Syncs the files that have writes in the log.

@@ -11,7 +11,7 @@ public struct InheritedLog: Sendable {
   /// Makes a journal of a directory that has the shared files. `state` is the body of its snapshot, and `term` is that
   /// of the last entry. All names in the directory are durable on return.
   public func complete(in disk: inout some Disk & ~Copyable, state: Bytes, term: UInt64) throws(DiskError) {
-    let header = SnapshotFile.header(of: Snapshot(offset: last, body: state))
+    let header = SnapshotFile.header(of: state, at: last)
     let vote = HardStateFile.encode(HardState(term: term), committed: last)
     try disk.perform(.replace(.snapshot(last), header: header, body: state))
     try disk.perform(.replace(.hardState, header: vote, body: Bytes()))

@@ -40,7 +40,7 @@ extension JournalLog {
     // Always write this file: the old one can contain a committed offset that the new log does not reach yet.
     let vote = [DiskOperation.replace(.hardState, header: HardStateFile.encode(hardState), body: Bytes())]
     let state =
-      snapshot.map { [DiskOperation.replace(.snapshot($0.offset), header: SnapshotFile.header(of: $0), body: $0.body)] }
+      snapshot.map { [DiskOperation.replace(.snapshot($0.offset), header: $0.header, body: $0.body)] }
       ?? []
     // Two pending marks could both be damaged by a crash. This barrier waits for the earlier ones and changes nothing.
     var operations: [DiskOperation] = marksInFlight > 0 ? [.truncate(.mark, to: DurableMark.fileSize)] : []

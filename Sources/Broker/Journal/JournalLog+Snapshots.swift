@@ -8,16 +8,17 @@ extension JournalLog {
     precondition(failure == nil && damage == nil && snapshotInFlight == nil)
     precondition(snapshot.offset <= durable, "the snapshot includes entries that are not durable")
     let stored = StoredSnapshot(snapshot)
-    let header = SnapshotFile.header(of: snapshot)
     snapshotInFlight = stored
-    emit(.snapshot(stored), [.replace(.snapshot(snapshot.offset), header: header, body: snapshot.body)], into: &output)
+    emit(
+      .snapshot(stored), [.replace(.snapshot(snapshot.offset), header: snapshot.header, body: snapshot.body)],
+      into: &output)
   }
 
   /// Writes the state before the first entry into a journal that has just been opened and has no intact snapshot. It is
   /// durable on return.
   public mutating func writeFirstSnapshot(_ body: Bytes, to disk: inout some Disk & ~Copyable) throws(DiskError) {
     let snapshot = Snapshot(offset: .zero, body: body)
-    try disk.perform(.replace(.snapshot(.zero), header: SnapshotFile.header(of: snapshot), body: body))
+    try disk.perform(.replace(.snapshot(.zero), header: snapshot.header, body: body))
     snapshots = [StoredSnapshot(snapshot)]
     damagedSnapshots.removeAll { $0 == .zero }
   }

@@ -53,11 +53,15 @@ public enum RecoveredHardState: Hashable, Sendable {
 
 /// The state of a shard after the entry at `offset` was applied.
 public struct Snapshot: Hashable, Sendable {
-  public var offset: Offset
-  public var body: Bytes
+  public let offset: Offset
+  public let body: Bytes
+  /// The beginning of its file.
+  public let header: Bytes
+}
 
+extension Snapshot {
+  /// This computes the checksum, so call it for a large body on another thread than an event loop.
   public init(offset: Offset, body: Bytes) {
-    self.offset = offset
-    self.body = body
+    self.init(offset: offset, body: body, header: SnapshotFile.header(of: body, at: offset))
   }
 }

@@ -20,13 +20,15 @@ public struct SegmentReplacement: ~Copyable {
   let replacedBytes: Int
   private let indexSpacing: Int
   private(set) var segment: Segment
-  private(set) var entries = ByteBuffer()
+  /// It has room for the whole segment, because growing would copy megabytes in one turn. Unused room takes no memory.
+  private(set) var entries: ByteBuffer
   private var run: ErasedRun?
 
   init(for segment: Segment, indexSpacing: Int) {
     last = segment.last
     next = segment.first
     replacedBytes = segment.end
+    entries = ByteBuffer(capacity: segment.end)
     self.indexSpacing = indexSpacing
     self.segment = Segment(first: segment.first)
     self.segment.version = segment.version + 1
@@ -67,7 +69,10 @@ public struct SegmentReplacement: ~Copyable {
     segment.indexedEnd = segment.end
     segment.reserved = segment.end
     segment.isCreated = true
-    return (segment, entries.freeze())
+    // `freeze` would copy a buffer that is mostly empty.
+    let count = entries.count
+    entries.advance(entries.capacity - count)
+    return (segment, entries.freeze().slice(0..<count))
   }
 }
 

@@ -41,12 +41,12 @@ public enum InDoubtFile {
 enum SnapshotFile {
   static let headerSize = ChecksummedFile.headerSize + 16
 
-  static func header(of snapshot: Snapshot) -> Bytes {
+  static func header(of body: Bytes, at offset: Offset) -> Bytes {
     var buffer = ByteBuffer(capacity: headerSize)
     ChecksummedFile.begin("TIDESNAP", into: &buffer)
-    buffer.append(littleEndian: snapshot.offset.value)
-    buffer.append(littleEndian: UInt64(snapshot.body.count))
-    ChecksummedFile.seal(&buffer, followedBy: snapshot.body)
+    buffer.append(littleEndian: offset.value)
+    buffer.append(littleEndian: UInt64(body.count))
+    ChecksummedFile.seal(&buffer, followedBy: body)
     return buffer.freeze()
   }
 
@@ -55,7 +55,8 @@ enum SnapshotFile {
       guard let rest = ChecksummedFile.open("TIDESNAP", all), rest.count >= 16 else { return false }
       return rest.number(0) == offset.value && rest.number(8) == UInt64(rest.count - 16)
     }
-    return isWhole ? Snapshot(offset: offset, body: bytes.slice(headerSize..<bytes.count)) : nil
+    guard isWhole else { return nil }
+    return Snapshot(offset: offset, body: bytes.slice(headerSize..<bytes.count), header: bytes.slice(0..<headerSize))
   }
 }
 

@@ -152,7 +152,7 @@ extension ReplicaFeatureHost {
 
   private func list(_ edge: AttachedEdge, then: @escaping () -> Void = {}) {
     edge.listed = edge.entry
-    _ = propose(.value(EdgeList.Command.set(edge.entry)), of: .attachment, for: .client) { result in
+    _ = propose(.value(EdgeList.Command.set(edge.entry)), of: .attachment, for: .client, paidBy: .node) { result in
       if result.refusal != nil { edge.listed = nil }
       then()
     }
@@ -202,7 +202,7 @@ extension ReplicaFeatureHost {
       guard edge.lostFor.count == replica.features.graces.count else { continue }
       replica.attachments.remove(edge)
       // If this is refused, the next leader waits for the edge once more, and removes it.
-      _ = propose(.value(EdgeList.Command.remove(edge.identity)), of: .attachment, for: .client) { _ in }
+      _ = propose(.value(EdgeList.Command.remove(edge.identity)), of: .attachment, for: .client, paidBy: .node) { _ in }
     }
     settle()
   }

@@ -3,7 +3,7 @@ public import Journal
 public import Raft
 internal import Shard
 
-/// A split that the parent has applied, with its state from before. That is a copy which nothing changes, so another
+/// A committed split, with the parent's state from before. That is a copy which nothing changes, so another
 /// thread can divide it.
 struct UnbornChild: @unchecked Sendable {
   let split: ShardSplit
@@ -22,6 +22,16 @@ struct UnbornChild: @unchecked Sendable {
 
   var term: Term { entry.withUnsafeBytes { RecordView(trusting: $0.baseAddress!).term } }
 
+  /// The state of the parent after the split. Nil if the entry is invalid: applying it to the original reports why.
+  func makeParentState() -> ShardState? {
+    var state = parent
+    var outcomes: [CommandOutcome] = []
+    let applied: Void? = entry.withUnsafeBytes {
+      try? state.apply(RecordView(trusting: $0.baseAddress!), outcomes: &outcomes)
+    }
+    return applied.map { state }
+  }
+
   func makeState() -> ShardState {
     entry.withUnsafeBytes { memory in
       do throws(ShardStateError) { return try parent.child(applying: RecordView(trusting: memory.baseAddress!)) } catch
@@ -35,6 +45,9 @@ struct UnbornChild: @unchecked Sendable {
 /// The children whose files may not exist yet. While there are any, the parent erases nothing and begins no snapshot. So
 /// it keeps their messages, and finds the splits again after a crash.
 struct PendingBirths {
+  /// The committed split for which the parent's half of the state is being computed. Until that is done, the replica
+  /// applies nothing, as if it had not learned of the commit.
+  var division: (child: UnbornChild, half: Computation<ShardState?>)?
   /// Oldest first.
   var children: [UnbornChild] = []
   /// Whether another thread is creating the files of the first one.

@@ -27,12 +27,13 @@ public struct DeletedMessages {
       }
       for entry in RecordSequence(trusting: memory) where entry.kind == .record && entry.isSilent {
         if TopicChange(entry)?.effect == .delete { visibility.raiseStart(of: entry.topic, to: entry.offset) }
+        if let removal = MessageRemoval(in: entry) { visibility.add(removal) }
       }
     }
   }
 
   public func contains(_ record: RecordView) -> Bool {
     record.offset <= visibility.start(of: record.topic) || visibility.isIncomplete(record.offset)
-      || visibility.isOfOtherShard(record)
+      || visibility.isOfOtherShard(record) || visibility.removal(of: record.offset) != nil
   }
 }

@@ -201,9 +201,10 @@ final class Eraser {
   func erase(from entries: ReadEntries?, into output: inout JournalOutput) {
     isReading = false
     guard var new = replacement.take(), let entries, let range else { return }
+    let state = store.state
     entries.bytes.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) {
-        if entry.kind == .erased || (entry.offset <= range.upperBound && !store.state.needsOnDisk(entry)) {
+        if entry.kind == .erased || (entry.offset <= range.upperBound && !state.needsOnDisk(entry)) {
           new.erase(entry)
         } else {
           new.keep(entry)

@@ -71,9 +71,12 @@ struct ReplicaFeatureHost: FeatureHost {
   }
 
   func newestOffsets(matching filters: [Filter], after offset: Offset, atMost most: Int) -> [Offset]? {
-    var steps = 0
-    defer { replica.reader.allowance.use(steps) }
-    return replica.state.topics.newest(matching: filters, after: offset, atMost: most, steps: &steps)
+    replica.state.topics.newest(matching: filters, after: offset, atMost: most)
+  }
+
+  func isDeleted(_ record: RecordView) -> Bool {
+    (replica.state.visibility.hasDeletions && record.offset <= replica.state.visibility.start(of: record.topic))
+      || replica.state.visibility.removal(of: record.offset) != nil
   }
 
   func feature<Feature: ShardFeature>(_ type: Feature.Type) -> Feature? { replica.features[type.tag] as? Feature }
@@ -95,12 +98,20 @@ struct ReplicaFeatureHost: FeatureHost {
     }
   }
 
+  func runJob(_ step: @escaping (_ rows: Int) -> Bool) {
+    replica.reader.runJob { [self] rows in
+      replica.features.wakeAll()
+      return step(rows)
+    }
+  }
+
   func send(_ reply: ShardReply, to edge: EdgeReactorID?) { replica.features.replies.append((edge, reply)) }
 
   func propose(
-    _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, then: @escaping CommandCompletion
+    _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, paidBy payer: Payer,
+    then: @escaping CommandCompletion
   ) -> Proposal? {
-    replica.addCommand(.feature(feature, command), for: purpose, then: then)
+    replica.addCommand(.feature(feature, command, isForServer: payer.isServer), for: purpose, then: then)
   }
 
   func amend(

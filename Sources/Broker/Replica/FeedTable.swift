@@ -22,9 +22,11 @@ struct FeedTable {
   /// lost.
   var completeAt = Instant.zero
   private var trie = FilterTrie()
-  /// An entry without filters is free.
+  /// An entry without filters is free, or dead.
   private var feeds: [Feed] = []
   private var free: [Int] = []
+  /// The feeds whose filters are still in the trie. An edge can have a hundred thousand.
+  private var dead = Queue<(index: Int, sweep: FilterTrie.Sweep)>()
   /// For lookups only.
   private var byEdge: [EdgeReactorID: Int] = [:]
   private var found: [UInt32] = []
@@ -62,13 +64,20 @@ struct FeedTable {
     return index
   }
 
-  /// Removes an edge that is gone, and all its filters.
+  /// Ends the feed of an edge that is gone. Call `sweep` afterwards, until there is nothing to sweep.
   mutating func remove(_ edge: EdgeReactorID) {
     guard let index = byEdge.removeValue(forKey: edge) else { return }
-    trie.removeAll(UInt32(index))
     feeds[index].filters = 0
     feeds[index].pieces = []
-    free.append(index)
+    dead.append((index, FilterTrie.Sweep()))
+  }
+
+  var needsSweep: Bool { !dead.isEmpty }
+
+  mutating func sweep(rows: Int) {
+    guard let index = dead.first?.index else { return }
+    trie.remove(UInt32(index), continuing: &dead[0].sweep, by: rows)
+    if dead[0].sweep.isFinished { free.append(dead.removeFirst().index) }
   }
 
   /// Ends all feeds. Returns their edges.
@@ -86,6 +95,7 @@ struct FeedTable {
     if !topic.isEqual(to: lastTopic) {
       found.clear()
       trie.match(topic, into: &found)
+      if needsSweep { found.removeAll { [feeds] in feeds[Int($0)].filters == 0 } }
       lastTopic = topic
     }
     for number in found { extendRun(number, range, batch) }

@@ -37,17 +37,15 @@ struct LogScan {
   /// The offset of the previous message in the topic of the first match. It shows whether a gap contained any messages.
   private(set) var previousOfFirst: Offset?
 
-  private var examinedEntries = 0
-  private var paidSteps = 0
+  /// The offset in the reader's cursor. Nil for a new reader, which has lost nothing by earlier deletions.
+  private let cursor: Offset?
+  /// The deleted topics that ended up to here were considered.
+  private var deletionsUpTo: Offset
+  private var disguisedFilters: FilterSet?
+  private var topicsInGap = 0
 
   /// Each page prepares the filters again, so a page with very many does at least as much work as that.
   var isExhausted: Bool { filters.steps - filters.setupSteps >= max(LogScan.stepsPerPage, filters.setupSteps) }
-
-  /// The work since the last call.
-  mutating func removeUnpaidSteps() -> Int {
-    let steps = examinedEntries + filters.steps
-    return steps - exchange(&paidSteps, with: steps)
-  }
 
   /// Whether so little space is left that another read from the disk would be mostly wasted.
   var isNearlyFull: Bool { isFull || bytes > maximumBytes - maximumBytes / 4 }
@@ -57,6 +55,45 @@ struct LogScan {
     filters = FilterSet(request.filters)
     maximumBytes = request.maximumBytes
     position = start
+    cursor = request.start == .after(start) ? start : nil
+    deletionsUpTo = start
+  }
+
+  /// Notes a gap if the page passes the last message of a deleted topic that matches. So a reader is told once for each
+  /// topic, and only if it has not read everything.
+  ///
+  /// A page has one gap, at its beginning. Returns false if the page must end before that message.
+  @discardableResult mutating func passDeletedTopics(upTo end: Offset, _ visibility: RecordVisibility) -> Bool {
+    guard let cursor else { return true }
+    let start = max(deletionsUpTo, gap?.to ?? .zero)
+    for deleted in visibility.deletedTopics.entries(after: start, upTo: end) {
+      if disguisedFilters == nil { disguisedFilters = FilterSet(filters.filters.map(DeletedTopics.disguise)) }
+      guard deleted.disguisedName.withUnsafeBytes({ disguisedFilters?.matches($0) }) == true else { continue }
+      guard bytes == 0, gap == nil || gap?.reason == .deleted else {
+        position = Offset(deleted.last.value - 1)
+        isFull = true
+        return false
+      }
+      gap = ReadGap(reason: .deleted, from: cursor, to: deleted.last, filters: filters(hitAlsoBy: deleted))
+    }
+    deletionsUpTo = max(start, end)
+    return true
+  }
+
+  /// The filters of the gap, with those that match one more deleted topic. Each topic costs a look at every filter, so
+  /// the gap of many topics names none.
+  private mutating func filters(hitAlsoBy deleted: DeletedTopics.Entry) -> [Filter] {
+    var hit = gap?.filters ?? []
+    topicsInGap += 1
+    guard topicsInGap <= ReadGap.maximumFilters else { return [] }
+    for (filter, disguised) in zip(filters.filters, disguisedFilters?.filters ?? [])
+    where deleted.disguisedName.withUnsafeBytes(disguised.matches) && !hit.contains(filter) {
+      hit.append(filter)
+      guard hit.count > ReadGap.maximumFilters else { continue }
+      topicsInGap = ReadGap.maximumFilters
+      return []
+    }
+    return hit
   }
 
   /// Examines complete entries, up to `committed` or until the scan is full.
@@ -72,7 +109,6 @@ struct LogScan {
       for entry in RecordSequence(trusting: memory) {
         let start = end
         end += entry.length
-        examinedEntries += 1
         let offset = entry.lastOffset
         if offset <= position { continue }
         if offset > committed { break }
@@ -83,6 +119,7 @@ struct LogScan {
           last = (entry.topic, filters.matches(entry.topic))
         }
         if isCandidate, last.isWanted, isVisible(entry, visibility, wall) {
+          guard visibility.deletedTopics.isEmpty || passDeletedTopics(upTo: offset, visibility) else { break }
           if bytes > 0, bytes + entry.length > maximumBytes {
             isFull = true
             break
@@ -111,6 +148,6 @@ struct LogScan {
     if visibility.hasDeletions, entry.offset <= visibility.start(of: entry.topic) { return false }
     if visibility.isIncomplete(entry.offset) || visibility.isOfOtherShard(entry) { return false }
     if previousOfFirst == nil { previousOfFirst = entry.previous }
-    return !entry.isExpired(at: wall)
+    return !entry.isExpired(at: wall) && visibility.removal(of: entry.offset) == nil
   }
 }

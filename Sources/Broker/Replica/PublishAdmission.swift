@@ -58,7 +58,8 @@ struct PublishAdmission {
         let last = Offset(offset.value + UInt64(parts))
         let outcome: PublishResult.Outcome
         switch gate.admit(
-          record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead, at: last, time: stamped,
+          record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead,
+          isFromServer: entry.isFromServer, at: last, time: stamped,
           over: &store.state)
         {
         case .accept(var previous):

@@ -5,8 +5,7 @@ internal import Shard
 
 /// The work that a replica may begin in its next ticks. The shards of an event loop take turns at it.
 public struct MaintenanceAllowance: Sendable {
-  /// Each snapshot begins with a copy of the state, which takes time and memory. One at a time is enough for an event
-  /// loop.
+  /// A snapshot needs memory for all of it. One at a time is enough for an event loop.
   public var mayBeginSnapshot: Bool
   /// Applying the retention can take milliseconds, so the shards of an event loop use different ticks.
   public var mayTrim: Bool
@@ -35,6 +34,10 @@ final class ReplicaMaintenance {
   /// The disk had no space for the term and vote. The next tick writes them again.
   var needsHardStateSave = false
   var isClosing = false
+  /// As the leader: whether a command that visits whole tables is not applied yet.
+  var hasProposedSweep = false
+  /// As the leader: whether the last search has left topics whose time to live has passed.
+  var hasMoreExpiredTopics = false
   private var hasClosed = false
   private var lastTrimAt: Instant
   private var hurriesUntil = Instant.zero
@@ -70,7 +73,7 @@ final class ReplicaMaintenance {
     {
       beginSnapshot(group, at: now)
     }
-    if !store.snapshots.isIdle { continueSnapshot(into: &output.disk) }
+    if !store.snapshots.isIdle { writeFinishedSnapshot(into: &output.disk) }
     if diskLevel != .ample { store.removeFallbackSnapshot(into: &output.disk) }
     if isClosing {
       continueClosing(group, at: now, into: &output)
@@ -111,11 +114,17 @@ final class ReplicaMaintenance {
   func hurry(at now: Instant) { hurriesUntil = now + Self.hurryTime }
 
   private func beginSnapshot(_ group: borrowing RaftGroup, at now: Instant) {
-    store.snapshots.begin(store.state, group.logMetadata(at: store.committed), at: now)
+    let outline = group.logMetadata(at: store.committed)
+    let prepare = store.stateBytes > store.largestStateInTurn ? settings.prepareSnapshot : nil
+    let snapshot = store.compute { [state = store.state, lastSize = store.log.snapshotBytes] in
+      let snapshot = Snapshot(offset: state.applied, body: ReplicaSnapshot.encode(outline, state, lastSize: lastSize))
+      prepare?(snapshot)
+      return snapshot
+    }
+    store.snapshots.begin(snapshot, of: store.committed, at: now)
   }
 
-  private func continueSnapshot(into output: inout JournalOutput) {
-    store.snapshots.advance(by: isClosing ? .max : settings.snapshotBytesPerTick)
+  private func writeFinishedSnapshot(into output: inout JournalOutput) {
     if let snapshot = store.snapshots.removeFinished(durable: store.log.durable) {
       store.log.writeSnapshot(snapshot, into: &output)
     }
@@ -124,20 +133,18 @@ final class ReplicaMaintenance {
   /// As the leader: the command that removes expired current values and topics without messages, so that all replicas
   /// remove the same ones.
   func sweepCommand(at now: Instant, wall: WallTime) -> ShardCommand? {
-    guard store.state.topicMemory > 0 else { return nil }
-    if !store.state.isForgetting {
-      // If retention has deleted only maintenance entries since the newest message, another pass would find nothing,
-      // and its entry would cause the next pass.
-      let wasTrimmed = store.log.first > max(sweptBefore, Offset(1)) && sweptBefore <= store.newestMessage
-      if wasTrimmed {
-        sweptBefore = store.log.first
-      } else {
-        guard now - sweptAt >= ReplicaMaintenance.expiryInterval, store.state.findsExpiredValue(at: wall) else {
-          return nil
-        }
+    guard store.state.topicMemory > 0, !store.state.isForgetting, !hasProposedSweep else { return nil }
+    // If retention has deleted only maintenance entries since the newest message, another pass would find nothing, and
+    // its entry would cause the next pass.
+    let wasTrimmed = store.log.first > max(sweptBefore, Offset(1)) && sweptBefore <= store.newestMessage
+    if wasTrimmed {
+      sweptBefore = store.log.first
+    } else {
+      guard now - sweptAt >= ReplicaMaintenance.expiryInterval, store.state.findsExpiredValue(at: wall) else {
+        return nil
       }
-      sweptAt = now
     }
+    sweptAt = now
     return .forgetTopics(before: sweptBefore)
   }
 
@@ -159,7 +166,7 @@ final class ReplicaMaintenance {
     guard store.log.durable == store.lastAppended, store.snapshots.isIdle, !hasClosed else { return }
     if store.committed > store.snapshots.lastOffset, store.snapshots.entriesSince > 0, store.births.isEmpty {
       beginSnapshot(group, at: now)
-      return continueSnapshot(into: &output.disk)
+      return writeFinishedSnapshot(into: &output.disk)
     }
     // Passes a later time, so that the journal writes down how far it is durable, as it does when it is idle.
     store.log.tick(at: now + .seconds(60), into: &output.disk)

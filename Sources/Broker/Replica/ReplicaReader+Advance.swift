@@ -77,7 +77,6 @@ extension ReplicaReader {
   /// seen.
   func gap(of scan: LogScan) -> ReadGap? {
     guard var gap = scan.gap, gap.reason == .expired else { return scan.gap }
-    allowance.use(store.state.topics.count)
     gap.skipped = store.state.messages(matching: scan.filters.filters, after: gap.from, upTo: gap.to)
     guard scan.filters.isExact, scan.filters.filters.count == 1, let previous = scan.previousOfFirst else { return gap }
     if previous == .zero, store.state.mayHaveForgotten(after: gap.from) { return gap }
@@ -93,11 +92,11 @@ extension ReplicaReader {
     let span = store.committed.value - scan.position.value
     let limit = min(Int(clamping: span / settings.scannedEntriesPerRecord), settings.maximumSparseRecords)
     guard limit > 0, scan.filters.isExact || UInt64(store.state.topics.count) * 16 <= span else { return nil }
-    var steps = 0
-    defer { allowance.use(steps) }
-    guard
-      let heads = store.state.topics.newest(
-        matching: request.filters, after: scan.position, atMost: limit, steps: &steps)
+    // A chain cannot report a gap.
+    var trial = scan
+    trial.passDeletedTopics(upTo: store.committed, store.state.visibility)
+    guard trial.gap == nil else { return nil }
+    guard let heads = store.state.topics.newest(matching: request.filters, after: scan.position, atMost: limit)
     else { return nil }
     var chain = TopicChainRead(
       requester: requester, purpose: .since(scan, upTo: store.committed), maximumRecords: limit + 1,
@@ -121,13 +120,16 @@ extension ReplicaReader {
 
   func advance(_ chain: inout TopicChainRead, _ context: ReadContext) -> ReadStep {
     var search = BackwardSearch()
-    defer { allowance.use(search.examined) }
     while true {
       chain.dropTrimmed(before: store.log.first)
       guard !chain.isDone, let offset = chain.steps.first?.offset else { return .done }
       if case .since = chain.purpose, chain.examined >= chain.maximumRecords { return .done }
       if chain.examined >= settings.maximumChainSteps { return .refused(.overloaded) }
       let first = store.log.first
+      if chain.probe == nil, let removal = store.state.visibility.removal(of: offset) {
+        chain.skip(removal)
+        continue
+      }
       if let batch = store.tail.batch(holding: offset) {
         guard search.withEntry(offset, in: batch, { chain.process($0, first: first, wall: context.wall) }) else {
           preconditionFailure("the batch does not contain the offset")

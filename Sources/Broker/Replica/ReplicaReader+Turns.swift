@@ -8,7 +8,7 @@ internal import ShardAPI
 /// more reads do not get a payer more time.
 ///
 /// ```
-///   request, or entries from the disk ─┬─ allowance left ─▶ work ─┬─▶ reply
+///   request, or entries from the disk ─┬─ time is left ───▶ work ─┬─▶ reply
 ///                                      └─ used up ─▶ queue ◀──────┴─ a search that is not complete
 /// ```
 extension ReplicaReader {
@@ -21,37 +21,45 @@ extension ReplicaReader {
   /// A read that could not begin in this time is refused as overloaded, and so is a search that is not complete. Its
   /// edge no longer waits for it.
   private static var longestWait: TimeSpan { .seconds(8) }
+  /// How far a search continues between two looks at the clock.
+  private static var searchSteps: Int { 256 }
 
   /// Handles a request for a page or for a history.
   func receive(_ request: ShardRequest, _ context: ReadContext, into output: inout ReplicaOutput) {
     if case .read = request.operation { store.counters.reads += 1 } else { store.counters.histories += 1 }
-    beginOrWait(request, since: context.now, context, into: &output)
+    slice.measure { beginOrWait(request, since: context.now, hasTime: !slice.isUsedUp, context, into: &output) }
   }
 
   /// Does the next part of one read of the payer whose turn it is.
   func continueQueued(_ context: ReadContext, into output: inout ReplicaOutput) {
-    guard let work = queue.popFirst() else { return }
-    work(context, &output)
-    // A read that must wait again has done nothing, but the turn has to end.
-    allowance.use(1)
+    queue.popFirst()?(context, &output)
   }
 
   func enqueue(for payer: Payer, _ work: @escaping Work) { queue.append(work, for: payer) }
 
+  /// Runs work that the node has started itself; see `ShardContext.runJob`.
+  func runJob(_ step: @escaping (_ rows: Int) -> Bool) {
+    var hasMore = false
+    slice.measure { repeat { hasMore = step(settings.rowsPerStep) } while hasMore && !slice.isUsedUp }
+    if hasMore { enqueue(for: .node) { [unowned self] _, _ in runJob(step) } }
+  }
+
+  /// A read always `hasTime` in its turn of the queue, so it advances however short the slice is.
   private func beginOrWait(
-    _ request: ShardRequest, since: Instant, _ context: ReadContext, into output: inout ReplicaOutput
+    _ request: ShardRequest, since: Instant, hasTime: Bool, _ context: ReadContext, into output: inout ReplicaOutput
   ) {
     guard context.now - since < Self.longestWait else { return refuseAsOverloaded(request, into: &output) }
     let requester = Requester(edge: request.edge, ticket: request.ticket, payer: request.payer)
     switch request.operation {
-    case .read(let read) where !mustWait(read, of: request.payer): begin(read, for: requester, context, into: &output)
-    case .history(let history) where !allowance.isUsedUp: begin(history, for: requester, context, into: &output)
+    case .read(let read) where mayBegin(read, of: request.payer, hasTime: hasTime):
+      begin(read, for: requester, context, into: &output)
+    case .history(let history) where hasTime: begin(history, for: requester, context, into: &output)
     default:
       guard Payer.hasRoom(used: queue.count, own: queue.count(of: request.payer), limit: Self.longestQueue) else {
         return refuseAsOverloaded(request, into: &output)
       }
       enqueue(for: request.payer) { [unowned self] context, output in
-        beginOrWait(request, since: since, context, into: &output)
+        beginOrWait(request, since: since, hasTime: true, context, into: &output)
       }
     }
   }
@@ -60,18 +68,16 @@ extension ReplicaReader {
     output.replies.append(AddressedReply(edge: request.edge, reply: request.refused(.overloaded, by: settings.shard)))
   }
 
-  /// Whether a request must wait for its turn. What takes only some lookups never waits, so that new subscribers can
-  /// start beside expensive reads.
-  private func mustWait(_ request: ReadRequest, of payer: Payer) -> Bool {
+  /// What takes only some lookups never waits, so that new subscribers can start beside expensive reads.
+  private func mayBegin(_ request: ReadRequest, of payer: Payer, hasTime: Bool) -> Bool {
     switch request.start {
-    case .latest: return false
-    case .after, .earliest, .time, .state: return allowance.isUsedUp
-    case .current where request.filters.count == 1 && !request.filters[0].hasWildcard: return false
-    case .current, .values, .last: if TopicSearch.needsOneStep(request.filters) { return allowance.isUsedUp }
+    case .latest: return true
+    case .after, .earliest, .time, .state: return hasTime
+    case .current where request.filters.count == 1 && !request.filters[0].hasWildcard: return true
+    case .current, .values, .last: if TopicSearch.needsOneStep(request.filters) { return hasTime }
     case .topics: break
     }
-    return allowance.isUsedUp
-      || !Payer.hasRoom(used: searches.count, own: searches.count { $0 == payer }, limit: Self.mostSearches)
+    return hasTime && Payer.hasRoom(used: searches.count, own: searches.count { $0 == payer }, limit: Self.mostSearches)
   }
 
   /// Continues a search to its end, over as many turns as it needs.
@@ -81,9 +87,8 @@ extension ReplicaReader {
     then finish: @escaping (inout TopicSearch, ReadContext, inout ReplicaOutput) -> Void
   ) {
     var search = search
-    let before = search.steps
-    let isComplete = store.state.advance(&search, by: allowance.steps)
-    allowance.use(search.steps - before)
+    var isComplete: Bool
+    repeat { isComplete = store.state.advance(&search, by: Self.searchSteps) } while !isComplete && !slice.isUsedUp
     guard !isComplete else { return finish(&search, context, &output) }
     guard context.now - since < Self.longestWait else { return answer(requester, .failure(.overloaded), into: &output) }
     searches.append(requester.payer)

@@ -30,10 +30,14 @@ final class ReplicaReader {
   private var pendingReads = PendingReads()
   private var exporter = StateExporter()
   /// Without limit, until the owner of the replica shares one among its shards.
-  var allowance = ReadAllowance(stepsPerTurn: .max)
+  var slice = TimeSlice.unlimited
   /// The reads that wait for their turn, and the payer of each search among them that has begun.
   var queue = FairQueue<Payer, Work>()
   var searches: [Payer] = []
+  /// The reads from the disk whose entries wait in `queue`.
+  private var heldReads = 0
+  /// With more, further ones are dropped. Their clients can have gone, so nothing else would free that memory.
+  private static let mostHeldReads = 128
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore) {
     self.settings = settings
@@ -50,7 +54,6 @@ final class ReplicaReader {
 
   func begin(_ request: ReadRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput)
   {
-    allowance.use(request.filters.count)
     guard context.canRead else { return answer(requester, .failure(context.refusal), into: &output) }
     guard hasRoom(for: requester) else { return answer(requester, .failure(.overloaded), into: &output) }
     switch request.start {
@@ -186,7 +189,7 @@ final class ReplicaReader {
   /// Begins a read for a feature.
   func read(_ scan: LogScan, _ context: ReadContext, into output: inout ReplicaOutput) {
     if hasRoom(for: scan.requester) {
-      continueRead(.scan(scan), context, into: &output)
+      slice.measure { continueRead(.scan(scan), context, into: &output) }
     } else {
       refuse(.scan(scan), .overloaded, into: &output)
     }
@@ -198,14 +201,25 @@ final class ReplicaReader {
     finishReadAhead(read, finished.entries)
     // The edge repeats the read. If other replicas can read the data, one of them will soon lead.
     let refusal: ShardError = context.isServing ? .electing : .notLeader(nil)
+    var holders = 0
     for waiting in read.operations {
       switch finished.outcome {
-      case .entries(let entries) where allowance.isUsedUp:
-        enqueue(for: waiting.requester.payer) { [unowned self] context, output in
+      case .entries(let entries) where slice.isUsedUp:
+        let payer = waiting.requester.payer
+        guard holders > 0 || Payer.hasRoom(used: heldReads, own: queue.count(of: payer), limit: Self.mostHeldReads)
+        else {
+          refuse(waiting, .overloaded, into: &output)
+          continue
+        }
+        if holders == 0 { heldReads += 1 }
+        holders += 1
+        enqueue(for: payer) { [unowned self] context, output in
+          holders -= 1
+          if holders == 0 { heldReads -= 1 }
           guard read.cuts == store.log.counters.cuts else { return continueRead(waiting, context, into: &output) }
           resumeRead(waiting, read.plan, entries, context, into: &output)
         }
-      case .entries(let entries): resumeRead(waiting, read.plan, entries, context, into: &output)
+      case .entries(let entries): slice.measure { resumeRead(waiting, read.plan, entries, context, into: &output) }
       // The read is planned again, and reports a gap if necessary.
       case .outdated, .snapshotPart: continueRead(waiting, context, into: &output)
       case .damaged(let reason, _) where context.isOnlyReplica: refuse(waiting, .damaged(reason), into: &output)
@@ -217,9 +231,12 @@ final class ReplicaReader {
   /// Refuses all reads that have begun or wait, with a context that cannot read.
   func refuseAll(_ context: ReadContext, into output: inout ReplicaOutput) {
     for waiting in pendingReads.removeOperations() { refuse(waiting, context.refusal, into: &output) }
-    let shared = exchange(&allowance, with: ReadAllowance(stepsPerTurn: .max))
-    while !queue.isEmpty { continueQueued(context, into: &output) }
-    allowance = shared
+    // The first pass ends the searches, and the second one the reads that have waited for those. Jobs queue themselves
+    // again, and must not be run to their end here.
+    for _ in 0..<2 {
+      var waiting = exchange(&queue, with: FairQueue())
+      while let work = waiting.popFirst() { work(context, &output) }
+    }
   }
 
   /// Releases what subscribers and backups have stopped asking for.
@@ -257,13 +274,15 @@ final class ReplicaReader {
     switch waiting {
     case .scan(var scan):
       let step = advance(&scan, context)
-      allowance.use(scan.removeUnpaidSteps())
+      if case .done = step { scan.passDeletedTopics(upTo: scan.position, store.state.visibility) }
       switch step {
       case .read(let plan): wait(.scan(scan), for: plan, into: &output)
       case .done:
         guard let completion = scan.completion else { return answer(scan, context, into: &output) }
+        // The messages of other topics remain before the end of a deleted one.
+        let skippedUpTo = scan.gap?.reason == .deleted ? nil : scan.gap?.to
         completion(
-          .success(LogPage(pieces: scan.pieces, upTo: scan.position, skippedUpTo: scan.gap?.to, gap: gap(of: scan))))
+          .success(LogPage(pieces: scan.pieces, upTo: scan.position, skippedUpTo: skippedUpTo, gap: gap(of: scan))))
       case .refused(let refusal): refuse(.scan(scan), refusal, into: &output)
       }
     case .time(var scan):

@@ -1,5 +1,6 @@
 public import Core
 public import FeatureKit
+public import Journal
 public import Raft
 public import ShardAPI
 
@@ -52,9 +53,13 @@ public struct ReplicaSettings: Sendable {
   public var smallestSnapshotEveryBytes = 1 << 20
   /// The minimum time between snapshots.
   public var shortestSnapshotEvery = TimeSpan.seconds(1)
-  /// The approximate size of the part of a snapshot that is encoded in one tick. For large ones, call
-  /// `continueSnapshot` between ticks.
-  public var snapshotBytesPerTick = 16 << 10
+  /// A larger state is encoded, decoded and divided as `BackgroundWork`. Only an owner that runs it sets a limit.
+  public var largestStateInTurn = Int.max
+  /// Gets the snapshot of such a state on the other thread, before the journal is asked to write it. With nil, the
+  /// last one is no longer needed.
+  public var prepareSnapshot: (@Sendable (Snapshot?) -> Void)?
+  /// See `ShardContext.runJob`.
+  public var rowsPerStep = Jobs.rowsPerStep
   /// The time between two checks of the retention.
   public var trimEvery = TimeSpan.seconds(1)
 

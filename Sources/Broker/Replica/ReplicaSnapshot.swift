@@ -14,27 +14,21 @@ struct ReplicaSnapshot {
   var outline: LogMetadata
   var state: ShardState
 
-  static func begin(_ outline: LogMetadata, into buffer: inout ByteBuffer) {
-    var encoded = ByteBuffer()
-    outline.encode(into: &encoded)
-    buffer.append(littleEndian: UInt32(encoded.count))
-    encoded.withUnsafeBytes { buffer.append($0) }
-  }
-
-  static func end(_ buffer: inout ByteBuffer) {
-    let checksum = buffer.withUnsafeBytes { CRC32C.of($0) }
-    buffer.append(littleEndian: checksum)
-  }
-
   /// The snapshot of a shard without entries, which records its first members.
   static func first(of members: Membership) -> Bytes { encode(LogMetadata(membership: members), ShardState()) }
 
-  static func encode(_ outline: LogMetadata, _ state: ShardState) -> Bytes {
-    var body = ByteBuffer()
-    begin(outline, into: &body)
+  /// `lastSize` is that of an earlier snapshot.
+  static func encode(_ outline: LogMetadata, _ state: ShardState, lastSize: Int = 0) -> Bytes {
+    var header = ByteBuffer()
+    outline.encode(into: &header)
+    // A buffer that grows needs its memory twice for a moment, and room that stays unused needs none.
+    var body = ByteBuffer(capacity: max(lastSize, state.estimatedSnapshotBytes) / 2 * 3)
+    body.append(littleEndian: UInt32(header.count))
+    body.append(contentsOf: header)
     var encoder = SnapshotEncoder(state)
     _ = encoder.encode(into: &body, limit: .max)
-    end(&body)
+    let checksum = body.withUnsafeBytes { CRC32C.of($0) }
+    body.append(littleEndian: checksum)
     return body.freeze()
   }
 

@@ -32,6 +32,9 @@ final class ReplicaStore {
   /// at the start.
   var newestMessage: Offset
   var counters = ReplicaCounters()
+  /// What the owner has not taken yet.
+  var backgroundWork: [any BackgroundWork] = []
+  let largestStateInTurn: Int
   private var lastTicket: UInt64 = 0
   private var reads: [(ticket: ReadTicket, plan: ReadPlan, cuts: UInt64)] = []
 
@@ -43,11 +46,14 @@ final class ReplicaStore {
     cluster = settings.cluster
     map = settings.shardMap
     shard = settings.shard
+    largestStateInTurn = settings.largestStateInTurn
     retention = Retention(settings.cluster.limits(of: settings.shard, in: settings.shardMap))
     newestMessage = state.applied
   }
 
   var committed: Offset { state.applied }
+  /// Some tables do not count their memory, so the last snapshot can be larger.
+  var stateBytes: Int { max(state.estimatedBytes, log.snapshotBytes) }
   var beforeFirst: Offset { Offset(log.first.value - 1) }
   var lastAppended: Offset { Offset(log.next.value - 1) }
   /// The state is newer than the log: the replica has received a snapshot, and the entries before it are in transit.
@@ -191,6 +197,8 @@ final class ReplicaStore {
   /// Continues with this state after the log on the disk was emptied.
   func restart(with state: ShardState, _ settings: ReplicaSettings, at now: Instant) {
     let isSnapshotWanted = snapshots.isWanted
+    discard(self.state)
+    if let prepare = settings.prepareSnapshot { backgroundWork.append(Computation { prepare(nil) }) }
     self.state = state
     births = PendingBirths(mapWhileCopying: map)
     tail = RecentTail(limit: settings.recentTailBytes)

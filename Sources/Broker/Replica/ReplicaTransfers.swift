@@ -18,12 +18,14 @@ enum Transfer {
 final class ReplicaTransfers {
   private let store: ReplicaStore
   private var reads: [(ticket: ReadTicket, transfer: Transfer)] = []
-  /// The snapshot that is arriving from the leader, and its bytes so far.
+  /// The snapshot that is arriving from the leader, and its pieces so far.
   private var incoming: SnapshotMark?
-  private var received = ByteBuffer()
+  private var received: (pieces: [Bytes], bytes: Int) = ([], 0)
+  /// After the last piece. The result is nil if the snapshot cannot be used.
+  private var decoding: (mark: SnapshotMark, result: Computation<(file: Snapshot, state: ShardState)?>)?
   /// The complete snapshot, while the journal replaces the log by it.
   private var installing: (mark: SnapshotMark, state: ShardState)?
-  /// A comparison of `installing` with nil would copy the state in each tick.
+  /// True from the last piece on.
   private(set) var isInstalling = false
 
   init(_ store: ReplicaStore) { self.store = store }
@@ -32,9 +34,8 @@ final class ReplicaTransfers {
 
   /// Begins the transfers that consensus has requested in `step`.
   func begin(
-    _ step: borrowing RaftOutput, of group: inout RaftGroup, _ settings: ReplicaSettings, freeBytes: Int,
-    at now: Instant, _ consensus: inout RaftOutput,
-    into output: inout ReplicaOutput
+    _ step: borrowing RaftOutput, of group: inout RaftGroup, _ settings: ReplicaSettings, at now: Instant,
+    _ consensus: inout RaftOutput, into output: inout ReplicaOutput
   ) {
     for fetch in step.fetches {
       if let plan = store.log.plan(from: fetch.from, maximumBytes: fetch.maximumBytes) {
@@ -50,11 +51,7 @@ final class ReplicaTransfers {
         group.snapshotRead(part, nil, isLast: false, at: now, into: &consensus)
       }
     }
-    for piece in step.snapshotWrites {
-      if !receive(piece, hardState: group.hardState, settings, freeBytes: freeBytes, into: &output.disk) {
-        group.snapshotInstallFailed(piece.mark)
-      }
-    }
+    for piece in step.snapshotWrites where !receive(piece, settings) { group.snapshotInstallFailed(piece.mark) }
   }
 
   func read(_ plan: ReadPlan, for transfer: Transfer, into output: inout ReplicaOutput) {
@@ -68,33 +65,42 @@ final class ReplicaTransfers {
 
   func cancelReads() { reads.removeAll() }
 
-  /// Adds a piece of the leader's snapshot. The last one replaces the log. Returns false if the snapshot cannot be
-  /// used.
-  private func receive(
-    _ piece: SnapshotWrite, hardState: HardState, _ settings: ReplicaSettings, freeBytes: Int,
-    into output: inout JournalOutput
-  ) -> Bool {
+  /// Adds a piece of the leader's snapshot. Returns false if it does not continue the earlier ones.
+  private func receive(_ piece: SnapshotWrite, _ settings: ReplicaSettings) -> Bool {
     let mark = piece.mark
     if piece.position == 0 {
       incoming = mark
-      received = ByteBuffer()
+      received = ([], 0)
     }
-    guard incoming == mark, received.count == piece.position else { return false }
-    received.append(piece.bytes)
+    guard incoming == mark, received.bytes == piece.position else { return false }
+    received.pieces.append(piece.bytes.compacted)
+    received.bytes += piece.bytes.count
     guard piece.isLast else { return true }
     incoming = nil
-    let body = exchange(&received, with: ByteBuffer()).freeze()
-    guard case .success(let known) = ReplicaSnapshot.decode(body, tables: settings.emptyTables),
-      known.state.applied == mark.state
-    else {
-      return false
-    }
-    installing = (mark, known.state)
     isInstalling = true
-    store.log.reset(
-      after: mark.base.offset, snapshot: Snapshot(offset: mark.state, body: body), hardState: hardState,
-      freeBytes: freeBytes, into: &output)
+    var pieces = exchange(&received.pieces, with: [])
+    let tables = settings.emptyTables
+    let result = store.compute(bytes: received.bytes) { () -> (file: Snapshot, state: ShardState)? in
+      let body = Bytes(joining: exchange(&pieces, with: []))
+      guard case .success(let known) = ReplicaSnapshot.decode(body, tables: tables), known.state.applied == mark.state
+      else { return nil }
+      return (Snapshot(offset: mark.state, body: body), known.state)
+    }
+    decoding = (mark, result)
     return true
+  }
+
+  /// Replaces the log by the received snapshot, as soon as that is decoded.
+  func installIfDecoded(in group: inout RaftGroup, isWanted: Bool, freeBytes: Int, into output: inout JournalOutput) {
+    guard let (mark, result) = decoding, let decoded = result.removeResult() else { return }
+    decoding = nil
+    guard isWanted, let (file, state) = decoded else {
+      isInstalling = false
+      return group.snapshotInstallFailed(mark)
+    }
+    installing = (mark, state)
+    store.log.reset(
+      after: mark.base.offset, snapshot: file, hardState: group.hardState, freeBytes: freeBytes, into: &output)
   }
 
   /// Call this when the journal has emptied the log, or has refused to. Returns the snapshot for which it was asked to,

@@ -1,6 +1,7 @@
 internal import Core
 internal import FeatureKit
 internal import Journal
+internal import Raft
 internal import Shard
 internal import ShardAPI
 
@@ -10,12 +11,21 @@ extension ShardReplica {
   func commit(upTo offset: Offset, into output: inout ReplicaOutput) {
     commitUntilSplit(upTo: offset, into: &output)
     while hasUnappliedSplit, store.queue[0].isSplit, store.queue[0].last <= offset {
-      let appended = store.dequeue()
-      let child = UnbornChild(of: state, at: appended)
-      guard apply(appended, into: &output) else { return }
-      if let child { splitApplied(child, into: &output) }
+      if !isDividing { beginDivision() }
+      guard store.births.division?.half.isDone != false else { return }
+      let division = store.births.division.take()
+      guard apply(store.dequeue(), resultingIn: division?.half.removeResult() ?? nil, into: &output) else { return }
+      if let child = division?.child { splitApplied(child, into: &output) }
       commitUntilSplit(upTo: offset, into: &output)
     }
+  }
+
+  /// It does nothing if a received snapshot already contains the split.
+  private func beginDivision() {
+    guard let child = UnbornChild(of: state, at: store.queue[0]) else { return }
+    store.births.division = (child, store.compute { child.makeParentState() })
+    // The followers divide at the same time, and the child has no majority until they have.
+    group.announceCommit(into: &consensus)
   }
 
   private func commitUntilSplit(upTo offset: Offset, into output: inout ReplicaOutput) {
@@ -37,9 +47,12 @@ extension ShardReplica {
   }
 
   /// Returns false if the state cannot apply an entry. Then nothing more is served from this shard.
-  private func apply(_ appended: PendingAppend, into output: inout ReplicaOutput) -> Bool {
+  private func apply(
+    _ appended: PendingAppend, resultingIn computed: ShardState? = nil, into output: inout ReplicaOutput
+  ) -> Bool {
     answers.outcomes.clear()
     let before = committed
+    if let computed, before >= settings.inherited { state = computed }
     // Inherited entries would result in the state of the parent.
     let problem = before < settings.inherited ? .erased(before.next) : applyEntries(appended.bytes)
     if let problem {
@@ -64,7 +77,7 @@ extension ShardReplica {
       var at = 0
       for entry in RecordSequence(trusting: memory) {
         if entry.offset <= state.applied {
-          // A received snapshot already contains this entry.
+          // A received snapshot, or the computed state, already contains this entry.
           at += entry.length
           continue
         }

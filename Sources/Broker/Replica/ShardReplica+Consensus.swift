@@ -126,7 +126,7 @@ extension ShardReplica {
       step.removeAll()
       spareConsensus = consume step
     }
-    if !isServing, group.isReadyToServe, isParticipating { beginServing(into: &output) }
+    if !isServing, group.isReadyToServe, isParticipating, !isDividing { beginServing(into: &output) }
   }
 
   private func perform(_ step: borrowing RaftOutput, into output: inout ReplicaOutput) {
@@ -144,8 +144,15 @@ extension ShardReplica {
       commit(upTo: committed, into: &output)
     }
     if !step.fetches.isEmpty || !step.snapshotReads.isEmpty || !step.snapshotWrites.isEmpty {
-      transfers.begin(step, of: &group, settings, freeBytes: space.disk.freeBytes, at: clock, &consensus, into: &output)
+      transfers.begin(step, of: &group, settings, at: clock, &consensus, into: &output)
+      installDecodedSnapshot(into: &output)
     }
+  }
+
+  func installDecodedSnapshot(into output: inout ReplicaOutput) {
+    // The replica can have stopped while the snapshot was decoded.
+    let isWanted = isParticipating && !maintenance.isClosing
+    transfers.installIfDecoded(in: &group, isWanted: isWanted, freeBytes: space.disk.freeBytes, into: &output.disk)
   }
 
   /// Removes entries that the new leader does not have.

@@ -9,8 +9,8 @@ struct LeaseWatch {
   static let checkInterval = TimeSpan.milliseconds(250)
   /// After a longer time without a check, all leases start again.
   static let longestBreak = TimeSpan.seconds(3)
-  /// The most topics that one check closes.
-  static let topicsPerCheck = 2500
+  /// How many leases one tick examines. A check of more continues in the next ticks.
+  static let leasesPerTick = 2500
 
   /// How long no topic is closed after the link of an edge has ended. Its producers move to another edge in this time,
   /// or the shard to a leader that the edge can reach.
@@ -18,11 +18,22 @@ struct LeaseWatch {
 
   private var checks: (first: Instant, last: Instant)?
   private var graceEndsAt: Instant?
+  /// The check has not reached the leases below this index.
+  private var remaining = 0
 
   /// The grace is not extended, so that an edge which keeps failing cannot keep topics open.
   mutating func edgeLost(at now: Instant) { graceEndsAt = graceEndsAt ?? now + LeaseWatch.edgeGrace }
 
-  func isDue(at now: Instant) -> Bool { checks.map { now - $0.last >= LeaseWatch.checkInterval } ?? true }
+  func isDue(at now: Instant) -> Bool {
+    remaining > 0 || checks.map { now - $0.last >= LeaseWatch.checkInterval } ?? true
+  }
+
+  /// The indices of the leases to examine now.
+  mutating func nextPart(of count: Int) -> Range<Int> {
+    let end = remaining > 0 ? min(remaining, count) : count
+    remaining = max(0, end - LeaseWatch.leasesPerTick)
+    return remaining..<end
+  }
 
   /// Returns the time without a break, or nil after one and during a grace.
   mutating func beginCheck(at now: Instant) -> TimeSpan? {
@@ -42,14 +53,16 @@ extension ShardReplica {
   func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
     guard isServing, isReachable, leaseWatch.isDue(at: clock), appendRefusal == nil, space.refusal(from: .low) == nil
     else { return }
-    guard let reachable = leaseWatch.beginCheck(at: clock), store.state.hasLeases else { return }
-    closeExpiredTopics(reachable: reachable, wall: wall, into: &output)
+    guard let reachable = leaseWatch.beginCheck(at: clock) else { return }
+    let part = leaseWatch.nextPart(of: store.state.leaseCount)
+    if !part.isEmpty { closeExpiredTopics(in: part, reachable: reachable, wall: wall, into: &output) }
   }
 
   /// The compiler copies the whole state for this, which a shard without leases must not pay for.
-  @inline(never) private func closeExpiredTopics(reachable: TimeSpan, wall: WallTime, into output: inout ReplicaOutput)
-  {
-    let expired = state.expiredLeases(at: wall, reachable: reachable, limit: LeaseWatch.topicsPerCheck)
+  @inline(never) private func closeExpiredTopics(
+    in part: Range<Int>, reachable: TimeSpan, wall: WallTime, into output: inout ReplicaOutput
+  ) {
+    let expired = state.expiredLeases(in: part, at: wall, reachable: reachable)
     guard !expired.isEmpty else { return }
     let batch = PublishBatch()
     var draft = RecordDraft()

@@ -25,8 +25,20 @@ extension ShardReplica {
   public var isErasing: Bool { isParticipating && maintenance.eraser.isErasing }
   public var isEncodingSnapshot: Bool { store.snapshots.isEncoding }
 
-  /// Encodes about this many bytes of the snapshot between two ticks. When it is complete, the next tick writes it.
-  public func continueSnapshot(by bytes: Int) { store.snapshots.advance(by: bytes) }
+  /// Ask for it at the end of each turn.
+  public func removeBackgroundWork() -> [any BackgroundWork] { exchange(&store.backgroundWork, with: []) }
+
+  /// Continues with the result of work that has run. A snapshot waits for the next tick.
+  public func finish(_ work: any BackgroundWork, at now: Instant, into output: inout ReplicaOutput) {
+    clock = now
+    work.markDone()
+    if isDividing, isParticipating {
+      commit(upTo: group.committed, into: &output)
+      processConsensus(into: &output)
+    }
+    installDecodedSnapshot(into: &output)
+    processEvents(into: &output)
+  }
 
   /// Starts the orderly shutdown. The replica accepts no more requests, waits for everything that was appended, and
   /// writes a last snapshot. Keep calling `tick`. The fact `closed` reports the end.
@@ -51,25 +63,35 @@ extension ShardReplica {
     if failure == nil { repair.saveDivergenceIfDue(at: clock, into: &output.disk) }
     guard isParticipating else { return maintenance.finishClosing(into: &output) }
     let expiry = maintenance.allowance.mayTrim ? expiryTime(wall) : nil
-    guard maintenance.run(&group, diskLevel: space.disk.level, at: clock, expiringAt: expiry, into: &output), isServing,
-      store.log.isAccepting
-    else {
-      return
+    let hasTrimmed = maintenance.run(&group, diskLevel: space.disk.level, at: clock, expiringAt: expiry, into: &output)
+    guard isServing, store.log.isAccepting else { return }
+    if hasTrimmed { runUpkeep(wall: wall, into: &output) }
+    if hasTrimmed || maintenance.hasMoreExpiredTopics { deleteExpiredTopics(wall: wall) }
+    if hasTrimmed { featureHost.announce(.maintenance) }
+    if let changes = features.changes.take() { publish(changes, from: EdgeReactorID(0), wall: wall, into: &output) }
+    if !maintenance.hasProposedSweep, let command = store.state.unfinishedCommand, appendRefusal == nil {
+      propose(sweep: command, wall: wall, into: &output)
     }
+  }
+
+  private func propose(sweep command: ShardCommand, wall: WallTime, into output: inout ReplicaOutput) {
+    maintenance.hasProposedSweep = true
+    commandBatch.add(command) { [unowned self] _ in maintenance.hasProposedSweep = false }
+    appendCommands(wall: wall, into: &output)
+  }
+
+  /// As the leader, about once a second.
+  private func runUpkeep(wall: WallTime, into output: inout ReplicaOutput) {
     allowErasing(wall: wall, into: &output)
     if state.keys.publisherCount >= Self.fewKeys, appendRefusal == nil { proposeMemoryLimit() }
     if commandBatch.isEmpty, appendRefusal == nil, let command = maintenance.sweepCommand(at: clock, wall: wall) {
-      commandBatch.add(command)
-      appendCommands(wall: wall, into: &output)
+      propose(sweep: command, wall: wall, into: &output)
     }
     tellFollowersSettings(wall: wall, into: &output)
     if maintenance.needsEmptyEntry(at: wall, hasFollowers: !isOnlyReplica) {
       appendNonMessage(.noOp, body: ByteBuffer(), [], wall: wall, into: &output)
     }
-    deleteExpiredTopics(wall: wall)
     admission.writers.fade(beyond: store.retention.bytes)
-    featureHost.announce(.maintenance)
-    if let changes = features.changes.take() { publish(changes, from: EdgeReactorID(0), wall: wall, into: &output) }
   }
 
   /// So few idempotency keys fit into any memory, and the log needs no entry for the limit.
@@ -77,15 +99,19 @@ extension ShardReplica {
 
   /// How many topics are examined at a time, to find those that have expired.
   static var examinedTopics: Int { 10_000 }
+  /// How many of them are deleted in one tick.
+  private static var deletedTopics: Int { 500 }
 
   /// Deletes the topics that were not used for as long as their `TopicTimeToLive`, so that their disk space is
   /// released.
   private func deleteExpiredTopics(wall: WallTime) {
-    guard !store.cluster.timesToLive.isEmpty else { return }
-    let expired = state.expiredTopics(examining: Self.examinedTopics) {
+    maintenance.hasMoreExpiredTopics = false
+    guard !store.cluster.timesToLive.isEmpty, !maintenance.isClosing else { return }
+    let expired = state.expiredTopics(examining: Self.examinedTopics, atMost: Self.deletedTopics) {
       [rules = store.cluster.timesToLive, gate = admission.gate] topic, time in
       rules.isExpired(topic, lastUsed: time, at: wall) && !gate.hasRecords(of: topic)
     }
+    maintenance.hasMoreExpiredTopics = expired.count == Self.deletedTopics && appendRefusal == nil
     var change = ByteBuffer()
     TopicChange(.delete).encode(into: &change)
     let deletion = change.freeze()

@@ -29,6 +29,9 @@ extension ShardReplica {
   /// Until it is applied, the leader appends nothing, because it would store the child's topics.
   var hasUnappliedSplit: Bool { store.pendingSplits > 0 }
 
+  /// Whether the state lacks committed entries, because it is being divided.
+  var isDividing: Bool { store.births.division != nil }
+
   /// Whether this shard has a child that is not complete. No replica may be removed then, because the child needs it.
   public var isSplitting: Bool {
     hasUnappliedSplit || (!store.map.isComplete && store.map.splits.last?.parent == settings.shard)
@@ -66,8 +69,6 @@ extension ShardReplica {
 
   func splitApplied(_ child: UnbornChild, into output: inout ReplicaOutput) {
     store.births.children.append(child)
-    // The child has no majority until the followers know.
-    group.announceCommit(into: &consensus)
     learnSettingsOfLog(into: &output)
     learnMapOfLog(into: &output)
     endEpochIfSplit(into: &output)
@@ -78,7 +79,9 @@ extension ShardReplica {
   public var hasUnbornChild: Bool { !store.births.isEmpty }
 
   /// While this is true, the log must be neither replaced nor deleted. It can be one of the child's few copies.
-  public var isLogNeededForBirth: Bool { store.births.isInProgress || (hasUnbornChild && isParticipating) }
+  public var isLogNeededForBirth: Bool {
+    store.births.isInProgress || ((hasUnbornChild || isDividing) && isParticipating)
+  }
 
   /// Nil if the replica has stopped.
   public var birthProspect: BirthProspect? {
@@ -122,7 +125,7 @@ extension ShardReplica {
   }
 
   private func removeFirstChild() {
-    store.births.children.removeFirst()
+    store.discard(store.births.children.removeFirst())
     store.births.retry.succeeded()
     // Then the next start need not divide the state again.
     store.snapshots.isWanted = true

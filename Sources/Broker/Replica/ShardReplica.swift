@@ -146,12 +146,12 @@ public final class ShardReplica {
     processEvents(into: &output)
   }
 
-  /// From now on, reads that exceed this allowance wait for `continueRead`.
-  public func limitReads(to allowance: ReadAllowance) { reader.allowance = allowance }
+  /// From now on, reads and jobs wait for `continueRead` when this slice is used up.
+  public func limitReads(to slice: TimeSlice) { reader.slice = slice }
 
   public var hasQueuedReads: Bool { !reader.queue.isEmpty }
 
-  /// Does the next part of one read that waits for its turn.
+  /// Does the next part of one read or job that waits for its turn. Call this while the slice is measuring.
   public func continueRead(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     clock = now
     _ = shardTime(of: wall)
@@ -226,11 +226,21 @@ public final class ShardReplica {
 
   /// Removes an edge that is gone or cannot be reached. Nothing more is sent to it.
   public func removeEdge(_ edge: EdgeReactorID) {
-    feeds.remove(edge)
+    removeFeed(of: edge)
     admission.order.remove(edge)
     epoch.remove(edge)
     leaseWatch.edgeLost(at: clock)
     featureHost.linkClosed(edge)
+  }
+
+  private func removeFeed(of edge: EdgeReactorID) {
+    let wasSweeping = feeds.needsSweep
+    feeds.remove(edge)
+    guard !wasSweeping, feeds.needsSweep else { return }
+    reader.runJob { [unowned self] rows in
+      feeds.sweep(rows: rows)
+      return feeds.needsSweep
+    }
   }
 
   private func push(unstored records: Bytes, from edge: EdgeReactorID, into output: inout ReplicaOutput) {
@@ -254,7 +264,7 @@ public final class ShardReplica {
       output.replies.append(AddressedReply(edge: requester.edge, reply: .feedEnded(settings.shard, readRefusal)))
       return
     }
-    if change.restarts { feeds.remove(requester.edge) }
+    if change.restarts { removeFeed(of: requester.edge) }
     feeds.change(change, of: requester.edge, committed: committed)
     let closed = change.add.filter { state.topics.isClosed($0) }
     let reply = InterestReply(shard: settings.shard, ticket: requester.ticket, liveFrom: committed, closed: closed)

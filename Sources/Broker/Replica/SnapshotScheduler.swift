@@ -1,9 +1,7 @@
 internal import Core
 internal import Journal
-internal import Raft
-internal import Shard
 
-/// Decides when a snapshot is due, and encodes it from a copy of the state, in parts.
+/// Decides when a snapshot is due, and follows it until it is on the disk.
 struct SnapshotScheduler: ~Copyable {
   /// A larger snapshot waits until the log has grown by as much, so that snapshots at most double the writes.
   private static var smallSize: Int { 16 << 20 }
@@ -17,9 +15,7 @@ struct SnapshotScheduler: ~Copyable {
   private var bytesSince = 0
   private(set) var entriesSince = 0
   private var entriesInside = 0
-  private var encoder: SnapshotEncoder?
-  private var buffer = ByteBuffer()
-  private var finished: Snapshot?
+  private var next: (offset: Offset, snapshot: Computation<Snapshot>)?
   private var isAtDisk = false
   /// The size of the last snapshot. If the state is larger than the new part of the log, it is not written again for
   /// each small change.
@@ -43,10 +39,8 @@ struct SnapshotScheduler: ~Copyable {
   }
 
   /// Whether no snapshot is being encoded or written.
-  var isIdle: Bool { !isEncoding && finished == nil && !isAtDisk }
-
-  /// A comparison of `encoder` with nil would copy it, several times in each tick.
-  var isEncoding: Bool { !buffer.isEmpty }
+  var isIdle: Bool { next == nil && !isAtDisk }
+  var isEncoding: Bool { next?.snapshot.isDone == false }
 
   mutating func note(bytes: Int, entries: Int) {
     bytesSince += bytes
@@ -67,35 +61,20 @@ struct SnapshotScheduler: ~Copyable {
     return isWanted || isReplacementNeeded || now - startedAt >= max(every.leastTime, age) || (hasGrown && !isSending())
   }
 
-  mutating func begin(_ state: borrowing ShardState, _ outline: LogMetadata, at now: Instant) {
+  mutating func begin(_ snapshot: Computation<Snapshot>, of offset: Offset, at now: Instant) {
     isWanted = false
-    encoder = SnapshotEncoder(copy state)
-    buffer = ByteBuffer()
-    ReplicaSnapshot.begin(outline, into: &buffer)
+    next = (offset, snapshot)
     startedAt = now
     bytesSince = 0
     entriesInside = entriesSince
     entriesSince = 0
   }
 
-  /// Encodes about `limit` more bytes.
-  mutating func advance(by limit: Int) {
-    guard isEncoding else { return }
-    let (target, overflow) = buffer.count.addingReportingOverflow(limit)
-    guard encoder!.encode(into: &buffer, limit: overflow ? .max : target) else { return }
-    let offset = encoder!.applied
-    encoder = nil
-    var whole = ByteBuffer()
-    swap(&whole, &buffer)
-    ReplicaSnapshot.end(&whole)
-    lastSize = whole.count
-    finished = Snapshot(offset: offset, body: whole.freeze())
-  }
-
   /// Returns the finished snapshot when everything in it is durable. A snapshot must never be newer than its log.
   mutating func removeFinished(durable: Offset) -> Snapshot? {
-    guard let snapshot = finished, snapshot.offset <= durable else { return nil }
-    finished = nil
+    guard let next, next.offset <= durable, let snapshot = next.snapshot.removeResult() else { return nil }
+    self.next = nil
+    lastSize = snapshot.body.count
     isAtDisk = true
     return snapshot
   }

@@ -87,6 +87,13 @@ struct TopicChainRead {
     if step.remaining > 0, step.offset >= first, step.offset > after { push(step) }
   }
 
+  /// Continues the newest step before a removed message, whose record may be erased.
+  mutating func skip(_ removal: MessageRemoval) {
+    var step = steps.removeFirst()
+    step.offset = removal.previous
+    if step.offset > after { push(step) }
+  }
+
   /// Removes steps whose records retention has deleted.
   mutating func dropTrimmed(before first: Offset) {
     while let top = steps.first, top.offset < first { steps.removeFirst() }

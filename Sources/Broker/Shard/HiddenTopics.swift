@@ -1,5 +1,6 @@
 internal import COpenSSL
 internal import Core
+internal import FeatureKit
 
 /// Deleted topics whose names are no longer stored, each with the offset up to which its messages were deleted.
 ///
@@ -12,9 +13,9 @@ struct HiddenTopics {
   /// A key is the CRC-32C and the SHA-1 of the name.
   static let keyLength = 4 + Int(SHA_DIGEST_LENGTH)
 
-  private(set) var table = ByteKeyTable<Offset>()
+  private(set) var table = PagedTable<Offset>()
   /// The number of keys with each checksum. Most lookups are for other topics, and need no digest.
-  private var checksums: [UInt32: Int] = [:]
+  private var checksums = PagedTable<Int>()
 
   var count: Int { table.count }
 
@@ -36,27 +37,31 @@ struct HiddenTopics {
     guard key.count == Self.keyLength, key.withUnsafeBytes({ table.insert($0, default: start).inserted }) else {
       return false
     }
-    checksums[Self.checksum(in: key), default: 0] += 1
+    addToChecksum(of: key, 1)
     return true
   }
 
-  /// Removes the deletions before `first`. Retention has removed their messages.
-  mutating func forget(before first: Offset) {
-    // Removal moves the last entry, which was examined already.
-    for index in (0..<table.count).reversed() where table[at: index] < first {
-      _ = remove(key: table.withKey(at: index) { Bytes(copying: $0) })
-    }
+  /// Removes a deletion before `first`, whose messages retention has removed. Returns whether it was one.
+  mutating func forget(at index: Int, before first: Offset) -> Bool {
+    guard table[at: index] < first else { return false }
+    _ = remove(key: table.key(at: index))
+    return true
   }
 
   private func mayContain(_ topic: UnsafeRawBufferPointer) -> Bool {
-    !checksums.isEmpty && checksums[CRC32C.of(topic)] != nil
+    !checksums.isEmpty && withUnsafeBytes(of: CRC32C.of(topic).littleEndian) { checksums.index(of: $0) != nil }
   }
 
   private mutating func remove(key: Bytes) -> Offset {
     guard let start = key.withUnsafeBytes({ table.remove($0) }) else { return .zero }
-    let checksum = Self.checksum(in: key)
-    checksums[checksum] = checksums[checksum].flatMap { $0 > 1 ? $0 - 1 : nil }
+    addToChecksum(of: key, -1)
     return start
+  }
+
+  private mutating func addToChecksum(of key: Bytes, _ change: Int) {
+    let index = key.slice(0..<MemoryLayout<UInt32>.size).withUnsafeBytes { checksums.insert($0, default: 0).index }
+    checksums[at: index] += change
+    if checksums[at: index] == 0 { checksums.remove(at: index) }
   }
 
   private static func key(of topic: UnsafeRawBufferPointer) -> Bytes {
@@ -67,9 +72,5 @@ struct HiddenTopics {
     precondition(status == 1, "OpenSSL does not support SHA-1")
     key.advance(Int(SHA_DIGEST_LENGTH))
     return key.freeze()
-  }
-
-  private static func checksum(in key: Bytes) -> UInt32 {
-    key.withUnsafeBytes { UInt32(littleEndian: $0.loadUnaligned(as: UInt32.self)) }
   }
 }

@@ -64,7 +64,7 @@ public struct IdempotencyKeys {
   /// The use of a publisher's key if it is still valid at `now`. For names, see `encodeName(topic:key:into:)`.
   func use(_ name: [UInt8], at now: WallTime) -> Use? { publishers.use(name, at: now) }
 
-  /// Adds the key of a record, if it has one, and removes the keys that have expired at its time. `name` is memory for
+  /// Adds the key of a record, if it has one, and removes some keys that have expired at its time. `name` is memory for
   /// the key's name.
   @inline(always) mutating func apply(_ record: RecordView, name: inout [UInt8]) {
     let key = record.messageKey
@@ -86,16 +86,20 @@ public struct IdempotencyKeys {
   /// Removes the keys of those topics that are in the other half. Keys of topics that no longer exist stay in both.
   mutating func keep(_ half: ShardHalf, of topics: TopicHeads) {
     guard publishers.count > 0 else { return }
-    var isOwn = [UInt64: Bool](minimumCapacity: topics.count)
+    var hashes = Set<UInt64>()
+    publishers.forEach { name, _ in if let hash = Self.topicHash(in: name) { hashes.insert(hash) } }
+    var isOwn: [UInt64: Bool] = [:]
     for index in 0..<topics.count {
-      let (hash, has) = topics.withTopic(at: index) { (StableHash.of($0), half.has(topic: $0)) }
+      let hash = topics.withTopic(at: index) { StableHash.of($0) }
+      guard hashes.contains(hash) else { continue }
       // Two topics can have the same hash.
-      isOwn[hash] = has || isOwn[hash] == true
+      isOwn[hash] = topics.withTopic(at: index) { half.has(topic: $0) } || isOwn[hash] == true
     }
-    _ = publishers.removeAll { name in
-      let hash = Self.parts(of: name).topic
-      return hash.count == MemoryLayout<UInt64>.size
-        && isOwn[UInt64(littleEndian: hash.loadUnaligned(as: UInt64.self))] == false
-    }
+    _ = publishers.removeAll { Self.topicHash(in: $0).flatMap { isOwn[$0] } == false }
+  }
+
+  private static func topicHash(in name: UnsafeRawBufferPointer) -> UInt64? {
+    let hash = parts(of: name).topic
+    return hash.count == MemoryLayout<UInt64>.size ? UInt64(littleEndian: hash.loadUnaligned(as: UInt64.self)) : nil
   }
 }

@@ -16,7 +16,7 @@ struct LeaseTable {
     var payer: Bytes?
   }
 
-  private(set) var table = ByteKeyTable<Entry>()
+  private(set) var table = PagedTable<Entry>()
 
   /// Call this before the record is applied to the topics.
   @inline(__always) mutating func apply(_ record: RecordView, _ topics: inout TopicHeads) {
@@ -41,7 +41,9 @@ struct LeaseTable {
   }
 
   mutating func keep(_ half: ShardHalf, _ topics: inout TopicHeads) {
-    for topic in table.topics(outside: half) { topic.withUnsafeBytes { _ = remove($0, &topics) } }
+    table.keep(half) { topic, entry in
+      entry.payer?.withUnsafeBytes { topics.accounts.release(TopicHeads.memory(ofTopic: topic), of: $0) }
+    }
   }
 
   /// Returns who has paid for the lease.
@@ -58,13 +60,13 @@ extension ShardState {
     leases.set(topic, lease, &topics)
   }
 
-  @inline(__always) public var hasLeases: Bool { !leases.table.isEmpty }
+  @inline(__always) public var leaseCount: Int { leases.table.count }
 
-  /// Up to `limit` topics that had neither a message nor a renewal for the time of their lease. Producers could reach
+  /// Of the leases at these indices, the topics that had neither a message nor a renewal for the time of their lease. Producers could reach
   /// the shard for the last `reachable`, so longer leases have not run out.
-  public func expiredLeases(at time: WallTime, reachable: TimeSpan, limit: Int) -> [Bytes] {
+  public func expiredLeases(in indices: Range<Int>, at time: WallTime, reachable: TimeSpan) -> [Bytes] {
     var found: [Bytes] = []
-    for index in 0..<leases.table.count where found.count < limit {
+    for index in indices {
       let entry = leases.table[at: index]
       let start = WallTime(milliseconds: time.milliseconds - Int64(entry.lease.milliseconds))
       guard entry.lease.span <= reachable, entry.renewed <= start else { continue }

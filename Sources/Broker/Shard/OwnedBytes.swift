@@ -1,4 +1,5 @@
 internal import Core
+internal import FeatureKit
 internal import ShardAPI
 
 /// How many bytes of the log each owner has published, so that a leader can limit them.
@@ -20,7 +21,7 @@ struct OwnedBytes {
   private static let (smallestRun, runsPerOwner) = (1024, 16)
 
   /// By topic, sorted by owner and then by offset.
-  private(set) var runs = ByteKeyTable<[Run]>()
+  private(set) var runs = PagedTable<[Run]>()
   private(set) var totals = ByteKeyTable<Int>()
 
   /// The runs of deleted topics have this name. They count until they are erased, because they fill the log until then.
@@ -62,9 +63,10 @@ struct OwnedBytes {
 
   /// The messages of the topic before this offset are gone.
   mutating func release(_ topic: UnsafeRawBufferPointer, before first: Offset) {
-    guard !runs.isEmpty, let index = runs.index(of: topic) else { return }
+    // A change that removes nothing would still copy a page during a snapshot.
+    guard let index = runs.index(of: topic), runs[at: index].contains(where: { $0.last < first }) else { return }
     for run in runs[at: index] where run.last < first { run.owner.withUnsafeBytes { totals.add(-run.bytes, to: $0) } }
     runs[at: index].removeAll { $0.last < first }
-    if runs[at: index].isEmpty { runs.remove(topic) }
+    if runs[at: index].isEmpty { runs.remove(at: index) }
   }
 }

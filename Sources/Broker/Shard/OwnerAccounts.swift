@@ -1,4 +1,5 @@
 internal import Core
+internal import FeatureKit
 
 /// The memory of each owner's topics and current values.
 ///
@@ -17,10 +18,12 @@ struct OwnerAccounts {
 
   /// In the order of their offsets.
   private(set) var deposits = Queue<Deposit>()
-  private var numbers = ByteKeyTable<Number>()
-  private var accounts: [(owner: Bytes, bytes: Int)] = [(Bytes(), 0)]
+  private var numbers = PagedTable<Number>()
+  private var accounts = PagedArray<(owner: Bytes, bytes: Int)>()
   private var freeNumbers: [Number] = []
   private(set) var total = 0
+
+  init() { accounts.append((Bytes(), 0)) }
 
   func bytes(of owner: UnsafeRawBufferPointer) -> Int { numbers[owner].map { accounts[Int($0)].bytes } ?? 0 }
 
@@ -47,10 +50,10 @@ struct OwnerAccounts {
     deposits.append(Deposit(account: charge(Int(bytes), to: owner), bytes: bytes, offset: offset))
   }
 
-  mutating func releaseDeposits(before first: Offset) {
-    while let oldest = deposits.first, oldest.offset < first {
-      release(Int(deposits.removeFirst().bytes), from: oldest.account)
-    }
+  mutating func releaseOldestDeposit(ifBefore first: Offset) -> Bool {
+    guard let oldest = deposits.first, oldest.offset < first else { return false }
+    release(Int(deposits.removeFirst().bytes), from: oldest.account)
+    return true
   }
 
   private mutating func open(for owner: UnsafeRawBufferPointer) -> Number {

@@ -18,9 +18,9 @@ struct PendingValues {
     var total = 0
     var own = 0
 
-    mutating func addTopic(_ name: UnsafeRawBufferPointer) {
-      total += TopicHeads.memory(ofTopic: name)
-      own += TopicHeads.memory(ofTopic: name)
+    mutating func add(_ bytes: Int) {
+      total += bytes
+      own += bytes
     }
   }
 

@@ -77,8 +77,8 @@ public struct PublishGate {
   ///
   /// The decision also applies to the `parts` records before this one, which belong to the same request.
   public mutating func admit(
-    _ record: RecordView, parts: Int = 0, partBytes: Int = 0, expectedHead: Offset?, at offset: Offset, time: WallTime,
-    over state: inout ShardState
+    _ record: RecordView, parts: Int = 0, partBytes: Int = 0, expectedHead: Offset?, isFromServer: Bool = false,
+    at offset: Offset, time: WallTime, over state: inout ShardState
   ) -> Decision {
     let key = record.messageKey
     if let use = earlierUse(of: key, on: record.topic, at: time, over: &state) { return .duplicate(use) }
@@ -89,7 +89,8 @@ public struct PublishGate {
     var growth = PendingValues.Growth()
     if hasChange {
       // A change cannot be taken back, so its memory is checked first.
-      guard let needed = growthIfRoom(for: record, isNewTopic: newest(topic, over: &state) == .zero, over: &state)
+      let head = newest(topic, over: &state)
+      guard let needed = growthIfRoom(for: record, isNewTopic: head == .zero, isFromServer: isFromServer, over: &state)
       else { return .memoryFull }
       growth = needed
       if let refusal = admitChange(record, parts: parts, at: offset, time, over: &state) {
@@ -99,7 +100,8 @@ public struct PublishGate {
         newer.values.add(growth, for: record.owner)
         newer.last = offset
         note(key, at: offset, time)
-        return .accept(previous: .zero)
+        // A deletion tells the edges up to where their caches can have the topic's messages.
+        return .accept(previous: TopicChange(record)?.effect == .delete ? head : .zero)
       }
     } else if parts > 0 {
       return .changeRefused(.incomplete)
@@ -114,7 +116,9 @@ public struct PublishGate {
       return .headMoved(previous)
     }
     if !hasChange, previous == .zero || record.flags.contains(.retain) {
-      guard let needed = growthIfRoom(for: record, isNewTopic: previous == .zero, over: &state) else {
+      guard
+        let needed = growthIfRoom(for: record, isNewTopic: previous == .zero, isFromServer: isFromServer, over: &state)
+      else {
         if isNew { newer.heads.remove(topic) }
         return .memoryFull
       }
@@ -180,14 +184,16 @@ public struct PublishGate {
 
   /// The memory that the record adds, or nil if there is no room for it.
   @inline(never) private mutating func growthIfRoom(
-    for record: RecordView, isNewTopic: Bool, over state: inout ShardState
+    for record: RecordView, isNewTopic: Bool, isFromServer: Bool, over state: inout ShardState
   ) -> PendingValues.Growth? {
     var growth = PendingValues.Growth()
     if record.flags.contains(.retain) {
       growth = currentValue(record.topic, over: &state).growth(to: PendingValues.Value(record))
     }
-    if isNewTopic, !isAnnounced(record, over: &state) { growth.addTopic(record.topic) }
-    return hasRoom(for: growth, of: record, over: &state) ? growth : nil
+    if isNewTopic, !isAnnounced(record, over: &state) { growth.add(TopicHeads.memory(ofTopic: record.topic)) }
+    if MessageRemoval(in: record) != nil { growth.add(ShardState.removalBytes) }
+    let standing = isFromServer ? .server : Owner.standing(of: record.owner)
+    return hasRoom(for: growth, of: record, standing, over: &state) ? growth : nil
   }
 
   /// Whether a record only renews or ends a lease or a stream that has begun before the first message. These were paid
@@ -198,20 +204,19 @@ public struct PublishGate {
       ? hasLease || state.tables.ofTopics?.hasRow(for: record.topic) == true : hasLease && record.flags.contains(.close)
   }
 
-  /// Divides the memory as `Quota` does, but an owner can have half of it: one server often creates all topics of an
-  /// application. Only the leader decides, so the limit need not be in the log.
-  private mutating func hasRoom(for growth: PendingValues.Growth, of record: RecordView, over state: inout ShardState)
-    -> Bool
-  {
+  /// Applies the rule of `Quota`. Only the leader decides, so the limit need not be in the log.
+  private mutating func hasRoom(
+    for growth: PendingValues.Growth, of record: RecordView, _ standing: Quota.Standing, over state: inout ShardState
+  ) -> Bool {
     // The cluster keeps its list of brokers as a current value. Clients must not be able to prevent a change of it.
     if Topic.isSystem(record.topic) { return true }
     let total = state.topicMemory + older.values.growth + newer.values.growth + growth.total
     let limit = memory.topics
-    if growth.total > 0, total > limit.bytes { return false }
+    if growth.total > 0, total > limit.room(for: standing) { return false }
     let owner = record.owner
-    guard growth.own > 0, !owner.isEmpty else { return true }
+    guard growth.own > 0, standing != .server else { return true }
     let pending = (older.values.growthByOwner[owner] ?? 0) + (newer.values.growthByOwner[owner] ?? 0)
-    return state.topics.accounts.bytes(of: owner) + pending + growth.own <= limit.share(used: total, owners: 2)
+    return state.topics.accounts.bytes(of: owner) + pending + growth.own <= limit.share(used: total, for: standing)
   }
 
   /// The size of the record does not matter. Otherwise a large message could be refused, and a smaller one after it be
@@ -228,7 +233,7 @@ public struct PublishGate {
     guard !owner.isEmpty, stored + pending >= limit else { return false }
     if record.flags.contains(.clear) { return currentValue(topic, over: &state).bytes == 0 }
     guard record.flags.contains(.noMessage), newest(topic, over: &state) > .zero else { return true }
-    return !record.flags.contains(.close) && !(TopicChange.isIn(record) && TopicChange(record)?.effect == .delete)
+    return !record.flags.contains(.close) && ![.delete, .remove].contains(TopicChange(record)?.effect)
   }
 
   /// The offset of the topic's newest record, which may not be committed yet.
@@ -267,6 +272,9 @@ public struct PublishGate {
     guard let change = TopicChange(record), change.effect != .part, Int(change.index) == parts,
       parts == 0 || !record.flags.contains(.noMessage)
     else { return .incomplete }
+    guard change.effect != .remove else {
+      return MessageRemoval(in: record).map { $0.offset < offset } == true ? nil : .invalid("the removal is damaged")
+    }
     let topic = record.topic
     let head = TopicHead(newest: newest(topic, over: &state), isClosed: isClosed(topic, over: &state))
     if let refusal = consultTable(record, at: offset, time, head, over: &state) { return refusal }

@@ -1,4 +1,5 @@
 internal import Core
+internal import FeatureKit
 internal import ShardAPI
 
 /// The keys of publishers, in the order of their use.
@@ -8,39 +9,17 @@ internal import ShardAPI
 struct RecentKeys {
   typealias Use = IdempotencyKeys.Use
 
-  /// One key in `order`: `u8 is removed, u32 length, u64 offset, i64 time, name`.
-  private struct Entry {
-    static var headerSize: Int { 21 }
-
-    let bytes: UnsafeRawBufferPointer
-
-    init(at position: Int, in order: UnsafeRawBufferPointer) {
-      let length = Int(order.loadUnaligned(fromByteOffset: position + 1, as: UInt32.self))
-      bytes = UnsafeRawBufferPointer(rebasing: order[position..<position + Self.headerSize + length])
-    }
-
-    var isRemoved: Bool { bytes[0] != 0 }
-    var name: UnsafeRawBufferPointer { UnsafeRawBufferPointer(rebasing: bytes[Self.headerSize...]) }
-    var use: Use {
-      Use(
-        offset: Offset(bytes.loadUnaligned(fromByteOffset: 5, as: UInt64.self)),
-        time: WallTime(milliseconds: bytes.loadUnaligned(fromByteOffset: 13, as: Int64.self)))
-    }
-  }
-
-  /// The positions in `order` of the keys of one owner, oldest first. There is at least one.
-  private struct OwnKeys {
-    let owner: Owner
-    var positions = Queue<Int>()
-  }
+  /// After a pause of ten minutes, all keys have expired at once. Each record removes only this many of them.
+  private static let removalsPerRecord = 16
 
   let limits: IdempotencyKeys.Limits
-  private var table = ByteKeyTable<Use>()
-  /// The same keys in the order of their use, between removed ones.
-  private var order: [UInt8] = []
-  /// The position of the oldest key that is not removed.
+  private var table = PagedTable<Use>()
+  /// All keys form one ring, which begins at `oldest`.
+  private var order = Rings()
   private var oldest = 0
-  private var byOwner = ByteKeyTable<OwnKeys>()
+  /// The keys of each owner form another.
+  private var ownOrder = Rings()
+  private var byOwner = PagedTable<(owner: Owner, oldest: Int)>()
   private var quota: Quota
 
   init(_ bounds: IdempotencyKeys.Limits) {
@@ -67,89 +46,74 @@ struct RecentKeys {
   /// Makes room for a key, and adds it.
   mutating func insert(_ name: UnsafeRawBufferPointer, _ use: Use) {
     expire(at: use.time)
-    let owner = Self.owner(of: name)
+    let hasExpiredKeys = isOldestExpired(at: use.time)
+    if hasExpiredKeys, let index = table.index(of: name), !limits.isValid(table[at: index], at: use.time) {
+      remove(at: index)
+    }
     let amount = Quota.Amount(count: 1, bytes: name.count)
     // The share shrinks when others fill the table. The owner then replaces its keys, but does not lose more of them.
+    // Expired keys that still fill it must not cost anybody a valid one.
     var freed = 0
-    while freed < name.count, let index = byOwner.index(of: owner),
-      !quota.isWithinShare(amount, of: byOwner[at: index].owner)
+    while !hasExpiredKeys, freed < name.count, let own = byOwner[Self.owner(of: name)],
+      !quota.isWithinShare(amount, of: own.owner)
     {
-      freed += remove(at: byOwner[at: index].positions[0])
+      freed += remove(at: own.oldest)
     }
     while count > 0, !quota.hasRoom(for: amount) { remove(at: oldest) }
     add(name, use)
-    if order.count > 2 * (quota.total.bytes + count * Entry.headerSize) + (1 << 16) { compact() }
   }
 
   /// Adds a key and removes none. A known key keeps its first use.
   mutating func add(_ name: UnsafeRawBufferPointer, _ use: Use) {
-    guard table.insert(name, default: use).inserted else { return }
-    let index = notePosition(of: name)
-    quota.add(Quota.Amount(count: 1, bytes: name.count), for: byOwner[at: index].owner)
-    order.append(0)
-    withUnsafeBytes(of: UInt32(name.count)) { order.append(contentsOf: $0) }
-    withUnsafeBytes(of: use.offset.value) { order.append(contentsOf: $0) }
-    withUnsafeBytes(of: use.time.milliseconds) { order.append(contentsOf: $0) }
-    order.append(contentsOf: name)
+    let (index, isNew) = table.insert(name, default: use)
+    guard isNew else { return }
+    let own = byOwner.insert(Self.owner(of: name), default: (Owner(of: IdempotencyKeys.parts(of: name).key), index))
+    order.append(toRingOf: oldest)
+    ownOrder.append(toRingOf: byOwner[at: own.index].oldest)
+    quota.add(Quota.Amount(count: 1, bytes: name.count), for: byOwner[at: own.index].owner)
   }
 
-  /// Notes that this key is appended to `order` next. Returns the index of its owner.
-  @discardableResult private mutating func notePosition(of name: UnsafeRawBufferPointer) -> Int {
-    let index = byOwner.insert(
-      Self.owner(of: name), default: OwnKeys(owner: Owner(of: IdempotencyKeys.parts(of: name).key))
-    ).index
-    byOwner[at: index].positions.append(order.count)
-    return index
-  }
-
-  /// Removes the keys that have expired at the time of a record. O(removed keys).
+  /// Removes some of the keys that have expired at the time of a record.
   mutating func expire(at now: WallTime) {
-    while count > 0, !limits.isValid(order.withUnsafeBytes { Entry(at: oldest, in: $0).use }, at: now) {
-      remove(at: oldest)
-    }
+    var removed = 0
+    while removed < Self.removalsPerRecord, removeOldest(ifExpiredAt: now) { removed += 1 }
   }
 
-  /// Removes a key that is the oldest of its owner. Returns the length of its name.
-  @discardableResult private mutating func remove(at position: Int) -> Int {
-    var length = 0
-    order.withUnsafeBytes { bytes in
-      let name = Entry(at: position, in: bytes).name
-      let owner = Self.owner(of: name)
-      guard let index = byOwner.index(of: owner) else { preconditionFailure("a key has no owner") }
-      length = name.count
-      table.remove(name)
-      quota.remove(Quota.Amount(count: 1, bytes: length), for: byOwner[at: index].owner)
-      byOwner[at: index].positions.removeFirst()
-      if byOwner[at: index].positions.isEmpty { byOwner.remove(owner) }
+  mutating func removeOldest(ifExpiredAt now: WallTime) -> Bool {
+    guard isOldestExpired(at: now) else { return false }
+    remove(at: oldest)
+    return true
+  }
+
+  private func isOldestExpired(at now: WallTime) -> Bool { count > 0 && !limits.isValid(table[at: oldest], at: now) }
+
+  /// Returns the length of the name.
+  @discardableResult private mutating func remove(at index: Int) -> Int {
+    let length = table.withKey(at: index) { $0.count }
+    let own = ownerIndex(ofKeyAt: index)
+    quota.remove(Quota.Amount(count: 1, bytes: length), for: byOwner[at: own].owner)
+    if ownOrder.next(after: index) == index {
+      byOwner.remove(at: own)
+    } else if byOwner[at: own].oldest == index {
+      byOwner[at: own].oldest = ownOrder.next(after: index)
     }
-    order[position] = 1
-    while oldest < order.count, order[oldest] != 0 {
-      oldest += order.withUnsafeBytes { Entry(at: oldest, in: $0).bytes.count }
-    }
-    if count == 0 {
-      order = []
-      oldest = 0
-    }
+    if oldest == index { oldest = order.next(after: index) }
+    table.remove(at: index)
+    order.remove(at: index)
+    ownOrder.remove(at: index)
+    guard index < count else { return length }
+    // The last key has moved to this index.
+    if oldest == count { oldest = index }
+    let moved = ownerIndex(ofKeyAt: index)
+    if byOwner[at: moved].oldest == count { byOwner[at: moved].oldest = index }
     return length
   }
 
-  /// Frees the memory of removed keys.
-  private mutating func compact() {
-    let before = order
-    var position = oldest
-    order = []
-    oldest = 0
-    byOwner = ByteKeyTable()
-    order.reserveCapacity(before.count)
-    before.withUnsafeBytes { bytes in
-      while position < bytes.count {
-        let entry = Entry(at: position, in: bytes)
-        position += entry.bytes.count
-        guard !entry.isRemoved else { continue }
-        notePosition(of: entry.name)
-        order.append(contentsOf: entry.bytes)
-      }
+  private func ownerIndex(ofKeyAt index: Int) -> Int {
+    guard let own = table.withKey(at: index, { byOwner.index(of: Self.owner(of: $0)) }) else {
+      preconditionFailure("a key has no owner")
     }
+    return own
   }
 
   /// Returns the number of removed keys. O(keys).
@@ -170,12 +134,41 @@ struct RecentKeys {
   /// Visits the key at `position` and returns the position of the next one, or nil at the end. A nil `position` means
   /// the oldest key.
   func visitNext(from position: Int?, _ body: (UnsafeRawBufferPointer, Use) -> Void) -> Int? {
-    let position = position ?? oldest
-    guard position < order.count else { return nil }
-    return order.withUnsafeBytes { bytes in
-      let entry = Entry(at: position, in: bytes)
-      if !entry.isRemoved { body(entry.name, entry.use) }
-      return position + entry.bytes.count
-    }
+    guard count > 0 else { return nil }
+    let index = position ?? oldest
+    table.withKey(at: index) { body($0, table[at: index]) }
+    let next = order.next(after: index)
+    return next == oldest ? nil : next
+  }
+}
+
+/// Circular lists through the rows of a `PagedTable`, with one element for each of its rows.
+private struct Rings {
+  private var links = PagedArray<(previous: UInt32, next: UInt32)>()
+
+  func next(after index: Int) -> Int { Int(links[index].next) }
+
+  /// Adds a row at the end of the ring that begins with `first`. If that is the new row itself, it begins a ring.
+  mutating func append(toRingOf first: Int) {
+    let new = links.count
+    links.append((UInt32(new), UInt32(new)))
+    link(Int(links[first].previous), new)
+    link(new, first)
+  }
+
+  /// The last row moves to the index of the removed one.
+  mutating func remove(at index: Int) {
+    link(Int(links[index].previous), next(after: index))
+    links.removeUnordered(at: index)
+    guard index < links.count else { return }
+    let moved = links[index]
+    guard moved.next != links.count else { return link(index, index) }
+    link(Int(moved.previous), index)
+    link(index, Int(moved.next))
+  }
+
+  private mutating func link(_ previous: Int, _ next: Int) {
+    links[previous].next = UInt32(next)
+    links[next].previous = UInt32(previous)
   }
 }

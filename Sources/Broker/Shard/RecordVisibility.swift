@@ -1,15 +1,18 @@
 public import Core
 internal import FeatureKit
-internal import ShardAPI
+public import ShardAPI
 
-/// Which records in the log nobody may read: deleted messages, the parts of incomplete requests, and the topics that a
+/// Which records in the log nobody may read: deleted and removed messages, the parts of incomplete requests, and the topics that a
 /// split has given to another shard.
 public struct RecordVisibility {
   /// By topic, the offset up to which its messages were deleted, or after which it has begun.
-  private(set) var starts = ByteKeyTable<Offset>()
+  private(set) var starts = PagedTable<Offset>()
   /// More such topics, which are not in `starts`.
   var hidden = HiddenTopics()
   var requests = IncompleteRequests()
+  public internal(set) var deletedTopics = DeletedTopics()
+  /// Single messages that were removed, sorted by offset.
+  private(set) var removals: [MessageRemoval] = []
   /// The shard's topics since its last split.
   private(set) var half: ShardHalf?
   /// The offset of that split. Up to it, the log can have the records of other shards.
@@ -30,6 +33,19 @@ public struct RecordVisibility {
     !requests.isEmpty && requests.contains(offset)
   }
 
+  /// Nil unless the message at this offset was removed.
+  @inline(__always) public func removal(of offset: Offset) -> MessageRemoval? {
+    guard !removals.isEmpty else { return nil }
+    return removals[removals.lowerBound { $0.offset < offset }...].first.flatMap { $0.offset == offset ? $0 : nil }
+  }
+
+  /// Returns false if the message was removed before.
+  @discardableResult public mutating func add(_ new: MessageRemoval) -> Bool {
+    guard removal(of: new.offset) == nil else { return false }
+    removals.insert(new, at: removals.lowerBound { $0.offset < new.offset })
+    return true
+  }
+
   /// Whether a split has given the record's topic to another shard.
   @inline(__always) public func isOfOtherShard(_ record: RecordView) -> Bool {
     record.offset <= sharedUpTo && half?.has(topic: record.topic) == false
@@ -41,6 +57,7 @@ public struct RecordVisibility {
   /// Whether nobody can ever read the record again.
   func isErasable(_ record: RecordView) -> Bool {
     record.offset <= start(of: record.topic) || requests.isAbandoned(record.offset)
+      || removal(of: record.offset) != nil
   }
 
   /// Finds incomplete requests, for programs that read a log without its state. Pass every entry.
@@ -67,24 +84,17 @@ public struct RecordVisibility {
     starts.keep(half)
   }
 
-  /// Replaces the names of the topics that were deleted up to `offset`, and not used since, by their digests.
-  mutating func hideNames(deletedUpTo offset: Offset, _ isUsed: (UnsafeRawBufferPointer) -> Bool) {
-    // Removal moves the last entry, which was examined already.
-    for index in (0..<starts.count).reversed()
-    where starts[at: index] <= offset && hidden.count < HiddenTopics.maximumCount {
-      guard !starts.withKey(at: index, isUsed) else { continue }
-      starts.withKey(at: index) { Bytes(copying: $0) }.withUnsafeBytes { topic in
-        hidden.add(topic, start: starts.remove(topic) ?? .zero)
-      }
-    }
+  /// Replaces the name of a deleted topic by its digest.
+  mutating func hideName(at index: Int) {
+    starts.withKey(at: index) { hidden.add($0, start: starts[at: index]) }
+    starts.remove(at: index)
   }
 
-  /// Retention has deleted the records before `first`. A topic keeps its start while it is used.
-  mutating func forget(before first: Offset, _ isUsed: (UnsafeRawBufferPointer) -> Bool) {
+  mutating func removeStart(at index: Int) { starts.remove(at: index) }
+
+  /// Retention has deleted the records before `first`. What is known about whole topics needs a `Sweep`.
+  mutating func forgetMessages(before first: Offset) {
     requests.forget(before: first)
-    hidden.forget(before: first)
-    for index in (0..<starts.count).reversed() where starts[at: index] < first && !starts.withKey(at: index, isUsed) {
-      _ = starts.withKey(at: index) { Bytes(copying: $0) }.withUnsafeBytes { starts.remove($0) }
-    }
+    removals.removeFirst(removals.lowerBound { $0.offset < first })
   }
 }

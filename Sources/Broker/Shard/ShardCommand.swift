@@ -4,12 +4,12 @@ public import ShardAPI
 /// A change to a shard's state that is not a message. The `command` entries of the log contain these.
 public enum ShardCommand: Sendable {
   /// Removes topics that have no current value and no message at or after this offset. Retention has deleted everything
-  /// before it. It also removes expired current values. Each command examines only some of the topics.
+  /// before it. It also removes expired current values.
   case forgetTopics(before: Offset)
   /// Allows all replicas to erase deleted messages and bookkeeping up to this offset from their disks.
   case eraseDeleted(upTo: Offset, bytes: UInt64)
-  /// A command for the table of a feature.
-  case feature(FeatureTag, FeatureMessage)
+  /// A command for the table of a feature. The shares of the table's `Quota` do not apply to a server.
+  case feature(FeatureTag, FeatureMessage, isForServer: Bool = false)
   /// Removes things that clients have created, at the request of an administrator.
   case removeOwned(OwnedSelection)
   /// Sets the limits for idempotency keys and for the tables of features.
@@ -20,8 +20,9 @@ public enum ShardCommand: Sendable {
   /// Gives some of the topics to a new shard.
   indirect case split(ShardSplit)
 
-  /// How many topics one `forgetTopics` examines. This takes about 2 ms.
-  public static let topicsPerSweep = 50_000
+  /// The work of one `forgetTopics` or `eraseDeleted`, as the number of topics that it could examine instead. See
+  /// `ShardState.unfinishedCommand` for the rest.
+  public static let workPerSweep = 20_000
   /// The maximum number of commands in one entry.
   public static let maximumPerEntry = 1024
 }

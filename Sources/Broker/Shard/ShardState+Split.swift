@@ -57,7 +57,7 @@ extension ShardState {
     child.nonMessages.append(entry.offset)
     child.become(split.child, of: split)
     // These name no topic. The parent goes on paying for them, so that they count once.
-    child.topics.accounts.releaseDeposits(before: entry.offset)
+    while child.topics.accounts.releaseOldestDeposit(ifBefore: entry.offset) {}
     child.topics.ownedBytes.release(OwnedBytes.deleted, before: entry.offset)
     child.applied = entry.offset
     child.time = entry.time
@@ -77,7 +77,9 @@ extension ShardState {
     topics.keep(half)
     visibility.keep(half, upTo: offset)
     for index in tables.all.indices { tables[index].keep(half) }
-    sweepAt = 0
+    // The rows have other indices now.
+    forgetting = forgetting.map { Sweep(part: .keys, offset: $0.offset) }
+    hiding = nil
   }
 }
 

@@ -12,6 +12,11 @@ extension ShardState {
     topics.retainedBytes + topics.nameBytes + 35 * topics.count + 64 * (keys.publisherCount + keys.edges.runCount)
   }
 
+  /// About the memory of the whole state.
+  public var estimatedBytes: Int {
+    tables.all.reduce(topicMemory + 64 * keys.edges.runCount) { $0 + $1.memory } + keys.publishers.memory
+  }
+
   /// What counts for `ShardMemory.topics`.
   public var topicMemory: Int { topics.accounts.total }
 

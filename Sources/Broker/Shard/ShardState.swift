@@ -28,8 +28,9 @@ public struct ShardState {
   public internal(set) var messages: UInt64 = 0
   /// The entries that are not messages.
   var nonMessages = NonMessageEntries()
-  /// The index of the topic at which the next `forgetTopics` starts.
-  var sweepAt = 0
+  /// The `forgetTopics` and the `eraseDeleted` that have not finished their work.
+  var forgetting: Sweep?
+  var hiding: Sweep?
   /// No removed topic had a message after this offset.
   var forgottenUpTo = Offset.zero
   /// The topic that `expiredTopics` examined last. Not part of snapshots.
@@ -38,6 +39,8 @@ public struct ShardState {
 
   /// What a topic that begins with a change takes in the `TopicTable`, besides its name.
   private static var rowBytes: Int { 640 }
+  /// What the shard remembers of a removed message.
+  static var removalBytes: Int { 64 }
 
   public init(tables: FeatureTables = FeatureTables()) { self.tables = tables }
 
@@ -74,12 +77,14 @@ public struct ShardState {
 
   @inline(__always) private mutating func applyRecord(_ record: RecordView, _ offset: Offset, countsOwner: Bool) {
     if TopicChange.isIn(record) {
-      if let change = TopicChange(record) {
+      if let removal = MessageRemoval(in: record) {
+        apply(removal, of: record)
+      } else if let change = TopicChange(record) {
         guard change.effect != .part else { return visibility.requests.add(record) }
         apply(change.effect, of: record, countsOwner: countsOwner)
       }
     } else if tables.topicCount > 0, !record.isSilent {
-      tables.ofTopics?.apply(record, newest: topics.newest(record.topic))
+      tables.apply(record, newest: topics.newest(record.topic))
     }
     leases.apply(record, &topics)
     if record.isSilent {
@@ -95,16 +100,32 @@ public struct ShardState {
     keys.apply(record, name: &keyName)
   }
 
+  private mutating func apply(_ removal: MessageRemoval, of record: RecordView) {
+    guard visibility.add(removal) else { return }
+    topics.accounts.deposit(UInt32(Self.removalBytes), of: record.owner, at: record.offset)
+    deletions.add(bytes: 0, after: Offset(removal.offset.value - 1), at: record.offset, record.time)
+    let value = topics.retainedValue(record.topic)
+    if withExtendedLifetime(value, { value?.recordView.offset }) == removal.offset {
+      topics.dropValue(of: record.topic)
+    }
+  }
+
   private mutating func apply(_ effect: TopicChange.Effect, of record: RecordView, countsOwner: Bool) {
     let offset = record.offset
     let head = topics.head(record.topic)
     let parts = visibility.requests.complete()
-    tables.ofTopics?.apply(record, newest: head?.newest ?? .zero)
+    tables.apply(record, newest: head?.newest ?? .zero)
     let beginning =
       effect == .begin && (head?.newest ?? .zero) == .zero
       ? Offset((parts?.offsets.lowerBound ?? offset).value - 1) : .zero
     let start = visibility.raiseStart(of: record.topic, to: effect == .delete ? offset : beginning)
-    if start == .zero, effect == .delete || beginning > .zero {
+    // The leader deletes only what has expired, and its records have no key. Expiry is no gap.
+    let isLoss = effect == .delete && head != nil && !record.key.isEmpty
+    if isLoss, let head {
+      visibility.deletedTopics.add(
+        DeletedTopics.Entry(last: head.newest, disguisedName: DeletedTopics.disguise(record.topic)))
+    }
+    if isLoss || (start == .zero && (effect == .delete || beginning > .zero)) {
       let payer = head.map(topics.creator) ?? Bytes(copying: record.owner)
       let topicBytes = TopicHeads.memory(ofTopic: record.topic)
       let bytes = effect == .delete ? topicBytes / 2 : topicBytes + Self.rowBytes
@@ -130,12 +151,13 @@ public struct ShardState {
   }
 
   /// Topics that neither a current value nor a feature keeps, for whose name and time of the newest record `isExpired`
-  /// is true. Each call examines up to `limit` topics, and continues where the last one stopped.
-  public mutating func expiredTopics(examining limit: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool)
-    -> [Bytes]
-  {
+  /// is true. Each call examines up to `limit` topics until it has found `most`, and continues where the last one
+  /// stopped.
+  public mutating func expiredTopics(
+    examining limit: Int, atMost most: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool
+  ) -> [Bytes] {
     var found: [Bytes] = []
-    for _ in 0..<min(limit, topics.count) {
+    for _ in 0..<min(limit, topics.count) where found.count < most {
       searchIndex = (searchIndex + 1) % topics.count
       if hasExpired(topicAt: searchIndex, isExpired) {
         topics.withTopic(at: searchIndex) { found.append(Bytes(copying: $0)) }
@@ -170,27 +192,20 @@ public struct ShardState {
 
   private mutating func perform(_ command: ShardCommand, at time: WallTime) -> CommandOutcome {
     switch command {
-    case .feature(let tag, let command):
+    case .feature(let tag, let command, let isForServer):
       guard let index = tables.index(of: tag) else { preconditionFailure("the command was decoded without its table") }
+      if isForServer {
+        var forServer = memory
+        forServer.isForServer = true
+        tables[index].limit(to: forServer)
+      }
+      defer { if isForServer { tables[index].limit(to: memory) } }
       return tables[index].apply(decoded: command, at: applied.next, time: time)
     case .forgetTopics(let first):
-      if sweepAt == 0, first > .zero {
-        topics.ownedBytes.release(OwnedBytes.deleted, before: first)
-        topics.accounts.releaseDeposits(before: first)
-        tables.ofTopics?.forget(before: first) { [topics] in topics.newest($0) }
-        visibility.forget(before: first) { [topics, tables] in
-          topics.newest($0) >= first || tables.ofTopics?.hasRow(for: $0) == true
-        }
-      }
-      sweepAt = topics.forget(
-        before: first, at: time, from: sweepAt, limit: ShardCommand.topicsPerSweep, newest: &forgottenUpTo)
+      forgetTopics(before: first, at: time)
       return .success(())
     case .eraseDeleted(let offset, let bytes):
-      deletions.allowErasing(upTo: min(offset, applied), bytes: bytes, at: time)
-      topics.ownedBytes.release(OwnedBytes.deleted, before: min(offset, applied).next)
-      visibility.hideNames(deletedUpTo: offset) { [topics, tables] in
-        topics.newest($0) > .zero || tables.ofTopics?.hasRow(for: $0) == true
-      }
+      eraseDeleted(upTo: offset, bytes: bytes, at: time)
       return .success(())
     case .removeOwned(let selection):
       return .success(remove(selection))
@@ -239,7 +254,4 @@ public struct ShardState {
     return min(
       messages, to.value - from.value - (nonMessages.count(after: max(from, nonMessages.knownAfter), upTo: to) ?? 0))
   }
-
-  /// Whether `forgetTopics` has started a pass over the topics and not finished it.
-  public var isForgetting: Bool { sweepAt != 0 }
 }

@@ -78,9 +78,10 @@ public struct SnapshotDecoder: ~Copyable {
       state.applied = Offset(try reader.u64())
       state.time = try reader.time()
       state.messages = try reader.u64()
-      state.sweepAt = Int(clamping: try reader.u64())
+      let sweeps = try reader.u64()
       state.forgottenUpTo = Offset(try reader.u64())
       state.limit(to: try ShardMemory(decoding: reader.copiedField()))
+      for _ in 0..<sweeps { try readSweep(&reader) }
     case .nonMessages:
       let knownAfter = Offset(try reader.u64())
       let count = Int(try reader.u32())
@@ -134,6 +135,13 @@ public struct SnapshotDecoder: ~Copyable {
       guard state.visibility.hidden.restore(key, start: Offset(try reader.u64())) else {
         throw ShardStateError.malformedSnapshot("invalid digest")
       }
+    case .deleted:
+      let name = try reader.copiedField()
+      state.visibility.deletedTopics.add(DeletedTopics.Entry(last: Offset(try reader.u64()), disguisedName: name))
+    case .removal:
+      guard let removal = MessageRemoval(offset: Offset(try reader.u64()), previous: Offset(try reader.u64())),
+        state.visibility.add(removal)
+      else { throw ShardStateError.malformedSnapshot("invalid removal") }
     case .lease:
       let topic = try reader.copiedField()
       var entry = LeaseTable.Entry(lease: Lease(milliseconds: try reader.u32()), renewed: try reader.time())
@@ -192,6 +200,15 @@ public struct SnapshotDecoder: ~Copyable {
       }
       hasEnded = true
     }
+  }
+
+  private mutating func readSweep(_ reader: inout FieldReader<FormatError>) throws {
+    let invalid = ShardStateError.malformedSnapshot("invalid progress of a command")
+    guard let part = Sweep.Part(rawValue: try reader.u8()) else { throw invalid }
+    let sweep = Sweep(
+      part: part, offset: Offset(try reader.u64()), bytes: try reader.u64(), remaining: Int(clamping: try reader.u64()))
+    guard part != .names || sweep.offset <= state.applied else { throw invalid }
+    if part == .names { state.hiding = sweep } else { state.forgetting = sweep }
   }
 
   private mutating func readTopic(_ reader: inout FieldReader<FormatError>) throws {

@@ -2,7 +2,7 @@ public import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// Encodes a state as a snapshot, a limited amount per turn. The encoder works on a copy, so the shard continues in the
+/// Encodes a state as a snapshot, a limited amount at a time. The encoder works on a copy, so the shard continues in the
 /// meantime.
 public struct SnapshotEncoder {
   private enum Section {
@@ -10,6 +10,8 @@ public struct SnapshotEncoder {
     case topics(Int)
     case starts(Int)
     case hidden(Int)
+    case deleted(page: Int)
+    case removals(Int)
     case leases(Int)
     case deposits(Int)
     case keys(Int?)
@@ -66,7 +68,7 @@ public struct SnapshotEncoder {
         section = .starts(index + 1)
       case .hidden(let index):
         guard index < state.visibility.hidden.count else {
-          section = .leases(0)
+          section = .deleted(page: 0)
           continue
         }
         SnapshotEncoder.writeItem(.hidden, into: &buffer) { buffer in
@@ -74,6 +76,28 @@ public struct SnapshotEncoder {
           buffer.append(littleEndian: state.visibility.hidden.table[at: index].value)
         }
         section = .hidden(index + 1)
+      case .deleted(let page):
+        guard page < state.visibility.deletedTopics.pages.count else {
+          section = .removals(0)
+          continue
+        }
+        for entry in state.visibility.deletedTopics.pages[page] {
+          SnapshotEncoder.writeItem(.deleted, into: &buffer) { buffer in
+            buffer.append(field: entry.disguisedName)
+            buffer.append(littleEndian: entry.last.value)
+          }
+        }
+        section = .deleted(page: page + 1)
+      case .removals(let index):
+        guard index < state.visibility.removals.count else {
+          section = .leases(0)
+          continue
+        }
+        SnapshotEncoder.writeItem(.removal, into: &buffer) { buffer in
+          buffer.append(littleEndian: state.visibility.removals[index].offset.value)
+          buffer.append(littleEndian: state.visibility.removals[index].previous.value)
+        }
+        section = .removals(index + 1)
       case .leases(let index):
         guard index < state.leases.table.count else {
           section = .deposits(0)
@@ -122,14 +146,19 @@ public struct SnapshotEncoder {
   }
 
   private func writeHeader(into buffer: inout ByteBuffer) {
+    let sweeps = [state.forgetting, state.hiding].compactMap(\.self)
     SnapshotEncoder.writeItem(.header, into: &buffer) { buffer in
       buffer.append(littleEndian: SnapshotFormat.version)
       buffer.append(littleEndian: state.applied.value)
       buffer.append(littleEndian: state.time.milliseconds)
       buffer.append(littleEndian: state.messages)
-      buffer.append(littleEndian: UInt64(state.sweepAt))
+      buffer.append(littleEndian: UInt64(sweeps.count))
       buffer.append(littleEndian: state.forgottenUpTo.value)
       buffer.append(field: state.memory.encodedWithinLimits())
+      for sweep in sweeps {
+        buffer.append(sweep.part.rawValue)
+        for number in [sweep.offset.value, sweep.bytes, UInt64(sweep.remaining)] { buffer.append(littleEndian: number) }
+      }
     }
     SnapshotEncoder.writeItem(.nonMessages, into: &buffer) { buffer in
       buffer.append(littleEndian: state.nonMessages.knownAfter.value)

@@ -4,7 +4,8 @@ internal import Core
 /// in parts.
 ///
 /// ```
-/// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweep, u64 forgotten, ShardMemory
+/// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweeps, u64 forgotten, ShardMemory;
+///              then u8 part, u64 offset, u64 bytes and u64 remaining of each `Sweep`
 /// settings     see ClusterSettings; only if the log has had any
 /// half         u16 shard, the map as of its last split; only if the log has had any
 /// topic        name, creator, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any
@@ -14,6 +15,8 @@ internal import Core
 /// lease        topic, u32 milliseconds, i64 renewed, the payer if any
 /// deposit      owner, u32 bytes, u64 offset; oldest first
 /// hidden       digest of a deleted topic, u64 offset of the deletion
+/// deleted      disguised name of a deleted topic, u64 offset of its last message
+/// removal      u64 offset of a removed message, u64 offset of the one before
 /// incomplete   see IncompleteRequests; only if there are any
 /// key          u32 length and name, u64 offset, i64 time; oldest first
 /// retryKeys    u64 edge, u64 number, u64 offset, i64 time, u64 members of one run of `RetryKeys`
@@ -24,7 +27,7 @@ internal import Core
 /// end          u64 topics, u64 keys, u64 items of features
 /// ```
 enum SnapshotFormat {
-  static let version: UInt16 = 3
+  static let version: UInt16 = 4
   static let itemHeaderSize = 5
   /// The largest item is a topic whose current value has the maximum size.
   static let maximumItemLength = RecordView.maximumLength + 4096
@@ -43,6 +46,8 @@ enum SnapshotFormat {
     case settings = 35
     case half = 36
     case retryKeys = 37
+    case deleted = 38
+    case removal = 39
     case deletions = 11
     case topic = 12
     case owned = 13

@@ -68,11 +68,11 @@ public struct TopicHeads {
     mutating func close() { bits |= Head.closedBit }
   }
 
-  private var table = ByteKeyTable<Head>()
+  private var table = PagedTable<Head>()
   /// In the order of `table`.
-  private(set) var signatures: [TopicSignature] = []
+  private(set) var signatures = PagedArray<TopicSignature>()
   /// Complete records. An empty one marks a free index.
-  private var retained: [Bytes] = []
+  private var retained = PagedArray<Bytes>()
   private var freeRetained: [UInt32] = []
   public private(set) var retainedBytes = 0
   /// It follows from the owners of topics, current values, leases and deposits, so a snapshot need not store it.
@@ -90,7 +90,7 @@ public struct TopicHeads {
 
   public init() {}
 
-  /// What a topic counts. Tables grow by doubling, so this is about twice what it needs.
+  /// What a topic counts. This is about twice what it needs, because its page is copied if it changes during a snapshot.
   static func memory(ofTopic name: UnsafeRawBufferPointer) -> Int { 192 + 2 * name.count }
   static func memory(ofValue length: Int) -> Int { 96 + length }
 
@@ -195,26 +195,31 @@ public struct TopicHeads {
 
   /// The last topic moves to the index of the removed one.
   private mutating func remove(_ topic: UnsafeRawBufferPointer, at index: Int) {
-    if table[at: index].isClosed { closedCount -= 1 }
+    let head = table.remove(at: index)
+    signatures.removeUnordered(at: index)
+    release(topic, head)
+  }
+
+  /// Stops counting a topic that was removed, and frees its current value.
+  private mutating func release(_ topic: UnsafeRawBufferPointer, _ head: Head) {
+    releaseValue(head.retained)
+    if head.isClosed { closedCount -= 1 }
     nameBytes -= topic.count
-    accounts.release(Self.memory(ofTopic: topic), from: table[at: index].creator)
+    accounts.release(Self.memory(ofTopic: topic), from: head.creator)
     ownedBytes.release(topic, before: Offset(.max))
-    table.remove(topic)
-    signatures.swapAt(index, signatures.count - 1)
-    signatures.removeLast()
-    // Frees the memory when only a few of many topics remain.
-    if signatures.count * 8 + 1024 < signatures.capacity { signatures = signatures.map { $0 } }
   }
 
   /// Removes a topic whose messages were deleted.
   mutating func delete(_ topic: UnsafeRawBufferPointer) {
-    guard let index = table.index(of: topic) else { return }
-    dropRetained(at: index)
-    remove(topic, at: index)
+    if let index = table.index(of: topic) { remove(topic, at: index) }
   }
 
   mutating func keep(_ half: ShardHalf) {
-    for topic in table.topics(outside: half) { topic.withUnsafeBytes { delete($0) } }
+    var kept = table
+    kept.keep(half) { release($0, $1) }
+    table = kept
+    signatures = PagedArray()
+    for index in 0..<kept.count { signatures.append(kept.withKey(at: index) { TopicSignature($0) }) }
   }
 
   mutating func dropValue(of topic: UnsafeRawBufferPointer) {
@@ -258,7 +263,10 @@ public struct TopicHeads {
   }
 
   private mutating func dropRetained(at index: Int) {
-    let number = table[at: index].retained
+    releaseValue(exchange(&table[at: index].retained, with: 0))
+  }
+
+  private mutating func releaseValue(_ number: UInt32) {
     guard number != 0 else { return }
     let record = exchange(&retained[Int(number) - 1], with: Bytes())
     retainedBytes -= record.count
@@ -267,7 +275,6 @@ public struct TopicHeads {
       if record.recordView.timeToLiveMilliseconds > 0 { expiringCount -= 1 }
     }
     freeRetained.append(number - 1)
-    table[at: index].retained = 0
   }
 
   /// Whether one of the next `limit` current values has expired. Each call continues where the last one stopped.
@@ -280,29 +287,20 @@ public struct TopicHeads {
     return false
   }
 
-  /// Removes the current values that have expired at `now`, and topics that have neither a message at or after `first`
-  /// nor a current value. Examines up to `limit` topics, from the index `start` on. Returns the index for the next
-  /// call, or 0 at the end.
-  mutating func forget(before first: Offset, at now: WallTime, from start: Int, limit: Int, newest: inout Offset) -> Int
-  {
-    var index = start
-    var examined = 0
-    while index < table.count, examined < limit {
-      examined += 1
-      let number = Int(table[at: index].retained)
-      if expiringCount > 0, number > 0, retained[number - 1].recordView.isExpired(at: now) { dropRetained(at: index) }
-      let head = table[at: index]
-      guard head.newest < first, head.retained == 0 else {
-        if !ownedBytes.runs.isEmpty { table.withKey(at: index) { ownedBytes.release($0, before: first) } }
-        index += 1
-        continue
-      }
-      newest = max(newest, head.newest)
-      // Removal moves the last entry to this index, so the index is examined again.
-      let name = table.withKey(at: index) { Bytes(copying: $0) }
-      name.withUnsafeBytes { remove($0, at: index) }
+  /// Removes the topic's current value if it has expired at `now`, and the topic if it has neither a message at or after
+  /// `first` nor a current value. Returns whether it has removed anything.
+  mutating func forget(at index: Int, before first: Offset, _ now: WallTime, newest: inout Offset) -> Bool {
+    let number = Int(table[at: index].retained)
+    let hasExpired = expiringCount > 0 && number > 0 && retained[number - 1].recordView.isExpired(at: now)
+    if hasExpired { dropRetained(at: index) }
+    let head = table[at: index]
+    guard head.newest < first, head.retained == 0 else {
+      if !ownedBytes.runs.isEmpty { table.withKey(at: index) { ownedBytes.release($0, before: first) } }
+      return hasExpired
     }
-    return index < table.count ? index : 0
+    newest = max(newest, head.newest)
+    table.key(at: index).withUnsafeBytes { remove($0, at: index) }
+    return true
   }
 }
 
@@ -326,11 +324,9 @@ extension TopicHeads {
 
   /// The newest offset of every topic that matches `filters` and has messages after `offset`, the highest first. Nil if
   /// there are more than `most` such topics, or if it is too much work to find them.
-  public func newest(matching filters: [Filter], after offset: Offset, atMost most: Int, steps: inout Int) -> [Offset]?
-  {
+  public func newest(matching filters: [Filter], after offset: Offset, atMost most: Int) -> [Offset]? {
     var search = TopicSearch(for: .heads(atMost: most), matching: filters, after: offset)
     let isComplete = search.advance(in: self, by: Self.stepsPerGuess)
-    steps += search.steps
     return isComplete && !search.hasMore && search.page.items.count <= most ? search.heads : nil
   }
 

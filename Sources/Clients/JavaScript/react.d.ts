@@ -19,7 +19,7 @@ export function useSubscription<Data = unknown>(
   client: Client | null, filters: Filters | null, options?: SubscriptionHookOptions<Data>,
 ): Live & { events: readonly TidingsEvent<Data>[]; ended: boolean };
 
-/** Returns the latest events of one topic and all that follow, oldest first. `loadOlder` puts the previous page before them. */
+/** Returns the latest events of one topic and all that follow, oldest first, without those that were removed. `loadOlder` puts the previous page before them. */
 export function useHistory<Data = unknown>(client: Client | null, topic: string | null, options?: { pageSize?: number }): Live & {
   events: readonly TidingsEvent<Data>[];
   hasOlder: boolean;

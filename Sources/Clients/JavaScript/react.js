@@ -54,6 +54,12 @@ export function useSubscription(client, filters, options = {}) {
   });
 }
 
+/** The notices stay in the list, because a page that is on its way can still have their messages. */
+function withoutRemoved(events) {
+  const removed = new Set(events.flatMap(({ type, properties }) => (type === "tidings.removed" && properties?.removed) || []));
+  return events.filter(({ position }) => !removed.has(position));
+}
+
 export function useHistory(client, topic, { pageSize = 50 } = {}) {
   return useLive(client, topic && [topic, pageSize], NO_HISTORY, (update, signal) => {
     let oldest = null; // the position of the first event
@@ -68,7 +74,7 @@ export function useHistory(client, topic, { pageSize = 50 } = {}) {
         if (oldest !== before) return;
         const page = found.length > count ? found.slice(1) : found;
         oldest = page[0]?.position ?? before;
-        update(({ events }) => ({ events: [...page, ...events], hasOlder: found.length > count, loadError: undefined }));
+        update(({ events }) => ({ events: withoutRemoved([...page, ...events]), hasOlder: found.length > count, loadError: undefined }));
       } catch (loadError) {
         update({ hasOlder: loadError.name !== "PositionGoneError", loadError });
       } finally {
@@ -78,7 +84,7 @@ export function useHistory(client, topic, { pageSize = 50 } = {}) {
     const loadOnce = (count) => (loading ??= load(count).finally(() => (loading = null)));
     update({ loadOlder: async () => void (oldest && (await loadOnce(pageSize))) });
     client.subscribe(topic, (event) => {
-      update(({ events }) => ({ events: [...events, event] }));
+      update(({ events }) => ({ events: withoutRemoved([...events, event]) }));
       if (oldest || !event.position) return;
       oldest = event.position;
       loadOnce(0);

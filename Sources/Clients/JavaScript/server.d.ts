@@ -24,26 +24,49 @@ export interface GrantOptions {
 }
 
 export interface TokenOptions extends GrantOptions {
+  /** Includes `publish`. It also allows writing runs, closing and deleting topics, and removing messages. */
+  manage?: Filters;
   /** On these topics, the user's messages have its name as their `sender`. */
   stamp?: Filters;
-  /** Allows managing the whole cluster. Never give such a token to a page. */
+  /** Frees your application from the limits of users, and lets it remove users from the topics in `manage`. Never give such a token to a page. */
+  server?: boolean;
+  /** Allows administering the whole cluster. Never give such a token to a page. */
   admin?: boolean;
 }
 
 export interface ServerClient extends Client {
   /**
    * Publishes what the source yields as a run, and then closes the topic. It throws if the node refuses the run, before it reads the source, and if
-   * the source throws. No other trouble with publishing ends the source; see `error` of the result.
+   * the source throws. No other trouble with publishing ends the source; see `error` of the result. It needs `manage`.
    */
   relay(topic: string, source: Source | ((signal: AbortSignal) => Source | Promise<Source>), options?: RelayOptions): Promise<Relayed>;
+  /** Calls the job, and shows what it reports as a run, which ends with the job. It throws like `relay`, and `value` is what the job has returned. */
+  writeRun<Value>(topic: string, job: (run: RunWriter) => Value | Promise<Value>, options?: RelayOptions): Promise<Relayed & { value: Value }>;
   /** Returns the number of members that are present in a topic, and the first 1,000. */
   members<Data = unknown>(topic: string, options?: Abortable): Promise<{ count: number; members: Member<Data>[] }>;
-  /** Revokes the user's grants for a topic, or with `/#` also for those below. Refuse new grants first. It needs `admin`. */
+  /**
+   * Removes one message for all readers, and later from the disks. Subscribers get a `RemovedEvent`. It needs `manage`.
+   * Resolves with false if the topic has no such message, which can also follow an attempt whose answer was lost.
+   */
+  removeMessage(topic: string, position: string, options?: Abortable): Promise<boolean>;
+  /** Deletes all messages of a topic, and its current value. It needs `manage`, and resolves like `removeMessage`. */
+  deleteTopic(topic: string, options?: Abortable): Promise<boolean>;
+  /** Revokes the user's grants for a topic, or with `/#` also for those below. Refuse new grants first. It needs `server` and `manage`. */
   removeFromRoom(user: User, topic: string, options?: Abortable): Promise<void>;
   /** Revokes all tokens and grants that the user has got so far. It needs `admin`. */
   signOut(user: User, options?: Abortable): Promise<void>;
-  /** Ends the user's connections, which can come back. `missing` names the nodes that have not answered. It needs `admin`. */
+  /** Ends the user's connections to topics that this client may manage. They can come back. `missing` names the nodes that have not answered. It needs `server`. */
   disconnect(user: User, options?: Abortable): Promise<{ connections: number; missing: string[] }>;
+}
+
+/** Its methods return at once, and throw nothing. */
+export interface RunWriter {
+  /** Reports how far the job is, as any JSON value. Up to five reports per second are sent, and always the last one. */
+  progress(value: unknown): void;
+  /** Adds text, or a `Piece` with another type. */
+  write(piece: unknown): void;
+  /** Whether somebody has called `stop`. After a `true`, the run ends as `stopped` instead of `complete`. */
+  shouldStop(): boolean;
 }
 
 export type Source = Iterable<unknown> | AsyncIterable<unknown>;

@@ -1,18 +1,21 @@
-// Tidings for an application's server: it signs tokens and grants, relays the answers of models and manages rooms.
+// Tidings for an application's server: it signs tokens and grants, shows jobs and the answers of models, and manages rooms.
 //
 //   import { connect, createToken } from "tidings/server";
-//   const tidings = connect("http://127.0.0.1:8080", { token: () => createToken(secret, "app", { publish: "#", subscribe: "#", admin: true }) });
+//   const tidings = connect("http://127.0.0.1:8080", { token: () => createToken(secret, "app", { server: true, manage: "#", subscribe: "#" }) });
 //   await tidings.relay("runs/7", model.textStream);
 //   await tidings.removeFromRoom("ann", "rooms/7/#");
 //
 // It needs only `fetch` and Web Crypto. Pages load tidings.js alone.
 
-import { Client, InvalidRequestError, Refused, TopicClosedError, UnavailableError } from "./tidings.js";
+import { Client, InvalidRequestError, PositionGoneError, Refused, TopicClosedError, UnavailableError } from "./tidings.js";
 
 const TOKEN_LIFE = 600; // s
 const GRANT_LIFE = 3_600; // s
 const MOST_MEMBERS = 1_000; // that a node lists in one answer
-const LEASE = 20_000; // ms after which the node ends the topic of a relay that has disappeared
+const LEASE = 20_000; // ms after which the node ends the topic of a writer that has disappeared
+const LONGEST_BLOCK = 600_000; // ms for which a blocked process keeps its leases; after that, it counts as hung
+const STAND_IN_TOKEN_AGE = 60_000; // ms after which the stand-in gets a new token, because it can get none while it is needed
+const PROGRESS_INTERVAL = 200; // ms between two reports of progress, at least
 const WAIT = 10_000; // ms for which the work waits for a node that stores nothing
 const LONGEST_RETRY = 480_000; // ms. A node forgets a key after ten minutes, and could then store a piece twice
 const LONGEST_TIMER = 2 ** 31 - 1; // ms; `setTimeout` fires immediately for more
@@ -47,9 +50,10 @@ export class Piece {
 // -- Tokens and grants
 
 /** Signs a token (a JWT with HS256) that allows `user` to use these filters. `secret` is the content of the node's `--jwt-secret-file`. */
-export async function createToken(secret, user, { publish = [], subscribe = [], stamp = [], admin = false, expiresInSeconds = TOKEN_LIFE, claims } = {}) {
+export async function createToken(secret, user, options = {}) {
+  const { publish = [], subscribe = [], manage = [], stamp = [], server = false, admin = false, expiresInSeconds = TOKEN_LIFE, claims } = options;
   const sign = await signer(secret, user, expiresInSeconds);
-  const tidings = { publish: [publish].flat(), subscribe: [subscribe].flat(), stamp: [stamp].flat(), admin };
+  const tidings = { publish: [publish].flat(), subscribe: [subscribe].flat(), manage: [manage].flat(), stamp: [stamp].flat(), server, admin };
   return sign({ jti: (await webCrypto()).randomUUID(), tidings, ...claims });
 }
 
@@ -93,9 +97,13 @@ function nameOf(user) {
 }
 
 async function webCrypto() {
-  // Node.js 18 has no global `crypto`. Bundlers for other runtimes must not look for the module.
-  const name = "node:crypto";
-  return globalThis.crypto ?? (await import(/* webpackIgnore: true */ /* @vite-ignore */ name)).webcrypto;
+  return globalThis.crypto ?? (await importFromNode("crypto")).webcrypto; // Node.js 18 has no global `crypto`.
+}
+
+/** Bundlers for other runtimes must not look for these modules. */
+function importFromNode(name) {
+  const specifier = `node:${name}`;
+  return import(/* webpackIgnore: true */ /* @vite-ignore */ specifier);
 }
 
 function utf8(text) {
@@ -109,8 +117,21 @@ function base64URL(bytes) {
 // -- The client. server.d.ts describes its methods.
 
 class ServerClient extends Client {
+  #standIn;
+
+  constructor(url, options = {}) {
+    const token = typeof options.token === "function" ? () => this.#standIn.loadToken() : options.token;
+    super(url, { ...options, token });
+    this.#standIn = new StandIn(this, options.token);
+  }
+
   async relay(topic, source, options) {
-    return new Relay(this, topic, options).run(source);
+    return new RunWriter(this, this.#standIn, topic, options).relay(source);
+  }
+
+  async writeRun(topic, job, options) {
+    if (typeof job !== "function") throw new TypeError("The job must be a function. It gets the run, to which it reports.");
+    return new RunWriter(this, this.#standIn, topic, options).perform(job);
   }
 
   async members(topic, { signal } = {}) {
@@ -118,10 +139,24 @@ class ServerClient extends Client {
     return { count, members };
   }
 
+  async removeMessage(topic, position, { signal } = {}) {
+    return this.#delete("v1/history", { topic: checkedTopic(topic), position }, signal);
+  }
+
+  async deleteTopic(topic, { signal } = {}) {
+    return this.#delete(`v1/streams/${encodeURIComponent(checkedTopic(topic))}`, {}, signal);
+  }
+
+  /** Returns whether there was something to delete. */
+  #delete(path, parameters, signal) {
+    return this.call("DELETE", path, parameters, null, signal).then(() => true, (error) => {
+      if (error instanceof PositionGoneError || (error instanceof InvalidRequestError && error.problem.status === 404)) return false;
+      throw error;
+    });
+  }
+
   async removeFromRoom(user, topic, { signal } = {}) {
-    // Without a topic, the same request would ban the user from everything.
-    if (typeof topic !== "string" || topic === "") throw new TypeError("Pass the topic of the room, such as 'rooms/7' or 'rooms/7/#'.");
-    await this.call("POST", "v1/revocations", { user: nameOf(user), topic }, "user", signal);
+    await this.call("POST", "v1/revocations", { user: nameOf(user), topic: checkedTopic(topic) }, "user", signal);
   }
 
   async signOut(user, { signal } = {}) {
@@ -134,29 +169,58 @@ class ServerClient extends Client {
   }
 }
 
+/** Without a topic, a revocation would ban the user from everything, and a deletion would go to the topic "undefined". */
+function checkedTopic(topic) {
+  if (typeof topic !== "string" || topic === "") throw new TypeError("The topic is missing. Pass one, such as 'rooms/7'.");
+  return topic;
+}
+
 // -- Runs
 
 /**
- * The one writer of a run. The source only fills a buffer, so trouble with publishing does not reach the work. The
+ * The one writer of a run. The work only fills a buffer, so trouble with publishing does not reach it. The
  * buffer is stored one message at a time, which keeps the pieces in order through retries.
  */
-class Relay {
+class RunWriter {
   #pieces = []; // `{type, data, size}`
   #size = 0;
+  #progress = null; // the newest report, until it is sent
   #messages = 0;
   #stop = new AbortController();
-  #ending = null; // `{type, reason}` when the source has ended; a complete run has no type
+  #ending = null; // `{type, reason}` when the work has ended; a complete run has no type
   #error; // why the readers do not get the whole run
   #state = "claiming"; // then "writing", "closing" and "done"
-  #hasBegun = false; // reading the source; until then, an error is thrown
+  #hasBegun = false; // with the work; until then, an error is thrown
   #sendingSince = Date.now();
   #waiters = new Set(); // functions that are called after each change
 
-  constructor(client, topic, { ttl, contentType, lease = LEASE, wait = WAIT, signal } = {}) {
-    Object.assign(this, { client, topic, ttl, contentType, lease, wait, signal });
+  constructor(client, standIn, topic, { ttl, contentType, lease = LEASE, wait = WAIT, signal } = {}) {
+    Object.assign(this, { client, standIn, topic, ttl, contentType, lease, wait, signal });
   }
 
-  async run(source) {
+  async relay(source) {
+    const isStopped = () => this.#stop.signal.aborted;
+    try {
+      // After a request to stop, it is normal that the source fails.
+      return await this.#run(() => this.#read(source).catch((error) => isStopped() || Promise.reject(error)), isStopped);
+    } finally {
+      if (!this.#hasBegun && typeof source !== "function") release(iteratorOf(source));
+    }
+  }
+
+  async perform(job) {
+    // A job that has not heard of a request to stop has done all its work.
+    let value, hasSeenStop = false;
+    const run = {
+      progress: (report) => this.#report(report),
+      write: (piece) => this.#add(piece),
+      shouldStop: () => (hasSeenStop = this.#stop.signal.aborted),
+    };
+    const result = await this.#run(async () => (value = await job(run)), () => hasSeenStop);
+    return { ...result, value };
+  }
+
+  async #run(work, isStopped) {
     const stop = () => (this.#stop.abort(), this.#notify());
     if (this.signal?.aborted) stop();
     this.signal?.addEventListener("abort", stop);
@@ -166,18 +230,14 @@ class Relay {
     try {
       this.#write();
       await this.#waitForNode(() => this.#state !== "claiming");
-      if (this.#state === "done") {
-        if (typeof source !== "function") release(iteratorOf(source));
-        throw this.#error;
-      }
+      if (this.#state === "done") throw this.#error;
       this.#hasBegun = true;
-      // After a request to stop, it is normal that the source fails.
-      await this.#read(source).catch((error) => this.#stop.signal.aborted || (failure = { error }));
+      await work().catch((error) => (failure = { error }));
     } finally {
       requests.unsubscribe();
       this.signal?.removeEventListener("abort", stop);
     }
-    const stopped = this.#stop.signal.aborted;
+    const stopped = isStopped();
     this.#ending = failure ? { type: "failed", reason: reasonOf(failure.error) } : stopped ? { type: "stopped", reason: "" } : {};
     this.#sendingSince = Date.now();
     this.#notify();
@@ -187,7 +247,7 @@ class Relay {
     return { messages: this.#messages, stopped, ...(error && { error }) };
   }
 
-  // -- The source's side
+  // -- The work's side
 
   async #read(source) {
     const { signal } = this.#stop;
@@ -200,15 +260,22 @@ class Relay {
       if (signal.aborted) break;
       const { done, value } = await next;
       if (done) return;
-      this.#add(value instanceof Piece ? value : new Piece("text", value));
+      this.#add(value);
       await this.#waitForNode(() => signal.aborted || (this.#pieces.length < MOST_PIECES && this.#size < LARGEST_BUFFER / 2));
     }
     release(steps);
   }
 
-  #add(piece) {
+  #report(value) {
+    if (this.#error || this.#ending) return;
+    this.#progress = this.#copy({ type: "progress", data: value });
+    this.#notify();
+  }
+
+  #add(value) {
+    const piece = value instanceof Piece ? value : new Piece("text", value);
     // Models send empty text between their words. The result of a tool counts even if it is empty.
-    if (this.#error || (JOINED.includes(piece.type) && (piece.data ?? "") === "")) return;
+    if (this.#error || this.#ending || (JOINED.includes(piece.type) && (piece.data ?? "") === "")) return;
     const last = this.#pieces.at(-1);
     if (last?.type === piece.type && isText(last) && isText(piece) && last.data.length + piece.data.length <= JOINING) {
       last.data += piece.data;
@@ -223,7 +290,7 @@ class Relay {
     this.#notify();
   }
 
-  /** The source may change an object or reuse a buffer while the piece waits. */
+  /** The work may change an object or reuse a buffer while the piece waits. */
   #copy({ type, data }) {
     const sized = (value, length) => ({ type, data: value, size: length + PIECE_OVERHEAD });
     if (typeof data === "string") return sized(data, data.length);
@@ -247,9 +314,10 @@ class Relay {
   async #write() {
     let endRenewals;
     try {
+      const thread = await renewingThread();
       await this.#claim();
+      endRenewals = this.#keepLease(thread);
       this.#enter("writing");
-      endRenewals = this.#keepLease();
       await this.#storeAll().catch((error) => this.#giveUp(error));
       this.#enter("closing");
       const { type, reason } = this.#error ? { type: "failed", reason: INCOMPLETE } : this.#ending;
@@ -282,12 +350,22 @@ class Relay {
   }
 
   async #storeAll() {
+    let reportAt = 0;
+    const untilReport = () => (this.#progress ? reportAt - Date.now() : Infinity);
     for (;;) {
-      await this.#waitUntil(() => this.#pieces.length > 0 || this.#ending || this.#error);
-      const piece = this.#pieces.shift();
-      if (!piece) return;
-      this.#size -= piece.size;
-      await this.#store(piece);
+      await this.#waitUntil(() => this.#pieces.length > 0 || this.#ending || this.#error, untilReport);
+      if (this.#pieces.length > 0 && untilReport() > 0) {
+        const piece = this.#pieces.shift();
+        this.#size -= piece.size;
+        await this.#store(piece);
+      } else if (this.#progress) {
+        const report = this.#progress;
+        this.#progress = null;
+        await this.#store(report);
+        reportAt = Date.now() + PROGRESS_INTERVAL;
+      } else {
+        return;
+      }
     }
   }
 
@@ -327,13 +405,23 @@ class Relay {
   }
 
   /** Renews the lease until the returned function is called. No renewal waits for an earlier one, whose node may hang. */
-  #keepLease() {
+  #keepLease(thread) {
+    const { topic, lease } = this;
     const control = new AbortController();
-    const timer = setInterval(() => this.client.publish(this.topic, undefined, { lease: this.lease, signal: control.signal }).catch((error) => {
-      // Later renewals are already trying to reach a node. One that arrives after the end is refused, which is no failure.
-      if (error instanceof Refused && this.#state === "writing") this.#giveUp(error);
-    }), this.lease / 4);
-    return () => (clearInterval(timer), control.abort());
+    const postpone = () => thread?.postMessage(this.standIn.renewal(topic, lease));
+    postpone();
+    const timer = setInterval(() => {
+      postpone();
+      this.client.publish(topic, undefined, { lease, signal: control.signal }).catch((error) => {
+        // Later renewals are already trying to reach a node. One that arrives after the end is refused, which is no failure.
+        if (error instanceof Refused && this.#state === "writing") this.#giveUp(error);
+      });
+    }, lease / 4);
+    return () => {
+      clearInterval(timer);
+      control.abort();
+      thread?.postMessage(this.standIn.cancellation(topic));
+    };
   }
 
   // -- Between the two
@@ -343,6 +431,7 @@ class Relay {
     if (this.#error) return;
     this.#error = error;
     this.#pieces = [];
+    this.#progress = null;
     this.#size = 0;
     if (this.#hasBegun) this.client.warn(Object.assign(error, { topics: [this.topic] }));
     this.#notify();
@@ -401,4 +490,66 @@ function reasonOf(error) {
   // The limit must not divide a character.
   if (error instanceof RunError && error.message) return [...error.message].slice(0, LONGEST_REASON).join("");
   return `The producer has failed (${error?.name ?? "Error"}).`;
+}
+
+// -- Leases while the event loop is blocked
+//
+// No timer fires while the application computes or waits synchronously, so one slow tool would end all runs of its process.
+// So with each of its own renewals, a writer leaves a request with another thread, which sends it only if the next one is late.
+
+/** Prepares the requests of one client for that thread. */
+class StandIn {
+  #token;
+  #loadedAt = Infinity; // A token that is not from a function is never replaced.
+
+  constructor(client, source) {
+    Object.assign(this, { client, source });
+    if (typeof source !== "function") this.#token = source;
+  }
+
+  /** The client gets its tokens here too, so there is one as soon as a run is claimed. */
+  async loadToken() {
+    const { source } = this;
+    this.#loadedAt = Date.now();
+    return (this.#token = await source());
+  }
+
+  renewal(topic, lease) {
+    if (Date.now() - this.#loadedAt > STAND_IN_TOKEN_AGE) this.loadToken().catch((error) => this.client.warn(error));
+    const headers = { "Content-Type": "application/json", ...(this.#token && { Authorization: `Bearer ${String(this.#token).trim()}` }) };
+    const request = { method: "POST", headers, body: JSON.stringify({ topic, lease: `${Math.ceil(lease)}ms` }) };
+    return { ...this.cancellation(topic), request, interval: lease / 3 };
+  }
+
+  cancellation(topic) {
+    return { url: new URL("v1/publish", this.client.base).href, topic };
+  }
+}
+
+// This is text, so that a bundler neither changes it nor has to provide a file for it. A failed request needs no report:
+// the next one follows, and the writer's own renewals meet the same trouble.
+const RENEWING_PROGRAM = `
+  import { parentPort } from "node:worker_threads";
+  const timers = new Map();
+  parentPort.on("message", ({ url, topic, request, interval }) => {
+    const key = url + " " + topic;
+    clearInterval(timers.get(key));
+    timers.delete(key);
+    const end = Date.now() + ${LONGEST_BLOCK};
+    const renew = () => fetch(url, { ...request, signal: AbortSignal.timeout(${WAIT}) }).then((response) => response.text()).catch(() => {});
+    if (request) timers.set(key, setInterval(() => Date.now() < end && renew(), interval));
+  });
+`;
+
+let startedThread;
+
+/** Resolves with the one thread of this process, or with `null` if the runtime has no threads or does not allow them. */
+function renewingThread() {
+  return (startedThread ??= importFromNode("worker_threads").then(({ Worker }) => {
+    // Without `execArgv`, the thread would also load what the application preloads.
+    const thread = new Worker(new URL(`data:text/javascript,${encodeURIComponent(RENEWING_PROGRAM)}`), { execArgv: [] });
+    thread.on("error", (error) => console.error("Tidings: from now on, runs fail if the event loop is blocked for longer than their lease.", error));
+    thread.unref();
+    return thread;
+  }).catch(() => null));
 }

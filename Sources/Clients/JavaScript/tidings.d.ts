@@ -131,12 +131,20 @@ export interface TidingsEvent<Data = unknown> extends MessageProperties {
   retained?: boolean;
 }
 
+/** Says that an earlier message of this topic was removed. `removed` is its position. */
+export interface RemovedEvent extends TidingsEvent {
+  type: "tidings.removed";
+  properties: { removed: string };
+}
+
 /** Messages that are no longer available. */
 export interface Gap {
-  reason: string;
+  reason: "expired" | "deleted" | "foreign" | "future";
   from: string;
   to: string;
   skipped?: number;
+  /** The filters that match a deleted topic, unless there are many. */
+  topics?: string[];
 }
 
 export interface HistoryOptions extends Abortable {

@@ -366,8 +366,8 @@ class Token {
 
   /** Whether the token itself lets its user "subscribe" or "publish" to a topic. Only the node knows what its rules allow. */
   allows(action, topic) {
-    const filters = this.#allowed[action];
-    return Array.isArray(filters) && filters.some((filter) => matches(String(filter), topic));
+    const lists = [this.#allowed[action], action === "publish" && this.#allowed.manage];
+    return lists.filter(Array.isArray).flat().some((filter) => matches(String(filter), topic));
   }
 
   /** Returns a newer token than the refused one. Another request may have fetched it already. */
@@ -747,13 +747,17 @@ export class Client {
     return found.reverse();
   }
 
-  /** Returns the JSON of a response that has this field. With `isBehind`, its shard has no leader, and may lack the newest messages. */
+  /**
+   * Returns the JSON of a response that has this field. With `isBehind`, its shard has no leader, and may lack the newest messages.
+   * Without a field, the request deletes something: it expects 204, and the node can answer 404.
+   */
   async #callOnce(method, path, parameters, field, signal) {
     const url = new URL(path, this.base);
     const init = { method, signal, cache: "no-store" };
     if (method === "POST") Object.assign(init, { json: parameters, headers: { "Content-Type": "application/json" } });
     else url.search = Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
-    const response = await this.#fetch(url, init, method === "GET" ? [parameters.topic] : []);
+    const response = await this.#fetch(url, init, method === "GET" ? [parameters.topic] : [], { mayBeMissing: !field });
+    if (!field && response.status === 204) return {};
     return { ...(await this.#read(response, field)), isBehind: response.headers.has("Tidings-Behind") };
   }
 
@@ -1147,7 +1151,8 @@ export class Client {
         }
       }
       if (!isHit) continue;
-      subscription.options.onGap?.(gap, subscription);
+      // Subscriptions share a stream, but a deleted topic concerns only those whose filters the node names.
+      if (gap.topics?.some((filter) => subscription.filters.includes(filter)) ?? true) subscription.options.onGap?.(gap, subscription);
       subscription.keep();
     }
   }
@@ -1267,7 +1272,7 @@ export class Client {
   // -- Signing in
 
   /** Returns a successful response. After a refusal it tries once more with a new token and new grants, which may allow more. */
-  async #fetch(url, { json, ...init }, topics = [], { keepsGrants, action } = {}) {
+  async #fetch(url, { json, ...init }, topics = [], { keepsGrants, action, mayBeMissing } = {}) {
     const send = async (token) => {
       const grants = this.#grants.tokens(topics, action);
       const headers = { ...init.headers, ...(token && { Authorization: `Bearer ${token}` }) };
@@ -1276,6 +1281,7 @@ export class Client {
       // The error of `fetch` would show the token.
       if (/[^ -~]/.test(token)) throw new AuthenticationError({ detail: "The token contains a line break or another character that a header cannot have." });
       return exchange(url, { ...init, headers, body }).catch((error) => {
+        if (mayBeMissing && error.problem?.detail) throw error;
         // All routes that this module uses exist on every node.
         if ([404, 405].includes(error.problem?.status)) throw this.#wrongAddress(NOT_A_NODE, error.problem.status);
         // Only Node.js says why TLS has failed.
@@ -1893,9 +1899,10 @@ const TRANSPORT = {
     stream.signal.throwIfAborted();
     const token = await client.token(stream);
     stream.signal.throwIfAborted();
-    const url = new URL("v1/ws", client.base);
+    const url = new URL("v1/ws?binary=true", client.base);
     url.protocol = url.protocol.replace("http", "ws");
     const socket = new client.WebSocket(url, "tidings.v1");
+    socket.binaryType = "arraybuffer";
     stream.ping = () => socket.send('{"op":"ping"}');
     try {
       await new Promise((resolve, reject) => {
@@ -1907,7 +1914,7 @@ const TRANSPORT = {
         socket.onmessage = ({ data }) => {
           if (stream.signal.aborted) return;
           stream.hear();
-          const message = JSON.parse(data);
+          const message = typeof data === "string" ? JSON.parse(data) : binaryEvent(data);
           // On a slow link, the node's ping waits behind the messages, so its answer would be too late for a member.
           if (message.op === "event" && Date.now() - pingedAt > welcome.heartbeat / 2) {
             pingedAt = Date.now();
@@ -1958,13 +1965,16 @@ const TRANSPORT = {
   longpoll: (client, stream) => client.spread(stream, async (part) => {
     const [filters, { cursor: start, ...options }] = client.streamQuestion(part, false);
     let cursor = start;
+    // With `round`, no URL is repeated, so a cache may answer. Clients that get the same message have the same next URL.
+    let round = 0;
     // The first request does not wait, to find out quickly whether responses arrive.
     for (let wait = 0; ; wait = part.rooms.length > 0 ? ASKING : WAITING) {
-      const answer = await client.ask(filters, { ...(cursor ? { cursor } : {}), wait, ...(wait > 0 ? options : {}) }, part);
+      const answer = await client.ask(filters, { ...(cursor ? { cursor } : {}), wait, ...(wait > 0 ? { round, ...options } : {}) }, part);
       client.heard(part, stream);
       await client.askRooms(part);
       if (answer.gap) client.skip(answer.gap, part);
       for (const event of answer.events) client.deliver(event, part);
+      round = wait > 0 && (answer.cursor ?? cursor) === cursor ? round + 1 : 0;
       cursor = answer.cursor ?? cursor;
       client.reached(cursor, part);
       if (answer.closed) client.union(part).started.forEach((subscription) => subscription.endAll());
@@ -2055,6 +2065,14 @@ function baseOf(url) {
 function parsePosition(text) {
   const [shard, offset] = text.split(".");
   return [Number(shard), BigInt(offset)];
+}
+
+/** Decodes a binary frame: the event as one line of JSON, and then its payload. */
+function binaryEvent(frame) {
+  const bytes = new Uint8Array(frame);
+  const end = bytes.indexOf(0x0a);
+  // A copy, so that `data.buffer` is the payload, as on the other transports.
+  return { ...JSON.parse(new TextDecoder().decode(bytes.subarray(0, end))), data: bytes.slice(end + 1) };
 }
 
 /** Converts an event for handlers: `data` is a value parsed from JSON, text, or a Uint8Array. */

@@ -7,7 +7,8 @@ extension LinkPort {
   func read(_ connection: LinkConnection) {
     // The connection has reached its limit for this turn and continues in the next one.
     guard !connection.isReadDeferred else { return }
-    for _ in 0..<LinkBounds.readsPerTurn {
+    let receivedBefore = counts.messagesReceived
+    for _ in 0..<LinkBounds.readsPerTurn where counts.messagesReceived - receivedBefore < LinkBounds.messagesPerTurn {
       let isUnauthenticated = connection.phase == .handshake
       let limit = isUnauthenticated ? LinkBounds.unauthenticatedReadBytes : LinkBounds.readBytes
       input.removeAll()

@@ -67,11 +67,13 @@ enum LinkBounds {
   /// The size of the segments of a queue.
   static let segmentBytes = 256 << 10
   /// How much is received with one call.
-  static let readBytes = 256 << 10
+  static let readBytes = 128 << 10
   /// How much is received with one call from a client that is not authenticated.
   static let unauthenticatedReadBytes = 1024
   /// The maximum number of receive calls per connection and turn.
-  static let readsPerTurn = 4
+  static let readsPerTurn = 8
+  /// After this many messages, there is no further call in the turn. A megabyte of small ones would take 200 ms.
+  static let messagesPerTurn = 1000
   /// How much is sent per connection and turn.
   static let writeBytesPerTurn = 4 << 20
   /// The maximum length of the first message, which can be a gossip request.

@@ -24,7 +24,7 @@ public struct NodeHello: Hashable, Sendable {
   public var agreedTime: WallTime?
 
   /// The versions that this release supports.
-  public static let supportedVersions: ClosedRange<UInt16> = 9...9
+  public static let supportedVersions: ClosedRange<UInt16> = 10...10
   /// The oldest release that supports the lowest of these versions.
   static let oldestRelease = "0.2.0"
 

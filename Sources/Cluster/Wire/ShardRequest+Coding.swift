@@ -16,6 +16,7 @@ private enum Part: UInt8 {
 private let wantsAnswer: UInt8 = 1
 private let hasCondition: UInt8 = 2
 private let continuesRequest: UInt8 = 4
+private let isFromServer: UInt8 = 8
 
 extension ShardRequest {
   func encode(into buffer: inout ByteBuffer) throws(WireError) {
@@ -118,7 +119,7 @@ extension ByteBuffer {
     for entry in batch.entries {
       append(
         (entry.wantsAnswer ? wantsAnswer : 0) | (entry.expectedHead != nil ? hasCondition : 0)
-          | (entry.continuesRequest ? continuesRequest : 0))
+          | (entry.continuesRequest ? continuesRequest : 0) | (entry.isFromServer ? isFromServer : 0))
       append(littleEndian: entry.ticket.value)
       if let head = entry.expectedHead { append(head) }
     }
@@ -167,13 +168,13 @@ extension FieldReader<WireError> {
     entries.reserveCapacity(count)
     for _ in 0..<count {
       let flags = try u8()
-      guard flags <= wantsAnswer | hasCondition | continuesRequest else { throw .unknownPart(flags) }
+      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer else { throw .unknownPart(flags) }
       let ticket = try ticket()
       let head = flags & hasCondition != 0 ? try clientOffset() : nil
       entries.append(
         PublishEntry(
           ticket: ticket, length: 0, expectedHead: head, wantsAnswer: flags & wantsAnswer != 0,
-          continuesRequest: flags & continuesRequest != 0))
+          continuesRequest: flags & continuesRequest != 0, isFromServer: flags & isFromServer != 0))
     }
     let drafts = try rest(of: payload)
     guard PublishBatch.isWithinLimit(bytes: drafts.count, records: count) else { throw .tooLong }

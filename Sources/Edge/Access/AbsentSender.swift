@@ -4,19 +4,26 @@ internal import Security
 /// The sender of a message that is published after the sender has gone, such as an MQTT will. It is stored with the
 /// message, so that the node that publishes it can apply the rules of that moment.
 public struct AbsentSender: Sendable {
-  /// Without its grants.
+  /// Without its permissions.
   private var identity: Identity
   private var isAllowedByToken: Bool
+  private var isServerByToken: Bool
   /// Changes with the user's password, and reveals nothing about it.
   private var passwordSalt: Bytes?
 
   public static let anonymous = AbsentSender(.anonymous, password: nil, topic: "")
 
   public init(_ identity: Identity, password: PasswordCheck?, topic: String) {
-    isAllowedByToken = AccessPolicy(AccessFile()).permissions(of: identity).allows(.publish, topic)
+    let ofToken = AccessPolicy(AccessFile()).permissions(of: identity)
+    isAllowedByToken = ofToken.allows(.publish, topic)
+    isServerByToken = ofToken.allows(.server)
     passwordSalt = password?.hash.salt
     self.identity = identity
-    self.identity.grants = []
+    self.identity.permissions = []
+  }
+
+  public func isServer(by control: AccessControl) -> Bool {
+    isServerByToken || control.policy.permissions(of: identity).allows(.server)
   }
 
   /// Whether the client could still publish to the topic. A token that has only expired counts: its expiry is a usual
@@ -45,6 +52,7 @@ extension AbsentSender: Coded {
     func bytes(_ bytes: Bytes) -> Bytes { c.bytes(bytes, atMost: .max) }
     var sender = self
     sender.isAllowedByToken = c.flag(isAllowedByToken)
+    sender.isServerByToken = c.flag(isServerByToken)
     sender.passwordSalt = c.optional(passwordSalt, blank: Bytes(), bytes)
     sender.identity.isFromToken = c.flag(identity.isFromToken)
     sender.identity.user = c.optional(identity.user, blank: "", text)

@@ -6,6 +6,10 @@ public struct AccessEvent: Sendable, Hashable {
   public static let topic = "$tidings/access"
   /// Connects and disconnects have a topic of their own, because they are many.
   public static let clientsTopic = "$tidings/clients"
+  /// The topic of the messages that the node has given up delivering.
+  public static let failuresTopic = "$tidings/failures"
+  /// The topics that administrators may read, and that a backup has.
+  public static let administrativeTopics = [topic, clientsTopic, failuresTopic]
 
   /// The event type of the message.
   public enum Kind: String, Sendable {

@@ -36,15 +36,16 @@ public struct AccessFile: Hashable, Sendable {
         let subject = try AccessFile.subject(first, &words)
         rules.append(
           AccessRule(
-            line: index + 1, text: written, subject: subject, grants: try AccessFile.grants(&words, for: subject)))
+            line: index + 1, text: written, subject: subject,
+            permissions: try AccessFile.permissions(&words, for: subject)))
       }
     }
   }
 
   /// Parses the part of a user's rule that says what is allowed. It can be empty.
-  public static func grants(parsing text: String) throws(AccessFileError) -> [Grant] {
+  public static func permissions(parsing text: String) throws(AccessFileError) -> [Permission] {
     var words = AccessLine(text[...], number: 1)
-    return words.text.isEmpty ? [] : try grants(&words, for: .users)
+    return words.text.isEmpty ? [] : try permissions(&words, for: .users)
   }
 
   private static func subject(_ word: String, _ words: inout AccessLine) throws(AccessFileError) -> AccessRule.Subject {
@@ -75,22 +76,25 @@ public struct AccessFile: Hashable, Sendable {
     }
   }
 
-  private static func grants(_ words: inout AccessLine, for subject: AccessRule.Subject) throws(AccessFileError)
-    -> [Grant]
+  private static func permissions(_ words: inout AccessLine, for subject: AccessRule.Subject) throws(AccessFileError)
+    -> [Permission]
   {
-    var grants: [Grant] = []
+    var permissions: [Permission] = []
     repeat {
       guard let verb = try words.next() else {
         throw words.error(
           "it does not say what is allowed", hint: "add 'publish FILTER', 'subscribe FILTER', 'status' or 'admin'")
       }
       switch verb {
-      case "status": grants.append(.privilege(.status))
-      case "admin": grants.append(.privilege(.admin))
+      case "status": permissions.append(.privilege(.status))
+      case "server" where subject == .anyone:
+        throw words.error("'server' needs a user", hint: "write 'user NAME server'")
+      case "server": permissions.append(.privilege(.server))
+      case "admin": permissions.append(.privilege(.admin))
       case "connections" where subject == .anyone:
         throw words.error(
           "'connections' needs a user", hint: "every connection begins without one; write 'users connections …'")
-      case "connections", "messages": grants.append(.limit(try limit(verb, &words)))
+      case "connections", "messages": permissions.append(.limit(try limit(verb, &words)))
       case "writes":
         let word = try words.next() ?? ""
         guard let limit = UserLimit(writes: word) else {
@@ -98,12 +102,12 @@ public struct AccessFile: Hashable, Sendable {
             "'writes \(word)' is not a limit",
             hint: "write 'writes 100MiB/day', with s, min, h or day, or 'writes unlimited'")
         }
-        grants.append(.limit(limit))
+        permissions.append(.limit(limit))
       default:
-        guard let makeGrant = Grant.withFilter(named: verb) else {
+        guard let makePermission = Permission.withFilter(named: verb) else {
           let hint =
-            "write 'publish FILTER', 'subscribe FILTER', 'stamp FILTER', 'enter-as-anyone FILTER', 'status', 'admin', 'connections COUNT', "
-            + "'messages COUNT/s' or 'writes SIZE/day' after each comma"
+            "write 'publish FILTER', 'subscribe FILTER', 'manage FILTER', 'stamp FILTER', 'enter-as-anyone FILTER', 'status', "
+            + "'server', 'admin', 'connections COUNT', 'messages COUNT/s' or 'writes SIZE/day' after each comma"
           throw words.error("'\(verb)' cannot be allowed", hint: hint)
         }
         guard let filter = try words.next() else {
@@ -113,15 +117,15 @@ public struct AccessFile: Hashable, Sendable {
         do throws(TopicError) { template = try FilterTemplate(filter) } catch {
           throw words.error("'\(filter)' is not a filter: \(error)")
         }
-        grants.append(makeGrant(template))
+        permissions.append(makePermission(template))
       }
     } while try words.skipComma()
     if let extra = try words.next() {
       throw words.error(
         "'\(extra)' is too much",
-        hint: extra.hasPrefix("#") ? "write comments into lines of their own" : "separate grants with commas")
+        hint: extra.hasPrefix("#") ? "write comments into lines of their own" : "separate permissions with commas")
     }
-    return grants
+    return permissions
   }
 
   private static func limit(_ verb: String, _ words: inout AccessLine) throws(AccessFileError) -> UserLimit {
@@ -184,7 +188,8 @@ private struct AccessLine {
       rest = rest.dropFirst(word.count)
       if word.isEmpty {
         throw error(
-          "there is a comma in the wrong place", hint: "commas separate grants; write a text with a comma in quotes")
+          "there is a comma in the wrong place",
+          hint: "commas separate permissions; write a text with a comma in quotes")
       }
       return String(word)
     }

@@ -30,8 +30,14 @@ public struct AccessPolicy: Sendable {
   }
 
   /// A rule for all users must not open anything for the visitors of an application.
-  private func grantingRules(for identity: Identity) -> [AccessRule] {
+  private func permittingRules(for identity: Identity) -> [AccessRule] {
     identity.application == nil ? rules(for: identity) : []
+  }
+
+  /// Without those that all users or all clients have.
+  private func ownPermissions(of identity: Identity) -> [Permission] {
+    rules(for: identity).filter { $0.subject != .anyone && $0.subject != .users }.flatMap(\.permissions)
+      + identity.permissions
   }
 
   /// Why the client's token or password is no longer valid; nil if it is.
@@ -41,69 +47,39 @@ public struct AccessPolicy: Sendable {
 
   public func permissions(of identity: Identity) -> Permissions {
     guard revocation(of: identity) == nil else { return .nothing }
-    var publish: [String] = []
-    var subscribe: [String] = []
-    var enterAsAnyone: [String] = []
-    var stamp: [String] = []
-    var mayReadStatus = false
-    var isAdmin = false
-    for grant in grantingRules(for: identity).flatMap(\.grants) + identity.grants {
-      switch grant {
-      case .publish(let filter): if let text = filter.filter(for: identity) { publish.append(text) }
-      case .subscribe(let filter): if let text = filter.filter(for: identity) { subscribe.append(text) }
-      case .enterAsAnyone(let filter): if let text = filter.filter(for: identity) { enterAsAnyone.append(text) }
-      case .stamp(let filter): if let text = filter.filter(for: identity) { stamp.append(text) }
-      case .privilege(.status): mayReadStatus = true
-      case .privilege(.admin): isAdmin = true
-      case .limit: break
-      }
+    var all = permittingRules(for: identity).flatMap(\.permissions) + identity.permissions
+    // Rules give the clients of an application no topics, but they can name its server.
+    if identity.application != nil, identity.isSignedIn {
+      all += ownPermissions(of: identity).filter { $0 == .privilege(.server) }
     }
-    // Who administers the cluster sees what happens to its access and its clients.
-    if isAdmin { subscribe += [AccessEvent.topic, AccessEvent.clientsTopic] }
-    return Permissions(
-      publish: publish, subscribe: subscribe, enterAsAnyone: enterAsAnyone, stamp: stamp, status: mayReadStatus,
-      admin: isAdmin)
+    return Permissions(all, of: identity)
   }
 
-  /// The highest of all limits that apply to the client.
+  /// The highest of all limits that apply to the client. A server has only those that were written for it.
   public func limits(of identity: Identity) -> UserLimits {
-    let rules = rules(for: identity)
-    var limits: [UserLimit] = []
-    for case .limit(let limit) in rules.flatMap(\.grants) + identity.grants { limits.append(limit) }
-    if hasDefaultWrites(identity, rules) { limits.append(.writes(UserLimits.defaultWrites)) }
-    return UserLimits(limits)
+    let limits = statedLimits(of: identity)
+    return UserLimits(hasDefaultWrites(identity) ? limits + [.writes(UserLimits.defaultWrites)] : limits)
   }
 
-  /// Whether the client may publish only because everybody may, and nothing says how much it may write.
-  ///
-  /// Rules only add. So a new rule for all users must not limit a client that the operator has named, or that could
-  /// publish without that rule.
-  private func hasDefaultWrites(_ identity: Identity, _ rules: [AccessRule]) -> Bool {
-    var general: [Grant] = []
-    var own = identity.grants
-    for rule in rules {
-      switch rule.subject {
-      case .anyone, .users: general += rule.grants
-      case .claim: own += rule.grants
-      case .user: return false
-      }
-    }
-    for case .limit(.writes) in general + own { return false }
-    // Anybody can become the client of an application, and even its subscriptions can cause messages.
-    if identity.application != nil { return !identity.speaksForApplication }
-    func allowsPublishing(_ grant: Grant) -> Bool {
-      if case .publish(let filter) = grant { filter.filter(for: identity) != nil } else { false }
-    }
-    return general.contains(where: allowsPublishing) && !own.contains(where: allowsPublishing)
+  private func statedLimits(of identity: Identity) -> [UserLimit] {
+    let isServer = permissions(of: identity).allows(.server)
+    let all =
+      isServer ? ownPermissions(of: identity) : rules(for: identity).flatMap(\.permissions) + identity.permissions
+    return all.compactMap { if case .limit(let limit) = $0 { limit } else { nil } }
+  }
+
+  private func hasDefaultWrites(_ identity: Identity) -> Bool {
+    for case .writes in statedLimits(of: identity) { return false }
+    return !permissions(of: identity).allows(.server)
   }
 
   // MARK: Explaining
 
   /// What allows or forbids a request.
   public enum Explanation: Hashable, Sendable, CustomStringConvertible {
-    case rule(AccessRule, Grant)
-    case token(Grant)
-    case device(Grant)
+    case rule(AccessRule, Permission)
+    case token(Permission)
+    case device(Permission)
     case revoked(Revocation)
     case nothing
 
@@ -116,9 +92,9 @@ public struct AccessPolicy: Sendable {
 
     public var description: String {
       switch self {
-      case .rule(let rule, let grant): "line \(rule.line) allows '\(grant)': \(rule.text)"
-      case .token(let grant): "the token allows '\(grant)'"
-      case .device(let grant): "the device has the grant '\(grant)'"
+      case .rule(let rule, let permission): "line \(rule.line) allows '\(permission)': \(rule.text)"
+      case .token(let permission): "the token allows '\(permission)'"
+      case .device(let permission): "the device has the permission '\(permission)'"
       case .revoked(let revocation):
         (revocation.line.map { "line \($0): " } ?? "an administrator has stored: ") + revocation.text
       case .nothing: "no rule allows it"
@@ -129,12 +105,14 @@ public struct AccessPolicy: Sendable {
   /// Names the first rule that allows the request.
   public func explain(_ request: Request, by identity: Identity) -> Explanation {
     if let revocation = revocation(of: identity) { return .revoked(revocation) }
-    for rule in grantingRules(for: identity).sorted(by: { $0.line < $1.line }) {
-      for grant in rule.grants where allows(grant, request, identity) { return .rule(rule, grant) }
+    for rule in permittingRules(for: identity).sorted(by: { $0.line < $1.line }) {
+      for permission in rule.permissions where allows(permission, request, identity) { return .rule(rule, permission) }
     }
-    for grant in identity.grants where allows(grant, request, identity) { return .token(grant) }
+    for permission in identity.permissions where allows(permission, request, identity) { return .token(permission) }
     let device = identity.isFromToken ? nil : identity.user.flatMap { stored.devices?[Bytes($0)] }
-    for grant in device?.parsedGrants ?? [] where allows(grant, request, identity) { return .device(grant) }
+    for permission in device?.parsedPermissions ?? [] where allows(permission, request, identity) {
+      return .device(permission)
+    }
     return .nothing
   }
 
@@ -145,21 +123,48 @@ public struct AccessPolicy: Sendable {
     guard explanation.isAllowed, case .publish = request, let writes = limits(of: identity).writes else {
       return explanation.description
     }
-    let isDefault = hasDefaultWrites(identity, rules(for: identity))
+    let isDefault = hasDefaultWrites(identity)
     return "\(explanation); its limit is '\(UserLimit.writes(writes))'\(isDefault ? ", the default" : "")"
   }
 
-  private func allows(_ grant: Grant, _ request: Request, _ identity: Identity) -> Bool {
-    switch (grant, request) {
-    case (.publish(let filter), .publish(let topic)):
-      filter.filter(for: identity).map { Permissions(publish: [$0], subscribe: []).allows(.publish, topic) } ?? false
-    case (.subscribe(let filter), .subscribe(let wanted)):
-      filter.filter(for: identity).map { Permissions(publish: [], subscribe: [$0]).allows(.subscribe, wanted) } ?? false
-    case (.privilege(.admin), .subscribe(AccessEvent.topic)),
-      (.privilege(.admin), .subscribe(AccessEvent.clientsTopic)):
-      true
-    case (.privilege(let granted), .privilege(let wanted)): granted == wanted || granted == .admin
-    default: false
+  private func allows(_ permission: Permission, _ request: Request, _ identity: Identity) -> Bool {
+    let alone = Permissions([permission], of: identity)
+    return switch request {
+    case .publish(let topic): alone.allows(.publish, topic)
+    case .manage(let topic): alone.allows(.manage, topic)
+    case .subscribe(let filter): alone.allows(.subscribe, filter)
+    case .privilege(let privilege): alone.allows(privilege)
     }
+  }
+}
+
+extension Permissions {
+  /// Adds the permissions up, with the variables of their filters replaced.
+  fileprivate init(_ permissions: [Permission], of identity: Identity) {
+    var publish: [String] = []
+    var manage: [String] = []
+    var subscribe: [String] = []
+    var enterAsAnyone: [String] = []
+    var stamp: [String] = []
+    var privileges: [Privilege] = []
+    func add(_ template: FilterTemplate, to filters: inout [String]) {
+      if let filter = template.filter(for: identity) { filters.append(filter) }
+    }
+    for permission in permissions {
+      switch permission {
+      case .publish(let filter): add(filter, to: &publish)
+      case .manage(let filter): add(filter, to: &manage)
+      case .subscribe(let filter): add(filter, to: &subscribe)
+      case .enterAsAnyone(let filter): add(filter, to: &enterAsAnyone)
+      case .stamp(let filter): add(filter, to: &stamp)
+      case .privilege(let privilege): privileges.append(privilege)
+      case .limit: break
+      }
+    }
+    // Who administers the cluster sees what happens to its access and its clients.
+    if privileges.contains(.admin) { subscribe += AccessEvent.administrativeTopics }
+    self.init(
+      publish: publish, subscribe: subscribe, manage: manage, enterAsAnyone: enterAsAnyone, stamp: stamp,
+      status: privileges.contains(.status), server: privileges.contains(.server), admin: privileges.contains(.admin))
   }
 }

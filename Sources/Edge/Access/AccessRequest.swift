@@ -5,6 +5,7 @@ extension AccessPolicy {
   /// What a client wants to do.
   public enum Request: Hashable, Sendable {
     case publish(String)
+    case manage(String)
     case subscribe(String)
     case privilege(Permissions.Privilege)
 
@@ -12,12 +13,13 @@ extension AccessPolicy {
     public init(_ action: String, _ topic: String?) throws(AccessRequestError) {
       switch (action, topic) {
       case ("status", nil): self = .privilege(.status)
+      case ("server", nil): self = .privilege(.server)
       case ("admin", nil): self = .privilege(.admin)
-      case ("publish", let topic?):
+      case ("publish", let topic?), ("manage", let topic?):
         do throws(TopicError) { _ = try Topic(topic) } catch {
           throw AccessRequestError("'\(topic)' is not a topic: \(error)")
         }
-        self = .publish(topic)
+        self = action == "publish" ? .publish(topic) : .manage(topic)
       case ("subscribe", let filter?):
         do throws(TopicError) { _ = try Filter(filter) } catch {
           throw AccessRequestError("'\(filter)' is not a filter: \(error)")
@@ -30,7 +32,7 @@ extension AccessPolicy {
 }
 
 public struct AccessRequestError: Error, Hashable, Sendable, CustomStringConvertible {
-  public static let hint = "write 'publish TOPIC', 'subscribe FILTER', 'status' or 'admin'"
+  public static let hint = "write 'publish TOPIC', 'subscribe FILTER', 'manage TOPIC', 'status', 'server' or 'admin'"
 
   public let description: String
   init(_ description: String) { self.description = description }

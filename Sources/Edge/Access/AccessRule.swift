@@ -25,7 +25,7 @@ public struct AccessRule: Hashable, Sendable {
   /// The line as it was written.
   public let text: String
   public let subject: Subject
-  public let grants: [Grant]
+  public let permissions: [Permission]
 }
 
 /// What the access file or a `StoredRevocation` withdraws. It is stronger than every rule.

@@ -4,13 +4,13 @@ public import Core
 /// A user whose password the cluster has generated.
 public struct Device: NamedRow, Coded {
   public static let maximumNameLength = 128
-  public static let maximumGrantsLength = 1024
-  public static let blanks = [Device(name: Bytes(), secret: .blank, grants: Bytes(), created: .blank)]
+  public static let maximumPermissionsLength = 1024
+  public static let blanks = [Device(name: Bytes(), secret: .blank, permissions: Bytes(), created: .blank)]
 
   public let name: Bytes
   public private(set) var secret: DeviceSecret
   /// As in a rule of the access file, after the user.
-  public var grants: Bytes { didSet { revision &+= 1 } }
+  public var permissions: Bytes { didSet { revision &+= 1 } }
   public let created: WallTime
   public private(set) var rotated: WallTime?
   /// The secret before the last rotation, if it was kept.
@@ -18,10 +18,10 @@ public struct Device: NamedRow, Coded {
   /// Counts the changes.
   private var revision: UInt32 = 0
 
-  public init(name: Bytes, secret: DeviceSecret, grants: Bytes, created: WallTime) {
+  public init(name: Bytes, secret: DeviceSecret, permissions: Bytes, created: WallTime) {
     self.name = name
     self.secret = secret
-    self.grants = grants
+    self.permissions = permissions
     self.created = created
   }
 
@@ -53,21 +53,21 @@ public struct Device: NamedRow, Coded {
     }
     identity.key = key
     identity.revision = revision
-    identity.grants = parsedGrants
+    identity.permissions = parsedPermissions
     return identity
   }
 
   /// Whether `identity(proving:)` would return this identity again. That is much faster to find out.
   func isUnchanged(for identity: Identity) -> Bool { identity.revision == revision && identity.key == secret.key }
 
-  /// The node that stored the text has parsed it. An older node may not know one of its grants, and then allows none of
+  /// The node that stored the text has parsed it. An older node may not know one of its permissions, and then allows none of
   /// them.
-  var parsedGrants: [Grant] { (try? AccessFile.grants(parsing: grants.text)) ?? [] }
+  var parsedPermissions: [Permission] { (try? AccessFile.permissions(parsing: permissions.text)) ?? [] }
 
   public func coded(by c: Coder) -> Self {
     var device = Device(
       name: c.text(name, atMost: Self.maximumNameLength), secret: c.value(secret),
-      grants: c.text(grants, atMost: Self.maximumGrantsLength), created: c.value(created))
+      permissions: c.text(permissions, atMost: Self.maximumPermissionsLength), created: c.value(created))
     device.rotated = c.optional(rotated)
     device.revision = c.number(revision)
     device.previous = c.optional(previous, blank: (secret: .blank, expires: .blank)) {

@@ -8,13 +8,13 @@ public struct Identity: Hashable, Sendable {
   /// Texts, and lists of texts, from the client's token, by the bytes of their names.
   public var claims: [Bytes: [String]] = [:]
   /// What the token or the device itself is allowed, in addition to the rules.
-  public var grants: [Grant] = []
+  public var permissions: [Permission] = []
   /// Whether the client has signed in with a token, not with a password.
   public var isFromToken = false
   /// The name of the `Application` that vouches for the client. Rules then only set its limits.
   public internal(set) var application: String?
-  /// Whether it may publish to all topics of its application, as a server does.
-  var speaksForApplication = false
+  /// Whether it has shown only what its application gives to everybody, such as a public key.
+  var isVisitor = false
   /// `Device.revision` when the device's identity was determined.
   var revision: UInt32 = 0
   /// Tells the tokens without a user apart. It is the same on all nodes.
@@ -33,7 +33,7 @@ public struct Identity: Hashable, Sendable {
   /// A client that has not signed in.
   public static let anonymous = Identity()
 
-  public var isSignedIn: Bool { user != nil || isFromToken }
+  public var isSignedIn: Bool { user != nil || (isFromToken && !isVisitor) }
   /// Whether the client has signed in with the secret of a `Device`.
   public var isDevice: Bool { key != nil && !isFromToken }
 

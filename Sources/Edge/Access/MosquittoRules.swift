@@ -74,8 +74,8 @@ public enum MosquittoRules {
       return "\(notConverted) (anybody can use any client identifier; use %u): pattern \(access) \(filter)"
     }
     let template = quoted(String(isPattern ? filter.replacing("%u", with: "{user}") : filter))
-    let grants = ["write": ["publish"], "read": ["subscribe"]][access] ?? ["publish", "subscribe"]
-    return "\(isPattern ? "users" : subject ?? "") \(grants.map { "\($0) \(template)" }.joined(separator: ", "))"
+    let permissions = ["write": ["publish"], "read": ["subscribe"]][access] ?? ["publish", "subscribe"]
+    return "\(isPattern ? "users" : subject ?? "") \(permissions.map { "\($0) \(template)" }.joined(separator: ", "))"
   }
 
   /// A text with spaces, commas or quotes is written in double quotes.

@@ -49,7 +49,7 @@ extension Identity {
       let texts = TokenClaims.texts(member.value)
       if !texts.isEmpty { self.claims[Bytes(member.name)] = texts }
     }
-    grants = try TokenGrants.grants(in: claims)
+    permissions = try TokenPermissions.permissions(in: claims)
   }
 }
 
@@ -58,37 +58,37 @@ extension Identity {
 /// ```
 ///   "tidings": {"publish": ["orders/+"], "subscribe": ["orders/#"], "status": true, "connections": 10, "writes": "1GiB/day"}
 /// ```
-private enum TokenGrants {
-  static func grants(in claims: JSONValue) throws(TokenError) -> [Grant] {
+private enum TokenPermissions {
+  static func permissions(in claims: JSONValue) throws(TokenError) -> [Permission] {
     guard let own = claims["tidings"] else { return [] }
     guard let members = own.object?.members else { throw TokenError("'tidings' is not an object") }
     guard own["topic"] == nil else { throw TokenError("it is the grant for a topic, with which nobody can sign in") }
-    var grants: [Grant] = []
+    var permissions: [Permission] = []
     for member in members {
       if member.name == "writes" {
         guard let limit = member.value.string.flatMap(UserLimit.init(writes:)) else {
           throw TokenError("'writes' must be a text such as '100MiB/day', or 'unlimited'")
         }
-        grants.append(.limit(limit))
+        permissions.append(.limit(limit))
       } else if let isAllowed = member.value.boolean {
-        if isAllowed { grants.append(try grant(member.name, on: nil)) }
+        if isAllowed { permissions.append(try permission(member.name, on: nil)) }
       } else if let limit = member.value.double {
-        grants.append(.limit(try TokenGrants.limit(member.name, limit)))
+        permissions.append(.limit(try TokenPermissions.limit(member.name, limit)))
       } else {
-        grants += try Self.grants(member.name, on: member.value)
+        permissions += try Self.permissions(member.name, on: member.value)
       }
     }
-    return grants
+    return permissions
   }
 
-  private static func grants(_ verb: String, on filters: JSONValue) throws(TokenError) -> [Grant] {
-    guard let entries = filters.array else { throw TokenError("grants must be lists of filters") }
-    var grants: [Grant] = []
+  private static func permissions(_ verb: String, on filters: JSONValue) throws(TokenError) -> [Permission] {
+    guard let entries = filters.array else { throw TokenError("permissions must be lists of filters") }
+    var permissions: [Permission] = []
     for entry in entries {
-      guard let filter = entry.string else { throw TokenError("grants must be lists of filters") }
-      grants.append(try grant(verb, on: filter))
+      guard let filter = entry.string else { throw TokenError("permissions must be lists of filters") }
+      permissions.append(try permission(verb, on: filter))
     }
-    return grants
+    return permissions
   }
 
   private static func limit(_ name: String, _ value: Double) throws(TokenError) -> UserLimit {
@@ -100,17 +100,13 @@ private enum TokenGrants {
     }
   }
 
-  private static func grant(_ verb: String, on filter: String?) throws(TokenError) -> Grant {
-    switch (verb, filter) {
-    case ("status", nil): return .privilege(.status)
-    case ("admin", nil): return .privilege(.admin)
-    default:
-      guard let filter, let makeGrant = Grant.withFilter(named: verb) else {
-        throw TokenError("'\(verb)' cannot be allowed")
-      }
-      do throws(TopicError) { return makeGrant(try FilterTemplate(filter)) } catch {
-        throw TokenError("'\(filter)' is not a filter: \(error)")
-      }
+  private static func permission(_ verb: String, on filter: String?) throws(TokenError) -> Permission {
+    if filter == nil, let privilege = Permissions.Privilege(rawValue: verb) { return .privilege(privilege) }
+    guard let filter, let makePermission = Permission.withFilter(named: verb) else {
+      throw TokenError("'\(verb)' cannot be allowed")
+    }
+    do throws(TopicError) { return makePermission(try FilterTemplate(filter)) } catch {
+      throw TokenError("'\(filter)' is not a filter: \(error)")
     }
   }
 }

@@ -18,10 +18,15 @@ public struct TokenKeys: Sendable {
   }
 
   /// Parses public keys: a JSON Web Key Set (RFC 7517), or PEM files one after the other.
-  public init(parsing text: Bytes) throws(TokenError) {
+  ///
+  /// A provider withdraws its keys by leaving them out. So a set that replaces an earlier one can be without any.
+  public init(parsing text: Bytes, isReplacement: Bool = false) throws(TokenError) {
     let first = (0..<text.count).lazy.map { text[$0] }.first { $0 > 0x20 }
-    keys = try first == UInt8(ascii: "{") ? TokenKeys.keySet(text) : TokenKeys.pemKeys(text)
-    guard !keys.isEmpty else { throw TokenError("there is no usable key in it; RS256, ES256 and EdDSA are supported") }
+    let isSet = first == UInt8(ascii: "{")
+    keys = try isSet ? TokenKeys.keySet(text) : TokenKeys.pemKeys(text)
+    guard !keys.isEmpty || (isSet && isReplacement) else {
+      throw TokenError("there is no usable key in it; RS256, ES256 and EdDSA are supported")
+    }
   }
 
   public static func + (left: TokenKeys, right: TokenKeys) -> TokenKeys {
@@ -85,7 +90,7 @@ public struct TokenKeys: Sendable {
   }
 }
 
-/// One key, and the only algorithm that it is used for.
+/// One key, and the only algorithm that it is used for. A secret also verifies HMACs with longer hashes.
 final class TokenKey: @unchecked Sendable {
   enum Algorithm: String { case hs256 = "HS256", rs256 = "RS256", es256 = "ES256", edDSA = "EdDSA" }
 
@@ -106,11 +111,31 @@ final class TokenKey: @unchecked Sendable {
         "the secret has \(secret.count) bytes; it needs at least \(minimumBytes), such as the output of 'openssl rand -hex 32'"
       )
     }
+    guard !Self.looksPublic(secret) else {
+      throw TokenError(
+        "this is a public key or an address, so anybody could sign with it; give public keys as PEM or as a key set")
+    }
     algorithm = .hs256
     identifier = nil
     self.secret = secret
     key = nil
     fingerprint = TokenKey.digest(secret.withUnsafeBytes { Array($0) })
+  }
+
+  /// The forms in which identity providers show their public keys: PEM, its base64 alone, a JSON Web Key, or a URL.
+  private static func looksPublic(_ secret: Bytes) -> Bool {
+    let text = secret.text.drop { $0.isWhitespace || $0 == "\u{feff}" }
+    if ["-----BEGIN", "http://", "https://"].contains(where: text.hasPrefix) { return true }
+    if text.split(separator: "\"").contains("kty") { return true }
+    var start = ByteBuffer()
+    guard Bytes(String(text.prefix(12))).withUnsafeBytes({ Base64.append(decoded: $0, into: &start) }) else {
+      return false
+    }
+    // A SubjectPublicKeyInfo begins with two sequences and an object identifier. The first length has 1 to 3 bytes.
+    let der = start.freeze().array
+    guard der.count == 9, der[0] == 0x30, der[1] <= 0x82 else { return false }
+    let inner = 2 + max(0, Int(der[1]) - 0x80)
+    return der[inner] == 0x30 && der[inner + 2] == 0x06
   }
 
   /// Takes over a public or private key of OpenSSL. nil if its type is not supported.
@@ -159,9 +184,23 @@ final class TokenKey: @unchecked Sendable {
 
   deinit { EVP_PKEY_free(key) }
 
-  func verifies(_ signature: [UInt8], of text: UnsafeRawBufferPointer) -> Bool {
+  /// `name` is the `alg` of a token.
+  func isFor(algorithm name: String?) -> Bool {
+    key == nil ? TokenKey.hash(ofHMAC: name) != nil : name == algorithm.rawValue
+  }
+
+  private static func hash(ofHMAC name: String?) -> OpaquePointer? {
+    switch name {
+    case "HS256": EVP_sha256()
+    case "HS384": EVP_sha384()
+    case "HS512": EVP_sha512()
+    default: nil
+    }
+  }
+
+  func verifies(_ signature: [UInt8], of text: UnsafeRawBufferPointer, algorithm name: String? = nil) -> Bool {
     guard let key else {
-      let expected = TokenKey.code(for: text, secret)
+      let expected = TokenKey.code(for: text, secret, hash: TokenKey.hash(ofHMAC: name) ?? EVP_sha256())
       return signature.count == expected.count && CRYPTO_memcmp(signature, expected, expected.count) == 0
     }
     let encoded: [UInt8]
@@ -184,7 +223,7 @@ final class TokenKey: @unchecked Sendable {
 
   /// Signs with a secret or a private key.
   func sign(_ text: UnsafeRawBufferPointer) -> [UInt8]? {
-    guard let key else { return TokenKey.code(for: text, secret) }
+    guard let key else { return TokenKey.code(for: text, secret, hash: EVP_sha256()) }
     let context = EVP_MD_CTX_new()
     defer {
       EVP_MD_CTX_free(context)
@@ -201,11 +240,11 @@ final class TokenKey: @unchecked Sendable {
     return algorithm == .es256 ? PublicKeyInfo.plainSignature(signature) : signature
   }
 
-  private static func code(for text: UnsafeRawBufferPointer, _ secret: Bytes) -> [UInt8] {
-    var code = [UInt8](repeating: 0, count: 32)
+  private static func code(for text: UnsafeRawBufferPointer, _ secret: Bytes, hash: OpaquePointer?) -> [UInt8] {
+    var code = [UInt8](repeating: 0, count: Int(EVP_MD_get_size(hash)))
     var count: UInt32 = 0
     HMAC(
-      EVP_sha256(), secret.readPointer, Int32(secret.count), text.baseAddress?.assumingMemoryBound(to: UInt8.self),
+      hash, secret.readPointer, Int32(secret.count), text.baseAddress?.assumingMemoryBound(to: UInt8.self),
       text.count, &code, &count)
     return code
   }

@@ -46,15 +46,19 @@ public struct TokenVerifier: Sendable {
     // An extension that this code does not know could change the meaning of the token (RFC 7515, section 4.1.11).
     guard header["crit"] == nil else { throw TokenError("the token requires an unsupported extension") }
     let identifier = header["kid"]?.string
-    let candidates = keys.keys.filter { $0.algorithm.rawValue == header["alg"]?.string }
+    let algorithm = header["alg"]?.string
+    let candidates = keys.keys.filter { $0.isFor(algorithm: algorithm) }
     guard !candidates.isEmpty else {
-      throw TokenError("no key of this node is for the algorithm \(header["alg"]?.string ?? "of the token")")
+      throw TokenError("no key of this node is for the algorithm \(algorithm ?? "of the token")")
     }
     // A key without an identifier can belong to any token.
     let suitable = candidates.filter { identifier == nil || $0.identifier == nil || $0.identifier == identifier }
     guard !suitable.isEmpty else { throw TokenError("the token was signed with an unknown key") }
     let signed = Array(text.utf8.prefix(parts[0].utf8.count + 1 + parts[1].utf8.count))
-    guard let key = signed.withUnsafeBytes({ bytes in suitable.first { $0.verifies(signature, of: bytes) } }) else {
+    let key = signed.withUnsafeBytes { bytes in
+      suitable.first { $0.verifies(signature, of: bytes, algorithm: algorithm) }
+    }
+    guard let key else {
       throw TokenError("the signature of the token is not valid")
     }
     guard let claims = TokenVerifier.object(parts[1]) else { throw TokenError("the token has no claims") }

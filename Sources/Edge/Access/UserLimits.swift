@@ -4,7 +4,7 @@ internal import Core
 public struct UserLimits: Hashable, Sendable {
   /// The highest number of connections or messages that can be set.
   static let highest = 1_000_000_000
-  /// For clients that may publish only because everybody may. It is a tenth of what a shard keeps by default.
+  /// For everybody except servers. Without it, one client could make retention delete the messages of all others.
   static let defaultWrites = Rate(100 << 20, per: .day)
 
   public let connections: Int?

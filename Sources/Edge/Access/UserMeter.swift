@@ -4,7 +4,7 @@ internal import Synchronization
 /// What one user uses on this node, over all event loops. All clients that have not signed in share one meter.
 public final class UserMeter: Sendable {
   public struct Usage: Sendable {
-    fileprivate var connections = 0
+    public fileprivate(set) var connections = 0
     public var messages = Bucket()
     /// In bytes.
     public var writes = Bucket()

@@ -17,21 +17,23 @@ final class Authority: NodeAuthority {
     var message = NewMessage(topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, payload: json.bytes)
     message.draft.flags = isStored ? [.text, .json] : [.text, .json, .unstored]
     if isStored {
-      edge.publishing.enqueue(&message, hasOwner: false, owner: .implicit, .none)
+      edge.publishing.enqueue(&message, hasOwner: false, owner: .implicit, isServer: true, .none)
     } else {
       edge.publishing.unstored.append(message, .none, at: edge.wallTime)
     }
   }
 
-  func publish(encoded record: RawSpan, _ ticket: Ticket) {
+  func publish(encoded record: RawSpan, isFromServer: Bool, _ ticket: Ticket) {
     precondition(RecordView.draftLength(record.buffer) == record.byteCount, "this is not one record")
-    edge.publishing.enqueue(encoded: record.buffer, ticket)
+    assert(
+      !RecordView(trusting: record.buffer.baseAddress!).key.isEmpty, "without a key, a retry would be stored again")
+    edge.publishing.enqueue(encoded: record.buffer, isFromServer: isFromServer, ticket)
   }
 
-  func publish(marker: inout NewMessage, for client: Client, requiring grant: Permissions.Action) throws(Problem) {
+  func publish(marker: inout NewMessage, for client: Client, requiring permission: Permissions.Action) throws(Problem) {
     precondition(marker.draft.flags.contains(.noMessage) && marker.payload.isEmpty, "a marker has no message")
-    try client.connection.check(&marker, requiring: grant)
-    try client.connection.enqueueAndCharge(&marker, messages: grant == .publish ? 1 : 0)
+    try client.connection.check(&marker, requiring: permission)
+    try client.connection.enqueueAndCharge(&marker, messages: permission == .subscribe ? 0 : 1)
   }
 
   func announceInterruption(of topic: Topic, by client: Client, timeToLiveMilliseconds: UInt32) {

@@ -23,6 +23,9 @@ public protocol EdgeHost: AnyObject {
   /// Changes how many clients of a kind the node has, over all its event loops, and returns the new number.
   func changeClientCount(_ count: ClientCount, by change: Int) -> Int
 
+  /// See `Machine`.
+  func residentBytes() -> Int
+  func releaseFreeMemory()
   /// A number that reveals nothing about the others. A node takes it from the system's generator, the simulator from
   /// its seed.
   func randomNumber() -> UInt64
@@ -53,6 +56,8 @@ public protocol SocketHost: AnyObject {
   func applicationProtocol(of socket: ClientSocket) -> String?
   /// Why a TLS handshake that the client has begun is not complete; nil if there is none.
   func handshakeFailure(of socket: ClientSocket) -> String?
+  /// About what TLS keeps for the client in addition to the usual: an unfinished handshake, or records to send.
+  func heldBytes(of socket: ClientSocket) -> Int
   /// Reads what a proxy sends before the TLS handshake.
   func receiveUnencrypted(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput
   /// Closes the sending direction.
@@ -65,6 +70,7 @@ public protocol SocketHost: AnyObject {
 
 extension SocketHost {
   public func credentials(of socket: ClientSocket) -> Credentials? { nil }
+  public func heldBytes(of socket: ClientSocket) -> Int { 0 }
   public func isEncrypted(_ socket: ClientSocket) -> Bool { false }
   public func applicationProtocol(of socket: ClientSocket) -> String? { nil }
   public func handshakeFailure(of socket: ClientSocket) -> String? { nil }
@@ -84,6 +90,8 @@ public enum ClientCount: Int, CaseIterable, Sendable {
   case connections
   /// Connections beyond the limit that are only accepted for a health check.
   case reservedConnections
+  /// The connections without a user, which can be closed to make room; see `ConnectionBudget`.
+  case displaceable
   /// What the node holds for all clients; see `MemoryBudgets`.
   case heldBytes
 }

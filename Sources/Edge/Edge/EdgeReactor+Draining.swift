@@ -35,8 +35,8 @@ extension EdgeReactor {
     let now = now
     let due = scheduledDisconnects.prefix { $0.0 <= now }
     scheduledDisconnects.removeFirst(due.count)
-    for (_, key) in due {
-      guard let connection = connections[key], !connection.isClosed else { continue }
+    jobs.forEach(due.map(\.1)) { [unowned self] key in
+      guard isDraining, let connection = connections[key], !connection.isClosed else { return }
       connection.noteDisconnect(.draining)
       connection.notify(.drain)
     }

@@ -33,7 +33,7 @@ public struct TransportReport: Sendable {
 
 /// What waits for the clients that do not keep up.
 public struct ClientGauges: Equatable, Sendable {
-  /// With more clients, a report does not visit them. It contains the result of the last `Sweep`, which is up to two
+  /// With more clients, a report does not visit them. It contains the result of the last visits, which is up to two
   /// seconds old.
   static let maximumClientsPerReport = 1024
 
@@ -67,6 +67,7 @@ extension EdgeReactor {
         "tidings_refusals_total", "Refusals to clients of all protocols, by reason.", refusals.total(of: reason),
         label: ("reason", reason.name))
     }
+    pressure.add(to: &report.plugins)
     for add in registry.reports { add(&report.plugins) }
     report.counters = counters
     report.bytesSent = fanout.counters.bytes

@@ -3,6 +3,7 @@ public import Clocks
 public import Core
 public import EdgeKit
 internal import Reading
+internal import Security
 public import ShardAPI
 
 /// The clients of one event loop. It passes on what happens to their sockets, the replies of the shards, and the
@@ -21,7 +22,6 @@ public final class EdgeReactor: EdgeState {
   static let connectionTimer: UInt8 = 1
   static let maintenanceTimer: UInt8 = 2
   static let drainTimer: UInt8 = 5
-  static let pushTimer: UInt8 = 10
   static let turnTimer: UInt8 = 11
 
   let host: any EdgeHost
@@ -35,6 +35,7 @@ public final class EdgeReactor: EdgeState {
   let fanout: Fanout
   // Set at the end of `init`. They are not `lazy`, which would cost a call for each use.
   private(set) var memory: MemoryBudgets!
+  private(set) var pressure: MemoryPressure!
   private(set) var access: AccessService!
   private(set) var reading: ReadingService!
   private(set) var polls: PollService!
@@ -42,8 +43,6 @@ public final class EdgeReactor: EdgeState {
   private(set) var registry: Registry!
 
   var connectionBudget: ConnectionBudget
-  /// The slot that `makeRoom` has examined last.
-  var roomSearchSlot = 0
   var connections = SlotTable<Connection>()
   /// One for each transport.
   private(set) var transports: [Transport] = []
@@ -63,12 +62,8 @@ public final class EdgeReactor: EdgeState {
   /// The last time that was passed to `requestTurn`.
   private var requestedTurn = Instant.zero
   var visits = VisitSchedule()
-  /// The slots that are visited in this second, and the indices of those that remain.
-  var dueSlots: [Int] = []
   var lastMaintenanceAt = Instant.zero
-  var sweep = Sweep()
-  /// What the sweep has found so far, and the last complete result.
-  var sweptGauges = ClientGauges()
+  /// What the last visits have found.
   var lastGauges = ClientGauges()
   let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
   let carriedReadBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
@@ -90,8 +85,10 @@ public final class EdgeReactor: EdgeState {
       host: host, sockets: sockets, cluster: settings.cluster, shardMap: settings.firstShardMap, limits: settings.fanout
     )
     publishing = PublishingService(shardMap: settings.firstShardMap, key: EdgeKey(edge: host.randomNumber()))
-    super.init(id: edge, settings: settings, node: nodeServices)
+    super.init(
+      id: edge, settings: settings, node: nodeServices, jobs: Jobs(slice: settings.jobTime, clock: host.readClock))
     memory = MemoryBudgets(self)
+    pressure = MemoryPressure(self)
     access = AccessService(self)
     reading = ReadingService(self)
     polls = PollService(self)
@@ -197,11 +194,14 @@ public final class EdgeReactor: EdgeState {
     case Self.connectionTimer:
       guard let connection = connections[token.slot] else { return }
       connection.timer = .none
+      // Polls that have begun together also end together.
+      if connection.waitingPoll != nil, turns.isUsedUp {
+        return connection.runInTurn { [unowned connection] in connection.finishPoll() }
+      }
       measured { if connection.waitingPoll == nil { connection.notify(.timer) } else { connection.finishPoll() } }
-    case Self.maintenanceTimer: maintenanceTimerFired(token.slot)
+    case Self.maintenanceTimer: runMaintenance()
     case Self.drainTimer: disconnectDue()
     case Registry.timerKind: measured(registry.timers[Int(token.slot.index)])
-    case Self.pushTimer: reading.pushTimerFired()
     default: break
     }
   }
@@ -209,12 +209,13 @@ public final class EdgeReactor: EdgeState {
   /// Handles a reply or a push of a shard. Call `deliverPushes` after the last one of a turn.
   public func receive(_ reply: ShardReply) {
     switch reply {
-    case .push(let push): reading.receive(push)
-    case .unstored(let push): reading.receive(unstored: push)
+    case .push(let push): reading.pushes.add(.stored(push))
+    case .unstored(let push): reading.pushes.add(.unstored(push))
     case .published(let shard, let results): measured { route(results, of: shard) }
-    case .read(let reply): if !reading.handleFeedCatchUp(reply) { reading.handle(reply) }
-    case .interest(let reply): reading.receive(reply)
-    case .feedEnded(let shard, _): reading.feedEnded(shard)
+    case .read(let reply) where reply.ticket.owner == .feed: reading.pushes.add(.page(reply))
+    case .read(let reply): reading.handle(reply)
+    case .interest(let reply): reading.pushes.add(.interest(reply))
+    case .feedEnded(let shard, _): reading.pushes.add(.ended(shard))
     // Only the router needs to know.
     case .newLeader, .unstoredAnswer, .epoch: break
     case .history(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
@@ -234,13 +235,12 @@ public final class EdgeReactor: EdgeState {
   private func route(_ results: [PublishResult], of shard: ShardID) {
     let publishing = publishing
     let now = now
-    reading.catchUpBudget.noteLiveMessage(at: now)
     let isChild = shardMap.inherited(by: shard) > .zero
     var index = 0
     while index < results.count {
       let first = results[index].ticket
       guard let connection = connection(of: first) else {
-        count(results[index], publishing)
+        count(results[index])
         _ = registry.receive[first.owner]?(.published(author(of: results[index].outcome, in: shard), [results[index]]))
         index += 1
         continue
@@ -249,7 +249,7 @@ public final class EdgeReactor: EdgeState {
       let session = connection.session
       // The results of one publisher usually follow each other.
       repeat {
-        count(results[index], publishing)
+        count(results[index])
         let author = isChild ? author(of: results[index].outcome, in: shard) : shard
         session.publishFinished(results[index].ticket.number, author, results[index].outcome, connection)
         index += 1
@@ -267,8 +267,7 @@ public final class EdgeReactor: EdgeState {
     }
   }
 
-  @inline(__always) private func count(_ result: borrowing PublishResult, _ publishing: PublishingService) {
-    publishing.finish(result.ticket)
+  @inline(__always) private func count(_ result: borrowing PublishResult) {
     switch result.outcome {
     case .accepted: counters.published += 1
     case .duplicate: break
@@ -284,8 +283,8 @@ public final class EdgeReactor: EdgeState {
     connection(of: ticket)?.recorded(Problem(error), topic: topic ?? Bytes())
   }
 
-  /// Delivers the messages that shards have pushed, in the order in which they were published.
-  public func deliverPushes() { reading.deliverPushes(in: .complete) }
+  /// Delivers the messages that shards have pushed, as far as the time of this turn allows.
+  public func deliverPushes() { reading.pushes.deliver() }
 
   // MARK: The end of a turn
 
@@ -295,20 +294,19 @@ public final class EdgeReactor: EdgeState {
       reading.handleCachedReplies()
       reading.advanceReaders()
     }
-    if registry.leaders.hasDueReports { measured(registry.leaders.sendDueReports) }
     if registry.requests.isDue { measured { registry.requests.flush() } }
     registry.leaders.finishReports()
     if publishing.hasUnstored { publishing.unstored.flush { shards.send(.publish($1, from: id), to: $0) } }
     if publishing.hasMessages, publishWaitEnd == nil {
       publishing.flush(at: now) { shards.send(.publish($1, from: id), to: $0) }
     }
-    reading.flushFeeds()
+    reading.pushes.flushFeeds()
     hasLateRequests = false
   }
 
   /// Whether `flushRequests` has more to send, for example because replies allowed readers to continue.
   public var hasRequests: Bool {
-    reading.hasWork || publishing.hasUnstored || registry.leaders.hasDueReports || registry.requests.isDue
+    reading.hasWork || publishing.hasUnstored || registry.requests.isDue
       || fanout.feedClients.needsCatchUpRead
   }
 
@@ -319,19 +317,26 @@ public final class EdgeReactor: EdgeState {
     flushAudiences()
     if !fanout.audiencesToRecheck.isEmpty { reading.recheckAudiences() }
     flushWrites()
-    fanout.removeLeftovers()
-    if !reading.oldPages.isEmpty {
-      reading.deliverOldPages()
-      flushWrites()
-    }
     if registry.carriedOutput.flush() { flushWrites() }
     memory.disconnectOverdrawn()
+    pressure.checkIfDue()
     serveWaitingInput()
-    registry.leaders.endTurn()
-    let hasInput = turns.waitingCount > 0
+    runJobs()
+    reading.pushes.endTurn()
+    let hasInput = turns.waitingCount > 0 || !reading.pushes.isEmpty
     let hasOutput = !connectionsToWrite.isEmpty || registry.carriedOutput.isDue
     if hasInput || hasOutput || hasRequests || hasLateRequests { host.requestImmediateTurn() }
     if publishing.hasMessages { requestTurnForPublishes() }
+  }
+
+  private func runJobs() {
+    guard !jobs.isEmpty else { return }
+    jobs.run()
+    flushWrites()
+    // Jobs call clients too, but have a time of their own.
+    turns.slice.renew()
+    // Also after their last step, because they leave requests and heartbeats to send.
+    host.requestImmediateTurn()
   }
 
   /// Until when publishes wait for those of other clients. The node may stop soon after it begins to drain.
@@ -371,9 +376,14 @@ extension EdgeReactor: EdgeCommands {
     access.catchUp()
     return access.control
   }
+  public func allowsAnyone(toRead filters: [Filter]) -> Bool {
+    access.catchUp()
+    let permissions = access.everybody.permissions
+    return filters.allSatisfy { filter in filter.bytes.withUnsafeBytes { permissions.allows(.subscribe, $0) } }
+  }
   public func client(_ key: SlotKey) -> Client? { connections[key] }
   public func client(inSlot slot: Int) -> Client? { connections[slot: slot] }
-  public func makeSweep() -> Sweep { Sweep(0..<connections.slotCount, used: connections.count) }
+  public var clientSlots: Range<Int> { 0..<connections.slotCount }
 
   public func hasRoom(for bytes: Int, in shard: ShardID) -> Bool { publishing.hasRoom(for: bytes, in: shard) }
 

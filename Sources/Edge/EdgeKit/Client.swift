@@ -4,7 +4,7 @@ public import Reading
 public import Security
 public import ShardAPI
 
-/// A connected client, as its protocol sees it. The commands check grants, limits and budgets themselves, so a protocol
+/// A connected client, as its protocol sees it. The commands check permissions, limits and budgets themselves, so a protocol
 /// cannot forget them. A command that is refused throws a `Problem`.
 public typealias Client = any ClientCommands
 
@@ -169,7 +169,7 @@ public protocol ClientCommands: ClientState {
 
   // MARK: Publishing
 
-  /// Checks the topic, the grant, the event type, all sizes and the user's limits. The user is charged with the message
+  /// Checks the topic, the permission, the event type, all sizes and the user's limits. The user is charged with the message
   /// and the size of its record.
   func publish(_ message: inout NewMessage) throws(Problem)
   /// Checks the user's limits once for the messages that `body` publishes, so that they do not cut a request in two.
@@ -212,11 +212,11 @@ public protocol ClientCommands: ClientState {
   /// Counts a message that the protocol has delivered itself.
   func countDelivery(of record: RecordView)
 
-  /// Sends a request to a shard. `then` gets the reply, unless the client has gone. Messages need the grant
+  /// Sends a request to a shard. `then` gets the reply, unless the client has gone. Messages need the permission
   /// `subscribe`, and what other clients own needs `admin`, also when the reply arrives. What a request to a feature
   /// needs is for that feature's service to check. The user is charged, see `FeatureEffect`.
   func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<ShardReply, Problem>) -> Void)
-  /// Reads any topic. It needs the grant `admin` instead of `subscribe`.
+  /// Reads any topic. It needs the permission `admin` instead of `subscribe`.
   func readAsAdministrator(
     _ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
 
@@ -279,20 +279,32 @@ extension ClientCommands {
   /// The owner of what the client creates now.
   public var owner: Owner { context.isAccessEnforced ? access.owner : .implicit }
 
+  /// Without access control, every client is one.
+  public var isServer: Bool { access.permissions.allows(.server) }
+
+  public var standing: Quota.Standing { isServer ? .server : access.identity.isSignedIn ? .user : .anonymous }
+
+  /// Whose share something uses whose name has no owner, such as a member. A server has no share.
+  public var quotaOwner: Owner { isServer ? .implicit : owner }
+
   /// Why the client may not change what others rely on; nil if it may. Reading alone needs no user.
   public func problem(unlessUser detail: String) -> Problem? {
     context.isAccessEnforced && !access.identity.isSignedIn ? accessProblem(detail) : nil
   }
 
-  /// Why the client may not publish to this topic, or nil.
-  public func refusal(ofTopic topic: RawSpan, for grant: Permissions.Action = .publish) -> Problem? {
+  /// Why the client may not publish to this topic or manage it, or nil.
+  public func refusal(ofTopic topic: RawSpan, for action: Permissions.Action = .publish) -> Problem? {
     if Topic.isSystem(topic.buffer) {
       let problem = Problem(
         .forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.")
       return recorded(problem, topic: Bytes(copying: topic))
     }
-    return allows(grant, topic)
-      ? nil : accessProblem("You may not publish to this topic.", topic: Bytes(copying: topic))
+    guard !allows(action, topic) else { return nil }
+    let detail =
+      action == .manage
+      ? "Closing, leasing or deleting a topic, creating a stream and removing a message needs the permission 'manage'."
+      : "You may not publish to this topic."
+    return accessProblem(detail, topic: Bytes(copying: topic))
   }
 
   public func admitRequest(_ body: () throws(Problem) -> Void) throws(Problem) {
@@ -340,7 +352,7 @@ extension ClientCommands {
     }
   }
 
-  /// Sends a request to a feature, whose service has checked the grants.
+  /// Sends a request to a feature, whose service has checked the permissions.
   public func ask<Answer: FeatureValue>(
     _ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<Answer, ShardError>) -> Void
   ) {

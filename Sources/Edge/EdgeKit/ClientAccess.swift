@@ -43,6 +43,8 @@ public final class ClientAccess {
     self.password = password
   }
 
+  package var payer: Payer { owner.bytes.withUnsafeBytes { Payer(name: $0, isServer: permissions.allows(.server)) } }
+
   package func isOutdated(at now: Instant) -> Bool { outdatedAt.map { $0 <= now } ?? false }
   package func isExpired(at now: WallTime) -> Bool { identity.expiresAt.map { $0 <= now } ?? false }
 
@@ -77,6 +79,11 @@ public final class ClientAccess {
   package func allowEverything() {
     permissions = .everything
     limits = UserLimits()
+  }
+
+  /// Whether the user has used up its limit on writes for the moment.
+  public func isOutOfWrites(at now: Instant) -> Bool {
+    limits.writes.flatMap { rate in meter.update { $0.writes.wait(for: rate, at: now) } } != nil
   }
 
   /// Charges the user's limits, also into debt. The commands of a `Client` do this themselves.
@@ -117,8 +124,11 @@ public enum SignInResult {
 extension Owner {
   /// The owner of what a client of a node with access control creates.
   public init(identity: Identity) {
-    let text =
-      identity.user.map { "user:" + Owner.escaped($0) } ?? identity.tokenDigest.map { "token:" + $0 } ?? "anonymous"
+    guard let text = identity.user.map({ "user:" + Owner.escaped($0) }) ?? identity.tokenDigest.map({ "token:" + $0 })
+    else {
+      self = .anonymous
+      return
+    }
     guard let owner = Owner(text) ?? Owner("long-name:" + Identity.digest(of: Array(text.utf8))) else {
       preconditionFailure("a digest is short and printable")
     }

@@ -68,9 +68,9 @@ public struct ClientStatus {
   /// Whether other clients use this connection. They sign in by themselves, so it has no user.
   public var carriesClients = false
   /// Whether a stranger may stay beyond its time to sign in, as the health check of a balancer must.
-  public var needsNoGrant = false
+  public var needsNoPermission = false
   /// For a client without subscriptions that gets messages in another way. Administrators see it as its subscription.
-  /// The client needs the grant for it.
+  /// The client needs the permission for it.
   public var filter: Filter?
   public var terms: ClientTerms?
   /// When the client has last shown that it is there. It stays zero for a client that cannot send.

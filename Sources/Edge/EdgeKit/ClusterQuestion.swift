@@ -34,7 +34,7 @@ public struct ClusterAnswers<Answer> {
 }
 
 extension NodeControl {
-  /// Asks all event loops of all nodes, or of the nodes with these names. It checks no grant.
+  /// Asks all event loops of all nodes, or of the nodes with these names. It checks no permission.
   public func ask<Question: ClusterQuestion>(
     _ question: Question, of nodes: Set<String>? = nil,
     then: @escaping (Result<ClusterAnswers<Question.Answer>, Problem>) -> Void

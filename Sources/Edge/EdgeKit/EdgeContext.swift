@@ -19,6 +19,8 @@ open class EdgeState {
   public let renderer: EventRenderer
   /// What only the whole node knows and can do.
   public unowned(unsafe) let node: any NodeControl
+  /// For every loop whose length depends on the number of clients, or on what they hold.
+  public let jobs: Jobs
   public final var counters = EdgeCounters()
   public final var requestNumbers = RequestNumbers()
   /// For building output whose length is needed first. Never used across calls.
@@ -32,8 +34,9 @@ open class EdgeState {
   public private(set) final var observer: (any ClientObserver)?
   package final var outputs = OutputPool()
 
-  package init(id: EdgeReactorID, settings: EdgeSettings, node: any NodeControl) {
+  package init(id: EdgeReactorID, settings: EdgeSettings, node: any NodeControl, jobs: Jobs) {
     self.id = id
+    self.jobs = jobs
     self.settings = settings
     self.node = node
     shardMap = settings.firstShardMap
@@ -69,12 +72,14 @@ public enum Account {
 public protocol EdgeCommands: EdgeState, EdgeClock {
   /// The current rules; nil if everybody may do everything.
   var accessControl: AccessControl? { get }
+  /// Whether a client without credentials may subscribe to all these filters now.
+  func allowsAnyone(toRead filters: [Filter]) -> Bool
 
   /// Nil if the client has gone.
   func client(_ key: SlotKey) -> Client?
   func client(inSlot slot: Int) -> Client?
-  /// All slots, divided into steps.
-  func makeSweep() -> Sweep
+  /// The slots that can have a client. Visit them in a job.
+  var clientSlots: Range<Int> { get }
 
   /// Sends a request of a service to a feature; any other traps. The reply comes to `Registry.receive`.
   ///

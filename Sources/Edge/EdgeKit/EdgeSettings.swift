@@ -28,6 +28,10 @@ public struct EdgeSettings: Sendable {
   /// The memory for the filters of one user's clients on this node, and again for their unfinished input and unsent
   /// output; see `MemoryBudgets`.
   public var userMemory = 128 << 20
+  /// The size that the process must not reach; see `MemoryPressure`.
+  public var memory = Int.max
+  /// For the credentials that one event loop remembers, and again for grants.
+  public var credentialCacheBytes = 16 << 20
   /// What the node holds for the clients of all users together, before their allowances and budgets shrink.
   public var clientMemory = 1 << 30
   /// With more bytes of an event loop's publishes on their way to the shards, the users that publish much must wait.
@@ -36,6 +40,8 @@ public struct EdgeSettings: Sendable {
   public var waitingPageBytes = 32 << 20
   /// How long the input of all clients may take in one turn; see `InputTurns`.
   public var inputTime = TimeSpan.milliseconds(4)
+  /// The same for `Jobs`.
+  public var jobTime = Jobs.shortestSlice
   /// The filters of all subscriptions of one connection.
   public var maximumFilters = 100_000
   public var heartbeat = defaultHeartbeat
@@ -73,7 +79,7 @@ public enum RequestLimits {
   public static var refusedGrants: Int { 16 }
   /// Parameters of one request, including its filters and repeated ones.
   public static var parameters: Int { 4096 }
-  /// The largest message or body of a client that has no grant. It is enough for the largest token.
+  /// The largest message or body of a client that has no permission. It is enough for the largest token.
   public static var strangerBytes: Int { TokenVerifier.maximumBytes + 1024 }
   /// How long such a client has to sign in.
   public static var signInTime: TimeSpan { .seconds(10) }

@@ -93,6 +93,9 @@ public enum EventKind {
 }
 
 extension RecordView {
+  /// Whether JSON can carry the payload only in base64.
+  public var hasBinaryPayload: Bool { !flags.contains(.json) && !flags.contains(.text) && !payload.isEmpty }
+
   /// A message that closes its topic is two events.
   @inline(__always) public func forEachEvent(isCurrent: Bool, _ body: (EventKind) -> Void) {
     let flags = flags

@@ -91,8 +91,10 @@ public final class EventRenderer {
     buffer.appendObject { addEvent(kind, record, shard, to: &$0) }
   }
 
-  /// Adds the members of an event.
-  public func addEvent(_ kind: EventKind, _ record: RecordView, _ shard: ShardID, to json: inout JSONBuilder) {
+  /// Adds the members of an event. Without `withData`, the caller sends the payload in another way.
+  public func addEvent(
+    _ kind: EventKind, _ record: RecordView, _ shard: ShardID, withData: Bool = true, to json: inout JSONBuilder
+  ) {
     let flags = record.flags
     let payload = record.payload
     json.member("topic", text: record.topic)
@@ -106,12 +108,13 @@ public final class EventRenderer {
     if !record.type.isEmpty { json.member("type", text: record.type) }
     if !record.contentType.isEmpty { json.member("datacontenttype", text: record.contentType) }
     if kind == .currentValue { json.member("retained", true) }
+    guard withData else { return }
     if flags.contains(.json) {
       json.value("data") { $0.append(compacting: payload.bytes) }
-    } else if flags.contains(.text) || payload.isEmpty {
-      json.member("data", text: payload)
-    } else {
+    } else if record.hasBinaryPayload {
       json.plainText("data_base64") { Base64.append(encoded: payload, into: &$0) }
+    } else {
+      json.member("data", text: payload)
     }
   }
 
@@ -168,5 +171,6 @@ extension JSONBuilder {
     member("from", gap.from)
     member("to", gap.to)
     if let skipped = gap.skipped { value("skipped") { $0.append(decimal: skipped) } }
+    if !gap.filters.isEmpty { array("topics", of: gap.filters.map(\.description)) }
   }
 }

@@ -17,10 +17,14 @@ public struct FanoutLimits: Sendable {
   /// Writes to subscribers in one turn. A low number means that messages published in the meantime are included, so
   /// that one round through all subscribers delivers everything that has arrived since it began.
   public var writesPerTurn = 64
-  /// A batch for many audiences costs the product of both. When a turn has appended this many messages that have many
-  /// audiences, each audience gets at most `burstPerSubscriber` for each of its subscribers. Those then read the rest,
-  /// and take turns at it.
-  public var appendsPerTurn = 50_000
+  /// How long the messages that shards have pushed may take in one turn. The rest waits for the next one.
+  public var deliveryTime = TimeSpan.milliseconds(4)
+  /// When more bytes of them wait, the edge drops them and reads the stored ones again, as after an election.
+  public var waitingBytes = 32 << 20
+  /// A batch for many audiences costs the product of both, and all later messages wait for it. When the messages with
+  /// many audiences have taken this long, each audience gets at most `burstPerSubscriber` for each of its subscribers.
+  /// Those then read the rest, and take turns at it.
+  public var burstTime = TimeSpan.milliseconds(4)
   public var burstPerSubscriber = 32
   /// Bytes of unstored messages that an event loop keeps for the subscribers that read the rest of a burst. A
   /// subscriber that is further behind misses some.

@@ -18,30 +18,12 @@ extension AttachedService {
 
 /// Tells the services of an edge when an `Attachment` begins and ends, and the leader when they have all reported.
 public final class Leaders {
-  /// After this many rows, further reports wait for the next turn. A leader on the same event loop confirms a report at
-  /// once, so one turn could otherwise report all that a closed connection has held.
-  private static let rowsPerTurn = 1000
-
   public var services: [any AttachedService] = []
   public private(set) lazy var identity = EdgeIdentity(edge.randomNumber())
   private unowned(unsafe) let edge: EdgeContext
   private var reporting: [(shard: ShardID, stamp: Attachment.Stamp)] = []
-  /// `Reporters` add themselves when they have changes, so idle ones cost nothing.
-  var dueReports = Queue<() -> Void>()
-  var rowsInTurn = 0
 
   init(_ edge: EdgeContext) { self.edge = edge }
-
-  package var hasDueReports: Bool { !dueReports.isEmpty && rowsInTurn < Self.rowsPerTurn }
-
-  package func sendDueReports() {
-    while hasDueReports {
-      let send = dueReports.removeFirst()
-      send()
-    }
-  }
-
-  package func endTurn() { rowsInTurn = 0 }
 
   package func receive(_ signal: FeatureReply) {
     let shard = signal.shard

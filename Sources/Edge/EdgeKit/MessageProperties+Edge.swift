@@ -42,10 +42,13 @@ extension MessageProperties {
     bytes.withUnsafeBytes { bytes in
       if bytes.allSatisfy({ $0 >= 0x20 && $0 < 0x7f }) { return true }
       guard let text = String(validating: bytes, as: UTF8.self) else { return false }
-      return !text.unicodeScalars.contains {
-        $0.properties.generalCategory == .control || $0.properties.isNoncharacterCodePoint || $0 == "\u{feff}"
-      }
+      return text.unicodeScalars.allSatisfy(isAllowed)
     }
+  }
+
+  /// Whether a name or a value may contain this character.
+  public static func isAllowed(_ scalar: Unicode.Scalar) -> Bool {
+    scalar.properties.generalCategory != .control && !scalar.properties.isNoncharacterCodePoint && scalar != "\u{feff}"
   }
 
   /// Adds what the message does not have itself. A trace context is taken as a whole, because its parts belong to one

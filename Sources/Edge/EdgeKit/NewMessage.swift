@@ -38,6 +38,18 @@ public struct NewMessage: ~Copyable, ~Escapable {
     return RecordLayout.headerSize + parts + draft.addedLength
   }
 
+  /// Whether the permission `publish` is enough. This names what is harmless, so that a new flag or effect needs
+  /// `manage` until somebody decides otherwise.
+  @inline(__always) package var onlyAdds: Bool {
+    guard draft.flags.isSubset(of: [.retain, .clear, .text, .json, .unstored, .sender]), draft.lease == nil else {
+      return false
+    }
+    if !type.isEmpty, EventType.isReserved(type) { return false }
+    let properties = properties.buffer
+    guard properties.first == TopicChange.layout else { return true }
+    return [.other, .part].contains(properties.dropFirst().first.flatMap(TopicChange.Effect.init))
+  }
+
   /// What the message asks for that only a stored one can do, as the subject of a sentence; nil if there is nothing.
   /// A key is only ignored, because libraries send one with every message, also to the topics of `--unstored`.
   package var needOfStorage: String? {
@@ -70,7 +82,17 @@ extension RecordFlags {
   /// Determines once whether a payload is text or JSON, for all later renderings.
   public init(payload: RawSpan, isJSON: Bool) {
     let isText = payload.withUnsafeBytes { UTF8Validator.isValid($0) }
-    self = !isText ? [] : isJSON && JSONValidator.validate(payload) == nil ? [.text, .json] : .text
+    if isText, isJSON, JSONValidator.validate(payload) == nil {
+      self = [.text, .json]
+    } else {
+      self = isText && !Self.isMostlyControlCharacters(payload) ? .text : []
+    }
+  }
+
+  /// JSON and server-sent events need up to seven bytes for a control character, in each copy that a node makes. So a
+  /// large payload of them is sent as base64.
+  private static func isMostlyControlCharacters(_ payload: RawSpan) -> Bool {
+    payload.byteCount > 1 << 20 && payload.buffer.count { $0 < 0x20 } > payload.byteCount / 2
   }
 }
 
@@ -81,6 +103,15 @@ public enum EventType {
   public static let cleared: StaticString = "tidings.cleared"
   public static let closed: StaticString = "tidings.closed"
   public static let interrupted: StaticString = "tidings.interrupted"
+  /// Its property `removed` has the position of a message that was removed from the topic.
+  public static let removed: StaticString = "tidings.removed"
+
+  /// Whether the type is that of an empty message which the node writes. A client that copies a topic publishes it again.
+  public static func isAnnouncement(_ type: RawSpan) -> Bool {
+    [interrupted, removed].contains { name in name.withUTF8Buffer { type.buffer.elementsEqual($0) } }
+  }
+
+  package static func isReserved(_ type: RawSpan) -> Bool { reserved.withUTF8Buffer { type.buffer.starts(with: $0) } }
 
   /// Returns what is wrong with an event type, or nil. It must be a single line, because server-sent events send it as
   /// one.
@@ -88,8 +119,7 @@ public enum EventType {
     guard type.byteCount <= RequestLimits.typeLength, isOneLine(type) else {
       return "An event type must be a single line of at most \(RequestLimits.typeLength) bytes."
     }
-    let isReserved = reserved.withUTF8Buffer { type.buffer.starts(with: $0) }
-    return isReserved ? "Event types that begin with 'tidings.' are reserved." : nil
+    return isReserved(type) ? "Event types that begin with 'tidings.' are reserved." : nil
   }
 
   public static func isOneLine(_ text: RawSpan) -> Bool { text.buffer.allSatisfy { $0 >= 0x20 && $0 != 0x7f } }

@@ -40,7 +40,7 @@ public protocol WebPoster: AnyObject {
   /// Why the URL is not valid; nil if it is.
   var urlProblem: String? { get }
   /// `then` is called in a later turn, with nil if the status is 2xx. The request may arrive twice. No redirect is
-  /// followed.
+  /// followed. The problem is a `badRequest` if the server has said that the content is wrong.
   func post(_ body: Bytes, headers: [(name: String, value: String)], then: @escaping (Problem?) -> Void)
   /// Releases the connection when the last post has ended.
   func close()
@@ -109,8 +109,15 @@ public struct PluginReport: Sendable {
   }
 
   public private(set) var counters: [Counter] = []
+  /// How long a notice about something that has happened should stay.
+  public static var noticeTime: TimeSpan { .seconds(600) }
+
   /// Numbers that are added up over the whole cluster.
   public var totals: [String: Int] = [:]
+  /// What the status tells the operator about this node. Equal ones of several event loops appear once.
+  public var notices: [String] = []
+  /// The same for what keeps clients from being served at the moment. With one of these, the cluster is not healthy.
+  public var problems: [String] = []
   /// For the plug-in that has added them.
   public var values: [any Sendable] = []
 

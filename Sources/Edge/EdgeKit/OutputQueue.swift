@@ -73,7 +73,9 @@ public struct OutputQueue: ~Copyable {
       own.removeAll()
     }
     sent = 0
-    if body.bytes.count > 0 { sharedSegments.append(SharedSegment(body)) }
+    guard body.bytes.count > 0 else { return }
+    body.receivers += 1
+    sharedSegments.append(SharedSegment(body))
   }
 
   /// Moves the unsent bytes to the front once most of the buffer has been sent. A buffer that is filled as fast as it
@@ -91,6 +93,8 @@ public final class SharedBody {
   public static var minimumBytes: Int { 4096 }
 
   public let bytes: Bytes
+  /// How many clients have it in their output.
+  package var receivers = 0
 
   public init(_ bytes: Bytes) { self.bytes = bytes }
 }

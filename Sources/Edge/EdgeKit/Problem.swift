@@ -32,7 +32,7 @@ public struct Problem: Error {
     if kind == .insufficientStorage { retryAfterSeconds = 10 }
   }
 
-  /// Whether the client lacks a grant, or must sign in.
+  /// Whether the client lacks a permission, or must sign in.
   public var isAboutAccess: Bool { kind == .unauthorized || (kind == .forbidden && cause == nil) }
 
   /// For a problem that only repeats what the edge has recorded, such as the result of `signIn`.
@@ -64,7 +64,7 @@ extension Problem {
       self.init(
         .insufficientStorage,
         "The brokers have no memory for more topics and current values in this shard, or you have used your share of it. Nothing was stored."
-          + " Use topics that exist, delete some, clear current values, or give the brokers more memory."
+          + " Use topics that exist, delete some, clear current values, or ask the operator for more memory or the permission 'server'."
       )
     case .ownerFull:
       self.init(
@@ -100,7 +100,8 @@ extension Problem {
     case .quotaExceeded:
       self.init(
         .forbidden,
-        "You have used your share of this shard, or the shard has no room for more. Delete what you no longer need.")
+        "You have used your share of this shard, or the shard has no room for more. Delete what you no longer need,"
+          + " or ask the operator for the permission 'server'.")
     case .writeLimit:
       self.init(
         .tooManyRequests,

@@ -184,7 +184,7 @@ public final class Transport {
   }
 }
 
-/// A feature that keeps something for clients, for topics that they need a grant for.
+/// A feature that keeps something for clients, for topics that they need a permission for.
 public protocol TopicHolder: AnyObject {
   /// The topics that the client uses, but could not now. It may also have become another user.
   func forbiddenTopics(of client: Client) -> [Topic]

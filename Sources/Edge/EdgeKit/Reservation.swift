@@ -12,7 +12,7 @@ public final class Reservation {
     package init() {}
   }
 
-  private let bytes: Int
+  public let bytes: Int
   private let total: Total
 
   package init(_ bytes: Int, in total: Total) {
@@ -27,6 +27,7 @@ public final class Reservation {
 extension ClientCommands {
   /// Replaces a reservation. A small one allocates nothing.
   @inline(__always) public func reserve(_ bytes: Int, in reservation: inout Reservation?) {
+    guard reservation?.bytes != bytes else { return }
     reservation = nil
     if bytes > Reservation.freeBytes { reservation = makeReservation(of: bytes) }
   }

@@ -144,13 +144,16 @@ extension LogReader {
 
   // MARK: Gaps
 
-  /// Moves the cursors past a gap, and reports the gap to each subscription. The number of skipped messages is only
-  /// known for all their filters together.
+  /// Moves the cursors past a gap, and reports the gap to each subscription that it concerns. The number of skipped
+  /// messages is only known for all their filters together.
   private func report(_ gap: ReadGap, _ aligned: AlignedCursors, _ client: any ReaderClient) {
     let subscriptions = ([aligned.cursorIndex] + aligned.others.map(\.cursorIndex)).flatMap { at in
       let indexed = cursors[at].index?.subscriptions(in: aligned.shard) ?? []
+      let hit = indexed.filter { gap.filters.isEmpty || $0.filters.contains(where: gap.filters.contains) }
       let all =
-        indexed.isEmpty ? [(name: cursors[at].subscriptionID, shards: cursors[at].shardCursors.map(\.shard))] : indexed
+        indexed.isEmpty
+        ? [(name: cursors[at].subscriptionID, shards: cursors[at].shardCursors.map(\.shard))]
+        : hit.map { (name: $0.name, shards: $0.shards) }
       let position = cursor(of: at, in: client.cluster)
       return all.map { (name: $0.name, positions: $0.shards.map { Position($0, position[$0]) }) }
     }

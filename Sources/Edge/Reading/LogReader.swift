@@ -372,7 +372,6 @@ open class LogReader {
     _ record: RecordView, _ shard: ShardID, _ filters: [Filter], _ index: SubscriptionIndex?, _ client: any ReaderClient
   ) -> Bool {
     (index?.matches(record.topic) == true || filters.contains { $0.matches(record.topic) }) && !record.isSilent
-      && !client.feeds[shard].isDeleted(record)
       && !record.isExpired(at: client.time(of: record, shard))
   }
 

@@ -4,7 +4,7 @@ public import ShardAPI
 /// Some messages of a subscription no longer exist, or its cursor is not valid here.
 public struct SubscriptionGap {
   public enum Reason: String, Sendable {
-    case expired, foreign, future
+    case expired, foreign, future, deleted
   }
 
   public var reason: Reason
@@ -13,6 +13,8 @@ public struct SubscriptionGap {
   public var to: String
   /// The number of matching messages that are no longer available; nil if it is unknown.
   public var skipped: UInt64?
+  /// Those of the subscription's filters that have lost messages. Empty if all may have.
+  public var filters: [Filter]
   /// The client's ID of the subscription; empty if there is none.
   public var subscription: String
   /// The gap in the shard; nil if the whole cursor is not valid.
@@ -28,10 +30,13 @@ public struct SubscriptionGap {
     self.skipped = skipped
     self.subscription = subscription
     self.shardGap = shardGap
+    filters = shardGap?.gap.filters ?? []
   }
 }
 
 extension SubscriptionGap.Reason {
   /// `foreign` is missing here because the reader detects cursors of another cluster itself.
-  public init(_ reason: ReadGap.Reason) { self = reason == .future ? .future : .expired }
+  public init(_ reason: ReadGap.Reason) {
+    self = reason == .future ? .future : reason == .deleted ? .deleted : .expired
+  }
 }

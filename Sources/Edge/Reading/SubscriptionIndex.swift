@@ -47,11 +47,12 @@ public final class SubscriptionIndex {
   }
 
   /// The subscriptions with names that read a shard, each with all its shards. O(subscriptions).
-  func subscriptions(in shard: ShardID) -> [(name: String, shards: [ShardID])] {
+  func subscriptions(in shard: ShardID) -> [(name: String, filters: [Filter], shards: [ShardID])] {
     entries.compactMap { entry in
       guard let entry, let name = entry.name else { return nil }
-      let own = shardMap.shards(of: Array(entry.filters))
-      return own.contains(shard) ? (name.bytes.text, own) : nil
+      let filters = Array(entry.filters)
+      let own = shardMap.shards(of: filters)
+      return own.contains(shard) ? (name.bytes.text, filters, own) : nil
     }
   }
 

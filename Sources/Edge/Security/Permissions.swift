@@ -1,20 +1,25 @@
-internal import Core
+public import Core
 
 /// What one client may do. Each connection has one value, which every publish and subscribe request is checked against.
 public struct Permissions: Sendable, Hashable {
   public enum Action: Sendable {
-    /// Publish to a topic.
+    /// Add messages to a topic, and set or clear its current value.
     case publish
+    /// Whatever takes something from the other users of a topic: close it, lease it, delete it, remove a message.
+    case manage
     /// Subscribe to a filter, or read its history or current values.
     case subscribe
     /// Enter a topic under another name than that of the user.
     case enterAsAnyone
   }
 
-  public enum Privilege: Sendable {
+  public enum Privilege: String, Sendable, CaseIterable {
     /// See the state of the cluster, its metrics and the dashboard.
     case status
-    /// Drain and remove nodes, and list, reset and delete the consumers of other clients. Includes `status`.
+    /// Be free of the limits for users, and remove users from the topics that the client may manage.
+    case server
+    /// Drain and remove nodes, and list, reset and delete the consumers of other clients. Includes the other
+    /// privileges, and `manage` for all topics.
     case admin
   }
 
@@ -22,20 +27,33 @@ public struct Permissions: Sendable, Hashable {
     case everything
     /// Everything that at least one of these filters covers.
     case filters([Bytes])
+
+    init(_ filters: [String]) { self = .filters(filters.map { Bytes($0) }) }
   }
 
   /// Behind one reference, because the permissions are copied for each check.
   private final class Scopes: Sendable, Hashable {
-    let publishing, subscribing, enteringAsAnyone, stamped: Scope
+    let publishing, managing, subscribing, enteringAsAnyone, stamped: Scope
 
-    init(publishing: Scope, subscribing: Scope, enteringAsAnyone: Scope, stamped: Scope) {
+    init(publishing: Scope, managing: Scope, subscribing: Scope, enteringAsAnyone: Scope, stamped: Scope) {
       self.publishing = publishing
+      self.managing = managing
       self.subscribing = subscribing
       self.enteringAsAnyone = enteringAsAnyone
       self.stamped = stamped
     }
 
-    var all: [Scope] { [publishing, subscribing, enteringAsAnyone, stamped] }
+    var all: [Scope] { [publishing, managing, subscribing, enteringAsAnyone, stamped] }
+
+    subscript(action: Action) -> Scope {
+      switch action {
+      case .publish: publishing
+      case .manage: managing
+      case .subscribe: subscribing
+      case .enterAsAnyone: enteringAsAnyone
+      }
+    }
+
     static func == (one: Scopes, other: Scopes) -> Bool { one.all == other.all }
     func hash(into hasher: inout Hasher) { hasher.combine(all) }
   }
@@ -43,41 +61,44 @@ public struct Permissions: Sendable, Hashable {
   private let scopes: Scopes
   /// Spares most publishes the look at `scopes`.
   @usableFromInline let mayPublishAnywhere: Bool
-  private var mayReadStatus: Bool
-  private var isAdmin: Bool
+  private let mayReadStatus, isServer, isAdmin: Bool
   /// Whether this equals `nothing`. The comparison allocates, and some protocols ask for each message.
   public let isEmpty: Bool
 
   /// Full access, for nodes without authentication.
   public static let everything = Permissions(
-    publishing: .everything, subscribing: .everything, enteringAsAnyone: .everything, stamped: .filters([]),
-    mayReadStatus: true, isAdmin: true)
+    Scopes(
+      publishing: .everything, managing: .everything, subscribing: .everything, enteringAsAnyone: .everything,
+      stamped: .filters([])), status: true, server: true, admin: true)
 
   public static let nothing = Permissions(publish: [], subscribe: [])
 
-  /// Allows publishing and subscribing to what the given filters cover. Each filter is checked on its own.
+  /// Allows each action for what its filters cover. Each filter is checked on its own. `manage` includes `publish`.
   public init(
-    publish: [String], subscribe: [String], enterAsAnyone: [String] = [], stamp: [String] = [], status: Bool = false,
-    admin: Bool = false
+    publish: [String], subscribe: [String], manage: [String] = [], enterAsAnyone: [String] = [], stamp: [String] = [],
+    status: Bool = false, server: Bool = false, admin: Bool = false
   ) {
-    self.init(
-      publishing: .filters(publish.map { Bytes($0) }), subscribing: .filters(subscribe.map { Bytes($0) }),
-      enteringAsAnyone: .filters(enterAsAnyone.map { Bytes($0) }), stamped: .filters(stamp.map { Bytes($0) }),
-      mayReadStatus: status || admin, isAdmin: admin)
+    let scopes = Scopes(
+      publishing: Scope(publish + manage), managing: admin ? .everything : Scope(manage), subscribing: Scope(subscribe),
+      enteringAsAnyone: Scope(enterAsAnyone), stamped: Scope(stamp))
+    self.init(scopes, status: status || admin, server: server || admin, admin: admin)
   }
 
-  private init(
-    publishing: Scope, subscribing: Scope, enteringAsAnyone: Scope, stamped: Scope, mayReadStatus: Bool, isAdmin: Bool
-  ) {
-    scopes = Scopes(
-      publishing: publishing, subscribing: subscribing, enteringAsAnyone: enteringAsAnyone, stamped: stamped)
-    mayPublishAnywhere = publishing == .everything
-    self.mayReadStatus = mayReadStatus
-    self.isAdmin = isAdmin
-    isEmpty = !mayReadStatus && scopes.all.allSatisfy { $0 == .filters([]) }
+  private init(_ scopes: Scopes, status: Bool, server: Bool, admin: Bool) {
+    self.scopes = scopes
+    mayPublishAnywhere = scopes.publishing == .everything
+    mayReadStatus = status
+    isServer = server
+    isAdmin = admin
+    isEmpty = !status && !server && scopes.all.allSatisfy { $0 == .filters([]) }
   }
 
-  /// Whether the action is allowed. `text` must be a valid filter for `.subscribe`, and otherwise a valid topic.
+  /// The filters for which the action is allowed.
+  public func filters(for action: Action) -> [Bytes] {
+    if case .filters(let filters) = scopes[action] { filters } else { [Bytes("#")] }
+  }
+
+  /// Whether the action is allowed. `text` must be a valid topic or filter.
   ///
   /// For a shared subscription, `$share/GROUP/FILTER`, only FILTER is checked.
   @inlinable @inline(__always) public func allows(_ action: Action, _ text: UnsafeRawBufferPointer) -> Bool {
@@ -86,11 +107,7 @@ public struct Permissions: Sendable, Hashable {
   }
 
   @usableFromInline func scopesCover(_ action: Action, _ text: UnsafeRawBufferPointer) -> Bool {
-    switch action {
-    case .publish: Permissions.covers(scopes.publishing, text)
-    case .subscribe: Permissions.covers(scopes.subscribing, Permissions.removingSharePrefix(text))
-    case .enterAsAnyone: Permissions.covers(scopes.enteringAsAnyone, text)
-    }
+    Permissions.covers(scopes[action], action == .subscribe ? Permissions.removingSharePrefix(text) : text)
   }
 
   /// Whether the client's messages on this topic are stamped with its user name.
@@ -104,6 +121,7 @@ public struct Permissions: Sendable, Hashable {
   public func allows(_ privilege: Privilege) -> Bool {
     switch privilege {
     case .status: mayReadStatus
+    case .server: isServer
     case .admin: isAdmin
     }
   }

@@ -24,7 +24,7 @@ public final class ConsumerFeature: ShardFeature {
       shard.afterProposals { refusal in reply(refusal.map { .failure($0) } ?? shard.table.find(name)) }
     case .open(let name, _, _):
       mergeable[name] = nil
-      shard.propose(operation, then: reply)
+      shard.propose(operation, by: requester, then: reply)
     case .acknowledge(let name, let cursor, let reset):
       if !reset, var earlier = mergeable[name], earlier.cursor.cluster == cursor.cluster {
         for position in cursor.positions { earlier.cursor.advance(to: position) }

@@ -79,11 +79,22 @@ final class InspectionFeature: ShardFeature {
   func isIdle(_ shard: Shard) -> Bool { true }
 
   func measure(_ shard: Shard) -> [FeatureGauge: Int] {
-    forgetDeleted(shard)
-    let largest = [Array(consumerLags.values), Array(groupLags.values)].flatMap {
-      [$0.map(\.messages).max(), $0.map(\.seconds).max()]
+    let largest =
+      Self.largest(of: consumerLags) { shard.consumers[$0] != nil }
+      + Self.largest(of: groupLags) { shard.groups[$0] != nil }
+    return Dictionary(uniqueKeysWithValues: zip(Self.gauges, largest))
+  }
+
+  /// The most messages and the most seconds. A lookup of each name would take too long, so only those are checked that
+  /// would raise a maximum.
+  private static func largest<Name>(of lags: [Name: Lag], where exists: (Name) -> Bool) -> [Int] {
+    var messages = 0
+    var seconds = 0
+    for (name, lag) in lags where (lag.messages > messages || lag.seconds > seconds) && exists(name) {
+      messages = max(messages, Int(clamping: lag.messages))
+      seconds = max(seconds, Int(clamping: lag.seconds))
     }
-    return Dictionary(uniqueKeysWithValues: zip(Self.gauges, largest.map { Int(clamping: $0 ?? 0) }))
+    return [messages, seconds]
   }
 
   // MARK: Lists
@@ -139,10 +150,14 @@ final class InspectionFeature: ShardFeature {
   }
 
   private func forgetDeleted(_ shard: Shard) {
-    let consumers = shard.consumers
-    let groups = shard.groups
-    for name in consumerLags.keys.filter({ consumers[$0] == nil }) { consumerLags[name] = nil }
-    for name in groupLags.keys.filter({ groups[$0] == nil }) { groupLags[name] = nil }
+    for name in groupLags.keys.filter({ shard.groups[$0] == nil }) { groupLags[name] = nil }
+    var names = Array(consumerLags.keys)
+    shard.runJob { [self] rows in
+      let consumers = shard.consumers
+      for name in names.suffix(rows) where consumers[name] == nil { consumerLags[name] = nil }
+      names.removeLast(min(rows, names.count))
+      return !names.isEmpty
+    }
   }
 }
 

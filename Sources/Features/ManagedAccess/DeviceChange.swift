@@ -7,14 +7,15 @@ public import ShardAPI
 /// Only the stored form of a secret leaves the edge that has generated it.
 public enum DeviceChange: Coded {
   /// Creates all of them, or none.
-  case create([(name: Bytes, secret: DeviceSecret)], grants: Bytes)
+  case create([(name: Bytes, secret: DeviceSecret)], permissions: Bytes)
   case rotate(Bytes, to: DeviceSecret, grace: TimeSpan)
-  case setGrants(Bytes, to: Bytes)
+  case setPermissions(Bytes, to: Bytes)
   case remove(Bytes)
 
   public static let longestGrace = TimeSpan.seconds(365 * 86_400)
   public static let blanks = [
-    Self.create([], grants: Bytes()), .rotate(Bytes(), to: .blank, grace: .zero), .setGrants(Bytes(), to: Bytes()),
+    Self.create([], permissions: Bytes()), .rotate(Bytes(), to: .blank, grace: .zero),
+    .setPermissions(Bytes(), to: Bytes()),
     .remove(Bytes()),
   ]
 
@@ -24,17 +25,17 @@ public enum DeviceChange: Coded {
       c.require(!name.isEmpty, .invalid("a device has no name"))
       return name
     }
-    func grants(_ text: Bytes) -> Bytes { c.text(text, atMost: Device.maximumGrantsLength) }
+    func permissions(_ text: Bytes) -> Bytes { c.text(text, atMost: Device.maximumPermissionsLength) }
     func list(_ devices: [(name: Bytes, secret: DeviceSecret)]) -> [(name: Bytes, secret: DeviceSecret)] {
       c.list(devices, atMost: ListLimits.rowsPerMessage, blank: (name: Bytes(), secret: .blank)) {
         (name: name($0.name), secret: c.value($0.secret))
       }
     }
     return switch self {
-    case .create(let devices, let text): c.kind(0, .create(list(devices), grants: grants(text)))
+    case .create(let devices, let text): c.kind(0, .create(list(devices), permissions: permissions(text)))
     case .rotate(let device, let secret, let grace):
       c.kind(1, .rotate(name(device), to: c.value(secret), grace: TimeSpan(nanoseconds: c.number(grace.nanoseconds))))
-    case .setGrants(let device, let text): c.kind(2, .setGrants(name(device), to: grants(text)))
+    case .setPermissions(let device, let text): c.kind(2, .setPermissions(name(device), to: permissions(text)))
     case .remove(let device): c.kind(3, .remove(name(device)))
     }
   }
@@ -53,11 +54,11 @@ extension Device: ListedRow {
     ListAnswer<Self>, ShardError
   > {
     switch change {
-    case .create(let devices, let grants):
+    case .create(let devices, let permissions):
       var new: [Device] = []
       for (name, secret) in devices {
         guard let old = table.rows[name] else {
-          new.append(Device(name: name, secret: secret, grants: grants, created: time))
+          new.append(Device(name: name, secret: secret, permissions: permissions, created: time))
           continue
         }
         guard old.secret == secret else { return .success(.exists(name)) }
@@ -68,9 +69,9 @@ extension Device: ListedRow {
       guard var device = table.rows[name], device.secret != secret else { return .success(.changed(table.rows[name])) }
       device.rotate(to: secret, grace: grace, at: time)
       return table.store(device)
-    case .setGrants(let name, let grants):
+    case .setPermissions(let name, let permissions):
       guard var device = table.rows[name] else { return .success(.changed(nil)) }
-      device.grants = grants
+      device.permissions = permissions
       return table.store(device)
     case .remove(let name): return table.remove(named: name)
     }
@@ -80,7 +81,7 @@ extension Device: ListedRow {
 extension JSONBuilder {
   /// Writes what administrators see of a stored device, apart from its name.
   public mutating func members(of device: Device) {
-    if !device.grants.isEmpty { member("grants", text: device.grants) }
+    if !device.permissions.isEmpty { member("permissions", text: device.permissions) }
     member("created", device.created)
     if let rotated = device.rotated { member("rotated", rotated) }
     if let previous = device.previous { member("previousSecretExpires", previous.expires) }

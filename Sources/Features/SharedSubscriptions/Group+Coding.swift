@@ -35,8 +35,8 @@ public struct GroupRequest: FeatureValue {
 
   public var effect: FeatureEffect {
     switch operation {
-    case .release: .reads
-    case .join, .claim, .extendExpiry, .reset: .writes
+    case .release, .countFailure: .reads
+    case .join, .claim, .extendExpiry, .reset, .reopen: .writes
     case .leave, .acknowledge, .finish, .delete: .releases
     }
   }
@@ -58,7 +58,8 @@ extension GroupPush: FeatureValue {
 
   public func coded(by c: Coder) -> Self {
     switch self {
-    case .assigned(let group, let gap): c.kind(0, .assigned(c.value(group), gap: c.optional(gap)))
+    case .assigned(let group, let gap, let failures):
+      c.kind(0, .assigned(c.value(group), gap: c.optional(gap), failures: c.failures(failures)))
     case .finished(let group, let offsets): c.kind(1, .finished(c.value(group), c.offsets(offsets)))
     case .ended(let group): c.kind(2, .ended(c.value(group)))
     }
@@ -77,7 +78,7 @@ extension GroupOperation: Coded {
   public static let blanks: [Self] = [
     .join(.blank), .leave(isPermanent: false), .acknowledge([]), .release([]),
     .claim(session: 0, []),
-    .extendExpiry(seconds: 0), .finish([]), .delete, .reset(.zero),
+    .extendExpiry(seconds: 0), .finish([]), .delete, .reset(.zero), .countFailure([]), .reopen(.zero),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -92,6 +93,8 @@ extension GroupOperation: Coded {
     case .finish(let offsets): c.kind(6, .finish(c.offsets(offsets)))
     case .delete: c.kind(7, .delete)
     case .reset(let offset): c.kind(8, .reset(c.value(offset)))
+    case .countFailure(let offsets): c.kind(9, .countFailure(c.offsets(offsets)))
+    case .reopen(let offset): c.kind(10, .reopen(c.value(offset)))
     }
   }
 }
@@ -110,7 +113,7 @@ extension GroupCommand: Coded {
   public static let blanks: [Self] = [
     .open(.blank), .acknowledge(.blank, []), .claim(.blank, session: 0, []), .close(.blank),
     .extendExpiry(.blank, seconds: 0),
-    .reset(.blank, .zero),
+    .reset(.blank, .zero), .reopen(.blank, .zero),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -122,6 +125,7 @@ extension GroupCommand: Coded {
     case .close(let group): c.kind(3, .close(c.value(group)))
     case .extendExpiry(let group, let seconds): c.kind(4, .extendExpiry(c.value(group), seconds: c.number(seconds)))
     case .reset(let group, let offset): c.kind(5, .reset(c.value(group), c.value(offset)))
+    case .reopen(let group, let offset): c.kind(6, .reopen(c.value(group), c.value(offset)))
     }
   }
 }
@@ -141,6 +145,14 @@ extension GroupProgress: Coded {
 
 extension Coder {
   fileprivate func offsets(_ offsets: [Offset]) -> [Offset] { list(offsets, atMost: GroupLimits.offsets) }
+
+  fileprivate func failures(_ counts: [Offset: Int]) -> [Offset: Int] {
+    let sorted = counts.keys.sorted().map { ($0, counts[$0] ?? 0) }
+    let pairs = list(sorted, atMost: GroupLimits.offsets, blank: (Offset.zero, 0)) {
+      (value($0.0), number($0.1, atMost: GroupLimits.attempts))
+    }
+    return Dictionary(pairs) { first, _ in first }
+  }
 
   fileprivate func ranges(_ ranges: [OffsetRange]) -> [OffsetRange] {
     var end: Offset?

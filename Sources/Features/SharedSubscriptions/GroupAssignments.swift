@@ -39,6 +39,8 @@ struct GroupAssignments {
     var edge: EdgeIdentity?
     /// Another edge had the message before, and one of its sessions may still have it.
     var wasReassigned = false
+    /// How often workers had it in vain.
+    var failures = 0
   }
 
   /// Finished messages that moved between edges, with the session that finished each of them, or 0 for any other
@@ -177,6 +179,34 @@ struct GroupAssignments {
     unassign { $0.edge == edge && released.contains($0.offset) }
     recount(index)
     removeIfDone(index)
+  }
+
+  mutating func countFailure(of offsets: [Offset]) {
+    for offset in offsets {
+      let index = pendingIndex(of: offset)
+      guard index < pending.count, pending[index].offset == offset else { continue }
+      pending[index].failures = min(pending[index].failures + 1, GroupLimits.attempts)
+    }
+  }
+
+  /// Of the messages that an edge has, those that have failed before.
+  func failures(at edge: EdgeIdentity) -> [Offset: Int] {
+    var counts: [Offset: Int] = [:]
+    for item in pending where item.failures > 0 && item.edge == edge && counts.count < GroupLimits.offsets {
+      counts[item.offset] = item.failures
+    }
+    return counts
+  }
+
+  /// Assigns a message again that was done. The group's progress must say so already.
+  mutating func reopen(_ offset: Offset) {
+    acknowledged.removeAll { $0 == offset }
+    doneAhead.remove(offset)
+    let index = pendingIndex(of: offset)
+    guard offset > .zero, offset <= scanned, index == pending.count || pending[index].offset != offset else { return }
+    pending.insert(Pending(offset: offset, bytes: 0, edge: nil), at: index)
+    position = min(position, Offset(offset.value - 1))
+    round += 1
   }
 
   /// Records that an edge has a message. If another edge has it too, nothing changes: the message is done when either

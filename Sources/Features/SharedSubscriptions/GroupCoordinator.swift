@@ -145,7 +145,9 @@ struct GroupCoordinator {
     entries[index].lastPageBytes = bytes
     guard bytes == 0 || memory.hasRoom(for: bytes, of: entries[index].owner) else { return }
     memory.add(bytes, for: entries[index].owner)
-    if let skipped = page.skippedUpTo, entries[index].assignments.skipExpired(upTo: skipped), let gap = page.gap {
+    if let skipped = page.skippedUpTo ?? page.gap?.to, entries[index].assignments.skipExpired(upTo: skipped),
+      let gap = page.gap
+    {
       entries[index].addGap(gap)
     }
     entries[index].readAheadUpTo = page.upTo
@@ -174,11 +176,21 @@ extension GroupCoordinator.Entry {
   }
 
   /// Assigns the records that were read, as far as the edges accept them. Returns the records for each edge.
-  mutating func assignMessages(isDone: (Offset) -> Bool) -> [(edge: EdgeIdentity, pieces: [Bytes])] {
+  mutating func assignMessages(of contents: any ShardContents, isDone: (Offset) -> Bool) -> [(
+    edge: EdgeIdentity, pieces: [Bytes]
+  )] {
     var given: [(edge: EdgeIdentity, pieces: [Bytes])] = []
     if readAheadRound != assignments.round { readAhead = Queue() }
     while let record = readAhead.first {
-      let offset = record.withUnsafeBytes { RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).offset }
+      let (offset, isDeleted) = record.withUnsafeBytes { bytes in
+        let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
+        return (view.offset, contents.isDeleted(view))
+      }
+      guard !isDeleted else {
+        // The next read leaves the message out, and has the gap if there is one.
+        readAhead = Queue()
+        return given
+      }
       switch assignments.offer(offset, bytes: record.count, isDone: isDone(offset)) {
       case .wait: return given
       case .skip: break

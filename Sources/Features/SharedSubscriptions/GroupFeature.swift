@@ -20,6 +20,9 @@ public final class GroupFeature: ShardFeature {
   private var groups = GroupCoordinator()
   /// They wait until a new leader knows the members.
   private var resets: [(name: GroupName, cursor: Offset, requester: Requester)] = []
+  /// The groups for which a `reopen` is on its way through the log. A range of done messages that was proposed behind
+  /// it would close the message again, so those wait.
+  private var reopening: Set<GroupName> = []
 
   public init() {}
 
@@ -31,6 +34,7 @@ public final class GroupFeature: ShardFeature {
     case .steppedDown(let reason):
       for entry in groups.end() { answerWaiting(of: entry, reason, shard) }
       for reset in exchange(&resets, with: []) { answer(reset.requester, reason, shard) }
+      reopening = []
     case .turnEnded: distribute(shard)
     case .tick:
       runResets(shard)
@@ -79,6 +83,16 @@ public final class GroupFeature: ShardFeature {
         groups[index].assignments.release(edge, offsets)
       }
       answer(requester, nil, shard)
+    case (.countFailure(let offsets), _):
+      if let index = groups.index(of: name) { groups[index].assignments.countFailure(of: offsets) }
+      answer(requester, nil, shard)
+    case (.reopen(let offset), _):
+      guard reopening.insert(name).inserted else { return answer(requester, .overloaded, shard) }
+      shard.propose(.reopen(name, offset)) { [self] result in
+        reopening.remove(name)
+        if result.refusal == nil, let index = groups.index(of: name) { groups[index].assignments.reopen(offset) }
+        answer(requester, result.refusal, shard)
+      }
     case (.claim(let session, let offsets), let edge?):
       // A group that does not exist has no other members.
       guard let progress = shard.table[name] else { return answer(requester, nil, shard) }
@@ -126,7 +140,7 @@ public final class GroupFeature: ShardFeature {
     if membership.members > 0 { answerLeaving(index, shard) }
     if isKnown || membership.members == 0 { return answer(requester, nil, shard) }
     // A stored group must go on under a new leader, also if its disk is nearly full.
-    shard.propose(.open(name), for: progress == nil ? .client : .removal) { [self] result in
+    shard.propose(.open(name), for: progress == nil ? .client : .removal, by: requester) { [self] result in
       finishJoining(name, at: edge, isAccepted: result.refusal == nil, shard)
       answer(requester, result.refusal, shard)
     }
@@ -229,7 +243,7 @@ public final class GroupFeature: ShardFeature {
   private func sendAssigned(_ index: Int, _ table: GroupTable, _ shard: Shard) {
     guard groups[index].isStarted, let progress = table[groups[index].group] else { return }
     guard groups[index].assignments.updateContacts(shard.contact) else { return }
-    var given = groups[index].assignMessages { progress.isDone($0) }
+    var given = groups[index].assignMessages(of: shard.contents) { progress.isDone($0) }
     var gap = groups[index].gap
     if gap != nil, given.isEmpty,
       let holder = groups[index].assignments.edges.first(where: { $0.members > 0 && $0.isAttached })
@@ -239,7 +253,8 @@ public final class GroupFeature: ShardFeature {
     if !given.isEmpty { groups[index].gap = nil }
     for (edge, pieces) in given {
       groups.lastServed = index
-      shard.push(GroupPush.assigned(progress.group, gap: gap.take()), pieces: pieces, to: edge)
+      let failures = groups[index].assignments.failures(at: edge)
+      shard.push(GroupPush.assigned(progress.group, gap: gap.take(), failures: failures), pieces: pieces, to: edge)
     }
   }
 
@@ -260,7 +275,7 @@ public final class GroupFeature: ShardFeature {
   /// number of ranges.
   @discardableResult private func appendAcknowledgements(_ index: Int, _ shard: Shard) -> Int {
     guard !groups[index].acknowledging.isEmpty || !groups[index].assignments.acknowledged.isEmpty,
-      let progress = shard.table[groups[index].group], shard.mayPropose
+      let progress = shard.table[groups[index].group], shard.mayPropose, !reopening.contains(progress.group)
     else { return 0 }
     let ranges = groups[index].assignments.removeDone(cursor: progress.cursor)
     // If some acknowledgements did not fit into the command, all requests wait for the next one.
@@ -300,7 +315,7 @@ public final class GroupFeature: ShardFeature {
     guard shard.isSettled, shard.meets(.appending) else { return }
     let wall = shard.time
     for entry in groups.entries where entry.isStarted && shard.mayPropose {
-      guard let progress = shard.table[entry.group] else { continue }
+      guard let progress = shard.table[entry.group], !reopening.contains(entry.group) else { continue }
       if let range = entry.assignments.idleRange(cursor: progress.cursor),
         progress.cursor < shard.log.trimmed || range.last.value - progress.cursor.value >= GroupCoordinator.idleEntries
       {

@@ -35,6 +35,6 @@ struct GroupMemory {
   func isScarce(for owner: Owner) -> Bool { 2 * total >= capacity || 2 * (held[owner] ?? 0) >= share(of: owner) }
 
   private func share(of owner: Owner) -> Int {
-    owner.isImplicit ? capacity : max(Self.smallestShare, Quota.share(of: capacity, total: 0))
+    max(Self.smallestShare, Quota.share(of: capacity, total: 0, for: owner.standing))
   }
 }

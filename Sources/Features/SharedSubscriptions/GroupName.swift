@@ -43,6 +43,8 @@ public enum GroupLimits {
   public static let offsets = 1024
   /// Members of a group that one edge reports. More are not counted.
   public static let members = 1 << 20
+  /// The highest `attempts` of a worker.
+  public static let attempts = 1000
   /// A group ends with its last session if all its sessions end with their connections. If a node with all the members
   /// fails, its clients have this much time to reconnect.
   public static let emptyTimeout = TimeSpan.seconds(60)

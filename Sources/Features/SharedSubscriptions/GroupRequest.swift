@@ -6,12 +6,14 @@ public import Core
 ///  edge ── join(members) ───────────▶ leader     ◀── push: messages that are now assigned to this edge
 ///       ── acknowledge(offsets) ────▶ log        the messages are permanently done
 ///       ── release(offsets) ────────▶            the messages are assigned to other members
+///       ── countFailure(offsets) ───▶            workers had these messages in vain; the next push says how often
 ///       ── claim(session, offsets) ─▶            a session will deliver these messages, unless another member has received them
 ///       ── extendExpiry(seconds) ───▶ log        a session in the group outlives its connections
 ///       ── leave ───────────────────▶            the group keeps its progress, but ends if the last member left permanently
 ///   any edge ── finish(offsets) ────▶ log        a worker acknowledges; the edge that has the messages gets a push
 ///            ── delete ─────────────▶ log        the group ends, unless it has members
 ///            ── reset(offset) ──────▶ log        the group continues after the offset, unless it has members
+///            ── reopen(offset) ─────▶ log        a message that was done is assigned again
 /// ```
 public enum GroupOperation: Sendable {
   case join(GroupMembership)
@@ -30,6 +32,9 @@ public enum GroupOperation: Sendable {
   case finish([Offset])
   case delete
   case reset(Offset)
+  /// It precedes the release of these messages. Only the leader's memory has the counts, so a new one begins again.
+  case countFailure([Offset])
+  case reopen(Offset)
 }
 
 /// The members of a group at one edge.

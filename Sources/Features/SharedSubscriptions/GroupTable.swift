@@ -51,6 +51,8 @@ public enum GroupCommand: Sendable, Hashable {
   case extendExpiry(GroupName, seconds: UInt32)
   /// Everything up to the offset is done, and nothing after it.
   case reset(GroupName, Offset)
+  /// The message at the offset is no longer done.
+  case reopen(GroupName, Offset)
 }
 
 /// The groups of one shard.
@@ -75,6 +77,9 @@ public struct GroupTable: RowTable {
       if rows.update(group, { $0.markDone(ranges, at: time) }) == false { return .failure(.overloaded) }
     case .claim(let group, let session, let offsets):
       if rows.update(group, { $0.claim(offsets, by: session) }) == false { return .failure(.claimedByOther) }
+    case .reopen(let group, let offset):
+      guard let fits = rows.update(group, { $0.reopen(offset) }) else { return .failure(.noSuchGroup) }
+      if !fits { return .failure(.overloaded) }
     case .close(let group): rows.remove(group)
     case .extendExpiry(let group, let seconds): rows.update(group) { $0.expiry = max($0.expiry, seconds) }
     case .reset(let group, let cursor):
@@ -119,6 +124,23 @@ extension GroupProgress: Row {
       }
     }
     if claims.count > GroupLimits.claims { claims.removeFirst(claims.count - GroupLimits.claims * 3 / 4) }
+    return true
+  }
+
+  /// Returns false and changes nothing if the result could exceed `GroupLimits.doneRanges`. O(ranges).
+  fileprivate mutating func reopen(_ offset: Offset) -> Bool {
+    guard offset > .zero, isDone(offset) else { return true }
+    guard doneRanges.count < GroupLimits.doneRanges else { return false }
+    let before = Offset(offset.value - 1)
+    if offset <= cursor {
+      doneRanges.insert(OffsetRange(first: offset, last: cursor), at: 0)
+      cursor = before
+    }
+    doneRanges = doneRanges.flatMap { range -> [OffsetRange] in
+      guard range.first <= offset, offset <= range.last else { return [range] }
+      return (range.first < offset ? [OffsetRange(first: range.first, last: before)] : [])
+        + (offset < range.last ? [OffsetRange(first: offset.next, last: range.last)] : [])
+    }
     return true
   }
 

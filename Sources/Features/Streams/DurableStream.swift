@@ -1,4 +1,5 @@
 public import Core
+internal import ShardAPI
 
 /// The durable stream of one topic, as its shard stores it. The messages are in the log.
 public struct DurableStream: Sendable, Hashable {
@@ -82,7 +83,7 @@ public struct DurableStream: Sendable, Hashable {
     guard properties != nil ? !hasExpired : hasMessages else { return .notFound }
     switch change.action {
     case .create, .purge, .delete, .fork, .part: return nil
-    // Readers need no grant to write, so their number must not decide how much is written.
+    // Readers need no permission to write, so their number must not decide how much is written.
     case .renew: return isRenewalDue(at: time) ? nil : .renewedAlready
     case .append: return refusalToAppend(change, record, isClosed: isClosed, at: time)
     }
@@ -125,14 +126,18 @@ public struct DurableStream: Sendable, Hashable {
 
   /// Whether the owner can have another producer.
   private func hasRoom(for owner: Bytes, counting isCounted: (ProducerProgress) -> Bool) -> Bool {
-    guard producers.count >= StreamLimits.producersPerOwner else { return true }
+    let standing = owner.withUnsafeBytes(Owner.standing)
+    func allows(_ own: Int, of all: Int) -> Bool {
+      Quota.allows(own + 1, total: all + 1, of: StreamLimits.producers, for: standing)
+    }
+    if allows(producers.count, of: producers.count) { return true }
     var all = 0
     var own = 0
     for (key, progress) in producers where isCounted(progress) {
       all += 1
-      if !owner.isEmpty, key.owner == owner { own += 1 }
+      if key.owner == owner { own += 1 }
     }
-    return all < StreamLimits.producers && own < StreamLimits.producersPerOwner
+    return allows(own, of: all)
   }
 
   // MARK: Changing
@@ -168,9 +173,9 @@ public struct DurableStream: Sendable, Hashable {
     noteClose(record, newest: newest, by: change.producerKey)
   }
 
-  /// Those of other owners are forgotten only if the whole stream has too many.
+  /// Those of other owners are forgotten only if the stream has no room for a whole share.
   private mutating func forgetIdleProducers(for owner: Bytes, at time: WallTime) {
-    let isFull = producers.count >= StreamLimits.producers
+    let isFull = producers.count >= StreamLimits.producers / 4 * 3
     producers = producers.filter { !($0.value.mayBeForgotten(at: time) && (isFull || $0.key.owner == owner)) }
   }
 

@@ -44,6 +44,8 @@ public final class StreamFeature: ShardFeature {
   public static let gauges: [FeatureGauge] = []
   /// How many streams are examined at a time, to find those that have expired.
   private static let examinedStreams = 10_000
+  /// How many of them are deleted at a time. Each deletion is a record, and all are appended in one turn.
+  private static let deletedStreams = 2000
 
   /// The row that was examined last.
   private var searchIndex = 0
@@ -62,12 +64,14 @@ public final class StreamFeature: ShardFeature {
     guard case .maintenance = event else { return }
     let table = shard.table
     let time = shard.time
-    for _ in 0..<min(Self.examinedStreams, table.count) {
+    var deleted = 0
+    for _ in 0..<min(Self.examinedStreams, table.count) where deleted < Self.deletedStreams {
       searchIndex = (searchIndex + 1) % table.count
       guard table.rows[at: searchIndex].hasExpired(at: time) else { continue }
       var change = ByteBuffer()
       StreamChange(.purge).encode(into: &change)
-      shard.append(change: change.freeze(), to: table.topic(at: searchIndex))
+      shard.append(change: change.freeze(), to: table.rows.key(at: searchIndex))
+      deleted += 1
     }
   }
 

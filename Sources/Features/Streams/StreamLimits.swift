@@ -14,12 +14,10 @@ public enum StreamLimits {
   public static let forkDepth = Int(UInt16.max)
   /// The forks that a stream remembers. A newer one replaces the oldest.
   public static let rememberedForks = 16
-  /// The streams of one shard, and those of one owner among them.
+  /// The streams of one shard. A `Quota` divides them.
   public static let streams = 1_000_000
-  public static let streamsPerOwner = 100_000
-  /// The producers of one stream, and those of one owner among them.
+  /// The producers of one stream. A `Quota` divides them.
   public static let producers = 10_000
-  public static let producersPerOwner = 1000
   /// A producer is remembered for at least this many seconds after its last request.
   public static let producerSeconds: Int64 = 3600
 }

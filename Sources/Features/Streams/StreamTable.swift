@@ -8,7 +8,7 @@ public struct StreamTable: TopicTable {
 
   public static let feature = FeatureTag.streams
 
-  public private(set) var rows = ByteKeyTable<DurableStream>()
+  public private(set) var rows = PagedTable<DurableStream>()
   /// The number of streams that were created and not deleted: all, and those of each owner.
   private var created = 0
   private var createdBy: [Bytes: Int] = [:]
@@ -74,45 +74,44 @@ public struct StreamTable: TopicTable {
       addStreams(1, of: rows[at: index].creator)
     }
     // A name can be personal data.
-    if change.action.effect == .delete, !rows[at: index].isDeletedWithForks { remove(record.topic) }
+    if change.action.effect == .delete, !rows[at: index].isDeletedWithForks {
+      producerCount -= rows.remove(at: index).furtherProducers
+    }
   }
 
   public func keepsTopic(_ row: DurableStream) -> Offset? { row.properties == nil ? nil : row.lastChange }
 
-  /// Removes the streams whose messages were all before `first`, and those without messages that have not changed
-  /// since.
+  /// Removes a stream whose messages were all before `first`, or one without messages that has not changed since.
   ///
   /// A stream does not outlive its messages, even if it is still read: it would look like an empty one.
-  public mutating func forget(before first: Offset, _ newest: (UnsafeRawBufferPointer) -> Offset) {
-    // Removal moves the last row, which was examined already.
-    for index in (0..<rows.count).reversed() {
-      let last = rows.withKey(at: index, newest)
-      guard (last > .zero ? last : rows[at: index].lastChange) < first else { continue }
-      addStreams(-1, of: rows[at: index].creator)
-      topic(at: index).withUnsafeBytes { remove($0) }
-    }
+  public mutating func forget(rowAt index: Int, before first: Offset, _ newest: (UnsafeRawBufferPointer) -> Offset)
+    -> Bool
+  {
+    let last = rows.withKey(at: index, newest)
+    guard (last > .zero ? last : rows[at: index].lastChange) < first else { return false }
+    release(rows.remove(at: index))
+    return true
   }
 
   public mutating func keep(_ half: ShardHalf) {
-    for topic in rows.topics(outside: half) {
-      topic.withUnsafeBytes { topic in
-        addStreams(-1, of: rows[topic]?.creator)
-        remove(topic)
-      }
-    }
+    var kept = rows
+    kept.keep(half) { _, stream in release(stream) }
+    rows = kept
   }
 
-  private mutating func remove(_ topic: UnsafeRawBufferPointer) {
-    producerCount -= rows.remove(topic)?.furtherProducers ?? 0
+  /// Stops counting a stream that was removed.
+  private mutating func release(_ stream: DurableStream) {
+    addStreams(-1, of: stream.creator)
+    producerCount -= stream.furtherProducers
   }
-
-  func topic(at index: Int) -> Bytes { rows.withKey(at: index) { Bytes(copying: $0) } }
 
   // MARK: Quotas
 
   /// Whether the owner may create another stream.
   func hasRoom(for owner: Bytes) -> Bool {
-    created < StreamLimits.streams && (owner.isEmpty || createdBy[owner, default: 0] < StreamLimits.streamsPerOwner)
+    Quota.allows(
+      createdBy[owner, default: 0] + 1, total: created + 1, of: StreamLimits.streams,
+      for: owner.withUnsafeBytes(Owner.standing))
   }
 
   private mutating func addStreams(_ number: Int, of owner: Bytes?) {
@@ -125,7 +124,7 @@ public struct StreamTable: TopicTable {
   // MARK: Snapshots
 
   public func snapshot() -> (count: Int, item: (Int) -> StoredStream) {
-    (count, { StoredStream(topic: topic(at: $0), stream: rows[at: $0]) })
+    (count, { StoredStream(topic: rows.key(at: $0), stream: rows[at: $0]) })
   }
 
   public mutating func restore(_ item: StoredStream) -> Bool {

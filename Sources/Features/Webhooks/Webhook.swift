@@ -12,12 +12,22 @@ public struct Webhook: Sendable {
   public static let maximumFilters = 32
   public static let secretLength = 32
   public static let standardFormat = "standard"
+  public static let maximumHeaders = 16
+  public static let maximumHeaderLength = 2048
+  public static let maximumBatch = 10_000
+  public static let maximumAttempts = 1000
 
   public var name: String
   public var url: String
   public var filters: [Filter]
   /// See `WebhookFormats`.
   public var format = standardFormat
+  /// They often contain a secret of the receiver.
+  public var headers: [(name: String, value: String)] = []
+  /// The most messages in a request.
+  public var batch = 1
+  /// How often a message is refused before it goes to the topic of failures; never with 0. See `Retries`.
+  public var attempts = 10
   /// The key of the signatures.
   public var secret: Bytes
   /// A random number that changes with each change by an administrator.
@@ -42,6 +52,8 @@ public struct WebhookProgress: Sendable, Equatable {
   public struct Failure: Sendable, Equatable {
     public let time: WallTime
     public let reason: String
+    /// Both are nil if the attempt was not for one message.
+    public var topic: Topic?, position: Position?
   }
 
   /// The receiver has accepted everything up to here. It has a position in each shard of the filters, and in no other.
@@ -51,7 +63,9 @@ public struct WebhookProgress: Sendable, Equatable {
   /// The time of the oldest message that the receiver has not accepted.
   var waitingSince: WallTime?
   public internal(set) var delivered: UInt64 = 0
-  /// Failed attempts in a row.
+  /// Messages that were moved to the topic of failures.
+  public internal(set) var givenUp: UInt64 = 0
+  /// Failed attempts in a row, for the message that has most.
   public internal(set) var failures: UInt64 = 0
   public internal(set) var lastFailure: Failure?
   public internal(set) var gaps: UInt64 = 0
@@ -85,6 +99,8 @@ public enum WebhookOperation: Sendable {
   /// read before.
   case change(Webhook, of: UInt64, moves: Bool)
   case delete(name: String)
+  /// Gives up the message that the webhook's last failure names, if one more attempt fails.
+  case skip(name: String)
   /// From the node that runs this revision for the leader of this term.
   case save(name: String, revision: UInt64, term: UInt64, WebhookProgress)
 }
@@ -98,6 +114,8 @@ public struct WebhookAnswer: Sendable {
 public struct WebhookAssignment: Sendable {
   let term: UInt64
   let webhooks: [Webhook]
+  /// The name of a webhook; see `WebhookOperation.skip`.
+  var skipping: String?
 }
 
 extension FeatureTag {
@@ -109,6 +127,7 @@ extension ShardError {
   public static let webhookExists = feature(.webhooks, code: 2)
   /// The webhook has another revision now, or another node runs it.
   public static let webhookChanged = feature(.webhooks, code: 3)
+  public static let webhookWorks = feature(.webhooks, code: 4)
 }
 
 extension ShardRequest.Operation {
@@ -126,6 +145,11 @@ extension Webhook: Coded {
       filters: c.list(filters, atMost: Self.maximumFilters), secret: c.bytes(secret, atMost: Self.secretLength),
       revision: c.number(revision), progress: c.value(progress))
     webhook.format = c.name(format)
+    webhook.headers = c.list(headers, atMost: Self.maximumHeaders, blank: (name: "", value: "")) {
+      (c.name($0.name), c.text($0.value, atMost: Self.maximumHeaderLength))
+    }
+    webhook.batch = c.number(batch, atMost: Self.maximumBatch)
+    webhook.attempts = c.number(attempts, atMost: Self.maximumAttempts)
     webhook.created = c.value(created)
     webhook.updated = c.value(updated)
     return webhook
@@ -134,7 +158,7 @@ extension Webhook: Coded {
 
 extension WebhookProgress: Coded {
   public static let blanks = [WebhookProgress(cursor: .blank)]
-  private static let maximumTextLength = 1024
+  private static let maximumTextLength = 2048
 
   /// As much of a text as can always be stored.
   static func shortened(_ text: String) -> String {
@@ -146,9 +170,14 @@ extension WebhookProgress: Coded {
     progress.node = c.text(node, atMost: Self.maximumTextLength)
     progress.waitingSince = c.optional(waitingSince)
     progress.delivered = c.number(delivered)
+    progress.givenUp = c.number(givenUp)
     progress.failures = c.number(failures)
     progress.lastFailure = c.optional(lastFailure, blank: Failure(time: .blank, reason: "")) {
-      Failure(time: c.value($0.time), reason: c.text($0.reason, atMost: Self.maximumTextLength))
+      Failure(
+        time: c.value($0.time), reason: c.text($0.reason, atMost: Self.maximumTextLength), topic: c.optional($0.topic),
+        position: c.optional($0.position, blank: Position(.blank, .zero)) {
+          Position(c.value($0.shard), c.value($0.offset))
+        })
     }
     progress.gaps = c.number(gaps)
     progress.lastGap = c.optional(lastGap)
@@ -160,7 +189,7 @@ extension WebhookOperation: FeatureValue {
   public static let feature = FeatureTag.webhooks
   public static let blanks: [Self] = [
     .list, .show(name: ""), .create(.blank), .change(.blank, of: 0, moves: false), .delete(name: ""),
-    .save(name: "", revision: 0, term: 0, .blank),
+    .save(name: "", revision: 0, term: 0, .blank), .skip(name: ""),
   ]
 
   public var home: RequestHome? { .sameShard }
@@ -175,6 +204,7 @@ extension WebhookOperation: FeatureValue {
     case .delete(let name): c.kind(4, .delete(name: c.name(name)))
     case .save(let name, let revision, let term, let progress):
       c.kind(5, .save(name: c.name(name), revision: c.number(revision), term: c.number(term), c.value(progress)))
+    case .skip(let name): c.kind(6, .skip(name: c.name(name)))
     }
   }
 }
@@ -191,7 +221,9 @@ extension WebhookAssignment: FeatureValue {
   public static let blanks = [WebhookAssignment(term: 0, webhooks: [])]
 
   public func coded(by c: Coder) -> Self {
-    Self(term: c.number(term), webhooks: c.list(webhooks, atMost: Webhook.maximumCount))
+    Self(
+      term: c.number(term), webhooks: c.list(webhooks, atMost: Webhook.maximumCount),
+      skipping: c.optional(skipping, blank: "", c.name))
   }
 }
 

@@ -32,6 +32,12 @@ public final class WebhookFeature: ShardFeature {
     switch operation {
     case .list: reply(.success(WebhookAnswer(webhooks: shard.table.all)))
     case .show(let name): reply(shard.table.find(name))
+    case .skip(let name):
+      if let webhook = shard.table.rows[name] {
+        guard webhook.progress.failures > 0 else { return reply(.failure(.webhookWorks)) }
+        shard.pushToOwnNode(WebhookAssignment(term: shard.term, webhooks: shard.table.all, skipping: name))
+      }
+      reply(shard.table.find(name))
     case .create, .change: shard.propose(operation, then: replyAndAssign)
     case .delete: shard.propose(operation, for: .removal, then: replyAndAssign)
     case .save(_, _, let term, _):

@@ -17,7 +17,7 @@ public struct WebhookTable: RowTable {
     WebhookAnswer, ShardError
   > {
     switch command {
-    case .list, .show: return .failure(.invalid("a question is not a command"))
+    case .list, .show, .skip: return .failure(.invalid("a question is not a command"))
     case .create(var new):
       if let old = rows[new.name] { return old.revision == new.revision ? find(new.name) : .failure(.webhookExists) }
       new.created = time
@@ -59,6 +59,9 @@ extension Webhook: Row {
     url = new.url
     filters = new.filters
     format = new.format
+    headers = new.headers
+    batch = new.batch
+    attempts = new.attempts
     secret = new.secret
     revision = new.revision
     updated = time

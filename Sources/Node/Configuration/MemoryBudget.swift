@@ -8,6 +8,9 @@ package struct MemoryBudget {
 
   package init(bytes: Int) { self.bytes = bytes }
 
+  /// The size that the process must not reach. The program alone needs half of the smallest one, so a node that kept to
+  /// less would refuse everybody.
+  package var process: Int { max(bytes, 64 << 20) }
   /// The default of `--user-memory`.
   package var user: Int { part(16, within: 8 << 20...128 << 20) }
   /// For all clients together. It leaves room for two users that use all of their budgets.
@@ -24,6 +27,9 @@ package struct MemoryBudget {
     part((8 << 20) * max(1, routes), within: min(most, 4)...most)
   }
   package func waitingPages(loops: Int, atMost most: Int) -> Int { part(32 * loops, within: 4 << 20...most) }
+  /// For the tokens that one event loop remembers.
+  package func credentials(loops: Int) -> Int { part(128 * loops, within: 1 << 20...64 << 20) }
+
   /// Erasing holds a whole segment in memory.
   package func segment(atMost most: Int) -> Int { part(32, within: 4 << 20...most) }
   /// What waits in the link to one node.

@@ -4,6 +4,7 @@ internal import Admin
 internal import Consumers
 internal import DurableStreams
 public import EdgeKit
+internal import Failures
 public import FeatureKit
 internal import HTTPServer
 internal import Inspection
@@ -14,20 +15,19 @@ internal import Mercure
 internal import Presence
 internal import Pusher
 internal import Redis
-internal import Rosters
 internal import SharedSubscriptions
 internal import Streams
-internal import SubscriberCounts
 internal import WebSocketAPI
 internal import Webhooks
 
 /// The features of every shard. Brokers, routers and links know them only by this list.
-public let shardFeatures: [any ShardFeature.Type] = [
-  ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
-  StreamFeature.self, ListFeature<StoredRevocation>.self, ListFeature<Device>.self, ListFeature<Sighting>.self,
-  inspectionFeature,
-  WebhookFeature.self, RosterFeature.self,
-]
+public let shardFeatures: [any ShardFeature.Type] =
+  [
+    ConsumerFeature.self, SessionFeature.self, GroupFeature.self,
+    StreamFeature.self, ListFeature<StoredRevocation>.self, ListFeature<Device>.self, ListFeature<Sighting>.self,
+    inspectionFeature,
+    WebhookFeature.self,
+  ] + presenceFeatures
 
 extension NodeConfiguration {
   /// The protocols and features of every edge, each after those that it uses. Options, addresses and the edge know them
@@ -40,11 +40,10 @@ extension NodeConfiguration {
     let clientAdmin = ClientAdminPlugin(pluginValues)
     return [
       ConsumerPlugin(),
+      FailurePlugin(),
       GroupPlugin(),
       InspectionPlugin(),
       PresencePlugin(),
-      SubscriberCountPlugin(),
-      RosterPlugin(),
       ManagedAccessPlugin(),
       HTTPPlugin(httpSettings),
       APIPlugin(),
@@ -57,6 +56,7 @@ extension NodeConfiguration {
       WebhookPlugin(),
       PusherPlugin(),
       WebhookAPIPlugin(storesClientEvents: clientAdmin.storesEvents),
+      FailureAPIPlugin(),
       AdminPlugin(),
     ]
   }

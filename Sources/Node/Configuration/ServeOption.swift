@@ -135,7 +135,7 @@ public enum ServeOption {
   private static let access: [Option] = [
     Option(
       "access", "FILE", .text, default: "none",
-      "file with the rules that say who may do what, in addition to the grants in tokens"),
+      "file with the rules that say who may do what, in addition to the permissions in tokens"),
     Option(
       "access-url", "URL", .text, default: "none",
       "your application, which is asked who a client is and what it may do, if no password or key of this node decides it"

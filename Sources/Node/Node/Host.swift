@@ -49,6 +49,8 @@ public protocol ClientEncryption: AnyObject {
   func credentials(of socket: FileDescriptor) -> Credentials?
   func applicationProtocol(of socket: FileDescriptor) -> String?
   func handshakeFailure(of socket: FileDescriptor) -> String?
+  /// See `SocketHost.heldBytes`.
+  func heldBytes(of socket: FileDescriptor) -> Int
   func receiveUnencrypted(from socket: FileDescriptor, into target: UnsafeMutableRawBufferPointer) -> ClientInput
   /// Call this before the edge handles the event.
   func socketReady(_ token: PollToken)

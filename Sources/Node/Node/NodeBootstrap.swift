@@ -428,6 +428,8 @@ final class NodeBootstrap {
     settings.trustedProxies = configuration.trustedProxies
     settings.userMemory = configuration.userMemoryBytes ?? configuration.memory.user
     settings.fanout.totalCacheBytes = ShardMemory(bytes: configuration.memoryBytes).cache / configuration.reactors
+    settings.memory = configuration.memory.process
+    settings.credentialCacheBytes = configuration.memory.credentials(loops: configuration.reactors)
     settings.clientMemory = configuration.memory.clients(perUser: settings.userMemory)
     settings.unansweredBytes = configuration.memory.unanswered(loops: configuration.reactors, hasUsers: access != nil)
     settings.waitingPageBytes = configuration.memory.waitingPages(

@@ -1,10 +1,10 @@
 internal import Access
+internal import Presence
 internal import Consumers
 public import Core
 internal import FeatureKit
 internal import MQTTSessions
 internal import ManagedAccess
-internal import Rosters
 internal import Shard
 internal import SharedSubscriptions
 internal import Streams

@@ -164,6 +164,7 @@ enum SimCommand {
         + "\(report.erasedBytes / 1024) KiB of deleted messages removed from the disks",
       "HTTP workers      \(report.workerDeliveries) messages, all checked",
       "webhooks          \(report.webhookDeliveries) posts, all checked; \(report.webhookOvertakings) overtook another topic",
+      "failures          \(report.webhookFailures) of webhooks; \(report.resentFailures) of workers, all sent again",
       "forks             \(report.forks) of streams with pipelining producers, all checked",
       "unstored          \(report.unstoredDeliveries) messages delivered, all checked",
       "access            \(report.revocations) revocations; \(report.guestDeliveries) messages to that user, all checked; "

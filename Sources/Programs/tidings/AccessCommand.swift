@@ -11,7 +11,8 @@ import Terminal
 enum AccessCommand {
   static let description = CommandDescription(
     name: "tidings access",
-    synopsis: "explain [OPTION…] USER publish|subscribe TOPIC, explain USER status|admin, or convert FILE",
+    synopsis:
+      "explain [OPTION…] USER publish|manage|subscribe TOPIC, explain USER status|server|admin, or convert FILE",
     summary:
       "Explain whether a client may do something, and which rule decides. Or convert an ACL file of Mosquitto into rules.",
     options: [
@@ -20,7 +21,7 @@ enum AccessCommand {
         "a file with rules; without one, the command asks the node at --url"),
       OptionDescription("claim", "NAME=VALUE", "a claim of the user's token; can be repeated"),
       OptionDescription(
-        "jwt", "TOKEN", "use the user, claims and grants of this token; needs --jwt-secret-file or --jwt-keys"),
+        "jwt", "TOKEN", "use the user, claims and permissions of this token; needs --jwt-secret-file or --jwt-keys"),
       OptionDescription("jwt-secret-file", "FILE", "as on the node"),
       OptionDescription("jwt-keys", "FILE", "as on the node"),
     ] + NodeConnection.options,

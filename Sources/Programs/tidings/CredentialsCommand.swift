@@ -3,6 +3,7 @@ import Configuration
 import Core
 import HTTP
 import JSON
+internal import Terminal
 
 /// `tidings revoke`: the revocations that the cluster stores.
 enum CredentialsCommand {
@@ -44,7 +45,16 @@ enum CredentialsCommand {
       $0.member(kind, name)
       $0.members("topic", "before", "reason", from: arguments)
     }
-    let response = try NodeConnection.client(arguments).send(.post, "/v1/revocations", json: body)
+    let client = try NodeConnection.client(arguments)
+    // Users of tokens need not be known, so this can only be a warning. Afterwards the user's clients are gone.
+    let isWholeUser = kind.description == "user" && arguments.text("topic") == nil
+    let isUnknown =
+      try isWholeUser
+      && client.perform(ClientRequest(.get, "/v1/devices/" + RequestTarget.percentEncoded(name))).status == 404
+    let response = try client.send(.post, "/v1/revocations", json: body)
+    if isUnknown {
+      Console.printNotice("warning: no device, session or client has the name '\(name)'; check its spelling")
+    }
     let stored = try response.document()
     let revoked = stored["topic"]?.string.map { "its grants for '\($0)'" } ?? "credentials"
     let extent = stored["before"]?.string.map { ", for \(revoked) from before \($0)" } ?? ""

@@ -12,7 +12,7 @@ enum DevicesCommand {
   static let owner = OptionDescription("owner", "OWNER", "if several use the client identifier, for example user:ann")
 
   static var command: Command {
-    let grants = OptionDescription("grants", "GRANTS", "what the devices may do, as in a rule")
+    let permissions = OptionDescription("permissions", "PERMISSIONS", "what the devices may do, as in a rule")
     let grace = OptionDescription("grace", "TIME", default: "none", "how long the old secret stays valid")
     let state = OptionDescription("state", "STATE", "online, offline or revoked")
     let sort = OptionDescription("sort", "ORDER", default: "name", "name, or last seen: newest or oldest")
@@ -22,17 +22,17 @@ enum DevicesCommand {
       actions: [
         Action("list", options: Listing.options + [state, sort], run: list),
         Action("show", "NAME", options: [owner]) { try show($1[0], $0) },
-        Action("add", "NAME…", options: [grants], run: addDevices),
+        Action("add", "NAME…", options: [permissions], run: addDevices),
         Action("rotate", "NAME", options: [grace]) { arguments, names in
           let response = try NodeConnection.client(arguments).send(
             .post, path(names[0]) + "/secret", arguments.query("grace"))
           try printSecret(of: response.document(), in: response, arguments)
           return ExitCode.ok
         },
-        Action("grant", "NAME GRANTS") { arguments, words in
+        Action("permissions", "NAME PERMISSIONS") { arguments, words in
           let response = try NodeConnection.client(arguments).send(
-            .put, path(words[0]) + "/grants", json: .object { $0.member("grants", words[1]) })
-          return Output.done("the grants of '\(words[0])' were replaced", arguments, json: response.body)
+            .put, path(words[0]) + "/permissions", json: .object { $0.member("permissions", words[1]) })
+          return Output.done("the permissions of '\(words[0])' were replaced", arguments, json: response.body)
         },
         Action("delete", "NAME") {
           try Output.deleted($1[0], NodeConnection.client($0).send(.delete, path($1[0])), $0)
@@ -40,7 +40,7 @@ enum DevicesCommand {
       ], notes: ["'add' and 'rotate' print each name with its secret. You cannot see a secret again."],
       examples: [
         "tidings devices --state offline --sort oldest", "tidings devices show sensor-7",
-        "tidings devices add sensor-{1..500} --grants 'publish sensors/{user}/#' >secrets",
+        "tidings devices add sensor-{1..500} --permissions 'publish sensors/{user}/#' >secrets",
       ])
   }
 
@@ -101,7 +101,7 @@ enum DevicesCommand {
     for start in stride(from: 0, to: names.count, by: batchSize) {
       let body = Bytes.object { json in
         json.array("names") { for name in names[start...].prefix(batchSize) { $0.member(nil, name) } }
-        json.members("grants", from: arguments)
+        json.members("permissions", from: arguments)
       }
       let response = try client.send(.post, "/v1/devices", json: body)
       for device in try response.document()["items"]?.array ?? [] {

@@ -59,12 +59,7 @@ struct Listing {
     return Output.exitCode(missing: end.missing)
   }
 
-  /// Formats a time as its distance from now: `5m 3s ago`, `in 2h`.
-  static func relativeTime(_ value: JSONValue?) -> String {
-    guard let time = value?.string.flatMap({ WallTime(timestamp: $0) }) else { return "" }
-    let seconds = Int((time.milliseconds - SystemClock.wall().milliseconds) / 1000)
-    return seconds > 0 ? "in \(ValueText.duration(seconds))" : "\(ValueText.duration(-seconds)) ago"
-  }
+  static func relativeTime(_ value: JSONValue?) -> String { ValueText.relativeTime(value, at: SystemClock.wall()) }
 }
 
 extension Listing.Column {

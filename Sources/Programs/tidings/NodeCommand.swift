@@ -16,12 +16,13 @@ enum NodeCommand {
     summary: "Move shard leaderships and clients away from a node. The node keeps running and keeps its replicas.",
     options: [
       OptionDescription(switch: "undo", "let the node take part again"),
+      OptionDescription("keep", "COUNT", "even out the nodes: undo the drain when about this many clients are left"),
       OptionDescription(switch: "no-wait", "return as soon as the cluster has accepted the command"),
     ] + NodeConnection.options,
     operands: 1...1,
     notes: [
       "NODE is the name that 'tidings status' shows, or the node's identifier. You can send this command to any node of the cluster."
-    ], examples: ["tidings drain broker-2", "tidings drain --undo broker-2"])
+    ], examples: ["tidings drain broker-2", "tidings drain --undo broker-2", "tidings drain edge-1 --keep 100"])
 
   static let leave = CommandDescription(
     name: "tidings leave", synopsis: "[OPTION…] NODE",
@@ -42,7 +43,12 @@ enum NodeCommand {
 
   static func runDrain(_ arguments: Arguments) throws -> Int32 {
     let name = arguments.operands[0]
+    let kept = try arguments.number("keep", in: 1...Int.max)
+    if kept != nil, let other = ["undo", "no-wait"].first(where: { arguments.has($0) }) {
+      throw UsageError("--keep and --\(other) cannot be used together", hint: "leave one of them out")
+    }
     let admin = NodeAdminClient(client: try NodeConnection.client(arguments))
+    if let kept { return try moveClients(of: name, keeping: kept, admin, arguments) }
     if arguments.has("undo") {
       let identity = try admin.request(.resume, for: name)
       guard !arguments.has("no-wait") else { return report(nil, identity, arguments) }
@@ -57,6 +63,20 @@ enum NodeCommand {
     return report(
       "'\(name)' is drained; you can stop it now, or let it take part again with 'tidings drain --undo \(name)'",
       identity, arguments)
+  }
+
+  /// A drain asks one client after the other to reconnect. Those that it has not reached stay when it is undone.
+  private static func moveClients(of name: String, keeping count: Int, _ admin: NodeAdminClient, _ arguments: Arguments)
+    throws -> Int32
+  {
+    let identity = try admin.request(.drain, for: name)
+    Console.printNotice("draining '\(name)'; if this command does not finish, run 'tidings drain --undo \(name)'")
+    try pollProgress(identity, admin, until: { $0.connections <= count }) {
+      "waiting for '\(name)': it has \(ValueText.counted($0.connections, "client"))"
+    }
+    _ = try admin.request(.resume, for: identity)
+    try pollProgress(identity, admin, until: \.hasResumed) { _ in "'\(name)' is still draining" }
+    return report("'\(name)' takes part again", identity, arguments)
   }
 
   static func runLeave(_ arguments: Arguments) throws -> Int32 {

@@ -2,6 +2,7 @@ import Client
 import Configuration
 import Core
 import JSON
+import Linux
 import Terminal
 
 /// Prints the result of a command: as text for people, or with `--json` as one line for programs.
@@ -47,7 +48,11 @@ enum Output {
   /// Prints the object in a response, with one field per line.
   static func details(_ response: ClientResponse, _ arguments: Arguments) throws -> Int32 {
     let document = try response.document()
-    if arguments.has("json") { print(json: response.body) } else { Console.print(ValueText.details(document, palette)) }
+    if arguments.has("json") {
+      print(json: response.body)
+    } else {
+      Console.print(Details(of: document, at: SystemClock.wall()).text(palette))
+    }
     return exitCode(missing: document.missing)
   }
 

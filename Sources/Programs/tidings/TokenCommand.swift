@@ -17,7 +17,10 @@ enum TokenCommand {
       OptionDescription("user", "NAME", "the user, for rules such as 'user NAME …' and '{user}'"),
       OptionDescription("publish", "FILTER", "allow to publish to these topics; can be repeated"),
       OptionDescription("subscribe", "FILTER", "allow to subscribe to these topics; can be repeated"),
+      OptionDescription(
+        "manage", "FILTER", "allow to publish to these topics, and to close and delete them; can be repeated"),
       OptionDescription(switch: "status", "allow to see status and metrics"),
+      OptionDescription(switch: "server", "free from the limits for users, as the server of an application"),
       OptionDescription(switch: "admin", "allow everything that operators do"),
       OptionDescription("claim", "NAME=VALUE", "add a text, for rules such as 'claim NAME=VALUE …'; can be repeated"),
       OptionDescription("expires", "TIME", default: "1h", "how long the token is valid"),
@@ -77,7 +80,7 @@ enum TokenCommand {
       }
       return (String(parts[0]), String(parts[1]))
     }
-    let verbs = ["publish", "subscribe"].filter { !arguments.texts($0).isEmpty }
+    let verbs = ["publish", "subscribe", "manage"].filter { !arguments.texts($0).isEmpty }
     for verb in verbs {
       for filter in arguments.texts(verb) {
         do throws(TopicError) { _ = try FilterTemplate(filter) } catch {
@@ -96,6 +99,7 @@ enum TokenCommand {
       json.object("tidings") { json in
         for verb in verbs { json.member(named: verb) { $0.array(nil, of: arguments.texts(verb)) } }
         if arguments.has("status") { json.member("status", true) }
+        if arguments.has("server") { json.member("server", true) }
         if arguments.has("admin") { json.member("admin", true) }
       }
     }

@@ -8,7 +8,15 @@ import Terminal
 /// `tidings webhooks`: manages the consumers whose far end is a URL.
 enum WebhooksCommand {
   static var command: Command {
-    let position = [ConsumersCommand.since, ConsumersCommand.cursor]
+    let options = [
+      OptionDescription("header", "'NAME: VALUE'", "send this header; can be repeated, and replaces all earlier ones"),
+      OptionDescription(
+        "format", "FORMAT", default: "standard", "'standard' for events, 'data' for their data alone, or 'pusher'"),
+      OptionDescription("batch", "COUNT", default: "1", "the most messages in a request, one in each line"),
+      OptionDescription(
+        "attempts", "COUNT", default: "10", "give up a message that is refused this often; 0 never does"),
+      ConsumersCommand.since, ConsumersCommand.cursor,
+    ]
     let changes = [
       OptionDescription("to", "URL", "post to this URL"),
       OptionDescription("topic", "FILTER", "post these topics instead; can be repeated"),
@@ -21,17 +29,22 @@ enum WebhooksCommand {
         Action("list", options: Listing.options) { arguments, _ in
           let columns: [Listing.Column] = [
             .init("name"), .init("state"), .init("lagSeconds", as: "lag") { ValueText.duration($0?.integer) },
-            .init("delivered"), .init("node"),
+            .init("delivered"), .init("givenUp", as: "given up"), .init("node"),
             .init("url"), .init("topics"), .init("lastError", as: "last error", lastError),
           ]
           return try Listing(path: "/v1/webhooks", noun: "webhooks", columns: columns).print(arguments)
         },
         Action("show", "NAME") { try Output.details(NodeConnection.client($0).send(.get, path($1[0])), $0) },
-        Action("add", "NAME URL FILTER…", options: position) {
+        Action("add", "NAME URL FILTER…", options: options) {
           try write(.post, $1[0], url: $1[1], filters: Array($1[2...]), $0)
         },
-        Action("change", "NAME", options: changes + position) {
+        Action("change", "NAME", options: changes + options) {
           try write(.put, $1[0], url: $0.text("to"), filters: $0.texts("topic"), $0)
+        },
+        Action("skip", "NAME") { arguments, words in
+          let response = try NodeConnection.client(arguments).send(.post, path(words[0]) + "/skip")
+          return Output.done(
+            "'\(words[0])' tries its failing message once more, and then gives it up", arguments, json: response.body)
         },
         Action("delete", "NAME") {
           try Output.deleted($1[0], NodeConnection.client($0).send(.delete, path($1[0])), $0)
@@ -39,7 +52,7 @@ enum WebhooksCommand {
       ],
       notes: [
         "'add' prints the secret with which the posts are signed. You cannot see it again. After 'change', also without options, a failing webhook "
-          + "tries again at once."
+          + "tries again at once. 'tidings failures' lists the messages that were given up."
       ],
       examples: [
         "tidings webhooks add billing https://billing.example/hook 'orders/#'",
@@ -50,13 +63,28 @@ enum WebhooksCommand {
   private static func path(_ name: String) -> String { RequestTarget.path("/v1/webhooks", name) }
 
   private static func lastError(_ error: JSONValue?) -> String {
-    error?["reason"]?.string.map { "\(Listing.relativeTime(error?["time"])): \($0)" } ?? ""
+    let topic = error?["topic"]?.string.map { ", \($0)" } ?? ""
+    return error?["reason"]?.string.map { "\(Listing.relativeTime(error?["time"]))\(topic): \($0)".printable() } ?? ""
   }
 
   private static func write(
     _ method: HTTPMethod, _ name: String, url: String?, filters: [String], _ arguments: Arguments
   ) throws -> Int32 {
+    let headers = try arguments.texts("header").filter { !$0.isEmpty }.map { text throws(UsageError) in
+      guard let colon = text.firstIndex(of: ":") else {
+        throw UsageError("a --header has no colon", hint: "write it like --header 'Authorization: Token abc'")
+      }
+      return (name: String(text[..<colon]), value: String(text[colon...].dropFirst().drop { $0 == " " }))
+    }
+    let batch = try arguments.number("batch", in: 1...Int.max)
+    let attempts = try arguments.number("attempts", in: 0...Int.max)
     let body = Bytes.object { json in
+      if !arguments.texts("header").isEmpty {
+        json.object("headers") { for header in headers { $0.member(named: header.name, header.value) } }
+      }
+      if let batch { json.member("batch", batch) }
+      if let attempts { json.member("attempts", attempts) }
+      if let format = arguments.text("format") { json.member("format", format) }
       if let url { json.member("url", url) }
       if !filters.isEmpty { json.array("topics") { for filter in filters { $0.member(nil, filter) } } }
       json.members("since", "cursor", from: arguments)

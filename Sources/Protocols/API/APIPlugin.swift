@@ -4,7 +4,6 @@ public import EdgeKit
 internal import HTTP
 internal import HTTPServer
 internal import Presence
-internal import SubscriberCounts
 
 /// The routes with which applications read messages, publish batches, and use consumers, groups and presence.
 public struct APIPlugin: Plugin {
@@ -21,6 +20,7 @@ public struct APIPlugin: Plugin {
     http.add([.get, .head], "/v1/topics/*", [], topics.readCurrentValue)
     http.add([.get, .head], "/v1/topics", [], topics.listTopics)
     http.add([.get, .head], "/v1/history", [], topics.readHistory)
+    http.add([.delete], "/v1/history", [], Removals(authority: registry.actAsNode()).remove)
     http.add([.get, .head], "/v1/presence", [], PresenceQuery.run)
     http.add([.get, .head], "/v1/subscribers", [], SubscriberQuery(counts: registry.service()).run)
     http.add([.get, .head, .delete], "/v1/consumers/*", [], consumers.showOrDelete)
@@ -29,6 +29,7 @@ public struct APIPlugin: Plugin {
     http.add([.delete], "/v1/groups/*", [], workers.delete)
     http.add([.post], "/v1/groups/*/reset", [], workers.reset)
     http.add([.post], "/v1/groups/*/ack", [], workers.acknowledge)
+    http.add([.post], "/v1/groups/*/fail", [], workers.giveUp)
   }
 }
 
@@ -42,6 +43,8 @@ extension RequestLimits {
   /// How long a worker has a message if it gives no `ackWait`, and the longest `ackWait` in seconds.
   static let defaultAckWait = TimeSpan.seconds(30)
   static let ackWaitSeconds = 12 * 3600
+  /// How often workers get a message if they give no `attempts`.
+  static let defaultAttempts = 10
   /// The largest `limit` of a history query.
   static let history = 1000
 }

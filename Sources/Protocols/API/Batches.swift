@@ -8,8 +8,8 @@ internal import ShardAPI
 /// `POST /v1/publish`: a JSON array of events, or one event per line. Each event is published or fails on its own.
 final class Batch {
   private enum Item {
-    case waiting(topic: String)
-    case published(topic: String, ShardID, Offset, WallTime, isDuplicate: Bool)
+    case waiting(topic: Bytes)
+    case published(topic: Bytes, ShardID, Offset, WallTime, isDuplicate: Bool)
     case failed(Problem)
   }
 
@@ -34,6 +34,7 @@ final class Batch {
   private init(_ request: Request, count: Int) {
     self.request = request
     remaining = count
+    items.reserveCapacity(min(count, Self.eventsPerStep))
   }
 
   static func publish(_ request: Request) throws(Problem) {
@@ -165,12 +166,9 @@ final class Batch {
         for (index, item) in items.enumerated() {
           switch item {
           case .waiting: preconditionFailure("a batch finished before all of its messages")
-          case .published(var topic, let shard, let offset, let time, let isDuplicate):
+          case .published(let topic, let shard, let offset, let time, let isDuplicate):
             json.value(nil) { buffer in
-              topic.withUTF8 {
-                renderer.appendPublished(
-                  UnsafeRawBufferPointer($0).bytes, shard, offset, time, isDuplicate: isDuplicate, into: &buffer)
-              }
+              renderer.appendPublished(topic.bytes, shard, offset, time, isDuplicate: isDuplicate, into: &buffer)
             }
           case .failed(let problem):
             failures += 1

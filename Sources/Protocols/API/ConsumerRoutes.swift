@@ -23,12 +23,12 @@ struct ConsumerRoutes {
     let isAdministrator = !request.edge.isAccessEnforced || client.isAdministrator
     if !isAdministrator, let problem = consumers.refusal(client) { throw problem }
     guard isAdministrator || owner == client.owner else {
-      throw client.accessProblem("The consumers of other users require the grant 'admin'.")
+      throw client.accessProblem("The consumers of other users require the permission 'admin'.")
     }
     guard ReadParameters.isConsumerName(name) else { throw Problem(ofConsumer: .noSuchConsumer) }
     let stored = owner.qualify(name)
     if isAdministrator { return then(stored) }
-    // A user can have tokens with different grants. Only one that may read the consumer's topics may use it.
+    // A user can have tokens with different permissions. Only one that may read the consumer's topics may use it.
     send(.show(name: stored), stored, request) { consumer throws(Problem) in
       if let problem = client.refusal(of: consumer.filters) { throw problem }
       then(stored)

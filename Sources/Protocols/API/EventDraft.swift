@@ -7,7 +7,7 @@ public import ShardAPI
 
 /// A message to publish that was received as JSON, in a batch or over a WebSocket.
 public struct EventDraft {
-  var topic = ""
+  var topic = Bytes()
   var type = ""
   var contentType = ""
   var key = ""
@@ -42,7 +42,7 @@ public struct EventDraft {
     var hasTopic = false
     var hasData = false
     // A string exactly as in the input. It becomes the payload if the content type is JSON.
-    var quoted: Bytes?
+    var quoted: Range<Int>?
     var isCloudEvent = false
     // The members that the node adds to an event. A CloudEvent can have attributes with the same names.
     var nodeMembers: [(name: String, member: JSONMember)] = []
@@ -58,7 +58,7 @@ public struct EventDraft {
         switch try JSONText.name(of: member, in: input) {
         case "topic":
           guard member.kind == .string else { return .failure(Problem(.badRequest, "'topic' must be a string.")) }
-          event.topic = try JSONText.string(input, member.value)
+          event.topic = try JSONText.bytes(input, member.value)
           hasTopic = true
         case "specversion":
           let version = member.kind == .string ? try JSONText.string(input, member.value) : input.text(member.value)
@@ -121,8 +121,8 @@ public struct EventDraft {
           }
           hasData = true
           if member.kind == .string {
-            event.payload = Bytes(try JSONText.string(input, member.value))
-            quoted = Bytes(copying: input.extracting(member.value))
+            event.payload = try JSONText.bytes(input, member.value)
+            quoted = member.value
           } else {
             event.payload = Bytes(copying: input.extracting(member.value))
             event.isJSON = true
@@ -135,7 +135,7 @@ public struct EventDraft {
           hasData = true
           var buffer = ByteBuffer()
           guard member.kind == .string else { return .failure(Problem(.badRequest, "'data_base64' must be a string.")) }
-          let text = Bytes(try JSONText.string(input, member.value))
+          let text = try JSONText.bytes(input, member.value)
           guard text.withUnsafeBytes({ Base64.append(decoded: $0, into: &buffer) }) else {
             return .failure(Problem(.badRequest, "'data_base64' is not valid base64."))
           }
@@ -152,7 +152,7 @@ public struct EventDraft {
       return .failure(Problem(.badRequest, "The event is not JSON: \(error.description)."))
     }
     guard hasTopic else { return .failure(Problem(.badRequest, "The event has no 'topic'.")) }
-    if let quoted, event.hasJSONContentType { event.payload = quoted }
+    if let quoted, event.hasJSONContentType { event.payload = Bytes(copying: input.extracting(quoted)) }
     // In a received event, `id` is that of a worker's subscription, and `time` is the node's.
     let hasPosition = nodeMembers.contains { $0.name == "position" }
     for (name, member) in nodeMembers
@@ -172,7 +172,7 @@ public struct EventDraft {
   }
 
   public func publish(by client: Client, as number: UInt32) throws(Problem) {
-    let topic = Bytes(topic)
+    let topic = topic
     let type = Bytes(type)
     let contentType = Bytes(contentType)
     let key = Bytes(key)
@@ -200,12 +200,11 @@ public struct EventDraft {
   }
 
   private func validated() -> Result<EventDraft, Problem> {
-    let name = Bytes(topic)
-    if let problem = name.withUnsafeBytes(Topic.validationError) {
+    if let problem = topic.withUnsafeBytes(Topic.validationError) {
       return .failure(Problem(.badRequest, "Invalid topic: \(problem.description)."))
     }
     var event = self
-    if let problem = event.applyType() { return .failure(Problem(.badRequest, "'type': \(problem)")) }
+    if !type.isEmpty, let problem = event.applyType() { return .failure(Problem(.badRequest, "'type': \(problem)")) }
     if event.contentType.isEmpty {
       // JSON that is not a string is published as JSON.
       if isJSON { event.contentType = "application/json" }
@@ -232,11 +231,11 @@ public struct EventDraft {
     func isType(_ name: StaticString) -> Bool {
       type.withUnsafeBytes { bytes in name.withUTF8Buffer { bytes.elementsEqual($0) } }
     }
-    guard isType(EventType.closed) || isType(EventType.cleared) || isType(EventType.interrupted) else {
+    guard isType(EventType.closed) || isType(EventType.cleared) || EventType.isAnnouncement(type.bytes) else {
       return EventType.problem(type.bytes)
     }
     guard payload.isEmpty, !retain else { return "An event of type '\(self.type)' can have neither data nor 'retain'." }
-    if isType(EventType.interrupted) { return nil }
+    if EventType.isAnnouncement(type.bytes) { return nil }
     if isType(EventType.closed) { closesTopic = true } else { clearsValue = true }
     self.type = ""
     contentType = ""

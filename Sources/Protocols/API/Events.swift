@@ -55,9 +55,9 @@ final class Events {
       throw problem
     }
     let stream = try stream(for: request, parameters)
-    // Browsers send such a request for an image of another site, without an origin that could be checked.
-    let isForeign = request.options.origin == nil && request.field(.secFetchSite) == "cross-site"
-    if isForeign, parameters.consumer != nil || worker != nil || !parameters.presence.topicsToEnter.isEmpty {
+    if parameters.consumer != nil || worker != nil || !parameters.presence.topicsToEnter.isEmpty,
+      request.mayBeFromOtherSite
+    {
       throw Problem(.forbidden, "Pages of other sites cannot be durable consumers or workers, or enter topics.")
     }
     if let worker { return try workers.join(worker, stream?.session, waitSeconds: parameters.waitSeconds, request) }

@@ -31,11 +31,28 @@ final class Polls {
   {
     let client = request.client
     let wait = TimeSpan.seconds(parameters.waitSeconds ?? 0)
-    let poll = PendingPoll(request, self, advancing: cursor, waits: wait > .zero)
+    let poll = PendingPoll(
+      request, self, advancing: cursor, waits: wait > .zero,
+      sharedFilters: Self.isShareable(parameters, request) ? query.filters : nil)
     try client.poll(
       PollRequest(query, as: format, limit: parameters.limit, wait: wait), then: { poll.finish($0) })
     if poll.waits { client.speak(poll) }
     presence.apply(parameters.presence, client)
+  }
+
+  /// Whether a cache can answer the request in place of the node: its URL alone says where to start, and it changes
+  /// nothing.
+  private static func isShareable(_ parameters: ReadParameters, _ request: Request) -> Bool {
+    guard request.head.method == .get || request.head.method == .head, !request.head.fields.contains(.lastEventID),
+      parameters.consumer == nil, parameters.presence.isEmpty
+    else { return false }
+    // A long-poll can end with the cursor that it began with. If its client then repeated the URL, the cache would
+    // repeat the response at once, until it expires.
+    guard (parameters.waitSeconds ?? 0) == 0 || parameters.hasRound else { return false }
+    switch parameters.start {
+    case .cursor, .earliest: return true
+    case .latest, .time, .last, .current, .remainingValues: return false
+    }
   }
 
   fileprivate func finish(_ poll: PendingPoll, _ result: Result<PollResult, ShardError>) {
@@ -44,7 +61,7 @@ final class Polls {
     switch result {
     case .failure(let error): request.respond(Problem(error))
     case .success(let result):
-      acknowledge(result, poll.cursor, request) { Self.respond(with: result, waits: poll.waits, request) }
+      acknowledge(result, poll.cursor, request) { Self.respond(with: result, to: poll) }
     }
   }
 
@@ -69,7 +86,8 @@ final class Polls {
     if !waits { then() }
   }
 
-  private static func respond(with result: PollResult, waits: Bool, _ request: Request) {
+  private static func respond(with result: PollResult, to poll: PendingPoll) {
+    let (request, waits) = (poll.request, poll.waits)
     let edge = request.edge
     let (cursor, body) = result.rendered ?? render(result, edge.renderer)
     result.rendered = (cursor, body)
@@ -77,22 +95,21 @@ final class Polls {
     let isEmpty = isInHead && result.count == 0 && result.gap == nil && !result.hasEnded
     let isUnchanged = !waits && result.gap == nil && request.knows(tag: cursor.text)
     let status: HTTPStatus = isUnchanged ? .notModified : waits && isEmpty ? .noContent : .ok
+    let hasTag = !waits && isInHead
+    var caching: Caching = hasTag ? .validated : .never
+    // Another node may have the messages that this one lacks.
+    if let filters = poll.sharedFilters, !result.isBehind { caching = request.caching(of: filters) }
     func fields(_ buffer: inout ByteBuffer) {
       if isInHead { HTTPFieldEncoder.field("Tidings-Cursor", bytes: cursor.bytes, into: &buffer) }
       buffer.appendBehindField(if: result.isBehind)
-      if waits || !isInHead {
-        buffer.appendNoStoreField()
-      } else {
-        HTTPFieldEncoder.field("ETag", text: "\"\(cursor.text)\"", into: &buffer)
-        HTTPFieldEncoder.field("Cache-Control", "private, no-cache", into: &buffer)
-      }
+      if hasTag { HTTPFieldEncoder.field("ETag", text: "\"\(cursor.text)\"", into: &buffer) }
       if !waits || edge.isDraining { HTTPFieldEncoder.field("Retry-After", decimal: 1, into: &buffer) }
     }
     // What only one client gets must be in its own output, which counts for its budget.
     if result.isLive {
-      request.respond(status, sharing: body, fields: fields)
+      request.respond(status, sharing: body, caching: caching, fields: fields)
     } else {
-      request.respond(status, body.bytes, fields: fields)
+      request.respond(status, body.bytes, caching: caching, fields: fields)
     }
   }
 
@@ -119,12 +136,15 @@ private final class PendingPoll: RequestProtocol {
   let request: Request
   private let polls: Polls
   @OnDemand private(set) var cursor: StoredCursor?
+  /// Nil if the response is only for this request.
+  let sharedFilters: [Filter]?
   let waits: Bool
 
-  init(_ request: Request, _ polls: Polls, advancing cursor: StoredCursor?, waits: Bool) {
+  init(_ request: Request, _ polls: Polls, advancing cursor: StoredCursor?, waits: Bool, sharedFilters: [Filter]?) {
     self.request = request
     self.polls = polls
     self.waits = waits
+    self.sharedFilters = sharedFilters
     self.cursor = cursor
   }
 

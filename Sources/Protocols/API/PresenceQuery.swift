@@ -38,7 +38,8 @@ struct PresenceParameters {
       }
       limit = count
     case "after":
-      guard let id = PresenceOptions.parseID(value) else {
+      // The members of other protocols can have longer names.
+      guard let id = PresenceOptions.parseID(value, atMost: PresenceLimits.keyBytes) else {
         return Problem(.badRequest, PresenceOptions.idRule("after"))
       }
       after = id
@@ -96,11 +97,11 @@ enum PresenceQuery {
       let query = PresenceListRequest(
         filters: request.edge.shardMap.filters(parameters.filters, in: shard), limit: parameters.limit,
         after: parameters.after, wantsCountOnly: parameters.wantsCountOnly)
-      client.ask(shard, .presence(.query(query)), then: reply)
+      client.ask(shard, .presence(.members(query)), then: reply)
     } then: { results in
-      var all = PresenceList(topics: [], count: 0)
+      var all = PresenceList.blank
       for (_, result) in results {
-        guard case .success(.list(let list)) = result else {
+        guard case .success(.members(let list)) = result else {
           return request.respond(Problem(result.refusal ?? .unknownOutcome))
         }
         all.topics += list.topics

@@ -22,6 +22,8 @@ public struct ReadParameters {
   public var consumer: String?
   public var acknowledgesAutomatically = true
   var waitSeconds: Int?
+  /// Whether the client numbers its long-polls, so that it never repeats a URL.
+  private(set) var hasRound = false
   var limit = RequestLimits.eventsPerResponse
   var wantsWholeEvents = false
   var retained = false
@@ -49,6 +51,7 @@ public struct ReadParameters {
   private var last: Int?
   private var group: String?
   private var ackWait: TimeSpan?
+  private var attempts: Int?
   /// Whether the client has given `limit` and `ack`. Their defaults are different for workers.
   private var hasLimit = false, hasAck = false
 
@@ -126,12 +129,20 @@ public struct ReadParameters {
         return Problem(.badRequest, "ackWait must be a number of seconds from 1 to \(RequestLimits.ackWaitSeconds).")
       }
       ackWait = .seconds(seconds)
+    case "attempts":
+      guard let count = Int(value), (0...GroupLimits.attempts).contains(count) else {
+        return Problem(.badRequest, "attempts must be a number from 1 to \(GroupLimits.attempts), or 0 for no limit.")
+      }
+      attempts = count
     case "wait":
       guard let seconds = Int(value.hasSuffix("s") ? String(value.dropLast()) : value), seconds >= 0 else {
         return Problem(.badRequest, "wait must be a number of seconds.")
       }
       // Longer values are reduced to the maximum. They may not fit into a `TimeSpan`.
       waitSeconds = min(seconds, RequestLimits.waitSeconds)
+    case "round":
+      guard UInt64(value) != nil else { return Problem(.badRequest, "round must be a number of at least 0.") }
+      hasRound = true
     case "limit":
       guard let count = Int(value), count >= 1 else {
         return Problem(.badRequest, "limit must be a number of at least 1.")
@@ -197,6 +208,7 @@ public struct ReadParameters {
   public func workerOptions() throws(Problem) -> GroupWorker.Options? {
     guard let group else {
       if ackWait != nil { throw Problem(.badRequest, "ackWait requires group=NAME.") }
+      if attempts != nil { throw Problem(.badRequest, "attempts requires group=NAME.") }
       return nil
     }
     guard filters.count == 1 else { throw Problem(.badRequest, "A group has exactly one topic=FILTER.") }
@@ -208,7 +220,8 @@ public struct ReadParameters {
         "group cannot be combined with consumer, cursor, since, last, retained, newest, presence or ack=auto.")
     }
     return GroupWorker.Options(
-      group: group, filter: filters[0], limit: hasLimit ? limit : 1, ackWait: ackWait ?? RequestLimits.defaultAckWait)
+      group: group, filter: filters[0], limit: hasLimit ? limit : 1, ackWait: ackWait ?? RequestLimits.defaultAckWait,
+      attempts: attempts ?? RequestLimits.defaultAttempts)
   }
 
   public static func isConsumerName(_ text: String) -> Bool {

@@ -1,8 +1,8 @@
 internal import Core
+internal import Presence
 internal import EdgeKit
 internal import HTTPServer
 internal import JSON
-internal import SubscriberCounts
 
 /// `GET /v1/subscribers`: the subscriptions in the whole cluster to the channel of a topic, and to the patterns that
 /// match it.

@@ -75,7 +75,7 @@ final class TopicReads {
           HTTPResponseEncoder.contentLength(payload.count, into: &buffer)
         }
         HTTPFieldEncoder.field("ETag", text: "\"\(position)\"", into: &buffer)
-        HTTPFieldEncoder.field("Cache-Control", "no-cache", into: &buffer)
+        Caching.validated.append(into: &buffer)
         buffer.appendBehindField(if: page.isBehind)
         buffer.append("Last-Modified: ")
         buffer.append(httpDate: record.time)

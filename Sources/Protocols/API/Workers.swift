@@ -65,6 +65,20 @@ final class Workers {
       positions, of: name, request.client, then: request.onSuccess { _ in request.respond(.noContent) })
   }
 
+  /// The body is `{"topic":"…","position":"3.17","answer":"…"}`.
+  func giveUp(_ request: Request) throws(Problem) {
+    let name = try group(of: request, accepting: ["topic", "owner"]).name
+    let json: JSONValue
+    let body = request.body
+    do { json = try JSONValue(parsing: body.bytes) } catch {
+      throw Problem(.badRequest, "The body is not JSON: \(error.description).")
+    }
+    let (topic, position) = try request.message(topic: json["topic"]?.string, position: json["position"]?.string)
+    groups.giveUp(
+      position, of: topic, in: name, answer: json["answer"]?.string ?? "", request.client,
+      then: confirm("give up message \(position) of", name, request))
+  }
+
   func delete(_ request: Request) throws(Problem) {
     let name = try group(of: request, accepting: ["topic", "owner"]).name
     groups.delete(name, request.client, then: confirm("delete", name, request))
@@ -176,7 +190,7 @@ private final class WorkerRequest: RequestProtocol {
     guard hasStarted else {
       return request.respond(Problem(.unavailable, "The worker could not join its group. Try again."))
     }
-    guard events.count > 0 || !gaps.isEmpty else { return request.respond(.noContent) { $0.appendNoStoreField() } }
+    guard events.count > 0 || !gaps.isEmpty else { return request.respond(.noContent) }
     request.respond(json: { json in
       events.withUnsafeBytes { json.member(events: $0) }
       if !gaps.isEmpty { json.array("gaps") { json in for gap in gaps { json.object { $0.members(of: gap) } } } }

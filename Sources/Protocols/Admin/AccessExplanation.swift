@@ -39,7 +39,7 @@ enum AccessExplanation {
         json.member("admin", client.isAdministrator)
       })
     }
-    guard client.isAdministrator else { throw client.accessProblem("This requires the grant 'admin'.") }
+    guard client.isAdministrator else { throw client.accessProblem("This requires the permission 'admin'.") }
     let asked: AccessPolicy.Request
     do throws(AccessRequestError) { asked = try AccessPolicy.Request(action, parameters.topic) } catch {
       throw Problem(.badRequest, "\(error)")

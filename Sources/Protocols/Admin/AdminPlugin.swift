@@ -22,7 +22,7 @@ public struct AdminPlugin: Plugin {
     http.add([.get, .head], "/readyz/cluster", [.isPublic, .needsNoCluster], Self.awaitMaintenance)
     http.add([.get, .head], "/metrics", forPeople.union(.isHealthCheck), for: .status) { request in
       request.edge.node.metrics {
-        request.respond(.ok, type: "text/plain; version=0.0.4; charset=utf-8", $0) { $0.appendNoStoreField() }
+        request.respond(.ok, type: "text/plain; version=0.0.4; charset=utf-8", $0)
       }
     }
     http.add([.get, .head], "/v1/cluster", forPeople.union(.isHealthCheck), for: .status, status.show)
@@ -36,12 +36,12 @@ public struct AdminPlugin: Plugin {
     http.add([.post], "/v1/cluster/nodes/*/leave", .needsNoCluster, for: .admin, Self.leave)
     http.add([.get, .head], "/v1/access", .needsNoCluster, AccessExplanation.respond)
     http.add([.get, .head], "/v1/revocations", for: .admin, RevocationRoutes.list)
-    http.add([.post], "/v1/revocations", for: .admin, RevocationRoutes.add)
+    http.add([.post], "/v1/revocations", for: .server, RevocationRoutes.add)
     http.add([.delete], "/v1/revocations", for: .admin, RevocationRoutes.remove)
     http.add([.post], "/v1/devices", for: .admin, DeviceRoutes.create)
     http.add([.delete], "/v1/devices/*", for: .admin, DeviceRoutes.remove)
     http.add([.post], "/v1/devices/*/secret", for: .admin, DeviceRoutes.rotate)
-    http.add([.put], "/v1/devices/*/grants", for: .admin, DeviceRoutes.setGrants)
+    http.add([.put], "/v1/devices/*/permissions", for: .admin, DeviceRoutes.setPermissions)
     http.add([.get, .head], "/v1/backup", for: .admin, Backup.readPage)
     let inspection = InspectionRoutes(inspector: registry.service())
     http.add([.get, .head], "/v1/cluster/history", .needsNoCluster, for: .status, status.showHistory)
@@ -107,6 +107,6 @@ public struct AdminPlugin: Plugin {
 
 extension Request {
   fileprivate func respond(text: String) {
-    respond(.ok, type: "text/plain; charset=utf-8", Bytes(text + "\n")) { $0.appendNoStoreField() }
+    respond(.ok, type: "text/plain; charset=utf-8", Bytes(text + "\n"))
   }
 }

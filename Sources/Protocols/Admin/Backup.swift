@@ -7,7 +7,8 @@ internal import ShardAPI
 
 enum Backup {
   /// All topics except `$tidings/cluster`, which describes nodes that a restored cluster does not have.
-  private static let filters = ["#", AccessEvent.topic, AccessEvent.clientsTopic].map { (text: String) -> Filter in
+  private static let filters = (["#"] + AccessEvent.administrativeTopics).map {
+    (text: String) -> Filter in
     do throws(TopicError) { return try Filter(text) } catch { preconditionFailure("\(error)") }
   }
 
@@ -50,7 +51,7 @@ enum Backup {
           cluster: settings.cluster, shardMap: map, release: settings.version,
           start: read.gap?.reason == .expired ? read.gap?.to ?? .zero : .zero, end: read.upTo,
           hasMore: read.hasMoreValues, content: content)
-        request.respond(.ok, type: "application/octet-stream", page.encodedWithinLimits()) { $0.appendNoStoreField() }
+        request.respond(.ok, type: "application/octet-stream", page.encodedWithinLimits())
       }
     }
   }

@@ -15,7 +15,7 @@ enum DeviceRoutes {
   private static var notFound: Problem { Problem(.notFound, "There is no device with this name.") }
 
   static func create(_ request: Request) throws(Problem) {
-    let body = try List.body(of: request, fields: ["names", "grants"])
+    let body = try List.body(of: request, fields: ["names", "permissions"])
     guard let values = body["names"]?.array, (1...ListLimits.rowsPerMessage).contains(values.count) else {
       throw Problem(
         .badRequest,
@@ -26,20 +26,21 @@ enum DeviceRoutes {
       throw Problem(.badRequest, "Name \(wrong + 1) is not valid. \(nameRule)")
     }
     guard Set(names).count == names.count else { throw Problem(.badRequest, "'names' contains a name twice.") }
-    let grants = try grants(in: body) ?? ""
+    let permissions = try permissions(in: body) ?? ""
     let devices = names.map { (name: $0, secret: DeviceSecret.generate { request.edge.randomNumber() }) }
     let change = DeviceChange.create(
-      devices.map { (name: Bytes($0.name), secret: DeviceSecret(of: Bytes($0.secret))) }, grants: Bytes(grants))
+      devices.map { (name: Bytes($0.name), secret: DeviceSecret(of: Bytes($0.secret))) },
+      permissions: Bytes(permissions))
     let command =
       "create device \(names[0])" + (names.count > 1 ? " and \(names.count - 1) more" : "")
-      + (grants.isEmpty ? "" : ": \(grants)")
+      + (permissions.isEmpty ? "" : ": \(permissions)")
     try List.change(change, command, request) { _ in
       let items = Bytes.object { json in
         json.array("items") { json in
           for device in devices { json.object { write(device.name, secret: device.secret, &$0) } }
         }
       }
-      request.respond(.created, items) { $0.appendNoStoreField() }
+      request.respond(.created, items)
     }
   }
 
@@ -63,13 +64,15 @@ enum DeviceRoutes {
     }
   }
 
-  static func setGrants(_ request: Request) throws(Problem) {
+  static func setPermissions(_ request: Request) throws(Problem) {
     let name = try name(in: request)
-    guard let grants = try grants(in: List.body(of: request, fields: ["grants"])) else {
-      throw Problem(.badRequest, "'grants' is missing.")
+    guard let permissions = try permissions(in: List.body(of: request, fields: ["permissions"])) else {
+      throw Problem(.badRequest, "'permissions' is missing.")
     }
-    try List.change(.setGrants(Bytes(name), to: Bytes(grants)), "set the grants of device \(name): \(grants)", request)
-    { device throws(Problem) in
+    try List.change(
+      .setPermissions(Bytes(name), to: Bytes(permissions)), "set the permissions of device \(name): \(permissions)",
+      request
+    ) { device throws(Problem) in
       guard let device else { throw notFound }
       request.respond(json: { json in
         json.member("name", name)
@@ -94,11 +97,11 @@ enum DeviceRoutes {
     return name
   }
 
-  private static func grants(in body: JSONValue) throws(Problem) -> String? {
-    guard let text = try body.text("grants", atMost: Device.maximumGrantsLength) else { return nil }
-    do throws(AccessFileError) { _ = try AccessFile.grants(parsing: text) } catch {
+  private static func permissions(in body: JSONValue) throws(Problem) -> String? {
+    guard let text = try body.text("permissions", atMost: Device.maximumPermissionsLength) else { return nil }
+    do throws(AccessFileError) { _ = try AccessFile.permissions(parsing: text) } catch {
       throw Problem(
-        .badRequest, "'grants' is not valid: \(error.problem)\(error.hint.isEmpty ? "" : "; \(error.hint)").")
+        .badRequest, "'permissions' is not valid: \(error.problem)\(error.hint.isEmpty ? "" : "; \(error.hint)").")
     }
     return text
   }

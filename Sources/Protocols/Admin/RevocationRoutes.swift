@@ -4,10 +4,14 @@ internal import EdgeKit
 internal import HTTPServer
 internal import JSON
 internal import ManagedAccess
+internal import Security
 
 /// `/v1/revocations`: administrators revoke users, tokens and the grants for topics on all nodes.
 enum RevocationRoutes {
   private typealias List = AccessLists<StoredRevocation>
+
+  /// How far the clock of an application's server may be ahead, in milliseconds.
+  private static let clockDifference: Int64 = 300_000
 
   static func list(_ request: Request) throws(Problem) { try List.list(request, write) }
 
@@ -29,8 +33,21 @@ enum RevocationRoutes {
       name: try name(among: named), issuedBefore: before,
       reason: Bytes(try body.text("reason", atMost: StoredRevocation.maximumReasonLength) ?? ""),
       author: access.publicName ?? Bytes(), time: now)
+    guard request.client.isAdministrator || revocation.topic.map({ request.client.allows(.manage, $0) }) == true else {
+      throw request.client.accessProblem(
+        "Without the permission 'admin', you can only take a 'topic' from a user, and need the permission 'manage' for it."
+      )
+    }
     guard body["before"] == nil || (before != nil && revocation.kind != .token) else {
       throw Problem(.badRequest, "'before' needs a 'user', and must be 'now' or a time such as 2026-01-31T12:00:00Z.")
+    }
+    // Such rows would stay, and fill the table that all applications share.
+    guard
+      request.client.isAdministrator
+        || before.map({ $0.milliseconds <= now.milliseconds + Self.clockDifference }) == true
+    else {
+      throw Problem(
+        .badRequest, "Without the permission 'admin', 'before' cannot be in the future. Leave it out, or send 'now'.")
     }
     guard before != nil || access.identity.user.map({ StoredRevocation.name(.user, $0) }) != revocation.name else {
       throw Problem(

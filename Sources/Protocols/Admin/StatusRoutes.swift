@@ -21,7 +21,7 @@ final class StatusRoutes {
   }
 
   func show(_ request: Request) {
-    edge.node.status { status in request.respond(.ok, status) { $0.appendNoStoreField() } }
+    edge.node.status { status in request.respond(.ok, status) }
   }
 
   func showHistory(_ request: Request) {

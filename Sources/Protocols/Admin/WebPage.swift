@@ -1,4 +1,5 @@
 internal import CWeb
+internal import CZlib
 internal import Core
 internal import EdgeKit
 internal import HTTP
@@ -17,13 +18,29 @@ final class WebPage {
   private static let policy =
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
-  private let path: String
-  private lazy var body = {
-    let file = tidings_web_file_at(path)
-    return SharedBody(Bytes(Array(UnsafeBufferPointer(start: file.start, count: file.count))))
-  }()
+  /// Compressed once for all event loops, when the first one is set up, so that no client waits for it.
+  private static let compressedFiles = Dictionary(
+    uniqueKeysWithValues: paths.map { ($0, gzip(contents(at: $0))) })
 
-  init(_ path: String) { self.path = path }
+  /// A file in one encoding. Each has its own entity tag.
+  private struct Representation {
+    let body: SharedBody
+    let checksum: UInt32
+
+    init(_ bytes: Bytes) {
+      body = SharedBody(bytes)
+      checksum = CRC32C.of(bytes.bytes)
+    }
+  }
+
+  private let path: String
+  private lazy var plain = Representation(Bytes(copying: WebPage.contents(at: path)))
+  private let compressed: Representation
+
+  init(_ path: String) {
+    self.path = path
+    compressed = Representation(WebPage.compressedFiles[path]!)
+  }
 
   private var isScript: Bool { path.hasSuffix(".js") }
   private var isStyle: Bool { path.hasSuffix(".css") }
@@ -32,16 +49,51 @@ final class WebPage {
   }
 
   func respond(_ request: Request) {
-    let bytes = body.bytes
-    let tag = "\(request.edge.settings.version)-\(CRC32C.of(bytes.bytes))"
-    request.respond(request.knows(tag: tag) ? .notModified : .ok, type: type, sharing: body) { buffer in
+    // The page itself is small, and security scanners report a compressed one as open to BREACH, secret or not.
+    let isCompressed =
+      (isScript || isStyle)
+      && MediaPreference.explicitlyAccepts("gzip", by: .acceptEncoding, in: request.head.fields, request.headSpan)
+    let file = isCompressed ? compressed : plain
+    let tag = "\(request.edge.settings.version)-\(file.checksum)"
+    let status: HTTPStatus = request.knows(tag: tag) ? .notModified : .ok
+    request.respond(status, type: type, sharing: file.body, caching: .embeddedFile) { buffer in
       HTTPFieldEncoder.field("ETag", text: "\"\(tag)\"", into: &buffer)
-      HTTPFieldEncoder.field("Cache-Control", "no-cache", into: &buffer)
+      HTTPFieldEncoder.field("Vary", "Accept-Encoding, Origin", into: &buffer)
+      if isCompressed, status == .ok { HTTPFieldEncoder.field("Content-Encoding", "gzip", into: &buffer) }
       HTTPFieldEncoder.field("X-Content-Type-Options", "nosniff", into: &buffer)
       guard !isScript, !isStyle else { return }
       HTTPFieldEncoder.field("X-Frame-Options", "DENY", into: &buffer)
       HTTPFieldEncoder.field("Content-Security-Policy", text: WebPage.policy, into: &buffer)
       HTTPFieldEncoder.field("Referrer-Policy", "no-referrer", into: &buffer)
     }
+  }
+
+  private static func contents(at path: String) -> UnsafeRawBufferPointer {
+    let file = tidings_web_file_at(path)
+    return UnsafeRawBufferPointer(start: file.start, count: file.count)
+  }
+
+  private static func gzip(_ file: UnsafeRawBufferPointer) -> Bytes {
+    // Adding 16 to the bits of the window selects the format gzip.
+    let (windowBits, memoryLevel): (Int32, Int32) = (15 + 16, 8)
+    var output = ByteBuffer()
+    var state = z_stream()
+    // zlib stores the address of its state.
+    withUnsafeMutablePointer(to: &state) { (stream: UnsafeMutablePointer<z_stream>) in
+      let started = deflateInit2_(
+        stream, Z_DEFAULT_COMPRESSION, Z_DEFLATED, windowBits, memoryLevel, Z_DEFAULT_STRATEGY, zlibVersion(),
+        Int32(MemoryLayout<z_stream>.size))
+      precondition(started == Z_OK, "zlib could not initialize compression: \(started)")
+      defer { deflateEnd(stream) }
+      let capacity = Int(deflateBound(stream, UInt(file.count)))
+      stream.pointee.next_in = UnsafeMutablePointer(mutating: file.baseAddress?.assumingMemoryBound(to: UInt8.self))
+      stream.pointee.avail_in = UInt32(file.count)
+      stream.pointee.next_out = output.reserve(capacity).assumingMemoryBound(to: UInt8.self)
+      stream.pointee.avail_out = UInt32(capacity)
+      let result = deflate(stream, Z_FINISH)
+      precondition(result == Z_STREAM_END, "zlib failed to deflate: \(result)")
+      output.advance(capacity - Int(stream.pointee.avail_out))
+    }
+    return Bytes(copying: output.bytes)
   }
 }

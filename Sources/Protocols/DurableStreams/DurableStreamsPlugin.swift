@@ -61,11 +61,18 @@ final class StreamService {
     if topic.withUnsafeBytes(Topic.isSystem) {
       throw Problem(.forbidden, "Names that begin with '$' are reserved for the system.")
     }
+    guard head.method == .post || client.allows(.manage, topic) else {
+      throw client.accessProblem("Creating or deleting a stream needs the permission 'manage'.", topic: topic)
+    }
+    if head.method == .delete { return request.delete(isForced: StreamQuery(head.query, http.headSpan).isForced) }
     guard client.allows(.publish, topic) else {
       throw client.accessProblem("You may not write to this stream.", topic: topic)
     }
-    if head.method == .delete { return request.delete(isForced: StreamQuery(head.query, http.headSpan).isForced) }
     let headers = try StreamHeaders.read(head, http.headSpan).get()
+    // With a high sequence, one writer could shut out all others that use one.
+    guard (!headers.closes && headers.sequence == nil) || client.allows(.manage, topic) else {
+      throw client.accessProblem("Stream-Closed or Stream-Seq needs the permission 'manage'.", topic: topic)
+    }
     if head.method == .post { return request.append(headers, http.body) }
     if let source = headers.forkedFrom, !client.allows(.subscribe, source) {
       throw client.accessProblem("You may not read the stream that you want to fork.", topic: source)

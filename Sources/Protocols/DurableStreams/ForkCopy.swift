@@ -52,7 +52,7 @@ final class ForkCopy: StreamSink {
   var wantedBytes: Int { isDone || isTooLarge || isOverLimit ? 0 : Self.pageBytes }
 
   func add(_ record: RecordView) {
-    guard !record.flags.contains(.noMessage) else { return }
+    guard !record.flags.contains(.noMessage), !EventType.isAnnouncement(record.type.bytes) else { return }
     let change = StreamChange(record)
     let position = status.position(of: record, change)
     let isLast = change?.isLast ?? true

@@ -40,7 +40,7 @@ final class StreamData: StreamSink {
     guard position > next else { return }
     next = position
     isWithinAppend = change?.isLast == false
-    format.append(record, to: &collected)
+    if !EventType.isAnnouncement(record.type.bytes) { format.append(record, to: &collected) }
   }
 
   /// Everything that exists was collected.

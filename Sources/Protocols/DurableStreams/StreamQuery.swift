@@ -88,18 +88,20 @@ extension StreamQuery.Start {
   }
 }
 
-/// Caches on the way combine the requests of clients that wait for the same data. The cursor changes every 20 seconds,
-/// and with each request of the same client, so that none of them receives an old answer forever.
+/// Caches on the way combine the requests of clients that wait for the same data. The cursor is the time, and grows with
+/// each request of the same client, so that none of them receives an old answer forever.
+///
+/// The protocol suggests intervals of 20 seconds, and a random step for a client that has the current one. Clients that
+/// began at different times would then never have the same URL again. With short intervals no client gets ahead of the
+/// clock, so those that receive the same message continue together.
 enum StreamCursor {
-  private static let interval: Int64 = 20_000
+  private static let intervalMilliseconds: Int64 = 20
   /// 9 October 2024
   private static let epoch: Int64 = 1_728_432_000_000
-  /// The longest random step, in intervals.
-  private static let longestStep = 180
 
   static func next(after last: UInt64?, _ edge: EdgeContext) -> UInt64 {
-    let current = UInt64(max(0, edge.wallTime.milliseconds - epoch) / interval)
-    guard let last, last >= current, last <= StreamLimits.largestNumber - UInt64(longestStep) else { return current }
-    return last + 1 + UInt64(edge.randomNumber(below: longestStep))
+    let current = UInt64(max(0, edge.wallTime.milliseconds - epoch) / intervalMilliseconds)
+    guard let last, last >= current, last < StreamLimits.largestNumber else { return current }
+    return last + 1
   }
 }

@@ -82,8 +82,8 @@ extension StreamRequest {
         create(properties, beginningWith: copy.messages, headers, body) { [unowned self] status in
           // The copy counts for the owner's memory until it is written.
           withExtendedLifetime(copy) {}
-          // A client that can only read the source must not be able to reserve its name.
-          guard client.allows(.publish, source) else { return respond(created: status, url: url) }
+          // A client that does not manage the source must not be able to reserve its name.
+          guard client.allows(.manage, source) else { return respond(created: status, url: url) }
           // The fork exists, whatever the result. If the source does not learn of it, its name is only free again
           // sooner.
           write(.fork(into: topic), to: source) { [unowned self] _ in respond(created: status, url: url) }

@@ -55,7 +55,7 @@ extension StreamRequest {
     findStatus(of: topic) { [unowned self] status in
       guard let status else { return respond(Problem(StreamRefusal.notFound)) }
       // Before the write, because a client that disconnects never sees the outcome.
-      if client.isAdministrator { client.recordCommand("delete topic \(topic.text)") }
+      client.recordCommand("delete topic \(topic.text)")
       if status.isDeleted { return isForced ? freeName() : respondToDeleted(status) }
       write(.delete, to: topic) { [unowned self] outcome in
         if case .refused(let error) = outcome { return respond(Problem(ofWrite: error, hasMessages: false)) }

@@ -109,25 +109,27 @@ extension StreamRequest {
     let isClosed = data.isClosed
     let hasNoContent = query.mode == .longPoll && data.isEmpty
     // Where the stream begins in the log tells it from earlier ones with this name. Positions do not: forks have those
-    // of their sources.
-    let range = "\(data.status.start.value):\(data.start):\(next)"
+    // of their sources. The length changes when a message is removed.
+    let content = data.format.body(data.take())
+    let range = "\(data.status.start.value):\(data.start):\(next):\(content.count)"
     let tag = isFromEnd || hasNoContent ? nil : "\(range):\(isClosed ? "closed" : "open")\(afterGap ? ":gap" : "")"
     var status: HTTPStatus = hasNoContent ? .noContent : .ok
     if let tag, http.knows(tag: tag) { status = .notModified }
     let cursor = query.mode == .available ? nil : StreamCursor.next(after: query.cursor, edge)
-    let body = status == .ok ? data.format.body(data.take()) : Bytes()
-    respond(status, type: status == .ok ? data.contentType : nil, body: body, isCacheable: tag != nil) { buffer in
+    let body = status == .ok ? content : Bytes()
+    // Without data, only the cursor changes the client's next URL. A client that sends none would get the same cached
+    // response again and again.
+    let isCacheable = tag != nil || (!isFromEnd && query.cursor != nil)
+    // Data that something follows changes only by a removal. At the end, the next request may find more.
+    let caching: Caching =
+      isCacheable ? http.caching(of: [Filter(Topic(trusting: topic))], isComplete: !isAtEnd && !hasNoContent) : .never
+    respond(status, type: status == .ok ? data.contentType : nil, body: body, caching: caching) { buffer in
       buffer.append(nextOffset: next)
       if isAtEnd { HTTPFieldEncoder.field("Stream-Up-To-Date", "true", into: &buffer) }
       if isClosed { buffer.appendStreamClosed() }
       if afterGap { buffer.appendGapField() }
       if let cursor { HTTPFieldEncoder.field("Stream-Cursor", decimal: Int(cursor), into: &buffer) }
-      guard let tag else { return }
-      HTTPFieldEncoder.field("ETag", text: "\"\(tag)\"", into: &buffer)
-      // Data that something follows never changes. At the end, the next request may find more.
-      HTTPFieldEncoder.field(
-        "Cache-Control", isAtEnd ? "private, no-cache" : "private, max-age=60, stale-while-revalidate=300",
-        into: &buffer)
+      if let tag { HTTPFieldEncoder.field("ETag", text: "\"\(tag)\"", into: &buffer) }
     }
   }
 

@@ -24,7 +24,7 @@ extension StreamRequest {
     var request = StreamWrite(StreamChange(.append, producer: headers.producer, sequence: headers.sequence))
     request.contentType = headers.contentType
     request.closes = headers.closes
-    if headers.producer != nil { request.change.owner = owner }
+    if headers.producer != nil { request.change.owner = client.owner.bytes }
     if let problem = request.add(body: body) { return respond(problem) }
     let isClosingOnly = request.messages.isEmpty
     if isClosingOnly, !body.isEmpty {
@@ -103,7 +103,7 @@ extension StreamRequest {
     request.contentType = properties.contentType
     request.closes = headers.closes
     request.messages = first
-    request.change.owner = owner
+    request.change.owner = client.quotaOwner.bytes
     if let problem = request.add(body: body) ?? problem(of: request) { return respond(problem) }
     let count = UInt64(request.messages.count)
     writeCreation(request) { last in

@@ -80,10 +80,10 @@ final class StreamRequest {
   /// Writes a change without a message. It removes a stream, or follows from a request that was admitted, so no limit
   /// refuses it.
   func write(_ action: StreamChange.Action, to topic: Bytes, then: @escaping (PublishResult.Outcome) -> Void) {
-    let grant: Permissions.Action = if case .renew = action { .subscribe } else { .publish }
+    let permission: Permissions.Action = if case .renew = action { .subscribe } else { .manage }
     publish(then: then) { number throws(Problem) in
       try StreamWrite(StreamChange(action)).forEachRecord(of: topic, number: number) { record throws(Problem) in
-        try service.authority.publish(marker: &record, for: client, requiring: grant)
+        try service.authority.publish(marker: &record, for: client, requiring: permission)
       }
     }
   }
@@ -109,7 +109,7 @@ final class StreamRequest {
 
   /// Ends the request with a response.
   func respond(
-    _ status: HTTPStatus, type: Bytes? = nil, body: Bytes = Bytes(), isCacheable: Bool = false,
+    _ status: HTTPStatus, type: Bytes? = nil, body: Bytes = Bytes(), caching: Caching = .never,
     _ fields: (inout ByteBuffer) -> Void = { _ in }
   ) {
     let options = http.options
@@ -119,7 +119,7 @@ final class StreamRequest {
       if !status.hasNoBody { HTTPResponseEncoder.contentLength(body.count, into: &buffer) }
       HTTPResponseEncoder.connection(options.connection, into: &buffer)
       StreamRequest.appendSecurity(options, into: &buffer)
-      if !isCacheable { buffer.appendNoStoreField() }
+      caching.append(into: &buffer)
       fields(&buffer)
       HTTPResponseEncoder.end(into: &buffer)
       if !options.isHead, !status.hasNoBody { buffer.append(body) }

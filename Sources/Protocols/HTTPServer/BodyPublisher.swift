@@ -43,6 +43,8 @@ final class BodyPublisher {
   private let timeToLive: UInt32
   private let closesTopic: Bool
   private let lease: Lease?
+  /// With `publish` alone, a client could otherwise tell the readers that the run of another one has broken.
+  private let announcesInterruption: Bool
   /// The number of the newest renewal.
   private var renewal: UInt32?
   /// Chunks are divided if they are larger than a message may be.
@@ -71,7 +73,7 @@ final class BodyPublisher {
 
   init(
     _ http: HTTPService, _ split: Split, to topic: Bytes, _ headers: PublishHeaders, _ properties: MessageProperties,
-    closes: Bool, _ head: RawSpan, response: UInt32
+    closes: Bool, isManager: Bool, _ head: RawSpan, response: UInt32
   ) {
     edge = http.edge
     authority = http.authority
@@ -90,6 +92,7 @@ final class BodyPublisher {
     isJSON = isLines || headers.isJSON
     timeToLive = headers.timeToLive
     closesTopic = closes
+    announcesInterruption = isManager
     lease = headers.lease ?? (closes ? Lease.standard : nil)
   }
 
@@ -259,7 +262,7 @@ final class BodyPublisher {
     do {
       if draft.flags.contains(.noMessage) {
         // A request whose messages were all accepted must be able to keep its topic open, and to close it.
-        try authority.publish(marker: &message, for: client, requiring: .publish)
+        try authority.publish(marker: &message, for: client, requiring: .manage)
       } else {
         try client.publish(&message)
       }
@@ -289,6 +292,7 @@ final class BodyPublisher {
   }
 
   private func announceInterruption(_ client: Client) {
+    guard announcesInterruption else { return }
     authority.announceInterruption(of: Topic(trusting: topic), by: client, timeToLiveMilliseconds: timeToLive)
   }
 
@@ -359,14 +363,21 @@ extension HTTPSession {
     }
     var properties = MessageProperties()
     do throws(Problem) { properties = try MessageProperties(head.fields, span) } catch { problem = problem ?? error }
+    let closes = head.first(.tidingsClose).map { span.text($0) != "false" } ?? true
+    let isManager = client.allows(.manage, topic)
+    if problem == nil, closes, !isManager {
+      problem = client.accessProblem(
+        "Tidings-Split closes the topic, which needs the permission 'manage'. To leave it open, send Tidings-Close: false.",
+        topic: topic)
+    }
     let response = reserveResponse(options)
     if let problem {
       respondWithProblem(client, response, record(problem, topic: topic, client))
       return nil
     }
-    let closes = head.first(.tidingsClose).map { span.text($0) != "false" } ?? true
     let publisher = BodyPublisher(
-      http, kind ?? .lines, to: topic, facts, properties, closes: closes, span, response: response)
+      http, kind ?? .lines, to: topic, facts, properties, closes: closes, isManager: isManager, span, response: response
+    )
     bodyPublisher = publisher
     publisher.renewLease(client)
     return publisher

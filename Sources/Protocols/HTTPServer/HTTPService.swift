@@ -130,6 +130,7 @@ public final class HTTPService {
           HTTPFieldEncoder.field("Tidings-Outcome", text: outcome.rawValue, into: &buffer)
         }
         buffer.appendBehindField(if: problem.isBehind)
+        buffer.appendNoStoreField()
         fields(&buffer)
       }
     }
@@ -243,7 +244,7 @@ extension ByteBuffer {
     if isBehind { HTTPFieldEncoder.field("Tidings-Behind", "true", into: &self) }
   }
 
-  public mutating func appendNoStoreField() { HTTPFieldEncoder.field("Cache-Control", "no-store", into: &self) }
+  public mutating func appendNoStoreField() { Caching.never.append(into: &self) }
 }
 
 /// Caches the `Date` header for one second.

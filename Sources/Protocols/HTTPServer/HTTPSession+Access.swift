@@ -148,7 +148,7 @@ extension HTTPSession {
     guard let privilege = route.privilege, edge.isAccessEnforced, !client.access.permissions.allows(privilege) else {
       return nil
     }
-    return client.accessProblem("This requires the grant '\(privilege == .admin ? "admin" : "status")'.")
+    return client.accessProblem("This requires the permission '\(privilege.rawValue)'.")
   }
 
   /// Says how to sign in. Browsers ask for a name and a password only if the answer says `Basic`. On other pages, that

@@ -13,7 +13,7 @@ extension HTTPSession: ClientProtocol {
     status.onlyInspects = route.traits.contains(.needsNoCluster) && route.privilege != .admin
     // A balancer keeps its connections, for the requests of any user or for its checks.
     let isChecking = route.traits.isSuperset(of: [.isPublic, .isHealthCheck]) && bodyStarted == nil
-    status.needsNoGrant = proxy != nil || isChecking || !pendingResponses.isEmpty
+    status.needsNoPermission = proxy != nil || isChecking || !pendingResponses.isEmpty
     return status
   }
 

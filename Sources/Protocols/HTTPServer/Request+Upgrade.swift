@@ -50,9 +50,9 @@ extension Request {
 
   /// The parameters of `/v1/events` are unknown here too: a client that used them would wait for messages that never
   /// arrive.
-  public func refuseParametersOfWebSocket() throws(Problem) {
+  public func refuseParametersOfWebSocket(except known: String? = nil) throws(Problem) {
     try parameters { name, _ in
-      if name == "access_token" || name == "_" { return nil }
+      if name == known || name == "access_token" || name == "_" { return nil }
       return Problem(
         .badRequest,
         "Unknown parameter '\(name.prefix(64))'. On a WebSocket, subscribe with messages instead of parameters.")

@@ -39,6 +39,20 @@ public final class Request {
 
   public var isFromBrowser: Bool { session.isFromBrowser }
 
+  /// Whether a link or an image on another site can have caused the request, with the credentials of the browser's user.
+  ///
+  /// Browsers send no origin with these. Over plain HTTP they do not name the site either, and still add a password that
+  /// they remember. Only the page's own address then shows that it is ours.
+  public var mayBeFromOtherSite: Bool {
+    guard session.head.first(.origin) == nil else { return false }
+    if let site = field(.secFetchSite) { return site == "cross-site" }
+    guard isFromBrowser, field(.authorization)?.lowercased().hasPrefix("basic") == true else { return false }
+    guard let page = session.head.fields.first(named: "referer", in: headSpan), let host = session.head.authority else {
+      return true
+    }
+    return headSpan.text(page).split(separator: "/", maxSplits: 2).dropFirst().first != headSpan.text(host)[...]
+  }
+
   /// What the `*` of the route stands for.
   public func name() throws(Problem) -> Bytes {
     var name = ByteBuffer()
@@ -148,40 +162,46 @@ public final class Request {
   /// `fields` adds more headers.
   public func respond(
     _ status: HTTPStatus, type: StaticString = "application/json", _ body: Bytes = Bytes(),
-    fields: (inout ByteBuffer) -> Void = { _ in }
+    caching: Caching = .never, fields: (inout ByteBuffer) -> Void = { _ in }
   ) {
-    respond(raw: { buffer in
-      body.withUnsafeBytes { http.appendResponse(status, type, $0, options, into: &buffer, fields: fields) }
-    })
+    respond(raw: { append(status, type, body, options, caching, into: &$0, fields: fields) })
   }
 
   /// The same for a body that other clients get too.
   public func respond(
-    _ status: HTTPStatus, type: StaticString = "application/json", sharing body: SharedBody,
+    _ status: HTTPStatus, type: StaticString = "application/json", sharing body: SharedBody, caching: Caching,
     fields: (inout ByteBuffer) -> Void
   ) {
     guard body.bytes.count >= SharedBody.minimumBytes, !options.isHead, !status.hasNoBody else {
-      return respond(status, type: type, body.bytes, fields: fields)
+      return respond(status, type: type, body.bytes, caching: caching, fields: fields)
     }
     var head = options
     head.isHead = true
-    respond(
-      followedBy: body,
-      raw: { buffer in
-        body.bytes.withUnsafeBytes { http.appendResponse(status, type, $0, head, into: &buffer, fields: fields) }
-      })
+    respond(followedBy: body, raw: { append(status, type, body.bytes, head, caching, into: &$0, fields: fields) })
+  }
+
+  private func append(
+    _ status: HTTPStatus, _ type: StaticString, _ body: Bytes, _ options: ResponseOptions, _ caching: Caching,
+    into buffer: inout ByteBuffer, fields: (inout ByteBuffer) -> Void
+  ) {
+    body.withUnsafeBytes { bytes in
+      http.appendResponse(status, type, bytes, options, into: &buffer) { buffer in
+        caching.append(into: &buffer)
+        fields(&buffer)
+      }
+    }
   }
 
   /// Sends a JSON object that no cache may store.
   public func respond(json members: (inout JSONBuilder) -> Void) {
-    respond(.ok, .object(members)) { $0.appendNoStoreField() }
+    respond(.ok, .object(members))
   }
 
   public func respond(_ problem: Problem, fields: (inout ByteBuffer) -> Void = { _ in }) {
     if session.pendingIndex(number) != nil { session.record(problem, client) }
     if keepsEventSource, problem.kind == .unavailable {
       let body = Bytes("retry: \(edge.reconnectMilliseconds())\n")
-      return respond(.ok, type: "text/event-stream", body) { $0.appendNoStoreField() }
+      return respond(.ok, type: "text/event-stream", body)
     }
     respond(raw: { session.append(problem, options, into: &$0, fields: fields) })
   }

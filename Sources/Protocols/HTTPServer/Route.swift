@@ -74,7 +74,7 @@ public final class Route {
     } ? name : nil
   }
 
-  var bodyAllowance: Int { privilege == .admin ? Self.adminBodyBytes : 0 }
+  var bodyAllowance: Int { privilege == .admin || privilege == .server ? Self.adminBodyBytes : 0 }
 
   /// Of several patterns that match, the longest counts.
   var patternLength: Int { prefix.count + (suffix?.count ?? 0) }

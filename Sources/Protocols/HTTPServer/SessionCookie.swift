@@ -48,9 +48,6 @@ enum SessionCookie {
     let cookie =
       "\(name(isSecure: isSecure))=\(value); Path=/; HttpOnly; SameSite=Strict" + (isSecure ? "; Secure" : "")
       + (maximumAge.map { "; Max-Age=\($0)" } ?? "")
-    request.respond(.noContent) {
-      HTTPFieldEncoder.field("Set-Cookie", text: cookie, into: &$0)
-      $0.appendNoStoreField()
-    }
+    request.respond(.noContent) { HTTPFieldEncoder.field("Set-Cookie", text: cookie, into: &$0) }
   }
 }

@@ -74,6 +74,7 @@ extension MQTTSession: ClientProtocol {
     let consumed =
       framing == nil ? processInput(UnsafeRawBufferPointer(input).bytes, client) : decodeFrames(input, client)
     mqtt.traffic.bytesReceived += consumed
+    client.reserve(channel.aliasBytes + 2 * subscriptions.totals.filterBytes, in: &memory)
     if framing == nil { client.releaseInput(upTo: consumed) }
     return consumed
   }

@@ -124,6 +124,8 @@ final class MQTTSession {
   @OnDemand var sharedSubscriptions: MQTTSharedSubscriptions
   var subscriptionMemory = CompactCursors()
   var publishes: Publishes?
+  /// Counts the aliases, and the copies of the filters.
+  var memory: Reservation?
   @OnDemand var pending: Pending
   unowned(unsafe) let mqtt: MQTTService
   var edge: EdgeContext { mqtt.edge }

@@ -7,7 +7,7 @@ public import ShardAPI
 extension MQTTSessionPersistence {
   /// The maximum number of notices that are stored for a session. Beyond it, the oldest one is not sent again.
   static let maximumPendingGaps = 64
-  private static let gapReasons: [ReadGap.Reason] = [.expired, .foreign, .future]
+  private static let gapReasons: [ReadGap.Reason] = [.expired, .foreign, .future, .deleted]
 
   public func trackGap(_ gap: ReadGap, of shard: ShardID) {
     guard isDurable, let reason = MQTTSessionPersistence.gapReasons.firstIndex(of: gap.reason) else { return }

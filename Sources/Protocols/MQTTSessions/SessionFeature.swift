@@ -108,7 +108,7 @@ public final class SessionFeature: ShardFeature {
       case .removeWill, .close: .removal
       default: .client
       }
-    shard.propose(patched?.change ?? change, for: purpose) { [self] result in
+    shard.propose(patched?.change ?? change, for: purpose, by: requester) { [self] result in
       if case .open(let opening) = change, opening.will != nil { openingWithWill.remove(opening.client) }
       if let patched { patches.finished(patched.client) }
       guard case .success(.opened(let opened, let client, let ended, let holder)) = result else {

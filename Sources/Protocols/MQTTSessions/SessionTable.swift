@@ -10,8 +10,10 @@ public struct SessionTable: FeatureTable {
   /// The maximum number of sessions per shard, and the maximum of their total size.
   public static let maximumCount = 1_000_000
   public static let maximumBytes = 512 << 20
+  /// How many sessions one `ownerLost` closes. The leader repeats it while the edge is lost and has any.
+  static let sessionsPerLoss = 2048
 
-  private var byClient = ByteKeyTable<StoredSession>()
+  private var byClient = PagedTable<StoredSession>()
   /// The number of sessions of each owner, which is the event loop that serves their clients.
   public private(set) var owners: [EdgeIdentity: Int] = [:]
   /// Wills that must be published, oldest first.
@@ -210,10 +212,13 @@ public struct SessionTable: FeatureTable {
   }
 
   private mutating func disconnectAll(of owner: EdgeIdentity, at time: WallTime) {
-    guard owners[owner] != nil else { return }
+    var remaining = min(owners[owner] ?? 0, Self.sessionsPerLoss)
     // In reverse order, because removing a session moves the last one to its index.
-    for index in (0..<byClient.count).reversed() where byClient[at: index].owner == owner {
+    for index in (0..<byClient.count).reversed() {
+      guard remaining > 0 else { return }
+      guard byClient[at: index].owner == owner else { continue }
       disconnect(index, byClient[at: index], willDelay: 0, at: time)
+      remaining -= 1
     }
   }
 
@@ -239,7 +244,7 @@ public struct SessionTable: FeatureTable {
     guard byClient[at: index].isDue(at: time) else { return }
     var session = byClient[at: index]
     if let will = session.will {
-      add(nextDueWill(will, of: byClient.withKey(at: index) { Bytes(copying: $0) }))
+      add(nextDueWill(will, of: byClient.key(at: index)))
       session.will = nil
       session.willDue = nil
       replace(index, session)
@@ -283,7 +288,7 @@ public struct SessionTable: FeatureTable {
       if let due = byClient[at: sweep.at].dueAt {
         sweep.earliest = min(sweep.earliest, due)
         if time >= due {
-          let client = byClient.withKey(at: sweep.at) { Bytes(copying: $0) }
+          let client = byClient.key(at: sweep.at)
           claims.append(SessionClaim(client: client, epoch: byClient[at: sweep.at].epoch))
         }
       }
@@ -334,10 +339,10 @@ public struct SessionTable: FeatureTable {
 
   private mutating func remove(_ index: Int) {
     let session = byClient[at: index]
-    let client = byClient.withKey(at: index) { Bytes(copying: $0) }
+    let client = byClient.key(at: index)
     quota.remove(session.amount(of: client), for: Owner(of: client))
     if let owner = session.owner { decrementCount(of: owner) }
-    client.withUnsafeBytes { _ = byClient.remove($0) }
+    byClient.remove(at: index)
     // The last session is now at this index, which the current pass may have examined already.
     if index < byClient.count { updateNextDue(byClient[at: index]) }
   }
@@ -397,7 +402,7 @@ public struct SessionTable: FeatureTable {
   // MARK: Snapshots
 
   public func session(at index: Int) -> (client: Bytes, session: StoredSession) {
-    (byClient.withKey(at: index) { Bytes(copying: $0) }, byClient[at: index])
+    (byClient.key(at: index), byClient[at: index])
   }
 
   public func snapshot() -> (count: Int, item: (Int) -> Item) {

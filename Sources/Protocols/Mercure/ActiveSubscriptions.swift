@@ -1,9 +1,9 @@
 internal import Core
+internal import Presence
 internal import EdgeKit
 internal import HTTP
 internal import HTTPServer
 internal import JSON
-internal import Rosters
 internal import ShardAPI
 
 /// The subscription API and its events.
@@ -11,14 +11,14 @@ internal import ShardAPI
 /// Each selector has a roster, whose rows are the subscribers with their payloads. The events are stored under the
 /// roster's topic: one for each subscriber would stay in the shard's memory long after its connection.
 final class ActiveSubscriptions: TopicHolder {
-  private static let rosterKind: UInt8 = 2
+  private static let announcer: UInt8 = 2
 
   private let rosters: RosterService
-  private var entries: [SlotKey: [RosterEntry]] = [:]
+  private var entries: [SlotKey: [Holding]] = [:]
 
   init(_ registry: Registry) {
     rosters = registry.service()
-    rosters.announcers[Self.rosterKind] = Self.event
+    rosters.announcers[Self.announcer] = Self.event
     registry.topicHolders.append(self)
   }
 
@@ -34,9 +34,9 @@ final class ActiveSubscriptions: TopicHolder {
     let subscriber = EventID.makeUUID(client.context)
     do throws(Problem) {
       for (selector, payload) in zip(selectors.all, payloads) {
-        let entry = RosterEntry(
-          kind: Self.rosterKind, topic: try Self.topic(of: SubscriptionName(selector), caller.hub), key: subscriber,
-          value: payload, announces: .presence)
+        let entry = Holding(
+          inRosterOf: try Self.topic(of: SubscriptionName(selector), caller.hub), key: subscriber, value: payload,
+          announces: .presence, announcer: Self.announcer)
         try rosters.enter(entry, client)
         entries[client.key, default: []].append(entry)
       }
@@ -46,7 +46,7 @@ final class ActiveSubscriptions: TopicHolder {
   }
 
   func clientEnded(_ client: Client) {
-    for entry in entries.removeValue(forKey: client.key) ?? [] { rosters.leave(entry, client) }
+    for entry in entries.removeValue(forKey: client.key) ?? [] { rosters.leave(entry) }
   }
 
   /// A subscriber that loses its access loses its connection.
@@ -59,14 +59,14 @@ final class ActiveSubscriptions: TopicHolder {
     }
   }
 
-  private static func event(for change: RosterChange) -> RosterMessage? {
-    guard let name = SubscriptionName(roster: change.topic, subscriber: change.key) else { return nil }
+  private static func event(for row: Holding) -> RosterMessage? {
+    guard let name = SubscriptionName(roster: row.topic.bytes, subscriber: row.key) else { return nil }
     var properties = MessageProperties()
     properties.pairs = [(Bytes(Update.Property.topic.description), Bytes(name.id))]
     return RosterMessage(
-      topic: change.topic, type: name.isOfVersion1 ? Update.reservedType : Bytes(),
+      topic: row.topic.bytes, type: name.isOfVersion1 ? Update.reservedType : Bytes(),
       properties: properties.encoded,
-      payload: .object { name.describe(isActive: change.after > 0, payload: change.value, to: &$0) })
+      payload: .object { name.describe(isActive: row.count > 0, payload: row.value, to: &$0) })
   }
 
   // MARK: The API
@@ -103,14 +103,12 @@ final class ActiveSubscriptions: TopicHolder {
         json.member("type", isOfVersion1 ? "subscriptions" : "Subscriptions")
         json.array("subscriptions") { json in for row in roster.rows { json.object { Self.describe(row, to: &$0) } } }
       }
-      request.respond(.ok, type: isOfVersion1 ? "application/mercure+json" : "application/ld+json", document) {
-        $0.appendNoStoreField()
-      }
+      request.respond(.ok, type: isOfVersion1 ? "application/mercure+json" : "application/ld+json", document)
     }
     rosters.list(filter, request.client, then: respond)
   }
 
-  private static func describe(_ row: RosterRow, to json: inout JSONBuilder) {
+  private static func describe(_ row: Holding, to json: inout JSONBuilder) {
     SubscriptionName(roster: row.topic.bytes, subscriber: row.key)?.describe(
       isActive: true, payload: row.value, to: &json)
   }

@@ -11,7 +11,7 @@ struct Caller {
   /// Nil for an anonymous subscriber.
   let token: Bytes?
   let claims: Claims
-  /// Their grants keep the client within its hub. A filter cannot say all that `claims` do.
+  /// Their permissions keep the client within its hub. A filter cannot say all that `claims` do.
   let credentials: Credentials
 }
 
@@ -37,10 +37,17 @@ final class Authorizer {
   private func identify(_ head: RequestHead) throws(Problem) -> Caller? {
     let edge = head.client.context
     let hub = try Hub.find(at: head.head.authority.map { head.headSpan.text($0) } ?? "", edge)
-    if let token = try token(in: head, hub) { return try verify(token, hub, at: edge.wallTime) }
+    if let token = try token(in: head, hub) {
+      let caller = try verify(token, hub, at: edge.wallTime)
+      if let error = caller.claims.unusable {
+        // A subscriber would only notice that private updates are missing.
+        edge.node.warn("selector-ignored", "A selector in a Mercure token allows nothing: \(error).", [:])
+      }
+      return caller
+    }
     guard action == .subscribe, let proof = hub.anonymous else { return nil }
     let filters = [hub.topics.all(in: .public), hub.topics.all(in: .ids)]
-    let credentials = proof.credentials(of: .visitor(head.client.address.machine.host ?? ""), subscribe: filters)
+    let credentials = proof.credentials(of: .anonymous, subscribe: filters)
     return Caller(hub: hub, token: nil, claims: Claims(), credentials: credentials)
   }
 
@@ -67,10 +74,13 @@ final class Authorizer {
       let text = try Self.claimsText(of: token)
       let claims = try Claims(json, text: text, for: action)
       let user = Self.user(in: json).map(ApplicationProof.Subject.user)
+      // Applications also give tokens to pages. Only one without a user and for all topics is taken to be their own.
+      let isServer = action == .publish && claims.selectors.all.contains { $0.text == Bytes("*") }
+      let subject = user ?? (isServer ? .server : .nameless(text.text))
       let credentials =
         action == .publish
-        ? proof.credentials(of: user ?? .server, publish: [hub.topics.all])
-        : proof.credentials(of: user ?? .visitor(text.text), subscribe: [hub.topics.all])
+        ? proof.credentials(of: subject, publish: [hub.topics.all])
+        : proof.credentials(of: subject, subscribe: [hub.topics.all])
       return Caller(hub: hub, token: token, claims: claims, credentials: credentials)
     } catch { throw Problem(.unauthorized, "The token is refused: \(error).") }
   }

@@ -13,6 +13,8 @@ struct Claims {
   private static let detailType = "https://mercure.rocks/authorization-detail"
 
   private(set) var selectors = SelectorList()
+  /// Why the first of the selectors that allow nothing here cannot be used.
+  private(set) var unusable: TopicError?
   private var payloads: [(selectors: [TopicSelector], json: Bytes?)] = []
   private var defaultPayload: Bytes?
 
@@ -26,7 +28,7 @@ struct Claims {
     if let claim = claims["mercure"] ?? claims["https://mercure.rocks/"] {
       for entry in claim[action.rawValue]?.array ?? [] {
         guard let template = entry.string else { throw TopicError("'mercure.\(action)' must be a list of texts") }
-        try selectors.add(TopicSelector(.template, Bytes(template)))
+        if let selector = compile(.template, template) { try selectors.add(selector) }
       }
       defaultPayload = Self.payload(of: claim, text)
     }
@@ -36,19 +38,28 @@ struct Claims {
         !topics.isEmpty
       else { throw TopicError("an authorization detail needs the lists 'actions' and 'topics'") }
       // A mistake makes the whole token invalid, also if it is about the other action.
-      let named = try topics.map(Self.selector)
+      let matchers = try topics.map(Self.matcher)
       guard actions.contains(where: { $0.string == action.rawValue }) else { continue }
+      let named = matchers.compactMap { compile($0.kind, $0.text) }
       for selector in named { try selectors.add(selector) }
       payloads.append((named, Self.payload(of: detail, text)))
     }
   }
 
-  private static func selector(_ entry: JSONValue) throws(TopicError) -> TopicSelector {
+  /// A selector that is beyond this hub, such as a regular expression, must not take away what the others allow.
+  private mutating func compile(_ kind: TopicSelector.Kind, _ text: String) -> TopicSelector? {
+    do throws(TopicError) { return try TopicSelector(kind, Bytes(text)) } catch {
+      unusable = unusable ?? error
+      return nil
+    }
+  }
+
+  private static func matcher(_ entry: JSONValue) throws(TopicError) -> (kind: TopicSelector.Kind, text: String) {
     let type = entry["match_type"].map { $0.string ?? "" } ?? "exact"
     guard let text = entry["match"]?.string, let kind = TopicSelector.Kind(rawValue: type), kind != .template else {
       throw TopicError("each of 'topics' needs 'match', and its 'match_type' must be 'exact' or 'urlpattern'")
     }
-    return try TopicSelector(kind, Bytes(text))
+    return (kind, text)
   }
 
   private static func payload(of object: JSONValue, _ text: Bytes) -> Bytes? {

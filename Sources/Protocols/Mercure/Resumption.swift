@@ -32,7 +32,9 @@ struct Resumption {
       let map = client.context.shardMap
       guard !map.isOlder(than: cursor) else { return then(.failure(Problem(.split))) }
       let offset = map.offset(of: topics.shard(in: map), in: cursor)
-      return read(from: .after(offset), bytes: 1) { then(.success($0.gap == nil ? offset : nil)) }
+      return read(from: .after(offset), bytes: 1) { page in
+        then(.success(page.gap == nil || page.gap?.reason == .deleted ? offset : nil))
+      }
     }
     if EventID.isOfPublisher(id.bytes) { searchIndex(Search(id: id)) } else { then(.success(nil)) }
   }

@@ -2,30 +2,15 @@ internal import Core
 
 /// Text with variables, to which URI templates and URL patterns are compiled.
 ///
-/// The byte after each variable shows where it ends, and the last one reaches up to the final text. So a match reads a
-/// topic once, and no pattern can make it backtrack.
+/// No pattern can make a match backtrack: it reads each byte of a topic at most twice. Usually the byte after each
+/// variable shows where that ends. The other patterns have an automaton.
 struct TopicPattern {
-  /// The bytes that a variable stands for.
-  enum Alphabet {
-    /// What RFC 6570 leaves of a value or a list: unreserved characters, escapes and commas.
-    case value
-    /// Values with slashes between them.
-    case path
-    /// Values with `=` and `&` between them.
-    case query
-    /// Everything but a slash.
-    case segment
-    case anything
-
-    func contains(_ byte: UInt8) -> Bool {
-      if self == .anything || byte.isLetterOrDigit { return true }
-      switch Unicode.Scalar(byte) {
-      case "-", ".", "_", "~", "%", ",": return true
-      case "/": return self == .path
-      case "=", "&": return self == .query || self == .segment
-      default: return self == .segment
-      }
-    }
+  enum Syntax {
+    /// A variable stands for whole escapes such as `%2F`, never for a part of one.
+    case template
+    /// The query and the fragment of a topic are left out of the comparison.
+    case urlPattern
+    case plain
   }
 
   enum Part {
@@ -33,53 +18,69 @@ struct TopicPattern {
     case variable(Alphabet, mayBeEmpty: Bool = true)
   }
 
-  private struct Step {
+  struct Step {
     let alphabet: Alphabet
     let mayBeEmpty: Bool
+    /// Up to the next variable.
     var textAfter: [UInt8] = []
+
+    fileprivate var hasClearEnd: Bool { textAfter.first.map { !alphabet.has($0) } ?? false }
   }
 
   /// The text before the first variable.
   private(set) var start: [UInt8] = []
   private var steps: [Step] = []
-  /// Whether the query and the fragment of a topic are left out of the comparison.
-  private var ignoresQuery = false
+  /// The text after the last variable.
+  private var end: [UInt8] = []
+  private var syntax = Syntax.plain
+  private var automaton: PatternAutomaton?
 
   init(exactly topic: Bytes) { start = topic.array }
 
-  init(_ parts: [Part], ignoresQuery: Bool = false) throws(TopicError) {
-    self.ignoresQuery = ignoresQuery
+  init(_ parts: [Part], syntax: Syntax) throws(TopicError) {
+    self.syntax = syntax
     for part in parts {
       switch part {
-      case .variable(let alphabet, let mayBeEmpty): steps.append(Step(alphabet: alphabet, mayBeEmpty: mayBeEmpty))
+      case .variable(let alphabet, let mayBeEmpty):
+        if !steps.isEmpty { steps[steps.count - 1].textAfter = exchange(&end, with: []) }
+        steps.append(Step(alphabet: alphabet, mayBeEmpty: mayBeEmpty))
       case .text(let text) where steps.isEmpty: start += text
-      case .text(let text): steps[steps.count - 1].textAfter += text
+      case .text(let text): end += text
       }
     }
-    for step in steps.dropLast() where step.textAfter.first.map(step.alphabet.contains) ?? true {
-      throw TopicError(
-        "it is not clear where a variable ends, so matching would be slow; put a '/' between two variables, and let only the last one span slashes"
-      )
-    }
+    guard !steps.dropLast().allSatisfy(\.hasClearEnd) else { return }
+    automaton = try PatternAutomaton(steps, keepsEscapes: syntax == .template)
   }
 
   var hasVariables: Bool { !steps.isEmpty }
   /// About the memory that it takes.
-  var weight: Int { steps.reduce(128 + start.count) { $0 + 64 + $1.textAfter.count } }
+  var weight: Int {
+    let tables = automaton == nil ? 0 : PatternAutomaton.weight
+    return steps.reduce(192 + tables + start.count + end.count) { $0 + 64 + $1.textAfter.count }
+  }
 
-  func matches(_ whole: RawSpan) -> Bool {
-    guard whole.has(start, at: 0) else { return false }
-    let end = ignoresQuery ? whole.endOfRun(from: start.count) { !$0.endsPath } : whole.byteCount
-    let topic = whole.extracting(0..<end)
-    var at = start.count
-    for index in steps.indices {
-      let step = steps[index]
-      var stop = step.alphabet == .anything ? end : topic.endOfRun(from: at, step.alphabet.contains)
-      if index == steps.count - 1 { stop = min(stop, end - step.textAfter.count) }
-      guard stop >= at + (step.mayBeEmpty ? 0 : 1), topic.has(step.textAfter, at: stop) else { return false }
+  func matches(_ topic: RawSpan) -> Bool {
+    guard topic.has(start, at: 0) else { return false }
+    let length = syntax == .urlPattern ? topic.endOfRun(from: start.count) { !$0.endsPath } : topic.byteCount
+    let stop = length - end.count
+    guard stop >= start.count, topic.has(end, at: stop) else { return false }
+    let middle = topic.extracting(start.count..<stop)
+    if let automaton {
+      guard automaton.matches(middle) else { return false }
+    } else {
+      guard matchesStepByStep(middle) else { return false }
+    }
+    return syntax != .template || middle.hasOnlyWholeEscapes
+  }
+
+  private func matchesStepByStep(_ input: RawSpan) -> Bool {
+    var at = 0
+    for step in steps {
+      let stop = step.alphabet == .anything ? input.byteCount : input.endOfRun(from: at, step.alphabet.has)
+      guard stop >= at + (step.mayBeEmpty ? 0 : 1), input.has(step.textAfter, at: stop) else { return false }
       at = stop + step.textAfter.count
     }
-    return at == end
+    return at == input.byteCount
   }
 
   /// The levels of a filter that matches at least the escaped form of all matching topics.
@@ -91,7 +92,8 @@ struct TopicPattern {
       outline.append(step.alphabet.contains(.slash) ? rest : one)
       outline += TopicEscape.escaped(step.textAfter)
     }
-    if ignoresQuery { outline.append(rest) }
+    outline += TopicEscape.escaped(end)
+    if syntax == .urlPattern { outline.append(rest) }
     var levels: [[UInt8]] = []
     for level in outline.split(separator: .slash, omittingEmptySubsequences: false) {
       if level.contains(rest) { return levels + [[rest]] }
@@ -120,6 +122,7 @@ struct Spellings {
 
 extension UInt8 {
   static var slash: UInt8 { UInt8(ascii: "/") }
+  static var percent: UInt8 { UInt8(ascii: "%") }
 
   var isDecimalDigit: Bool { (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(self) }
   var endsPath: Bool { self == UInt8(ascii: "?") || self == UInt8(ascii: "#") }
@@ -134,6 +137,16 @@ extension RawSpan {
   }
 
   func isSame(as other: RawSpan) -> Bool { withUnsafeBytes { own in other.withUnsafeBytes { own.isEqual(to: $0) } } }
+
+  /// Whether two hexadecimal digits follow each `%`.
+  var hasOnlyWholeEscapes: Bool {
+    for at in 0..<byteCount where byte(at: at) == .percent {
+      guard at + 2 < byteCount, byte(at: at + 1).isHexadecimalDigit, byte(at: at + 2).isHexadecimalDigit else {
+        return false
+      }
+    }
+    return true
+  }
 
   func endOfRun(from start: Int, _ belongs: (UInt8) -> Bool) -> Int {
     var at = start

@@ -23,7 +23,7 @@ struct TopicSelector {
 
   private static func patterns(_ kind: Kind, _ text: Bytes) throws(TopicError) -> [TopicPattern] {
     if let error = TopicEscape.escaped(text.array).withUnsafeBytes(Topic.validationError) { throw error }
-    if text == Bytes("*") { return [try TopicPattern([.variable(.anything)])] }
+    if text == Bytes("*") { return [try TopicPattern([.variable(.anything)], syntax: .plain)] }
     switch kind {
     case .urlPattern: return try URLPattern.patterns(of: text)
     case .template where text.array.contains(UInt8(ascii: "{")):

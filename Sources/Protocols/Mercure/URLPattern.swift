@@ -12,7 +12,7 @@ struct URLPattern {
     while !parser.rest.isEmpty { try spellings.append(oneOf: parser.choices()) }
     // A pattern without a path matches all paths of its host.
     if parser.pathStart == text.count { try spellings.append(oneOf: [[], [.text([.slash]), .variable(.anything)]]) }
-    return try spellings.all.map { parts throws(TopicError) in try TopicPattern(parts, ignoresQuery: true) }
+    return try spellings.all.map { parts throws(TopicError) in try TopicPattern(parts, syntax: .urlPattern) }
   }
 
   private init(_ text: [UInt8]) {
@@ -50,7 +50,8 @@ struct URLPattern {
     let name = rest.dropFirst().prefix { $0.isLetterOrDigit || $0.isOne(of: "_$") }
     guard name.first?.isDecimalDigit == false else { return nil }
     rest = rest[name.endIndex...]
-    return .variable(.segment, mayBeEmpty: false)
+    // In a host, a name stands for one label.
+    return .variable(rest.startIndex > pathStart ? .segment : Alphabet.segment.subtracting(.dot), mayBeEmpty: false)
   }
 
   private mutating func character() throws(TopicError) -> TopicPattern.Part {

@@ -1,6 +1,6 @@
 internal import Core
+internal import Presence
 internal import EdgeKit
-internal import Rosters
 internal import ShardAPI
 
 /// Identifies a connection, as `123.456`. Signatures contain it, so it is random.

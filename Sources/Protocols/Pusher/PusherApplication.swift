@@ -34,10 +34,8 @@ struct PusherApplication: ApplicationSettings {
   }
 
   var identifiers: [String] { [key] }
+  var name: String { keyProof.application.name }
   var prefix: String { keyProof.application.prefix }
-
-  /// Tells the user apart from those of other applications.
-  func qualify(user: String) -> Bytes { Bytes(prefix + user) }
 
   func serverCredentials(_ proof: ApplicationProof) -> Credentials {
     proof.credentials(of: .server, publish: [filter("#")], subscribe: [filter("#")])

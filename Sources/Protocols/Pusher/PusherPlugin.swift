@@ -1,9 +1,9 @@
 public import Access
+internal import Presence
 internal import Core
 public import EdgeKit
 internal import HTTP
 internal import HTTPServer
-internal import Rosters
 internal import Webhooks
 
 /// Pusher's protocol, its HTTP API and its webhooks, on the addresses of HTTP.
@@ -21,11 +21,19 @@ public struct PusherPlugin: Plugin {
     service.http.add([.get, .post], "/apps/*", authenticator: SignedQuery.authenticate, call)
     // The library for Python leaves out the application here.
     service.http.add([.post], "/users/*/terminate_connections", authenticator: SignedQuery.authenticate, call)
-    service.rosters.announcers[Announcements.kind] = Announcements.message
+    service.rosters.announcers[Announcements.announcer] = Announcements.message
+    service.rosters.announcers[Announcements.announcerOfNumbers] = Announcements.message
+    registry.service(PresenceService.self).announcerOfMembers = { [unowned service] topic in
+      let application = service.edge.application(named: String(Channel.prefix(of: topic.bytes).dropLast()))
+      return application != nil && Channel(topic: topic.bytes)?.kind == .presence ? Announcements.announcer : nil
+    }
     registry.service(WebhookFormats.self)[PusherApplication.protocolName] = PusherWebhookFormat(edge: registry.edge)
     registry.answer(Termination.self) { [unowned service] question, reply in
       service.terminate(question.user)
       reply(question)
+    }
+    registry.answer(ConnectionCount.self) { [unowned service] question, reply in
+      reply(ConnectionCount.Answer(count: UInt32(clamping: service.connections[question.application] ?? 0)))
     }
   }
 }
@@ -55,8 +63,10 @@ final class PusherService {
   let transport: Transport
   let encoder = PusherEventEncoder()
   let format: EventFormat
-  /// The connections that have signed in, by `PusherApplication.qualify`.
-  private var users: [Bytes: Set<SlotKey>] = [:]
+  /// By the name of the application.
+  fileprivate private(set) var connections: [String: Int] = [:]
+  /// By `Termination.user`: the connections of a user, and how often each was added.
+  private var users: [Bytes: [SlotKey: Int]] = [:]
 
   fileprivate init(_ registry: Registry) {
     edge = registry.edge
@@ -66,15 +76,25 @@ final class PusherService {
     format = registry.addFormat(encoder, of: transport)
   }
 
-  func add(_ client: Client, of user: Bytes) { users[user, default: []].insert(client.key) }
+  func countConnections(_ change: Int, of application: String) {
+    let count = connections[application, default: 0] + change
+    connections[application] = count > 0 ? count : nil
+  }
 
-  func remove(_ client: Client, of user: Bytes) {
-    users[user]?.remove(client.key)
+  /// A connection is a user's until it was removed as often as it was added.
+  func add(_ client: Client, of id: String, in application: String) {
+    users[Termination(user: id, in: application).user, default: [:]][client.key, default: 0] += 1
+  }
+
+  func remove(_ client: Client, of id: String, in application: String) {
+    let user = Termination(user: id, in: application).user
+    let count = (users[user]?[client.key] ?? 0) - 1
+    users[user]?[client.key] = count > 0 ? count : nil
     if users[user]?.isEmpty == true { users[user] = nil }
   }
 
   fileprivate func terminate(_ user: Bytes) {
-    for key in users[user, default: []].sorted(by: { $0.index < $1.index }) {
+    for key in users[user, default: [:]].keys.sorted(by: { $0.index < $1.index }) {
       guard let client = edge.client(key) else { continue }
       client.noteDisconnect(.administrator)
       client.close(with: .unauthorized, "The application has ended the connections of this user.")
@@ -92,4 +112,26 @@ struct Termination: ClusterQuestion {
   let user: Bytes
 
   func coded(by c: Coder) -> Self { Self(user: c.bytes(user, atMost: Topic.maximumLength)) }
+}
+
+extension Termination {
+  init(user: String, in application: String) { self.init(user: Bytes("\(application)/\(user)")) }
+}
+
+/// Asks each event loop for the number of its connections to an application.
+struct ConnectionCount: ClusterQuestion {
+  struct Answer: Coded {
+    static let blanks = [Self(count: 0)]
+
+    let count: UInt32
+
+    func coded(by c: Coder) -> Self { Self(count: c.number(count)) }
+  }
+
+  static let tag: UInt8 = 31
+  static let blanks = [ConnectionCount(application: "")]
+
+  let application: String
+
+  func coded(by c: Coder) -> Self { Self(application: c.text(application, atMost: Applications.maximumNameLength)) }
 }

@@ -1,4 +1,5 @@
 internal import Access
+internal import Presence
 internal import Core
 internal import EdgeKit
 internal import JSON
@@ -11,7 +12,7 @@ struct PusherWebhookFormat: WebhookFormat {
   func body(of record: RecordView) -> Bytes? { event(of: record).map(body(with:)) }
 
   /// Receivers ignore the names that they do not know.
-  func bodyOfGap() -> Bytes { body(with: .object { $0.member("name", "tidings.gap") }) }
+  func bodyOfGap() -> Bytes? { body(with: .object { $0.member("name", "tidings.gap") }) }
 
   func headers(for body: Bytes, of filters: [Filter]) throws(Problem) -> [(name: String, value: String)] {
     let prefixes = Set(filters.map { Channel.prefix(of: $0.bytes) })
@@ -44,7 +45,10 @@ struct PusherWebhookFormat: WebhookFormat {
     }
     guard let channel = Channel(topic: topic)?.name else {
       let start = Channel.prefix(of: topic) + Channel.webhookLevel
-      let isKnown = [Announcements.occupied, Announcements.vacated, Announcements.cacheMiss].contains(type)
+      // A client causes a cache miss anyway, but only the node knows whether a channel is occupied.
+      let isKnown =
+        type == Announcements.cacheMiss
+        || (record.isFromRoster && [Announcements.occupied, Announcements.vacated].contains(type))
       return isKnown && topic.text.hasPrefix(start) ? event(type, String(topic.text.dropFirst(start.count))) : nil
     }
     if let sender = record.pusherSender {
@@ -59,7 +63,7 @@ struct PusherWebhookFormat: WebhookFormat {
     var data: JSONValue? { try? JSONValue(object: Bytes(copying: record.payload), called: "") }
     switch type {
     case Announcements.memberAdded, Announcements.memberRemoved:
-      guard let id = data?["user_id"]?.string else { return nil }
+      guard let id = data?["user_id"]?.userID else { return nil }
       return event(type == Announcements.memberAdded ? "member_added" : "member_removed", channel) {
         $0.member("user_id", id)
       }

@@ -1,5 +1,5 @@
 internal import Core
-internal import SubscriberCounts
+internal import Presence
 
 /// The text that a node puts before every channel and pattern, and removes again for its clients. The rest of the
 /// cluster sees only the full names.

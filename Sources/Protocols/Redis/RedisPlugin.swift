@@ -1,7 +1,7 @@
 internal import Access
+internal import Presence
 internal import Core
 public import EdgeKit
-internal import SubscriberCounts
 internal import Synchronization
 
 /// The commands of Redis for publishing and subscribing, on addresses of their own.

@@ -1,7 +1,7 @@
 internal import Core
+internal import Presence
 internal import EdgeKit
 internal import ShardAPI
-internal import SubscriberCounts
 
 /// The version of the wire format. A client chooses it with HELLO.
 enum RESPVersion: Int { case two = 2, three = 3 }
@@ -58,9 +58,9 @@ struct RedisError: Error {
   init(code: String = "ERR", _ text: String) { self.text = "\(code) \(text)" }
 
   init(_ problem: Problem) {
-    let lacksGrant = problem.cause == nil && (problem.kind == .forbidden || problem.kind == .unauthorized)
+    let lacksPermission = problem.cause == nil && (problem.kind == .forbidden || problem.kind == .unauthorized)
     self =
-      lacksGrant
+      lacksPermission
       ? RedisError(code: "NOPERM", "this user has no permissions to access one of the channels used as arguments")
       : RedisError(problem.detail)
   }

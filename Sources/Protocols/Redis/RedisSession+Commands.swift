@@ -1,7 +1,7 @@
 internal import Core
+internal import Presence
 internal import EdgeKit
 internal import ShardAPI
-internal import SubscriberCounts
 
 /// The commands with which clients set up and check their connections, and PUBSUB.
 extension RedisSession {

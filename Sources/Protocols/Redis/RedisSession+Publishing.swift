@@ -1,7 +1,7 @@
 internal import Core
+internal import Presence
 internal import EdgeKit
 internal import ShardAPI
-internal import SubscriberCounts
 
 /// The publishes of one client that have no reply yet, in their order.
 struct RedisPublishes {

@@ -1,8 +1,8 @@
 internal import Core
+internal import Presence
 internal import EdgeKit
 internal import Reading
 internal import ShardAPI
-internal import SubscriberCounts
 
 /// Subscribes, unsubscribes and delivers.
 ///
@@ -66,7 +66,7 @@ extension RedisSession: Subscriber {
       for case (let index, .failure(let error)) in zip(step, wanted) where isAdding {
         client.recordRefusal(.invalid, error.text, topic: Bytes(copying: request[index]))
       }
-      // As in Redis, one name without a grant refuses the others too.
+      // As in Redis, one name without a permission refuses the others too.
       for each in wanted where isAdding {
         if let problem = client.refusal(of: [try each.get().filter]) { throw RedisError(problem) }
       }
@@ -90,11 +90,17 @@ extension RedisSession: Subscriber {
     for _ in 0..<RedisLimits.namesPerStep { if let subscription = subscriptions.last { remove(subscription, change) } }
   }
 
+  /// A client can have a hundred thousand channels, so all but the first ones end in a job.
   func stopCounting() {
-    while let subscription = subscriptions.last {
-      subscriptions.remove(subscription)
-      redis.counts.remove(subscription)
+    func step() -> Bool {
+      for _ in 0..<Jobs.rowsPerStep {
+        guard let subscription = subscriptions.last else { return false }
+        subscriptions.remove(subscription)
+        redis.counts.remove(subscription)
+      }
+      return true
     }
+    if step() { redis.edge.jobs.start(step) }
   }
 
   // MARK: Changes
@@ -199,6 +205,8 @@ extension RedisSession: Subscriber {
       subscriptions.isReadingDelayed = true
       continueLater(after: Self.readRetryDelay, client)
     case .failed(let error): end(with: RedisError(Problem(error)), client)
+    // A user who manages one channel could otherwise make a slow subscriber lose the messages of all others.
+    case .gap(let gap) where gap.reason == .deleted: break
     case .gap: end(with: RedisError("Messages that you have not received no longer exist. Subscribe again."), client)
     case .revoked(let filters) where signIn.usesGrants && subscriptions.change == nil && !hasPattern(among: filters):
       for filter in filters { endChannel(Topic(trusting: filter.bytes), client) }

@@ -1,6 +1,6 @@
 internal import Core
+internal import Presence
 internal import EdgeKit
-internal import SubscriberCounts
 
 /// The channels and patterns of one client. Each has the number of the change that added it, and receives messages once
 /// that is confirmed.
@@ -117,15 +117,6 @@ final class SubscriptionChange {
 
   func hasRoom(for command: RedisCommand?, names more: Int) -> Bool {
     command?.change?.isAdding == isAdding && names + max(1, more) <= RedisLimits.namesPerStep
-  }
-}
-
-extension CountedSubscription {
-  var filter: Filter {
-    switch self {
-    case .channel(let topic): Filter(topic)
-    case .pattern(_, let filter): filter
-    }
   }
 }
 

@@ -4,32 +4,48 @@ internal import JSON
 internal import Reading
 internal import WebSocket
 
-/// Encodes messages as text frames of `tidings.v1`.
+/// Encodes messages as frames of `tidings.v1`.
 final class WebSocketEventEncoder: EventEncoder {
   let hasHeartbeats = true
   private let renderer: EventRenderer
   private let deflater: Deflater?
-  private var text = ByteBuffer()
+  private let sendsBinary: Bool
+  private var content = ByteBuffer()
   private var compressed = ByteBuffer()
 
-  init(_ renderer: EventRenderer, isCompressed: Bool) {
+  init(_ renderer: EventRenderer, isCompressed: Bool, sendsBinary: Bool) {
     self.renderer = renderer
+    self.sendsBinary = sendsBinary
     deflater = isCompressed ? Deflater() : nil
   }
 
   func appendMessage(
     _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
   ) {
+    appendEvents(of: record, shard, isCurrent: isCurrent, id: nil, into: &buffer)
+  }
+
+  /// `id` names the subscription, as JSON. A binary frame has the event on its first line, and then the payload.
+  func appendEvents(of record: RecordView, _ shard: ShardID, isCurrent: Bool, id: Bytes?, into buffer: inout ByteBuffer)
+  {
     record.forEachEvent(isCurrent: isCurrent) { kind in
-      text.removeAll()
-      text.appendObject { json in
+      let isBinary = sendsBinary && kind.reservedType == nil && record.hasBinaryPayload
+      let opcode: WebSocketOpcode = isBinary ? .binary : .text
+      content.removeAll()
+      content.appendObject { json in
         json.plainText("op") { $0.append("event") }
-        renderer.addEvent(kind, record, shard, to: &json)
+        // A line break in the client's JSON would end the first line.
+        if let id { json.value("id") { $0.append(compacting: id.bytes) } }
+        renderer.addEvent(kind, record, shard, withData: !isBinary, to: &json)
       }
-      guard let deflater else { return text.withUnsafeBytes { WebSocketEncoder.append(.text, $0, into: &buffer) } }
+      if isBinary {
+        content.append(UInt8(ascii: "\n"))
+        content.append(record.payload)
+      }
+      guard let deflater else { return content.withUnsafeBytes { WebSocketEncoder.append(opcode, $0, into: &buffer) } }
       compressed.removeAll()
-      text.withUnsafeBytes { deflater.compress($0, into: &compressed) }
-      compressed.withUnsafeBytes { WebSocketEncoder.append(.text, $0, isCompressed: true, into: &buffer) }
+      content.withUnsafeBytes { deflater.compress($0, into: &compressed) }
+      compressed.withUnsafeBytes { WebSocketEncoder.append(opcode, $0, isCompressed: true, into: &buffer) }
     }
   }
 

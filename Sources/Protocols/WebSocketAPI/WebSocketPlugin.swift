@@ -27,6 +27,21 @@ public struct WebSocketPlugin: Plugin {
   }
 }
 
+/// The same frames, as they are and compressed once for all subscribers.
+struct WebSocketFormats {
+  let plain, compressed: EventFormat
+  /// For workers, whose messages no other client gets.
+  let plainEncoder: WebSocketEventEncoder
+
+  init(_ registry: Registry, _ transport: Transport, sendsBinary: Bool) {
+    let renderer = registry.edge.renderer
+    plainEncoder = WebSocketEventEncoder(renderer, isCompressed: false, sendsBinary: sendsBinary)
+    plain = registry.addFormat(plainEncoder, of: transport)
+    compressed = registry.addFormat(
+      WebSocketEventEncoder(renderer, isCompressed: true, sendsBinary: sendsBinary), of: transport)
+  }
+}
+
 /// What the WebSocket clients of an event loop share.
 final class WebSocketService {
   unowned(unsafe) let edge: EdgeContext
@@ -35,8 +50,8 @@ final class WebSocketService {
   let groups: GroupService
   let presence: PresenceService
   let transport: Transport
-  /// The same frames, as they are and compressed once for all subscribers.
-  let plain, compressed: EventFormat
+  /// For clients that get binary payloads in base64, and for those that want binary frames.
+  let textFrames, binaryFrames: WebSocketFormats
   private(set) lazy var echoDeflater = Deflater()
   /// Decoders that no client is using, one of each kind.
   var spareInputs = [WebSocketSession.Input?](repeating: nil, count: 4)
@@ -48,8 +63,8 @@ final class WebSocketService {
     groups = registry.service()
     presence = registry.service()
     transport = registry.transport("websocket")
-    plain = registry.addFormat(WebSocketEventEncoder(edge.renderer, isCompressed: false), of: transport)
-    compressed = registry.addFormat(WebSocketEventEncoder(edge.renderer, isCompressed: true), of: transport)
+    textFrames = WebSocketFormats(registry, transport, sendsBinary: false)
+    binaryFrames = WebSocketFormats(registry, transport, sendsBinary: true)
   }
 
   fileprivate func open(_ request: Request) throws(Problem) {
@@ -57,9 +72,19 @@ final class WebSocketService {
       guard isOffered || request.field(.secWebSocketProtocol) == nil else {
         throw Problem(.badRequest, "This address supports only the subprotocol tidings.v1. Request it, or none.")
       }
-      try request.refuseParametersOfWebSocket()
-      return WebSocketSession(self, compression, isEcho: false)
+      try request.refuseParametersOfWebSocket(except: "binary")
+      return WebSocketSession(self, compression, isEcho: false, wantsBinary: try Self.wantsBinary(request))
     }
+  }
+
+  private static func wantsBinary(_ request: Request) throws(Problem) -> Bool {
+    var isWanted = false
+    try request.parameters { name, value in
+      guard name == "binary" else { return nil }
+      isWanted = value == "true"
+      return isWanted || value == "false" ? nil : Problem(.badRequest, "binary must be 'true' or 'false'.")
+    }
+    return isWanted
   }
 
   fileprivate func echo(_ request: Request) throws(Problem) {

@@ -62,6 +62,7 @@ final class WebSocketSession {
   private let allowsCompression: Bool
   let isCompressed: Bool
   let isEcho: Bool
+  private let wantsBinary: Bool
   /// Whether an `auth` waits for its result. Further input waits too, so that operations run with the new rights.
   var isSigningIn = false
   /// Whether further input waits until publishes have their results.
@@ -74,7 +75,7 @@ final class WebSocketSession {
   unowned(unsafe) let service: WebSocketService
   var edge: EdgeContext { service.edge }
 
-  init(_ service: WebSocketService, _ compression: DeflateAgreement?, isEcho: Bool) {
+  init(_ service: WebSocketService, _ compression: DeflateAgreement?, isEcho: Bool, wantsBinary: Bool = false) {
     self.service = service
     lastInput = service.edge.now
     // Each message is compressed once for all connections, with a window of 15 bits. A client with a smaller window
@@ -82,6 +83,7 @@ final class WebSocketSession {
     allowsCompression = compression != nil
     isCompressed = compression?.serverWindowBits == 15
     self.isEcho = isEcho
+    self.wantsBinary = wantsBinary
   }
 
   /// Sessions with the same number can use the same `Input`.
@@ -99,7 +101,8 @@ final class WebSocketSession {
       WebSocketReceiver(role: .server, allowsCompression: allowsCompression, maximumMessageSize: maximumMessage))
   }
 
-  var format: EventFormat { isCompressed ? service.compressed : service.plain }
+  var formats: WebSocketFormats { wantsBinary ? service.binaryFrames : service.textFrames }
+  var format: EventFormat { isCompressed ? formats.compressed : formats.plain }
 }
 
 /// An error in an operation of a client.
@@ -113,7 +116,7 @@ struct OperationError {
 }
 
 extension OperationError {
-  /// `fallback` is the code of a problem that neither a shard nor a missing grant has caused.
+  /// `fallback` is the code of a problem that neither a shard nor a missing permission has caused.
   init(_ problem: Problem, fallback: StaticString = "bad-request") {
     let isForbidden = problem.kind == .forbidden || problem.kind == .unauthorized
     self.init(

@@ -12,7 +12,7 @@ public enum ClusterStatus {
   public static func text(of response: ClientResponse, _ palette: Palette = .plain) throws(ClientError) -> String {
     let document = try response.document()
     guard let cluster = document["cluster"] else { throw .malformedResponse("it does not describe a cluster") }
-    let nodes = document["nodes"]?.array ?? []
+    let nodes = (document["nodes"]?.array ?? []).sorted(by: precedes)
     let names = Dictionary(
       nodes.map { (text($0, "id"), text($0, "name")) }.filter { !$0.0.isEmpty && !$0.1.isEmpty },
       uniquingKeysWith: { first, _ in first })
@@ -22,6 +22,18 @@ public enum ClusterStatus {
       paragraphs.append(shardTable(shards, names).text(palette))
     }
     return paragraphs.joined(separator: "\n")
+  }
+
+  /// The order of the dashboard: brokers before edges, and then by name.
+  private static func precedes(_ one: JSONValue, _ other: JSONValue) -> Bool {
+    let isEdge = [one, other].map { text($0, "role") == "edge" }
+    return isEdge[0] == isEdge[1] ? rank(text(one, "name")) < rank(text(other, "name")) : isEdge[1]
+  }
+
+  /// Sorts `edge-9` before `edge-10`.
+  private static func rank(_ name: String) -> (String, Int, String) {
+    let digits = name.reversed().prefix(while: \.isNumber).count
+    return (String(name.dropLast(digits)), digits, name)
   }
 
   private static func summary(_ cluster: JSONValue, _ totals: JSONValue?, _ palette: Palette) -> String {
@@ -75,9 +87,9 @@ public enum ClusterStatus {
     let rule = shards.contains { $0["rule"] != nil } ? ["rule"] : []
     var table = TextTable(["shard", "state", "leader", "term", "first", "committed", "size", "replicas"] + rule)
     for shard in shards {
-      let replicas = (shard["replicas"]?.array ?? []).map { replica in
-        let lag = replica["lag"]?.integer ?? 0
-        return name(text(replica, "node")) + (lag > 0 ? " (-\(lag))" : "")
+      let lags = (shard["replicas"]?.array ?? []).map { (name: name(text($0, "node")), lag: $0["lag"]?.integer ?? 0) }
+      let replicas = lags.sorted { rank($0.name) < rank($1.name) }.map { name, lag in
+        lag > 0 ? "\(name) (\(lag) \(lag == 1 ? "entry" : "entries") behind)" : name
       }
       table.add(
         [

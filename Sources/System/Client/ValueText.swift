@@ -1,4 +1,4 @@
-internal import Core
+public import Core
 public import JSON
 
 /// Formats the values of a node's responses for people.
@@ -16,18 +16,6 @@ public enum ValueText {
     }
   }
 
-  /// Formats an object with one field per line. Each object in an array has a line of its own.
-  public static func details(_ value: JSONValue, _ palette: Palette = .plain) -> String {
-    let fields = value.object?.members ?? []
-    let width = (fields.map(\.name.count).max() ?? 0) + 2
-    return fields.map { field in
-      let values = field.value.array?.first?.kind == .object ? field.value.array ?? [] : [field.value]
-      let lines = values.map { plain($0).printable() }.joined(separator: "\n" + String(repeating: " ", count: width))
-      return palette.heading(field.name.printable()) + String(repeating: " ", count: width - field.name.count) + lines
-        + "\n"
-    }.joined()
-  }
-
   /// Returns a number with its noun: `16 shards`, `1 replica`.
   public static func counted(_ number: Int, _ noun: String) -> String { "\(number) \(noun)\(number == 1 ? "" : "s")" }
 
@@ -39,6 +27,13 @@ public enum ValueText {
     if rate >= 10 || rate == 0 { return "\(Int(rate + 0.5))/s" }
     let tenths = Int(rate * 10 + 0.5)
     return "\(tenths / 10).\(tenths % 10)/s"
+  }
+
+  /// Formats a time as its distance from `now`: `5m 3s ago`, `in 2h`. It is empty if the value is no time.
+  public static func relativeTime(_ value: JSONValue?, at now: WallTime) -> String {
+    guard let time = value?.string.flatMap({ WallTime(timestamp: $0) }) else { return "" }
+    let seconds = Int((time.milliseconds - now.milliseconds) / 1000)
+    return seconds > 0 ? "in \(duration(seconds))" : "\(duration(-seconds)) ago"
   }
 
   /// Formats seconds with their two largest units: `3d 4h`, `12m 5s`.

@@ -236,6 +236,12 @@ enum SystemCalls {
     return Int64(time.tv_sec) * 1_000_000_000 + Int64(time.tv_nsec)
   }
 
+  static func threadNanoseconds() -> Int64 {
+    var time = timespec()
+    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time)
+    return Int64(time.tv_sec) * 1_000_000_000 + Int64(time.tv_nsec)
+  }
+
   static func suspendedNanoseconds() -> Int64 {
     var time = timespec()
     clock_gettime(CLOCK_BOOTTIME, &time)
@@ -270,6 +276,8 @@ enum SystemCalls {
 
   static func allowedProcessors() -> Int { Int(tidings_allowed_processors()) }
   static func allocatedBytes() -> UInt64 { tidings_allocated_bytes() }
+  static func residentBytes() -> UInt64 { tidings_resident_bytes() }
+  static func releaseFreeMemory() { tidings_release_free_memory() }
   static func nameThread(_ name: String) { _ = tidings_name_thread(name) }
 
   static func descriptorLimit() -> Int {

@@ -95,6 +95,8 @@ extension LinuxClientSockets: ClientEncryption {
   func applicationProtocol(of socket: FileDescriptor) -> String? { secureSockets?.applicationProtocol(of: socket) }
   func handshakeFailure(of socket: FileDescriptor) -> String? { secureSockets?.handshakeFailure(of: socket) }
 
+  func heldBytes(of socket: FileDescriptor) -> Int { secureSockets?.heldBytes(of: socket) ?? 0 }
+
   func credentials(of socket: FileDescriptor) -> Credentials? {
     guard let certificate = secureSockets?.clientCertificate(of: socket), let name = certificate.name else {
       return nil

@@ -94,7 +94,10 @@ private struct RemoteClient: WebClient {
   func request(json body: Bytes?, headers: [(name: String, value: String)]) throws(WebError) -> WebResponse {
     var request = ClientRequest(body == nil ? .get : .post, target)
     if let body {
-      request.headers = [("Content-Type", "application/json"), ("Accept", "application/json")]
+      let defaults = ["Content-Type", "Accept"].filter { name in
+        !headers.contains { $0.name.lowercased() == name.lowercased() }
+      }
+      request.headers = defaults.map { ($0, "application/json") }
       request.body = body
     }
     request.headers += headers

@@ -19,6 +19,8 @@ final class SecureSockets {
   /// How often one call reads from a socket.
   private static let readsPerCall = 4
   private static let receiveSize = 64 << 10
+  /// What OpenSSL holds during a handshake. It allocates a whole hello, of up to 128 KiB, when nine bytes announce one.
+  private static let handshakeBytes = (usual: 32 << 10, withinHello: 160 << 10)
   /// How long the last bytes of a closed connection can wait for a slow client.
   static let lingerTime = TimeSpan.seconds(30)
 
@@ -31,6 +33,8 @@ final class SecureSockets {
     /// Set when the edge has closed the connection while `unsent` was not empty.
     var closesAt: Instant?
     var hasBegunHandshake = false
+    /// Whether the node has answered the client's hello.
+    var hasAnswered = false
     var hasFailed = false
     /// The client sends nothing more.
     var hasEnded = false
@@ -86,6 +90,12 @@ final class SecureSockets {
     }
     return handshakeFailures[socket]
       ?? "The client has not finished the TLS handshake. It may not trust the node's certificate."
+  }
+
+  func heldBytes(of socket: FileDescriptor) -> Int {
+    guard let session = session(of: socket), session.hasBegunHandshake else { return 0 }
+    if session.connection.isEstablished { return session.unsent.capacity }
+    return session.hasAnswered ? Self.handshakeBytes.usual : Self.handshakeBytes.withinHello
   }
 
   // MARK: Receiving
@@ -144,7 +154,10 @@ final class SecureSockets {
       }
     }
     // The handshake, and the alert that explains an error to the client.
-    if !records.output.isEmpty { _ = sendRecords(of: session, to: socket) }
+    if !records.output.isEmpty {
+      session.hasAnswered = true
+      _ = sendRecords(of: session, to: socket)
+    }
     return (count, end)
   }
 

@@ -2,7 +2,6 @@
 
 import contextlib
 import dataclasses
-import functools
 import itertools
 import json
 import os
@@ -10,26 +9,32 @@ import pathlib
 import select
 import shutil
 import socket
-import subprocess
+import ssl
 import time
 
 from harness import mercure
-from harness.access import create_token
-from harness.node import BINARY, Node, free_port
+from harness.guarded import ADMIN, GuardedNode, token
 from harness.pusher_clients import SHOP
 from harness.websocket import WebSocket
 from protocols import DEEP, LARGE, PROTOCOLS, STREAM
-from sequences import encode
+from sequences import MEMORY_MIB, encode
 
-SECRET = b"0123456789abcdef" * 2
-RULES = "user root publish #\nuser ann publish #, subscribe #\nusers publish data/#, subscribe data/#\n"
-OPTIONS = ("--reactors", "1", "--shards", "4", "--redis-prefix", "none")
+RULES = """
+user root  server, manage #
+user ann   publish #, subscribe #
+users      manage data/#, subscribe data/#, publish @redis/#, subscribe @redis/#
+"""
 TOPICS = 40_000
+SECURE = {"http": "https", "mqtt": "mqtts", "redis": "redis-tls"}
 UPDATES = f"@hub/public/{DEEP}"
 
-# A sequence is cut off after this much processor time of the node, and after this much real time.
+# A sequence is cut off after this much processor time of the node, and after this much real time, for each thousand connections.
 PROCESSOR_SECONDS = 1.0
 REAL_SECONDS = 3.0
+# A connection with TLS counts as this many.
+TLS_FACTOR = 3
+# So many connections are opened at once.
+WAVE = 500
 # Nobody needs to know how long a longer stall is.
 LONGEST_STALL = 0.4
 # A node that does not answer for this long hangs, even if it uses no processor time.
@@ -40,20 +45,19 @@ IDLE_PROBES = 5
 IDLE_SECONDS = 0.001
 
 
-@functools.cache
-def has_option(name):
-    """The fuzzer also runs on old programs, where it must find the faults that they had."""
-    return any(f"{name} " in subprocess.run([BINARY, "serve", flag], capture_output=True, text=True).stdout for flag in ("--help", "--help-all"))
-
-
-def token(user):
-    return create_token(SECRET, user, 86_400)
+def tls_context(protocol):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    context.set_alpn_protocols(protocol.alpn)
+    return context
 
 
 @dataclasses.dataclass
 class Cost:
     stall: float = 0  # Seconds of the event loop's processor time, while one message of another user waited.
     memory: int = 0  # How far resident memory has risen.
+    room: int = 1  # How far it could rise within the memory of the node.
     written: int = 0  # To files.
     sent: int = 0  # Without compression, because a compressed message is stored at its full size on purpose.
     sends: int = 0  # Requests that were sent together count once.
@@ -61,22 +65,22 @@ class Cost:
     asks_for_copies: bool = False
 
 
-class Target(Node):
-    """A node with a copy of the prepared state."""
+class Target(GuardedNode):
+    """A node with a copy of the prepared state. It has the default options, but one event loop, which the probe shares with the attack."""
 
-    def __init__(self, folder, is_public, options):
-        self.ports = {"mqtt": free_port(), "redis": free_port()}
-        rules = folder / f"rules-{is_public}"
-        rules.write_text(RULES + "anyone subscribe data/#\n" * is_public)
-        (folder / "secret").write_bytes(SECRET)
-        listeners = [word for name, port in self.ports.items() for word in (f"--{name}", f"127.0.0.1:{port}")]
-        file = folder / f"applications-{is_public}"
+    shards = None
+
+    def __init__(self, folder, is_public, options, is_confined):
+        # A running node would load the files of the other one.
+        files = folder / f"public-{is_public}"
+        files.mkdir(exist_ok=True)
         hub = mercure.HUB | {"anonymous": is_public, "subscriptions": True}
-        file.write_text(json.dumps({"shop": SHOP | {"subscriptionCounts": True}, "hub": hub}))
-        applications = ("--applications", str(file)) * has_option("--applications")
-        memory = ("--memory", "256MiB") if has_option("--memory") else ("--user-memory", "16MiB")
-        super().__init__(*OPTIONS, *memory, *applications, *listeners, "--access", str(rules), "--jwt-secret-file", str(folder / "secret"), *options)
-        self.ports["http"] = self.port
+        memory = () if is_confined else ("--memory", f"{MEMORY_MIB}MiB")
+        super().__init__(
+            files, "--reactors", "1", *memory, *options, rules=RULES + "anyone subscribe data/#, subscribe @redis/#\n" * is_public,
+            applications={"shop": SHOP | {"subscriptionCounts": True}, "hub": hub}, has_tls=True)
+        if is_confined:
+            self.confine(MEMORY_MIB << 20)
         if (folder / "state").exists():
             shutil.copytree(folder / "state", self.data, dirs_exist_ok=True)
 
@@ -142,10 +146,17 @@ class Connection:
     PATIENCE = 0.01
     buffer = bytearray(1 << 20)
 
-    def __init__(self, port, units, pace, has_handshake):
-        self.socket = socket.create_connection(("127.0.0.1", port))
+    # One address would run out of ports, and an attacker has many.
+    sources = itertools.cycle(f"127.1.0.{number}" for number in range(1, 251))
+
+    def __init__(self, port, units, pace, has_handshake, tls):
+        self.socket = socket.create_connection(("127.0.0.1", port), HANG_SECONDS, (next(self.sources), 0))
         self.socket.setblocking(False)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        # What the TLS handshake waits for, or 0 after it.
+        self.awaited = select.POLLOUT if tls else 0
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, do_handshake_on_connect=False)
         self.units = units[::-1]
         self.pace = pace
         self.is_greeting = has_handshake
@@ -157,6 +168,22 @@ class Connection:
     @property
     def has_output(self):
         return bool(self.rest or self.units)
+
+    def events(self, now):
+        is_reading = self.pace != "deaf" or self.resumes_at > now
+        return self.awaited or select.POLLIN * is_reading | select.POLLOUT * (self.has_output and now >= self.resumes_at)
+
+    def handle(self, events, now):
+        with contextlib.suppress(BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            if self.awaited:
+                self.awaited = select.POLLIN
+                self.socket.do_handshake()
+                self.awaited = 0
+                return
+            if events & ~select.POLLOUT:
+                self.read()
+            if events & select.POLLOUT:
+                self.write(now)
 
     def read(self):
         if not self.socket.recv_into(self.buffer):
@@ -187,6 +214,8 @@ class Run:
         self.cost = Cost()
         self.connections = {}
         self.is_idle = False
+        self.waiting = iter(())
+        self.thousands = 1
 
     def play(self, sequence, new):
         protocol = PROTOCOLS[sequence["protocol"]]
@@ -196,11 +225,14 @@ class Run:
         pathlib.Path(f"/proc/{self.node.process.pid}/clear_refs").write_text("5")
         memory = self.node.memory()
         written = self.node.written_bytes()
+        self.cost.room = self.node.limit - memory
+        tls = tls_context(protocol) if sequence["tls"] and protocol.listener in SECURE else None
+        port = self.node.ports[SECURE[protocol.listener] if tls else protocol.listener]
+        self.waiting = map(lambda units: Connection(port, units, sequence["pace"], protocol.has_handshake, tls), scripts)
+        self.thousands = max(1, len(scripts) / 1000 * (TLS_FACTOR if tls else 1))
         try:
-            for units in scripts:
-                connection = Connection(self.node.ports[protocol.listener], units, sequence["pace"], protocol.has_handshake)
-                self.connections[connection.socket.fileno()] = connection
             self.until_idle()
+            self.waiting = iter(())
             if self.is_idle:
                 # What the client has left in the node can make the messages of others expensive, and so can its end.
                 for number in range(10):
@@ -229,6 +261,7 @@ class Run:
         began = probed_at = time.monotonic()
         first_clock = last_clock = self.probe.clock()
         quiet = 0
+        share *= self.thousands
         self.is_idle = False
         while self.cost.stall < LONGEST_STALL:
             now = time.monotonic()
@@ -250,19 +283,18 @@ class Run:
 
     def exchange(self, now):
         """Returns whether a connection has sent or received something."""
+        # The first connections must not time out while this program is busy with the handshakes of the last.
+        with contextlib.suppress(ConnectionResetError):
+            for connection in itertools.islice(self.waiting, max(0, WAVE - sum(bool(each.awaited) for each in self.connections.values()))):
+                self.connections[connection.socket.fileno()] = connection
         poll = select.poll()
         for descriptor, connection in self.connections.items():
-            is_reading = connection.pace != "deaf" or connection.resumes_at > now
-            poll.register(descriptor, select.POLLIN * is_reading | select.POLLOUT * (connection.has_output and now >= connection.resumes_at))
+            poll.register(descriptor, connection.events(now))
         ready = poll.poll(PROBE_INTERVAL * 1000)
         for descriptor, events in ready:
             try:
-                with contextlib.suppress(BlockingIOError):
-                    if events & ~select.POLLOUT:
-                        self.connections[descriptor].read()
-                    if events & select.POLLOUT:
-                        self.connections[descriptor].write(now)
-            except ConnectionError:
+                self.connections[descriptor].handle(events, now)
+            except (ConnectionError, ssl.SSLError):
                 self.disconnect(descriptor)
         return bool(ready)
 
@@ -272,12 +304,13 @@ class Bench:
 
     WORN_BYTES = 24 << 20
 
-    def __init__(self, folder, options):
+    def __init__(self, folder, options, is_confined):
         self.folder = folder
         self.options = options
+        self.is_confined = is_confined
         self.nodes = {}
         self.numbers = itertools.count()
-        with Target(folder, False, options) as node:
+        with Target(folder, False, options, is_confined) as node:
             node.save_state(folder)
 
     def measure(self, sequence, is_fresh=False):
@@ -295,10 +328,11 @@ class Bench:
 
     def start(self, is_public):
         with contextlib.ExitStack() as stack:
-            node = Target(self.folder, is_public, self.options)
+            node = Target(self.folder, is_public, self.options, self.is_confined)
             stack.callback(node.stop)
             probe = Probe(node.start())
             stack.callback(probe.close)
+            node.limit = node.json("/v1/cluster", ADMIN)["nodes"][0]["memory"]
             Run(node, probe).until_idle()
             self.nodes[is_public] = (node, probe, node.memory() + node.written_bytes(), stack.pop_all())
 

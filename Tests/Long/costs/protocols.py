@@ -3,6 +3,7 @@
 import hashlib
 import hmac
 import json
+import re
 import struct
 import time
 import urllib.parse
@@ -10,6 +11,7 @@ import urllib.parse
 from harness import frames, mercure
 from harness import mqtt_packets as mqtt
 from harness.access import create_token
+from harness.node import ROOT
 from harness.pusher_clients import SECRET, SHOP
 
 # The node has many topics below DEEP, a long history in LARGE, and a durable stream.
@@ -50,15 +52,22 @@ HTTP = {
     "GET /v1/subscribers": ({"topic": [TOPIC]}, {}),
     "POST /v1/consumers/": ({"path": "{new}/reset", "since": "earliest"}, {}),
     "POST /v1/groups/": ({"path": "{new}/ack", "topic": FILTER, "json": {"positions": ["0.1"]}}, {}),
+    "POST /v1/groups/ to give up": ({"path": "{new}/fail", "topic": FILTER, "json": {"topic": STORED, "position": OneOf(["0.7", "0.45010"]), "answer": "x"}}, {}),
     "PUT /v1/streams/": ({"path": TOPIC, "json": [0]}, {"Stream-TTL": 1, "Stream-Forked-From": f"/v1/streams/{STREAM}"}),
     "POST /v1/streams/": ({"path": STREAM, "json": [0], "Producer-Id": "{new}-{i}", "Producer-Epoch": 0, "Producer-Seq": 0}, {}),
     "GET /v1/streams/": ({"path": STORED, "offset": "-1"}, {"live": OneOf(["sse", "long-poll"])}),
     "DELETE /v1/streams/": ({"path": TOPIC}, {}),
+    "DELETE /v1/history": ({"topic": STORED, "position": OneOf(["0.7", "0.45010"])}, {}),
     "GET /": ({"path": OneOf(["readyz/cluster", "tidings.js", "v1/access", "metrics"])}, {}),
+    # No role may do these, but each can ask.
+    "POST /v1/revocations": ({"json": {"user": "ann", "topic": TOPIC}}, {}),
+    "DELETE /v1/clients": ({"user": "ann"}, {}),
+    "POST /v1/webhooks/": ({"path": "{new}", "json": {"url": "http://localhost", "topics": [FILTER]}}, {}),
+    "POST /v1/failures/": ({"path": "0.7", "body": "x"}, {}),
 }
 WEBSOCKET = {
     "subscribe": ({"id": "s{i}", "topics": [FILTER, FILTER]}, START),
-    "subscribe group": ({"id": "w{i}", "group": "{new}", "topic": FILTER}, {"limit": 1000, "ackWait": 1}),
+    "subscribe group": ({"id": "w{i}", "group": "{new}", "topic": FILTER}, {"limit": 1000, "ackWait": 1, "attempts": 1}),
     "unsubscribe": ({"id": "s{i}"}, {}),
     "publish": ({"topic": TOPIC, "data": DATA}, MESSAGE),
     "presence": ({"topic": TOPIC, "member": {"id": "eve", "data": DATA}}, {"events": True}),
@@ -87,7 +96,7 @@ REDIS = {
     "PUBSUB NUMSUB": ({"arguments": [TOPIC]}, {}),
     "ECHO": ({"arguments": ["x"]}, {}),
 }
-SELECTOR = OneOf([f"{DEEP}/{{id}}", "data/{+rest}x", "data{/a,b,c}/x", "data/{new}", "*"])
+SELECTOR = OneOf([f"{DEEP}/{{id}}", "data/{+rest}x", "data{/a,b,c}/x", "data/{+a}a{b}{.c}", "data/{new}", "*"])
 EVENT_ID = OneOf(["earliest", "known", "{new}"])
 MERCURE = {
     "POST hub": ({"topic": [TOPIC], "data": "x"}, {"id": OneOf(["known", "{new}"]), "private": "on", "type": "t"}),
@@ -121,6 +130,9 @@ class Protocol:
     """`token` is None for a client that does not sign in."""
 
     listener = "http"
+    alpn = ()
+    # The plug-ins of the node that answer its requests.
+    plugins = ()
     # The request with which each sequence begins, if there is one.
     first = None
     # Whether a client waits for an answer before it sends more than its first bytes.
@@ -144,6 +156,7 @@ class Protocol:
 
 class HTTP1(Protocol):
     templates = HTTP
+    plugins = ("HTTPPlugin", "APIPlugin", "DurableStreamsPlugin", "AdminPlugin", "ClientAdminPlugin", "WebhookAPIPlugin", "FailureAPIPlugin")
     has_handshake = False
 
     def parts(self, operation, fields):
@@ -170,6 +183,7 @@ class HTTP2(HTTP1):
     """Opens its own windows wide, and ignores those of the node."""
 
     FRAME_BYTES = 16_384
+    alpn = ("h2",)
 
     @staticmethod
     def frame(kind, flags, stream, payload):
@@ -199,6 +213,7 @@ class HTTP2(HTTP1):
 
 class Mercure(HTTP1):
     templates = MERCURE
+    plugins = ("MercurePlugin",)
     CLAIM = {"publish": ["*"], "subscribe": ["data/{id}", mercure.PATH + "{+rest}"], "payload": "x" * 200}
 
     def parts(self, operation, fields):
@@ -214,6 +229,7 @@ class Mercure(HTTP1):
 
 class WebSocket(Protocol):
     templates = WEBSOCKET
+    plugins = ("WebSocketPlugin",)
     path = "/v1/ws"
     last = (None, None)
 
@@ -238,6 +254,7 @@ class Pusher(WebSocket):
     """All roles know the public key."""
 
     templates = PUSHER
+    plugins = ("PusherPlugin",)
     path = f"/app/{SHOP['key']}?protocol=7"
 
     def __init__(self, token, compress):
@@ -277,6 +294,7 @@ class PusherAPI(Protocol):
 
 class MQTT5(Protocol):
     templates = MQTT
+    plugins = ("MQTTPlugin",)
     listener = "mqtt"
     first = "connect"
     version = mqtt.V5
@@ -320,6 +338,7 @@ class MQTT3(MQTT5):
 
 class Redis(Protocol):
     templates = REDIS
+    plugins = ("RedisPlugin",)
     listener = "redis"
 
     def greeting(self):
@@ -330,6 +349,27 @@ class Redis(Protocol):
         return (f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)).encode()
 
 
+class Handshake(Protocol):
+    """The beginning of TLS, whose message is never complete."""
+
+    templates = {"ClientHello": ({"length": OneOf([131_072, 16_000, 500]), "body": "x"}, {})}
+    listener = "https"
+    has_handshake = False
+
+    def encode(self, operation, fields):
+        message = b"\1" + fields["length"].to_bytes(3, "big") + fields["body"].encode()[:fields["length"] - 1]
+        return b"".join(b"\x16\3\1" + mqtt.data(each) for each in frames.chopped(message, 16_384))
+
+
 PROTOCOLS = {
     "http": HTTP1, "http2": HTTP2, "websocket": WebSocket, "mqtt3": MQTT3, "mqtt5": MQTT5, "redis": Redis,
-    "mercure": Mercure, "pusher": Pusher, "http-pusher": PusherAPI}
+    "mercure": Mercure, "pusher": Pusher, "http-pusher": PusherAPI, "tls": Handshake}
+
+
+def uncovered_plugins():
+    """Returns the node's plug-ins that no protocol names. Those of Sources/Features have no requests of their own."""
+    listed = re.findall(r"\b([A-Z]\w*Plugin)\(", (ROOT / "Sources/Node/Configuration/Plugins.swift").read_text())
+    features = [name for path in (ROOT / "Sources/Features").rglob("*.swift") for name in re.findall(r"(\w+): Plugin\b", path.read_text())]
+    named = [name for protocol in PROTOCOLS.values() for name in protocol.plugins]
+    assert set(named) <= set(listed), "Plugins.swift no longer lists all these plug-ins"
+    return sorted(set(listed) - {*features, *named})

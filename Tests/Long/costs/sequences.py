@@ -9,10 +9,11 @@ In a text, {i} is the number of the repetition. {o} makes filters overlap: the b
 import copy
 import dataclasses
 import json
+import re
 
 from protocols import NUMBER, PROTOCOLS, TOPIC, OneOf
 
-# A stranger has no grant. A reader has not signed in either, but its node lets anyone subscribe.
+# A stranger has no permission. A reader has not signed in either, but its node lets anyone subscribe.
 ROLES = ("stranger", "reader", "user", "user")
 # A client sends everything at once, waits for an answer to each request, or never reads.
 PACES = ("burst", "wait", "deaf")
@@ -21,10 +22,12 @@ CONTENTS = ("body", "payload", "data", "ref", "memberData")
 
 # The node refuses longer messages at once.
 REQUEST_BYTES = 1_000_000
+# The smallest node that docs/operate/sizing.md allows, and more connections than it admits.
+MEMORY_MIB = 512
+CONNECTIONS = 33 * MEMORY_MIB
 # These keep the fuzzer itself fast.
-CONNECTIONS = 400
 TOTAL_BYTES = 300_000_000
-REQUESTS = 20_000
+REQUESTS = 2 * CONNECTIONS
 DISTINCT_VALUES = 30_000
 DISTINCT_BYTES = 40_000_000
 
@@ -143,11 +146,11 @@ class Subject:
 
     @classmethod
     def of(cls, sequence):
-        operations = [request["op"] for request in requests_of(sequence)] + ["unfinished"] * sequence["unfinished"]
+        operations = [request["op"] for request in requests_of(sequence)] + [key for key in ("unfinished", "tls") if sequence[key]]
         return cls(sequence["role"], sequence["protocol"], frozenset(operations))
 
     def includes(self, other):
-        """Returns whether this does all that the other does, with at least its grants."""
+        """Returns whether this does all that the other does, with at least its permissions."""
         return ROLES.index(self.role) >= ROLES.index(other.role) and self.protocol == other.protocol and self.operations >= other.operations
 
     def __str__(self):
@@ -181,7 +184,7 @@ def extremes():
     def sequence(role, requests, connections=1, unfinished=False):
         first = [ordinary({"op": protocol.first, **protocol.templates[protocol.first][0]})] if protocol.first else []
         return {
-            "role": role, "protocol": name, "pace": "burst" if unfinished else "wait", "compress": False, "unfinished": unfinished,
+            "role": role, "protocol": name, "pace": "burst" if unfinished else "wait", "compress": False, "tls": False, "unfinished": unfinished,
             "connections": {"repeat": connections, "of": first + requests}}
 
     def is_filters(key, _):
@@ -215,6 +218,15 @@ def extremes():
     name = "pusher"
     protocol = PROTOCOLS[name]
     yield sequence("stranger", [{"repeat": 2500, "of": {"op": "pusher:subscribe", "channel": "{new}-{i}"}}]) | {"pace": "deaf"}
+    # All connections that the node admits, each with a request that keeps it open.
+    for name, protocol in PROTOCOLS.items():
+        operation = next((each for each in protocol.templates if re.search("(?i)subscribe|GET (hub|/v1/events)", each)), next(iter(protocol.templates)))
+        required, optional = protocol.templates[operation]
+        request = ordinary({"op": operation, **required, **{key: optional[key] for key in optional.keys() & {"Accept"}}})
+        # So many handshakes take this program a minute.
+        yield sequence("reader", [request], CONNECTIONS) | {"tls": name in ("websocket", "mqtt5")}
+        if long := changed(request, is_filters, lambda _: [{"repeat": 64, "of": {"repeat": 900, "text": "data/{i}/", "pad": "x"}}]):
+            yield sequence("reader", [long], CONNECTIONS // 4)
 
 
 # -- Changing
@@ -231,7 +243,7 @@ class Generator:
         first = PROTOCOLS[name].first
         requests = [self.request(name, first)] * bool(first) + [self.request(name) for _ in range(choose([1, 1, 2]))]
         sequence = {
-            "role": choose(ROLES), "protocol": name, "pace": choose(PACES), "compress": choose([True, False]),
+            "role": choose(ROLES), "protocol": name, "pace": choose(PACES), "compress": choose([True, False]), "tls": choose([True, False]),
             "unfinished": self.random.random() < 0.15, "connections": {"repeat": 1, "of": requests}}
         return self.change(sequence, self.random.randint(2, 6))
 
@@ -314,7 +326,7 @@ class Generator:
         container[key] = max(1, int(container[key] * self.random.choice([0.25, 2, 4, 16])))
 
     def connect_more(self, sequence):
-        sequence["connections"]["repeat"] *= self.count(9)
+        sequence["connections"]["repeat"] *= self.count(self.random.choice([9, 9, 9, 14]))
 
     def add_request(self, sequence):
         requests = sequence["connections"]["of"]
@@ -333,7 +345,7 @@ class Generator:
                 request[key] = self.instance(optional[key])
 
     def change_manner(self, sequence):
-        key = self.random.choice(["role", "pace", "compress", "unfinished", "unfinished"])
+        key = self.random.choice(["role", "pace", "compress", "tls", "unfinished", "unfinished"])
         sequence[key] = self.random.choice(ROLES if key == "role" else PACES) if key in ("role", "pace") else not sequence[key]
 
     @staticmethod

@@ -341,7 +341,7 @@ class ExampleTests(BrowserTestCase):
             text = lambda name: example.text(workers[name][1])
             until(lambda: all("waits" in text(name) for name in workers), 20, "the workers to join")
 
-            example.run_command(example.command_with("tidings pub"))
+            example.run_command(example.command_with("seq -f"))
             until(lambda: "bob did" in text("bob"), 20, "bob's first job")
             kill(workers["bob"][0])
             results = lambda: [data.split(",")[0] for _, data in example.published("results")]
@@ -349,7 +349,7 @@ class ExampleTests(BrowserTestCase):
             self.assertEqual(sorted(results(), key=lambda text: int(text.split()[1])), [f"picture {number}" for number in range(1, 41)])
 
             # The node is killed during the next forty jobs, and bob is started again.
-            example.run_command(example.command_with("tidings pub"))
+            example.run_command(example.command_with("seq -f"))
             until(lambda: len(results()) > 44, 20, "results of the second forty")
             example.kill_node()
             example.restart_node()
@@ -357,6 +357,30 @@ class ExampleTests(BrowserTestCase):
             until(lambda: len(results()) == 80, 60, "all results of the second forty")
             self.assertIn("bob did", text("bob"))
             self.assertEqual(sorted(results()), sorted(f"picture {number}" for number in [*range(1, 41)] * 2))
+
+    def test_worker_group_with_bad_jobs(self):
+        """Worker group: a worker gives up a bad job and goes on, and a job that crashes its workers is given up after the third"""
+        def failures(count):
+            path = "/v1/events?topic=$tidings/failures&since=earliest"
+            until(lambda: len(example.node.json(path)["events"]) >= count, 60, f"{count} failures")
+            return [(event["data"], event["properties"]) for event in example.node.json(path)["events"]]
+
+        with Example("worker-group") as example:
+            command = example.command_with("worker.py ann")
+            _, output = example.start(command)
+            until(lambda: "waits" in example.text(output), 20, "the worker to join")
+            example.run_command("printf '%s\\n' 'a song' 'picture 1' crash | tidings pub jobs -")
+            until(lambda: "out of memory" in example.text(output), 25, "the crash")
+            self.assertIn("ann did picture 1", example.text(output))
+            [(job, properties)] = failures(1)
+            self.assertEqual((job, properties["failed-answer"]), ("a song", "this is not a picture"))
+
+            for _ in range(3):
+                example.start(command)
+            job, properties = failures(2)[1]
+            self.assertEqual((job, properties["failed-attempts"]), ("crash", "3"))
+            example.run_command("tidings pub jobs 'picture 2'")
+            until(lambda: len(example.published("results")) == 2, 25, "the last worker to do the next job")
 
     def test_readme(self):
         """The page in the README shows what its program publishes"""

@@ -10,7 +10,7 @@ from harness.mqtt import wire
 from harness.node import free_port, until
 from harness.users import TestWithUsers, basic
 
-RULES = "user ann admin, subscribe #\nuser bob publish plant/#, subscribe plant/#\n"
+RULES = "user ann admin, subscribe #\nuser bob manage plant/#, subscribe plant/#\n"
 # Markup, and a character that would reverse the text after it.
 NAME, SHOWN = "<img src=x>\u202e7", "<img src=x>\\u{202e}7"
 
@@ -117,8 +117,10 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         self.assertIn("bob", dashboard.wait_for("busy", "#page tr"))
         self.assertIn("running", dashboard.wait_for("Forty", ".facts"))
         node.publish("plant/1", "-two", basic("bob"))
+        for step in ("1 of 3", "2 of 3"):
+            node.publish("plant/1", step, basic("bob") | {"Tidings-Event": "progress"})
         node.publish("plant/1", "Out of coffee", basic("bob") | {"Tidings-Event": "failed", "Tidings-Close": "true"})
-        self.assertEqual(dashboard.wait_for("Out of coffee", ".facts").split("\n"), ["Run", "failed", "Reason", "Out of coffee", "Text", "Forty-two"])
+        self.assertEqual(dashboard.wait_for("Out of coffee", ".facts").split("\n"), ["Run", "failed", "Reason", "Out of coffee", "Progress", "2 of 3", "Text", "Forty-two"])
         self.assertEqual(page.console, [])
 
     def test_split(self):
@@ -205,7 +207,7 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
                 page.until("document.querySelector('#page section').ariaBusy === 'false'")
                 self.assertEqual(dashboard.texts("#page .notice:not(:empty)"), [], name)
                 seen.append(name)
-        self.assertEqual(len(set(seen)), 13)
+        self.assertEqual(len(set(seen)), 14)
 
         dashboard.click("Clients")
         dashboard.click("Traces")

@@ -2,6 +2,7 @@
 
 import http.server
 import json
+import queue
 import runpy
 import secrets
 import sys
@@ -48,7 +49,7 @@ class ReactTests(BrowserTestCase):
         # For a browser, localhost is another site than 127.0.0.1.
         cls.site = f"http://localhost:{port}"
         cls.node = cls.enterClassContext(Node("--jwt-secret-file", f"{project}/secret", "--access", f"{project}/rules", "--origins", cls.site))
-        cls.everything = create_token(cls.secret.encode(), "app", 600, tidings={"publish": ["#"], "subscribe": ["#"]})
+        cls.everything = create_token(cls.secret.encode(), "app", 600, tidings={"server": True, "manage": ["#"], "subscribe": ["#"]})
 
         for block in blocks(ROOT / "docs/tutorials/react.md"):
             if block.words:
@@ -116,7 +117,7 @@ class ReactTests(BrowserTestCase):
             "chat.tsx", cwd=self.project)
 
     def test_chat(self):
-        """JavaScript: in the React guide, users sign in, chat despite malformed messages, see each other, stop an answer, get a room later and lose their access"""
+        """JavaScript: in the React guide, users sign in, chat despite malformed messages, see each other, stop an answer, see a second one, get a room later, lose their access and no longer see a removed line"""
         ann, bob = pages = [self.browser.open(f"{self.site}/chat/{user}") for user in ("ann", "bob")]
         for page in pages:
             self.shows(page, "h1", "ann, bob")
@@ -137,17 +138,24 @@ class ReactTests(BrowserTestCase):
         batch = json.dumps([{"topic": "rooms/lobby/chat", **event} for event in hostile])
         self.assertEqual(json.loads(self.node.request("POST", "/v1/publish", batch, {"Authorization": f"Bearer {self.everything}"})[2])["failed"], 0)
 
-        self.publish("rooms/lobby/answer", "Six times ")
+        assistant = runpy.run_path(str(self.project / "assistant.py"))
+        server = self.enterContext(assistant["connect"](self.secret))
+        words = queue.Queue()
+        self.addCleanup(words.put, None)
+        threading.Thread(target=assistant["answer"], args=(server, "lobby", iter(words.get, None)), daemon=True).start()
+        words.put("Six times ")
         self.shows(bob, "output", "Six times  (running)")
         bob.navigate(f"{self.site}/chat/bob")
-        self.publish("rooms/lobby/answer", "seven")
+        words.put("seven")
         self.shows(ann, "output", "Six times seven (running)")
         self.click(ann, "Stop")
-        until(lambda: self.get("/v1/history?topic=rooms/lobby/answer/stop")["events"], what="the request to stop")
-        self.publish("rooms/lobby/answer", "", Tidings_Event="stopped", Tidings_Close="true")
+        self.shows(bob, "output", "Six times seven (stopped)")
+        assistant["answer"](server, "lobby", ["Forty", "-two"])
+        # Only the assistant can announce an answer.
+        self.publish("rooms/lobby/chat", '{"text": "forged", "run": "rooms/#"}', Content_Type="application/json")
+        answers = "$assistant: Six times seven (stopped)|$assistant: Forty-two (complete)|: forged"
         for page in pages:
-            self.shows(page, "output", "Six times seven (stopped)")
-            page.until(f'{LINES} === "ann: hello|bob: hi"')
+            page.until(f'{LINES} === "ann: hello|bob: hi|{answers}"')
 
         self.click(ann, "staff")
         self.shows(ann, "[role=alert]", "You may not subscribe to 'rooms/staff/chat'.")
@@ -163,7 +171,11 @@ class ReactTests(BrowserTestCase):
         (self.project / "rules").write_text("revoke user ann\n")
         ann.until('document.querySelector("[role=alert]")?.textContent.includes("revoked")')
         self.say(bob, "alone")
-        bob.until(f'{LINES} === "ann: hello|bob: hi|bob: alone"')
+        bob.until(f'{LINES} === "ann: hello|bob: hi|{answers}|bob: alone"')
+        hello = self.get("/v1/history?topic=rooms/lobby/chat")["events"][-1]["position"]
+        removal = self.node.request("DELETE", f"/v1/history?topic=rooms/lobby/chat&position={hello}", None, {"Authorization": f"Bearer {self.everything}"})
+        self.assertEqual(removal[0], 204)
+        bob.until(f'{LINES} === "bob: hi|{answers}|bob: alone"')
         self.assertEqual(ann.console + bob.console, [])
 
     def test_hooks(self):

@@ -135,7 +135,7 @@ class RunTests(BrowserTestCase):
           const ann = connect(undefined, {{ token: await createToken("{secret}", "ann"), grants: () => granted }});
           await ann.publish("room", "hello");
           const lost = new Promise((onError) => ann.subscribe("room", () => {{}}, {{ onError }}));
-          await connect(undefined, {{ token: await createToken("{secret}", "app", {{ admin: true }}) }}).removeFromRoom("ann", "room");
+          await connect(undefined, {{ token: await createToken("{secret}", "app", {{ server: true, manage: "room" }}) }}).removeFromRoom("ann", "room");
           return (await lost).name;
         """), "ForbiddenError")
 

@@ -4,6 +4,7 @@ import asyncio
 import pathlib
 import secrets
 import tempfile
+import threading
 import unittest
 
 from harness import javascript
@@ -162,10 +163,15 @@ class GrantTests(unittest.TestCase):
                 self.assertEqual(js.evaluate("[errors.length, client.rooms.size]"), [1, 256])
 
     def run_python(self, function, grant):
+        def grants(topics):
+            self.calls.append(topics)
+            return {topic: grant(topic) for topic in topics}
+
         async def run():
-            async with tidings.AsyncClient(self.node.url, token=tidings.create_token(SECRET, "dee"), grant=grant) as client:
+            async with tidings.AsyncClient(self.node.url, token=lambda: tidings.create_token(SECRET, "dee"), grants=grants) as client:
                 await asyncio.wait_for(function(client), PATIENCE)
-        Retries(self)
+        self.calls = []
+        self.retries = Retries(self)
         asyncio.run(run())
 
     def test_python_failing_renewal(self):
@@ -183,8 +189,8 @@ class GrantTests(unittest.TestCase):
             await asyncio.to_thread(until, lambda: all(each._inbox.poll for each in subscriptions), PATIENCE, "the subscriptions to wait")
             is_broken = True
             # Like a grant that is about to expire, and that the node still accepts.
-            (cache,) = client._transport._grants.of(["dee/lost"])
-            cache.discard(cache.current)
+            cache = client._transport._grants
+            cache.discard(await cache.get(["dee/lost"]))
             self.node.publish("dee/kept", "first", ADMIN)
             self.assertEqual((await kept).data, "first")
             kept = asyncio.ensure_future(anext(subscriptions[0]))
@@ -203,6 +209,38 @@ class GrantTests(unittest.TestCase):
                 is_broken = False
                 failures = []
                 self.run_python(run, grant)
+                self.assertIn(f"The grants function has failed: {error!r}", self.retries.warnings[0])
+
+    def test_python_together(self):
+        """Python: calls that begin together share one call for grants, also if the first of them is cancelled"""
+        def grant(topic):
+            may_answer.wait(PATIENCE)
+            return tidings.create_grant(SECRET, "dee", topic, publish=True)
+
+        async def run(client):
+            calls = [client.history("dee/old"), client.publish("dee/new", ""), *(client.subscribe(f"dee/{number // 2}") for number in range(40))]
+            first, *others = map(asyncio.ensure_future, calls)
+            await asyncio.to_thread(until, lambda: self.calls, PATIENCE, "the call")
+            first.cancel()
+            await asyncio.wait([first])
+            may_answer.set()
+            await asyncio.gather(*others)
+            self.assertEqual([len(topics) for topics in self.calls], [22])
+
+        may_answer = threading.Event()
+        self.run_python(run, grant)
+
+    def test_python_plain_client(self):
+        """Python: a plain client's `on_refused` can use the client, and a function for grants that returns something else gets an explanation"""
+        def grants(topics):
+            return {topic: tidings.create_grant(SECRET, "hal", topic, publish=True) for topic in topics if topic != "hal/closed"}
+
+        token = tidings.create_token(SECRET, "hal")
+        with tidings.Client(self.node.url, token=token, grants=grants) as client:
+            rooms = client.subscribe(["hal/closed", "hal/open"], timeout=PATIENCE, on_refused=lambda topic, error: client.publish("hal/open", [topic, error.status]))
+            self.assertEqual(next(rooms).data, ["hal/closed", 403])
+        with tidings.Client(self.node.url, token=token, grants=lambda topics: list(grants(topics).values())) as client:
+            self.assertRaisesRegex(TypeError, "must return a dictionary", client.subscribe, "hal/open")
 
     def test_python_publishes(self):
         """Python: publishes with different grants share requests, and a bad grant fails only its own"""

@@ -12,6 +12,7 @@ import subprocess
 import threading
 import time
 import urllib.parse
+import urllib.request
 
 from harness import javascript
 from harness.access import create_grant, create_token
@@ -295,13 +296,12 @@ class ClientTests(clients_cluster.LibrariesTestCase):
     def test_grants(self):
         """A client asks for the grant of each room, outlives a grant that expires, and loses only the room that is taken from it"""
         def check(library):
-            def issue(path):
-                topic = path[1:]
+            def issue(topic):
                 asked.append(topic)
                 if topic not in rooms:
-                    return 200, {}, ""
+                    return ""
                 lifetime = 3 if topic == short and asked.count(short) == 1 else 600
-                return 200, {}, create_grant(clients_cluster.SECRET.encode(), rooms[topic], topic, lifetime, publish=True)
+                return create_grant(clients_cluster.SECRET.encode(), rooms[topic], topic, lifetime, publish=True)
 
             def exchange(topic, text):
                 client.publish(topic, text)
@@ -311,7 +311,8 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             kept, short, lost, foreign, closed = (f"rooms/{user}/{name}" for name in ("kept", "short", "lost", "foreign", "closed"))
             rooms = {kept: user, short: user, lost: user, foreign: "somebody"}
             tokens = self.enterContext(website(lambda _: (200, {}, token(user=user))))
-            client = library.connect(library.url, token_url=tokens.url, grant_url=self.enterContext(website(issue)).url)
+            grants = self.enterContext(website(lambda request: (200, {}, json.dumps({topic: issue(topic) for topic in json.loads(request[1:])}))))
+            client = library.connect(library.url, token_url=tokens.url, grant_url=grants.url)
             subscriptions = {topic: client.subscribe(topic) for topic in (kept, short, lost, library.topic)}
             for topic in subscriptions:
                 exchange(topic, "first")
@@ -460,6 +461,71 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         self.first.kill()
         self.each(check, only=["python", "swift"])
 
+    def sidebar(self, library):
+        """Returns a client whose user has a grant for each of its rooms but those in `library.taken`. The token allows what is below `own`."""
+        def answer(request):
+            topics = json.loads(request[1:])
+            library.calls.append(topics)
+            if library.failures > 0:
+                library.failures -= 1
+                return 500, {}, ""
+            grants = {topic: create_grant(secret, library.user, topic, 600, publish=True) for topic in topics if topic not in library.taken}
+            return 200, {}, json.dumps(grants)
+
+        secret = clients_cluster.SECRET.encode()
+        library.user = f"{self._testMethodName}-{library.name}"
+        library.calls, library.taken, library.failures = [], set(), 0
+        issued = create_token(secret, library.user, 600, tidings={"subscribe": [f"{library.user}/own/#"], "manage": [f"{library.user}/+/out"]})
+        tokens, grants = (self.enterContext(website(each)) for each in (lambda _: (200, {}, issued), answer))
+        return library.connect(library.url, token_url=tokens.url, grant_url=grants.url)
+
+    def test_python_and_swift_sidebar(self):
+        """Python and Swift ask for up to 500 grants at once, leave out what the token allows, and report each failure of the function"""
+        def check(library):
+            client, user = self.sidebar(library), library.user
+            subscription = client.subscribe(*(f"{user}/{name}" for name in [*numbers(600), "own/in", "own/out", "own/more/#"]))
+            self.assertCountEqual(map(len, library.calls), [500, 100])
+            library.failures = 2
+            for name in ("599", "own/out", "own/in"):
+                client.publish(f"{user}/{name}", name)
+                self.assertEqual(subscription.texts(1), [name])
+            self.assertEqual(library.calls[2:], [[f"{user}/own/in"]] * 3)
+            self.assertEqual(sum("The grants function has failed" in text for text in library.call("reported", name=client.name)), 2)
+        self.each(check, only=["python", "swift"])
+
+    def test_python_and_swift_losing_one_of_many(self):
+        """Python and Swift continue without the rooms that a subscription never had or loses, miss nothing of the others, and fail with the last"""
+        def check(library):
+            def take(*topics):
+                library.taken.update(topics)
+                body = json.dumps({"user": library.user, "topic": topics[0] if len(topics) == 1 else f"{library.user}/#"})
+                self.assertEqual(self.first.request("POST", "/v1/revocations", body, admin, timeout=PATIENCE)[0], 200)
+
+            client = self.sidebar(library)
+            rooms = [f"{library.user}/{number}" for number in range(20)]
+            library.taken.add(rooms[0])
+            self.fails("InvalidRequestError", "consumer", lambda: client.subscribe(*rooms, consumer="all", continues=True))
+            subscription = client.subscribe(*rooms, since="earliest", continues=True)
+            client.publish(rooms[7], "before")
+            self.assertEqual((subscription.texts(1), subscription.call("reported")), (["before"], rooms[:1]))
+
+            library.calls.clear()
+            waiting = library.send("take", name=subscription.name, count=1)
+            take(rooms[7])
+            until(lambda: library.calls, PATIENCE, "the client to ask for a new grant")
+            self.second.publish(rooms[7], "secret", admin)
+            for text in numbers(3):
+                client.publish(rooms[8], text)
+            self.assertEqual([waiting.result(PATIENCE)[0]["text"], *subscription.texts(2)], numbers(3))
+            self.assertEqual((subscription.call("reported"), len(library.calls)), ([rooms[0], rooms[7]], 1))
+
+            take(*rooms)
+            self.fails("ForbiddenError", rooms[-1], lambda: subscription.take(1))
+            self.assertCountEqual(subscription.call("reported"), rooms[:-1])
+
+        admin = {"Authorization": f"Bearer {token(user='root')}"}
+        self.each(check, only=["python", "swift"])
+
     def test_swift_consumer(self):
         """Swift: a consumer continues after a disconnect, and a new subscription delivers again exactly what was not acknowledged"""
         swift = self.libraries["swift"]
@@ -474,6 +540,29 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         self.assertEqual(subscription.texts(1), ["3"])
         self.assertEqual(client.subscribe(swift.topic, consumer="billing:1").texts(2), ["2", "3"])
         self.fails("ConflictError", "topics", lambda: client.subscribe("open/others", consumer="billing:1"))
+
+    def test_swift_server(self):
+        """Swift: a server removes a message, takes a room from a user and disconnects a user, and a member can do none of it"""
+        def call(client, op, **arguments):
+            return swift.call(op, client=client.name, **arguments)
+
+        swift, secret = self.libraries["swift"], clients_cluster.SECRET.encode()
+        room, user = "moderated/a b&é", "kim & co"
+        server, member = (
+            swift.connect(swift.url, token_url=self.enterContext(website(lambda _, issued=issued: (200, {}, issued))).url)
+            for issued in (create_token(secret, "app", 600, tidings={"server": True, "manage": [room], "subscribe": [room]}), token(room)))
+        member.publish(room, "rude")
+        position = member.history(room, 1)[0]["position"]
+        for op in ("removeMessage", "removeFromRoom", "disconnect"):
+            self.fails("ForbiddenError", "token", lambda: call(member, op, user=user, topic=room, position=position))
+        self.assertEqual([call(server, "removeMessage", topic=room, position=position) for _ in range(2)], [True, False])
+
+        path = f"/v1/events?topic={urllib.parse.quote(room)}"
+        headers = {"Authorization": f"Bearer {token(user=user)}", "Tidings-Grant": create_grant(secret, user, room, 600)}
+        with urllib.request.urlopen(urllib.request.Request(self.first.url + path, headers=headers | {"Accept": "text/event-stream"}), timeout=PATIENCE):
+            self.assertEqual(call(server, "disconnect", user=user), 1)
+        call(server, "removeFromRoom", user=user, topic=room)
+        until(lambda: self.first.get(path, headers)[0] == 403, PATIENCE, "the grant to be refused")
 
     def test_swift_cancellation(self):
         """Swift: a cancellation at any moment loses no message, subscriptions do not block each other, and releasing them disconnects"""

@@ -239,7 +239,7 @@ class Unusual(NodeTest):
     def test_methods(self):
         """Unsupported methods return 405 with the supported ones, and OPTIONS returns the same list"""
         allowed = {
-            "/v1/topics/a": "GET HEAD POST PUT DELETE OPTIONS", "/v1/publish": "POST OPTIONS", "/v1/events": "GET HEAD POST QUERY OPTIONS", "/v1/history": "GET HEAD OPTIONS", "/v1/ws": "GET OPTIONS", "/v1/consumers": "GET HEAD OPTIONS",
+            "/v1/topics/a": "GET HEAD POST PUT DELETE OPTIONS", "/v1/publish": "POST OPTIONS", "/v1/events": "GET HEAD POST QUERY OPTIONS", "/v1/history": "GET HEAD DELETE OPTIONS", "/v1/ws": "GET OPTIONS", "/v1/consumers": "GET HEAD OPTIONS",
             "/v1/consumers/a": "GET HEAD DELETE OPTIONS", "/v1/consumers/a/ack": "POST OPTIONS", "/v1/cluster": "GET HEAD OPTIONS", "/v1/cluster/events": "GET HEAD OPTIONS", "/metrics": "GET HEAD OPTIONS", "/healthz": "GET HEAD OPTIONS", "/readyz": "GET HEAD OPTIONS", "/": "GET HEAD OPTIONS", "/tidings.js": "GET HEAD OPTIONS",
             "/v1/echo": "GET HEAD POST OPTIONS",
         }

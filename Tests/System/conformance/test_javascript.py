@@ -8,6 +8,7 @@ import pathlib
 import re
 import secrets
 import shutil
+import signal
 import socket
 import unittest
 
@@ -67,6 +68,30 @@ class ClientTests(JavaScriptTestCase):
         super().setUpClass()
         cls.node = cls.enterClassContext(Node())
 
+    def test_deleted_topic(self):
+        """JavaScript: a deleted topic is a gap only for the subscriptions that match it, although they share a stream with others"""
+        node = self.enterContext(Node("--shards", "1"))
+        self.js.run(f"open('{node.url}')")
+        self.each("""
+          record.gaps = [];
+          for (const filter of ["room/kept", "room/gone", "room/+"]) {
+            await new Promise((onStart) => client.subscribe(filter, keep, { onStart, onGap: ({ reason }) => record.gaps.push(`${filter} ${reason}`) }));
+          }
+        """)
+        node.publish("room/kept", "first")
+        self.expect("got", ["first"] * 2)
+        # The clients must be away while the topic is written and deleted.
+        self.js.process.send_signal(signal.SIGSTOP)
+        try:
+            node.kill()
+            node.start()
+            node.publish("room/gone", "unread")
+            self.assertEqual(node.request("DELETE", "/v1/streams/room/gone")[0], 204)
+            node.publish("room/kept", "last")
+        finally:
+            self.js.process.send_signal(signal.SIGCONT)
+        self.expect("[got, record.gaps]", [["first", "first", "last", "last"], ["room/gone deleted", "room/+ deleted"]])
+
     def test_package(self):
         """JavaScript: the package has the server's version, declares all its exports, and a program that passes tsc --strict works"""
         package = self.project / "node_modules/tidings"
@@ -79,6 +104,38 @@ class ClientTests(JavaScriptTestCase):
         self.assertEqual(
             javascript.run("timeout", "30", "node", "usage.js", self.node.url, cwd=self.project),
             "2 true false true\n4 false FORTY-TWO\n9 2\ntrue refused true connecting\n")
+
+    def test_bytes(self):
+        """JavaScript: bytes arrive in a buffer of their own on every transport, and in a binary frame on a WebSocket"""
+        self.js.run(f"""
+          globalThis.binaryFrames = 0;
+          class Watched extends Socket {{
+            constructor(...options) {{ super(...options).on("message", (_, isBinary) => (binaryFrames += isBinary)); }}
+          }}
+          open("{self.node.url}", () => ({{ WebSocket: Watched }}));
+        """)
+        self.subscribe("bytes")
+        self.js.run("await clients[0].client.publish('bytes', new Uint8Array([255, 10, 0]))")
+        self.expect("got.map((data) => [data.constructor.name, ...new Uint8Array(data.buffer)])", [["Uint8Array", 255, 10, 0]])
+        self.assertEqual(self.js.evaluate("binaryFrames"), 1)
+
+    def test_rounds(self):
+        """JavaScript: long-polls repeat no URL, so that a cache may answer them, and count from 0 after a message"""
+        self.js.run(f"""
+          globalThis.rounds = [];
+          const original = fetch;
+          globalThis.fetch = (url, init) => {{
+            const round = new URL(url).searchParams.get("round");
+            if (round !== null) rounds.push(round);
+            return round === "0" ? Promise.resolve(new Response(null, {{ status: 204 }})) : original(url, init);
+          }};
+          open("{self.node.url}");
+        """)
+        self.subscribe("rounds")
+        self.js.until("rounds.length === 2")
+        self.node.publish("rounds", "1")
+        self.js.until("rounds.length === 4")
+        self.assertEqual(self.js.evaluate("rounds"), ["0", "1", "0", "1"])
 
     def test_drain(self):
         """JavaScript: after a drain, a client waits as long as the node has told it"""

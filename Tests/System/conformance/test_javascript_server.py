@@ -17,7 +17,7 @@ SECRET = secrets.token_hex(32)
 PRELUDE = """
   Object.assign(globalThis, { url, secret, warnings: [] });
   globalThis.open = (address, options) => connect(address, {
-    token: () => createToken(secret, "app", { publish: "#", subscribe: "#", admin: true }), onError: ({ message }) => warnings.push(message), ...options });
+    token: () => createToken(secret, "app", { server: true, manage: "#", subscribe: "#" }), onError: ({ message }) => warnings.push(message), ...options });
   globalThis.server = open(url);
   globalThis.failure = (promise) => promise.then(() => "no error", (error) => error.name);
   globalThis.ending = async (topic, client = server) => { let last; for await (last of client.readRun(topic, { startWithin: Infinity })); return last; };
@@ -30,7 +30,7 @@ STAND_INS = {
         const rooms = { ann: ["7", "8"], bob: ["8"] };
         export const roomsOf = async (user) => rooms[user];
         export const leave = async (user, room) => (rooms[user] = rooms[user].filter((each) => each !== room));
-        export const answerTo = (question) => ["You ask: ", question];
+        export { answerTo } from "./model.js";
         export const session = (request, _, next) => ((request.session = { user: request.headers.cookie }), next());
     """,
     "auth.js": "export const auth = async () => (globalThis.visitor ? { user: { id: visitor } } : null);",
@@ -46,6 +46,11 @@ STAND_INS = {
           const parts = new URL(request.url).pathname.split("/");
           return { token, grants, messages, leave, answers }[parts.at(-1)][request.method](request, { params: Promise.resolve({ room: parts[3] }) });
         }
+    """,
+    "node_modules/openai/package.json": '{"type": "module", "exports": "./index.js"}',
+    "node_modules/openai/index.js": """
+        const create = async ({ messages }) => [...["You ask: ", messages[0].content, undefined].map((content) => ({ choices: [{ delta: { content } }] })), { choices: [] }];
+        export default class { chat = { completions: { create } }; }
     """,
     # This is how the SDK resumes an answer.
     "node_modules/ai/package.json": '{"type": "module", "exports": "./index.js"}',
@@ -108,11 +113,11 @@ class ServerTests(ServerTestCase):
         self.assertEqual(self.js.run("""return Promise.all([
           createToken(undefined, "ann"), createToken("\\n", "ann"), createToken(secret, undefined), createToken(secret, { id: 7 }),
           createToken(secret, "ann", { expiresInSeconds: "1h" }), createGrants(secret, "ann", { subscribe: "rooms/#" }),
-          server.removeFromRoom("ann"), server.disconnect(), server.signOut(""),
-        ].map(failure))"""), ["TypeError"] * 9)
+          server.removeFromRoom("ann"), server.disconnect(), server.signOut(""), server.removeMessage(), server.deleteTopic(),
+        ].map(failure))"""), ["TypeError"] * 11)
 
     def test_users(self):
-        """JavaScript: a server lists the members of a room, disconnects a user, who comes back, and signs it out"""
+        """JavaScript: a server lists the members of a room, and disconnects a user, who comes back; an administrator signs it out"""
         self.js.run("""
           Object.assign(globalThis, { states: [], errors: [] });
           const token = await createToken(secret, "cy", { subscribe: "hall" });
@@ -122,8 +127,21 @@ class ServerTests(ServerTestCase):
         self.js.until("server.members('hall').then(({ count, members }) => count === 1 && members[0].id === 'cy')", PATIENCE)
         self.assertEqual(self.js.evaluate("server.disconnect('cy')"), {"connections": 1, "missing": []})
         self.js.until("states.includes('waiting') && states.at(-1) === 'connected'", PATIENCE)
-        self.js.run("await server.signOut('cy')")
+        self.js.run("await connect(url, { token: await createToken(secret, 'root', { admin: true }) }).signOut('cy')")
         self.assertEqual(self.js.until("errors[0]", PATIENCE), "AuthenticationError")
+
+    def test_removing(self):
+        """JavaScript: a server removes a message and deletes a topic, and a member that may only publish can do neither"""
+        self.assertEqual(self.js.run("""
+          const topic = "moderated/a b?é";
+          const member = connect(url, { token: await createToken(secret, "dee", { publish: topic }) });
+          const { position } = await member.publish(topic, "rude");
+          await member.publish(topic, "kind");
+          const refusals = [await failure(member.removeMessage(topic, position)), await failure(member.deleteTopic(topic))];
+          const removals = [await server.removeMessage(topic, position), await server.removeMessage(topic, position)];
+          const left = (await server.history(topic)).map(({ type, data, properties }) => (type ? [type, properties.removed === position] : data));
+          return [refusals, removals, left, await server.deleteTopic(topic), await server.deleteTopic(topic), await server.history(topic)];
+        """), [["ForbiddenError"] * 2, [True, False], ["kind", ["tidings.removed", True]], True, False, []])
 
     def test_one_writer(self):
         """JavaScript: of two relays on one topic, one is told so before its work begins, also if the run was queued or has ended"""
@@ -180,6 +198,63 @@ class ServerTests(ServerTestCase):
         for topic in ("early", "late"):
             run = self.js.evaluate(f"ending('{topic}', client)")
             self.assertEqual((run["state"], [piece["data"]["step"] for piece in run["pieces"]]), ("complete", list(range(80))))
+
+    def test_job(self):
+        """JavaScript: a job reports with plain calls, of which readers get few and always the last, and its run ends as the job does"""
+        self.assertEqual(self.js.run("""
+          const write = (name, job) => server.writeRun(`job/${name}`, job, { wait: Infinity });
+          const { value, error } = await write("done", async (run) => {
+            for (let step = 1; step <= 1_000; step++) await run.progress(step);
+            run.write("Ready.");
+            return "result";
+          });
+          const { pieces, text } = await ending("job/done");
+          const reports = pieces.filter(({ type }) => type === "progress");
+          const errors = [await failure(write("done", () => {})), await failure(write("failed", () => Promise.reject(new RunError("Too large."))))];
+          await server.stop("job/stopped");
+          await write("stopped", async (run) => { while (!run.shouldStop()) await server.history("job/stopped"); });
+          await write("unaware", () => server.stop("job/unaware").then(() => server.history("job/unaware")));
+          const runs = await Promise.all(["done", "failed", "stopped", "unaware"].map((name) => ending(`job/${name}`)));
+          return [value, error, text, reports.length < 100, reports.at(-1).data, errors, runs.map(({ state, reason }) => reason ?? state)];
+        """), ["result", None, "Ready.", True, 1_000, ["RunTakenError", "RunError"], ["complete", "Too large.", "stopped", "complete"]])
+
+    def test_eighty_steps(self):
+        """JavaScript: a job of 80 steps ends while its node is down, and readers get its last report when the node is back"""
+        node = self.enterContext(self.create_node())
+        self.js.run(f"""
+          Object.assign(globalThis, {{ client: open("{node.url}", {{ retryFor: 1_000 }}), killed: gate() }});
+          globalThis.job = client.writeRun("job", async (run) => {{
+            for (let step = 1; step <= 80; step++) {{
+              run.progress(step);
+              if (step === 10) await killed;
+            }}
+            return "result";
+          }}, {{ wait: 100, lease: 600_000 }});
+        """)
+        self.js.until("client.history('job').then((events) => events.at(-1)?.data === 10, () => false)", PATIENCE)
+        node.kill()
+        self.assertEqual(self.js.run("killed.open(); const { value, error } = await job; return [value, error.name]"), ["result", "UnavailableError"])
+        node.start()
+        run = self.js.evaluate("ending('job', client)")
+        self.assertEqual((run["state"], run["pieces"][-1]["data"]), ("complete", 80))
+
+    def test_blocked_loop(self):
+        """JavaScript: while the event loop of Node.js is blocked, its runs keep their leases"""
+        self.assertEqual(self.js.run("""
+          const { execFileSync } = await import("node:child_process");
+          const [begun, unblocked, options] = [gate(), gate(), { lease: 5_000, wait: Infinity }];
+          const relay = server.relay("blocked/other", async function* () { begun.open(); await unblocked; yield "answer"; }, options);
+          await begun;
+          const authorization = `Authorization: Bearer ${await createToken(secret, "app", { subscribe: "#" })}`;
+          await server.writeRun("blocked/job", async () => {
+            await server.publish("blocked/clock", "tick", { lease: 6_000 });
+            // This blocks the loop until a lease that began later has run out.
+            execFileSync("curl", ["-s", "-H", authorization, "-H", "Accept: text/event-stream", `${url}/v1/events?topic=blocked/clock&since=earliest`]);
+          }, options);
+          unblocked.open();
+          await relay;
+          return Promise.all(["clock", "other", "job"].map(async (name) => (await ending(`blocked/${name}`)).state));
+        """), ["failed", "complete", "complete"])
 
     def test_closed_meanwhile(self):
         """JavaScript: if the node refuses to continue a run, the work still ends, and learns why its readers have missed a part"""
@@ -251,6 +326,15 @@ class RecipeTests(ServerTestCase):
         self.js.run("globalThis.application = async (path, init) => (await import('./next.bundle.js')).handle(new Request(`http://app${path}`, init))")
         self.check_application()
         self.js.until("globalThis.isDone", PATIENCE)
+
+    def test_job(self):
+        """JavaScript: the job of the guide saves all rows, and its run ends at 100"""
+        self.assertEqual(self.js.run("""
+          const [{ exportRows }, saved] = [await import("./job.js"), []];
+          await exportRows(server, "export", ["a", "b", "c"], (row) => saved.push(row));
+          const { state, pieces } = await ending("export");
+          return [saved, state, pieces.at(-1).data];
+        """), [["a", "b", "c"], "complete", 100])
 
     def test_resuming(self):
         """With the recipe for the AI SDK, only its user can read an answer from its beginning while it is written, and afterwards there is none"""

@@ -1,8 +1,13 @@
 """The Mercure protocol, 0.x and 1.0."""
 
+import base64
 import contextlib
+import hmac
 import json
 import pathlib
+import random
+import re
+import subprocess
 import tempfile
 import urllib.parse
 
@@ -34,6 +39,20 @@ def quoted(text):
 def access_token(key, user, action, *topics, **more):
     detail = {"type": "https://mercure.rocks/authorization-detail", "actions": [action], "topics": topics, **more}
     return create_token(key.encode(), user, 600, authorization_details=[detail])
+
+
+def hub_matches(pieces, topic):
+    """What Mercure's own hub makes of a template. Each piece is a text, or an operator with its variables."""
+    def expression(operator, variables):
+        named, exploded = operator in (";", "?", "&"), [name.endswith("*") for name in variables]
+
+        def value(has_equals):
+            more = r"!#$&'()*+/:;=?@\[\]" if operator in ("+", "#") else "=" * has_equals
+            return rf"(?:[-\w.~,{more}]|%[0-9a-fA-F]{{2}})*"
+        separator = {"": ",", "+": ",", "#": ",", "?": "&"}.get(operator, operator)
+        times = "*" if any(exploded) else f"{{0,{len(variables) - 1}}}"
+        return f"(?:{re.escape(operator.strip('+'))}{value(named or exploded[0])}(?:{re.escape(separator)}{value(named or any(exploded))}){times})?"
+    return bool(re.fullmatch("".join(re.escape(piece) if isinstance(piece, str) else expression(*piece) for piece in pieces), topic, re.ASCII))
 
 
 class MercureTest(NodeTest):
@@ -87,6 +106,96 @@ class MercureTest(NodeTest):
         for stream, (headers, expected) in zip(streams, cases):
             self.assert_receives(stream, *expected, "end")
             self.assert_receives(self.subscribe(headers, topic=selectors, lastEventID="earliest"), *expected, "end")
+
+    def test_templates(self):
+        """The templates of ordinary applications select updates, allow private ones, and allow publishing."""
+        for template, matching, others in [
+            ("https://{tenant}.example.com/books/{id}", ["https://a.b.example.com/books/1"], ["https://evil/a.example.com/books/1", "https://a.example.com/books/1/2"]),
+            ("/books/{id}{._format}", ["/books/1", "/books/1.jsonld"], ["/books/1/reviews", "/books/1%"]),
+            ("/chat/{a}-{b}", ["/chat/ann-bob", "/chat/a-b-c"], ["/chat/ann", "/chat/a-b/c"]),
+            ("/books/{book-id}", ["/books/{book-id}"], ["/books/1"]),
+            ("/files/{+path}/v{version:3}", ["/files/a/v1/b/v2"], ["/files/a b/v2", "/files/é/v2"]),
+            ("/users/{a}1-{b}", ["/users/%201-2"], ["/users/%21-2"]),
+            ("/map{;point*}{#part}", ["/map;x=1;y=2#top"], ["/map;x=1&y=2"]),
+            ("/a b/{id}", ["/a b/{id}"], ["/a b/1"]),
+        ]:
+            with self.subTest(template):
+                selecting = self.subscribe(bearer(subscriber_token("*")), topic=template)
+                allowed = self.subscribe(bearer(subscriber_token(template)), topic="*")
+                for topic in others + matching:
+                    self.update(topic, topic, private="on")
+                self.assert_receives(selecting, *matching)
+                self.assert_receives(allowed, *matching)
+                statuses = [self.post(bearer(publisher_token(template)), topic=topic).status for topic in others + matching]
+                self.assertEqual(statuses, [403] * len(others) + [200] * len(matching))
+
+    def test_templates_allow_no_more_than_on_mercure(self):
+        """Random templates match no topic that they do not match on Mercure's hub. Simple ones match all of those."""
+        seed = random.randrange(1 << 32)
+        print("seed", seed)
+        choose = random.Random(seed)
+        texts = ["a", "1", "-", ".", "/", "%41", "=", "&", ";", "?", "é"]
+        for _ in range(30):
+            pieces = [choose.choice(texts) if choose.random() < 0.4 else (choose.choice(["", "", "+", *"#./;?&"]), choose.choice([["a"], ["a"], ["a*"], ["a", "b*"]]))
+                      for _ in range(3)]
+            template = "t" + "".join(piece if isinstance(piece, str) else f"{{{piece[0]}{','.join(piece[1])}}}" for piece in pieces)
+            if template.count(",") > 1:
+                continue  # It could have too many optional parts.
+            topics = {"t" + "".join(piece if isinstance(piece, str) else piece[0].strip("+") + "".join(choose.choices([*texts, "a=", "%", "%4", " "], k=choose.randrange(3)))
+                                    for piece in pieces) for _ in range(40)}
+            stream = self.subscribe(topic=[template, "end"])
+            for topic in *topics, "end":
+                self.update(topic, topic)
+            received = set(iter(lambda: stream.message()[2], "end"))
+            stream.close()
+            on_hub = {topic for topic in topics if hub_matches(["t", *pieces], topic)}
+            is_simple = all(isinstance(piece, str) or piece[0] in ("+", "#") or piece == ("", ["a"]) for piece in pieces)
+            self.assertEqual(received, on_hub if is_simple else received & on_hub, template)
+
+    def test_hostile_template(self):
+        """A template for which backtracking would never end is matched like any other."""
+        stream = self.subscribe(topic="hostile/" + "{x}a" * 60 + "b{y}")
+        for end in "c", "b":
+            self.update("hostile/" + "a" * 900 + end, end)
+        self.assert_receives(stream, "b")
+
+    def test_odd_selector_in_token(self):
+        """A selector that the hub cannot use allows nothing, and leaves the others of its token valid. The log names it."""
+        tokens = [subscriber_token("", "{", "odd/1{?a,b,c,d,e}", "odd/2"),
+                  access_token(SUBSCRIBER_KEY, "ann", "subscribe", {"match": "odd/(1)", "match_type": "urlpattern"}, {"match": "odd/2"})]
+        streams = [self.subscribe(bearer(token), topic="odd/{n}") for token in tokens]
+        self.update("odd/1", "not allowed", private="on")
+        self.assertEqual(self.post(bearer(publisher_token("{?a,b,c,d,e}", "odd/2")), topic="odd/2", data="allowed", private="on").status, 200)
+        for stream in streams:
+            self.assert_receives(stream, "allowed")
+        until(lambda: "allows nothing" in self.node.log_path.read_text(), what="the warning")
+
+    def test_algorithms(self):
+        """A secret verifies all three HMACs. A key set is public, so it is never taken for a secret."""
+        def encode(data):
+            return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+        def status(algorithm, sign):
+            text = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": algorithm}, {"mercure": {"publish": ["*"]}}))
+            return self.post(bearer(f"{text}.{encode(sign(text.encode()))}"), topic="signed").status
+
+        def with_secret(bits, secret=PUBLISHER_KEY):
+            return lambda text: hmac.digest(secret.encode(), text, f"sha{bits}")
+
+        def openssl(words):
+            return subprocess.check_output(["openssl", *words.split()], cwd=self.folder)
+
+        def with_private_key(text):
+            (self.folder / "text").write_bytes(text)
+            return openssl("pkeyutl -sign -rawin -inkey key -in text")
+        self.assertEqual([status(f"HS{bits}", with_secret(bits)) for bits in (256, 384, 512)], [200] * 3)
+        self.assertEqual([status(name, with_secret(256)) for name in ("HS512", "none")], [401] * 2)
+        openssl("genpkey -algorithm ed25519 -out key")
+        key_set = json.dumps({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": encode(openssl("pkey -in key -pubout -outform DER")[-32:])}]})
+        self.addCleanup(configure, self.folder, **HUBS)
+        configure(self.folder, **HUBS | {"shop": HUBS["shop"] | {"publisherKeys": [PUBLISHER_KEY, key_set]}})
+        until(lambda: status("EdDSA", with_private_key) == 200, what="the key set")
+        self.assertEqual(status("HS256", with_secret(256, key_set)), 401)
 
     def test_many_topics(self):
         """An update arrives once, however far apart the selected ones of its topics are."""
@@ -301,12 +410,13 @@ class MercureTest(NodeTest):
 
     def test_bad_subscriptions(self):
         """A bad selector or token is refused with its reason, which administrators see too."""
-        for query, reason in [("", "at least once"), ("topic=%7Ba", "not closed"), ("topic=%7Ba%7D%7Bb%7D", "slow"), ("matchRegexp=a", "unknown"),
+        for query, reason in [("", "at least once"), ("topic=%7B?a,b,c,d,e%7D", "optional parts"), (f"topic={quoted('{a}' + 'x' * 126 + '{b}')}", "127 bytes"),
+                              ("matchRegexp=a", "unknown"),
                               ("match_urlpattern=/(a)", "regular expressions"), ("&".join(f"match={n}" for n in range(401)), "400"),
                               ("&".join(f"match_urlpattern=/*x{n}" for n in range(65)), "begin alike")]:
             self.assertIn(reason, self.assert_problem(self.fetch("GET", f"{PATH}?{query}"), 400)["detail"])
-        for token, reason in (subscriber_token(lifetime=-1), "expired"), (subscriber_token("{"), "not closed"):
+        for token, reason in (subscriber_token(lifetime=-1), "expired"), (subscriber_token(7), "list of texts"):
             response = self.fetch("GET", f"{PATH}?topic=a", bearer(token))
             self.assertIn(reason, self.assert_problem(response, 401)["detail"])
             self.assertIn("invalid_token", response["WWW-Authenticate"])
-        self.assertIn(b"not closed", self.fetch("GET", "/v1/refusals").body)
+        self.assertIn(b"list of texts", self.fetch("GET", "/v1/refusals").body)

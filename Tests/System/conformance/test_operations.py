@@ -1,11 +1,13 @@
 """Interfaces for operators and browsers: health, metrics, status, web pages and origins."""
 
+import gzip
 import json
 import re
 import time
 
 from harness import prometheus
 from harness.frames import Socket
+from harness.http2 import Connection
 from harness.node_test import NodeTest
 from harness.sse import SSEStream
 from harness.wire import Wire, fetch, request
@@ -106,6 +108,27 @@ class Operations(NodeTest):
         policy = self.fetch("GET", "/")["Content-Security-Policy"]
         self.assertIn("default-src 'none'", policy)
         self.assertNotIn("unsafe", policy)
+
+    def test_compressed_pages(self):
+        """Clients that accept gzip get the files compressed, with an ETag of their own"""
+        accepting = {"Accept-Encoding": "deflate, GZIP;q=0.5, br"}
+        for path in ("/dashboard.js", "/dashboard.css", "/tidings.js"):
+            plain, packed, head = self.fetch("GET", path), self.fetch("GET", path, accepting), self.fetch("HEAD", path, accepting)
+            self.assertEqual([each["Content-Encoding"] for each in (plain, packed, head)], [None, "gzip", "gzip"])
+            self.assertEqual(gzip.decompress(packed.body), plain.body)
+            self.assertLess(len(packed.body), len(plain.body) / 2)
+            self.assertEqual((head["Content-Length"], head["ETag"]), (str(len(packed.body)), packed["ETag"]))
+            unchanged = self.fetch("GET", path, {**accepting, "If-None-Match": packed["ETag"]})
+            self.assertEqual((unchanged.status, self.fetch("GET", path, {"If-None-Match": packed["ETag"]}).status), (304, 200))
+            for response in (plain, packed, unchanged):
+                self.assertIn("Accept-Encoding", response["Vary"])
+        for refusing in ("gzip;q=0", "br", "identity", ""):
+            self.assertEqual(self.fetch("GET", path, {"Accept-Encoding": refusing}).body, plain.body)
+        connection = Connection(self.port, window=1 << 20)
+        self.addCleanup(connection.socket.close)
+        stream = connection.request(path, **{"accept-encoding": "gzip"})
+        connection.until(lambda: stream in connection.ended)
+        self.assertEqual(connection.bodies[stream], packed.body)
 
     def test_origins(self):
         """Pages from the same machine or the same origin can read and publish. Others are refused"""

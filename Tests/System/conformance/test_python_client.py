@@ -306,13 +306,13 @@ class AccessTests(ClientTest):
             next(subscription)
 
     def test_remove_from_room(self):
-        """Python: an administrator takes one room from a user, whose other room continues"""
-        def grant(topic):
-            return tidings.create_grant(self.SECRET, 7, topic) if topic in rooms else None
+        """Python: a server takes one room from a user, whose other room continues"""
+        def grants(topics):
+            return {topic: tidings.create_grant(self.SECRET, 7, topic) for topic in topics if topic in rooms}
 
         rooms = ["rooms/lost", "rooms/kept"]
-        member = self.connect(self.node.url, token=self.token(7), grant=grant)
-        server = self.connect(self.node.url, token=self.token("server", publish="rooms/#", admin=True))
+        member = self.connect(self.node.url, token=self.token(7), grants=grants)
+        server = self.connect(self.node.url, token=self.token("server", server=True, manage="rooms/#"))
         lost, kept = [member.subscribe(room, timeout=PATIENCE) for room in rooms]
         self.refusal(tidings.ForbiddenError, member.remove_from_room, "ann", "rooms/kept")
         rooms.remove("rooms/lost")
@@ -321,9 +321,24 @@ class AccessTests(ClientTest):
         server.publish("rooms/kept", "still here")
         self.assertEqual(next(kept).data, "still here")
 
+    def test_removing(self):
+        """Python: a server removes a message and deletes a topic, and a member that may only publish can do neither"""
+        topic = "moderated/a b?é"
+        member = self.connect(self.node.url, token=self.token(publish=topic))
+        server = self.connect(self.node.url, token=self.token("server", server=True, manage=topic, subscribe=topic))
+        position = member.publish(topic, "rude").position
+        member.publish(topic, "kind")
+        self.refusal(tidings.ForbiddenError, member.remove_message, topic, position)
+        self.refusal(tidings.ForbiddenError, member.delete_topic, topic)
+        self.assertEqual([server.remove_message(topic, position) for _ in range(2)], [True, False])
+        kind, notice = server.history(topic)
+        self.assertEqual((kind.data, notice.type, notice.properties), ("kind", "tidings.removed", {"removed": position}))
+        self.assertEqual([server.delete_topic(topic) for _ in range(2)], [True, False])
+        self.assertEqual(server.history(topic), [])
+
     def test_disconnect(self):
-        """Python: an administrator closes the connections of one user"""
-        server = self.connect(self.node.url, token=self.token("server", admin=True))
+        """Python: a server closes the connections of one user"""
+        server = self.connect(self.node.url, token=self.token("server", server=True, manage="a"))
         user = "kim & co/1"
         request = urllib.request.Request(
             f"{self.node.url}/v1/events?topic=a", headers={"Accept": "text/event-stream", "Authorization": f"Bearer {self.token(user, subscribe='a')}"})
@@ -331,6 +346,19 @@ class AccessTests(ClientTest):
             self.assertEqual([server.disconnect(name) for name in ("kim", user)], [tidings.Disconnected(0, ()), tidings.Disconnected(1, ())])
             with contextlib.suppress(http.client.IncompleteRead):
                 stream.read()  # Only returns when the connection has ended.
+
+    def test_members(self):
+        """Python: a server lists who is present in a room, if it may subscribe to it"""
+        server = self.connect(self.node.url, token=self.token("server", subscribe="hall é"))
+        self.assertEqual(server.members("hall é"), tidings.Presence(0, ()))
+        self.refusal(tidings.ForbiddenError, server.members, "other")
+        self.assertRaises(ValueError, server.members, "hall/+")
+        request = urllib.request.Request(
+            f"{self.node.url}/v1/events?topic=hall%20%C3%A9&enter=hall%20%C3%A9&memberData=7",
+            headers={"Accept": "text/event-stream", "Authorization": f"Bearer {self.token('joy', subscribe='hall é')}"})
+        with urllib.request.urlopen(request, timeout=PATIENCE):
+            until(lambda: server.members("hall é").count == 1, PATIENCE, "the member")
+            self.assertEqual([(each.id, each.data, each.since.tzname()) for each in server.members("hall é").members], [("joy", 7, "UTC")])
 
     def test_sign_out(self):
         """Python: an administrator revokes the tokens that a user has"""
@@ -357,7 +385,7 @@ class AccessTests(ClientTest):
 
     def test_relay(self):
         """Python: a relay that may not subscribe to its stop topic fails before it reads its source, and tells its readers"""
-        client = self.connect(self.node.url, token=self.token(publish="run", subscribe="run"))
+        client = self.connect(self.node.url, token=self.token(manage="run", subscribe="run"))
         self.refusal(tidings.ForbiddenError, client.relay, "run", ["unread"])
         self.assertEqual([item.type for item in client.subscribe("run", since="earliest", timeout=PATIENCE)], ["started", "failed"])
 

@@ -51,6 +51,7 @@ class ReadOnlyProxyTests(unittest.TestCase):
         polled = self.proxy.json("/v1/events?topic=orders/%23&since=earliest")
         self.assertEqual([event["data"] for event in polled["events"]], ["first", "second"])
         self.assertEqual(self.proxy.json(f"/v1/events?topic=orders/%23&cursor={polled['cursor']}")["events"], [])
+        self.assertEqual(self.proxy.json("/v1/events?topic=orders/%23&since=earliest&wait=25&round=0"), polled)
         self.assertEqual(self.proxy.json("/v1/presence?topic=%23&count=true")["count"], 0)
         stream = SSEStream(self.proxy.port, "topic=orders/%23&last=1&format=json", timeout=10)
         self.addCleanup(stream.close)

@@ -19,8 +19,9 @@ DEFLATE = "permessage-deflate; client_max_window_bits"
 class Client(Socket):
     """A client for tidings.v1. It answers pings automatically."""
 
-    def __init__(self, port, offer=None, **more):
-        super().__init__(port, "/v1/ws", offer=offer, protocol="tidings.v1", **more)
+    def __init__(self, port, offer=None, path="/v1/ws", **more):
+        super().__init__(port, path, offer=offer, protocol="tidings.v1", **more)
+        self.wants_binary = path.endswith("binary=true")
         self.welcome = self.next()
         self.pings = 0
 
@@ -43,8 +44,12 @@ class Client(Socket):
                 continue
             if message[0] == CLOSE:
                 raise ConnectionEnded(f"closed: {message}")
-            assert message[0] == TEXT, message
-            value = json.loads(message[1])
+            if message[0] == BINARY and self.wants_binary:
+                line, payload = bytes(message[1]).split(b"\n", 1)
+                value = {**json.loads(line), "payload": payload}
+            else:
+                assert message[0] == TEXT, message
+                value = json.loads(message[1])
             if op is None or value["op"] == op:
                 return value
 
@@ -175,13 +180,13 @@ class Protocol(NodeTest):
                 time.sleep(0.005)
             stop.set()
             thread.join()
-            client.say({"op": "publish", "topic": "storm/end", "data": "end"})
-            seen = []
-            while True:
-                event = client.next("event")
-                if event["data"] == "end":
-                    break
-                seen.append(int(event["data"]))
+            # The topics are in different shards, which have no common order. So each gets its own end.
+            for topic in range(5):
+                client.say({"op": "publish", "topic": f"storm/{topic}", "data": "end"})
+            events = []
+            while events.count("end") < 5:
+                events.append(client.next("event")["data"])
+        seen = [int(each) for each in events if each != "end"]
         self.assertEqual(sorted(seen), list(range(sent[0])))
         for topic in range(5):
             own = [each for each in seen if each % 5 == topic]
@@ -285,6 +290,30 @@ class Protocol(NodeTest):
         with Client(self.port) as client:
             big = {"op": "publish", "ref": "big", "topic": "limit/big", "data": "x" * ((1 << 20) - 200)}
             self.assertEqual(client.say(big).next("published")["ref"], "big")
+
+    def test_binary_events(self):
+        """With binary=true, a binary frame replaces each event with data_base64: live, from the past, and for a worker"""
+        def connect(*more):
+            return self.enterContext(Client(self.port, *more, path="/v1/ws?binary=true"))
+
+        plain, worker, live = self.enterContext(Client(self.port)), connect(), [connect(), connect(DEFLATE)]
+        for client in (plain, *live):
+            client.subscribe("bytes/#")
+        worker.say('{"op":"subscribe","id":[1,\n2],"group":"g","topic":"bytes/a","limit":10}').next("subscribed")
+        payloads = [b"\xff\n\x00", "text", bytes(range(256)) * 300]
+        for payload in payloads:
+            self.publish("bytes/a", payload, {"Content-Type": "application/octet-stream", "Tidings-Event": "piece", "Tidings-Close": str(payload is payloads[-1]).lower()})
+        expected = plain.events(4)
+        for event in (expected[0], expected[2]):
+            event["payload"] = base64.b64decode(event.pop("data_base64"))
+        self.assertEqual([event.get("payload", event.get("data")) for event in expected], [*payloads, None])
+        late = connect()
+        late.subscribe("bytes/#", since="earliest")
+        for client in (*live, late):
+            self.assertEqual(client.events(4), expected)
+        self.assertEqual(worker.events(3), [{**event, "id": [1, 2]} for event in expected[:3]])
+        upgrade = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ=="}
+        self.assertIn("'true' or 'false'", self.assert_problem(self.fetch("GET", "/v1/ws?binary=yes", upgrade), 400)["detail"])
 
     def test_slow_client(self):
         """A client that stops reading for a while receives everything in order afterwards, and delays no one else"""

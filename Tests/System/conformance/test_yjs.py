@@ -311,7 +311,7 @@ class YjsTests(unittest.TestCase):
         secret = self.project / "token.secret"
         secret.write_text(secrets.token_hex(32))
         self.start("--jwt-secret-file", str(secret))
-        tokens = {name: create_token(secret.read_bytes(), name, 3600, tidings=grants) for name, grants in {
+        tokens = {name: create_token(secret.read_bytes(), name, 3600, tidings=permissions) for name, permissions in {
             "ann": {"subscribe": ["doc/#"], "publish": ["doc/#"]}, "bob": {"subscribe": ["doc/#"]}, "eve": {"subscribe": ["other"]},
             "fay": {"subscribe": ["doc/awareness/+"]}}.items()}
         self.js.run(f"""

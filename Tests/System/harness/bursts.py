@@ -1,5 +1,6 @@
 """Clients that publish many messages at once, for counting what each of them costs a node."""
 
+import json
 import socket
 
 PAYLOAD = b"x" * 100
@@ -29,6 +30,17 @@ def http(node, topics, subscribers=()):
         receive(connection, b'"duplicate":false}', BURST)
         for subscriber in subscribers:
             receive(subscriber, PAYLOAD)
+    return publish_burst
+
+
+def batch(node, topics):
+    connection = connect(node.port)
+    body = json.dumps([{"topic": topic, "data": PAYLOAD.decode()} for topic in topics]).encode()
+    request = b"POST /v1/publish HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
+
+    def publish_burst():
+        connection.sendall(request)
+        receive(connection, b'"failed":0}')
     return publish_burst
 
 

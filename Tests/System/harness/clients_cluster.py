@@ -13,7 +13,7 @@ from .node import Node, until
 from .clients import PATIENCE, Balancer, Failure, Library, build_swift, driver_commands, running, website
 
 SECRET = secrets.token_hex(32)
-RULES = "anyone status, publish open/#, subscribe open/#, publish @newest/#, subscribe @newest/#, writes unlimited\nusers stamp open/test_sender/#\nuser root admin, publish #\n"
+RULES = "anyone status, manage open/#, subscribe open/#, publish @newest/#, subscribe @newest/#, writes unlimited\nusers stamp open/test_sender/#\nuser root admin, publish #\n"
 
 
 def token(*topics, user="ann", lifetime=600):

@@ -126,6 +126,7 @@ class Cluster:
     def stop(self):
         for node in self.nodes + self.extra:
             node.stop()
+            node.collect_long_turns()
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def show_logs(self):

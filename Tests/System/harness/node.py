@@ -1,5 +1,6 @@
 """A node in its own process, with a temporary data directory."""
 
+import contextlib
 import http.client
 import itertools
 import json
@@ -13,6 +14,8 @@ import subprocess
 import tempfile
 import time
 import urllib.parse
+
+from . import long_turns
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 # TIDINGS_BINARY selects another build, for example .build/debug/tidings, which compiles much faster.
@@ -57,6 +60,7 @@ def until(condition, seconds=10.0, what="the condition"):
 class Node:
     host = "127.0.0.1"
     program = BINARY
+    group = None  # The control group of `confine`.
     shards = 16  # For a new directory, unless the options say otherwise. Several find more mistakes than the default of one.
 
     def __init__(self, *options, data=None):
@@ -82,9 +86,23 @@ class Node:
         shards = [] if is_decided else ["--shards", str(self.shards)]
         return [str(self.program), "serve", "--data", self.data, "--http", self.address, *mqtt, *shards, *self.options]
 
+    def confine(self, limit):
+        """Makes the node start in a control group with this limit of memory. Raises `OSError` where it may not create one."""
+        paths = dict(line.split(":", 2)[1:] for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines())
+        parent, file = (f"/memory{paths['memory']}", "memory.limit_in_bytes") if "memory" in paths else (paths.get("", ""), "memory.max")
+        group = pathlib.Path(f"/sys/fs/cgroup{parent}/tidings-test-{os.getpid()}-{self.port}")
+        group.mkdir()
+        try:
+            (group / file).write_text(str(limit))
+        except OSError:
+            group.rmdir()
+            raise
+        self.group = group
+
     def start(self, wait=True):
+        enter = ["sh", "-c", f'echo $$ >{self.group}/cgroup.procs && exec "$@"', "sh"] if self.group else []
         with open(self.log_path, "ab") as log:
-            self.process = subprocess.Popen(self.command(), stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+            self.process = subprocess.Popen([*enter, *self.command()], stdout=log, stderr=log, stdin=subprocess.DEVNULL)
         if wait:
             self.wait_ready()
         return self
@@ -124,7 +142,15 @@ class Node:
             self.kill()
         if not self.keeps_data:
             shutil.rmtree(self.data, ignore_errors=True)
+        self.collect_long_turns()
         self.log_path.unlink(missing_ok=True)
+        if self.group:
+            self.group.rmdir()
+
+    def collect_long_turns(self):
+        # An unoptimised build is dozens of times slower.
+        if self.log_path.exists() and "debug" not in pathlib.Path(self.program).parts:
+            long_turns.collect(self.whole_log())
 
     def whole_log(self):
         return self.log_path.read_text(errors="replace")
@@ -161,6 +187,12 @@ class Node:
         """Returns how much the node has written to files, without the zeroes that fill its write-ahead log."""
         self.wait_for_write_ahead_log()
         return self._number("io", "wchar") - pathlib.Path(self.data, "group-0.log").stat().st_size
+
+    def files_with(self, text):
+        """Returns the names of all files in the data directory that contain the text."""
+        while True:
+            with contextlib.suppress(FileNotFoundError):
+                return [path.name for path in pathlib.Path(self.data).rglob("*") if path.is_file() and text in path.read_bytes()]
 
     def _number(self, file, name):
         lines = pathlib.Path(f"/proc/{self.process.pid}/{file}").read_text().splitlines()

@@ -114,6 +114,26 @@ class ReadOnlyNginx(Nginx):
         return {**shown, "listen 443 ssl;": f"listen 127.0.0.1:{self.port};", "ssl_certificate /etc/ssl/tidings.crt;": "", "ssl_certificate_key /etc/ssl/private/tidings.key;": ""}
 
 
+class CachingNginx(Nginx):
+    file = "nginx-cache.conf"
+
+    def changes(self, nodes):
+        shown = {name: put for name, put in super().changes(nodes).items() if not name.startswith("listen")}
+        return {**shown, "listen 443 ssl ": f"listen 127.0.0.1:{self.port} ", "/var/lib/nginx/tidings": f"{self.folder}/cache"}
+
+    def start(self):
+        # If nginx is started by root, its workers are not, and must reach the cache.
+        self.folder.chmod(0o755)
+        return super().start()
+
+
+class EagerNginx(CachingNginx):
+    """Like some CDNs, it ignores credentials, and keeps every response unless its headers forbid that."""
+
+    def changes(self, nodes):
+        return {**super().changes(nodes), "proxy_cache $cache;": "proxy_cache tidings; proxy_cache_valid any 1m;"}
+
+
 class HAProxy(Proxy):
     file = "haproxy.cfg"
 

@@ -1,6 +1,6 @@
 // Uses the declarations of the JavaScript package. test_javascript.py checks this file with `tsc --strict`, and then runs it against a node.
 
-import { connect, Cursor, matches, Published, Refused, Status, TidingsEvent, TopicClosedError } from "tidings";
+import { connect, Cursor, matches, Published, Refused, RemovedEvent, Status, TidingsEvent, TopicClosedError } from "tidings";
 import { useHistory, usePresence, useRun, useSubscription } from "tidings/react";
 import { connect as connectServer, createGrants, createToken, Piece } from "tidings/server";
 
@@ -17,7 +17,7 @@ console.log(event.data.cups, event.position === published.position, published.du
 
 const seat = await new Promise<number | undefined>((resolve) =>
   client.presence<number>("typed/room", (room) => room.count > 0 && resolve(room.members.get("ann")?.data), { enter: true }));
-const server = connectServer(process.argv[2], { token: () => createToken("secret", 7, { admin: true }), grants: (subscribe) => createGrants("secret", 7, { subscribe }) });
+const server = connectServer(process.argv[2], { token: () => createToken("secret", 7, { server: true, manage: "typed/#" }), grants: (subscribe) => createGrants("secret", 7, { subscribe }) });
 const { stopped } = await server.relay("typed/run", async function* () { yield new Piece("reasoning", "6 × 7"); yield "forty-two"; });
 for await (const { state, text } of client.readRun("typed/run", { timeout: 10_000 })) if (state === "complete") console.log(seat, stopped, text.toUpperCase());
 for await (const { data } of client.events<string>("typed/run", { last: 2, timeout: 10_000 })) console.log(data.length, (await client.history<Order>("typed/1"))[0].data.cups);
@@ -37,6 +37,14 @@ export function useAll(): [number, string | undefined, Promise<void>] {
 export function useOlder(): Promise<void> | false {
   const { events, hasOlder, loadOlder } = useHistory<Order>(client, "typed/1", { pageSize: 10 });
   return hasOlder && events[0].data.cups > 0 && loadOlder();
+}
+
+export function removeAgain({ topic, properties }: RemovedEvent): Promise<boolean> {
+  return server.removeMessage(topic, properties.removed);
+}
+
+export async function countSteps(): Promise<number> {
+  return (await server.writeRun("typed/job", async (run) => (run.progress(50), run.shouldStop() ? 1 : 2))).value;
 }
 
 export function useWrongly() {

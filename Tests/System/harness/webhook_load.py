@@ -90,21 +90,28 @@ def publish_steadily(node, topics, rate, count):
 
 
 @contextlib.contextmanager
-def receiver(status=lambda event: 204):
-    """Yields a URL, and the identifiers and events that were accepted there. It keeps connections open."""
+def receiver(status=lambda event: 204, is_raw=False):
+    """Yields a URL, and the identifiers and events that were accepted there. It keeps connections open.
+
+    `status` can also return a status and a text. With `is_raw`, it gets the headers and the body instead of the event.
+    """
     accepted = []
 
     class Handler(http.server.BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
 
         def do_POST(self):
-            event = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            if (code := status(event) if self.path == "/hook?key=1" else 404) == 204:
-                accepted.append((self.headers["webhook-id"], event))
+            body = self.rfile.read(int(self.headers["Content-Length"]))
+            arguments = (self.headers, body) if is_raw else (json.loads(body),)
+            answer = status(*arguments) if self.path == "/hook?key=1" else 404
+            code, text = answer if isinstance(answer, tuple) else (answer, "")
+            if code == 204:
+                accepted.append((self.headers["webhook-id"], arguments[-1]))
             with contextlib.suppress(ConnectionError):  # The node may have been killed.
                 self.send_response(code)
-                self.send_header("Content-Length", "0")
+                self.send_header("Content-Length", str(len(text)))
                 self.end_headers()
+                self.wfile.write(text.encode())
 
         def log_message(self, *_):
             pass

@@ -53,8 +53,10 @@ class Response:
 class Wire:
     """A TCP connection."""
 
-    def __init__(self, port, timeout=5.0, receive_buffer=None, host="127.0.0.1"):
+    def __init__(self, port, timeout=5.0, receive_buffer=None, host="127.0.0.1", source=None):
         self.socket = socket.socket()
+        if source:
+            self.socket.bind((source, 0))
         if receive_buffer:
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -102,7 +102,7 @@ def mqtt_will(client):
     return client.connect(**will) if outcome == ALLOWED else outcome
 
 
-# -- The table. Each line is an operation, its transports, the grant that it needs, and how to try it. Without a grant, the transports do not have
+# -- The table. Each line is an operation, its transports, the permission that it needs, and how to try it. Without a permission, the transports do not have
 # the operation, and the line says why.
 
 
@@ -118,7 +118,7 @@ TABLE = [
     ("publish", MQTT, "publish", mqtt_publish("x")),
     ("publish", EVENTS, None, ONLY_READS),
 
-    ("publish a whole stream", REQUESTS, "publish", request("POST", "/v1/topics/{topic}", "x", allowed=409, headers={"Tidings-Split": "lines"})),
+    ("publish a whole stream", REQUESTS, "manage", request("POST", "/v1/topics/{topic}", "x", allowed=409, headers={"Tidings-Split": "lines"})),
     ("publish a whole stream", (WEBSOCKET, *MQTT), None, "each message is published on its own"),
     ("publish a whole stream", EVENTS, None, ONLY_READS),
 
@@ -164,10 +164,10 @@ TABLE = [
     ("list topics", REQUESTS, "subscribe", request("GET", "/v1/topics?topic={topic}")),
     ("list topics", (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP),
 
-    ("create a durable stream", REQUESTS, "publish", request("PUT", "/v1/streams/{topic}", "x", allowed=201)),
+    ("create a durable stream", REQUESTS, "manage", request("PUT", "/v1/streams/{topic}", "x", allowed=201)),
     # There is no stream with this name.
     ("write to a durable stream", REQUESTS, "publish", request("POST", "/v1/streams/{topic}", "x", allowed=404, headers={"Content-Type": "text/plain"})),
-    ("delete a durable stream", REQUESTS, "publish", request("DELETE", "/v1/streams/{topic}", allowed=404)),
+    ("delete a durable stream", REQUESTS, "manage", request("DELETE", "/v1/streams/{topic}", allowed=404)),
     ("read a durable stream", REQUESTS, "subscribe", request("GET", "/v1/streams/{topic}?offset=-1")),
     ("look at a durable stream", REQUESTS, "subscribe", request("HEAD", "/v1/streams/{topic}")),
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
@@ -237,8 +237,13 @@ TABLE = [
     ("change a webhook", REQUESTS, "admin", request("PUT", "/v1/webhooks/{name}", allowed=400)),
     ("show a webhook", REQUESTS, "admin", request("GET", "/v1/webhooks/{name}", allowed=404)),
     ("delete a webhook", REQUESTS, "admin", request("DELETE", "/v1/webhooks/{name}", allowed=404)),
+    ("skip a webhook's message", REQUESTS, "admin", request("POST", "/v1/webhooks/{name}/skip", allowed=404)),
+    ("list failures", REQUESTS, "admin", request("GET", "/v1/history?topic=$tidings/failures")),
+    ("send a failure again", REQUESTS, "admin", request("POST", "/v1/failures/0.1", allowed=404)),
+    ("discard a failure", REQUESTS, "admin", request("DELETE", "/v1/failures/0.1", allowed=404)),
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
-        "list webhooks", "create a webhook", "change a webhook", "show a webhook", "delete a webhook")),
+        "list webhooks", "create a webhook", "change a webhook", "show a webhook", "delete a webhook", "skip a webhook's message",
+        "list failures", "send a failure again", "discard a failure")),
     ("show the shards", REQUESTS, "admin", request("GET", "/v1/cluster/shards")),
     ("split shards", REQUESTS, "admin", request("POST", "/v1/cluster/shards", allowed=400)),
     ("show the settings", REQUESTS, "admin", request("GET", "/v1/settings")),
@@ -259,7 +264,11 @@ TABLE = [
 ]
 
 
-class Row(collections.namedtuple("Row", "operation transport grant attempt")):
+WRITING = ("publish", "manage")
+ON_TOPICS = (*WRITING, "subscribe")
+
+
+class Row(collections.namedtuple("Row", "operation transport permission attempt")):
     def __str__(self):
         return f"{self.operation}, {self.transport}"
 
@@ -273,20 +282,21 @@ class Row(collections.namedtuple("Row", "operation transport grant attempt")):
 
     def rule(self, user):
         """Allows exactly what the row needs."""
-        return f"user {user}-{self.name} {self.grant}" + (f" {user}/{self.name}\n" if self.grant in ("publish", "subscribe") else "\n")
+        return f"user {user}-{self.name} {self.permission}" + (f" {user}/{self.name}\n" if self.permission in ON_TOPICS else "\n")
 
 
-ROWS = [Row(operation, transport, grant, attempt) for operation, transports, grant, attempt in TABLE if grant for transport in transports]
+ROWS = [Row(operation, transport, permission, attempt) for operation, transports, permission, attempt in TABLE if permission for transport in transports]
 
 # Users who may do everything except one thing. Administrators may also move consumers whose topics they may not read.
 OTHERS = """
 user no-publish publish elsewhere/#, subscribe #, admin
+user no-manage manage elsewhere/#, publish #, subscribe #, status, server
 user no-subscribe subscribe elsewhere/#, publish #, status
 user no-status publish #, subscribe #
 user no-admin publish #, subscribe #, status
 user only-admin admin
 user observer publish #, subscribe #, admin
-anyone publish anyone/#, subscribe anyone/#
+anyone manage anyone/#, subscribe anyone/#
 """
 # What remains closed to clients that have not signed in, even if everybody may subscribe.
 NEEDS_USER = ("enter a topic", "read as a consumer", "acknowledge as a consumer", "move a consumer back")
@@ -316,9 +326,9 @@ class AccessMatrixTests(unittest.TestCase):
         """Returns a client for the row's own topic below `topic`. If the user is None, the client does not sign in."""
         client = Client(self.node, row.transport, f"{topic}/{row.name}", self.observer)
         self.addCleanup(client.close)
-        if row.grant != "publish":
+        if row.permission not in WRITING:
             # The user has created its consumer with a stronger token. Only administrators reach the consumers of others.
-            owner = user if user and row.grant != "admin" else "observer"
+            owner = user if user and row.permission != "admin" else "observer"
             token = create_token(self.secret, owner, 600, tidings={"subscribe": ["#"]})
             client.prepare("consumer" in row.operation and {"Authorization": f"Bearer {token}"})
         client.token = user and create_token(self.secret, user, lifetime)
@@ -355,8 +365,8 @@ class AccessMatrixTests(unittest.TestCase):
     def test_refused(self):
         """A user who is allowed everything else is refused, and nothing is stored"""
         def check(row):
-            client = self.expect(REFUSED, row, self.client(row, "refused", f"no-{row.grant}"))
-            if row.grant == "publish":
+            client = self.expect(REFUSED, row, self.client(row, "refused", f"no-{row.permission}"))
+            if row.permission in WRITING:
                 self.assertEqual(client.stored(), [])
         self.for_each(ROWS, check)
 
@@ -364,14 +374,14 @@ class AccessMatrixTests(unittest.TestCase):
         """An administrator manages all consumers, also those whose topics it may not read"""
         def check(row):
             self.expect(ALLOWED, row, self.client(row, "administrator", "only-admin"))
-        self.for_each([row for row in ROWS if row.operation == "move a consumer back" or row.grant == "admin"], check)
+        self.for_each([row for row in ROWS if row.operation == "move a consumer back" or row.permission == "admin"], check)
 
     def test_not_signed_in(self):
         """A client that has not signed in is asked to, or refused if its protocol has no such answer"""
         def check(row):
             answer = REFUSED if row.transport in (WEBSOCKET, *MQTT) else NOT_SIGNED_IN
             for topic in ("refused", "anyone"):
-                is_open = topic == "anyone" and row.grant in ("publish", "subscribe") and row.operation not in NEEDS_USER
+                is_open = topic == "anyone" and row.permission in ON_TOPICS and row.operation not in NEEDS_USER
                 self.expect(ALLOWED if is_open else answer, row, self.client(row, topic, None))
         self.for_each(ROWS, check)
 
@@ -418,7 +428,7 @@ class AccessMatrixTests(unittest.TestCase):
 
         def check(row):
             client, expected = clients[row], answer
-            if row.is_connected and row.grant == "publish":
+            if row.is_connected and row.permission == "publish":
                 # Without a subscription, the connection stays open.
                 expected = REFUSED
             elif row.is_connected:

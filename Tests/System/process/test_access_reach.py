@@ -1,4 +1,4 @@
-"""A grant reaches no further than it says: not to the names of other topics, to similar names, or beyond its revocation."""
+"""A permission reaches no further than it says: not to the names of other topics, to similar names, or beyond its revocation."""
 
 import json
 import subprocess
@@ -12,7 +12,7 @@ from harness.users import TestWithUsers, basic
 
 class ReachTests(TestWithUsers):
     def test_status(self):
-        """The grant `status` shows no names of topics"""
+        """The permission `status` shows no names of topics"""
         node = self.start("users status, publish #\nuser eve admin\n")
         node.publish("private/bob", "x", basic("bob"))
         for path in ("/v1/cluster", "/v1/cluster/history", "/metrics", "/v1/cluster/topics", "/v1/cluster/tree"):

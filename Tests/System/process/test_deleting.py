@@ -1,7 +1,5 @@
 """What has expired or was deleted is gone, and current values have a limit."""
 
-import contextlib
-import pathlib
 import subprocess
 import unittest
 
@@ -11,13 +9,6 @@ from harness.node import BINARY, Node, until
 
 def tidings(node, *words):
     return subprocess.run([str(BINARY), *words, "--url", node.url], capture_output=True, text=True, timeout=60)
-
-
-def files_with(node, text):
-    """Returns the names of all files in the data directory that contain the text."""
-    while True:
-        with contextlib.suppress(FileNotFoundError):
-            return [path.name for path in pathlib.Path(node.data).rglob("*") if path.is_file() and text in path.read_bytes()]
 
 
 class DeletionTests(unittest.TestCase):
@@ -35,7 +26,7 @@ class DeletionTests(unittest.TestCase):
                 node.publish("users/secret-ann/photo", "secret-photo" * 60_000)
             node.publish("kept", "visible")
             self.assertEqual(tidings(node, "topics", "delete", "users/#").stderr, "6 topics deleted\n")
-            until(lambda: not files_with(node, b"secret-"), 40, "no file to contain deleted data")
+            until(lambda: not node.files_with(b"secret-"), 40, "no file to contain deleted data")
             node.kill()
             node.start()
             self.assertEqual([event["data"] for event in node.json("/v1/events?topic=%23&since=earliest")["events"]], ["visible"])
@@ -68,8 +59,8 @@ class CurrentValueTests(unittest.TestCase):
         with Node("--shards", "1", "--retention", "1s") as node:
             node.publish("secret-topic", "secret-value", {"Tidings-TTL": "500ms"}, method="PUT")
             node.publish("kept", "visible", method="PUT")
-            until(lambda: files_with(node, b"secret-"), 10, "the value to be stored")
-            until(lambda: not files_with(node, b"secret-"), 30, "no file to contain the value")
+            until(lambda: node.files_with(b"secret-"), 10, "the value to be stored")
+            until(lambda: not node.files_with(b"secret-"), 30, "no file to contain the value")
             self.assertEqual(node.get("/v1/topics/kept")[2], b"visible")
 
     def test_limit(self):

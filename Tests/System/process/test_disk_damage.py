@@ -145,7 +145,7 @@ class FormatTests(unittest.TestCase):
             node.kill()
             state = pathlib.Path(node.data, "state.a")
             written = state.read_bytes()
-            content = struct.pack("<II", 12, 5) + b"4.0.0"
+            content = struct.pack("<II", 1000, 5) + b"4.0.0"
             state.write_bytes(b"TIDENODE" + struct.pack("<II", 1, crc32c(content)) + content)
             before = self.contents(node.data)
             code, output = run_to_exit(node.command())

@@ -103,8 +103,9 @@ def test_a_frozen_disk_fails_the_liveness_probe():
     with FaultyCluster(brokers=1, edges=0, shards=1) as cluster:
         broker = cluster.brokers[0]
         cluster.freeze_disk(broker)
-        until(lambda: broker.get("/healthz")[0] == 503, 40, "the probe to fail")
-        assert "is stuck" in broker.get("/healthz")[2].decode()
+        # Each event loop notices it within its own second, so another request could still succeed.
+        answer = until(lambda: (response := broker.get("/healthz"))[0] == 503 and response[2], 40, "the probe to fail")
+        assert b"is stuck" in answer
         cluster.thaw_disk(broker)
         until(lambda: broker.get("/healthz")[0] == 200, 20, "the probe to succeed")
 

@@ -136,7 +136,7 @@ class RetentionTests(unittest.TestCase):
 
 
 class AccessTests(unittest.TestCase):
-    RULES = "anyone status\nusers publish t/{user}/#, subscribe t/{user}/#, publish shared, subscribe shared, writes unlimited\nuser slow messages 10/s\n"
+    RULES = "anyone status\nusers manage t/{user}/#, subscribe t/{user}/#, manage shared, subscribe shared, writes unlimited\nuser slow messages 10/s\n"
 
     def setUp(self):
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-access-"))
@@ -157,7 +157,7 @@ class AccessTests(unittest.TestCase):
         return call(self.node, method, name, body, headers | self.user(user))[0]
 
     def test_revoked_while_catching_up(self):
-        """A response that is still sending old data ends when the client loses its grant"""
+        """A response that is still sending old data ends when the client loses its permission"""
         self.status("ann", "PUT", "t/ann/s")
         for _ in range(16):
             self.status("ann", "POST", "t/ann/s", "x" * 1_000_000)

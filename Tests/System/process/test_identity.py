@@ -16,7 +16,7 @@ from harness import mqtt_packets as mqtt
 from harness.python_client import PATIENCE, tidings
 
 RULES = """
-anyone publish #, subscribe #, status, stamp chat/#
+anyone manage #, subscribe #, status, stamp chat/#
 user gateway enter-as-anyone rooms/phones
 """
 FORGED = [("tidings-sender", "ann"), ("colour", "red"), ("tidings-sender", "ann")]
@@ -169,7 +169,7 @@ class MemberTests(IdentityTestCase):
         self.expect("rooms/1", {"ann": "busy", "bob": "away", "cy": None})
 
     def test_grant(self):
-        """A grant allows other names on its topics, and these members leave when it is withdrawn"""
+        """A permission allows other names on its topics, and these members leave when it is withdrawn"""
         gateway = self.socket("gateway")
         self.assertEqual([self.enter(gateway, topic, id="ann") for topic in ("rooms/2", "rooms/phones")], ["forbidden", "ann"])
         headers = self.headers("bob", tidings={"enter-as-anyone": ["rooms/+"]})

@@ -12,7 +12,7 @@ from harness.cluster import Cluster
 from harness.node import until
 
 # The harness reads the status of all nodes without signing in. The administrator may read no messages.
-RULES = "anyone status\nuser ann publish #, subscribe #\nuser bob subscribe #\nuser root admin\n"
+RULES = "anyone status\nuser ann manage #, subscribe #\nuser bob subscribe #\nuser root admin\n"
 DEVICES = 9000  # Each of the two shards needs more than one step.
 
 

@@ -111,7 +111,7 @@ class LimitTests(LeaseTestCase):
         """A silent request with a short lease makes the node write no more than its user may publish"""
         folder, secret = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())), secrets.token_hex(32).encode()
         (folder / "secret").write_bytes(secret)
-        (folder / "rules").write_text("anyone publish #, subscribe #, status\nusers messages 1/s\n")
+        (folder / "rules").write_text("anyone manage #, subscribe #, status\nusers messages 1/s\n")
         node = self.enterContext(Node("--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret", "--shards", "1"))
         headers = {"Authorization": f"Bearer {create_token(secret, 'ann', 600)}", "Tidings-Lease": "1s"}
         node.publish("clock", "a", LEASE)

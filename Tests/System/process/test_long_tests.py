@@ -35,7 +35,8 @@ def test_costs_are_measured():
     """The fuzzer for costs can prepare a node, and sees the memory of unfinished messages"""
     request = {"op": "ping", "ref": {"repeat": 990_000, "text": "", "pad": "x"}}
     sequence = {
-        "role": "user", "protocol": "websocket", "pace": "burst", "compress": False, "unfinished": True, "connections": {"repeat": 40, "of": [request]}}
+        "role": "user", "protocol": "websocket", "pace": "burst", "compress": False, "tls": False, "unfinished": True,
+        "connections": {"repeat": 40, "of": [request]}}
     done = subprocess.run([ROOT / "Tests/Long/costs/run", "--play", json.dumps(sequence)], capture_output=True, text=True)
     assert re.fullmatch(r"stall \d+ ms, memory [1-9]\d* MiB, written .* for 38\d{3} KiB .*\n", done.stdout), done.stdout + done.stderr
 

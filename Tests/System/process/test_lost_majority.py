@@ -241,6 +241,8 @@ def test_a_shard_without_a_replica_is_taken_from_its_parent(tmp_path):
         shutil.copytree(late, early, ignore=shutil.ignore_patterns("reserve"))
         node.start()
         split(node, to=2)
+        # Until then, the parent has all that the child had.
+        until(lambda: list(late.glob("shards/0/*.snapshot")), 30, "the parent's snapshot after the split")
         node.kill()
     shutil.rmtree(max(late.glob("shards/*")))
     assert "split" in refuse("--accept-loss", "restore", "--data", tmp_path / "refused", early, late)

@@ -2,6 +2,7 @@
 
 import http.server
 import json
+import re
 import signal
 import subprocess
 import threading
@@ -12,15 +13,49 @@ from harness.terminal import VARIABLES, on_terminal
 from harness.users import TestWithUsers
 
 
-def test_incomplete_list():
-    """If a node does not answer, a list has the rest, names the node, and fails"""
+def run_with_answer(answer, *words):
+    """Runs a command against a node that answers with this object."""
     class Answer(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            self.wfile.write(b'HTTP/1.0 200 OK\r\n\r\n{"items":[{"clientId":"a","behind":{"entries":2,"bytes":0}}],"missing":["edge-2"]}')
+            self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n" + json.dumps(answer).encode())
 
     with http.server.HTTPServer(("127.0.0.1", free_port()), Answer) as server:
         threading.Thread(target=server.handle_request, daemon=True).start()
-        done = subprocess.run([BINARY, "clients", "--url", f"127.0.0.1:{server.server_port}"], capture_output=True, text=True, timeout=30)
+        return subprocess.run([BINARY, *words, "--url", f"127.0.0.1:{server.server_port}"], capture_output=True, text=True, timeout=30)
+
+
+def test_status_is_sorted():
+    """The status lists brokers before edges and each by name, says what a replica lacks, and has the units of the dashboard"""
+    names = ["edge-10", "store-2", "edge-9", "store-1"]
+    nodes = [{"id": name.upper(), "name": name, "role": "edge" if "edge" in name else "broker"} for name in names]
+    shard = {"id": 0, "bytes": 3 << 30, "replicas": [{"node": "STORE-2", "lag": 1085}, {"node": "STORE-1", "lag": 0}]}
+    _, node_table, shard_table = run_with_answer({"cluster": {}, "nodes": nodes, "shards": [shard]}, "status").stdout.split("\n\n")
+    assert [line.split()[0] for line in node_table.splitlines()[1:]] == ["store-1", "store-2", "edge-9", "edge-10"]
+    assert shard_table.endswith("3.00 GiB  store-1, store-2 (1085 entries behind)\n")
+
+
+def test_show_is_for_people():
+    """`show` has words for labels, units on its numbers, and the parts of an object below it"""
+    device = {"name": "pump", "lastSeen": "2020-01-01T00:00:00.000Z", "keepAlive": 90, "clients": [],
+              "sessions": [{"filters": ["a", "b"], "waiting": {"bytes": 2048, "more": False}}, {"expiry": 3600}]}
+    assert re.sub(r"\d+d( \d+h)? ago", "long ago", run_with_answer(device, "devices", "show", "pump").stdout).splitlines() == [
+        "name        pump",
+        "last seen   long ago (2020-01-01T00:00:00.000Z)",
+        "keep-alive  1m 30s",
+        "clients     none",
+        "sessions (1 of 2)",
+        "  filters   a, b",
+        "  waiting",
+        "    size    2.00 KiB",
+        "    more    no",
+        "sessions (2 of 2)",
+        "  expiry    1h",
+    ]
+
+
+def test_incomplete_list():
+    """If a node does not answer, a list has the rest, names the node, and fails"""
+    done = run_with_answer({"items": [{"clientId": "a", "behind": {"entries": 2, "bytes": 0}}], "missing": ["edge-2"]}, "clients")
     assert (done.returncode, done.stdout) == (1, "CLIENT  BEHIND\na       up to 2 messages\n")
     assert "incomplete: no answer from edge-2" in done.stderr
 
@@ -55,6 +90,7 @@ class ManagementTests(TestWithUsers):
         until(lambda: "ann" in self.tidings("devices", "--state", "offline", "--sort", "oldest"))
         self.assertRegex(self.tidings("devices"), r"^NAME +STATE +LAST SEEN .*\nsensor\\u202e +offline .* ago +ann +mqtt 5\.0 .* ends in .*\n$")
         self.tidings("pub", "a/b", "waits")
+        self.assertRegex(self.tidings("devices", "show", "ann"), r"(?s)\nlast seen +[^\n]+ ago .*\n  expiry +1m 40s\n.*\n    size +5 B\n")
         self.assertEqual(self.items("devices", "show", client["clientId"])[0]["sessions"][0]["waiting"]["messages"], 1)
         for name in ("phone", "car"):
             wire.Client(self.node.mqtt, name, user="ann", password="secret", clean=False, session_expiry=100).close()
@@ -78,15 +114,15 @@ class ManagementTests(TestWithUsers):
         self.assertRegex(self.tidings("refusals", "--reason", "forbidden"), r"Z +1 +forbidden +ann +127\.0\.0\.1:\d+ +http +b ")
 
     def test_credentials(self):
-        """A device gets a secret, grants and a new secret, and is revoked"""
-        secrets = dict(line.split() for line in self.tidings("devices", "add", *(f"d{number}" for number in range(1001)), "--grants", "publish x").splitlines())
+        """A device gets a secret, permissions and a new secret, and is revoked"""
+        secrets = dict(line.split() for line in self.tidings("devices", "add", *(f"d{number}" for number in range(1001)), "--permissions", "publish x").splitlines())
         self.assertEqual(sorted(secrets), [device["name"] for device in self.items("devices")])
         self.assertRegex(on_terminal("devices", "--search", "d10", "-n", "2", **self.variables)[1], r"\nd10 .*never-seen.*\nd100 .*\nthere may be more than these 2")
 
         def publish(secret):
             words = [BINARY, "pub", "y", "1", "--user", "d7"]
             return subprocess.run(words, capture_output=True, env=self.variables | {"TIDINGS_PASSWORD": secret}).returncode == 0
-        self.tidings("devices", "grant", "d7", "publish y")
+        self.tidings("devices", "permissions", "d7", "publish y")
         secret = self.tidings("devices", "rotate", "d7", "--grace", "1h").split()[1]
         until(lambda: publish(secret) and publish(secrets["d7"]))
         self.tidings("revoke", "user", "d7", "--reason", "stolen")
@@ -123,7 +159,7 @@ class ManagementTests(TestWithUsers):
         self.tidings("pub", "a/1", "x")
         self.assertRegex(self.tidings("webhooks", "add", "w", f"http://127.0.0.1:{free_port()}/", "a/#", "--since", "earliest"), r"^'w' was created\nwhsec_\S+\n$")
         until(lambda: "failing" in self.tidings("webhooks"))
-        self.assertRegex(self.tidings("webhooks"), r"LAST ERROR\nw +failing .* a/# +\S+ ago: \w")
+        self.assertRegex(self.tidings("webhooks"), r"LAST ERROR\nw +failing .* a/# +\S+ ago, a/1: \w")
         [changed] = self.items("webhooks", "change", "w", "--topic", "b", "--topic", "c", "--to", "http://127.0.0.1:9/", "--new-secret")
         self.assertEqual((changed["topics"], changed["url"], changed["secret"][:6]), (["b", "c"], "http://127.0.0.1:9/", "whsec_"))
         self.tidings("webhooks", "delete", "w")

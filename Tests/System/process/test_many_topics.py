@@ -2,9 +2,11 @@
 
 import json
 import pathlib
+import subprocess
 import unittest
 
-from harness.node import Node, until
+from harness.node import BINARY, Node, until
+from harness.terminal import VARIABLES
 
 
 class ManyTopicsTests(unittest.TestCase):
@@ -23,3 +25,16 @@ class ManyTopicsTests(unittest.TestCase):
             node.start()
             # With --durability memory, the kill can take the last batches.
             self.assertEqual(node.get("/v1/topics/device/0")[2], b"x" * 1000)
+
+    def test_split(self):
+        """A state that is divided on another thread has all its topics in the two halves, also after a restart"""
+        with Node("--shards", "1") as node:
+            for first in range(0, 3000, 500):
+                batch = json.dumps([{"topic": f"device/{first + number}", "data": "x", "retain": True} for number in range(500)])
+                self.assertEqual(node.request("POST", "/v1/publish", batch)[0], 200)
+            split = [BINARY, "shards", "split", "--to", "2", "--yes", "--url", node.url]
+            subprocess.run(split, env=VARIABLES, capture_output=True, timeout=60, check=True)
+            for _ in range(2):
+                self.assertEqual({node.get(f"/v1/topics/device/{number}")[2] for number in range(0, 3000, 30)}, {b"x"})
+                node.kill()
+                node.start()

@@ -6,6 +6,7 @@ import unittest
 
 from harness.cluster import Cluster, replica_counts, is_balanced
 from harness.node import BINARY, Node, until
+from harness.sse import SSEStream
 from harness.terminal import on_terminal
 from harness.workload import Workload
 
@@ -86,6 +87,20 @@ class AdminCommandTests(unittest.TestCase):
             self.assertEqual(last.get("/readyz")[0], 503)
             self.assertEqual(tidings("drain", "--undo", "edge-2", "--url", edge.url).returncode, 0)
             self.assertEqual(last.get("/readyz")[0], 200)
+
+    def test_even_out(self):
+        """An operator moves some clients of a crowded edge. The others stay connected, and the edge takes part again"""
+        # One client is asked every two seconds, so a slow machine has more than a minute to undo the drain.
+        with Cluster(brokers=1, shards=1, options=("--drain-window", "100s", "--reactors", "1")) as cluster:
+            crowded, other = cluster.edges
+            for number in range(50):
+                self.enterContext(SSEStream(crowded.port, f"topic=a/{number}")).wait_for_start()
+            until(lambda: any(node.get("connections", {}).get("sse") == 50 for node in other.status()["nodes"]), what="the status of the clients")
+            done = tidings("drain", "edge-1", "--keep", "48", "--url", other.url)
+            self.assertEqual(done.returncode, 0, done.stderr)
+            until(lambda: crowded.get("/readyz")[0] == 200, what="the edge to be ready")
+            self.assertIn(crowded.metric('tidings_connections{transport="sse"}'), range(1, 49))
+            self.assertEqual(tidings("drain", "edge-1", "--keep", "1", "--no-wait", "--url", other.url).returncode, 2)
 
     def test_end_after_undone_drain(self):
         """After an undone drain, a node that is stopped still disconnects its clients over the whole drain window"""

@@ -17,7 +17,7 @@ from harness.node import BINARY, Node, free_port, until
 
 MiB = 1 << 20
 SECRET = b"0123456789abcdef" * 2
-RULES = "".join(f"user {user} {grant} {user}/#\n" for user in ("ann", "eve") for grant in ("publish", "subscribe")) + "user root admin\n"
+RULES = "".join(f"user {user} {permission} {user}/#\n" for user in ("ann", "eve") for permission in ("publish", "subscribe")) + "user root admin\n"
 
 
 def bearer(user):
@@ -34,32 +34,12 @@ class ConfinedNode(Node):
     """A node in a control group with a limit of memory. Where the test may not create one, the node gets the limit as an option."""
 
     def __init__(self, limit, *options):
-        self.group = self.create_group(limit)
-        super().__init__(*options, *(() if self.group else ("--memory", f"{limit // MiB}MiB")))
-
-    @staticmethod
-    def create_group(limit):
-        paths = dict(line.split(":", 2)[1:] for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines())
-        parent, file = (f"/memory{paths['memory']}", "memory.limit_in_bytes") if "memory" in paths else (paths.get("", ""), "memory.max")
-        group = pathlib.Path(f"/sys/fs/cgroup{parent}/tidings-test-{os.getpid()}")
+        super().__init__(*options)
         try:
-            group.mkdir()
-            (group / file).write_text(str(limit))
-            return group
+            self.confine(limit)
         except OSError as error:
             print(f"no control group: {error}")
-            with contextlib.suppress(OSError):
-                group.rmdir()
-            return None
-
-    def command(self):
-        enter = ["sh", "-c", f'echo $$ >{self.group}/cgroup.procs && exec "$@"', "sh"] if self.group else []
-        return enter + super().command()
-
-    def stop(self):
-        super().stop()
-        if self.group:
-            self.group.rmdir()
+            self.options += ("--memory", f"{limit // MiB}MiB")
 
 
 class AccessTestCase(unittest.TestCase):
@@ -78,7 +58,7 @@ class GroupTests(AccessTestCase):
 
     def test_groups_that_acknowledge_nothing(self):
         """A reader with many groups and a large backlog neither fills the node nor stops the groups of others"""
-        with ConfinedNode(512 * MiB, "--reactors", "1", *self.options("anyone subscribe eve/#\n")) as node:
+        with ConfinedNode(512 * MiB, "--reactors", "1", *self.options("anyone subscribe eve/#\nuser eve writes unlimited\n")) as node:
             with wire.Client(self.mqtt, "absent", clean=False, session_expiry=3600, timeout=60) as absent:
                 absent.subscribe(*self.GROUPS)
             worker = wire.Client(self.mqtt, user="ann", password=create_token(SECRET, "ann", 600), timeout=60)

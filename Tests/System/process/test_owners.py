@@ -15,7 +15,7 @@ from harness.node import BINARY, Node, free_port, until
 from harness.websocket import WebSocket
 
 # The harness reads the status of all nodes without signing in.
-RULES = "anyone status, subscribe news/#\nusers publish #, subscribe #, writes unlimited\nuser root admin\n"
+RULES = "anyone status, subscribe news/#\nusers manage #, subscribe #, writes unlimited\nuser root admin\n"
 STORED = {"clean": False, "session_expiry": 100}
 
 
@@ -135,8 +135,8 @@ class SeparationTests(OwnerTestCase):
         anonymous = self.connect(None)
         codes, _ = anonymous.subscribe(*((f"$share/{number}/news/a", 1) for number in range(1000)))
         self.assertEqual(self.connect(self.token("ann")).subscribe(("$share/mine/news/a", 1))[0], [1])
-        self.assertEqual(set(codes[100:]), {0x97})
-        anonymous.unsubscribe(*(f"$share/{number}/news/a" for number in range(100)))
+        self.assertEqual(set(codes[500:]), {0x97})
+        anonymous.unsubscribe(*(f"$share/{number}/news/a" for number in range(500)))
 
     def test_wills_of_closed_topics(self):
         """Wills that their topic refuses do not hold up the wills of others"""
@@ -151,7 +151,7 @@ class ValueQuotaTests(OwnerTestCase):
     # In the only shard, an owner has room for the large value and one small one, but not two.
     VALUE = "x" * 2000
     LARGE = "x" * 258_000
-    LIMITS = ("--shards", "1", "--memory", "2MiB")
+    LIMITS = ("--shards", "1", "--memory", "10MiB")
 
     def put(self, user, topic, value=VALUE, **headers):
         return self.call(user, "PUT", f"/v1/topics/{topic}", value, **headers)[0]

@@ -16,8 +16,10 @@ from paho.mqtt.properties import Properties
 
 from harness.clients import running
 from harness.cluster import Cluster
+from harness.guarded import GuardedNode, bearer
 from harness.node import Node, free_port, until
-from harness.pusher_clients import BLOG, SECRET, Page, PysherPage, configure, library, server
+from harness.pusher_clients import BLOG, SECRET, SHOP, Page, PysherPage, configure, library, server
+from harness.small_disk import SmallDisk
 from harness.websocket import WebSocket, WebSocketClosed
 
 ADDED, REMOVED = "pusher_internal:member_added", "pusher_internal:member_removed"
@@ -53,13 +55,16 @@ def webhook(node):
         assert node.request("DELETE", "/v1/webhooks/shop")[0] == 204
 
 
-def post(node, fields, path="/apps/1/events", secret=SECRET, age=0, **changes):
+def post(node, fields, path="/apps/1/events", **changes):
     """Sends what the library would refuse to."""
-    body = json.dumps(fields).encode()
+    return request(node, "POST", path, json.dumps(fields).encode(), **changes)
+
+
+def request(node, method, path, body, secret=SECRET, age=0, **changes):
     query = {"auth_key": "shop-key", "auth_timestamp": int(time.time()) - age, "auth_version": "1.0", "body_md5": hashlib.md5(body).hexdigest()} | changes
     text = "&".join(f"{name}={value}" for name, value in query.items())
-    signature = hmac.new(secret.encode(), f"POST\n{path}\n{text}".encode(), "sha256").hexdigest()
-    status, _, answer = node.request("POST", f"{path}?{text}&auth_signature={signature}", body)
+    signature = hmac.new(secret.encode(), f"{method}\n{path}\n{text}".encode(), "sha256").hexdigest()
+    status, _, answer = node.request(method, f"{path}?{text}&auth_signature={signature}", body)
     return status, json.loads(answer)
 
 
@@ -105,7 +110,7 @@ def test_nodes_killed(tmp_path):
 def test_presence(node):
     """A user is one member, however many connections it has"""
     ann, bob, again, api = Page(node), Page(node), Page(node), server(node)
-    assert ann.join("presence-p", {"user_id": 1, "user_info": {"name": "Änn"}}) == {"presence": {"ids": ["1"], "hash": {"1": {"name": "Änn"}}, "count": 1}}
+    assert ann.join("presence-p", {"user_id": 1, "user_info": {"name": "Änn"}}) == {"presence": {"ids": [1], "hash": {"1": {"name": "Änn"}}, "count": 1}}
     for page in bob, again:
         assert page.join("presence-p", {"user_id": "bob"})["presence"]["count"] == 2
     assert json.loads(ann.expect(ADDED)["data"]) == {"user_id": "bob", "user_info": None}
@@ -118,6 +123,31 @@ def test_presence(node):
     assert json.loads(ann.expect(REMOVED)["data"]) == {"user_id": "bob"}
     assert post(node, EVENT | {"channel": "presence-p", "info": "user_count"}) == (200, {"channels": {"presence-p": {"user_count": 1}}})
     assert bob.join("presence-p", {"user_id": "bob"})["presence"]["count"] == 2
+
+
+def test_presence_of_both_protocols(tmp_path):
+    """Members of Pusher and of Tidings see each other, as far as they may subscribe, and none can pose as a user of the application"""
+    topic = "shop/presence/room"
+    with GuardedNode(tmp_path, "--shards", "1", applications={"shop": SHOP}) as node:
+        ann, bob = Page(node), Page(node)
+        ann.join("presence-room", {"user_id": "ann", "user_info": {"age": 7}})
+        namesake = node.websocket(bearer("ann", subscribe=[topic]))
+        namesake.send({"op": "presence", "topic": topic, "events": True})
+        assert [(each["id"], each["data"]) for each in namesake.message("presence")["members"]] == [("shop:ann", {"age": 7})]
+        namesake.send({"op": "presence", "topic": topic, "member": {"id": "shop:bob"}})
+        assert namesake.message("error")["code"] == "forbidden"
+        namesake.send({"op": "presence", "topic": topic, "member": {"data": "busy"}})
+        assert json.loads(ann.expect(ADDED)["data"]) == {"user_id": "tidings:ann", "user_info": "busy"}
+        assert [each["id"] for each in namesake.message("presence")["joined"]] == ["ann"]
+        assert bob.refusal("presence-room", **bob.server.authenticate("presence-room", bob.id, {"user_id": "tidings:ann"})) == 400
+        assert bob.join("presence-room", {"user_id": 2})["presence"]["ids"] == ["tidings:ann", 2, "ann"]
+        assert [each["id"] for each in namesake.message("presence")["joined"]] == ["shop:2"]
+        assert [each["id"] for each in node.json(f"/v1/presence?topic={topic}", bearer("cid", subscribe=[topic]))["members"]] == ["ann", "shop:2", "shop:ann"]
+        assert node.get(f"/v1/presence?topic={topic}", bearer("eve", subscribe=["shop/+"]))[0] == 403
+        ann.close()
+        assert namesake.message("presence")["left"] == [{"id": "shop:ann"}]
+        namesake.send({"op": "presence", "topic": topic, "leave": True})
+        assert [json.loads(bob.expect(REMOVED)["data"])["user_id"] for _ in range(2)] == ["ann", "tidings:ann"]
 
 
 @pytest.mark.parametrize("channel", ["private-stored", "private-unstored"])
@@ -308,3 +338,67 @@ def test_bad_messages(node):
 def test_bad_webhooks(node, status, form, topics):
     """A webhook needs a known format, and one application that signs"""
     assert node.request("POST", "/v1/webhooks/bad", json.dumps({"url": node.url, "topics": topics, "format": form}))[0] == status
+
+
+def test_ban_of_member(tmp_path):
+    """Terminating a user ends its presence members on all nodes, although Echo never signs in. Others stay"""
+    with Cluster(brokers=1, shards=1, options=configure(tmp_path)) as cluster:
+        ann, namesake = Page(cluster.edges[0]), Page(cluster.edges[1], BLOG)
+        ann.join("presence-room", {"user_id": 1})
+        namesake.join("presence-room", {"user_id": 7})
+        banned = [Page(edge) for edge in (*cluster.edges, cluster.edges[1])]
+        # An application can name one person differently in each channel.
+        banned[1].join("presence-game", {"user_id": "player-2"})
+        for page in banned:
+            page.join("presence-room", {"user_id": 7})
+        # Its private channels must end too, after it has left the room.
+        banned[2].emit("pusher:unsubscribe", channel="presence-room")
+        banned[2].join("private-orders")
+        ann.expect(ADDED)
+        server(cluster.edges[0]).terminate_user_connections("7")
+        assert [close_code(page) for page in banned] == [4009] * 3
+        assert json.loads(ann.expect(REMOVED)["data"]) == {"user_id": 7}
+        namesake.emit("pusher:ping")
+        namesake.expect("pusher:pong")
+
+
+def test_numeric_user_id(node):
+    """An ID comes back to pages as the application has signed it, as a number or as a text. Webhooks have texts"""
+    with webhook(node) as posted:
+        first, second, third = Page(node), Page(node), Page(node)
+        first.join("presence-numbers", {"user_id": "1"})
+        assert second.join("presence-numbers", {"user_id": 2, "user_info": {"a": 1}})["presence"]["ids"] == ["1", 2]
+        assert json.loads(first.expect(ADDED)["data"]) == {"user_id": 2, "user_info": {"a": 1}}
+        assert third.join("presence-numbers", {"user_id": "2"})["presence"]["count"] == 2
+        assert server(node).users_info("presence-numbers") == {"users": [{"id": "1"}, {"id": 2}]}
+        until(lambda: [event["user_id"] for event in posted("member_added") if event["channel"] == "presence-numbers"] == ["1", "2"])
+
+
+def test_connections(tmp_path):
+    """Reverb's route counts the connections of one application on all nodes"""
+    with Cluster(brokers=1, shards=1, options=configure(tmp_path)) as cluster:
+        def count():
+            return request(cluster.edges[0], "GET", "/apps/1/connections", b"")
+        pages = [Page(cluster.edges[0]), Page(cluster.edges[1]), Page(cluster.edges[1], BLOG)]
+        assert count() == (200, {"connections": 2})
+        pages[1].close()
+        until(lambda: count() == (200, {"connections": 1}))
+        assert request(cluster.edges[0], "GET", "/apps/1/connections", b"", secret="wrong")[0] == 401
+
+
+def test_full_disk(tmp_path):
+    """On a full disk, a new member is told the reason at once, and can join when there is space again"""
+    with SmallDisk(40) as disk, Node("--shards", "1", "--reactors", "1", *configure(tmp_path), data=disk.data) as node:
+        ann, bob = Page(node), Page(node)
+        ann.join("presence-room", {"user_id": "ann"})
+        disk.fill()
+        until(lambda: node.request("POST", "/v1/topics/a", "a")[0] == 507, what="a refusal")
+        for _ in range(2):
+            page = Page(node)
+            page.emit("pusher:subscribe", channel="presence-room", **page.server.authenticate("presence-room", page.id, {"user_id": "eve"}))
+            error = page.expect("pusher:error")["data"]
+            assert error["code"] == 4100 and "disk is full" in error["message"], error
+        bob.join("news")
+        disk.release()
+        until(lambda: node.request("POST", "/v1/topics/a", "a")[0] == 200, 30, "publishing to resume")
+        assert bob.join("presence-room", {"user_id": "bob"})["presence"]["ids"] == ["ann", "bob"]

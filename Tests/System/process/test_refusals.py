@@ -16,7 +16,7 @@ from harness.node import BINARY, free_port, until
 from harness.users import HASH, basic
 
 PROXY = "127.0.0.2"
-RULES = "anyone status\nuser ann publish orders/#\nuser root admin, publish orders/#, subscribe orders/#\n"
+RULES = "anyone status\nuser ann manage orders/#\nuser root admin, publish orders/#, subscribe orders/#\n"
 
 
 class RefusalTests(unittest.TestCase):

@@ -98,10 +98,10 @@ def test_reconnecting_at_once(access):
 
 
 def test_devices(access):
-    """Devices have their own grants, are listed without their secrets, and can use the old secret for a while"""
+    """Devices have their own permissions, are listed without their secrets, and can use the old secret for a while"""
     port = free_port()
     with Node(*access, "--shards", "2", "--mqtt", f"127.0.0.1:{port}") as node:
-        passwords = create(node, *(f"d{number:03}" for number in range(100)), grants="publish devices/{user}")
+        passwords = create(node, *(f"d{number:03}" for number in range(100)), permissions="publish devices/{user}")
         assert len(set(passwords.values())) == 100
         until(lambda: signs_in(node, "d099", passwords["d099"]), 2, "the new devices")
         assert not signs_in(node, "d001", passwords["d002"])
@@ -109,12 +109,12 @@ def test_devices(access):
         first = call(node, "GET", "/v1/devices?search=d05&limit=6")
         rest = call(node, "GET", f"/v1/devices?search=d05&after={first['next']}")
         assert ([item["name"] for item in first["items"] + rest["items"]], "next" in rest) == ([f"d05{digit}" for digit in range(10)], False)
-        assert set(rest["items"][0]) == {"name", "state", "user", "owner", "grants", "created"}
+        assert set(rest["items"][0]) == {"name", "state", "user", "owner", "permissions", "created"}
 
         device = wire.Client(port, "d", user="d001", password=passwords["d001"])
         assert [device.publish(f"devices/{name}", b"1", 1) for name in ("d001", "d002")] == [0, 0x87]
-        call(node, "PUT", "/v1/devices/d001/grants", {"grants": "publish devices/d002"})
-        until(lambda: device.publish("devices/d002", b"1", 1) == 0, 2, "the new grant")
+        call(node, "PUT", "/v1/devices/d001/permissions", {"permissions": "publish devices/d002"})
+        until(lambda: device.publish("devices/d002", b"1", 1) == 0, 2, "the new permission")
         assert device.publish("devices/d001", b"1", 1) == 0x87
         new = call(node, "POST", "/v1/devices/d001/secret?grace=1s")["secret"]
         until(lambda: signs_in(node, "d001", new), 2, "the new secret")
@@ -122,14 +122,14 @@ def test_devices(access):
 
         for status, *request in [
             (409, "POST", "/v1/devices", {"names": ["new", "d001"]}), (400, "POST", "/v1/devices", {"names": ["a/b"]}),
-            (400, "POST", "/v1/devices", {"names": ["new", "new"]}), (400, "POST", "/v1/devices", {"names": ["new"], "grants": "publish"}),
+            (400, "POST", "/v1/devices", {"names": ["new", "new"]}), (400, "POST", "/v1/devices", {"names": ["new"], "permissions": "publish"}),
             (404, "POST", "/v1/devices/new/secret", None), (400, "POST", "/v1/devices/d001/secret?grace=366d", None),
             (409, "POST", "/v1/revocations", {"user": "root"}), (400, "POST", "/v1/revocations", {"token": ADMIN_TOKEN}),
             (400, "POST", "/v1/revocations", {"user": "ann", "before": "soon"}), (400, "DELETE", "/v1/revocations", None),
         ]:
             call(node, *request, status)
         for request in [
-            "GET /v1/devices", "POST /v1/devices", "DELETE /v1/devices/d001", "POST /v1/devices/d001/secret", "PUT /v1/devices/d001/grants",
+            "GET /v1/devices", "POST /v1/devices", "DELETE /v1/devices/d001", "POST /v1/devices/d001/secret", "PUT /v1/devices/d001/permissions",
             "GET /v1/revocations", "POST /v1/revocations", "DELETE /v1/revocations",
         ]:
             call(node, *request.split(), {}, 403, basic("d001", new))

@@ -99,7 +99,7 @@ def test_shards_share_the_size():
 def test_a_rule_limits_the_bytes_of_each_user(tmp_path):
     secret = secrets.token_hex(32).encode()
     (tmp_path / "secret").write_bytes(secret)
-    (tmp_path / "rules").write_text("users publish #, subscribe #, writes unlimited\nuser root admin\n")
+    (tmp_path / "rules").write_text("users manage #, subscribe #, writes unlimited\nuser root admin\n")
     access = ("--access", str(tmp_path / "rules"), "--jwt-secret-file", str(tmp_path / "secret"))
     with Node("--shards", "1", "--topic-retention", "chat/#=365d:4KiB/user", *access) as node:
         def request(user, path, body="x" * 1000, **headers):

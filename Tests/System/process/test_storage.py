@@ -95,7 +95,8 @@ class DamageTests(unittest.TestCase):
             replaced.start(wait=False)
             until(lambda: segment.name in leader.whole_log(), 30, "the leader to name the damaged file")
             self.assertEqual(edge.request("POST", "/v1/topics/new", body=b"meanwhile", timeout=30)[0], 200)
-            until(lambda: "repaired" in leader.whole_log(), 60, "the repair")
+            # While the shard has a member too many, the planner can drop the damaged replica, and add it again later.
+            until(lambda: re.search(r"repaired|(?s:replica-removed.*replica-added)", leader.whole_log()), 60, "the repair")
             cluster.wait_healthy()
             self.assertTrue([data for _, data in cluster.read_all("old")] == sent, "the messages differ")
 

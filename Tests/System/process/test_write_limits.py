@@ -15,11 +15,11 @@ from harness.upload import Upload
 KiB, MiB = 1 << 10, 1 << 20
 SECRET = b"0123456789abcdef" * 2
 LONG_TOPIC = "t" * 1000
-RULES = "anyone publish #, subscribe #, writes 1MiB/day\nuser server writes unlimited\n"
+RULES = "anyone manage #, subscribe #, writes 1MiB/day\nuser server writes unlimited\n"
 
 
-def bearer(user, **grants):
-    return {"Authorization": f"Bearer {create_token(SECRET, user, 600, tidings=grants)}"}
+def bearer(user, **permissions):
+    return {"Authorization": f"Bearer {create_token(SECRET, user, 600, tidings=permissions)}"}
 
 
 class WriteLimitTests(unittest.TestCase):
@@ -69,8 +69,8 @@ class WriteLimitTests(unittest.TestCase):
         self.assertEqual(self.post(b"x", bearer("ann"))[0], 200)
 
     def test_default(self):
-        """A rule that lets everybody publish has a limit without saying so, but not for a user that a rule names"""
-        self.start("anyone publish #\nuser server status\n")
+        """Everybody has a limit although no rule says so, except a server"""
+        self.start("anyone manage #\nuser ann status\nuser server server\n")
         self.assertEqual(self.split_line_feeds().status, 429)
         self.assert_stored(100 * MiB)
         for user, has_limit in (("-", True), ("ann", True), ("server", False)):

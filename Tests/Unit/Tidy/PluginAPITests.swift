@@ -5,8 +5,10 @@ import Testing
 struct PluginAPITests {
   /// The files that may call `actAsNode`, and what for.
   static let actingAsNode = [
+    "APIPlugin.swift": "finds and hides a message that is to be removed",
     "ClientEvents.swift": "publishes connects and disconnects",
     "DurableStreamsPlugin.swift": "deletes and renews streams whatever the user's limits",
+    "FailureService.swift": "copies the messages that webhooks and groups give up",
     "HTTPService.swift": "renews, closes or interrupts the topic of a body that is being published",
     "MQTTPlugin.swift": "publishes wills, keeps the owner of a session, and finds messages to send again",
     "RedisPlugin.swift": "has its own option for the size of a message",

@@ -13,6 +13,8 @@ struct UncheckedConcurrencyTests {
     "Sources/Base/ShardAPI/ShardRequest.swift": "a batch is passed on, never shared",
     "Sources/Broker/Broker/BrokerMessage.swift": "a new replica is passed on, never shared",
     "Sources/Broker/Replica/Birth.swift": "the state is a value, and nothing changes this copy of it",
+    "Sources/Broker/Replica/Computation.swift":
+      "the event loop reads the result only after the other thread has returned it",
     "Sources/Protocols/Codecs/HTTP2/HTTP2Server.swift":
       "nghttp2's table of functions is complete before it is shared, and never changes",
     "Sources/System/Linux/EPoller.swift":

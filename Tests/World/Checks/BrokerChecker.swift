@@ -121,7 +121,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     let name = machine.name
     cluster.log("\(name), shard \(shard): \(fact)")
     switch fact {
-    case .becameLeader(let term): try cluster.ledger.recordLeader(name, shard: shard.index, term: term)
+    case .becameLeader(let term):
+      cluster.lastElection = cluster.now
+      try cluster.ledger.recordLeader(name, shard: shard.index, term: term)
     case .opened(let verdict, let first, _):
       cluster.ledger.recordStart(first, of: shard)
       committed[shard] = nil

@@ -72,6 +72,10 @@ struct Ledger {
   /// then got the correct time. The guarantees allow that sessions and wills expire at that moment, so the MQTT clients
   /// stop.
   private(set) var haveSessionsAged = false
+  /// The positions of the messages that the topic of failures has for the webhook.
+  private(set) var givenUpByWebhook: Set<Position> = []
+  /// The same for the group of workers, each with the offset of its copy. They count as delivered only when they are.
+  var givenUpByGroup: [(copy: Offset, message: UInt32)] = []
   private var forbiddenMessages: Set<UInt32> = []
 
   /// Whether shards remove topics whose messages have all expired. The next message of such a topic has no previous
@@ -195,6 +199,9 @@ struct Ledger {
         return CheckError("an unstored message was committed at offset \(offset) of shard \(shard)")
       }
     }
+    if entry.kind == .record, entry.topic.elementsEqual("$tidings/failures".utf8), !entry.isSilent {
+      return addFailure(entry)
+    }
     guard entry.kind == .record, !CheckedStream.isTopic(entry.topic), entry.topic.first != UInt8(ascii: "$") else {
       return nil
     }
@@ -227,9 +234,27 @@ struct Ledger {
     return nil
   }
 
+  /// The copy of a message that was given up must say where the message is.
+  private mutating func addFailure(_ entry: RecordView) -> CheckError? {
+    let properties = MessageProperties(entry)
+    // The hostile client has groups of its own.
+    guard properties["failed-webhook"] != nil || properties["failed-group"] == Bytes("workers") else { return nil }
+    do {
+      let position = try ReceivedJSON.position(properties["failed-position"]?.text ?? "")
+      let number = SimulatedMessage.number(in: Bytes(copying: entry.payload).text)
+      _ = try record(of: number, at: position, toldTo: "the topic of failures")
+      if properties["failed-webhook"] != nil {
+        givenUpByWebhook.insert(position)
+      } else {
+        givenUpByGroup.append((entry.offset, number))
+      }
+      return nil
+    } catch { return error }
+  }
+
   private mutating func applyCommands(of entry: RecordView, _ shard: Int) -> CheckError? {
     do {
-      for case .feature(.sessions, let command) in try ShardCommand.decode(entry.body) {
+      for case .feature(.sessions, let command, _) in try ShardCommand.decode(entry.body) {
         sessionChecker.apply(
           try command.decode(as: SessionChange.self), of: ShardHalf(ShardID(shard), in: map), at: entry.offset,
           entry.time)

@@ -5,7 +5,7 @@ extension SimulatedCluster {
   /// Checks in the metrics of a node that the memory of all its clients together stays within its bound, however slow
   /// they are.
   func checkMemory() {
-    guard !isHealing, !plan.hasHostileClient else { return }
+    guard !isHealing else { return }
     after(.seconds(3), checkMemory)
     guard let node = randomEdge else { return }
     request("GET", "/metrics", to: node) { [self] response throws(CheckError) in

@@ -31,7 +31,7 @@ struct StatusCheck {
     let end = cluster.now + span
     repeat {
       let start = cluster.now
-      if let disagreement = try findDisagreement(), !hasNewFailure(at: start) {
+      if let disagreement = try findDisagreement(since: start), !hasNewFailure(at: start) {
         throw CheckError("the status is not true: \(disagreement)")
       }
       try cluster.wait(.milliseconds(700))
@@ -43,7 +43,7 @@ struct StatusCheck {
     cluster.brokers.contains { $0.firstFailures.values.contains { time < $0 + Self.newsTime } }
   }
 
-  private func findDisagreement() throws -> String? {
+  private func findDisagreement(since start: Instant) throws -> String? {
     let nodes = cluster.machines.filter { $0.process?.isPaused == false }
     let acknowledged = try service.countAcknowledged(through: nodes)
     let isAnyServed = zip(nodes, acknowledged).contains { servesClients($0) && $1 == service.topics.count }
@@ -58,10 +58,15 @@ struct StatusCheck {
       if truth.isFit(node), !claims.isAlive { return "\(node.name) works, but says that it is stuck" }
       let isServed = acknowledged[index] == service.topics.count
       let wasLucky = isServed && truth.erratic.contains { $0 === node }
+      // Balancing can move a leader at any time, and a report from that moment truly has none. It is replaced within
+      // seconds. This excuses only a status that is worse than the service, and the caller bounds the elections.
+      let isAfterElection = start < cluster.lastElection + Self.newsTime
       let aboutService = checkService(
-        claims, isServed: isServed, isReplaceable: isAnyServed && servesClients(node), areEdgesServed: areEdgesServed)
+        claims, isServed: isServed, isReplaceable: isAnyServed && servesClients(node),
+        mustSayOK: areEdgesServed && !isAfterElection)
       let problem =
-        (wasLucky ? nil : aboutService) ?? checkRedundancy(claims, isInformed: truth.isFit(node))
+        (wasLucky ? nil : aboutService)
+        ?? checkRedundancy(claims, isInformed: truth.isFit(node), isAfterElection: isAfterElection)
         ?? checkMetrics(claims)
       if let problem {
         return "\(node.name) \(problem) (\(claims.state), publishing \(claims.publishing): \(claims.reasons))"
@@ -73,19 +78,19 @@ struct StatusCheck {
   private func servesClients(_ node: SimulatedMachine) -> Bool { !node.isBroker || cluster.plan.brokersServeClients }
 
   /// `isReplaceable`: clients of this node would be served by another one.
-  private func checkService(_ claims: Claims, isServed: Bool, isReplaceable: Bool, areEdgesServed: Bool) -> String? {
+  private func checkService(_ claims: Claims, isServed: Bool, isReplaceable: Bool, mustSayOK: Bool) -> String? {
     if !isServed, claims.publishing == "ok" || claims.state == "healthy" {
       return "fails publishes, but does not say so"
     }
     if !isServed, isReplaceable, claims.isReady { return "fails publishes that other nodes serve, but is ready" }
     // The shards of filters were not tried.
     guard isServed, service.topics.count == cluster.shards.count else { return nil }
-    if areEdgesServed, claims.publishing != "ok" { return "serves all publishes, but denies it" }
+    if mustSayOK, claims.publishing != "ok" { return "serves all publishes, but denies it" }
     return claims.isReady ? nil : "serves all publishes, but is not ready"
   }
 
   /// `isInformed`: the node hears enough of the others to name the cause.
-  private func checkRedundancy(_ claims: Claims, isInformed: Bool) -> String? {
+  private func checkRedundancy(_ claims: Claims, isInformed: Bool, isAfterElection: Bool) -> String? {
     let memberships = cluster.shards.map { cluster.leader(of: $0)?.status.raft.membership.voters ?? [] }
     let needed = truth.suspects.filter { suspect in
       memberships.contains { voters in voters.contains { $0 == suspect.disk.nodeID } }
@@ -94,7 +99,7 @@ struct StatusCheck {
       if claims.state == "healthy" || claims.isSafe {
         return "says that a broker can stop, but a shard lacks a fit replica"
       }
-    } else if truth.unfit.isEmpty, claims.state != "healthy" {
+    } else if truth.unfit.isEmpty, !isAfterElection, claims.state != "healthy" {
       return "reports a problem that does not exist"
     }
     return needed.first { isInformed && !claims.reasons.contains($0.name) }.map { "does not name \($0.name)" }

@@ -95,7 +95,10 @@ struct HostileClient {
     case 9:
       return (
         "DELETE",
-        pick(["/v1/streams/\(topic())", "/v1/consumers/\(consumer)", "/v1/groups/\(consumer)?topic=\(topic())"]), [], ""
+        pick([
+          "/v1/streams/\(topic())", "/v1/consumers/\(consumer)", "/v1/groups/\(consumer)?topic=\(topic())",
+          "/v1/history?topic=\(topic())&position=\(random.below(4)).\(number())",
+        ]), [], ""
       )
     case 10:
       return ("GET", "/v1/events?topic=h/0&wait=1&enter=\(topic())&member=\(text())&memberData=%22\(text())%22", [], "")
@@ -120,6 +123,10 @@ struct HostileClient {
       let (method, target, headers, body) = next.nextRequest(cluster)
       cluster.log("the hostile client sends \(method) \(target.prefix(120)) \(headers.map { $0.prefix(60) })")
       cluster.report.hostileRequests += 1
+      if next.random.below(50) == 0, cluster.hasPassingFaults {
+        cluster.log("the request fills the memory of \(node.name)")
+        node.process?.bloatedUntil = cluster.now + .milliseconds(next.random.below(1500))
+      }
       let socket = cluster.connect(Deaf(), to: node)
       cluster.send(HTTPExchange.request(method, target, headers, body: body), through: socket)
       cluster.after(.milliseconds(next.random.below(2000))) { socket.close() }

@@ -23,7 +23,7 @@ enum SimulatedUsers {
   }
 }
 
-/// A user whose grant comes and goes. It reads one topic in every way there is, often slowly, and must receive nothing
+/// A user whose permission comes and goes. It reads one topic in every way there is, often slowly, and must receive nothing
 /// that was published after its node had time to load the rules without it.
 final class SimulatedGuest {
   /// A node looks at its files once a second.
@@ -52,7 +52,7 @@ final class SimulatedGuest {
 
   private func changeRules(_ cluster: SimulatedCluster) {
     isAdmitted.toggle()
-    cluster.log("the guest \(isAdmitted ? "is admitted again" : "loses its grant")")
+    cluster.log("the guest \(isAdmitted ? "is admitted again" : "loses its permission")")
     cluster.operatorFiles.write(SimulatedUsers.rules(admittingGuest: isAdmitted), to: SimulationPlan.rulesPath)
     changeCount += 1
     firstForbidden = [:]
@@ -140,7 +140,7 @@ final class SimulatedGuest {
         let message = SimulatedMessage.number(in: String(decoding: before, as: UTF8.self))
         if let first = guest.firstForbidden[machine.index], message >= first, cluster.ledger.isCommitted(message) {
           throw CheckError(
-            "\(description) received message \(message) from \(machine.name), although it had lost its grant before message \(first)"
+            "\(description) received message \(message) from \(machine.name), although it had lost its permission before message \(first)"
           )
         }
       }

@@ -1,11 +1,13 @@
 internal import Core
 internal import Node
 
-/// The receiver of a webhook for all topics. It fails at random, is away for a while, and loses responses. A message
-/// may only arrive when it has accepted all earlier ones of the topic, and in the end it must have them all.
+/// The receiver of a webhook for all topics. It fails at random, is away for a while, loses responses, and refuses some
+/// messages for good. A message may only arrive when each earlier one of its topic is accepted or in the topic of
+/// failures, and in the end that must hold for all.
 final class SimulatedReceiver {
   static let url = "http://receiver/events"
   private static let name = "the webhook's receiver"
+  private static let badMessageInterval: UInt32 = 97
 
   /// The state that a backup saves and restores.
   struct Progress {
@@ -31,7 +33,7 @@ final class SimulatedReceiver {
     guard let node = cluster.randomEdge, let id = cluster.id else { return }
     guard progress.isCreated else {
       let body =
-        "{\"url\":\"\(Self.url)\",\"topics\":[\"\(cluster.plan.wildcard)\"],\"cursor\":\"\(Cursor(cluster: id))\"}"
+        "{\"url\":\"\(Self.url)\",\"topics\":[\"\(cluster.plan.wildcard)\"],\"attempts\":3,\"cursor\":\"\(Cursor(cluster: id))\"}"
       return cluster.request("POST", "/v1/webhooks/all", body: body, to: node) { [self] response throws(CheckError) in
         if let response, try Self.isDone(response) { progress.isCreated = true }
       }
@@ -61,7 +63,7 @@ final class SimulatedReceiver {
     throws(CheckError) -> Int?
   {
     let event = try ReceivedJSON.members(of: body)
-    var accepted = progress.accepted
+    var accepted = acceptedOrGivenUp(cluster.ledger)
     let record = try event["topic"] == nil ? nil : checkMessage(event, id: id, &accepted, cluster.ledger)
     if record == nil { try checkGap(event, &accepted, cluster) }
     if let record, let earlier = own[record.topic], record.offset <= earlier {
@@ -69,6 +71,7 @@ final class SimulatedReceiver {
     }
     let isFaulty = !cluster.isHealing && random.below(100) < failurePercent
     if cluster.now < awayUntil { return nil }
+    if let record, record.message % Self.badMessageInterval == 0, !cluster.isHealing { return 422 }
     if isFaulty, random.below(3) > 0 { return [500, 429, 302][random.below(3)] }
     cluster.log("\(Self.name) accepts \(id ?? "")")
     progress.accepted = accepted
@@ -80,6 +83,16 @@ final class SimulatedReceiver {
     if isFaulty { return nil }
     if let record { own[record.topic] = record.offset }
     return 204
+  }
+
+  private func acceptedOrGivenUp(_ ledger: Ledger) -> [LedgerCursor] {
+    progress.accepted.map { cursor in
+      var cursor = cursor
+      while let next = ledger.nextMessage(after: cursor), ledger.givenUpByWebhook.contains(next.position) {
+        cursor.skip(to: next.offset)
+      }
+      return cursor
+    }
   }
 
   private func checkMessage(_ event: [String: String], id: String?, _ accepted: inout [LedgerCursor], _ ledger: Ledger)
@@ -111,7 +124,9 @@ final class SimulatedReceiver {
   }
 
   func recoveryProblem(_ cluster: SimulatedCluster) -> String? {
-    progress.accepted.compactMap(cluster.ledger.nextMessage).first.map { "\(Self.name) has not received \($0)" }
+    acceptedOrGivenUp(cluster.ledger).compactMap(cluster.ledger.nextMessage).first.map {
+      "\(Self.name) has not received \($0)"
+    }
   }
 }
 

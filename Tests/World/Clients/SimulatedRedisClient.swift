@@ -108,7 +108,13 @@ final class SimulatedRedisClient: SimulatedClient {
     guard let (_, process, since) = connection, isNodeRunning, !process.isAskedToStop, !process.computer.isLeaving
     else { return }
     guard process.pausedUntil <= since, cluster.report.faults[.drain] == nil else { return }
+    guard !isWithoutRoom(since: since, cluster) else { return }
     throw CheckError("\(process.computer.name) has disconnected \(description)")
+  }
+
+  /// With access rules this client is a server, which a node near its memory must still serve.
+  private func isWithoutRoom(since: Instant, _ cluster: SimulatedCluster) -> Bool {
+    !cluster.plan.hasAccessRules && connection.map { $0.process.bloatedUntil + .seconds(1) > since } == true
   }
 
   func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
@@ -118,7 +124,11 @@ final class SimulatedRedisClient: SimulatedClient {
     var rest = input[...]
     while connection != nil, let words = Self.removeValue(from: &rest) {
       input = Array(rest)
-      if words.first == "message" || words.first == "pmessage" {
+      if words.first?.hasSuffix("max number of clients reached") == true,
+        isWithoutRoom(since: connection?.since ?? .zero, cluster)
+      {
+        disconnect()
+      } else if words.first == "message" || words.first == "pmessage" {
         try deliver(words, cluster)
       } else {
         try answer(words, cluster)

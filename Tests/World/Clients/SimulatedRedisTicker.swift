@@ -14,9 +14,6 @@ final class SimulatedRedisTicker: SimulatedClient {
   let listeners = [
     SimulatedRedisListener(["SUBSCRIBE"] + channels), SimulatedRedisListener(["PSUBSCRIBE", "n/redis/*"]),
   ]
-  /// Set it if no node hears from a leader later than a message needs for three hops. Otherwise only the messages of
-  /// one shard keep their order.
-  var isNetworkEven = false
   var isStopped = false
   private(set) var sent: [(connection: Int, topic: Bytes, shard: Int, term: Term?)] = []
   private var socket: SimulatedSocket?
@@ -73,7 +70,6 @@ final class SimulatedRedisTicker: SimulatedClient {
     let message = sent[number]
     let other = sent[later]
     guard message.connection == other.connection else { return true }
-    guard !isNetworkEven else { return false }
     let shard = cluster.ledger.map.shard(of: message.topic)
     guard shard == cluster.ledger.map.shard(of: other.topic) else { return true }
     // A broker that leads for a second time can push a message that was on its way since the first time.

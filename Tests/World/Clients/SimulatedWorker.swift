@@ -2,15 +2,18 @@ internal import Core
 internal import MQTT
 
 /// Long-polls as a worker in the group of the MQTT workers. Each request goes to another node. It ignores some
-/// messages, which must then reach a member again, and acknowledges some after their lease has ended.
+/// messages, which must then reach a member again, and acknowledges some after their lease has ended. What its
+/// group gives up, it has sent again.
 struct SimulatedWorker {
   let index: Int
 
   func poll(_ cluster: SimulatedCluster) {
-    guard !cluster.isHealing else { return }
+    resendFailure(cluster)
+    guard !cluster.isHealing else { return cluster.after(.milliseconds(200)) { poll(cluster) } }
     guard let node = cluster.randomEdge else { return cluster.after(.seconds(1)) { poll(cluster) } }
     let filter = "topic=\(SimulationPlan.encode(cluster.plan.wildcard))"
-    let target = "/v1/events?group=workers&\(filter)&ackWait=2&wait=2&limit=\(1 + cluster.clientRandom.below(8))"
+    let target =
+      "/v1/events?group=workers&\(filter)&ackWait=2&attempts=2&wait=2&limit=\(1 + cluster.clientRandom.below(8))"
     cluster.request("GET", target, to: node) { response throws(CheckError) in
       cluster.after(.milliseconds(cluster.clientRandom.below(600))) { poll(cluster) }
       guard let response, try isSuccess(response) else { return }
@@ -36,6 +39,21 @@ struct SimulatedWorker {
           // When the clocks catch up, the group can expire.
           if let response, !cluster.ledger.haveSessionsAged { _ = try isSuccess(response) }
         }
+      }
+    }
+  }
+
+  private func resendFailure(_ cluster: SimulatedCluster) {
+    guard let node = cluster.randomEdge, let failure = cluster.ledger.givenUpByGroup.popLast() else { return }
+    let position = cluster.ledger.map.position(ShardID(0), failure.copy)
+    cluster.request("POST", "/v1/failures/\(position)", to: node) { response throws(CheckError) in
+      cluster.log("sending message \(failure.message) again gets \(response.map { "\($0.status)" } ?? "no response")")
+      switch response?.status {
+      case 204: cluster.report.resentFailures += 1
+      // An earlier request has succeeded, or the message has expired.
+      case 404, 410: break
+      case nil, 503, 507: cluster.ledger.givenUpByGroup.append(failure)
+      case let status?: throw CheckError("sending a failure again got status \(status): \(response?.body.text ?? "")")
       }
     }
   }

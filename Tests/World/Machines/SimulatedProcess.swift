@@ -27,6 +27,9 @@ final class SimulatedProcess: @unchecked Sendable {
   private(set) var node: TidingsNode?
   /// The process is suspended until this time, as by a debugger.
   var pausedUntil = Instant.zero
+  /// Until this time, something that no budget counts fills nearly all the memory of the process.
+  var bloatedUntil = Instant.zero
+  private var memory: Int { (1 + computer.loops) << 30 }
   var isAskedToStop = false
   private(set) var errors: [String] = []
   var lastError: String { errors.last ?? "" }
@@ -39,6 +42,8 @@ final class SimulatedProcess: @unchecked Sendable {
   var listeners: [SimulatedListener] = []
   var datagrams: SimulatedDatagramSocket?
   private(set) var threads: [SimulatedThread] = []
+  /// The thread whose step is running.
+  var runningThread: SimulatedThread?
   private var signals: [Signal] = []
   private var generator: SeededGenerator
   private var hasEnded = false
@@ -65,8 +70,7 @@ final class SimulatedProcess: @unchecked Sendable {
     let arguments = try Arguments(reading: words, for: ServeOption.command)
     // Brokers with different memory make their leaders change the limit in the log.
     var configuration = try NodeConfiguration.load(
-      arguments, environment: [:], hostName: computer.name, processors: computer.loops,
-      memory: (1 + computer.loops) << 30, on: self)
+      arguments, environment: [:], hostName: computer.name, processors: computer.loops, memory: memory, on: self)
     configuration.adjustPlugin = { plugin in
       guard var mqtt = plugin as? MQTTPlugin else { return plugin }
       mqtt.settings.idleSaveInterval = .seconds(20)
@@ -159,6 +163,7 @@ extension SimulatedProcess: Host, LogOutput, Connections {
     if text.hasPrefix(" ERROR clock:"), !cluster.machines.contains(where: \.hasHadWrongClock) {
       cluster.fail("all clocks are correct, but \(computer.name) logs:\(text)")
     }
+    if text.hasPrefix(" INFO  long-turn:") { cluster.fail("\(computer.name) logs:\(text)") }
     // Most wrong bits would do their harm only long after the end of a seed.
     if text.hasPrefix(" WARN  state:"), let name = flippedState.take(), text.contains("is out of date") {
       cluster.fail("\(computer.name) takes \(name) for intact, although a bit in it is flipped:\(text)")
@@ -168,11 +173,14 @@ extension SimulatedProcess: Host, LogOutput, Connections {
 }
 
 extension SimulatedProcess: Machine {
-  func monotonicTime() -> Instant { computer.monotonicTime(cluster.now) }
+  func monotonicTime() -> Instant { computer.monotonicTime(cluster.now + (runningThread?.work() ?? .zero)) }
   func systemTime() -> WallTime { computer.systemTime(cluster.now) }
   func suspendedTime() -> TimeSpan { computer.suspendedTime }
+  func processorTime() -> TimeSpan { runningThread?.processorTime ?? .zero }
   func randomNumber() -> UInt64 { generator.next() }
   func allocatedBytes() -> Int { 0 }
+  func residentBytes() -> Int { bloatedUntil > cluster.now ? memory / 10 * 9 : 0 }
+  func releaseFreeMemory() {}
   func descriptorLimit() -> Int { 1 << 20 }
   func openDescriptors() -> Int? { sockets.count }
   func makeThread(named name: String) -> any MachineThread { makePoller(named: name) }

@@ -2,8 +2,8 @@ internal import Core
 internal import Hosting
 
 /// A thread of a node. Each of its steps is an event of the simulation, after a random delay, so the threads of a node
-/// interleave differently in each run. A step takes no time; a thread that uses the disk waits for it before the step,
-/// and any thread waits for its syncs after it.
+/// interleave differently in each run. A thread that uses the disk waits for it before the step, and any thread waits
+/// for its syncs after it. Only the steps of event loops take time themselves, a little for each look at the clock.
 final class SimulatedThread: Poller, @unchecked Sendable {
   let name: String
   private let process: SimulatedProcess
@@ -15,8 +15,12 @@ final class SimulatedThread: Poller, @unchecked Sendable {
   private var storage = UnsafeMutableBufferPointer<PollEvent>.allocate(capacity: 16)
   private(set) var events = UnsafeBufferPointer<PollEvent>(start: nil, count: 0)
   private let usesDisk: Bool
-  /// When the syncs of the last step end.
-  private var syncsEndAt = Instant.zero
+  private let timeOfWork: TimeSpan
+  /// Of the running step, and of all.
+  private var stepTime = TimeSpan.zero
+  private(set) var processorTime = TimeSpan.zero
+  /// When the work and the syncs of the last step end.
+  private var stepEndsAt = Instant.zero
   private var isWaitingForHungDisk = false
   private var steps = 0
   /// It makes no step while this is set, as if it were in an endless loop.
@@ -26,6 +30,7 @@ final class SimulatedThread: Poller, @unchecked Sendable {
     self.name = name
     self.process = process
     usesDisk = name.hasPrefix("journal") || name == "disk-probe"
+    timeOfWork = name.hasPrefix("reactor") ? process.cluster.plan.sizes.timeOfWork : .zero
   }
 
   deinit { storage.deallocate() }
@@ -39,11 +44,21 @@ final class SimulatedThread: Poller, @unchecked Sendable {
 
   var running: RunningThread? { step == nil ? nil : RunningThread(self, name: name, steps: steps) }
 
+  /// Returns how long the step has taken before this look at the clock.
+  func work() -> TimeSpan {
+    defer {
+      stepTime.nanoseconds += timeOfWork.nanoseconds
+      processorTime.nanoseconds += timeOfWork.nanoseconds
+    }
+    return stepTime
+  }
+
   func wake() { schedule(after: .zero) }
 
   func wake(after span: TimeSpan) {
-    alarmAt = cluster.now + span
-    schedule(after: span)
+    let alarm = cluster.now + stepTime + span
+    alarmAt = alarm
+    schedule(after: alarm - cluster.now)
   }
 
   func join() { while begin != nil || step != nil { runStep() } }
@@ -80,7 +95,7 @@ final class SimulatedThread: Poller, @unchecked Sendable {
     } else if cluster.random.below(1000) < cluster.plan.lateThreadsPerThousand {
       microseconds *= 500
     }
-    due = max(due, process.pausedUntil, syncsEndAt) + TimeSpan(nanoseconds: Int64(microseconds) * 1000)
+    due = max(due, process.pausedUntil, stepEndsAt) + TimeSpan(nanoseconds: Int64(microseconds) * 1000)
     if let dueAt, dueAt <= due { return }
     dueAt = due
     cluster.at(due) { [self, due] in if dueAt == due { run() } }
@@ -89,7 +104,7 @@ final class SimulatedThread: Poller, @unchecked Sendable {
   private func run() {
     dueAt = nil
     guard process.isAlive else { return }
-    guard !process.isPaused, cluster.now >= syncsEndAt else { return wake() }
+    guard !process.isPaused, cluster.now >= stepEndsAt else { return wake() }
     let computer = process.computer
     if isStuck || (computer.isDiskHung && (usesDisk || isWaitingForHungDisk)) {
       return schedule(after: .milliseconds(200))
@@ -98,7 +113,7 @@ final class SimulatedThread: Poller, @unchecked Sendable {
     let before = disk.syncCount
     runStep()
     let syncs = Int64(disk.syncCount - before)
-    syncsEndAt = cluster.now + TimeSpan(nanoseconds: syncs * computer.syncTime.nanoseconds)
+    stepEndsAt = cluster.now + stepTime + TimeSpan(nanoseconds: syncs * computer.syncTime.nanoseconds)
     if name.hasPrefix("reactor") { computer.syncsOfEventLoops += syncs }
     isWaitingForHungDisk = syncs > 0 && computer.isDiskHung
     if process.computer.process === process, process.computer.disk.isOff { cluster.diskStopped(on: process.computer) }
@@ -107,6 +122,9 @@ final class SimulatedThread: Poller, @unchecked Sendable {
   func runStep() {
     process.computer.disk.currentThread = name
     steps += 1
+    stepTime = .zero
+    let outer = exchange(&process.runningThread, with: self)
+    defer { process.runningThread = outer }
     if let begin = begin.take() { step = begin() }
     if pending.count > storage.count { exchange(&storage, with: .allocate(capacity: 2 * pending.count)).deallocate() }
     events = UnsafeBufferPointer(rebasing: storage[..<storage.initialize(fromContentsOf: pending)])
@@ -115,7 +133,7 @@ final class SimulatedThread: Poller, @unchecked Sendable {
     guard let current = step else { return }
     switch current() {
     case .untilWoken: break
-    case .atMost(let span): schedule(after: span)
+    case .atMost(let span): schedule(after: cluster.now + stepTime + span - cluster.now)
     case .ended: step = nil
     }
     if let alarmAt, alarmAt > cluster.now { schedule(after: alarmAt - cluster.now) }

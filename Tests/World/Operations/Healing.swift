@@ -32,6 +32,7 @@ extension SimulatedCluster {
     try mercure?.finish(self)
     try outcasts?.checkAllAreOut(self)
     try lodgers?.checkAllAreOut(self)
+    try moderator?.checkHistory(self)
     if plan.managesClients { try checkClientList() }
     if plan.managesClients { try checkRefusalsAndTrace() }
     try checkNothingIsLost()
@@ -176,6 +177,7 @@ extension SimulatedCluster {
     try checkSubscriberCounts()
     try outcasts?.checkAllAreOut(self)
     try lodgers?.checkAllAreOut(self)
+    try moderator?.checkHistory(self)
     try splitter?.waitForPlans(self)
     network.conditions = NetworkConditions()
     try resumeEarlierCursors()

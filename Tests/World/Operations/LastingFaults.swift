@@ -91,6 +91,7 @@ extension SimulatedCluster {
   /// The faults fall on `victims` first. Without them, they fall on damaged brokers, which must stay a minority, and
   /// then on leaders.
   func requireService(during faults: LastingFaults, on victims: [SimulatedMachine] = []) throws {
+    hasPassingFaults = false
     try endFaults()
     try require(200, "GET", "/readyz/cluster?wait=20")
     let service = try ServiceCheck(self)

@@ -16,6 +16,9 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
   /// The only owner of a node without access control. It adds nothing to names.
   public static let implicit = Owner(bytes: Bytes())
 
+  /// All clients that have not signed in.
+  public static let anonymous = Owner(bytes: Bytes("anonymous"))
+
   public let bytes: Bytes
 
   private init(bytes: Bytes) { self.bytes = bytes }
@@ -29,6 +32,26 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
   /// The owner of a stored name.
   public init(of name: UnsafeRawBufferPointer) { bytes = Bytes(copying: Owner.split(name).owner) }
   public init(of name: Bytes) { self = name.withUnsafeBytes { Owner(of: $0) } }
+
+  /// The owner of what the node stores for the clients of an application together. No client is this owner, so the key
+  /// of a message shows that the node has written it.
+  public init(application name: String, forAnonymous isAnonymous: Bool = false) {
+    self = Owner((isAnonymous ? "anonymous:" : "application:") + name) ?? .anonymous
+  }
+
+  public static func isOfApplication(_ owner: UnsafeRawBufferPointer) -> Bool {
+    owner.starts(with: "application:".utf8) || owner.starts(with: "anonymous:".utf8)
+  }
+
+  /// The name does not say whether a user is a server. Otherwise a user would lose its consumers and sessions when the
+  /// operator makes it one. Each request says so, see `Payer.isServer` and `PublishEntry.isFromServer`.
+  public static func standing(of owner: UnsafeRawBufferPointer) -> Quota.Standing {
+    if owner.isEmpty { return .server }
+    if owner.starts(with: "anonymous".utf8) { return .anonymous }
+    return isOfApplication(owner) ? .application : .user
+  }
+
+  public var standing: Quota.Standing { bytes.withUnsafeBytes(Self.standing) }
 
   public var isImplicit: Bool { bytes.isEmpty }
   public var description: String { bytes.text }

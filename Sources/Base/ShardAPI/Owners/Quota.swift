@@ -1,8 +1,10 @@
-/// Divides the capacity of a table among owners, so that some of them cannot use up what the others need.
+/// Divides a capacity, so that some clients cannot use up what the others need.
 ///
-/// An owner can have a tenth. The last quarter is reserved for owners that have at most a thousandth, so it takes more
-/// than 250 owners to fill a table. The implicit owner can have everything. Each decision depends only on what the
-/// table contains, so all replicas agree, and a snapshot need not store the quota.
+/// Until three quarters are in use, a user can have a tenth, all anonymous clients together half, and an application
+/// all. Then only those with at most a thousandth get more, and the last sixteenth is for servers.
+///
+/// The static functions are this rule. A value applies it to a table. Each decision depends only on what the table
+/// contains, so all replicas agree, and a snapshot need not store the quota.
 public struct Quota: Sendable {
   /// A number of entries and their size. In a change, each can be negative.
   public struct Amount: Equatable, Sendable {
@@ -17,8 +19,14 @@ public struct Quota: Sendable {
     static func + (a: Amount, b: Amount) -> Amount { Amount(count: a.count + b.count, bytes: a.bytes + b.bytes) }
   }
 
-  private static let owners = 10
-  static let ownersOfReserve = 1000
+  /// What decides about the share of an owner.
+  public enum Standing: Sendable {
+    case user, anonymous
+    /// What many clients of one application hold together.
+    case application
+    /// The operator has named it, or the node has no access control.
+    case server
+  }
 
   private let capacity: Amount
   /// What an entry takes in memory besides its bytes.
@@ -35,8 +43,24 @@ public struct Quota: Sendable {
   }
 
   /// How much of `capacity` one owner can have if all together have `total`.
-  public static func share(of capacity: Int, total: Int) -> Int {
-    max(1, capacity / (total > capacity / 4 * 3 ? ownersOfReserve : owners))
+  public static func share(of capacity: Int, total: Int, for standing: Standing) -> Int {
+    if standing != .server, total > capacity - capacity / 4 { return max(1, capacity / 1000) }
+    return switch standing {
+    case .user: max(1, capacity / 10)
+    case .anonymous: max(1, capacity / 2)
+    case .application, .server: capacity
+    }
+  }
+
+  /// The part of `capacity` that only servers can use.
+  public static func reserve(of capacity: Int, against standing: Standing) -> Int {
+    standing == .server ? 0 : capacity / 16
+  }
+
+  /// Whether an owner can have `own` of `total`. No share is smaller than `least`.
+  public static func allows(_ own: Int, total: Int, of capacity: Int, for standing: Standing, least: Int = 1) -> Bool {
+    total <= capacity - reserve(of: capacity, against: standing)
+      && own <= max(least, share(of: capacity, total: total, for: standing))
   }
 
   /// What counts for `memory`.
@@ -46,23 +70,28 @@ public struct Quota: Sendable {
 
   /// Whether the owner may add this. A change that does not need more is always allowed.
   public func allows(_ change: Amount, for owner: Owner) -> Bool {
-    hasRoom(for: change) && isWithinShare(change, of: owner)
+    hasRoom(for: change, of: standing(of: owner)) && isWithinShare(change, of: owner)
   }
 
-  public func hasRoom(for change: Amount) -> Bool {
+  private func standing(of owner: Owner) -> Standing { memory.isForServer ? .server : owner.standing }
+
+  public func hasRoom(for change: Amount, of standing: Standing = .server) -> Bool {
+    func room(in capacity: Int) -> Int { capacity - Self.reserve(of: capacity, against: standing) }
     let total = total + change
-    return (change.count <= 0 || total.count <= capacity.count) && (change.bytes <= 0 || total.bytes <= capacity.bytes)
-      && (memory(of: change) <= 0 || memory(of: total) <= memory.bytes)
+    return (change.count <= 0 || total.count <= room(in: capacity.count))
+      && (change.bytes <= 0 || total.bytes <= room(in: capacity.bytes))
+      && (memory(of: change) <= 0 || memory(of: total) <= memory.room(for: standing))
   }
 
   public func isWithinShare(_ change: Amount, of owner: Owner) -> Bool {
-    if owner.isImplicit { return true }
+    let standing = standing(of: owner)
+    if standing == .server { return true }
     let own = held[owner, default: Amount()] + change
     let total = total + change
-    return (change.count <= 0 || own.count <= Quota.share(of: capacity.count, total: total.count))
-      && (change.bytes <= 0 || own.bytes <= Quota.share(of: capacity.bytes, total: total.bytes))
+    return (change.count <= 0 || own.count <= Self.share(of: capacity.count, total: total.count, for: standing))
+      && (change.bytes <= 0 || own.bytes <= Self.share(of: capacity.bytes, total: total.bytes, for: standing))
       && (memory(of: change) <= 0
-        || memory(of: own) <= max(entryBytes, memory.share(used: memory(of: total), owners: Self.owners)))
+        || memory(of: own) <= max(entryBytes, memory.share(used: memory(of: total), for: standing)))
   }
 
   /// Counts a change, whether or not it is allowed.

@@ -12,15 +12,16 @@ public struct ShardMemory: Equatable, Sendable {
     case sessions
     /// Idempotency keys, each of which is stored twice.
     case keys
-    case presence
+    /// Who holds what: members, rosters and subscriber counts.
+    case rosters
     /// Each table of rows, such as that of the consumers.
     case rows
 
     fileprivate var divisor: Int {
       switch self {
       case .topics: 4
-      case .sessions: 8
-      case .keys, .presence: 16
+      case .sessions, .rosters: 8
+      case .keys: 16
       case .rows: 32
       }
     }
@@ -37,6 +38,8 @@ public struct ShardMemory: Equatable, Sendable {
   private let shards: Int
   /// How much more this shard uses than the average one.
   private var surplus = MemoryUse()
+  /// Only while the command of a server is applied, so it is not coded.
+  public var isForServer = false
 
   public init(bytes: Int, shards: Int = 1) {
     self.shards = min(max(1, shards), ShardMap.maximumCount)
@@ -56,7 +59,9 @@ public struct ShardMemory: Equatable, Sendable {
   public func limit(_ part: Part, for tag: FeatureTag) -> MemoryLimit {
     let whole = min(bytes, Self.bytesPerShard) / part.divisor
     let equalShare = bytes / shards / part.divisor
-    return MemoryLimit(bytes: min(max(0, equalShare + surplus[tag]), whole), whole: whole, equalShare: equalShare)
+    return MemoryLimit(
+      bytes: min(max(0, equalShare + surplus[tag]), whole), whole: whole, equalShare: equalShare,
+      isForServer: isForServer)
   }
 
   public var topics: MemoryLimit { limit(.topics, for: .topics) }
@@ -86,15 +91,24 @@ public struct MemoryLimit: Equatable, Sendable {
   /// What the shard would have alone.
   fileprivate let whole: Int
   fileprivate let equalShare: Int
+  fileprivate(set) var isForServer = false
 
   /// Whether less than a quarter is free in all shards together.
   public func isInReserve(_ used: Int) -> Bool { used > bytes - equalShare / 4 }
 
-  /// How much one owner can have if the shard holds `used` bytes. Shards do not report their owners, so what this one
-  /// has more than the average is taken to be the owner's. Its share can then be in one shard, but not in each.
-  public func share(used: Int, owners: Int) -> Int {
-    guard !isInReserve(used) else { return max(1, equalShare / Quota.ownersOfReserve) }
-    return max(1, min(equalShare / owners + max(0, bytes - equalShare), whole / owners))
+  /// How much the shard can hold after an owner has added something.
+  public func room(for standing: Quota.Standing) -> Int { bytes - Quota.reserve(of: equalShare, against: standing) }
+
+  /// How much one owner can have if the shard holds `used` bytes.
+  ///
+  /// Shards do not report their owners. An owner whose topics are all in this shard must still get its whole share, and
+  /// one with topics in every shard must not get it in each. So its share here grows with what this shard holds beyond
+  /// the average.
+  public func share(used: Int, for standing: Quota.Standing) -> Int {
+    guard standing != .server else { return bytes }
+    let ofAverage = Quota.share(of: equalShare, total: equalShare - (bytes - used), for: standing)
+    guard !isInReserve(used) else { return ofAverage }
+    return min(ofAverage + max(0, bytes - equalShare), Quota.share(of: whole, total: 0, for: standing))
   }
 }
 

@@ -11,11 +11,11 @@ from ._publishing import Published
 from ._runs import Piece, Run, RunError
 from ._subscription import AsyncSubscription
 from ._tokens import create_grant, create_token
-from ._users import Disconnected
+from ._users import Disconnected, Member, Presence
 from ._writing import Relayed, RunWriter
 
 __all__ = [
     "AddressError", "AsyncClient", "AsyncSubscription", "AuthenticationError", "Client", "ConflictError", "Disconnected", "ForbiddenError",
-    "Gap", "InvalidRequestError", "Message", "Piece", "PositionGoneError", "Published", "Relayed", "Run", "RunError", "RunTakenError", "RunWriter",
-    "Subscription", "TidingsError", "TopicClosedError", "UnavailableError", "create_grant", "create_token",
+    "Gap", "InvalidRequestError", "Member", "Message", "Piece", "PositionGoneError", "Presence", "Published", "Relayed", "Run", "RunError",
+    "RunTakenError", "RunWriter", "Subscription", "TidingsError", "TopicClosedError", "UnavailableError", "create_grant", "create_token",
 ]

@@ -63,7 +63,7 @@ def bound_to(loop: asyncio.AbstractEventLoop, function: Any) -> Any:
     async def finish_on_loop(awaitable: Any) -> Any:
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(finish(awaitable), loop))
 
-    def call(*arguments: str) -> Any:
+    def call(*arguments: object) -> Any:
         result = function(*arguments)
         return finish_on_loop(result) if inspect.isawaitable(result) else result
 

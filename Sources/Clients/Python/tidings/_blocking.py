@@ -12,8 +12,9 @@ from ._client import AsyncClient
 from ._messages import Gap, Message
 from ._publishing import Published
 from ._runs import START_WITHIN, Run
-from ._subscription import AsyncSubscription
-from ._users import Disconnected
+from ._subscription import AsyncSubscription, OnRefused
+from ._transport import OnRetry
+from ._users import Disconnected, Presence
 from ._writing import LEASE, WAIT, Relayed, RunWriter
 
 
@@ -32,7 +33,7 @@ class Subscription:
         return self
 
     def __next__(self) -> Message | Gap:
-        if not self._subscription._has_item():
+        while self._subscription._must_wait():
             block_on(self._subscription._fill())
         if not self._subscription._has_item():
             raise StopIteration
@@ -48,9 +49,11 @@ class Client:
 
     def __init__(
         self, urls: str | Sequence[str], *, token: str | Callable[[], str] | None = None, auth: tuple[str, str] | None = None,
-        tls: ssl.SSLContext | None = None, timeout: float = 10, retry_for: float = 60, grant: Callable[[str], str | None] | None = None,
+        tls: ssl.SSLContext | None = None, timeout: float = 10, retry_for: float = 60,
+        grants: Callable[[list[str]], Mapping[str, str | None] | None] | None = None, on_retry: OnRetry | None = None,
     ) -> None:
-        self._create = functools.partial(AsyncClient, urls, token=token, auth=auth, tls=tls, timeout=timeout, retry_for=retry_for, grant=grant)
+        self._create = functools.partial(
+            AsyncClient, urls, token=token, auth=auth, tls=tls, timeout=timeout, retry_for=retry_for, grants=grants, on_retry=on_retry)
         self._clients = {os.getpid(): self._create()}
 
     @property
@@ -81,12 +84,12 @@ class Client:
     def subscribe(
         self, filters: str | Sequence[str], *, cursor: str | None = None, since: str | datetime.datetime | None = None,
         last: int | None = None, retained: bool = False, consumer: str | None = None, include_closed: bool = False,
-        timeout: float | None = None, newest: bool = False,
+        timeout: float | None = None, newest: bool = False, on_refused: OnRefused | None = None,
     ) -> Subscription:
         """Starts a subscription. See `AsyncClient.subscribe`."""
         return Subscription(block_on(self._client.subscribe(
             filters, cursor=cursor, since=since, last=last, retained=retained, consumer=consumer, include_closed=include_closed, timeout=timeout,
-            newest=newest)))
+            newest=newest, on_refused=on_refused)))
 
     def history(self, topic: str, *, before: str | None = None, limit: int = 50) -> list[Message]:
         """Returns older messages of a topic. See `AsyncClient.history`."""
@@ -144,6 +147,18 @@ class Client:
     def stop(self, topic: str) -> None:
         """Asks the producer of a topic to stop."""
         block_on(self._client.stop(topic))
+
+    def remove_message(self, topic: str, position: str) -> bool:
+        """Removes one message for all readers. See `AsyncClient.remove_message`."""
+        return block_on(self._client.remove_message(topic, position))
+
+    def delete_topic(self, topic: str) -> bool:
+        """Deletes all messages of a topic, and its current value. See `AsyncClient.delete_topic`."""
+        return block_on(self._client.delete_topic(topic))
+
+    def members(self, topic: str) -> Presence:
+        """Returns who is present in a topic. See `AsyncClient.members`."""
+        return block_on(self._client.members(topic))
 
     def remove_from_room(self, user: str | int, topic: str) -> None:
         """Revokes the grants that `user` has for a topic. See `AsyncClient.remove_from_room`."""

@@ -11,15 +11,16 @@ from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callab
 
 from ._background import bound_to, in_background
 from ._errors import TidingsError
-from ._history import read_history
+from ._grants import Grants
+from ._history import delete_topic, read_history, remove_message
 from ._messages import Message
 from ._polling import Poller
 from ._publishing import Properties, Published, Publisher, encode
 from ._runs import START_WITHIN, Run, read_run
-from ._subscription import AsyncSubscription
-from ._tokens import Grant, Token, as_list, name_of
-from ._transport import Transport
-from ._users import Disconnected, disconnect, remove_from_room, sign_out
+from ._subscription import AsyncSubscription, OnRefused
+from ._tokens import Token, as_list, name_of
+from ._transport import OnRetry, Transport
+from ._users import Disconnected, Presence, disconnect, members, remove_from_room, sign_out
 from ._writing import LEASE, RETRY_ROUND, WAIT, Relayed, RunWriter, Writers
 
 
@@ -28,20 +29,23 @@ class AsyncClient:
 
     `urls` are the addresses of nodes of one cluster. `token` is a token, or a function that returns one; `auth` is a user name and a
     password. `tls` verifies the nodes. A node that does not answer within `timeout` seconds counts as failed. A request is retried for
-    `retry_for` seconds, but a subscription that has started is retried without a limit. `grant(topic)` returns the user's grant for one
-    topic, or `None`; the client calls it when it first uses the topic, and again like `token`.
+    `retry_for` seconds, but a subscription that has started is retried without a limit. `grants(topics)` returns the user's grants by
+    topic; the client calls it when it first uses topics that the token does not allow, and again like `token`. `on_retry(error, delay)` is
+    told each failure that will be retried, also those of these two functions.
     """
 
     def __init__(
         self, urls: str | Sequence[str], *, token: Token | None = None, auth: tuple[str, str] | None = None,
-        tls: ssl.SSLContext | None = None, timeout: float = 10, retry_for: float = 60, grant: Grant | None = None,
+        tls: ssl.SSLContext | None = None, timeout: float = 10, retry_for: float = 60, grants: Grants | None = None,
+        on_retry: OnRetry | None = None,
     ) -> None:
-        self._transport = Transport(urls, token, auth, tls, timeout, retry_for, grant)
+        self._transport = Transport(urls, token, auth, tls, timeout, retry_for, grants, on_retry)
         self._publisher = Publisher(self._transport)
         self._poller = Poller(self._transport)
         self._writers: Writers | None = None
         self._connect_writers: Callable[[asyncio.AbstractEventLoop], AsyncClient] = lambda loop: AsyncClient(
-            urls, token=bound_to(loop, token), auth=auth, tls=tls, timeout=timeout, retry_for=RETRY_ROUND, grant=bound_to(loop, grant))
+            urls, token=bound_to(loop, token), auth=auth, tls=tls, timeout=timeout, retry_for=RETRY_ROUND, grants=bound_to(loop, grants),
+            on_retry=on_retry)
 
     async def __aenter__(self) -> "AsyncClient":
         return self
@@ -70,6 +74,7 @@ class AsyncClient:
         topic's last message; with empty text and no type, it only closes the topic. With `lease`, the node closes the topic as `failed`
         after that many seconds without a message or a renewal; with empty text and no type, this only renews the lease.
         With `stored=False`, the message only reaches subscribers that are waiting now, and a repeated attempt can deliver it twice.
+        `close` and `lease` need the permission `manage`.
         Subscribers on every transport get `properties` (such as `traceparent`), `response_topic` and `correlation_data`.
         """
         payload, default_type = encode(data)
@@ -89,7 +94,7 @@ class AsyncClient:
     async def subscribe(
         self, filters: str | Sequence[str], *, cursor: str | None = None, since: str | datetime.datetime | None = None,
         last: int | None = None, retained: bool = False, consumer: str | None = None, include_closed: bool = False,
-        timeout: float | None = None, newest: bool = False,
+        timeout: float | None = None, newest: bool = False, on_refused: OnRefused | None = None,
     ) -> AsyncSubscription:
         """Starts a subscription. It receives every message that is published after this call has returned.
 
@@ -97,10 +102,13 @@ class AsyncClient:
         first). A `consumer` that exists begins after its last `ack`. `include_closed` also yields the notices `tidings.closed`. With
         `timeout`, the iteration raises `TimeoutError` after that many seconds without an item, and can be continued. With `newest`, a
         subscription that is behind gets only the newest message of each topic.
+
+        If the user may not read one of the filters, or no longer, the subscription raises `ForbiddenError`. With `on_refused(filter, error)`
+        it continues with the others, and calls this function during the iteration. The refusal of its last filter is still raised.
         """
         if isinstance(since, datetime.datetime):
             since = since.astimezone(datetime.UTC).isoformat(timespec="milliseconds")
-        subscription = AsyncSubscription(self._poller, as_list(filters), consumer, include_closed, timeout, newest)
+        subscription = AsyncSubscription(self._poller, as_list(filters), consumer, include_closed, timeout, newest, on_refused)
         await subscription._start({"cursor": cursor, "since": since, "last": last, "retained": retained})
         return subscription
 
@@ -115,6 +123,7 @@ class AsyncClient:
     async def write_run(self, topic: str, *, ttl: float | None = None, lease: float = LEASE, wait: float = WAIT) -> AsyncIterator[RunWriter]:
         """Shows the work inside the `with` block as a run, which ends with the block: as `complete`, `stopped` or `failed` (see `RunError`).
 
+        It needs `manage` for the topic, and `subscribe` for it and for `TOPIC/stop`.
         Entering raises if a node refuses the run, for example `RunTakenError` for a second writer. After that, no trouble with publishing
         reaches the work; see `RunWriter.error`. Entering and leaving each wait `wait` seconds for a node that does not answer, and the writer
         then keeps trying in the background. If this process disappears, the node writes `failed` after `lease` seconds.
@@ -158,10 +167,25 @@ class AsyncClient:
         """Asks the producer of a topic to stop."""
         await self.publish(f"{topic}/stop", "")
 
-    async def remove_from_room(self, user: str | int, topic: str) -> None:
-        """Revokes the grants that `user` has for a topic, on all nodes; with `rooms/7/#` also those below. It needs `admin`.
+    async def remove_message(self, topic: str, position: str) -> bool:
+        """Removes one message for all readers, and later from the disks. Subscribers get `tidings.removed`. It needs `manage`.
 
-        Make your application refuse new grants first, because the user's clients ask for one.
+        Returns `False` if the topic has no such message, which can also follow an attempt whose answer was lost.
+        """
+        return await remove_message(self._transport, topic, position)
+
+    async def delete_topic(self, topic: str) -> bool:
+        """Deletes all messages of a topic, and its current value. It needs `manage`, and returns `False` like `remove_message`."""
+        return await delete_topic(self._transport, topic)
+
+    async def members(self, topic: str) -> Presence:
+        """Returns how many members are present in a topic, and the first 1,000. It needs `subscribe`."""
+        return await members(self._transport, topic)
+
+    async def remove_from_room(self, user: str | int, topic: str) -> None:
+        """Revokes the grants that `user` has for a topic, on all nodes; with `rooms/7/#` also those below.
+
+        It needs `server`, and `manage` for the topic. Make your application refuse new grants first, because the user's clients ask for one.
         """
         await remove_from_room(self._transport, name_of(user), topic)
 
@@ -170,7 +194,10 @@ class AsyncClient:
         await sign_out(self._transport, name_of(user))
 
     async def disconnect(self, user: str | int) -> Disconnected:
-        """Closes the connections of `user` on all nodes, except for polls. Its clients may connect again. It needs `admin`."""
+        """Closes the connections of `user` on all nodes, except for polls. Its clients may connect again.
+
+        It needs `server`, and closes only connections that use topics which this client may manage.
+        """
         return await disconnect(self._transport, name_of(user))
 
 

@@ -1,4 +1,4 @@
-"""Reads the messages of one topic backwards."""
+"""Reads the messages of one topic backwards, and removes them."""
 
 import urllib.parse
 from typing import Any
@@ -26,6 +26,19 @@ async def read_history(transport: Transport, topic: str, before: str | None, lim
         if before is None:
             break
     return messages[::-1]
+
+
+async def remove_message(transport: Transport, topic: str, position: str) -> bool:
+    query = urllib.parse.urlencode({"topic": topic, "position": position}, quote_via=urllib.parse.quote)
+    return await transport.request("DELETE", f"/v1/history?{query}", _was_present)
+
+
+async def delete_topic(transport: Transport, topic: str) -> bool:
+    return await transport.request("DELETE", f"/v1/streams/{urllib.parse.quote(topic, safe='')}", _was_present)
+
+
+def _was_present(response: httpx.Response) -> bool:
+    return {204: True, 404: False, 410: False}[response.status_code]
 
 
 def _decode(response: httpx.Response) -> tuple[list[Message], str | None]:

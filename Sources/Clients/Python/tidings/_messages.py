@@ -20,6 +20,7 @@ class Message:
     data: Any
     """A value parsed from JSON, text, or bytes if the payload is not UTF-8. `None` for notices such as `tidings.cleared`."""
     type: str | None
+    """`tidings.removed` says that the message at the position `properties["removed"]` was removed."""
     content_type: str | None
     time: datetime.datetime
     position: str
@@ -41,7 +42,7 @@ class Gap:
     """Messages are missing. The subscription continues with the next available one."""
 
     reason: str
-    """`expired`, `foreign` or `future`."""
+    """`expired`, `deleted`, `foreign` or `future`."""
     skipped: int | None
     """The number of missing messages, if the node knows it."""
     cursor: str

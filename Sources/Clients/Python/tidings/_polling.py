@@ -48,6 +48,15 @@ class Poller:
     async def request(self, filters: list[str], parameters: dict[str, object], forever: bool = False) -> Page:
         return await self.transport.request("POST", "/v1/events", decode_page, body={"topics": filters, **parameters}, topics=filters, forever=forever)
 
+    async def refusal_of(self, filters: list[str], forever: bool) -> ForbiddenError | None:
+        """Asks whether the client may read these filters, with the token and the grants that it has."""
+        try:
+            await self.transport.request(
+                "POST", "/v1/events", decode_page, body={"topics": filters, "limit": 1}, topics=filters, renews="nothing", forever=forever)
+        except ForbiddenError as error:
+            return error
+        return None
+
     def join(self, inbox: Inbox) -> None:
         cluster, offsets = parse_cursor(inbox.end)
         self._polls = [poll for poll in self._polls if poll.filter_count > 0]
@@ -149,8 +158,8 @@ class SharedPoll:
                 return self._dissolve()
             except (AuthenticationError, ForbiddenError, InvalidRequestError) as error:
                 if len(self._members) == 1 and not self._joining:
-                    raise
-                if isinstance(error, InvalidRequestError):  # Each member was accepted alone, so they are too many together.
+                    self._wake(next(iter(self._members)), error)
+                elif isinstance(error, InvalidRequestError):  # Each member was accepted alone, so they are too many together.
                     self._poller.max_filters = min(self._poller.max_filters, self.filter_count // 2)
                 return self._dissolve()
             # A request without a wait is never interrupted, so a stream of new members cannot keep the others from their messages.
@@ -186,8 +195,8 @@ class SharedPoll:
         query = {"topics": list(self._by_filter), "cursor": format_cursor(self.cluster, self._offsets), "newest": self._newest, "wait": wait}
         # The members must not wait behind subscriptions that are only starting. After a refusal, each of them finds out alone whether it needs new grants.
         request = transport.spawn(transport.request(
-            "POST", "/v1/events", decode_page, body=query, topics=list(self._by_filter), replaces_grants=len(self._members) == 1, wait=wait,
-            forever=True, takes_turns=False))
+            "POST", "/v1/events", decode_page, body=query, topics=list(self._by_filter), renews="all" if len(self._members) == 1 else "token",
+            wait=wait, forever=True, takes_turns=False))
         self._interruption = asyncio.get_running_loop().create_future()
         try:
             either: list[asyncio.Future[Any]] = [request, self._interruption]

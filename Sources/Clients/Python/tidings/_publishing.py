@@ -125,7 +125,7 @@ class Publisher:
                         return published
             return await self._send_alone(url, credentials, topic, payload, fields, properties)
 
-        return await self._transport.retry(attempt, [topic])
+        return await self._transport.retry(attempt, [topic], action="publish")
 
     async def _send_alone(
         self, url: str, credentials: Credentials, topic: str, payload: bytes, fields: dict[str, str | bool], properties: Properties,

@@ -4,16 +4,21 @@ A subscription causes requests only while the application waits for its next ite
 """
 
 import asyncio
+import collections
 import time
 import urllib.parse
 import weakref
+from collections.abc import Callable
 
+from ._errors import ForbiddenError, InvalidRequestError
 from ._messages import CLOSED, Gap, Message, items_of
 from ._polling import Inbox, Poller
 
 RECENT = 1  # seconds after catching up in which a subscription can join a shared poll, which has to go back to its cursor
 FULL_EVENTS = 1_000  # a node ends a response after this many events
 LARGE_PAGE = 262_144  # bytes. A node also ends a response before the event that would exceed 1 MiB, so this one or the next is large
+
+OnRefused = Callable[[str, ForbiddenError], object]
 
 
 class AsyncSubscription:
@@ -22,14 +27,21 @@ class AsyncSubscription:
     Use it from one task at a time. Cancelling that task loses no item.
     """
 
-    def __init__(self, poller: Poller, filters: list[str], consumer: str | None, include_closed: bool, timeout: float | None, newest: bool) -> None:
+    def __init__(
+        self, poller: Poller, filters: list[str], consumer: str | None, include_closed: bool, timeout: float | None, newest: bool,
+        on_refused: OnRefused | None,
+    ) -> None:
+        if on_refused and consumer is not None:
+            raise InvalidRequestError("A consumer cannot continue without one of its topics. Pass either consumer or on_refused.")
         self.cursor = ""
         """Subscribe with this cursor to continue after the last item that this subscription has returned."""
         self._poller = poller
         self._consumer = consumer
         self._include_closed = include_closed
         self._timeout = timeout
-        self._inbox = Inbox(filters, newest)
+        self._on_refused = on_refused
+        self._refusals: collections.deque[tuple[str, ForbiddenError]] = collections.deque()
+        self._inbox = Inbox(list(dict.fromkeys(filters)), newest)
         self._was_short = False
         self._lock = asyncio.Lock()
         weakref.finalize(self, setattr, self._inbox, "is_abandoned", True)
@@ -38,7 +50,8 @@ class AsyncSubscription:
         return self
 
     async def __anext__(self) -> Message | Gap:
-        await self._fill()
+        while self._must_wait():
+            await self._fill()
         if not self._has_item():
             raise StopAsyncIteration
         return self._pop()
@@ -55,26 +68,58 @@ class AsyncSubscription:
         # Only the first request names the consumer. The node would answer the others from the last acknowledgement again.
         consumer = {} if self._consumer is None else {"consumer": self._consumer, "ack": "explicit"}
         self.cursor = str(start["cursor"] or "")
-        await self._poll({**start, **consumer}, forever=False)
+        while True:
+            try:
+                return await self._poll({**start, **consumer}, forever=False)
+            except ForbiddenError:
+                if not await self._drop_refused(self._inbox.filters, forever=False):
+                    raise
+
+    def _must_wait(self) -> bool:
+        """Also reports the refusals. This runs on the application's thread, where `on_refused` can use a plain client without a deadlock."""
+        while self._on_refused and self._refusals:
+            self._on_refused(*self._refusals.popleft())
+        return not self._has_item() and not self._inbox.is_closed
 
     async def _fill(self) -> None:
-        """Waits until there is an item, or until none can follow."""
+        """Waits until there is an item or a refusal to report, or until none can follow."""
         inbox = self._inbox
         try:
             async with asyncio.timeout(self._timeout), self._lock:
-                while not self._has_item() and not inbox.is_closed:
-                    if inbox.poll:
-                        await inbox.poll.wait(inbox)
-                    elif time.monotonic() - inbox.caught_up_at < RECENT:
-                        self._poller.join(inbox)
-                    else:
-                        await self._poll({"cursor": inbox.end}, forever=True)
+                while not self._has_item() and not inbox.is_closed and not self._refusals:
+                    try:
+                        await self._advance()
+                    except ForbiddenError:
+                        if not await self._drop_refused(inbox.filters, forever=True):
+                            raise
         except TimeoutError:
             # The cursor of a quiet subscription moves as well, so that retention does not pass it.
             if inbox.poll and not inbox.items:
                 inbox.poll.settle(inbox)
                 self.cursor = inbox.end
             raise TimeoutError(f"No message has arrived on {', '.join(inbox.filters)} within {self._timeout} s.") from None
+
+    async def _advance(self) -> None:
+        inbox = self._inbox
+        if inbox.poll:
+            await inbox.poll.wait(inbox)
+        elif time.monotonic() - inbox.caught_up_at < RECENT:
+            self._poller.join(inbox)
+        else:
+            await self._poll({"cursor": inbox.end}, forever=True)
+
+    async def _drop_refused(self, suspects: list[str], forever: bool) -> bool:
+        """Removes the filters that are refused, except for the last one, and returns whether there were any.
+
+        The node's answer does not list them, so halving finds them.
+        """
+        if not self._on_refused or len(self._inbox.filters) == 1 or not (error := await self._poller.refusal_of(suspects, forever)):
+            return False
+        if middle := len(suspects) // 2:
+            return any([await self._drop_refused(half, forever) for half in (suspects[:middle], suspects[middle:])])
+        self._inbox.filters.remove(suspects[0])
+        self._refusals.append((suspects[0], error))
+        return True
 
     def _has_item(self) -> bool:
         items = self._inbox.items

@@ -1,38 +1,36 @@
-"""Creates tokens and grants, and renews those of a client."""
+"""Creates tokens and grants, and renews the token of a client."""
 
 import asyncio
 import base64
-import functools
 import hmac
 import json
 import math
 import re
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from typing import Any
 
 RENEW_BEFORE = 60  # seconds before a token expires; more than a long-poll takes
-MAX_GRANTS = 100_000  # that a client keeps; it then forgets the oldest
 
 Token = str | Callable[[], str | Awaitable[str]]
-Grant = Callable[[str], str | None | Awaitable[str | None]]
+Spawn = Callable[[Coroutine[Any, Any, Any]], asyncio.Task[Any]]
 
 
 def create_token(
     secret: str | bytes, user: str | int, *, publish: str | Sequence[str] = (), subscribe: str | Sequence[str] = (),
-    stamp: str | Sequence[str] = (), admin: bool = False, expires_in: float = 600, claims: Mapping[str, object] | None = None,
+    manage: str | Sequence[str] = (), stamp: str | Sequence[str] = (), server: bool = False, admin: bool = False, expires_in: float = 600,
+    claims: Mapping[str, object] | None = None,
 ) -> str:
     """Signs a token (a JWT with HS256) that allows `user` to use these filters for `expires_in` seconds.
 
-    `secret` is the content of the node's `--jwt-secret-file`. If it has several lines, the first one signs. On the topics of `stamp`, the
-    user's messages have its name as their `sender`. `admin` allows the calls that manage users and the cluster, so never give it to a browser.
+    `secret` is the content of the node's `--jwt-secret-file`. If it has several lines, the first one signs. `manage` includes `publish`, and
+    also allows writing runs, closing and deleting topics, and removing messages. On the topics of `stamp`, the user's messages have its name
+    as their `sender`. `server` frees your application from the limits of users, and `admin` controls the cluster: give neither to a browser.
     """
-    grants: dict[str, object] = {"publish": as_list(publish), "subscribe": as_list(subscribe)}
-    if stamp:
-        grants["stamp"] = as_list(stamp)
-    if admin:
-        grants["admin"] = True
-    return _sign(secret, user, expires_in, {"jti": secrets.token_hex(8), "tidings": grants, **(claims or {})})
+    optional = {"manage": as_list(manage), "stamp": as_list(stamp), "server": server, "admin": admin}
+    permissions = {"publish": as_list(publish), "subscribe": as_list(subscribe)} | {name: value for name, value in optional.items() if value}
+    return _sign(secret, user, expires_in, {"jti": secrets.token_hex(8), "tidings": permissions, **(claims or {})})
 
 
 def create_grant(
@@ -72,60 +70,52 @@ def _encode(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
-def _renewal_time(token: str) -> float:
+def claims_of(token: str) -> dict[str, Any]:
+    """A token need not be a JWT, and then has none."""
     try:
-        expiry = float(json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))["exp"])
+        claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
+    except (ValueError, LookupError):
+        return {}
+    return claims if isinstance(claims, dict) else {}
+
+
+def renewal_time(token: str) -> float:
+    try:
+        expiry = float(claims_of(token)["exp"])
     except (ValueError, LookupError, TypeError):
         return math.inf  # Not a JWT, or one without an end: it is used until a node refuses it.
     return expiry - min(RENEW_BEFORE, (expiry - time.time()) / 2)
 
 
+async def call(function: Callable[..., Any], *arguments: object) -> Any:
+    """Calls a function of the application. A plain one may block, for example to ask a login server."""
+    result = await asyncio.to_thread(function, *arguments)
+    return await result if isinstance(result, Awaitable) else result
+
+
 class TokenCache:
     """Keeps the result of the application's token function until it is about to expire or a node refuses it."""
 
-    def __init__(self, function: Callable[[], str | None | Awaitable[str | None]]) -> None:
+    def __init__(self, function: Callable[[], str | None | Awaitable[str | None]], timeout: float, spawn: Spawn) -> None:
         self._function = function
-        self._lock = asyncio.Lock()
+        self._timeout = timeout
+        self._spawn = spawn
+        self._renewal: asyncio.Task[None] | None = None
         self._token = ""
         self._renew_at = -math.inf
 
-    @property
-    def current(self) -> str | None:
-        """The token, unless `get` must call the function."""
-        return self._token if time.time() < self._renew_at else None
-
     async def get(self) -> str:
-        async with self._lock:
-            if time.time() >= self._renew_at:
-                # A plain function may block, for example to ask a login server.
-                result = await asyncio.to_thread(self._function)
-                self._token = (await result if isinstance(result, Awaitable) else result) or ""
-                self._renew_at = _renewal_time(self._token)
-            return self._token
+        """Requests that wait for a new token continue together, so that they can also share the call for their grants."""
+        if time.time() >= self._renew_at:
+            if self._renewal is None or self._renewal.done():
+                self._renewal = self._spawn(self._renew())
+            await asyncio.shield(self._renewal)
+        return self._token
+
+    async def _renew(self) -> None:
+        self._token = await asyncio.wait_for(call(self._function), self._timeout) or ""
+        self._renew_at = renewal_time(self._token)
 
     def discard(self, token: str | None) -> None:
         if token == self._token:  # Otherwise another request has renewed it already.
             self._renew_at = -math.inf
-
-
-class GrantCaches:
-    """Has a `TokenCache` for each topic. Its token is empty if the application has no grant for the topic."""
-
-    def __init__(self, function: Grant | None) -> None:
-        self._function = function
-        self._caches: dict[str, TokenCache] = {}
-
-    def of(self, filters: Sequence[str]) -> list[TokenCache]:
-        """A filter with wildcards has no grant."""
-        if self._function is None:
-            return []
-        found = []
-        for topic in filters:
-            if "+" in topic or "#" in topic:
-                continue
-            if topic not in self._caches:
-                if len(self._caches) >= MAX_GRANTS:
-                    del self._caches[next(iter(self._caches))]
-                self._caches[topic] = TokenCache(functools.partial(self._function, topic))
-            found.append(self._caches[topic])
-        return found

@@ -10,7 +10,7 @@ import random
 import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
 import httpx
 
@@ -18,7 +18,8 @@ from ._errors import (
     AddressError, AuthenticationError, ConflictError, ForbiddenError, InvalidRequestError, PositionGoneError, TidingsError, TopicClosedError,
     UnavailableError,
 )
-from ._tokens import Grant, GrantCaches, Token, TokenCache, as_list
+from ._grants import Action, GrantCache, Grants, needing_grants
+from ._tokens import Token, TokenCache, as_list
 
 FIRST_BACKOFF = 0.25  # seconds; the limit of the random delay doubles each time that all nodes have failed
 LONGEST_BACKOFF = 10
@@ -29,6 +30,8 @@ LONGEST_TURN = 1  # seconds after which a read no longer holds up the next one, 
 JSON_HEADERS = {"Content-Type": "application/json", "Accept": "application/json"}
 
 T = TypeVar("T")
+OnRetry = Callable[[TidingsError, float], object]
+Renewal = Literal["all", "token", "nothing"]  # what a request replaces after a refusal, before it tries once more
 log = logging.getLogger("tidings")
 
 
@@ -49,7 +52,7 @@ class Transport:
 
     def __init__(
         self, urls: str | Sequence[str], token: Token | None, auth: tuple[str, str] | None, tls: ssl.SSLContext | None,
-        timeout: float, retry_for: float, grant: Grant | None,
+        timeout: float, retry_for: float, grants: Grants | None, on_retry: OnRetry | None,
     ) -> None:
         self._urls = [_checked_url(url) for url in as_list(urls)]
         if not self._urls:
@@ -58,8 +61,9 @@ class Transport:
             raise ValueError("Pass either token or auth, not both.")
         if not 0 <= retry_for <= LONGEST_RETRY:
             raise ValueError(f"retry_for must be 0 to {LONGEST_RETRY} seconds. A later retry could store a message twice.")
-        self._token = TokenCache(token) if callable(token) else token
-        self._grants = GrantCaches(grant)
+        self._token = TokenCache(token, timeout, self.spawn) if callable(token) else token
+        self._grants = GrantCache(grants, timeout, self.spawn) if grants else None
+        self._on_retry = on_retry
         self._timeout = timeout
         self._retry_for = retry_for
         # With a limit here, requests that hang would block all others.
@@ -96,7 +100,7 @@ class Transport:
 
     async def request(
         self, method: str, path: str, decode: Callable[[httpx.Response], T], *, body: Mapping[str, object] | None = None,
-        topics: Sequence[str] = (), replaces_grants: bool = True, wait: float = 0, forever: bool = False, takes_turns: bool = True,
+        topics: Sequence[str] = (), renews: Renewal = "all", wait: float = 0, forever: bool = False, takes_turns: bool = True,
     ) -> T:
         """Returns the decoded response. The request must be safe to repeat. `wait` is the time that the node may hold it."""
         async def attempt(url: str, credentials: Credentials) -> T:
@@ -107,7 +111,7 @@ class Transport:
             encoded = b"" if document is None else json.dumps(document).encode()
             return await self.send(url, credentials, method, path, decode, body=encoded, headers=JSON_HEADERS, wait=wait)
 
-        return await self.retry(attempt, topics, replaces_grants=replaces_grants, forever=forever, takes_turns=takes_turns)
+        return await self.retry(attempt, topics, renews=renews, forever=forever, takes_turns=takes_turns)
 
     @contextlib.asynccontextmanager
     async def _turn(self) -> AsyncIterator[None]:
@@ -124,11 +128,10 @@ class Transport:
             release()
 
     async def retry(
-        self, attempt: Callable[[str, Credentials], Coroutine[Any, Any, T]], topics: Sequence[str], *, replaces_grants: bool = True,
-        forever: bool = False, takes_turns: bool = False,
+        self, attempt: Callable[[str, Credentials], Coroutine[Any, Any, T]], topics: Sequence[str], *, action: Action = "subscribe",
+        renews: Renewal = "all", forever: bool = False, takes_turns: bool = False,
     ) -> T:
         """Calls `attempt` with the address of a node and the credentials, until it succeeds. After a refusal, it tries once with new ones."""
-        caches = self._grants.of(topics)
         deadline = time.monotonic() + self._retry_for
         failures = 0
         wrong_addresses: set[int] = set()
@@ -136,21 +139,21 @@ class Transport:
         try:
             while True:
                 token = None
-                grants: list[str] = []
+                grants: dict[str, str] = {}
                 index = self._current
                 try:
-                    grants = await self._get_grants(caches, is_shared=not replaces_grants)
+                    grants = await self._get_grants(topics, action, is_shared=renews == "token")
                     async with self._turn() if takes_turns else contextlib.nullcontext():
                         index = self._current  # Only now, because an earlier turn may have found that a node hangs.
-                        token = await self._run(self._get_token(self._token, "token")) if isinstance(self._token, TokenCache) else self._token
-                        return await self._run(attempt(self._urls[index], Credentials(token, tuple(filter(None, grants)))))
+                        token = await self._get_token()
+                        return await self._run(attempt(self._urls[index], Credentials(token, tuple(filter(None, grants.values())))))
                 except (AuthenticationError, ForbiddenError):
-                    if has_renewed or not (isinstance(self._token, TokenCache) or (caches and replaces_grants)):
+                    if has_renewed or renews == "nothing" or not (isinstance(self._token, TokenCache) or (grants and renews == "all")):
                         raise
                     if isinstance(self._token, TokenCache):
                         self._token.discard(token)
-                    for cache, grant in zip(caches if replaces_grants else [], grants):
-                        cache.discard(grant)
+                    if self._grants and renews == "all":
+                        self._grants.discard(grants)
                     has_renewed = True
                     continue
                 except (UnavailableError, AddressError) as error:
@@ -172,18 +175,20 @@ class Transport:
                         last.status = failure.status
                         raise last from failure.__cause__
                     delay = max(0, min(delay, deadline - time.monotonic()))
-                self._log_retry(failure, delay)
+                self._report_retry(failure, delay)
                 await self._run(asyncio.sleep(delay))
         except TidingsError as error:
             if is_uncertain:
                 error.outcome = "unknown"
             raise
 
-    def _log_retry(self, failure: TidingsError, delay: float) -> None:
+    def _report_retry(self, failure: TidingsError, delay: float) -> None:
         """In an outage, every request fails again and again for the same reason."""
         if is_due := time.monotonic() >= self._warned_at + WARN_EVERY:
             self._warned_at = time.monotonic()
         log.log(logging.WARNING if is_due else logging.DEBUG, "%s Retrying in %.2f s.", failure, delay)
+        if self._on_retry:
+            self._on_retry(failure, delay)
 
     def _delay(self, failures: int, failure: TidingsError) -> float:
         """Returns a random delay, so that clients that fail together do not retry together."""
@@ -210,19 +215,28 @@ class Transport:
         if not task.cancelled():
             task.exception()  # Otherwise asyncio logs the error of a step whose caller was cancelled.
 
-    async def _get_grants(self, caches: list[TokenCache], is_shared: bool) -> list[str]:
+    async def _get_grants(self, filters: Sequence[str], action: Action, is_shared: bool) -> dict[str, str]:
+        if not self._grants or not (topics := needing_grants(filters, await self._get_token(), action)):
+            return {}
         try:
-            return [await self._run(self._get_token(cache, "grant")) if (grant := cache.current) is None else grant for cache in caches]
+            return await self._run(self._grants.get(topics))
         except Exception as error:
+            self.check_open()
+            failure = UnavailableError(f"The grants function has failed: {error!r}.")
             if is_shared:
+                self._report_retry(failure, 0)
                 raise SharedGrantError from error
+            if isinstance(error, (OSError, httpx.HTTPError)):
+                raise failure from error
             raise
 
-    async def _get_token(self, cache: TokenCache, name: str) -> str:
+    async def _get_token(self) -> str | None:
+        if not isinstance(self._token, TokenCache):
+            return self._token
         try:
-            return await asyncio.wait_for(cache.get(), self._timeout)
+            return await self._run(self._token.get())
         except (OSError, httpx.HTTPError) as error:
-            raise UnavailableError(f"The {name} function has failed: {error!r}.") from error
+            raise UnavailableError(f"The token function has failed: {error!r}.") from error
 
     async def send(
         self, url: str, credentials: Credentials, method: str, path: str, decode: Callable[[httpx.Response], T], *, body: bytes,
@@ -252,7 +266,8 @@ class Transport:
                 error.outcome = "unknown"
             raise error from cause
         try:
-            if not response.is_success:
+            is_already_gone = method == "DELETE" and response.status_code in (404, 410) and _is_problem(response)
+            if not (response.is_success or is_already_gone):
                 raise _error(url, path, response)
             result = decode(response)
         except (ValueError, LookupError, TypeError) as cause:
@@ -282,9 +297,14 @@ def _not_a_node(url: str, status: int) -> TidingsError:
     return AddressError(f"{url} answers with status {status}, but it is not a Tidings node. Check the address.")
 
 
+def _is_problem(response: httpx.Response) -> bool:
+    content_type: str = response.headers.get("Content-Type", "")
+    return content_type.startswith("application/problem+json")
+
+
 def _error(url: str, path: str, response: httpx.Response) -> TidingsError:
     """Returns the exception for a response of a node, or of a proxy in front of it."""
-    problem = response.json() if response.headers.get("Content-Type", "").startswith("application/problem+json") else {}
+    problem = response.json() if _is_problem(response) else {}
     return refusal(url, path, response.status_code, problem, response.headers.get("Retry-After", ""))
 
 

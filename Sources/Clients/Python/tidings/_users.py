@@ -1,11 +1,33 @@
-"""What an application's server does to its users. These requests need `admin`."""
+"""What an application's server asks about its users, and does to them."""
 
 import dataclasses
+import datetime
 import urllib.parse
+from typing import Any
 
 import httpx
 
 from ._transport import Transport
+
+MAX_MEMBERS = 1_000  # that a node lists in one answer
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Member:
+    """Somebody who is present in a topic, with one connection or several."""
+
+    id: str
+    data: Any
+    since: datetime.datetime
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Presence:
+    """The result of `members`."""
+
+    count: int
+    members: tuple[Member, ...]
+    """The first 1,000."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -15,6 +37,19 @@ class Disconnected:
     connections: int
     missing: tuple[str, ...]
     """The nodes that have not answered. The user may still be connected to them."""
+
+
+async def members(transport: Transport, topic: str) -> Presence:
+    def decode(response: httpx.Response) -> Presence:
+        result = response.json()
+        found = (Member(each["id"], each.get("data"), datetime.datetime.fromisoformat(each["since"])) for each in result["members"])
+        return Presence(result["count"], tuple(found))
+
+    # The answer for a filter lists topics instead.
+    if "+" in topic or "#" in topic:
+        raise ValueError("Pass one topic, such as 'rooms/7', and not a filter.")
+    query = urllib.parse.urlencode({"topic": topic, "limit": MAX_MEMBERS}, quote_via=urllib.parse.quote)
+    return await transport.request("GET", f"/v1/presence?{query}", decode, topics=[topic])
 
 
 async def remove_from_room(transport: Transport, user: str, topic: str) -> None:

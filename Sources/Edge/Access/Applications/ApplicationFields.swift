@@ -43,7 +43,7 @@ public struct ApplicationFields {
     return flag
   }
 
-  /// Secrets, and public keys as PEM. All of them are valid, so that they can be replaced one after the other.
+  /// Secrets, and public keys as PEM or as a key set. All of them are valid, so that they can be replaced one after the other.
   public mutating func keys(_ name: String) throws(AccessFileError) -> ApplicationKeys {
     var keys = TokenKeys()
     for text in try texts(name) {
@@ -59,7 +59,9 @@ public struct ApplicationFields {
 
   private static func keys(in text: String) throws(TokenError) -> TokenKeys {
     // A public key must never be taken for a secret, also not with spaces before it.
-    let isPublic = text.split(whereSeparator: \.isWhitespace).contains("-----BEGIN")
+    let isPublic =
+      text.split(whereSeparator: \.isWhitespace).contains("-----BEGIN")
+      || (text.first { !$0.isWhitespace } == "{" && text.split(separator: "\"").contains("keys"))
     if isPublic { return try TokenKeys(parsing: Bytes(text)) }
     return try TokenKeys(secret: Bytes(text), minimumBytes: minimumSecretBytes)
   }

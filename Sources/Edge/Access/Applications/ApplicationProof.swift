@@ -1,4 +1,5 @@
 public import Core
+internal import Security
 
 /// One entry of `Applications`.
 public struct Application: Hashable, Sendable {
@@ -18,8 +19,11 @@ public struct ApplicationProof: Sendable {
     case server
     /// The user `NAME:USER`.
     case user(String)
-    /// A client without a name. Those with the same text count as one user.
-    case visitor(String)
+    /// A client without a name, for which the application has signed something. Those with the same text count as one
+    /// user.
+    case nameless(String)
+    /// Anybody can be this, so it counts among the clients that have not signed in.
+    case anonymous
   }
 
   public let application: Application
@@ -37,12 +41,13 @@ public struct ApplicationProof: Sendable {
     switch subject {
     case .server: identity.user = "\(application.name)/server"
     case .user(let name): identity.user = "\(application.name):\(name)"
-    case .visitor(let text): identity.tokenDigest = Identity.digest(of: Array((application.prefix + text).utf8))
+    case .nameless(let text): identity.tokenDigest = Identity.digest(of: Array((application.prefix + text).utf8))
+    case .anonymous: identity.isVisitor = true
     }
     identity.application = application.name
-    identity.speaksForApplication = publish.contains { $0.bytes == Bytes(application.prefix + "#") }
     identity.claims[Bytes("application")] = [application.name]
-    identity.grants = templates(publish).map(Grant.publish) + templates(subscribe).map(Grant.subscribe)
+    identity.permissions = templates(publish).map(Permission.publish) + templates(subscribe).map(Permission.subscribe)
+    if case .server = subject { identity.permissions.append(.privilege(.server)) }
     identity.isFromToken = true
     identity.key = key
     identity.tokenID = tokenID
@@ -68,6 +73,6 @@ public struct ApplicationIdentity: Sendable {
   var parts: [String] {
     let times = [identity.issuedAt, identity.expiresAt].map { $0?.milliseconds.description }
     let names = [identity.key?.text, identity.user, identity.tokenDigest, identity.tokenID]
-    return (names + times).map { $0 ?? "" } + identity.grants.map(\.description)
+    return (names + times).map { $0 ?? "" } + identity.permissions.map(\.description)
   }
 }

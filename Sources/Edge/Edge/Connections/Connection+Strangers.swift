@@ -10,7 +10,7 @@ struct SignInDeadline {
   var hadLastTurn = false
 }
 
-/// What a client gets before it has a grant, whatever it speaks: `strangerBytes` for a message, and `signInTime`.
+/// What a client gets before it has a permission, whatever it speaks: `strangerBytes` for a message, and `signInTime`.
 extension Connection {
   /// How many bytes that it has not consumed the protocol may see at once; nil for any number. One byte beyond the
   /// limit lets a protocol refuse the message in its own words.
@@ -63,7 +63,7 @@ extension Connection {
     guard deadline.at <= edge.now, !isNodeLate, !edge.wasPaused(within: EdgeReactor.shortestPause) else {
       return edge.visits.request(Int(key.index), at: deadline.at)
     }
-    if status.needsNoGrant { return startSignInTime() }
+    if status.needsNoPermission { return startSignInTime() }
     notify(.signInExpired)
     guard isStranger, acceptsProtocol else { return }
     // Its clients have deadlines of their own.

@@ -14,10 +14,7 @@ extension EdgeReactor {
     hasProxyHeader: Bool = false
   ) {
     counters.accepted += 1
-    if isAccessEnforced, connectionBudget.isFull { makeRoom(for: socket) }
-    guard let served = registry.listeners[listener],
-      let pool = connectionBudget.acquire(mayUseReserve: listener.servesHealthChecks)
-    else {
+    guard let served = registry.listeners[listener], let pool = findRoom(for: socket, listener) else {
       refuse(socket, from: address, as: listener)
       return sockets.close(socket, discardsOutput: false)
     }
@@ -33,27 +30,49 @@ extension EdgeReactor {
       connections.remove(key)
       return sockets.close(socket, discardsOutput: false)
     }
+    connection.updatePlace()
     connection.watchSignIn()
     start(connection)
   }
 
-  /// How many slots a full node examines for one new client.
-  private static let roomSearchLength = 64
-
-  /// Closes a client that has not signed in. Otherwise, strangers or anonymous readers could keep all users out.
-  ///
-  /// The search goes round all slots. The new client gets the one that it has just passed, and so has a whole round to
-  /// sign in.
-  private func makeRoom(for socket: ClientSocket) {
-    let carrier = sockets.carrier(of: socket)
-    for _ in 0..<min(connections.slotCount, Self.roomSearchLength) {
-      roomSearchSlot = (roomSearchSlot + 1) % connections.slotCount
-      guard let connection = connections[slot: roomSearchSlot], connection !== carrier else { continue }
-      guard !connection.access.identity.isSignedIn, !connection.traits.contains(.isOfNode) else { continue }
-      guard !connection.isClosed, !connection.isFromReserve, !connection.status.carriesClients else { continue }
-      connection.recordRefusal(.limit, "The node has no room for more connections, and this client had not signed in.")
-      return close(connection)
+  private func findRoom(for socket: ClientSocket, _ listener: ListenerProtocol) -> ConnectionBudget.Pool? {
+    let few = ConnectionBudget.fewArrivals
+    var most = connectionBudget.limit
+    if !isAccessEnforced {
+      if pressure.isHigh { most = 0 }
+    } else if connectionBudget.count >= most || (pressure.isHigh && connectionBudget.displaceable > few) {
+      let own = connectionBudget.displaceableOnLoop
+      // A client can choose its event loop by its port. If the strangers are all on another one, that makes the room.
+      if own <= few, connectionBudget.displaceable - own > 2 * few {
+        most += few
+      } else if displaceAnonymousClient(except: sockets.carrier(of: socket)) {
+        most += few
+      }
     }
+    if let pool = connectionBudget.acquire(.regular, upTo: most) { return pool }
+    return listener.servesHealthChecks ? connectionBudget.acquire(.reserve, upTo: ConnectionBudget.reserve) : nil
+  }
+
+  /// Makes the room that other event loops have given to their new clients.
+  func trimConnections() {
+    for _ in 0..<ConnectionBudget.fewArrivals {
+      guard isAccessEnforced, connectionBudget.displaceableOnLoop > ConnectionBudget.fewArrivals,
+        connectionBudget.count > connectionBudget.limit, displaceAnonymousClient(except: nil)
+      else { return }
+    }
+  }
+
+  /// Returns false if there is none. If the first one is the carrier, it takes the next.
+  private func displaceAnonymousClient(except carrier: Connection?) -> Bool {
+    for _ in 0..<2 {
+      guard let slot = connectionBudget.nextToDisplace(), let connection = connections[slot: slot],
+        connection !== carrier
+      else { continue }
+      connection.recordRefusal(.limit, "The node has no room for more connections, and this client had not signed in.")
+      close(connection)
+      return true
+    }
+    return false
   }
 
   func start(_ connection: Connection) {
@@ -63,7 +82,7 @@ extension EdgeReactor {
   }
 
   func startClient(speaking session: any ClientProtocol) -> Client {
-    connectionBudget.acquireBeyondLimit()
+    _ = connectionBudget.acquire(.regular, upTo: .max)
     let key = connections.insert { Connection(self, key: $0, socket: .none, session: session) }
     guard let connection = connections[key] else { preconditionFailure("a new connection is not in its slot") }
     connection.markAsOfNode()
@@ -71,15 +90,17 @@ extension EdgeReactor {
     return connection
   }
 
-  /// Replaces the limit of the settings. Connections beyond the new one stay.
+  /// Replaces the limit of the settings. Users beyond the new one stay.
   public func limitConnections(to limit: Int) { connectionBudget.limit = limit }
 
   /// The node has reached its connection limit. The caller closes the socket.
   func refuse(_ socket: ClientSocket, from address: RemoteAddress, as listener: ListenerProtocol) {
     counters.refused += 1
     let limit =
-      connectionBudget.limit < settings.maximumConnections
-      ? "the connections that its limit of open files allows" : "--max-connections"
+      pressure.isHigh
+      ? "its --memory"
+      : connectionBudget.limit < settings.maximumConnections
+        ? "the connections that its limit of open files allows" : "--max-connections"
     record(Refusal(.limit, "The node has reached \(limit).", client: ClientDescription(address: address)))
     guard let refusal = registry.listeners[listener]?.refusal(), !refusal.isEmpty else { return }
     // This fits into the kernel's buffer of a new socket. If the client has already gone, the result does not matter.
@@ -190,7 +211,11 @@ extension EdgeReactor {
   }
 
   func release(_ segment: OutputQueue.SharedSegment) {
-    if case .arena(let format, let chunk) = segment.owner { fanout[format].arena.release(chunk) }
+    switch segment.owner {
+    case .arena(let format, let chunk): fanout[format].arena.release(chunk)
+    case .body(let body): body.receivers -= 1
+    case .own: break
+    }
   }
 
   /// Closes the connection after everything queued has been sent. No more input is read.
@@ -259,8 +284,10 @@ extension EdgeReactor {
     for segment in connection.output.sharedSegments { release(segment) }
     if !connection.output.isEmpty { connection.output.sharedSegments.removeAll() }
     clearTimer(connection)
-    sockets.close(connection.socket, discardsOutput: discardsOutput)
+    // It needs the socket to find the carrier.
     if connection.access.digest != nil { connection.setAccess(access.everybody) }
+    connection.updatePlace()
+    sockets.close(connection.socket, discardsOutput: discardsOutput)
     connections.remove(connection.key)
     connectionBudget.release(connection.budgetPool)
   }

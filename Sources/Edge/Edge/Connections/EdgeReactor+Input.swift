@@ -51,7 +51,7 @@ extension EdgeReactor {
   /// Ends the input of a turn. The connections that wait get the time of one turn, and those that have input in the
   /// next turn get that again.
   func serveWaitingInput() {
-    turns.renew()
+    turns.slice.renew()
     if turns.hasCongestion, !isCongested { turns.endCongestion() }
     for _ in 0..<turns.waitingCount {
       if let key = turns.next(), let connection = connections[key], !turns.holdsBack(connection) {
@@ -59,10 +59,12 @@ extension EdgeReactor {
       }
       if turns.isUsedUp { break }
     }
-    turns.renew()
+    turns.slice.renew()
   }
 
-  private var isCongested: Bool { publishing.isCongested(beyond: settings.unansweredBytes) { shards.unansweredBytes } }
+  private var isCongested: Bool {
+    reading.pushes.isCongested || publishing.isCongested(beyond: settings.unansweredBytes) { shards.unansweredBytes }
+  }
 
   private func takeTurn(_ connection: Connection) {
     connection.countTurnForSignIn()
@@ -100,11 +102,7 @@ extension EdgeReactor {
     if connection.traits.contains(.finishesInput) { read(connection) } else { connection.notify(.socketFailed) }
   }
 
-  @inline(__always) func measured(_ work: () -> Void) {
-    let isOutermost = turns.beginMeasuring()
-    work()
-    if isOutermost { turns.endMeasuring() }
-  }
+  @inline(__always) func measured(_ work: () -> Void) { turns.slice.measure(work) }
 
   private func readSocket(of connection: Connection) {
     connection.mayReadMore = false
@@ -122,6 +120,8 @@ extension EdgeReactor {
           return
         }
       case .wouldBlock:
+        // The input of a TLS handshake ends here.
+        if sockets.heldBytes(of: connection.socket) > 0 { memory.count(connection) } else { memory.recount(connection) }
         return
       case .closed:
         connection.peerHasShutDown = true

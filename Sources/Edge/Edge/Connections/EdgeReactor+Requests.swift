@@ -57,7 +57,7 @@ extension Connection {
   }
 
   private func refusalUnlessAdministrator() -> Problem? {
-    isAdministrator ? nil : accessProblem("This requires the grant 'admin'.")
+    isAdministrator ? nil : accessProblem("This requires the permission 'admin'.")
   }
 
   /// Returns false if the connection has no question with this number.
@@ -111,9 +111,12 @@ extension ShardReply {
 
 extension EdgeReactor {
   public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy payer: Account) {
-    let request = ShardRequest(edge: id, ticket: ticket, operation)
+    var request = ShardRequest(edge: id, ticket: ticket, operation)
     precondition(request.feature != nil, "reading and publishing need a client, or the authority of the node")
-    if case .client(let access) = payer { access.charge(for: operation, at: now) }
+    if case .client(let access) = payer {
+      access.charge(for: operation, at: now)
+      if access.identity.isSignedIn { request.payer = access.payer }
+    }
     send(request, to: shard)
   }
 

@@ -17,28 +17,25 @@ extension EdgeReactor {
 
   /// Runs once a second.
   func closeStalled() {
-    let now = now
-    let watched = blockedConnections
-    blockedConnections.removeAll(keepingCapacity: true)
-    for key in watched {
-      guard let connection = connections[key] else { continue }
-      guard connection.isBlocked, let progress = connection.progress else {
-        connection.progress = nil
-        continue
-      }
-      let unacknowledgedBytes = sockets.unacknowledgedBytes(of: connection.socket)
-      if unacknowledgedBytes != progress.unacknowledgedBytes {
-        connection.progress = (now, unacknowledgedBytes)
-      } else if now - progress.at >= settings.writeTimeout {
-        counters.writeTimeouts += 1
-        connection.noteDisconnect(.writeTimeout)
-        close(connection, discardsOutput: true)
-        continue
-      }
-      blockedConnections.append(key)
-      // The stream grows while this member stalls.
-      reading.requestVisit(of: connection.audience)
+    jobs.forEach(exchange(&blockedConnections, with: [])) { [unowned self] key in
+      if let connection = connections[key] { closeIfStalled(connection) }
     }
+  }
+
+  private func closeIfStalled(_ connection: Connection) {
+    guard connection.isBlocked, let progress = connection.progress else { return connection.progress = nil }
+    let unacknowledgedBytes = sockets.unacknowledgedBytes(of: connection.socket)
+    if unacknowledgedBytes != progress.unacknowledgedBytes {
+      connection.progress = (now, unacknowledgedBytes)
+    } else if now - progress.at >= settings.writeTimeout {
+      counters.writeTimeouts += 1
+      connection.noteDisconnect(.writeTimeout)
+      return close(connection, discardsOutput: true)
+    }
+    blockedConnections.append(connection.key)
+    memory.count(connection, withSharedOutput: true)
+    // The stream grows while this member stalls.
+    reading.requestVisit(of: connection.audience)
   }
 
   /// Whether a client that is being disconnected still receives its queued output.

@@ -35,6 +35,8 @@ final class EdgeSockets {
   func credentials(of socket: ClientSocket) -> Credentials? { outer(socket).flatMap(host.credentials) }
   func isEncrypted(_ socket: ClientSocket) -> Bool { outer(socket).map(host.isEncrypted) ?? false }
 
+  func heldBytes(of socket: ClientSocket) -> Int { socket.isCarried ? 0 : host.heldBytes(of: socket) }
+
   func handshakeFailure(of socket: ClientSocket) -> String? {
     socket.isCarried ? nil : host.handshakeFailure(of: socket)
   }

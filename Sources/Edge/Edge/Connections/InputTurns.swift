@@ -1,3 +1,4 @@
+internal import Access
 internal import Core
 internal import EdgeKit
 internal import ShardAPI
@@ -5,9 +6,9 @@ internal import ShardAPI
 /// Limits the time that clients take in one turn, for their input, the answers to it, and their readers, and shares it
 /// between those who pay for it.
 ///
-/// The time is measured, so it includes work that nobody has thought of. When it is used up, connections wait in the
-/// line of their payer: their user, or their machine if they have not signed in. Payers take turns, so more connections
-/// do not get a payer more time.
+/// When the time is used up, connections wait in the line of their payer: their user, or their machine if they have not
+/// signed in. Payers take turns, so more connections do not get a payer more time.
+/// Addresses are free, so all machines together get only every second turn while users wait.
 ///
 /// While the shards cannot keep up with the publishes, the payers that publish much wait too. Otherwise they would fill
 /// the queues, and the shards would refuse the messages of everybody.
@@ -16,44 +17,47 @@ struct InputTurns {
   private static let bytesPerCongestion = 256 << 10
 
   private let host: any EdgeHost
-  private let limit: TimeSpan
-  private var waiting = FairQueue<Payer, SlotKey>()
-  /// The time of the input that is complete, since `renew`.
-  private var used = TimeSpan.zero
-  /// When the input began that is being handled.
-  private var began: Instant?
+  let slice: TimeSlice
+  private var users = FairQueue<Payer, SlotKey>()
+  private var machines = FairQueue<Payer, SlotKey>()
+  private var isTurnOfUsers = true
   /// What each payer has published since the congestion began. For lookups only.
   private var congestedBytes: [Payer: Int] = [:]
   /// The connections that wait for the end of the congestion.
-  private var heldBack: [(payer: Payer, connection: SlotKey)] = []
+  private var heldBack: [(payer: Payer, isUser: Bool, connection: SlotKey)] = []
 
   init(host: any EdgeHost, limit: TimeSpan) {
     self.host = host
-    self.limit = limit
+    slice = TimeSlice(limit, clock: host.readClock)
   }
 
-  var waitingCount: Int { waiting.count }
-  var isUsedUp: Bool {
-    used.nanoseconds + (began.map { (host.readClock() - $0).nanoseconds } ?? 0) >= limit.nanoseconds
-  }
+  var waitingCount: Int { users.count + machines.count }
+  var isUsedUp: Bool { slice.isUsedUp }
 
   /// Whether the input of a connection may be handled now.
   func admits(_ connection: Connection) -> Bool {
     guard !connection.isWaitingForTurn, !isUsedUp else { return false }
     if hasCongestion, isHeldBack(connection.payer) { return false }
     // The streams of an HTTP/2 connection use its turn.
-    return waiting.isEmpty || began != nil || waiting.count(of: connection.payer) == 0
+    guard waitingCount > 0, !slice.isMeasuring else { return true }
+    return (connection.isUser ? users.count(of: connection.payer) : machines.count(of: connection.payer)) == 0
   }
 
   mutating func add(_ connection: Connection) {
     guard !connection.isWaitingForTurn else { return }
     connection.changeExtras { $0.isWaitingForTurn = true }
-    waiting.append(connection.key, for: connection.payer)
+    append(connection.key, for: connection.payer, isUser: connection.isUser)
     host.requestImmediateTurn()
   }
 
-  mutating func next() -> SlotKey? { waiting.popFirst() }
-  mutating func renew() { used = .zero }
+  private mutating func append(_ key: SlotKey, for payer: Payer, isUser: Bool) {
+    if isUser { users.append(key, for: payer) } else { machines.append(key, for: payer) }
+  }
+
+  mutating func next() -> SlotKey? {
+    defer { isTurnOfUsers.toggle() }
+    return isTurnOfUsers ? users.popFirst() ?? machines.popFirst() : machines.popFirst() ?? users.popFirst()
+  }
 
   var hasCongestion: Bool { !congestedBytes.isEmpty }
 
@@ -66,29 +70,17 @@ struct InputTurns {
   /// Returns whether a connection whose turn has come must wait for the end of the congestion.
   mutating func holdsBack(_ connection: Connection) -> Bool {
     guard hasCongestion, isHeldBack(connection.payer) else { return false }
-    heldBack.append((connection.payer, connection.key))
+    heldBack.append((connection.payer, connection.isUser, connection.key))
     return true
   }
 
   mutating func endCongestion() {
     congestedBytes.removeAll()
-    for (payer, key) in exchange(&heldBack, with: []) { waiting.append(key, for: payer) }
-  }
-
-  /// Returns false if other input is being measured, which includes this one.
-  mutating func beginMeasuring() -> Bool {
-    guard began == nil else { return false }
-    began = host.readClock()
-    return true
-  }
-
-  mutating func endMeasuring() {
-    if let began = began.take() { used.nanoseconds += (host.readClock() - began).nanoseconds }
+    for (payer, isUser, key) in exchange(&heldBack, with: []) { append(key, for: payer, isUser: isUser) }
   }
 }
 
 extension Connection {
-  var payer: Payer {
-    access.digest == nil ? address.machine.payer : access.owner.bytes.withUnsafeBytes { Payer(name: $0) }
-  }
+  fileprivate var isUser: Bool { access.identity.isSignedIn }
+  var payer: Payer { isUser ? access.payer : address.machine.payer }
 }

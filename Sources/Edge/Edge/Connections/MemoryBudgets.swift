@@ -9,7 +9,7 @@ internal import Reading
 /// Each connection has an allowance, which most never exceed. What exceeds it counts against the budget of its user on
 /// this node. All clients without a user share one budget. More connections or more users must not get more than the
 /// node has: when all together hold half of `clientMemory`, the allowances shrink, and when they hold all of it, the
-/// budgets do.
+/// budgets do, except those of servers.
 ///
 /// ```
 ///   filters   counted for as long as their audience exists     budget used up: further subscriptions are refused
@@ -35,6 +35,7 @@ final class MemoryBudgets: EdgeService {
 
   private struct Charge {
     let user: UserMeter
+    let isOfServer: Bool
     /// What exceeds the allowance.
     let bytes: Int
     /// What counts for the node.
@@ -50,7 +51,7 @@ final class MemoryBudgets: EdgeService {
   private var outputCharges: [SlotKey: Charge] = [:]
   private var lastNumber = 0
   /// The users whose output has exceeded their budget in this turn.
-  private var overdrawn: [UserMeter] = []
+  private var overdrawn: [(user: UserMeter, budget: Int)] = []
 
   init(_ edge: EdgeReactor) { self.edge = edge }
 
@@ -70,7 +71,7 @@ final class MemoryBudgets: EdgeService {
     _ = host.changeClientCount(.heldBytes, by: heldBytes)
     let user = connection.access.meter
     return (
-      Charge(user: user, bytes: bytes, heldBytes: heldBytes, number: lastNumber),
+      Charge(user: user, isOfServer: isServer(connection), bytes: bytes, heldBytes: heldBytes, number: lastNumber),
       bytes > 0 ? change(kind, of: user, by: bytes) : 0
     )
   }
@@ -83,9 +84,14 @@ final class MemoryBudgets: EdgeService {
 
   private var heldByNode: Int { host.changeClientCount(.heldBytes, by: 0) }
 
-  private var budget: Int {
-    heldByNode > settings.clientMemory ? settings.userMemory / Self.scarceBudgetDivisor : settings.userMemory
+  /// Without access control, all clients have one budget, and there are no others to keep room for.
+  private func isServer(_ connection: Connection) -> Bool { edge.isAccessEnforced && connection.isServer }
+
+  private func budget(isServer: Bool) -> Int {
+    settings.userMemory / (heldByNode > settings.clientMemory && !isServer ? Self.scarceBudgetDivisor : 1)
   }
+
+  private func budget(of connection: Connection) -> Int { budget(isServer: isServer(connection)) }
 
   private func excess(_ bytes: Int, over allowance: Int) -> Int {
     guard bytes > Self.smallestAllowance else { return 0 }
@@ -111,7 +117,7 @@ final class MemoryBudgets: EdgeService {
     let more = excess(ofFilters: wanted.weight, connection) - excess(ofFilters: current.weight, connection)
     guard more > 0 else { return nil }
     let user = connection.access.meter
-    var missing = change(.filters, of: user, by: 0) + more - budget
+    var missing = change(.filters, of: user, by: 0) + more - budget(of: connection)
     // Abandoned audiences are removed as soon as their memory is needed.
     if missing > 0 {
       for (index, charge) in filterCharges where charge.user === user && fanout.audiences[index]?.isEmpty == true {
@@ -127,12 +133,13 @@ final class MemoryBudgets: EdgeService {
   /// Whether the budget of the connection's user covers a new audience whose filters have this weight.
   func covers(filters weight: Int, of connection: Connection) -> Bool {
     let bytes = excess(ofFilters: weight, connection)
-    return bytes == 0 || change(.filters, of: connection.access.meter, by: 0) + bytes <= budget
+    return bytes == 0 || change(.filters, of: connection.access.meter, by: 0) + bytes <= budget(of: connection)
   }
 
   /// Whether the user of an audience holds more filters than its budget covers.
   func isOverdrawn(by audience: Audience) -> Bool {
-    filterCharges[audience.index].map { $0.bytes > 0 && change(.filters, of: $0.user, by: 0) > budget } ?? false
+    guard let charge = filterCharges[audience.index], charge.bytes > 0 else { return false }
+    return change(.filters, of: charge.user, by: 0) > budget(isServer: charge.isOfServer)
   }
 
   /// Replaces an earlier charge for the same audience.
@@ -143,6 +150,8 @@ final class MemoryBudgets: EdgeService {
       charge(.filters, excess(ofFilters: weight, connection), holding: weight, to: connection).charge
   }
 
+  fileprivate func heldBytes(of audience: Audience) -> Int { filterCharges[audience.index]?.heldBytes ?? 0 }
+
   func isCharged(_ audience: Audience) -> Bool { (filterCharges[audience.index]?.bytes ?? 0) > 0 }
 
   func release(_ audience: Audience) { release(.filters, filterCharges.removeValue(forKey: audience.index)) }
@@ -152,7 +161,7 @@ final class MemoryBudgets: EdgeService {
   /// Whether the budget for the user's filters covers that the grants of the connection grow to this weight.
   func covers(grants weight: Int, of connection: Connection) -> Bool {
     let more = excess(ofFilters: weight, connection) - (grantCharges[connection.key]?.bytes ?? 0)
-    return more <= 0 || change(.filters, of: connection.access.meter, by: 0) + more <= budget
+    return more <= 0 || change(.filters, of: connection.access.meter, by: 0) + more <= budget(of: connection)
   }
 
   /// Replaces the earlier charge for the grants of the connection.
@@ -165,19 +174,20 @@ final class MemoryBudgets: EdgeService {
 
   // MARK: Input and output
 
-  private func heldInput(of connection: Connection) -> Int { connection.keptBytes + connection.undecodedBytes }
-
   /// Call this after a protocol has handled input.
   @inline(__always) func countInput(of connection: Connection) {
-    if heldInput(of: connection) > Self.smallestAllowance { count(connection) } else { recount(connection) }
+    if connection.heldInput > Self.smallestAllowance { count(connection) } else { recount(connection) }
   }
 
   /// Counts what the node holds for a client. Call it when that may have grown, and cannot be sent at once.
-  func count(_ connection: Connection) {
+  ///
+  /// Count shared output only once a second. Before the others have got the same message, the first client would seem to
+  /// hold all of it.
+  func count(_ connection: Connection, withSharedOutput: Bool = false) {
     release(.output, outputCharges.removeValue(forKey: connection.key))
     guard !connection.isClosed, !connection.traits.contains(.isOfNode) else { return }
-    let input = heldInput(of: connection)
-    let output = connection.heldBytes
+    let input = connection.heldInput + sockets.heldBytes(of: connection.socket)
+    let output = connection.heldBytes + (withSharedOutput ? connection.partOfSharedOutput : 0)
     guard max(input, output) > Self.smallestAllowance else { return }
     let isCarried = connection.socket.isCarried
     // Input that waits behind a complete message is at most one read, and a client that may do something cannot avoid
@@ -188,11 +198,12 @@ final class MemoryBudgets: EdgeService {
       + excess(output, over: isCarried ? Self.streamOutputAllowance : Self.outputAllowance)
     let (charge, total) = charge(.output, bytes, holding: input + output, to: connection)
     outputCharges[connection.key] = charge
-    if total > budget, !isOverdrawn(connection) { overdrawn.append(charge.user) }
+    let budget = budget(isServer: charge.isOfServer)
+    if total > budget, !isOverdrawn(connection) { overdrawn.append((charge.user, budget)) }
   }
 
   /// Whether the client's user has exceeded its budget for input and output in this turn.
-  func isOverdrawn(_ connection: Connection) -> Bool { overdrawn.contains { $0 === connection.access.meter } }
+  func isOverdrawn(_ connection: Connection) -> Bool { overdrawn.contains { $0.user === connection.access.meter } }
 
   /// Call this when what the node holds for a client may have shrunk.
   @inline(__always) func recount(_ connection: Connection) {
@@ -204,8 +215,7 @@ final class MemoryBudgets: EdgeService {
   /// longest time.
   func disconnectOverdrawn() {
     guard !overdrawn.isEmpty else { return }
-    let budget = budget
-    for user in exchange(&overdrawn, with: []) {
+    for (user, budget) in exchange(&overdrawn, with: []) {
       let charges = outputCharges.filter { $0.value.user === user && $0.value.bytes > 0 }.sorted {
         $0.value.number < $1.value.number
       }
@@ -233,6 +243,28 @@ extension Connection {
     let reservation = Reservation(bytes, in: total)
     countMemory()
     return reservation
+  }
+
+  fileprivate var heldInput: Int { keptBytes + undecodedBytes }
+
+  /// All that the node knows to hold for this client.
+  var knownMemory: Int {
+    let filters = (audience ?? reader?.audience).map { edge.memory.heldBytes(of: $0) / max(1, $0.members.count) } ?? 0
+    return heldInput + edge.sockets.heldBytes(of: socket) + heldBytes + partOfSharedOutput + filters
+  }
+
+  /// The clients that wait for the same bytes divide them.
+  fileprivate var partOfSharedOutput: Int {
+    output.sharedSegments.reduce(0) { sum, segment in
+      switch segment.owner {
+      case .arena(let format, let index):
+        let chunk = edge.fanout[format].arena.chunks[index]
+        // One of the references is usually that of the audience.
+        return sum + chunk.capacity / max(1, chunk.references - 1)
+      case .body(let body): return sum + body.bytes.count / body.receivers
+      case .own: return sum
+      }
+    }
   }
 
   /// The memory that the node holds for this client alone until the client accepts more.

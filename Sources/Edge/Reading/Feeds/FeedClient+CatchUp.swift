@@ -4,11 +4,9 @@ public import ShardAPI
 /// What a feed must read after an interruption, until it reaches the offset from which the shard pushes again.
 struct FeedCatchUp {
   /// Everything up to this offset must be read.
-  var target: Offset
+  private(set) var target = Offset.zero
   /// The read in progress.
   var pendingRead: Ticket?
-  /// Filters that are live afterwards, each with the offset from which the shard pushes for it.
-  var pendingFilters: [(filter: Filter, liveFrom: Offset)] = []
   /// Pushes that arrived in the meantime.
   var heldPushes: [FeedPush] = []
   var heldBytes = 0
@@ -17,6 +15,8 @@ struct FeedCatchUp {
   static let maximumHeldBytes = 1 << 20
   /// With more filters than this, the feed reads all topics and skips what no subscriber wants.
   static let maximumFilters = 256
+
+  mutating func extend(to offset: Offset) { target = max(target, offset) }
 }
 
 /// After an interruption, a feed reads the messages that its subscribers have missed, once for all of them.
@@ -28,19 +28,16 @@ struct FeedCatchUp {
 extension FeedClient {
   /// Whether everything up to `upTo` that matches the filter was pushed, from some offset on.
   public func isCovered(_ filter: Filter) -> Bool {
-    filterStates[filter].map { $0.liveFrom != nil || $0.resumesFrom != nil } ?? false
+    state(of: filter).map { $0.liveFrom != nil || $0.resumesFrom != nil } ?? false
   }
 
   /// Whether filters were live before the interruption, so that the feed must continue at `upTo`.
   func canResume(at liveFrom: Offset) -> Bool {
-    wasInterrupted && liveFrom >= upTo && filterStates.values.contains { $0.resumesFrom != nil }
+    wasInterrupted && liveFrom >= upTo && !interruptedIndices.isEmpty
   }
 
-  mutating func beginCatchUp(_ filters: [Filter], liveFrom: Offset) {
-    var catching = catchUp.take() ?? FeedCatchUp(target: liveFrom)
-    catching.target = max(catching.target, liveFrom)
-    for filter in filters where filterStates[filter] != nil { catching.pendingFilters.append((filter, liveFrom)) }
-    self.catchUp = catching
+  private var interruptedIndices: some Collection<Int> {
+    (0..<filterStates.count).lazy.filter { filterStates[at: $0].resumesFrom != nil }
   }
 
   /// Returns whether a push can be delivered now. Otherwise the push is held, or read again later.
@@ -50,7 +47,7 @@ extension FeedClient {
     catchUp!.heldPushes.append(FeedPush(shard: shard, pieces: push.pieces.compacted, upTo: push.upTo))
     for piece in push.pieces { catchUp!.heldBytes += piece.count }
     if catchUp!.heldBytes > FeedCatchUp.maximumHeldBytes {
-      for each in catchUp!.heldPushes { catchUp!.target = max(catchUp!.target, each.upTo) }
+      for each in catchUp!.heldPushes { catchUp!.extend(to: each.upTo) }
       catchUp!.heldPushes.removeAll()
       catchUp!.heldBytes = 0
     }
@@ -62,10 +59,9 @@ extension FeedClient {
   /// The next read to send to the shard, if one is needed.
   public mutating func nextCatchUpRead(for edge: EdgeReactorID, maximumBytes: Int) -> ShardRequest? {
     guard needsCatchUpRead else { return nil }
-    var filters = Array(
-      filterStates.lazy.filter { $0.value.resumesFrom != nil }.map(\.key).prefix(FeedCatchUp.maximumFilters + 1))
-    filters.sort { $0.bytes.precedes($1.bytes) }
-    if filters.count > FeedCatchUp.maximumFilters || filters.isEmpty { filters = [FeedClient.allTopics] }
+    var filters = interruptedIndices.prefix(FeedCatchUp.maximumFilters + 1).map(filter(at:))
+    filters = filters.count > FeedCatchUp.maximumFilters ? [] : filters.filter(isOwn)
+    if filters.isEmpty { filters = [FeedClient.allTopics] }
     let ticket = nextTicket()
     catchUp?.pendingRead = ticket
     return ShardRequest(
@@ -75,9 +71,7 @@ extension FeedClient {
   private static let allTopics = try! Filter("#")
 
   public enum CatchUpStep: Sendable {
-    /// The reply belongs to another read.
-    case unrelated
-    /// The read failed and is repeated in the next turn.
+    /// The read failed and is repeated in the next turn, or it belongs to an earlier opening of the feed.
     case failed
     /// The missed messages, to be delivered like a push.
     case page(FeedPush)
@@ -87,9 +81,7 @@ extension FeedClient {
 
   /// Handles the reply to a catch-up read.
   public mutating func handleCatchUpReply(_ reply: ReadReply) -> CatchUpStep {
-    guard let asked = catchUp?.pendingRead, asked == reply.ticket else {
-      return reply.ticket.owner == .feed ? .failed : .unrelated
-    }
+    guard let asked = catchUp?.pendingRead, asked == reply.ticket else { return .failed }
     catchUp?.pendingRead = nil
     switch reply.result {
     case .failure: return .failed
@@ -103,19 +95,17 @@ extension FeedClient {
     guard let missed = catchUp else { return }
     cache.restart(at: missed.target)
     upTo = missed.target
-    for filter in filterStates.keys { filterStates[filter]!.abandonResuming() }
+    abandonResuming()
   }
 
   /// Ends the catch-up and returns the held pushes, or nil while earlier messages are missing. All filters are live
   /// afterwards.
   public mutating func finishCatchUp() -> [FeedPush]? {
-    guard let done = catchUp, pendingChanges.isEmpty, upTo >= done.target else { return nil }
+    guard let done = catchUp, pendingChanges.isEmpty, unrequested == 0, upTo >= done.target else { return nil }
     catchUp = nil
-    for (filter, liveFrom) in done.pendingFilters
-    where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil {
+    for index in 0..<filterStates.count where filterStates[at: index].request != nil {
       // The reads included only the filters that were live before. A new filter is live from here.
-      let start = filterStates[filter]!.resumesFrom ?? max(liveFrom, upTo)
-      makeLive(filter, from: start)
+      makeLive(at: index, from: filterStates[at: index].resumesFrom ?? upTo)
     }
     return done.heldPushes.compactMap { push in
       guard push.upTo > upTo else { return nil }

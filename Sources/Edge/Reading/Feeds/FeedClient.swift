@@ -19,15 +19,12 @@ public struct FeedClient {
   struct FilterState {
     private enum Phase { case requested, live, interrupted }
 
-    private var offset: Offset
-    /// The number of subscribers.
-    var holders: Int32 = 1
-    private var phase: Phase
-
-    init(liveFrom: Offset?) {
-      offset = liveFrom ?? .zero
-      phase = liveFrom == nil ? .requested : .live
-    }
+    private var offset = Offset.zero
+    /// The number of subscribers. A filter without any stays, and stays live, until the shard is told to remove it.
+    var holders: Int32 = 0
+    /// The number of the change that has added it at the shard; nil if none has yet.
+    var request: UInt32?
+    private var phase = Phase.requested
 
     /// The shard pushes all matching messages after this offset. Nil until the shard has confirmed the filter.
     var liveFrom: Offset? { phase == .live ? offset : nil }
@@ -38,7 +35,10 @@ public struct FeedClient {
       offset = start
       phase = .live
     }
-    mutating func interrupt() { if phase == .live { phase = .interrupted } }
+    mutating func interrupt() {
+      request = nil
+      if phase == .live { phase = .interrupted }
+    }
     mutating func abandonResuming() { if phase == .interrupted { phase = .requested } }
   }
 
@@ -48,21 +48,23 @@ public struct FeedClient {
   public internal(set) var upTo: Offset = .zero
   public internal(set) var cache: RecentCache
 
-  var filterStates: [Filter: FilterState] = [:]
+  var filterStates = ByteKeyTable<FilterState>()
+  /// The filters that have subscribers.
+  public private(set) var heldFilters = 0
   private(set) var liveFilterCount = 0
   /// No filter is live from a higher offset.
   private var highestLiveFrom = Offset.zero
-  private var additions = FilterQueue<Void>()
-  /// Released filters that the shard has not been told to remove. They remain live until then, from the stored offset.
-  private var removals = FilterQueue<Offset?>()
+  /// The filters that have got their first subscriber or lost their last one. `change` looks what that comes to.
+  private var changed = Queue<Filter>()
+  /// After an interruption, the filters below this index are still to be requested again. A hundred thousand of them
+  /// would take too long for one turn.
+  private(set) var unrequested = 0
+  /// After a split, the table also has the filters of the other half, until they would be requested again.
+  private var half: ShardHalf?
   /// The closed topics that the shard pushes to this edge.
   private var closedTopics: Set<Filter> = []
-  /// Topics whose messages were deleted up to an offset, while the cache may contain some of them.
-  private var deletions: [Bytes: Offset] = [:]
   /// Changes that the shard has not answered, with the filters that they add.
   var pendingChanges: [(ticket: Ticket, filters: [Filter])] = []
-  /// For each of these filters, the last change that adds it.
-  private var lastAdditions: [Filter: Ticket] = [:]
   private var lastRequest: UInt32 = 0
   var catchUp: FeedCatchUp?
   /// Whether some filters may wait to continue after an interruption.
@@ -78,64 +80,97 @@ public struct FeedClient {
     cache = RecentCache(maximumBytes: cacheBytes)
   }
 
-  /// Whether `change(for:)` has something to send.
-  public var hasChange: Bool { !additions.isEmpty || !removals.isEmpty }
+  /// Whether `change(for:)` may have something to send.
+  public var hasChange: Bool {
+    (!changed.isEmpty || unrequested > 0) && pendingChanges.reduce(0) { $0 + $1.filters.count } < Self.unansweredFilters
+  }
 
-  public var heldFilters: Int { filterStates.count }
   public var areAllFiltersLive: Bool { liveFilterCount == filterStates.count }
+
+  private func index(of filter: Filter) -> Int? { filter.bytes.withUnsafeBytes { filterStates.index(of: $0) } }
+
+  func state(of filter: Filter) -> FilterState? { index(of: filter).map { filterStates[at: $0] } }
+
+  func filter(at index: Int) -> Filter { filterStates.withKey(at: index) { try! Filter(Bytes(copying: $0)) } }
+
+  func isOwn(_ filter: Filter) -> Bool { half?.overlaps(filter) ?? true }
 
   /// Adds a subscriber to `filter`. The shard is only told of the first one.
   public mutating func hold(_ filter: Filter) {
-    if filterStates[filter] != nil {
-      filterStates[filter]!.holders += 1
-      return
-    }
-    if let liveFrom = removals.remove(filter) {
-      // The shard still has the filter. If it were added twice, one removal would not be enough.
-      filterStates[filter] = FilterState(liveFrom: liveFrom)
-      if liveFrom != nil { liveFilterCount += 1 }
-      return
-    }
-    filterStates[filter] = FilterState(liveFrom: nil)
-    additions.append(filter, ())
+    let index = filter.bytes.withUnsafeBytes { filterStates.insert($0, default: FilterState()).index }
+    filterStates[at: index].holders += 1
+    guard filterStates[at: index].holders == 1 else { return }
+    heldFilters += 1
+    changed.append(filter)
   }
 
   /// Removes a subscriber from `filter`. The last one also removes the filter from the feed.
   public mutating func release(_ filter: Filter) {
-    guard var state = filterStates[filter] else { preconditionFailure("released a filter that is not held") }
-    state.holders -= 1
-    if state.holders > 0 {
-      filterStates[filter] = state
-      return
+    guard let index = index(of: filter), filterStates[at: index].holders > 0 else {
+      preconditionFailure("released a filter that is not held")
     }
-    filterStates[filter] = nil
-    // Frees the memory when only a few of many filters remain. `Dictionary.filter` would keep the storage.
-    if filterStates.capacity > FeedClient.smallCapacity, filterStates.count * 8 < filterStates.capacity {
-      filterStates = Dictionary(uniqueKeysWithValues: filterStates.map { ($0.key, $0.value) })
-    }
-    if state.liveFrom != nil { liveFilterCount -= 1 }
-    if additions.remove(filter) == nil { removals.append(filter, state.liveFrom) }
+    filterStates[at: index].holders -= 1
+    guard filterStates[at: index].holders == 0 else { return }
+    heldFilters -= 1
+    changed.append(filter)
   }
-
-  /// Up to this capacity, memory is not freed.
-  private static let smallCapacity = 1024
 
   /// The maximum number of filters in one change. The rest follows with the next change.
   public static let filtersPerChange = 1000
+  /// Further changes wait. They would pile up while the shard has no leader, which would then get them in one turn.
+  private static let unansweredFilters = 4 * filtersPerChange
 
   /// The next change to send to the shard, if any. The reply has the same ticket.
   public mutating func change(for edge: EdgeReactorID) -> ShardRequest? {
     guard hasChange else { return nil }
-    let removed = removals.removeFirst(atMost: FeedClient.filtersPerChange)
-    let added = additions.removeFirst(atMost: FeedClient.filtersPerChange - removed.count)
-    let change = ShardRequest(
-      edge: edge, ticket: nextTicket(),
-      .interest(InterestChange(add: added, remove: removed, restarts: restarts, seen: upTo)))
+    let ticket = nextTicket()
+    var change = InterestChange(add: [], remove: [], restarts: restarts, seen: upTo)
+    requestAgain(in: &change, ticket)
+    // A removal moves a row of the table, so it must wait for the end of that pass.
+    if unrequested == 0 { addChanged(to: &change, ticket) }
+    guard !change.add.isEmpty || !change.remove.isEmpty else { return nil }
     restarts = false
-    if !added.isEmpty { pendingChanges.append((change.ticket, added)) }
-    for filter in added { lastAdditions[filter] = change.ticket }
-    if !closedTopics.isEmpty { closedTopics.subtract(removed) }
-    return change
+    if !change.add.isEmpty { pendingChanges.append((ticket, change.add)) }
+    return ShardRequest(edge: edge, ticket: ticket, .interest(change))
+  }
+
+  /// It stops only before a filter to request, so the last reply of the pass is still to come.
+  private mutating func requestAgain(in change: inout InterestChange, _ ticket: Ticket) {
+    while unrequested > 0 {
+      let index = unrequested - 1
+      let filter = filter(at: index)
+      if isOwn(filter) {
+        guard change.add.count < Self.filtersPerChange else { return }
+        filterStates[at: index].request = ticket.number
+        change.add.append(filter)
+      } else {
+        if filterStates[at: index].holders > 0 { heldFilters -= 1 }
+        remove(filter)
+      }
+      unrequested = index
+    }
+    half = nil
+  }
+
+  private mutating func addChanged(to change: inout InterestChange, _ ticket: Ticket) {
+    while change.add.count + change.remove.count < Self.filtersPerChange, !changed.isEmpty {
+      let filter = changed.removeFirst()
+      guard let index = index(of: filter) else { continue }
+      let state = filterStates[at: index]
+      if state.holders > 0, state.request == nil {
+        filterStates[at: index].request = ticket.number
+        change.add.append(filter)
+      } else if state.holders == 0 {
+        // The shard adds before it removes, so one change can do both.
+        if state.request != nil { change.remove.append(filter) }
+        remove(filter)
+      }
+    }
+  }
+
+  private mutating func remove(_ filter: Filter) {
+    if filter.bytes.withUnsafeBytes({ filterStates.remove($0) })?.liveFrom != nil { liveFilterCount -= 1 }
+    closedTopics.remove(filter)
   }
 
   mutating func nextTicket() -> Ticket {
@@ -147,13 +182,11 @@ public struct FeedClient {
   public mutating func handle(_ reply: InterestReply) -> Bool {
     guard let index = pendingChanges.firstIndex(where: { $0.ticket == reply.ticket }) else { return false }
     let filters = pendingChanges.remove(at: index).filters
-    for filter in filters where lastAdditions[filter] == reply.ticket { lastAdditions[filter] = nil }
-    // Frees the memory.
-    if pendingChanges.isEmpty { lastAdditions = [:] }
     closedTopics.subtract(filters)
     closedTopics.formUnion(reply.closed)
     if catchUp != nil || canResume(at: reply.liveFrom) {
-      beginCatchUp(filters, liveFrom: reply.liveFrom)
+      catchUp = catchUp ?? FeedCatchUp()
+      catchUp?.extend(to: reply.liveFrom)
       return false
     }
     wasInterrupted = false
@@ -162,25 +195,27 @@ public struct FeedClient {
       cache.restart(at: reply.liveFrom)
       // This is lower than before only if the shard has lost data.
       upTo = reply.liveFrom
-      for filter in filterStates.keys { filterStates[filter]!.abandonResuming() }
+      abandonResuming()
     }
     // A filter that was released and held again in the meantime waits for the reply to its own, later change.
-    for filter in filters where filterStates[filter] != nil && filterStates[filter]!.liveFrom == nil {
-      if lastAdditions[filter] == nil, !additions.contains(filter) { makeLive(filter, from: reply.liveFrom) }
+    for case let index? in filters.map(index(of:)) where filterStates[at: index].request == reply.ticket.number {
+      makeLive(at: index, from: reply.liveFrom)
     }
     if upTo < reply.liveFrom { upTo = reply.liveFrom }
     return true
   }
 
-  mutating func makeLive(_ filter: Filter, from start: Offset) {
-    filterStates[filter]!.becomeLive(from: start)
+  mutating func abandonResuming() { for index in 0..<filterStates.count { filterStates[at: index].abandonResuming() } }
+
+  mutating func makeLive(at index: Int, from start: Offset) {
+    filterStates[at: index].becomeLive(from: start)
     liveFilterCount += 1
     highestLiveFrom = max(highestLiveFrom, start)
   }
 
   /// A record has closed this topic.
   public mutating func close(_ topic: Filter) {
-    if filterStates[topic] != nil || removals.contains(topic) { closedTopics.insert(topic) }
+    if index(of: topic) != nil { closedTopics.insert(topic) }
   }
 
   /// A record has no previous one in its topic. If the topic was closed, retention has deleted its messages, and the
@@ -190,23 +225,19 @@ public struct FeedClient {
     closedTopics.remove(Filter(Topic(trusting: Bytes(copying: topic))))
   }
 
-  /// The messages of a topic were deleted. Subscribers that resume later must not receive them from the cache.
+  /// The messages of a topic were deleted, the last of which had this offset.
   public mutating func deleteMessages(of topic: UnsafeRawBufferPointer, upTo offset: Offset) {
-    let topic = Bytes(copying: topic)
-    closedTopics.remove(Filter(Topic(trusting: topic)))
-    if !deletions.isEmpty { deletions = deletions.filter { $0.value > cache.floor } }
-    deletions[topic] = offset
+    closedTopics.remove(Filter(Topic(trusting: Bytes(copying: topic))))
+    forgetPushes(upTo: offset)
   }
 
-  /// Whether a record of the cache was deleted.
-  public func isDeleted(_ record: RecordView) -> Bool {
-    !deletions.isEmpty && deletions[Bytes(copying: record.topic)].map { record.offset <= $0 } ?? false
-  }
+  /// Subscribers that resume before this offset ask the shard, which knows what was deleted.
+  public mutating func forgetPushes(upTo offset: Offset) { cache.forget(upTo: offset) }
 
   /// Whether the filter names a single topic that is closed, and everything before its end was pushed.
   public func isClosed(_ filter: Filter) -> Bool { catchUp == nil && closedTopics.contains(filter) }
 
-  public func liveFrom(_ filter: Filter) -> Offset? { filterStates[filter]?.liveFrom }
+  public func liveFrom(_ filter: Filter) -> Offset? { state(of: filter)?.liveFrom }
 
   /// Moves `upTo` to a record that is being delivered now.
   public mutating func advance(to offset: Offset) {
@@ -223,7 +254,7 @@ public struct FeedClient {
   public func coverage(of filters: [Filter]) -> Offset? {
     var lowest = cache.floor
     for filter in filters {
-      guard let live = filterStates[filter]?.liveFrom else { return nil }
+      guard let live = liveFrom(filter) else { return nil }
       if lowest < live { lowest = live }
     }
     return lowest
@@ -246,24 +277,24 @@ public struct FeedClient {
     lastSharedOffset = half.map.lastSharedOffset(of: shard)
     upTo = lastSharedOffset
     cache.restart(at: upTo)
-    filterStates = filterStates.filter { half.overlaps($0.key) }
-    closedTopics = closedTopics.filter { filterStates[$0] != nil }
+    self.half = half
+    closedTopics = closedTopics.filter(half.overlaps)
     reopen()
   }
 
   /// Starts the feed again after its broker or the link was lost. All held filters are requested again.
   public mutating func reopen() {
     pendingChanges = []
-    lastAdditions = [:]
-    additions = FilterQueue()
-    removals = FilterQueue()
+    while !changed.isEmpty {
+      let filter = changed.removeFirst()
+      if state(of: filter)?.holders == 0 { remove(filter) }
+    }
     restarts = true
     reopenings += 1
     wasInterrupted = true
     liveFilterCount = 0
     catchUp = nil
-    let held = filterStates.keys.sorted { $0.bytes.precedes($1.bytes) }
-    for filter in held { filterStates[filter]!.interrupt() }
-    for filter in held { additions.append(filter, ()) }
+    for index in 0..<filterStates.count { filterStates[at: index].interrupt() }
+    unrequested = filterStates.count
   }
 }

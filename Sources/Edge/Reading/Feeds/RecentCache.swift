@@ -45,8 +45,14 @@ public struct RecentCache {
     while byteCount > maximumBytes {
       let oldest = pieces.removeFirst()
       byteCount -= oldest.records.count
-      floor = oldest.upTo
+      floor = max(floor, oldest.upTo)
     }
+  }
+
+  /// Subscribers with an older cursor must read from the shard.
+  public mutating func forget(upTo offset: Offset) {
+    floor = max(floor, offset)
+    while let oldest = pieces.first, oldest.upTo <= floor { byteCount -= pieces.removeFirst().records.count }
   }
 
   /// Whether something was pushed after `offset`.

@@ -1,5 +1,5 @@
 public import Core
-public import ShardAPI
+internal import ShardAPI
 
 /// Merges the records of several shards into the order in which they were published. See `PublishOrder`.
 ///
@@ -46,7 +46,7 @@ public struct ShardMerge {
   public enum End: Equatable, Sendable {
     /// All records were visited.
     case complete
-    /// `body` returned false, or the next record of each shard must wait. These records count as not visited.
+    /// `body` returned false. That record counts as not visited.
     case stopped
     /// All added records of an incomplete shard were visited. Its next records may precede those of the other shards.
     case needsMore
@@ -62,37 +62,19 @@ public struct ShardMerge {
     if let source = Source(shard: shard, pieces: pieces, isComplete: isComplete) { sources.append(source) }
   }
 
-  /// Calls `body` for each record, in order, until it returns false. If `mustWait` returns true for the next record of
-  /// a shard, the other shards continue without it.
-  public mutating func forEach(
-    mustWait: (ShardID, PublishOrder) -> Bool = { _, _ in false }, _ body: (ShardID, RecordView) -> Bool
-  ) -> End {
+  /// Calls `body` for each record, in order, until it returns false.
+  public mutating func forEach(_ body: (ShardID, RecordView) -> Bool) -> End {
     while true {
       var next: Int?
-      var isWaiting = false
       for index in sources.indices where sources[index].record != nil {
-        if let earliest = next, !sources[index].order.precedes(sources[earliest].order) { continue }
-        if mustWait(sources[index].shard, sources[index].order) {
-          isWaiting = true
-        } else {
-          next = index
-        }
+        if next.map({ sources[index].order.precedes(sources[$0].order) }) ?? true { next = index }
       }
-      guard let next, let record = sources[next].record else { return isWaiting ? .stopped : .complete }
+      guard let next, let record = sources[next].record else { return .complete }
       // `sources` owns the memory of the record during the call.
       guard body(sources[next].shard, record) else { return .stopped }
       sources[next].advance()
       if sources[next].record == nil, !sources[next].isComplete { return .needsMore }
     }
-  }
-
-  /// The records of a shard that were visited.
-  public func visited(of shard: ShardID) -> [Bytes] {
-    guard let source = sources.first(where: { $0.shard == shard }) else { return [] }
-    guard source.record != nil else { return source.pieces }
-    let visitedPieces = Array(source.pieces[..<source.piece])
-    return source.position == 0
-      ? visitedPieces : visitedPieces + [source.pieces[source.piece].slice(0..<source.position)]
   }
 
   /// The records of a shard that were not visited.

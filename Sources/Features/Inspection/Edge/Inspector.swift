@@ -21,7 +21,7 @@ public struct InspectedPage<Item> {
   public internal(set) var missing: [ShardID] = []
 }
 
-/// Asks the shards about their contents, for one event loop. It checks no grants.
+/// Asks the shards about their contents, for one event loop. It checks no permissions.
 public final class Inspector {
   private unowned(unsafe) let edge: EdgeContext
   private var pending: [Ticket: (Result<InspectionAnswer, ShardError>) -> Void] = [:]

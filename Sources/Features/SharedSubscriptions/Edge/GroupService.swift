@@ -1,5 +1,6 @@
 public import Core
 public import EdgeKit
+internal import Failures
 internal import Reading
 public import ShardAPI
 
@@ -7,7 +8,7 @@ public struct GroupPlugin: Plugin {
   public init() {}
 
   public func install(in registry: Registry) {
-    let service = registry.add(GroupService(registry.edge))
+    let service = registry.add(GroupService(registry.edge, registry.service()))
     registry.requests.append(Registry.Batch(isDue: { !service.scheduled.isEmpty }, flush: service.flush))
     registry.receive[.groups] = service.receive
     registry.leaders.services.append(service)
@@ -54,6 +55,7 @@ public final class GroupService: AttachedService {
   }
 
   unowned(unsafe) let edge: EdgeContext
+  let failures: FailureService
   private var byName: [GroupName: SharedGroup] = [:]
   /// All groups, in the order in which they were created.
   public private(set) var all: [SharedGroup] = []
@@ -66,8 +68,9 @@ public final class GroupService: AttachedService {
   /// By shard: the number of unanswered requests to join, and the groups that wait to send one.
   private var joins: [(count: Int, waiting: FairQueue<Owner, SharedGroup>)]
 
-  init(_ edge: EdgeContext) {
+  init(_ edge: EdgeContext, _ failures: FailureService) {
     self.edge = edge
+    self.failures = failures
     joins = Array(repeating: (0, FairQueue()), count: edge.shardMap.count)
   }
 
@@ -79,7 +82,7 @@ public final class GroupService: AttachedService {
     -> SharedGroup
   {
     if let problem = client.refusal(of: [name.filter]) { throw problem }
-    guard byName[name] != nil || hasRoom(for: Owner(of: name.name)) else {
+    guard byName[name] != nil || hasRoom(for: Owner(of: name.name), client.standing) else {
       throw client.recorded(Problem(.quotaExceeded), topic: name.filter.bytes)
     }
     let group = group(name)
@@ -113,8 +116,8 @@ public final class GroupService: AttachedService {
 
   /// The shards would refuse further groups, but thousands of such joins make a long turn. The factor leaves room for
   /// groups that are ending.
-  private func hasRoom(for owner: Owner) -> Bool {
-    let share = owner.isImplicit ? GroupLimits.perShard : Quota.share(of: GroupLimits.perShard, total: 0)
+  private func hasRoom(for owner: Owner, _ standing: Quota.Standing) -> Bool {
+    let share = Quota.share(of: GroupLimits.perShard, total: 0, for: standing)
     return memberships[owner, default: 0] < 2 * share * edge.shardMap.count
   }
 
@@ -143,11 +146,7 @@ public final class GroupService: AttachedService {
     {
       for (shard, gap) in exchange(&group.gaps, with: []) { first.member.handle(.gap(gap, shard), of: group, client) }
     }
-    group.distribute { message in
-      message.record.withUnsafeBytes {
-        deliver(message, RecordView(trusting: $0.baseAddress.unsafelyUnwrapped), of: group)
-      }
-    }
+    group.distribute { message in message.record.withRecord { deliver(message, $0, of: group) } }
   }
 
   /// Offers a message to the members in turn. Returns false if none accepts it now.
@@ -258,9 +257,9 @@ public final class GroupService: AttachedService {
     }
     guard let (push, pieces) = message.pushed(as: GroupPush.self) else { return false }
     switch push {
-    case .assigned(let name, let gap):
+    case .assigned(let name, let gap, let failures):
       let group = group(name)
-      group.receive(pieces, gap: gap, from: shard)
+      group.receive(pieces, gap: gap, failures: failures, from: shard)
       edge.counters.pushes += 1
       schedule(group)
     case .finished(let name, let offsets):

@@ -15,8 +15,11 @@ public final class GroupWorker: GroupMember {
     public let limit: Int
     /// After this time without an acknowledgement, a message is delivered again.
     public let ackWait: TimeSpan
+    /// A message that workers have had so often without an acknowledgement goes to the topic of failures; never with 0.
+    public let attempts: Int
 
-    public init(group: String, filter: Filter, limit: Int, ackWait: TimeSpan) {
+    public init(group: String, filter: Filter, limit: Int, ackWait: TimeSpan, attempts: Int) {
+      self.attempts = attempts
       self.group = group
       self.filter = filter
       self.limit = min(limit, GroupLimits.credit)
@@ -46,9 +49,11 @@ public final class GroupWorker: GroupMember {
   private var hasStarted = false
   /// The messages that it has leases for.
   fileprivate var positions: Set<Position> = []
+  /// While it has this message, it gets no other.
+  private var lastAttempt: Position?
 
   /// Joins a group of the client's owner. No event precedes the return. Call `leave` when the client ends or loses the
-  /// grant for the filter.
+  /// permission for the filter.
   public init(_ options: Options, _ service: GroupService, _ client: Client, handler: @escaping (Event, Client) -> Void)
     throws(Problem)
   {
@@ -63,7 +68,9 @@ public final class GroupWorker: GroupMember {
   }
 
   var hasLeft: Bool { group == nil }
-  fileprivate var hasRoom: Bool { hasStarted && !isPaused && positions.count < options.limit }
+  fileprivate var hasRoom: Bool {
+    hasStarted && !isPaused && positions.count < options.limit && lastAttempt.map(positions.contains) != true
+  }
 
   /// Its messages go to other members at once, or with `keepingMessages` when their leases end.
   public func leave(keepingMessages: Bool = false) {
@@ -94,6 +101,11 @@ public final class GroupWorker: GroupMember {
   {
     guard hasRoom, client.hasRoomForGroupMessage else { return .refused }
     let position = group.position(of: message)
+    // A message that kills its worker ends all leases of that worker. So each gets its last attempt alone.
+    if message.failures > 0, options.attempts > 0, message.failures + 1 >= options.attempts {
+      guard positions.isEmpty else { return .refused }
+      lastAttempt = position
+    }
     group.leases[position] = WorkerLease(worker: self, message: message, end: service.edge.now + options.ackWait)
     positions.insert(position)
     client.countDelivery(of: record)
@@ -140,14 +152,16 @@ extension GroupService {
   {
     // These are the names that MQTT can write between `$share/` and the filter.
     guard (1...GroupLimits.chosenNameBytes).contains(chosen.utf8.count),
-      !chosen.utf8.contains(where: "/+#\0".utf8.contains)
+      !chosen.utf8.contains(where: "/+#".utf8.contains), chosen.unicodeScalars.allSatisfy(MessageProperties.isAllowed)
     else {
       throw Problem(
-        .badRequest, "A group name must have 1 to \(GroupLimits.chosenNameBytes) bytes, and none of '/', '+' and '#'.")
+        .badRequest,
+        "A group name must have 1 to \(GroupLimits.chosenNameBytes) bytes, without control characters, '/', '+' and '#'."
+      )
     }
     if let owner, client.isAdministrator { return GroupName(name: owner.qualify(Bytes(chosen)), filter: filter) }
     guard owner == nil || owner == client.owner else {
-      throw client.accessProblem("The groups of other users require the grant 'admin'.")
+      throw client.accessProblem("The groups of other users require the permission 'admin'.")
     }
     if let problem = client.problem(unlessUser: "Only users can be workers of a group.") ?? client.refusal(of: [filter])
     {
@@ -208,7 +222,7 @@ extension GroupService {
   }
 
   /// Asks each shard of the group for which there is an operation.
-  private func ask(
+  func ask(
     about name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void,
     operation: @escaping (ShardID, ShardMap) -> GroupOperation?
   ) {
@@ -229,9 +243,11 @@ extension GroupService {
     lease.worker.positions.remove(position)
     let index = group.shardIndex(of: lease.message)
     if lease.worker.hasLeft { group.memberships[index].leasedToAbsent -= 1 } else { group.isStalled = false }
-    group.memberships[index].held[position.offset] = nil
-    if end == .acknowledged { group.memberships[index].acknowledged.append(position.offset) }
-    if end == .released { group.memberships[index].released.append(position.offset) }
+    switch end {
+    case .acknowledged: group.acknowledge(lease.message)
+    case .finishedElsewhere: group.memberships[index].held[position.offset] = nil
+    case .released: fail(lease, of: group)
+    }
     schedule(group)
   }
 

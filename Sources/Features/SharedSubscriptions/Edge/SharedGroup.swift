@@ -15,9 +15,11 @@ public final class SharedGroup {
     public let record: Bytes
     /// The membership that has received it. That is valid while the map has this many shards.
     fileprivate var source: (shardIndex: Int, shardCount: Int)?
+    /// How often workers have had it in vain.
+    var failures = 0
 
     func shard(in map: ShardMap) -> ShardID {
-      record.withUnsafeBytes { map.shard(of: RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).topic) }
+      record.withRecord { map.shard(of: $0.topic) }
     }
   }
 
@@ -46,6 +48,8 @@ public final class SharedGroup {
     /// To be sent to the leader.
     var acknowledged: [Offset] = []
     var released: [Offset] = []
+    /// Those of them that a worker had.
+    var failed: [Offset] = []
     /// The number of unanswered requests.
     var pendingRequests = 0
 
@@ -150,7 +154,7 @@ public final class SharedGroup {
   // MARK: Messages
 
   /// Adds assigned messages to the queue. If the last member has just left, they are returned.
-  func receive(_ pieces: [Bytes], gap: ReadGap?, from shard: ShardID) {
+  func receive(_ pieces: [Bytes], gap: ReadGap?, failures: [Offset: Int] = [:], from shard: ShardID) {
     guard let shardIndex = shardIndex(of: shard) else { return }
     if let gap { gaps.append((shard, gap)) }
     let queued = Set(queue.lazy.filter { self.shardIndex(of: $0) == shardIndex }.map(\.offset))
@@ -162,7 +166,10 @@ public final class SharedGroup {
           // twice.
           if memberships[shardIndex].held[record.offset] == nil, !queued.contains(record.offset) {
             let whole = piece.slice(start..<start + record.length)
-            queue.append(Message(offset: record.offset, record: whole, source: (shardIndex, map.count)))
+            queue.append(
+              Message(
+                offset: record.offset, record: whole, source: (shardIndex, map.count),
+                failures: failures[record.offset] ?? 0))
             memberships[shardIndex].doubtful.remove(record.offset)
           }
           start += record.length
@@ -280,6 +287,7 @@ public final class SharedGroup {
       membership.reportedExpiry = expiry
       operations.append(.extendExpiry(seconds: expiry))
     }
+    operations += parts(of: exchange(&membership.failed, with: [])).map { .countFailure($0) }
     operations += parts(of: exchange(&membership.released, with: [])).map { .release($0) }
     if members == 0, membership.reported?.members != 0 {
       membership.reported = (0, 0)
@@ -322,7 +330,7 @@ public final class SharedGroup {
       }
       memberships[shardIndex].confirmedExpiry = max(memberships[shardIndex].confirmedExpiry, seconds)
       return isLive ? .live : .nothing
-    case .claim, .finish, .delete, .reset: break
+    case .claim, .finish, .delete, .reset, .countFailure, .reopen: break
     case .leave: if refusal != nil { memberships[shardIndex].reported = nil }
     }
     return .nothing

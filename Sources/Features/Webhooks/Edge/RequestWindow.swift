@@ -17,9 +17,13 @@ struct RequestWindow {
   private var fastest: TimeSpan?
   private var acceptedSinceFailure = 0
   private var wasLastFailureEarly = false
+  /// Requests from before this time were made with the old size, and say nothing about the new one.
+  private var failedAt = Instant.zero
 
   /// `wanted` is the size that the webhook could use now.
-  mutating func accepted(after duration: TimeSpan, wanted: Int, at now: Instant) {
+  mutating func accepted(sentAt: Instant, wanted: Int, at now: Instant) {
+    guard sentAt >= failedAt else { return }
+    let duration = now - sentAt
     acceptedSinceFailure += 1
     let fastest = min(self.fastest ?? duration, duration)
     self.fastest = fastest
@@ -36,7 +40,9 @@ struct RequestWindow {
   }
 
   /// The webhook tries again at `retry`. `isOverloaded` is whether the receiver has said so.
-  mutating func failed(retry: Instant, isOverloaded: Bool) {
+  mutating func failed(sentAt: Instant, retry: Instant, isOverloaded: Bool, at now: Instant) {
+    guard sentAt >= failedAt else { return }
+    failedAt = now
     // Too many requests fail each time that the window has grown again. Fewer requests do not help against an
     // occasional error.
     let isEarly = acceptedSinceFailure < 3 * size

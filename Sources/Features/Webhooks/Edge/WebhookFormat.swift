@@ -3,16 +3,28 @@ public import EdgeKit
 
 /// The bodies and signatures of a protocol that has webhooks of its own. Order, retries and takeovers stay the same.
 public protocol WebhookFormat {
-  /// JSON; nil if the message is not posted. It is made again for each attempt.
+  /// Nil if the message is not posted. It is made again each time that the message is read.
   func body(of record: RecordView) -> Bytes?
-  func bodyOfGap() -> Bytes
+  func bodyOfGap() -> Bytes?
   /// Signs a body for a webhook with these filters. A problem counts as a failed attempt.
   func headers(for body: Bytes, of filters: [Filter]) throws(Problem) -> [(name: String, value: String)]
 }
 
+/// Only the data of each message, for a receiver that takes what devices send, such as InfluxDB's line protocol.
+private struct DataFormat: WebhookFormat {
+  static let name = "data"
+
+  func body(of record: RecordView) -> Bytes? { record.payload.isEmpty ? nil : Bytes(copying: record.payload) }
+  func bodyOfGap() -> Bytes? { nil }
+
+  func headers(for body: Bytes, of filters: [Filter]) -> [(name: String, value: String)] {
+    [("Content-Type", "text/plain; charset=utf-8")]
+  }
+}
+
 /// The formats that plug-ins have added, by `Webhook.format`.
 public final class WebhookFormats {
-  private var formats: [String: any WebhookFormat] = [:]
+  private var formats: [String: any WebhookFormat] = [DataFormat.name: DataFormat()]
 
   public subscript(name: String) -> (any WebhookFormat)? {
     get { formats[name] }
@@ -20,7 +32,12 @@ public final class WebhookFormats {
   }
 
   /// Throws why this node could not post for the webhook.
-  public func check(_ webhook: Webhook) throws(Problem) { _ = try headers(for: Bytes("{}"), of: webhook) }
+  public func check(_ webhook: Webhook) throws(Problem) {
+    _ = try headers(for: Bytes("{}"), of: webhook)
+    guard webhook.batch == 1 || [Webhook.standardFormat, DataFormat.name].contains(webhook.format) else {
+      throw Problem(.badRequest, "The format '\(webhook.format)' has no batches. Set 'batch' to 1.")
+    }
+  }
 
   /// What a request has besides the headers of Standard Webhooks.
   func headers(for body: Bytes, of webhook: Webhook) throws(Problem) -> [(name: String, value: String)] {

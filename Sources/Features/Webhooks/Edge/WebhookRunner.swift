@@ -1,31 +1,30 @@
 internal import Core
 internal import EdgeKit
+internal import Failures
 internal import Reading
 internal import ShardAPI
 
 /// Runs one revision of a webhook. To the edge it is a subscriber without a socket.
 ///
 /// ```
-///   log ─ deliver ─▶ PostQueue ─ one for each topic ─▶ WebPosters ─┬─ accepted: the cursor moves to the oldest post that is not
-///    ▲                                                             └─ failed: let the others end, and wait ─┐
-///    └──────────────────────────── subscribe again at the cursor ◀──────────────────────────────────────────┘
+///   log ─ deliver ─▶ PostQueue ─ a request for each topic ─▶ WebPosters ─┬─ accepted ─────────────────────────────▶ done
+///                        ▲                                               └─ Retries ─┬─ copy it to the failures ──▶ done
+///                        └────────────────────── its topic waits ◀───────────────────┘
 /// ```
-///
-/// Each attempt after a failure reads the log again, so it never posts a message that has expired or was deleted
-/// meanwhile.
 final class WebhookRunner: ClientProtocol {
   /// Reading stops when the queue has this much for each request that the webhook may make at once. It continues at
   /// half of that.
   private static let queuedBytesPerRequest = 64 << 10
-  /// Posts that have waited for this time are read again, because their messages may have expired or been deleted.
+  /// Posts that have waited for this time are read again, because their messages may have expired or been removed.
   private static let longestQueued = TimeSpan.seconds(20)
+  /// Databases want few large requests, so a batch that is not full waits for this time after the previous one.
+  private static let batchInterval = TimeSpan.seconds(1)
   /// A connection and its thread end when they were not needed for this time.
   private static let idleTime = TimeSpan.seconds(60)
-  /// The wait after a failure doubles from the first to the longest. The actual wait is 50 % to 100 % of it.
-  private static let firstWaitMilliseconds = 100
-  private static let longestWaitMilliseconds = 60_000
   /// How often a cursor is stored that has only passed messages of other topics.
   private static let idleSaveInterval = TimeSpan.seconds(60)
+  /// Fewer failures of a message need no attention.
+  private static let noticeableFailures = 7
 
   let webhook: Webhook
   let profile: ClientProfile
@@ -34,18 +33,29 @@ final class WebhookRunner: ClientProtocol {
   private var savedAt: Instant
   /// Nil after the end.
   private var client: Client?
-  private var queue = PostQueue()
+  private var queue: PostQueue
+  private var retries: Retries
+  private var window = RequestWindow()
   /// The most recently used one is last.
   private var idlePosters: [(poster: any WebPoster, since: Instant)] = []
-  private var runningRequests = 0
-  private var window = RequestWindow()
-  /// A failure that takes effect when the running requests have ended.
-  private var failure: Problem?
+  /// Requests to the receiver, and messages that are being given up.
+  private var running = (requests: 0, posts: 0)
+  /// Those of the requests that repeat a failed one.
+  private var runningRetries = 0
+  private var nextBatchAt = Instant.zero
+  /// The queue is read again as soon as nothing runs. Before that, its messages would be posted twice at once.
+  private var isStale = false
+  /// Why the log cannot be read. It is tried again each second.
+  private var readFailure: WebhookProgress.Failure?
+  private var hasCaughtUp = false
+  private var skipped: WebhookProgress.Failure?
 
   init(_ webhook: Webhook, _ service: WebhookService) {
     self.webhook = webhook
     self.service = service
     progress = webhook.progress
+    queue = PostQueue(after: progress.cursor)
+    retries = Retries(attempts: webhook.attempts)
     savedAt = service.edge.now
     profile = ClientProfile(service.transport, traits: .deliversItself)
     progress.node = WebhookProgress.shortened(service.edge.settings.nodeName)
@@ -55,24 +65,62 @@ final class WebhookRunner: ClientProtocol {
   }
 
   var isRunning: Bool { client != nil }
+  var keepsFailing: Bool { progress.failures >= Self.noticeableFailures }
 
   func stop() { client?.close() }
 
-  func closeUnusedPosters(at now: Instant) {
+  /// Tries the message of this failure once more, and then gives it up.
+  func skip(_ failure: WebhookProgress.Failure?) {
+    skipped = failure
+    queue.wake(at: nil)
+    client.map(advance)
+  }
+
+  // MARK: Progress
+
+  /// Call this once a second.
+  func runMaintenance() {
+    guard let client else { return }
+    let now = client.context.now
     while let oldest = idlePosters.first,
-      now - oldest.since >= Self.idleTime || idlePosters.count + runningRequests > service.requestsPerWebhook
+      now - oldest.since >= Self.idleTime || idlePosters.count + running.requests > service.requestsPerWebhook
     {
       idlePosters.removeFirst().poster.close()
+    }
+    if client.readingState != .nothing { queue.end = cursor(of: client) }
+    if isCaughtUp { retries.forget(at: now, unlessQueued: queue.contains) }
+    let oldest = queue.oldest
+    if let oldest, now - oldest.readAt >= Self.longestQueued { isStale = true }
+    if isFull { for lane in queue.waitingLanes { queue.cut(lane) } }
+    updateProgress(oldest: oldest?.post, cursor: oldest?.cursor ?? queue.end, client)
+    if readFailure != nil, client.readingState == .nothing, !isFull { subscribe(client) }
+    advance(client)
+  }
+
+  private func updateProgress(oldest: WebhookPost?, cursor: Cursor, _ client: Client) {
+    let map = client.context.shardMap
+    progress.cursor = cursor
+    queue.forgetDone { map.offset(of: $0.withUnsafeBytes(map.shard(of:)), in: cursor) }
+    let worst = readFailure.map { (failures: 1, last: $0) } ?? retries.worst
+    if let oldest {
+      progress.waitingSince = oldest.message?.time ?? progress.waitingSince ?? client.context.wallTime
+    } else if isCaughtUp {
+      progress.waitingSince = nil
+    }
+    let wasFailing = keepsFailing
+    progress.failures = UInt64(worst?.failures ?? 0)
+    guard let last = worst?.last else { return skipped = nil }
+    progress.lastFailure = last
+    if keepsFailing, !wasFailing {
+      warn("webhook-failing", "A webhook keeps failing, and messages wait. \(last.reason)")
     }
   }
 
   /// The progress, if it differs enough from the stored one.
   func progress(toReplace stored: WebhookProgress) -> WebhookProgress? {
-    guard let client else { return nil }
-    if queue.isEmpty, client.readingState != .nothing { progress.cursor = cursor(of: client) }
+    guard let now = client?.context.now else { return nil }
     var passed = stored
     passed.cursor = progress.cursor
-    let now = client.context.now
     guard progress != passed || (progress != stored && now - savedAt >= Self.idleSaveInterval) else { return nil }
     savedAt = now
     return progress
@@ -82,10 +130,19 @@ final class WebhookRunner: ClientProtocol {
 
   private var format: (any WebhookFormat)? { service.formats[webhook.format] }
   private var maximumQueuedBytes: Int { service.requestsPerWebhook * Self.queuedBytesPerRequest }
+  private var isCaughtUp: Bool { hasCaughtUp && client?.readingState != .nothing }
+  private var isFull: Bool { queue.bytes >= maximumQueuedBytes || queue.isTooFarAhead }
 
   private func subscribe(_ client: Client) {
-    let query = ReadQuery(filters: webhook.filters, start: .cursor(queue.last?.cursor ?? progress.cursor))
-    do { try client.subscribe(to: query, as: .individual, advancing: nil) } catch { fail(error, client) }
+    hasCaughtUp = false
+    let query = ReadQuery(filters: webhook.filters, start: .cursor(queue.end))
+    do { try client.subscribe(to: query, as: .individual, advancing: nil) } catch { failReading(error, client) }
+  }
+
+  private func failReading(_ problem: Problem, _ client: Client) {
+    client.stopReading()
+    let reason = WebhookProgress.shortened("The messages cannot be read. \(problem.detail)")
+    readFailure = WebhookProgress.Failure(time: client.context.wallTime, reason: reason)
   }
 
   private func cursor(of client: Client) -> Cursor {
@@ -98,37 +155,36 @@ final class WebhookRunner: ClientProtocol {
   func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool {
     // It could not be posted again.
     if record.isUnstored { return true }
-    guard queue.bytes < maximumQueuedBytes else {
+    readFailure = nil
+    guard !isFull else {
       client.stopReading()
       return false
     }
-    for post in WebhookPost.all(of: record, shard, after: cursor(of: client), client.context, format) {
-      queue.append(post, at: client.context.now)
-    }
-    advance(client)
-    return client.readingState != .nothing
+    let edge = client.context
+    let position = edge.shardMap.position(shard, record.offset)
+    for post in WebhookPost.all(of: record, at: position, after: cursor(of: client), edge, format) { add(post, client) }
+    return true
+  }
+
+  /// A batch is made in the next turn, so that it has all that arrives in this one.
+  private func add(_ post: WebhookPost, _ client: Client) {
+    queue.append(post, at: client.context.now, retryAt: retries.retryTime(of: post.lane))
+    if webhook.batch > 1 { client.setTimer(after: .zero) } else { sendReady(client) }
   }
 
   func handle(_ event: SubscriptionEvent, _ client: Client) {
     switch event {
     case .gap(let gap):
-      queue.append(WebhookPost(gap, before: cursor(of: client), format), at: client.context.now)
-      advance(client)
-    case .caughtUp:
-      guard queue.isEmpty else { return }
-      progress.waitingSince = nil
-      progress.failures = 0
-    case .failed(let error):
-      client.stopReading()
-      // Otherwise it reads again after the next post.
-      if queue.isEmpty { fail(Problem(.unavailable, "The messages cannot be read. \(Problem(error).detail)"), client) }
+      if let post = WebhookPost(gap, before: cursor(of: client), format) { add(post, client) } else { countGap() }
+    case .caughtUp: (hasCaughtUp, readFailure) = (true, nil)
+    case .failed(let error): failReading(Problem(error), client)
     default: client.handleByDefault(event)
     }
   }
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
-    case .timer: subscribe(client)
+    case .timer: advance(client)
     case .drain: client.close()
     case .ended:
       self.client = nil
@@ -139,101 +195,148 @@ final class WebhookRunner: ClientProtocol {
 
   // MARK: Posting
 
-  /// Moves the cursor past what is accepted, and posts what is ready.
+  /// Posts what is ready, and reads on if there is room. Do not call it while the edge delivers to this client.
   private func advance(_ client: Client) {
-    if let cursor = queue.removeAccepted() { progress.cursor = cursor }
-    if let oldest = queue.first {
-      progress.waitingSince = oldest.message?.time ?? progress.waitingSince ?? client.context.wallTime
-    }
-    guard failure == nil, !isQueueStale(client) else { return }
-    while runningRequests < min(window.size, service.requestsPerWebhook), let (number, post) = queue.nextReady() {
-      do { try send(post, number, client) } catch { return fail(error, client) }
-    }
-  }
-
-  private func isQueueStale(_ client: Client) -> Bool {
-    queue.oldestReadAt.map { client.context.now - $0 >= Self.longestQueued } ?? false
-  }
-
-  private func send(_ post: WebhookPost, _ number: PostQueue.Number, _ client: Client) throws(Problem) {
-    let edge = client.context
-    let headers =
-      try post.headers(signedWith: webhook.secret, at: edge.wallTime)
-      + service.formats.headers(for: post.body, of: webhook)
-    let poster = idlePosters.popLast()?.poster ?? edge.node.webPoster(to: webhook.url)
-    let sentAt = edge.now
-    runningRequests += 1
-    poster.post(post.body, headers: headers) { [self] problem in
-      guard let client = self.client else { return poster.close() }
-      runningRequests -= 1
-      let now = client.context.now
-      idlePosters.append((poster, now))
-      if let problem { return fail(problem, client) }
-      window.accepted(after: now - sentAt, wanted: queue.hasReady ? service.requestsPerWebhook : 1, at: now)
-      accepted(post, number, client)
-    }
-  }
-
-  private func accepted(_ post: WebhookPost, _ number: PostQueue.Number, _ client: Client) {
-    queue.accept(number)
-    service.counters.accepted += 1
-    if post.isGap {
-      progress.gaps &+= 1
-      progress.lastGap = client.context.wallTime
-      service.counters.gaps += 1
-      warn(
-        "webhook-gap",
-        "A webhook has missed messages that no longer exist. Its receiver was told. Consider a longer retention.",
-        client)
-    } else {
-      progress.delivered &+= 1
-    }
-    let failures = progress.failures
-    advance(client)
-    // A post that cannot be signed fails at once, and its timer subscribes again.
-    guard progress.failures == failures else { return }
-    guard failure == nil else { return waitAfterFailure(client) }
-    progress.failures = 0
-    if isQueueStale(client) {
-      guard runningRequests == 0 else { return }
+    if queue.needsReadingAgain { isStale = true }
+    if isStale, running.requests == 0 {
+      isStale = false
       client.stopReading()
-      queue.discard(after: progress.cursor)
-      subscribe(client)
-    } else if client.readingState != .nothing {
-      if queue.isEmpty { progress.waitingSince = nil }
-    } else if queue.bytes <= maximumQueuedBytes / 2 {
+      queue.discard()
+    }
+    sendReady(client)
+    if client.readingState == .nothing, readFailure == nil, queue.bytes <= maximumQueuedBytes / 2, !isFull {
       subscribe(client)
     }
   }
 
-  private func fail(_ problem: Problem, _ client: Client) {
-    client.stopReading()
-    service.counters.failed += 1
-    if failure?.retryAfterSeconds == nil { failure = problem }
-    waitAfterFailure(client)
+  private func sendReady(_ client: Client) {
+    let now = client.context.now
+    queue.wake(at: now)
+    var wakeAt = queue.nextRetry
+    func limit(_ lane: WebhookPost.Lane) -> Int { max(1, min(webhook.batch, retries.batch(of: lane))) }
+    // A message on which the receiver hangs must take neither the only place from the others, nor their time until the
+    // log is read again.
+    let places = min(window.size + min(runningRetries, 1), service.requestsPerWebhook)
+    while let lane = queue.nextLane, running.requests < places,
+      !isStale || (runningRetries > 0 && !retries.isTroubled(lane))
+    {
+      let isFilled = queue.count - running.posts >= limit(lane) || client.readingState == .nothing
+      let start = max(retries.pausedUntil, isFilled ? .zero : nextBatchAt)
+      guard now >= start else {
+        wakeAt = start
+        break
+      }
+      nextBatchAt = now + Self.batchInterval
+      send(queue.nextRequest(atMost: limit), client)
+      wakeAt = queue.nextRetry
+    }
+    if let wakeAt { client.setTimer(after: wakeAt - now) }
   }
 
-  /// Does nothing while requests run. If the log were read again now, their messages would be posted twice at once.
-  private func waitAfterFailure(_ client: Client) {
-    guard runningRequests == 0, let problem = failure.take() else { return }
+  private func send(_ posts: [WebhookPost], _ client: Client) {
     let edge = client.context
-    queue.discard(after: progress.cursor)
-    let doubled = Self.firstWaitMilliseconds << Int(min(progress.failures, 16))
-    let wait = min(doubled, Self.longestWaitMilliseconds)
-    let asked = 1000 * min(problem.retryAfterSeconds ?? 0, Self.longestWaitMilliseconds / 1000)
-    let pause = TimeSpan.milliseconds(max(asked, wait - edge.randomNumber(below: wait / 2)))
-    client.setTimer(after: pause)
-    window.failed(retry: edge.now + pause, isOverloaded: problem.kind == .tooManyRequests || asked > 0)
-    progress.failures &+= 1
-    progress.lastFailure = WebhookProgress.Failure(
-      time: edge.wallTime, reason: WebhookProgress.shortened(problem.detail))
-    // Single failures need no attention.
-    if doubled >= Self.longestWaitMilliseconds {
-      warn("webhook-failing", "A webhook keeps failing, and its messages wait. \(problem.detail)", client)
+    let sentAt = edge.now
+    let request: (body: Bytes, headers: [(name: String, value: String)])
+    do { request = try posts.request(to: webhook, service.formats, at: edge.wallTime) } catch {
+      // It says nothing about the message.
+      return failed(posts, Problem(.unavailable, error.detail), sentAt: sentAt, client)
+    }
+    let poster = idlePosters.popLast()?.poster ?? edge.node.webPoster(to: webhook.url)
+    let retry = retries.isTroubled(posts[0].lane) ? 1 : 0
+    runningRetries += retry
+    running = (running.requests + 1, running.posts + posts.count)
+    poster.post(request.body, headers: request.headers) { [self] problem in
+      guard let client = self.client else { return poster.close() }
+      runningRetries -= retry
+      running = (running.requests - 1, running.posts - posts.count)
+      idlePosters.append((poster, client.context.now))
+      if let problem { failed(posts, problem, sentAt: sentAt, client) } else { accepted(posts, sentAt: sentAt, client) }
+      advance(client)
     }
   }
 
-  private func warn(_ event: String, _ message: String, _ client: Client) {
-    client.context.node.warn(event, message, ["webhook": .text(webhook.name)])
+  private func accepted(_ posts: [WebhookPost], sentAt: Instant, _ client: Client) {
+    queue.finish(posts)
+    if retries.accepted(posts, sentAt: sentAt) { queue.wake(at: nil) }
+    window.accepted(sentAt: sentAt, wanted: queue.hasReady ? service.requestsPerWebhook : 1, at: client.context.now)
+    service.counters.accepted += 1
+    if posts[0].isGap { countGap() } else { progress.delivered &+= UInt64(posts.count) }
+  }
+
+  private func failed(_ posts: [WebhookPost], _ problem: Problem, sentAt: Instant, _ client: Client) {
+    let edge = client.context
+    service.counters.failed += 1
+    // Fewer requests do not help against a bad message.
+    let isAboutMessage = problem.isRefusal || (retries.isTroubled(posts[0].lane) && !problem.isOverload)
+    var verdict = retries.failed(
+      posts, problem, at: (edge.now, edge.wallTime), isClogged: client.readingState == .nothing,
+      random: edge.randomNumber(below:))
+    if !isAboutMessage {
+      window.failed(
+        sentAt: sentAt, retry: max(edge.now, retries.pausedUntil), isOverloaded: problem.isOverload, at: edge.now)
+    }
+    if let skipped, posts.count == 1, skipped.position == posts[0].message?.position {
+      self.skipped = nil
+      verdict = .giveUp(attempts: retries.failures(of: posts[0].lane))
+    }
+    switch verdict {
+    case .retry(let time): for lane in posts.lanes { queue.retry(lane, at: time) }
+    case .giveUp(let attempts): giveUp(posts[0], attempts: attempts, answer: problem.detail, client)
+    }
+  }
+
+  // MARK: Giving up
+
+  /// The message is read again, so that one which was removed meanwhile leaves no copy.
+  private func giveUp(_ post: WebhookPost, attempts: Int, answer: String, _ client: Client) {
+    guard let message = post.message else {
+      countGap()
+      return pass(post, client)
+    }
+    // It has no data to send again.
+    if message.place.isEnd { return pass(post, client) }
+    running.requests += 1
+    let finished: FailureService.Completion = { [self] result in
+      guard let client = self.client else { return }
+      running.requests -= 1
+      switch result {
+      case .success:
+        progress.givenUp &+= 1
+        pass(post, client)
+      case .failure(let problem):
+        // Reading again leaves it out, and reports a gap if there is one.
+        if problem.kind == .notFound {
+          isStale = true
+        } else {
+          warn("webhook-failing", "A webhook cannot give up a message, so its topic waits. \(problem.detail)")
+        }
+        queue.retry(post.lane, at: retries.retryTime(of: post.lane) ?? client.context.now)
+      }
+      advance(client)
+    }
+    service.failures.read(message.position, of: message.topic, for: client) { [self] result in
+      guard case .success(let record) = result else { return finished(result.map { _ in }) }
+      record.withRecord {
+        let failure = Failure(of: $0, at: message.position, .webhook(webhook.name), attempts: attempts, answer: answer)
+        // The next runner starts at the stored cursor, which can be before this message.
+        service.failures.store($0, failure, key: "\(webhook.revision) \(post.id)", paidBy: .node, then: finished)
+      }
+    }
+  }
+
+  private func pass(_ post: WebhookPost, _ client: Client) {
+    progress.lastFailure = retries.passed(post.lane, at: client.context.now)
+    queue.finish([post])
+  }
+
+  private func countGap() {
+    progress.gaps &+= 1
+    progress.lastGap = service.edge.wallTime
+    service.counters.gaps += 1
+    warn("webhook-gap", "A webhook has missed messages that no longer exist. Consider a longer retention.")
+  }
+
+  private func warn(_ event: String, _ message: String) {
+    service.edge.node.warn(event, message, ["webhook": .text(webhook.name)])
   }
 }

@@ -1,5 +1,6 @@
-internal import Core
+public import Core
 public import EdgeKit
+internal import Failures
 internal import ShardAPI
 
 public struct WebhookPlugin: Plugin {
@@ -14,14 +15,18 @@ public struct WebhookPlugin: Plugin {
 }
 
 /// Runs the webhooks that the leader on this event loop assigns to it, and stores their progress.
-final class WebhookService {
+public final class WebhookService {
   /// The most requests of one webhook at once. Each needs a thread and a connection.
   private static let maximumRequests = 64
+  /// The same for all messages that administrators send again.
+  private static let maximumRepeats = 8
 
   unowned(unsafe) let edge: EdgeContext
   let authority: any NodeAuthority
   let transport: Transport
   let formats: WebhookFormats
+  let failures: FailureService
+  private var repeats = 0
   var counters = (accepted: 0, failed: 0, gaps: 0)
   private var runners: [WebhookRunner] = []
   private var assignment = WebhookAssignment(term: 0, webhooks: [])
@@ -31,6 +36,7 @@ final class WebhookService {
     authority = registry.actAsNode()
     transport = registry.transport("webhook")
     formats = registry.add(WebhookFormats())
+    failures = registry.service()
   }
 
   /// The webhooks have equal shares, so that receivers that hang take nothing from the others.
@@ -46,7 +52,32 @@ final class WebhookService {
     }
     self.assignment = assignment
     updateRunners()
+    for (runner, stored) in zip(runners, assignment.webhooks) where stored.name == assignment.skipping {
+      runner.skip(stored.progress.lastFailure)
+    }
     return true
+  }
+
+  /// Posts a message once from this node, beside what the webhook is doing. `then` gets the receiver's refusal, or nil.
+  public func post(_ record: Bytes, at position: Position, to webhook: Webhook, then: @escaping (Problem?) -> Void)
+    throws(Problem)
+  {
+    guard repeats < Self.maximumRepeats else {
+      throw Problem(.tooManyRequests, "This node is sending \(repeats) messages again already. Wait for one of them.")
+    }
+    let start = Cursor(cluster: edge.settings.cluster)
+    let posts = record.withRecord { WebhookPost.all(of: $0, at: position, after: start, edge, formats[webhook.format]) }
+    guard !posts.isEmpty else {
+      throw Problem(.conflict, "The format '\(webhook.format)' of this webhook does not post this message.")
+    }
+    let request = try posts.request(to: webhook, formats, at: edge.wallTime)
+    let poster = edge.node.webPoster(to: webhook.url)
+    repeats += 1
+    poster.post(request.body, headers: request.headers) { [self] problem in
+      repeats -= 1
+      poster.close()
+      then(problem)
+    }
   }
 
   private func updateRunners() {
@@ -66,7 +97,7 @@ final class WebhookService {
   fileprivate func saveProgress() {
     updateRunners()
     for (runner, stored) in zip(runners, assignment.webhooks) {
-      runner.closeUnusedPosters(at: edge.now)
+      runner.runMaintenance()
       guard let progress = runner.progress(toReplace: stored.progress) else { continue }
       let save = WebhookOperation.save(name: stored.name, revision: stored.revision, term: assignment.term, progress)
       edge.ask(Webhook.shard, Ticket(.feature(.webhooks), edge.requestNumbers.next()), .webhook(save), paidBy: .node)
@@ -81,5 +112,8 @@ final class WebhookService {
     report.count(
       "tidings_webhook_gaps_total", "Times that retention deleted messages before a webhook had posted them.",
       counters.gaps)
+    report.notices += runners.filter(\.keepsFailing).map {
+      "the webhook '\($0.webhook.name)' keeps failing; see 'tidings webhooks show \($0.webhook.name)'"
+    }
   }
 }

@@ -47,7 +47,8 @@ extension AccessFiles {
   }
 
   /// `keysAt` returns the keys of a URL; nil if they are not there yet.
-  func load(from files: any FileSystem, keysAt: (String) throws(UsageError) -> TokenKeys?) throws(UsageError)
+  func load(from files: any FileSystem, isReload: Bool = false, keysAt: (String) throws(UsageError) -> TokenKeys?)
+    throws(UsageError)
     -> AccessControl
   {
     let access = try rules.map { file throws(UsageError) in
@@ -87,7 +88,11 @@ extension AccessFiles {
         continue
       }
       let text = try Self.read(file, "--jwt-keys", in: files)
-      keys = keys + (try tokenKeys(from: file, "--jwt-keys") { () throws(TokenError) in try TokenKeys(parsing: text) })
+      keys =
+        keys
+        + (try tokenKeys(from: file, "--jwt-keys") { () throws(TokenError) in
+          try TokenKeys(parsing: text, isReplacement: isReload)
+        })
     }
     let verifier = keys.isEmpty ? nil : TokenVerifier(keys, issuer: issuer, audience: audience)
     return AccessControl(

@@ -108,7 +108,9 @@ final class AccessStore: Sendable {
   func reload() throws(UsageError) -> AccessControl {
     let version = version
     state.withLock { $0.version = version }
-    let control = try files.load(from: fileSystem) { url throws(UsageError) in downloads?.keys(at: url) }
+    let control = try files.load(from: fileSystem, isReload: true) { url throws(UsageError) in
+      downloads?.keys(at: url)
+    }
     let fingerprints = try files.fingerprints(in: fileSystem)
     state.withLock {
       $0.control = control

@@ -84,7 +84,7 @@ final class KeyDownloads: Sendable {
           state.problems[url] = nil
           guard text != state.texts[url] else { continue }
           do throws(UsageError) {
-            state.keys[url] = try KeyDownloads.keys(text)
+            state.keys[url] = try KeyDownloads.keys(text, isReplacement: state.keys[url] != nil)
             state.texts[url] = text
             state.version += 1
           } catch { state.problems[url] = error.problem }
@@ -117,7 +117,9 @@ final class KeyDownloads: Sendable {
     return response.body
   }
 
-  private static func keys(_ text: Bytes) throws(UsageError) -> TokenKeys {
-    do throws(TokenError) { return try TokenKeys(parsing: text) } catch { throw UsageError("\(error)") }
+  private static func keys(_ text: Bytes, isReplacement: Bool = false) throws(UsageError) -> TokenKeys {
+    do throws(TokenError) { return try TokenKeys(parsing: text, isReplacement: isReplacement) } catch {
+      throw UsageError("\(error)")
+    }
   }
 }

@@ -39,6 +39,8 @@ final class ClientHost: EdgeHost, SocketHost {
   }
   func handshakeFailure(of socket: ClientSocket) -> String? { encryption?.handshakeFailure(of: socket.descriptor) }
 
+  func heldBytes(of socket: ClientSocket) -> Int { encryption?.heldBytes(of: socket.descriptor) ?? 0 }
+
   func receiveUnencrypted(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
     encryption?.receiveUnencrypted(from: socket.descriptor, into: target) ?? receive(from: socket, into: target)
   }
@@ -58,6 +60,8 @@ final class ClientHost: EdgeHost, SocketHost {
   }
 
   func changeClientCount(_ count: ClientCount, by change: Int) -> Int { plan.clientCounts.change(count, by: change) }
+  func residentBytes() -> Int { plan.machine.residentBytes() }
+  func releaseFreeMemory() { plan.machine.releaseFreeMemory() }
   func randomNumber() -> UInt64 { plan.machine.randomNumber() }
 }
 
@@ -69,6 +73,7 @@ extension ClientSocket {
 public final class ClientCounts: Sendable {
   private let connections = Atomic<Int>(0)
   private let reservedConnections = Atomic<Int>(0)
+  private let displaceable = Atomic<Int>(0)
   private let heldBytes = Atomic<Int>(0)
   private let completeHandshakes = Atomic<Int>(0)
   private let resumedHandshakes = Atomic<Int>(0)
@@ -106,6 +111,7 @@ public final class ClientCounts: Sendable {
     switch count {
     case .connections: return connections.add(change, ordering: .relaxed).newValue
     case .reservedConnections: return reservedConnections.add(change, ordering: .relaxed).newValue
+    case .displaceable: return displaceable.add(change, ordering: .relaxed).newValue
     case .heldBytes: return heldBytes.add(change, ordering: .relaxed).newValue
     }
   }

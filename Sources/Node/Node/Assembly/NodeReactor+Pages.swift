@@ -21,7 +21,7 @@ extension NodeReactor {
       index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
       rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
       routing: routing.counters, clusterPort: clusterService?.peers.portReport, busyShard: busyShard,
-      mapVersion: usedMap.version, unproven: evidence.unproven(at: loop.now))
+      mapVersion: usedMap.version, unproven: evidence.unproven(at: loop.now), turnTimes: loop.turnTimes)
   }
 
   /// Calls `then` when all reactors have sent their reports.

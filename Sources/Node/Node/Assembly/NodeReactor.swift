@@ -31,9 +31,6 @@ final class NodeReactor: EventLoopApplication {
   static let brokerTimer: UInt8 = 3
   static let listenerTimer: UInt8 = 4
   static let tickPeriod = TimeSpan.milliseconds(50)
-  /// A second timer of the kind `brokerTimer`.
-  private static let snapshotTimer = PollToken(kind: brokerTimer, SlotKey(index: 1, generation: 0))
-  private static let snapshotPause = TimeSpan.milliseconds(1)
   static let maintenanceCheckInterval = TimeSpan.milliseconds(250)
   /// The maximum number of times that edge and shards exchange messages in one turn. The rest waits for the next turn.
   static let maximumExchangesPerTurn = 8
@@ -55,7 +52,6 @@ final class NodeReactor: EventLoopApplication {
   var peerOutbox = PeerOutbox()
   var localReplies: [ShardReply] = []
   var outgoing: [[ReactorMessage]]
-  private var isSnapshotTimerSet = false
   var isClosing = false
   var pendingReports = Waiting<(reports: [ReactorReport], then: ([ReactorReport]) -> Void)>()
   var pendingAnswers = Waiting<(Result<Bytes, Problem>) -> Void>()
@@ -89,6 +85,12 @@ final class NodeReactor: EventLoopApplication {
 
   func started(on loop: EventLoop<NodeReactor>) {
     let mailbox = loop.mailbox
+    loop.onLongTurn = { [plan] turn in
+      plan.log.write(
+        turn.processorTime < LongTurn.limit ? .debug : .info, "long-turn",
+        "An event loop has kept its clients waiting, mostly for \(turn.work).",
+        [("processor-ms", .number(turn.processorTime.milliseconds)), ("work-ms", .number(turn.workTime.milliseconds))])
+    }
     if let store = plan.store, plan.hasCluster { broker = makeBroker(store, mailbox) }
     edge = EdgeReactor(
       edge: EdgeReactorID(UInt32(index)), settings: plan.edge, plugins: plan.plugins + [SettingsRoutes(plan: plan)],
@@ -131,7 +133,8 @@ final class NodeReactor: EventLoopApplication {
     var settings = plan.broker
     settings.ownEdge = EdgeReactorID(UInt32(index))
     let broker = BrokerReactor(
-      shards: shards, store: store, settings: settings, seed: plan.seed, postToSelf: { mailbox.post(.broker($0)) },
+      shards: shards, store: store, settings: settings, seed: plan.seed, clock: { [loop] in loop.readClock() },
+      postToSelf: { mailbox.post(.broker($0)) },
       postToSlot: { [plan] slot, message in plan.mailboxes[plan.owner(ofSlot: slot)].post(.broker(message)) },
       postToEdge: { [unowned self] edge, replies in
         if RemoteEdges.isRemote(edge) {
@@ -199,10 +202,15 @@ final class NodeReactor: EventLoopApplication {
   func ready(_ token: PollToken, _ readiness: Readiness) {
     switch token.kind {
     case EdgeReactor.connectionKind:
+      loop.beginWork("the sockets of clients")
       clientHost.encryption?.socketReady(token)
       edge.socketReady(of: token.slot, SocketEvents(rawValue: readiness.rawValue))
-    case Self.listenerKind: accept(Int(token.slot.index))
-    default: clusterService?.port?.ready(token, readiness)
+    case Self.listenerKind:
+      loop.beginWork("accepting clients")
+      accept(Int(token.slot.index))
+    default:
+      loop.beginWork("the links to other nodes")
+      clusterService?.port?.ready(token, readiness)
     }
   }
 
@@ -229,13 +237,10 @@ final class NodeReactor: EventLoopApplication {
   func expired(_ timer: TimerKey) {
     let token = PollToken(rawValue: timer.rawValue)
     switch token.kind {
-    case Self.brokerTimer where token.slot == Self.snapshotTimer.slot:
-      isSnapshotTimerSet = false
-      broker?.continueSnapshot(at: loop.now)
-      scheduleSnapshotPart()
     case Self.brokerTimer:
+      loop.beginWork("the maintenance of shards")
       broker?.tick(at: loop.now, wall: loop.wallTime)
-      scheduleSnapshotPart()
+      loop.beginWork("routing, membership and the status")
       routing.tick(at: loop.now)
       clusterService?.tick()
       requestEvidence()
@@ -257,7 +262,9 @@ final class NodeReactor: EventLoopApplication {
           ["error": LogValue(error)])
       }
     default:
-      if ClusterPort.ownsTimer(token.kind) { clusterService?.port?.expired(timer) } else { edge.timerFired(timer) }
+      let isOfLinks = ClusterPort.ownsTimer(token.kind)
+      loop.beginWork(isOfLinks ? "the links to other nodes" : "the timers and the maintenance of clients")
+      if isOfLinks { clusterService?.port?.expired(timer) } else { edge.timerFired(timer) }
     }
   }
 
@@ -274,12 +281,6 @@ final class NodeReactor: EventLoopApplication {
 
   private func scheduleTick() {
     _ = loop.schedule(TimerKey(PollToken(kind: Self.brokerTimer).rawValue), at: loop.now + Self.tickPeriod)
-  }
-
-  private func scheduleSnapshotPart() {
-    guard !isSnapshotTimerSet, broker?.isEncodingSnapshot == true else { return }
-    isSnapshotTimerSet = true
-    _ = loop.schedule(TimerKey(Self.snapshotTimer.rawValue), at: loop.now + Self.snapshotPause)
   }
 
   private func tickEverySecond() {
@@ -316,7 +317,10 @@ final class NodeReactor: EventLoopApplication {
   func received(_ messages: inout [ReactorMessage]) {
     // A message for a new shard can overtake the news of the map.
     useShardMap()
-    for message in messages { handle(message) }
+    for message in messages {
+      loop.beginWork(message.work)
+      handle(message)
+    }
   }
 
   private func handle(_ mailboxMessage: ReactorMessage) {
@@ -412,9 +416,11 @@ final class NodeReactor: EventLoopApplication {
   }
 
   func turnEnded() {
-    broker?.continueReads(at: loop.now, wall: loop.wallTime)
+    if broker?.hasJobs == true { loop.beginWork("the reads and jobs of shards") }
+    broker?.runJobs(at: loop.now, wall: loop.wallTime)
     var exchanges = 0
     repeat {
+      loop.beginWork("requests to shards")
       edge.flushRequests()
       if routing.isFollowingSplit, edge.areSubscribersReady { routing.reportReady() }
       routing.flush(at: loop.now)
@@ -424,15 +430,29 @@ final class NodeReactor: EventLoopApplication {
       // Other nodes must get the map before this turn's messages about a new shard.
       useShardMap()
       flushMailboxes()
+      loop.beginWork("delivering replies and messages")
       deliverReplies()
       if routing.isFollowingSplit { adoptSplits() }
       exchanges += 1
     } while (edge.hasRequests || !localReplies.isEmpty || routing.needsFlush)
       && exchanges < Self.maximumExchangesPerTurn
+    loop.beginWork("writing output, and input that has waited")
     flushOutgoing()
     edge.flushOutput()
     flushOutgoing()
     clusterService?.port?.links.flush()
-    if !localReplies.isEmpty || routing.hasReplies || broker?.hasQueuedReads == true { loop.requestImmediateTurn() }
+    if !localReplies.isEmpty || routing.hasReplies || broker?.hasJobs == true { loop.requestImmediateTurn() }
+  }
+}
+
+extension ReactorMessage {
+  /// See `EventLoop.beginWork`.
+  fileprivate var work: StaticString {
+    switch self {
+    case .broker: "the logs and replicas of shards"
+    case .accessChanged: "new access rules"
+    case .requestReport, .report: "the status"
+    default: "messages of other threads"
+    }
   }
 }

@@ -9,6 +9,7 @@ final class PostingThread: WebPoster {
   /// The longest time for one request, and the largest response.
   private static let timeout = TimeSpan.seconds(15)
   private static let maximumResponse = 1 << 20
+  private static let longestAnswer = 400
 
   private struct Post: Sendable {
     let body: Bytes
@@ -59,17 +60,25 @@ final class PostingThread: WebPoster {
     return queue
   }
 
-  /// The body of the response is never passed on, so nobody can use a post to read from servers that only the node can
-  /// reach.
+  /// Only the beginning of an error is passed on, and only administrators see it. So a post is of little use for reading
+  /// from servers that only the node can reach.
   private static func send(_ post: Post, with client: any WebClient) -> Result<Bytes, Problem> {
     let response: WebResponse
     do throws(WebError) { response = try client.request(json: post.body, headers: post.headers) } catch {
       return .failure(Problem(.internalError, "The request to the receiver failed: \(error.reason)"))
     }
     if (200..<300).contains(response.status) { return .success(Bytes()) }
-    let hint = (300..<400).contains(response.status) ? " Redirects are not followed; use the final URL." : ""
-    let kind: Problem.Kind = response.status == 429 ? .tooManyRequests : .internalError
-    var problem = Problem(kind, "The receiver answered with status \(response.status).\(hint)")
+    let text = response.body.slice(0..<min(response.body.count, longestAnswer)).text
+    let words = text.unicodeScalars.split { $0 == " " || $0.properties.generalCategory == .control }.map { String($0) }
+    let answer = (300..<400).contains(response.status) ? ["Redirects are not followed; use the final URL."] : words
+    let kind: Problem.Kind =
+      switch response.status {
+      case 429: .tooManyRequests
+      case 400, 413, 415, 422: .badRequest
+      default: .internalError
+      }
+    var problem = Problem(
+      kind, (["The receiver answered with status \(response.status)."] + answer).joined(separator: " "))
     problem.retryAfterSeconds = response.retryAfter.map { $0.milliseconds / 1000 }
     return .failure(problem)
   }

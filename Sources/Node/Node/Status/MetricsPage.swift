@@ -308,7 +308,15 @@ struct MetricsPage {
         .counter("tidings_reactor_working_seconds_total", "Time that an event loop was busy."),
         Double(report.loop.busyTime.nanoseconds) / 1e9, ["reactor": String(report.index)])
     }
+    for report in reports {
+      writer.write(
+        .histogram(
+          "tidings_reactor_turn_seconds", "The length of a turn of an event loop. Its clients wait that long."),
+        millisecondBounds: report.turnTimes.bounds, counts: report.turnTimes.counts,
+        sum: Double(report.loop.busyTime.nanoseconds) / 1e9, ["reactor": String(report.index)])
+    }
     writer.write(.gauge("tidings_allocated_bytes", "Allocated memory."), plan.machine.allocatedBytes())
+    writer.write(.gauge("tidings_resident_bytes", "The size of the process in memory."), plan.machine.residentBytes())
   }
 
   private func cluster(_ writer: inout MetricsWriter) {

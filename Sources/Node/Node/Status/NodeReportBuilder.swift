@@ -55,6 +55,7 @@ struct NodeReportBuilder {
     report.notices = [displacementNotice, memoryNotice].compactMap { $0 }
     report.notices += fitness.setAsideFolders.map(setAsideNotice)
     report.notices += reports.compactMap(\.busyShard?.notice)
+    report.notices += Set(reports.flatMap(\.edge.plugins.notices)).sorted().map { "\(plan.configuration.name): \($0)" }
     report.memory = UInt64(plan.configuration.memoryBytes)
     report.fitness = fitness.reported
     report.systemTime = clock
@@ -104,6 +105,7 @@ struct NodeReportBuilder {
       case .failed(let reason): "\(prefix)shard \(status.shard): \(reason)"
       }
     }
+    explanation += Set(reports.flatMap(\.edge.plugins.problems)).sorted().map { "\(plan.configuration.name): \($0)" }
     if let problem = fitness.diskProblem { explanation.append(problem) }
     if let missing = plan.missingBrokers { explanation.append(missing) }
     if let trouble = plan.sharedState.clockProblem { explanation.append(trouble) }

@@ -26,6 +26,7 @@ struct ReactorReport: Sendable {
   var mapVersion = 0
   /// See `PublishingEvidence`.
   var unproven: [ShardID] = []
+  var turnTimes = LatencyHistogram()
 }
 
 /// The counters of the cluster port.

@@ -33,7 +33,7 @@ struct BackupManifest {
   }
 
   static let name = "manifest"
-  private static let format = 5
+  private static let format = 6
 
   /// The release of the node from which the backup was taken.
   var release: String

@@ -45,7 +45,7 @@ final class StartingStream: RequestProtocol {
   }
 
   func handle(_ event: SubscriptionEvent, _ client: Client) {
-    if case .closed = event { return request.respond(.noContent) { $0.appendNoStoreField() } }
+    if case .closed = event { return request.respond(.noContent) }
     begin()
     stream.handle(event, client)
   }

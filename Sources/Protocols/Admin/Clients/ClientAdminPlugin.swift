@@ -24,7 +24,7 @@ public struct ClientAdminPlugin: Plugin {
     registry.add(ClientEvents(registry, mode, directory))
     let http: HTTPService = registry.service()
     http.add([.get, .head], "/v1/clients", for: .admin, ClientRoutes.list)
-    http.add([.delete], "/v1/clients", for: .admin, ClientRoutes.disconnectAll)
+    http.add([.delete], "/v1/clients", for: .server, ClientRoutes.disconnectAll)
     http.add([.get, .head], "/v1/clients/*", for: .admin, ClientRoutes.show)
     http.add([.delete], "/v1/clients/*", for: .admin, ClientRoutes.disconnect)
     http.add([.get, .head], "/v1/devices", for: .admin) { request throws(Problem) in try DeviceList(request).start() }

@@ -2,6 +2,7 @@ internal import Access
 internal import Core
 internal import EdgeKit
 internal import HTTPServer
+internal import Security
 internal import ShardAPI
 
 /// Identifies one connection in the cluster. Lists are in this order.
@@ -45,6 +46,8 @@ struct ClientSelection: Coded {
   var isBehind: Bool?
   /// One of the subscriptions must match it.
   var topic: Topic?
+  /// The filters of a server that is no administrator. It reaches only the users of these topics.
+  var managed: [Bytes]?
 
   func contains(_ client: Client) -> Bool {
     guard client.connectedAt != nil else { return false }
@@ -54,6 +57,7 @@ struct ClientSelection: Coded {
     if let transport, Bytes(client.session.profile.transport.name) != transport { return false }
     if let isBehind, (client.lag != (0, 0)) != isBehind { return false }
     if let topic, !client.isSubscribed(to: topic) { return false }
+    if let managed, client.isServer || !client.uses(topicsOf: managed) { return false }
     return search.isEmpty || isFound(in: client.name) || isFound(in: Bytes(client.access.identity.user ?? ""))
       || isFound(in: Bytes(client.address.text ?? ""))
   }
@@ -67,12 +71,27 @@ struct ClientSelection: Coded {
     return Self(
       id: c.optional(id), search: c.bytes(search, atMost: ListQuery.maximumSearchLength), user: text(user),
       clientID: text(clientID), transport: text(transport), name: text(name),
-      isBehind: c.optional(isBehind, blank: false, c.flag), topic: c.optional(topic))
+      isBehind: c.optional(isBehind, blank: false, c.flag), topic: c.optional(topic),
+      managed: c.optional(managed, blank: []) {
+        c.list($0, atMost: QuestionLimits.questionBytes, blank: Bytes()) {
+          c.bytes($0, atMost: QuestionLimits.questionBytes)
+        }
+      })
   }
 }
 
 extension ClientCommands {
   var name: Bytes { session.status(of: self).name }
+
+  /// Whether the client subscribes within these filters, or may publish there. All clients are within `#`.
+  fileprivate func uses(topicsOf filters: [Bytes]) -> Bool {
+    if filters.contains(Bytes("#")) { return true }
+    let used =
+      subscribedFilters(atMost: RequestLimits.filters).filters.map(\.bytes) + access.permissions.filters(for: .publish)
+    return filters.contains { filter in
+      filter.withUnsafeBytes { wide in used.contains { $0.withUnsafeBytes { FilterCover.covers(wide, $0) } } }
+    }
+  }
 }
 
 struct ClientIDs: Coded {

@@ -3,6 +3,7 @@ internal import EdgeKit
 internal import HTTP
 internal import HTTPServer
 internal import JSON
+internal import Security
 
 /// `/v1/clients`.
 enum ClientRoutes {
@@ -59,7 +60,7 @@ enum ClientRoutes {
     let question = DescribeClients(clients: ClientIDs(ids: [try id(in: request)]), filters: ShownLimits.filtersInDetail)
     let respond = request.onSuccess { (answers: ClusterAnswers<DescribeClients.Answer>) throws(Problem) in
       guard let object = answers.all.flatMap(\.value.objects).first else { throw notFound(missing: answers.missing) }
-      request.respond(.ok, object) { $0.appendNoStoreField() }
+      request.respond(.ok, object)
     }
     request.edge.node.ask(question, then: respond)
   }
@@ -82,6 +83,9 @@ enum ClientRoutes {
     // A forgotten parameter must not disconnect everybody.
     guard !subjects.isEmpty, selection.clientID?.isEmpty != true, selection.name?.isEmpty != true else {
       throw Problem(.badRequest, "Say which clients to disconnect, with 'name', 'user' or 'clientId'.")
+    }
+    if !request.client.isAdministrator {
+      selection.managed = request.client.access.permissions.filters(for: .manage)
     }
     disconnect(selection, "the clients with " + subjects.joined(separator: " and "), request) { count, missing in
       request.respond(json: { json in

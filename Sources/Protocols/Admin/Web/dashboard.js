@@ -404,7 +404,7 @@ function showTransports(nodes, totals) {
 const explain = byId("explain");
 
 explain.elements.action.addEventListener("change", ({ target }) => {
-  explain.elements.topic.disabled = !["subscribe", "publish"].includes(target.value);
+  explain.elements.topic.disabled = !["subscribe", "publish", "manage"].includes(target.value);
 });
 
 explain.addEventListener("submit", async (event) => {

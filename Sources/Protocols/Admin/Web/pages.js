@@ -221,6 +221,8 @@ async function readMessages(topic, { since, limit, after }, signal) {
   return { items: events, next: since ? events.length > 0 && cursor : before };
 }
 
+const payloadOf = ({ data, data_base64: base64 }) => payload(base64 === undefined ? data : Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0)));
+
 const RUN_STATES = { running: "good", complete: "good", failed: "bad" };
 
 /** Shows a run as tidings.js reports it to a page, until `leaving` is aborted. For other topics, the section stays empty. */
@@ -245,7 +247,9 @@ function runOf(topic, leaving) {
       const { items } = await readMessages(topic, { since: "earliest", limit: 1 }, signal);
       if (["queued", "started"].includes(items[0]?.type)) reading ??= read();
     }
-    return run ? { Run: badge(run.state, RUN_STATES[run.state]), Reason: run.reason, Text: payload(run.text) } : {};
+    if (!run) return {};
+    const report = run.pieces.findLast(({ type }) => type === "progress");
+    return { Run: badge(run.state, RUN_STATES[run.state]), Reason: run.reason, Progress: report && payload(report.data), Text: payload(run.text) };
   });
   return section;
 }
@@ -311,7 +315,7 @@ function topic({ name, since }, leaving) {
         ["Time", ({ time }) => clock(time), "short"],
         ["Position", ({ position }) => position, "short"],
         ["Type", ({ type }) => type],
-        ["Payload", ({ data, data_base64: base64 }) => payload(base64 === undefined ? data : Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0))), "long"],
+        ["Payload", payloadOf, "long"],
       ],
     }, { since }, {
       heading: "Messages", rows: 20,
@@ -354,19 +358,39 @@ const byLag = (kind, parameters) => list(kind, { sort: "lag", ...parameters }, {
 const consumers = (parameters) => [title("Consumers", "Subscribers whose position the cluster stores. The lag is the age of the oldest message that waits."), byLag(CONSUMERS, parameters)];
 const groups = (parameters) => [title("Groups", "Worker groups and shared subscriptions of MQTT. The lag is the age of the oldest message that waits."), byLag(GROUPS, parameters)];
 
+const FORMATS = { standard: "the event, in JSON", data: "only the data", pusher: "Pusher's events" };
+const HIDDEN = "(hidden)"; // stands for the value of a header, which the node never tells
+
+const parseHeaders = (text) => Object.fromEntries(lines(text).map((line) => {
+  const [, name, value] = line.match(/^([^:]+):\s*(.+)$/) ?? [];
+  if (!name) throw new Error("Write each header like Authorization: Token abc.");
+  if (value === HIDDEN) throw new Error(`The headers are replaced together, so enter the value of ${name} again.`);
+  return [name, value];
+}));
+
 async function editWebhook(name) {
   // The row may be older than the last change.
-  const { url = "", topics = [] } = name ? await request("GET", `/v1/webhooks/${name}`) : {};
+  const { url = "", topics = [], headers: names = [], format = "standard", batch = 1, attempts = 10 } = name ? await request("GET", `/v1/webhooks/${name}`) : {};
+  const oldHeaders = names.map((header) => `${header}: ${HIDDEN}`).join("\n");
   ask(name ? `Change the webhook ${name}` : "Create a webhook", "The cluster posts the messages of its filters to the URL: each topic in order, signed, and at least once.", {
     fields: [
       !name && field("Name", "created", { required: true }), field("URL", "url", { value: url, type: "url", required: true }),
       field("Filters, one on each line", "filters", { value: topics.join("\n"), rows: 2, required: true }),
-      field(name ? "Continue from" : "Start from", "since", { choices: name ? { "": "where it is", ...SINCE } : { ...SINCE, latest: "new messages" } }),
+      field("Headers, one on each line", "headers", { value: oldHeaders, rows: 2, placeholder: "Authorization: Token abc" }),
+      element("div", "pair",
+        field("Format", "format", { choices: FORMATS, value: format }),
+        field(name ? "Continue from" : "Start from", "since", { choices: name ? { "": "where it is", ...SINCE } : { ...SINCE, latest: "new messages" } }),
+        field("Batch: most messages in a request", "batch", { value: batch, type: "number", required: true }),
+        field("Attempts, or 0 to never give up", "attempts", { value: attempts, type: "number", required: true })),
       name && field("Secret", "secret", { choices: { "": "keep it", new: "create a new one" } }),
     ],
     verb: name ? "Save" : "Create", done: "Saved the webhook.",
-    run: ({ created, url, filters, since, secret }) =>
-      request(name ? "PUT" : "POST", `/v1/webhooks/${segment(name ?? created)}`, {}, { json: { url, topics: lines(filters), ...(since && { since }), ...(secret && { newSecret: true }) } }),
+    run: ({ created, url, filters, headers, format, since, batch, attempts, secret }) => request(name ? "PUT" : "POST", `/v1/webhooks/${segment(name ?? created)}`, {}, {
+      json: {
+        url, topics: lines(filters), format, batch: Number(batch), attempts: Number(attempts),
+        ...(headers !== oldHeaders && { headers: parseHeaders(headers) }), ...(since && { since }), ...(secret && { newSecret: true }),
+      },
+    }),
   });
 }
 
@@ -374,39 +398,87 @@ const retry = (name) => ask(`Retry ${name} now?`, "It does not wait for the end 
   verb: "Retry", run: () => request("PUT", `/v1/webhooks/${name}`, {}, { json: {} }), done: `Retrying ${name}.`,
 });
 
+const skip = (name) => ask(`Skip the failing message of ${name}?`, "The webhook tries it once more. If that fails, the message goes to the failures, and its topic continues.", {
+  verb: "Skip", run: () => request("POST", `/v1/webhooks/${name}/skip`), done: `${name} is skipping the message.`,
+});
+
+const WEBHOOKS = {
+  path: "/v1/webhooks", key: ({ name }) => name, empty: "There are no webhooks.",
+  columns: [
+    ["Webhook", ({ name, url }) => [name, small(url)]],
+    ["Filters", ({ topics }) => topics.join(", "), "long"],
+    ["State", ({ state, node, gaps }) => [badge(state, state === "ok" ? "good" : "bad"), node && small("on ", node), gaps > 0 && small(`${many(gaps, "gap")} by retention`)], "short"],
+    ["Delivered", ({ delivered }) => count(delivered), "number"],
+    ["Given up", ({ givenUp }) => (givenUp > 0 ? link(count(givenUp), "failures") : 0), "number"],
+    ["Lag", ({ lagSeconds }) => delay(lagSeconds), "number"],
+    ["Last error", ({ lastError: error, failures }) => error && [
+      error.reason, small(error.topic && [link(error.topic, "topic", { name: error.topic }), ` at ${error.position}, `], when(error.time), failures > 1 && `, ${count(failures)} in a row`),
+    ], "long"],
+    ["", ({ name, state }) => actions(
+      state === "failing" && [button("Retry", () => retry(name)), button("Skip", () => skip(name))], button("Change", () => editWebhook(name)),
+      button("Delete", () => remove(`the webhook ${name}`, "Messages that wait for it are not posted.", `/v1/webhooks/${name}`)))],
+  ],
+};
+
 const webhooks = (parameters) => [
   title("Webhooks", "Consumers whose far end is a URL.", button("Create a webhook", () => editWebhook(), "")),
-  list({
-    path: "/v1/webhooks", key: ({ name }) => name, empty: "There are no webhooks.",
-    columns: [
-      ["Webhook", ({ name, url }) => [name, small(url)]],
-      ["Filters", ({ topics }) => topics.join(", "), "long"],
-      ["State", ({ state, node, gaps }) => [badge(state, state === "ok" ? "good" : "bad"), node && small("on ", node), gaps > 0 && small(`${many(gaps, "gap")} by retention`)], "short"],
-      ["Delivered", ({ delivered }) => count(delivered), "number"],
-      ["Lag", ({ lagSeconds }) => delay(lagSeconds), "number"],
-      ["Last error", ({ lastError, failures }) => lastError && [lastError.reason, small(when(lastError.time), failures > 1 && `, ${count(failures)} in a row`)], "long"],
-      ["", ({ name, state }) => actions(
-        state === "failing" && button("Retry", () => retry(name)), button("Change", () => editWebhook(name)),
-        button("Delete", () => remove(`the webhook ${name}`, "Messages that wait for it are not posted.", `/v1/webhooks/${name}`)))],
-    ],
-  }, parameters, { hint: "Search by name" }),
+  list(WEBHOOKS, parameters, { hint: "Search by name" }),
 ];
+
+// -- Failures
+
+const LONGEST_REPAIR = 100_000; // characters of data that the form offers to change
+
+/** A failure is a copy of the message, whose properties say where it came from. */
+const failed = ({ properties }, name) => properties[`failed-${name}`];
+
+function resend(failure) {
+  const [webhook, { data, position }] = [failed(failure, "webhook"), failure];
+  const text = typeof data === "string" ? data : JSON.stringify(data); // undefined for bytes
+  // Workers get a message as it is stored.
+  const editor = webhook && text?.length <= LONGEST_REPAIR && field("Data, which you can repair", "data", { value: text, rows: 6, required: text !== "" });
+  // The field changes line ends. If the user changes nothing, the node sends the bytes that it has.
+  const unchanged = editor ? editor.control.value : undefined;
+  ask(`Send the message of ${failed(failure, "topic")} again?`, `Only the ${webhook ? `webhook ${webhook}` : `group ${failed(failure, "group")}`} gets it, after newer messages of its topic.`, {
+    fields: editor || payloadOf(failure), verb: "Send again", done: "Sent the message again.",
+    run: ({ data }) => request("POST", `/v1/failures/${position}`, {}, { body: data === unchanged ? undefined : data }),
+  });
+}
+
+const discard = (failure) => ask(`Discard the message of ${failed(failure, "topic")}?`, "It can then no longer be sent again. The original stays in its topic.", {
+  verb: "Discard", isDangerous: true, run: () => request("DELETE", `/v1/failures/${failure.position}`), done: "Discarded the message.",
+});
+
+const FAILURES = {
+  load: (parameters, signal) => readMessages("$tidings/failures", parameters, signal),
+  key: ({ position }) => position, empty: "There are no failures.",
+  columns: [
+    ["Message", (failure) => [link(failed(failure, "topic"), "topic", { name: failed(failure, "topic") }), small("at ", failed(failure, "position"))]],
+    ["Receiver", (failure) => ["webhook", "group"].map((kind) => failed(failure, kind) && [link(failed(failure, kind), `${kind}s`, { search: failed(failure, kind) }), small(kind)])],
+    ["Given up", (failure) => [when(failure.time), small(many(Number(failed(failure, "attempts")), "attempt"))], "short"],
+    ["Answer", (failure) => failed(failure, "answer"), "long"],
+    ["Data", payloadOf, "long"],
+    ["", (failure) => actions(button("Send again", () => resend(failure)), button("Discard", () => discard(failure)))],
+  ],
+};
+
+const failures = () => [title("Failures", "The messages that webhooks and groups have given up (dead letters), newest first."), list(FAILURES, {}, { rows: 20 })];
 
 // -- Devices and revocations
 
-const grantsField = (value = "") => field("Grants, as in the access file", "grants", { value, rows: 2, placeholder: "publish devices/{user}/#, subscribe commands/{user}" });
+const permissionsField = (value = "") => field("Permissions, as in the access file", "permissions", { value, rows: 2, placeholder: "publish devices/{user}/#, subscribe commands/{user}" });
 
 const addDevices = () => ask("Add devices", "Each device signs in with its name, and a generated secret as its password.", {
-  fields: [field("Names, one on each line", "names", { rows: 3, required: true }), grantsField()], verb: "Add", done: "Added the devices.",
-  run: async ({ names, grants }) => {
-    const { items } = await request("POST", "/v1/devices", {}, { json: { names: lines(names), grants: lines(grants).join(" ") } });
+  fields: [field("Names, one on each line", "names", { rows: 3, required: true }), permissionsField()], verb: "Add", done: "Added the devices.",
+  run: async ({ names, permissions }) => {
+    const { items } = await request("POST", "/v1/devices", {}, { json: { names: lines(names), permissions: lines(permissions).join(" ") } });
     return { secret: items.map(({ name, secret }) => `${name} ${secret}`).join("\n") };
   },
 });
 
-const changeGrants = ({ name, grants }) => ask(`Change the grants of ${name}`, "The rules of the access file apply as well.", {
-  fields: grantsField(grants), verb: "Save", done: `Saved the grants of ${name}.`,
-  run: ({ grants }) => request("PUT", `/v1/devices/${segment(name)}/grants`, {}, { json: { grants: lines(grants).join(" ") } }),
+const changePermissions = ({ name, permissions }) => ask(`Change the permissions of ${name}`, "The rules of the access file apply as well.", {
+  fields: permissionsField(permissions), verb: "Save", done: `Saved the permissions of ${name}.`,
+  run: ({ permissions }) => request("PUT", `/v1/devices/${segment(name)}/permissions`, {}, { json: { permissions: lines(permissions).join(" ") } }),
 });
 
 const rotate = (name) => ask(`Replace the secret of ${name}?`, "When the old secret ends, so do the connections that use it.", {
@@ -479,7 +551,7 @@ function device({ name, owner }) {
       state === "online" && button("Disconnect", kick),
       user && (revoked ? button("Undo the revocation", () => undo({ user })) : button(isUser ? "Revoke" : "Revoke the user", () => revoke(user, null))),
       created && [
-        button("Grants", () => changeGrants(latest)), button("New secret", () => rotate(name)),
+        button("Permissions", () => changePermissions(latest)), button("New secret", () => rotate(name)),
         button("Delete", () => remove(`the device ${name}`, "It is disconnected, and its secret no longer works.", path, {}, () => address("devices"))),
       ]));
   }
@@ -497,7 +569,7 @@ function device({ name, owner }) {
       Will: will ? [
         link(will.topic, "topic", { name: will.topic }), badge(`QoS ${will.qos}`), will.retain && badge("retained"), will.delay > 0 && badge(`after ${age(will.delay)}`), payload(will.payload),
       ] : latest.since && latest.protocolVersion && "none",
-      Grants: payload(latest.grants),
+      Permissions: payload(latest.permissions),
     };
   });
   // A search also finds longer names, which are other devices.
@@ -653,16 +725,17 @@ const find = ({ search }) => [
 
 const STRUGGLING = {
   key: ({ name }) => name,
+  columns: [["Webhook", ({ name }) => link(name, "webhooks", { search: name })], ...only(WEBHOOKS, "State", "Lag", "Last error").columns],
   load: async ({ limit }, signal) => {
     const { items, missing } = await request("GET", "/v1/webhooks", {}, { signal });
     return { items: items.filter(({ state }) => state !== "ok").slice(0, limit), missing };
   },
-  columns: [["Webhook", ({ name }) => link(name, "webhooks", { search: name })], ["State", ({ state }) => badge(state, "bad")], ["Lag", ({ lagSeconds }) => delay(lagSeconds), "number"]],
 };
 
 /** Trouble comes first. The style sheet hides a list that is empty. */
 const highlights = () => [
   list(STRUGGLING, {}, { heading: "Webhooks in trouble", more: link("All webhooks", "webhooks") }),
+  list(only(FAILURES, "Message", "Given up", "Answer"), {}, { heading: "Messages given up", more: link("All failures", "failures") }),
   list(only(CLIENTS, "Client", "Behind"), { behind: true }, { heading: "Clients that are behind", more: link("All", "clients", { behind: true }) }),
   list(only(REFUSALS, "Client", "When", "Reason"), {}, { heading: "Latest refusals", more: link("All refusals", "refusals") }),
   list(only(DEVICES, "Device", "State", "Last seen"), { state: "offline", sort: "newest" }, { heading: "Offline devices", every: 30_000, more: link("All devices", "devices") }),
@@ -673,7 +746,7 @@ const highlights = () => [
 // -- Navigation
 
 /** The pages of each tab. The tab leads to the first. */
-const TABS = [{ topics, tree, presence }, { clients, devices, traces }, { consumers, groups, webhooks }, { refusals, revocations }, { settings, shards }];
+const TABS = [{ topics, tree, presence }, { clients, devices, traces }, { consumers, groups, webhooks, failures }, { refusals, revocations }, { settings, shards }];
 const PAGES = new Map([...TABS, { topic, client, device, trace, find }].flatMap(Object.entries));
 let isAdministrator = false;
 let visit = new AbortController(); // aborted when the user leaves the page

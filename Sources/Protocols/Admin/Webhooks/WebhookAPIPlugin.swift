@@ -25,6 +25,12 @@ public struct WebhookAPIPlugin: Plugin {
     }
     http.add([.post], "/v1/webhooks/*", for: .admin) { request throws(Problem) in try create(request, formats) }
     http.add([.put], "/v1/webhooks/*", for: .admin) { request throws(Problem) in try change(request, formats) }
+    http.add([.post], "/v1/webhooks/*/skip", for: .admin) { request throws(Problem) in
+      request.send(.skip(name: try request.webhookName())) { webhook in
+        request.client.recordCommand("skip a message of webhook \(webhook.name)")
+        request.respond(.accepted, webhook, withSecret: false)
+      }
+    }
     http.add([.delete], "/v1/webhooks/*", for: .admin) { request throws(Problem) in
       request.send(.delete(name: try request.webhookName())) { webhook in
         request.client.recordCommand("delete webhook \(webhook.name)")
@@ -82,7 +88,8 @@ public struct WebhookAPIPlugin: Plugin {
       var new = Webhook(
         name: name, url: url, filters: filters, secret: request.newSecret(), revision: request.edge.randomNumber(),
         progress: progress)
-      new.format = body.format ?? Webhook.standardFormat
+      let defaults = new
+      body.applyOptions(to: &new, from: defaults)
       try formats.check(new)
       request.send(.create(new)) { webhook in
         request.client.recordCommand("create webhook \(name)")
@@ -104,7 +111,7 @@ public struct WebhookAPIPlugin: Plugin {
           name: name, url: body.url ?? old.url, filters: filters,
           secret: body.wantsNewSecret ? request.newSecret() : old.secret, revision: request.edge.randomNumber(),
           progress: progress)
-        new.format = body.format ?? old.format
+        body.applyOptions(to: &new, from: old)
         try formats.check(new)
         request.send(.change(new, of: old.revision, moves: body.hasStart)) { webhook in
           request.client.recordCommand("change webhook \(name)")
@@ -166,7 +173,7 @@ extension Request {
   }
 
   /// For an operation on one webhook.
-  fileprivate func send(_ operation: WebhookOperation, then: @escaping (Webhook) throws(Problem) -> Void) {
+  func send(_ operation: WebhookOperation, then: @escaping (Webhook) throws(Problem) -> Void) {
     ask(operation) { webhooks throws(Problem) in
       guard let webhook = webhooks.first else { throw Problem(.unknownOutcome) }
       try then(webhook)
@@ -178,7 +185,7 @@ extension Request {
       json.members(of: webhook, at: edge.wallTime)
       if withSecret { json.member("secret", webhook.secretText) }
     }
-    respond(status, body) { $0.appendNoStoreField() }
+    respond(status, body)
   }
 }
 
@@ -189,6 +196,11 @@ extension JSONBuilder {
     member("url", webhook.url)
     if webhook.format != Webhook.standardFormat { member("format", webhook.format) }
     array("topics") { json in for filter in webhook.filters { json.member(nil, filter.description) } }
+    if !webhook.headers.isEmpty {
+      array("headers") { json in for header in webhook.headers { json.member(nil, header.name) } }
+    }
+    member("batch", webhook.batch)
+    member("attempts", webhook.attempts)
     member("cursor", progress.cursor.description)
     member("created", webhook.created)
     member("updated", webhook.updated)
@@ -196,11 +208,14 @@ extension JSONBuilder {
     if !progress.node.isEmpty { member("node", progress.node) }
     member("lagSeconds", progress.lagSeconds(at: time))
     member("delivered", Int(clamping: progress.delivered))
+    member("givenUp", Int(clamping: progress.givenUp))
     member("failures", Int(clamping: progress.failures))
     if let failure = progress.lastFailure {
       object("lastError") { json in
         json.member("time", failure.time)
         json.member("reason", failure.reason)
+        if let topic = failure.topic { json.member("topic", topic.description) }
+        if let position = failure.position { json.member("position", position.description) }
       }
     }
     member("gaps", Int(clamping: progress.gaps))
@@ -217,6 +232,7 @@ extension Problem {
     case .webhookChanged:
       self.init(
         .conflict, "Somebody else has just changed this webhook. Nothing was changed. Look at it, and try again.")
+    case .webhookWorks: self.init(.conflict, "No message of this webhook is failing, so nothing was skipped.")
     case .quotaExceeded:
       self.init(.forbidden, "A cluster can have at most \(Webhook.maximumCount) webhooks. Delete one first.")
     default: self.init(error)

@@ -9,7 +9,10 @@ internal import Webhooks
 /// The body of a request that creates or changes a webhook. What it does not mention is nil.
 struct WebhookBody {
   private(set) var url: String?
-  private(set) var format: String?
+  private var format: String?
+  private var headers: [(name: String, value: String)]?
+  private var batch: Int?
+  private var attempts: Int?
   private(set) var wantsNewSecret = false
   private(set) var hasStart = false
   private var parameters = ReadParameters()
@@ -54,14 +57,60 @@ struct WebhookBody {
     case "format":
       guard let text = value.string else { throw Problem(.badRequest, "'format' must be a string.") }
       format = text
+    case "headers": headers = try Self.headers(in: value)
+    case "batch": batch = try Self.number(name, value, in: 1...Webhook.maximumBatch)
+    case "attempts": attempts = try Self.number(name, value, in: 0...Webhook.maximumAttempts)
     case "newSecret":
       guard let flag = value.boolean else { throw Problem(.badRequest, "'newSecret' must be true or false.") }
       wantsNewSecret = flag
     default:
       throw Problem(
         .badRequest,
-        "Unknown field '\(name.prefix(64))'. A webhook has url, topics, format, since, cursor and newSecret.")
+        "Unknown field '\(name.prefix(64))'. A webhook has url, topics, format, headers, batch, attempts, since, cursor and newSecret."
+      )
     }
+  }
+
+  private static func number(_ name: String, _ value: JSONValue, in range: ClosedRange<Int>) throws(Problem) -> Int {
+    guard let number = value.integer, range.contains(number) else {
+      throw Problem(.badRequest, "'\(name)' must be a number from \(range.lowerBound) to \(range.upperBound).")
+    }
+    return number
+  }
+
+  /// These decide where a request goes and where it ends.
+  private static let reservedHeaders: Set = [
+    "host", "content-length", "transfer-encoding", "connection", "expect", "upgrade", "te", "trailer",
+  ]
+
+  private static func headers(in object: JSONValue) throws(Problem) -> [(name: String, value: String)] {
+    guard let members = object.object?.members, members.count <= Webhook.maximumHeaders else {
+      throw Problem(.badRequest, "'headers' must be an object with at most \(Webhook.maximumHeaders) fields.")
+    }
+    return try members.map { member throws(Problem) in
+      let name = member.name
+      guard (1...Webhook.maximumNameLength).contains(name.utf8.count),
+        name.allSatisfy({ $0.isASCII && ($0.isLetter || $0.isNumber || $0 == "-" || $0 == "_") })
+      else { throw Problem(.badRequest, "The name of a header can have only letters, digits, '-' and '_'.") }
+      guard !reservedHeaders.contains(name.lowercased()), !name.lowercased().hasPrefix("webhook-") else {
+        throw Problem(.badRequest, "Tidings sets the header '\(name)' itself. Leave it out.")
+      }
+      guard let value = member.value.string, (1...Webhook.maximumHeaderLength).contains(value.utf8.count),
+        value.utf8.allSatisfy({ $0 >= 0x20 && $0 < 0x7f })
+      else {
+        throw Problem(
+          .badRequest, "The header '\(name)' must have 1 to \(Webhook.maximumHeaderLength) printable ASCII characters.")
+      }
+      return (name, value)
+    }
+  }
+
+  /// Sets how the webhook posts. What the body does not mention is taken from `old`.
+  func applyOptions(to webhook: inout Webhook, from old: Webhook) {
+    webhook.format = format ?? old.format
+    webhook.headers = headers ?? old.headers
+    webhook.batch = batch ?? old.batch
+    webhook.attempts = attempts ?? old.attempts
   }
 
   /// Where a webhook with these filters starts.

@@ -18,9 +18,11 @@ public enum MediaPreference {
     return hasElement ? best?.index : (offers.isEmpty ? nil : 0)
   }
 
-  /// Whether the client accepts `type` explicitly, not only with a wildcard.
-  public static func explicitlyAccepts(_ type: StaticString, in fields: HTTPFields, _ input: RawSpan) -> Bool {
-    for value in fields.all(.accept) {
+  /// Whether the client accepts `type` explicitly, not only with a wildcard. With `acceptEncoding`, it is a coding.
+  public static func explicitlyAccepts(
+    _ type: StaticString, by name: HTTPFieldName = .accept, in fields: HTTPFields, _ input: RawSpan
+  ) -> Bool {
+    for value in fields.all(name) {
       var list = HTTPList(value)
       while let element = list.next(in: input) {
         let essence = MediaType.essence(element, in: input)

@@ -8,6 +8,8 @@ internal import ShardAPI
 
 /// Saves sessions: before any output that depends on the save, and otherwise periodically.
 extension MQTTSessionService {
+  private static let ticksPerIdleSave = 256
+
   // MARK: Saving
 
   func saveUrgent() {
@@ -99,8 +101,7 @@ extension MQTTSessionService {
     let isDue = registry.shardEntries.map { $0.mustClaim && $0.sessions > 0 }
     guard isDue.contains(true) else { return }
     var claims = isDue.map { _ in [SessionClaim]() }
-    var sweep = edge.makeSweep()
-    for slot in sweep.removeAll() {
+    for slot in edge.clientSlots {
       guard let persistence = edge.client(inSlot: slot)?.mqttSession?.persistence, isDue[persistence.shard.index],
         persistence.epoch > 0
       else { continue }
@@ -136,7 +137,9 @@ extension MQTTSessionService {
         edge.record(Refusal(.forbidden, detail, topic: Bytes(copying: view.topic), client: gone))
         return request(shard, .change(.removeWill(number)), for: .answerToLeader, paidBy: .node)
       }
-      mqtt.authority.publish(encoded: bytes.bytes, registry.ticket(for: .will(shard, number)))
+      let isFromServer = edge.accessControl.flatMap { sender?.isServer(by: $0) } ?? false
+      mqtt.authority.publish(
+        encoded: bytes.bytes, isFromServer: isFromServer, registry.ticket(for: .will(shard, number)))
     }
   }
 
@@ -162,11 +165,14 @@ extension MQTTSessionService {
     sendClaims()
     continueAwaitingMap()
     for closing in registry.removeDueClosings(at: edge.now) { close(closing, paidBy: .node) }
-    if edge.now >= registry.nextIdleSave, idleSaves.isFinished {
+    if edge.now >= registry.nextIdleSave, idleSaves.isEmpty {
       registry.nextIdleSave = edge.now + mqtt.settings.idleSaveInterval
-      idleSaves = edge.makeSweep()
+      idleSaves = edge.clientSlots
     }
-    for slot in idleSaves.removeStep() {
+    // They are spread over the ticks, so that they do not all reach the disks at once.
+    let slots = idleSaves.prefix(max(Jobs.rowsPerStep, edge.clientSlots.count / Self.ticksPerIdleSave))
+    idleSaves.removeFirst(slots.count)
+    for slot in slots {
       if let client = edge.client(inSlot: slot), let session = client.mqttSession { progressChanged(session, client) }
     }
     if registry.isActive || !awaitingMap.isEmpty { scheduleTimer() }
@@ -176,10 +182,13 @@ extension MQTTSessionService {
     let due = registry.removeDueSaves(at: edge.now, every: mqtt.settings.saveInterval) { key in
       if let session = edge.client(key)?.mqttSession { session.persistence } else { nil }
     }
-    for key in due {
-      if let client = edge.client(key), let session = client.mqttSession, let persistence = session.persistence {
-        saveSession(session, client, persistence)
-      }
+    edge.jobs.forEach(due) { [self] key in
+      guard let client = edge.client(key), let session = client.mqttSession, let persistence = session.persistence,
+        !persistence.isLost
+      else { return }
+      // An urgent save can have begun meanwhile.
+      guard !persistence.isSaving else { return registry.queueDeferredSave(key, persistence) }
+      saveSession(session, client, persistence)
     }
   }
 }

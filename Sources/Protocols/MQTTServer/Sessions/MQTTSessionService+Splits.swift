@@ -20,8 +20,7 @@ extension MQTTSessionService {
   func divideSessions(of parent: ShardID, with child: ShardID) {
     registry.shardEntries.append(.init())
     guard registry.shardEntries[parent.index].sessions > 0 else { return }
-    var sweep = edge.makeSweep()
-    for slot in sweep.removeAll() {
+    for slot in edge.clientSlots {
       guard let persistence = edge.client(inSlot: slot)?.mqttSession?.persistence, persistence.shard == parent,
         shard(of: persistence.claim.client) == child
       else { continue }

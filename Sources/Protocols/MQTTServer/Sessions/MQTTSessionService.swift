@@ -24,7 +24,7 @@ final class MQTTSessionService: AttachedService {
   /// Sessions that name a shard which this edge does not know yet. Each has a connection, or had one a tick ago.
   var awaitingMap: [SessionAwaitingMap] = []
   /// Sessions without changes are also saved from time to time, a few in each tick.
-  var idleSaves = Sweep()
+  var idleSaves = 0..<0
   var timer: TimerKey!
 
   init(_ plugins: Registry) {

@@ -60,7 +60,7 @@ struct Redelivery {
       let read = ReadRequest(
         filters: [Self.matchAllFilter], start: .after(Offset(position.offset.value - 1)),
         maximumBytes: isInherited ? 1 : Self.redeliveryReadBytes)
-      // The grant is checked for each message that is sent.
+      // The permission is checked for each message that is sent.
       mqtt.authority.read(read, from: position.shard, for: client) { [self] in
         redeliver(session, $0, of: position.shard, client, persistence)
       }

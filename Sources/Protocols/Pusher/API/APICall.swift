@@ -1,9 +1,9 @@
 internal import Core
+internal import Presence
 internal import EdgeKit
 internal import HTTP
 internal import HTTPServer
 internal import JSON
-internal import Rosters
 internal import ShardAPI
 
 /// One request to the HTTP API, whose signature is valid.
@@ -32,6 +32,7 @@ struct APICall {
     switch (request.head.method, parts.dropFirst().first, parts.count) {
     case (.post, "events", 2): try publish(Trigger.all(inEvent: request.body), isBatch: false)
     case (.post, "batch_events", 2): try publish(Trigger.all(inBatch: request.body), isBatch: true)
+    case (.get, "connections", 2): countConnections()
     case (.get, "channels", 2): try listChannels()
     case (.get, "channels", 3): try show(Channel(parts[2]))
     case (.get, "channels", 4) where parts[3] == "users": try listUsers(of: Channel(parts[2]))
@@ -85,8 +86,8 @@ struct APICall {
 
   // MARK: Channels
 
-  private func summarize(_ topics: [Topic], _ render: @escaping ([RosterSummary], inout JSONBuilder) -> Void) {
-    let found = request.onSuccess { (summaries: [RosterSummary]) in request.respond(json: { render(summaries, &$0) }) }
+  private func summarize(_ topics: [Topic], _ render: @escaping ([HoldingSummary], inout JSONBuilder) -> Void) {
+    let found = request.onSuccess { (summaries: [HoldingSummary]) in request.respond(json: { render(summaries, &$0) }) }
     rosters.summarize(topics, request.client, then: found)
   }
 
@@ -102,7 +103,7 @@ struct APICall {
     let start = query["filter_by_prefix"] ?? ""
     let info = try info(isPresence: start.hasPrefix("presence-"))
     let prefix = start.isEmpty ? Bytes(application.prefix) : topic(of: try Channel(start)).bytes
-    func describe(_ summary: RosterSummary) -> Bytes? {
+    func describe(_ summary: HoldingSummary) -> Bytes? {
       guard let channel = Channel(topic: summary.topic.bytes) else { return nil }
       return .object { json in
         json.member(named: channel.name) { json in json.object { info.add(summary, of: channel, to: &$0) } }
@@ -119,7 +120,7 @@ struct APICall {
   private func show(_ channel: Channel) throws(Problem) {
     let info = try info(isPresence: channel.kind == .presence)
     summarize([topic(of: channel)]) { summaries, json in
-      json.member("occupied", !summaries.isEmpty)
+      json.member("occupied", summaries.contains { $0.subscribers > 0 })
       info.add(summaries.first, of: channel, to: &json)
     }
   }
@@ -130,11 +131,21 @@ struct APICall {
     guard channel.kind == .presence else { throw Problem(.badRequest, "Only presence channels have users.") }
     let found = request.onSuccess { (roster: Roster) in
       request.respond(json: { json in
-        json.array("users") { json in for member in roster.members { json.object { $0.member("id", text: member.key) } }
-        }
+        json.array("users") { json in for user in roster.users { json.object { user.addID(as: "id", to: &$0) } } }
       })
     }
     rosters.list(Filter(topic(of: channel)), request.client, then: found)
+  }
+
+  /// Only Reverb has this.
+  private func countConnections() {
+    let answered = request.onSuccess { (answers: ClusterAnswers<ConnectionCount.Answer>) in
+      request.respond(json: { json in
+        json.member("connections", answers.all.reduce(0) { $0 + Int($1.value.count) })
+        if !answers.missing.isEmpty { json.array("missing", of: answers.missing) }
+      })
+    }
+    request.edge.node.ask(ConnectionCount(application: application.name), then: answered)
   }
 
   private func terminate(user: String) {
@@ -142,6 +153,6 @@ struct APICall {
       // Most of these are dead, and have no clients. An error would make each call fail until they are forgotten.
       request.respond(json: { if !answers.missing.isEmpty { $0.array("missing", of: answers.missing) } })
     }
-    request.edge.node.ask(Termination(user: application.qualify(user: user)), then: answered)
+    request.edge.node.ask(Termination(user: user, in: application.name), then: answered)
   }
 }

@@ -1,7 +1,7 @@
 internal import Core
+internal import Presence
 internal import EdgeKit
 internal import JSON
-internal import Rosters
 
 /// One event that a server sends to one channel, and what it wants to know about the channel.
 struct Trigger {
@@ -64,7 +64,7 @@ struct ChannelInfo {
     }
   }
 
-  func add(_ summary: RosterSummary?, of channel: Channel, to json: inout JSONBuilder) {
+  func add(_ summary: HoldingSummary?, of channel: Channel, to json: inout JSONBuilder) {
     if wantsUsers, channel.kind == .presence { json.member("user_count", summary?.members ?? 0) }
     if wantsSubscriptions { json.member("subscription_count", summary?.subscribers ?? 0) }
   }

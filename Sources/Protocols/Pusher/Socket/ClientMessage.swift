@@ -1,7 +1,7 @@
 internal import Core
+internal import Presence
 internal import EdgeKit
 internal import JSON
-internal import Rosters
 
 /// What a client sends.
 enum ClientMessage {
@@ -44,26 +44,55 @@ enum ClientMessage {
 }
 
 /// Who an application says a client is, for a presence channel or for the whole connection.
+///
+/// As a member, the user `ann` of `shop` has the name that it has everywhere in Tidings, `shop:ann`. Anybody else who
+/// enters the topic, such as the `ann` of a token, gets an ID that no user of the application can have: `tidings:ann`.
 struct PusherUser {
+  static let foreignPrefix = "tidings:"
+
   let id: String
-  /// JSON.
-  let info: Bytes
+  /// Pages compare the IDs of members with their own numbers, so a number must come back as one.
+  let isNumber: Bool
+  /// JSON on one line, or empty.
+  let data: Bytes
+
+  var info: Bytes { data.isEmpty ? Bytes("null") : data }
+  var isForeign: Bool { id.utf8.starts(with: Self.foreignPrefix.utf8) }
+
+  func name(in application: String) -> Bytes { Bytes("\(application):\(id)") }
+
+  init(_ member: Holding) {
+    let name = member.key.array
+    let prefix = (member.application + ":").utf8
+    let rest = name.dropFirst(prefix.count)
+    let isOwn = name.starts(with: prefix) && !rest.isEmpty && !rest.starts(with: Self.foreignPrefix.utf8)
+    id = isOwn ? String(decoding: rest, as: UTF8.self) : Self.foreignPrefix + member.key.text
+    isNumber = member.announcer == Announcements.announcerOfNumbers
+    data = member.value
+  }
+
+  func addID(as name: StaticString?, to json: inout JSONBuilder) {
+    if isNumber, let number = Int(id) { json.member(name, number) } else { json.member(name, id) }
+  }
 
   init(channelData: String) throws(Problem) { try self.init(Bytes(channelData), called: "channel_data", "user_id") }
   init(userData: String) throws(Problem) { try self.init(Bytes(userData), called: "user_data", "id") }
 
   private init(_ text: Bytes, called name: String, _ idField: String) throws(Problem) {
     let object = try JSONValue(object: text, called: "The field \(name)")
-    id = object[idField]?.string ?? object[idField]?.integer?.description ?? ""
-    info = object["user_info"].map { Bytes(text.slice($0.range).array) } ?? Bytes("null")
+    id = object[idField]?.userID ?? ""
+    isNumber = object[idField]?.kind == .number
+    var line = ByteBuffer()
+    if let info = object["user_info"] { line.append(compacting: text.bytes.extracting(info.range)) }
+    data = line.freeze().compacted
     let isPlain = id.unicodeScalars.allSatisfy {
       $0.properties.generalCategory != .control && !$0.properties.isNoncharacterCodePoint
     }
     guard isPlain, (1...PusherLimits.nameLength).contains(id.utf8.count) else {
       throw Problem(.badRequest, "In \(name), \(idField) must be one line of 1 to \(PusherLimits.nameLength) bytes.")
     }
-    guard info.count <= RosterLimits.valueBytes else {
-      throw Problem(.contentTooLarge, "In \(name), user_info can have at most \(RosterLimits.valueBytes) bytes.")
+    guard data.count < PresenceLimits.valueBytes else {
+      throw Problem(.contentTooLarge, "In \(name), user_info must have less than \(PresenceLimits.valueBytes) bytes.")
     }
   }
 }
@@ -75,6 +104,8 @@ extension JSONValue {
     }
     guard kind == .object else { throw Problem(.badRequest, "\(subject) must be a JSON object.") }
   }
+
+  var userID: String? { string ?? integer?.description }
 
   func text(_ name: String) throws(Problem) -> String {
     guard let text = self[name]?.string else { throw Problem(.badRequest, "The field \(name) must be a string.") }

@@ -9,18 +9,20 @@ enum Handshake {
   /// They differ in nothing that a server must know. The library for Java announces 5, and Pysher 6.
   private static let versions = 5...7
 
-  /// Anybody can open a connection, so clients count as one user for each address until they sign in.
+  /// Anybody can open a connection, so clients are anonymous until the application has signed something for them.
   static func authenticate(_ request: RequestHead) -> Credentials? {
     let key = request.path.dropFirst("/app/".count)
     guard let application = request.client.context.application(withKey: String(key)) else { return nil }
-    return application.clientCredentials(application.keyProof, of: .visitor(request.client.address.machine.host ?? ""))
+    return application.clientCredentials(application.keyProof, of: .anonymous)
   }
 
   static func open(_ request: Request, _ service: PusherService) throws(Problem) {
     let version = try request.requestHead.query()["protocol"]
     try request.upgrade(protocols: [], allowsCompression: false) { _, _ in
-      guard request.client.application != nil else { return RefusedSession(.unknownApplication, .unknownKey, service) }
-      guard let code = refusal(ofVersion: version) else { return PusherSession(service, request.client) }
+      guard let application = request.client.application else {
+        return RefusedSession(.unknownApplication, .unknownKey, service)
+      }
+      guard let code = refusal(ofVersion: version) else { return PusherSession(service, application, request.client) }
       let detail = "The parameter protocol must be from \(versions.lowerBound) to \(versions.upperBound)."
       return RefusedSession(code, Problem(.badRequest, detail), service)
     }

@@ -1,9 +1,9 @@
 internal import Access
+internal import Presence
 internal import Core
 internal import EdgeKit
 internal import JSON
 internal import Reading
-internal import Rosters
 internal import ShardAPI
 
 /// One channel of one client, from its request on.
@@ -12,7 +12,7 @@ final class ChannelSubscription {
   let topic: Topic
   fileprivate(set) var grant: TopicGrant?
   fileprivate(set) var memberID: String?
-  fileprivate var entries: [RosterEntry] = []
+  fileprivate var entries: [Holding] = []
   fileprivate var isReading = false
   /// What the client is told when the reading has started. `cached` is a record, or empty.
   fileprivate var confirmation: (roster: Roster, cached: Bytes)?
@@ -21,6 +21,24 @@ final class ChannelSubscription {
   fileprivate init(_ channel: Channel, in application: PusherApplication) {
     self.channel = channel
     topic = channel.topic(in: application.prefix)
+  }
+}
+
+/// The channels of one client. Unlike a dictionary, it has the same order in each run of a simulation.
+struct ChannelTable {
+  private var table = ByteKeyTable<ChannelSubscription>()
+
+  subscript(channel: Channel) -> ChannelSubscription? { Bytes(channel.name).withUnsafeBytes { table[$0] } }
+
+  var last: Channel? { table.isEmpty ? nil : table[at: table.count - 1].channel }
+  var grants: [TopicGrant] { (0..<table.count).compactMap { table[at: $0].grant } }
+
+  mutating func add(_ subscription: ChannelSubscription) {
+    Bytes(subscription.channel.name).withUnsafeBytes { _ = table.insert($0, default: subscription) }
+  }
+
+  mutating func remove(_ channel: Channel) -> ChannelSubscription? {
+    Bytes(channel.name).withUnsafeBytes { table.remove($0) }
   }
 }
 
@@ -43,10 +61,17 @@ extension PusherSession: Subscriber {
     }
     let proof = try authorize(channel, auth, channelData, application)
     let member = channel.kind == .presence ? try member(channelData) : nil
+    guard member?.isForeign != true else {
+      throw Problem(
+        .badRequest, "A user_id that begins with \(PusherUser.foreignPrefix) is reserved for other protocols.")
+    }
+    if let proof { try endAnonymity(by: proof, as: member, application, client) }
+    guard client.session === self else { return }
     let subscription = ChannelSubscription(channel, in: application)
     subscription.grant = proof?.grant(for: subscription.topic, mayPublish: channel.needsSignature, at: edge.wallTime)
     subscription.memberID = member?.id
-    channels[channel] = subscription
+    channels.add(subscription)
+    if let member { addMembership(of: member.id, client) }
     do throws(Problem) {
       if let grant = subscription.grant { try client.hold(grant) }
       if let problem = client.refusal(of: [Filter(subscription.topic)]) { throw problem }
@@ -66,7 +91,20 @@ extension PusherSession: Subscriber {
         try startReading(subscription, roster, cached: Bytes(), client)
       }
     }
-    service.rosters.start(in: subscription.topic, as: member.map { Bytes($0.id) }, client, then: listed)
+    service.rosters.start(in: subscription.topic, as: member?.name(in: applicationName), client, then: listed)
+  }
+
+  /// Few applications sign their users in. Without this, anybody with the key could use up the share of all their clients.
+  private func endAnonymity(
+    by proof: ApplicationProof, as member: PusherUser?, _ application: PusherApplication, _ client: Client
+  ) throws(Problem) {
+    let identity = client.access.identity
+    guard identity.user == nil, member != nil || !identity.isSignedIn else { return }
+    let subject: ApplicationProof.Subject = member.map { .user($0.id) } ?? .nameless(client.address.machine.host ?? "")
+    do { try become(subject, by: proof, application, client) } catch {
+      // Many clients can have one address. Those beyond its connections go on as they are, and the edge has recorded it.
+      guard error.kind == .tooManyRequests || error.kind == .unavailable else { throw error }
+    }
   }
 
   /// Returns nil if the channel needs no proof.
@@ -76,7 +114,7 @@ extension PusherSession: Subscriber {
     switch channel.kind {
     case .public: return nil
     case .user:
-      guard let signedIn, signedIn.qualifiedID == application.qualify(user: channel.rest) else {
+      guard let signedIn, signedIn.user.id.utf8.elementsEqual(channel.rest.utf8) else {
         throw Problem(.forbidden, "Sign in as this user first.")
       }
       return signedIn.proof
@@ -113,8 +151,11 @@ extension PusherSession: Subscriber {
   private func startReading(_ subscription: ChannelSubscription, _ roster: Roster, cached: Bytes, _ client: Client)
     throws(Problem)
   {
-    if let id = subscription.memberID.map({ Bytes($0) }), !roster.rows.contains(where: { $0.key == id }) {
-      throw Problem(.unavailable, "The cluster has no room for another member at the moment.")
+    if let member = subscription.entries.first(where: { !$0.key.isEmpty }),
+      !roster.rows.contains(where: { $0.key == member.key })
+    {
+      throw Problem(
+        .unavailable, "The cluster has no room for another member. The operator can give the brokers more memory.")
     }
     let position = Position(edge.shard(of: subscription.topic.bytes), roster.offset)
     let start = Cursor(cluster: edge.settings.cluster, positions: [position])
@@ -123,7 +164,7 @@ extension PusherSession: Subscriber {
     subscription.isReading = true
     subscription.confirmation = (roster, cached)
     // A client that receives nothing can leave many of these waiting.
-    let bytes = roster.rows.reduce(cached.count) { $0 + MemoryLayout<RosterRow>.stride + $1.key.count + $1.value.count }
+    let bytes = roster.rows.reduce(cached.count) { $0 + MemoryLayout<Holding>.stride + $1.key.count + $1.value.count }
     client.reserve(bytes, in: &subscription.confirmationMemory)
     client.subscriptions.subscribe(request, as: subscription.channel.name)
   }
@@ -197,25 +238,41 @@ extension PusherSession: Subscriber {
   // MARK: Leaving
 
   func unsubscribe(from channel: Channel, _ client: Client) {
-    guard let subscription = channels.removeValue(forKey: channel) else { return }
+    guard let subscription = channels.remove(channel) else { return }
     if subscription.isReading { client.subscriptions.unsubscribe(from: [Filter(subscription.topic)]) }
     client.dropGrant(for: subscription.topic)
-    for entry in subscription.entries { service.rosters.leave(entry, client) }
+    leaveRosters(of: subscription, client)
   }
 
-  func leaveAllChannels(_ client: Client) {
-    // The order must be the same in each run of a simulation.
-    let all = exchange(&channels, with: [:]).values.sorted { $0.topic.bytes.precedes($1.topic.bytes) }
-    for entry in all.flatMap(\.entries) { service.rosters.leave(entry, client) }
+  private func leaveRosters(of subscription: ChannelSubscription, _ client: Client) {
+    if let id = subscription.memberID { service.remove(client, of: id, in: applicationName) }
+    subscription.entries.forEach(service.rosters.leave)
   }
+
+  /// A visitor can have tens of thousands of channels, so all but the first ones end in a job.
+  func leaveAllChannels(_ client: Client) {
+    var rest = exchange(&channels, with: ChannelTable())
+    func step() -> Bool {
+      for _ in 0..<Jobs.rowsPerStep {
+        guard let channel = rest.last, let subscription = rest.remove(channel) else { return false }
+        leaveRosters(of: subscription, client)
+      }
+      return true
+    }
+    if step() { edge.jobs.start(step) }
+  }
+}
+
+extension Roster {
+  var users: [PusherUser] { members.map { PusherUser($0) } }
 }
 
 extension JSONBuilder {
   fileprivate mutating func addMembers(of roster: Roster) {
-    let members = roster.members
-    array("ids", of: members.map(\.key.text))
+    let members = roster.users
+    array("ids") { json in for member in members { member.addID(as: nil, to: &json) } }
     object("hash") { json in
-      for member in members { json.member(named: member.key.text) { $0.member(nil, json: member.value) } }
+      for member in members { json.member(named: member.id) { $0.member(nil, json: member.info) } }
     }
     member("count", members.count)
   }

@@ -13,9 +13,11 @@ final class PusherSession: ClientProtocol {
 
   unowned(unsafe) let service: PusherService
   let socket: SocketID
-  var channels: [Channel: ChannelSubscription] = [:]
+  let applicationName: String
+  var channels = ChannelTable()
   var subscriptionMemory = CompactCursors()
-  private(set) var signedIn: (user: PusherUser, qualifiedID: Bytes, proof: ApplicationProof)?
+  private(set) var signedIn: (user: PusherUser, proof: ApplicationProof)?
+  private var firstMemberID: String?
   private(set) var isReadingDelayed = false
 
   private var receiver = WebSocketReceiver(role: .server)
@@ -26,8 +28,9 @@ final class PusherSession: ClientProtocol {
 
   var edge: EdgeContext { service.edge }
 
-  init(_ service: PusherService, _ client: Client) {
+  init(_ service: PusherService, _ application: PusherApplication, _ client: Client) {
     self.service = service
+    applicationName = application.name
     lastInput = service.edge.now
     var socket: SocketID
     repeat {
@@ -113,22 +116,40 @@ final class PusherSession: ClientProtocol {
   {
     let proof = try application.verify(auth: auth, of: "\(socket.text)::user::\(userData)")
     let user = try PusherUser(userData: userData)
-    let qualifiedID = application.qualify(user: user.id)
-    guard signedIn == nil || signedIn?.qualifiedID == qualifiedID else {
+    guard signedIn?.user.id.utf8.elementsEqual(user.id.utf8) ?? true else {
       throw Problem(.conflict, "This connection has signed in as another user.")
     }
-    switch client.signIn(with: application.clientCredentials(proof, of: .user(user.id))) {
+    try become(.user(user.id), by: proof, application, client)
+    guard client.session === self else { return }
+    if signedIn == nil { service.add(client, of: user.id, in: applicationName) }
+    signedIn = (user, proof)
+    client.send("pusher:signin_success") { $0.member("user_data", userData) }
+  }
+
+  /// Echo never signs in, so an application knows its connections only as members. The first one counts until the
+  /// connection ends: otherwise a user could escape a ban by leaving the room, and keep its private channels.
+  func addMembership(of id: String, _ client: Client) {
+    service.add(client, of: id, in: applicationName)
+    guard firstMemberID == nil else { return }
+    firstMemberID = id
+    service.add(client, of: id, in: applicationName)
+  }
+
+  /// Changes whom the client counts as. It can close the connection.
+  func become(
+    _ subject: ApplicationProof.Subject, by proof: ApplicationProof, _ application: PusherApplication, _ client: Client
+  ) throws(Problem) {
+    let before = client.access.identity
+    switch client.signIn(with: application.clientCredentials(proof, of: subject)) {
     case .accepted(let access): try client.use(access)
     case .refused(let reason): throw Problem(.unauthorized, reason).asRecorded
     case .unavailable, nil: return client.close(with: .reconnectLater, "The node cannot check users at the moment.")
     }
-    let wasVisitor = exchange(&signedIn, with: (user, qualifiedID, proof)) == nil
-    service.add(client, of: qualifiedID)
+    guard !client.access.identity.isSameUser(as: before) else { return }
     // A connection loses its grants when its user changes, but these were signed for the connection.
     do throws(Problem) {
-      if wasVisitor { for case let grant? in channels.values.map(\.grant) { try client.hold(grant) } }
-    } catch { return client.close(with: .reconnectLater, error.detail) }
-    client.send("pusher:signin_success") { $0.member("user_data", userData) }
+      for grant in channels.grants { try client.hold(grant) }
+    } catch { client.close(with: .reconnectLater, error.detail) }
   }
 
   // MARK: Answers of shards
@@ -159,6 +180,7 @@ final class PusherSession: ClientProtocol {
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
     case .started:
+      service.countConnections(1, of: applicationName)
       client.markConnected()
       client.setTimer(after: Self.checkInterval)
       client.send("pusher:connection_established") { json in
@@ -175,7 +197,8 @@ final class PusherSession: ClientProtocol {
     case .ended:
       leaveAllChannels(client)
       client.release(publisher: socket.number)
-      if let signedIn { service.remove(client, of: signedIn.qualifiedID) }
+      for case let id? in [signedIn?.user.id, firstMemberID] { service.remove(client, of: id, in: applicationName) }
+      service.countConnections(-1, of: applicationName)
     default: client.handleByDefault(event)
     }
   }

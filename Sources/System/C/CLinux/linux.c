@@ -1,11 +1,13 @@
 #include "CLinux.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <malloc.h>
 #include <poll.h>
 #include <pthread.h>
 #include <sched.h>
 #include <signal.h>
+#include <stdio.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
 #include <sys/signalfd.h>
@@ -188,3 +190,19 @@ uint64_t tidings_allocated_bytes(void) {
   struct mallinfo2 info = mallinfo2();
   return (uint64_t)info.uordblks + (uint64_t)info.hblkhd;
 }
+
+// It stays open, because the size matters most when the process has no descriptor left.
+static int memory_file = -1;
+
+static void open_memory_file(void) { memory_file = open("/proc/self/statm", O_RDONLY | O_CLOEXEC); }
+
+uint64_t tidings_resident_bytes(void) {
+  static pthread_once_t once = PTHREAD_ONCE_INIT;
+  pthread_once(&once, open_memory_file);
+  char text[128] = {0};
+  unsigned long pages = 0;
+  if (pread(memory_file, text, sizeof text - 1, 0) <= 0 || sscanf(text, "%*u %lu", &pages) != 1) return 0;
+  return (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE);
+}
+
+void tidings_release_free_memory(void) { malloc_trim(0); }

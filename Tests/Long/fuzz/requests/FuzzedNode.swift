@@ -7,6 +7,7 @@ import Core
 import DurableStreams
 import Edge
 import EdgeKit
+import Failures
 import FeatureKit
 import HTTPServer
 import Inspection
@@ -20,7 +21,6 @@ import Routing
 import ShardAPI
 import SharedSubscriptions
 import Streams
-import SubscriberCounts
 import WebSocketAPI
 import Wire
 
@@ -79,10 +79,11 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     (journal.segmentBytes, journal.firstReserveBytes, journal.largestReserveBytes) = (64 << 10, 4 << 10, 16 << 10)
     for (number, shard) in shards.enumerated() {
       var settings = ReplicaSettings(shard: ShardID(number), node: NodeID(1))
-      settings.features = [
-        ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
-        StreamFeature.self, inspectionFeature,
-      ]
+      settings.features =
+        [
+          ConsumerFeature.self, SessionFeature.self, GroupFeature.self,
+          StreamFeature.self, inspectionFeature,
+        ] + presenceFeatures
       settings.cluster.retention = .init(age: .seconds(120), bytes: 1 << 20)
       settings.recentTailBytes = 2 << 10
       settings.eraseAfter = .seconds(10)
@@ -96,7 +97,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     settings.access = SharedAccess(access)
     settings.reading.pageBytes = 8 << 10
     let plugins: [any Plugin] = [
-      ConsumerPlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(), SubscriberCountPlugin(),
+      ConsumerPlugin(), FailurePlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(),
       HTTPPlugin(HTTPSettings()), APIPlugin(), WebSocketPlugin(hasEcho: false),
       DurableStreamsPlugin(),
       MQTTPlugin(MQTTSettings()), AdminPlugin(),
@@ -280,6 +281,8 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   func requestImmediateTurn() { needsTurn = true }
   func requestTurn(at deadline: Instant) { needsTurn = true }
   func randomNumber() -> UInt64 { random.next() }
+  func residentBytes() -> Int { 0 }
+  func releaseFreeMemory() {}
   func finishSending(_ socket: ClientSocket) { finish(self[socket]) }
   func unacknowledgedBytes(of socket: ClientSocket) -> Int { 0 }
   func close(_ socket: ClientSocket, discardsOutput: Bool) { self[socket].isOpen = false }

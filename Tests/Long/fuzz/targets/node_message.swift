@@ -7,7 +7,6 @@ import Presence
 import ShardAPI
 import SharedSubscriptions
 import Streams
-import SubscriberCounts
 import Wire
 
 @_cdecl("LLVMFuzzerInitialize")
@@ -67,10 +66,10 @@ private func read(_ bytes: [UInt8]) {
 private func read(_ message: FeatureMessage) {
   guard case .encoded(let bytes) = message else { return }
   let types: [any Coded.Type] = [
-    ConsumerOperation.self, Consumer.self, PresenceOperation.self, PresenceAnswer.self, PresenceChange.self,
+    ConsumerOperation.self, Consumer.self, PresenceOperation.self, PresenceAnswer.self, PresencePush.self,
     Attachment.Signal.self,
     SessionOperation.self, SessionAnswer.self, SessionNotice.self, GroupRequest.self, GroupPush.self,
-    CountOperation.self, CountAnswer.self, StreamLookup.self, StreamAnswer.self,
+    StreamLookup.self, StreamAnswer.self,
   ]
   for value in types.compactMap({ try? $0.init(decoding: bytes) }) {
     insist((try? value.encoded()) == bytes, "\(value) is encoded differently")

@@ -1,6 +1,6 @@
 // max_len: 512
 import Core
-import SubscriberCounts
+import Presence
 
 @testable import Redis
 

@@ -12,18 +12,28 @@ enum Driver {
     let id: Int
     let op: String
     let name, client, tokenUrl, grantUrl, topic, text, hex, type, key, since, cursor, consumer, before, responseTopic,
-      correlation: String?
+      correlation, user, position: String?
     let properties: [String: [String]]?
     let urls, filters: [String]?
     let json: [String: [Int?]]?
     let retryFor: Double?
     let count, last: Int?
-    let retain, close, retained, newest: Bool?
+    let retain, close, retained, newest, continues: Bool?
+  }
+
+  /// The retries of a client, or the filters that a subscription has lost.
+  final class Notes: @unchecked Sendable {
+    private let lock = NSLock()
+    private var texts: [String] = []
+
+    var all: [String] { lock.withLock { texts } }
+    func add(_ text: String) { lock.withLock { texts.append(text) } }
   }
 
   static var clients: [String: TidingsClient] = [:]
   static var subscriptions: [String: Subscription] = [:]
   static var tasks: [Task<Void, Never>] = []
+  static var notes: [String: Notes] = [:]
   static var newestItems: [String: Item] = [:]
 
   static func main() async throws {
@@ -65,22 +75,34 @@ enum Driver {
       if let url = command.tokenUrl {
         token = { String(decoding: try await URLSession.shared.data(from: URL(string: url)!).0, as: UTF8.self) }
       }
-      var grant: (@Sendable (String) async throws -> String?)?
+      var grants: TidingsClient.Grants?
       if let url = command.grantUrl {
-        grant = { topic in
-          let (data, _) = try await URLSession.shared.data(from: URL(string: "\(url)/\(topic)")!)
-          return data.isEmpty ? nil : String(decoding: data, as: UTF8.self)
+        grants = { topics in
+          var request = URLRequest(url: URL(string: url)!)
+          request.httpMethod = "POST"
+          request.httpBody = try JSONEncoder().encode(topics)
+          let (data, response) = try await URLSession.shared.data(for: request)
+          guard (response as? HTTPURLResponse)?.statusCode == 200 else { throw URLError(.badServerResponse) }
+          return try JSONDecoder().decode([String: String].self, from: data)
         }
       }
+      let retries = Notes()
+      notes[name] = retries
       clients[name] = try TidingsClient(
-        command.urls!, retryFor: .seconds(command.retryFor!), token: token, grant: grant)
+        command.urls!, retryFor: .seconds(command.retryFor!), token: token, grants: grants,
+        onRetry: { error, _ in retries.add(error.description) })
+    case "reported": return notes[name]!.all
     case "publish":
       return ["duplicate": try await publish(command, clients[command.client!]!, to: command.topic!).isDuplicate]
     case "subscribe":
       let fallback: Start = command.retained == true ? .retained : command.since == "earliest" ? .earliest : .latest
       let start = command.cursor.map(Start.cursor) ?? command.last.map(Start.last) ?? fallback
+      let lost = Notes()
+      notes[name] = lost
+      var onRefused: (@Sendable (String, TidingsError) -> Void)?
+      if command.continues == true { onRefused = { filter, _ in lost.add(filter) } }
       subscriptions[name] = try await clients[command.client!]!.subscribe(
-        command.filters!, from: start, consumer: command.consumer, newest: command.newest == true)
+        command.filters!, from: start, consumer: command.consumer, newest: command.newest == true, onRefused: onRefused)
     case "take":
       var items: [[String: Any?]] = []
       for try await item in subscriptions[name]!.prefix(command.count!) {
@@ -92,6 +114,11 @@ enum Driver {
       let messages = try await clients[command.client!]!.history(
         command.topic!, before: command.before, limit: command.count!)
       return try messages.map { try describe(.message($0)).merging(["position": $0.position]) { first, _ in first } }
+    case "removeMessage":
+      return try await clients[command.client!]!.removeMessage(command.topic!, position: command.position!)
+    case "removeFromRoom":
+      try await clients[command.client!]!.removeFromRoom(user: command.user!, topic: command.topic!)
+    case "disconnect": return try await clients[command.client!]!.disconnect(user: command.user!).connections
     case "acknowledge": try await subscriptions[name]!.acknowledge(newestItems[name]!)
     case "release": subscriptions[name] = nil
     case "cancel":

@@ -31,8 +31,7 @@ const commands = {
 
   connect({ name, urls: [url], retryFor, tokenUrl, grantUrl }) {
     const token = tokenUrl && (async () => (await fetch(tokenUrl)).text());
-    const grant = async (topic) => [topic, await (await fetch(`${grantUrl}/${topic}`)).text()];
-    const grants = grantUrl && (async (topics) => Object.fromEntries(await Promise.all(topics.map(grant))));
+    const grants = grantUrl && (async (topics) => (await fetch(grantUrl, { method: "POST", body: JSON.stringify(topics) })).json());
     clients[name] = connect(url, { transports: [process.argv[2]], WebSocket: Uncompressed, retryFor: retryFor * 1000, token, grants });
   },
 

@@ -9,7 +9,7 @@ import urllib.request
 
 import tidings
 
-clients, subscriptions = {}, {}
+clients, subscriptions, notes = {}, {}, {}
 TLS = ssl.create_default_context()  # Each client would take long to load its own.
 
 
@@ -18,10 +18,17 @@ async def connect(name, urls, retryFor, tokenUrl=None, grantUrl=None):
         with urllib.request.urlopen(tokenUrl) as response:
             return response.read().decode()
 
-    def grant(topic):
-        with urllib.request.urlopen(f"{grantUrl}/{topic}") as response:
-            return response.read().decode() or None
-    clients[name] = tidings.AsyncClient(urls, token=tokenUrl and token, grant=grantUrl and grant, retry_for=retryFor, tls=TLS)
+    def grants(topics):
+        with urllib.request.urlopen(grantUrl, json.dumps(topics).encode()) as response:
+            return json.load(response)
+    notes[name] = []
+    clients[name] = tidings.AsyncClient(
+        urls, token=tokenUrl and token, grants=grantUrl and grants, retry_for=retryFor, tls=TLS, on_retry=lambda error, _: notes[name].append(str(error)))
+
+
+async def reported(name):
+    """The retries of a client, or the filters that a subscription has lost."""
+    return notes[name]
 
 
 async def reset():
@@ -35,8 +42,10 @@ async def publish(client, topic, text=None, json=None, hex=None, responseTopic=N
     return {"duplicate": (await clients[client].publish(topic, data, **options)).duplicate}
 
 
-async def subscribe(name, client, filters, **start):
-    subscriptions[name] = await clients[client].subscribe(filters, **start)
+async def subscribe(name, client, filters, continues=False, **start):
+    notes[name] = []
+    on_refused = (lambda filter, _: notes[name].append(filter)) if continues else None
+    subscriptions[name] = await clients[client].subscribe(filters, on_refused=on_refused, **start)
 
 
 def describe(item):

@@ -119,7 +119,7 @@ import Testing
     let temporary = TemporaryDirectory()
     let paths = DataDirectory.stateNames.map { "\(temporary.path)/\($0)" }
     _ = try open(temporary.path)
-    let newer = ChecksummedFile.encode("TIDENODE", Bytes([12, 0, 0, 0, 5, 0, 0, 0] + "3.1.0 and anything".utf8))
+    let newer = ChecksummedFile.encode("TIDENODE", Bytes([200, 0, 0, 0, 5, 0, 0, 0] + "3.1.0 and anything".utf8))
     write(newer, to: paths[0])
     let refusal = try #require(failure(temporary.path))
     #expect("\(refusal)".contains("needs release 3.1.0 or newer") && "\(refusal)".contains("nothing was changed"))

@@ -5,6 +5,7 @@ import ShardAPI
 import Testing
 
 @testable import Replica
+@testable import Shard
 
 @Suite struct BirthTests {
   private typealias Member = ReplicaGroupHarness.Member
@@ -125,6 +126,36 @@ import Testing
     parent.members[0].isStalled = true
     parent.run(milliseconds: 500)
     #expect(parent.members[0].replica!.hasUnappliedSplit)
+  }
+
+  @Test("A replica that is still dividing applies nothing and does not serve, even if it is elected")
+  func slowDivision() throws {
+    let parent = try splitting(3)
+    let old = try parent.elect()
+    let others = parent.members.filter { $0 !== old }
+    for member in others { member.isBusy = true }
+    #expect(parent.run { old.replica!.hasUnbornChild })
+    parent.stop(old)
+    #expect(parent.run { others.contains { $0.replica!.group.isReadyToServe } })
+    parent.run(milliseconds: 500)
+    #expect(parent.leader == nil)
+    #expect(others.allSatisfy { hasTopic($0) && $0.replica!.isLogNeededForBirth })
+    for member in others { member.isBusy = false }
+    parent.step()
+    #expect(parent.isLevel && !others.contains(where: hasTopic))
+    #expect(others[0].replica!.state.snapshot() == others[1].replica!.state.snapshot())
+  }
+
+  @Test("A replica that fails while it decodes a received snapshot does not install it")
+  func failingWhileDecoding() throws {
+    let child = try child(of: splitting(3), bornOn: 2)
+    let member = child.members[2]
+    member.isBusy = true
+    #expect(child.run { member.replica!.transfers.isInstalling })
+    member.replica!.fail("a test", into: &member.output)
+    member.isBusy = false
+    child.run(milliseconds: 100)
+    #expect(member.committed == .zero && !member.replica!.transfers.isInstalling)
   }
 
   @Test("A split that only the old leader has is removed from its log")

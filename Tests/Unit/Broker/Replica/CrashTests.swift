@@ -15,7 +15,7 @@ import Testing
     let harness = try Harness {
       $0.recentTailBytes = 500
       $0.snapshotEveryEntries = 20
-      $0.snapshotBytesPerTick = 400
+      $0.largestStateInTurn = 0
     }
     var acknowledged: [String: UInt64] = [:]
     var waiting: [Ticket: String] = [:]
@@ -79,7 +79,7 @@ import Testing
   func snapshotAndTail() throws {
     let harness = try Harness {
       $0.snapshotEveryEntries = 40
-      $0.snapshotBytesPerTick = 300
+      $0.largestStateInTurn = 0
     }
     for number in 0..<200 {
       harness.publish([
@@ -126,14 +126,15 @@ import Testing
     #expect(harness.facts.contains(.snapshotWritten(Offset(10))))
   }
 
-  @Test("A snapshot waits for its turn, can be encoded between ticks, and contains the state from its beginning")
-  func snapshotInParts() throws {
+  @Test("A snapshot waits for its turn, is encoded in the background, and contains the state from its beginning")
+  func snapshotInBackground() throws {
     let harness = try Harness {
       $0.snapshotEveryEntries = 100
-      $0.snapshotBytesPerTick = 100
+      $0.largestStateInTurn = 100
     }
     harness.publish((0..<100).map { Draft("topic/\($0)") })
     harness.settle()
+    harness.isBusy = true
     var isEncoding: Bool { harness.replica.isEncodingSnapshot }
     harness.replica.allow(MaintenanceAllowance(mayBeginSnapshot: false))
     harness.tick()
@@ -142,9 +143,10 @@ import Testing
     harness.tick()
     #expect(isEncoding)
     harness.publish([Draft("later")])
-    harness.replica.continueSnapshot(by: 100)
+    harness.settle()
+    harness.tick()
     #expect(isEncoding)
-    harness.replica.continueSnapshot(by: 1 << 20)
+    harness.runBackgroundWork()
     #expect(!isEncoding)
     harness.tick()
     harness.settle()

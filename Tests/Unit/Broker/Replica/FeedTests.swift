@@ -100,7 +100,7 @@ import Testing
       $0.readChunkBytes = 700
       $0.examinedBytesPerRead = 3000
       $0.snapshotEveryEntries = 100
-      $0.snapshotBytesPerTick = 500
+      $0.largestStateInTurn = 0
     }
     let filters = ["#", "t/1", "t/+", "t/2", "u/#", "t/1/x"]
     let topics = ["t/1", "t/2", "t/1/x", "u", "u/v", "w"]

@@ -7,7 +7,6 @@ import Presence
 import ShardAPI
 import SharedSubscriptions
 import Streams
-import SubscriberCounts
 import Testing
 
 @testable import Replica
@@ -16,10 +15,11 @@ import Testing
 /// Runs one replica. Its disk operations wait until the test performs them.
 final class Harness {
   static let shard = ShardID(3 as UInt16)
-  static let features: [any ShardFeature.Type] = [
-    ConsumerFeature.self, SessionFeature.self, GroupFeature.self, PresenceFeature.self, SubscriberCountFeature.self,
-    StreamFeature.self,
-  ]
+  static let features: [any ShardFeature.Type] =
+    [
+      ConsumerFeature.self, SessionFeature.self, GroupFeature.self,
+      StreamFeature.self,
+    ] + presenceFeatures
 
   var replica: ShardReplica
   var disk: FaultyDisk
@@ -31,6 +31,8 @@ final class Harness {
   var replies: [AddressedReply] = []
   var facts: [ReplicaFact] = []
   var notices: [SessionNotice] = []
+  /// Otherwise each tick begins with the `BackgroundWork`.
+  var isBusy = false
   let edges = TestEdges()
   private var output = ReplicaOutput()
   private var lastTicket: UInt64 = 0
@@ -97,6 +99,7 @@ final class Harness {
   func tick(after milliseconds: Int = 100) {
     now = now + .milliseconds(milliseconds)
     wall.milliseconds += Int64(milliseconds)
+    if !isBusy { runBackgroundWork() }
     edges.heartbeats(for: replica).forEach(receive)
     replica.tick(at: now, wall: wall, into: &output)
     collect()
@@ -130,6 +133,14 @@ final class Harness {
     }
     replica.readCompleted(
       read.ticket, result.map { CheckedRead($0, of: read.plan) }, at: now, wall: wall, into: &output)
+    collect()
+  }
+
+  func runBackgroundWork() {
+    for work in replica.removeBackgroundWork() {
+      work.run()
+      replica.finish(work, at: now, into: &output)
+    }
     collect()
   }
 

@@ -41,6 +41,15 @@ import Testing
     #expect(try payloads(after: 10_000) == ["first", "second", ""])
   }
 
+  @Test("A check of very many leases visits each once, over several ticks")
+  func manyLeases() {
+    var watch = LeaseWatch()
+    _ = watch.beginCheck(at: .zero)
+    let size = LeaseWatch.leasesPerTick
+    #expect(watch.nextPart(of: size + 10) == 10..<size + 10 && watch.isDue(at: .zero))
+    #expect(watch.nextPart(of: size) == 0..<10 && !watch.isDue(at: .zero))
+  }
+
   @Test("A lease does not run while its leader cannot be reached")
   func unreachableLeader() throws {
     let replica = try #require(try group.elect().replica)

@@ -64,15 +64,13 @@ import Testing
     let harness = try Harness { _ in }
     harness.publish((0..<500).map { Draft("t/\($0)", "x") })
     harness.settle()
-    let allowance = ReadAllowance(stepsPerTurn: 100)
-    harness.replica.limitReads(to: allowance)
+    harness.replica.limitReads(to: TimeSlice(.zero) { .zero })
     let ticket = try harness.ask(.topics(after: .zero), ["t/+"])
     try #require(harness.replica.hasQueuedReads)
     var output = ReplicaOutput()
     while harness.replica.hasQueuedReads {
       harness.publish([Draft("t/0", "x")])
       harness.settle()
-      allowance.renew()
       harness.replica.reader.continueQueued(harness.replica.readContext, into: &output)
     }
     harness.replies += output.replies
@@ -85,22 +83,33 @@ import Testing
     let harness = try Harness { _ in }
     harness.publish((0..<500).map { Draft("t/\($0)", "x") })
     harness.settle()
-    let allowance = ReadAllowance(stepsPerTurn: 100)
-    harness.replica.limitReads(to: allowance)
-    for _ in 0..<100 {
-      allowance.renew()
-      _ = try harness.ask(.topics(after: .zero), ["t/+"])
-    }
+    harness.replica.limitReads(to: TimeSlice(.zero) { .zero })
+    for _ in 0..<100 { _ = try harness.ask(.topics(after: .zero), ["t/+"]) }
     let read = ReadRequest(filters: [try Filter("t/+")], start: .topics(after: .zero), maximumBytes: 1 << 20)
     let request = ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), payer: Payer(1), .read(read))
     harness.receive(request)
     var output = ReplicaOutput()
     for _ in 0..<20 {
-      allowance.renew()
       harness.replica.reader.continueQueued(harness.replica.readContext, into: &output)
     }
     harness.replies += output.replies
     #expect(Seen.all(try #require(harness.takeRead(request.ticket)).result.get().pieces).count == 500)
+  }
+
+  @Test("Only a limited number of reads keep their entries from the disk while they wait for their turn")
+  func heldReads() throws {
+    let (harness, _) = try filled()
+    let slice = TimeSlice.unlimited
+    harness.replica.limitReads(to: slice)
+    let tickets = try (0..<500).map { number in
+      slice.limit = .seconds(1)
+      let ticket = try harness.ask(.after(Offset(UInt64(number * 37 % 200))), ["t/+"])
+      slice.limit = .zero
+      while !harness.reads.isEmpty { harness.read() }
+      return ticket
+    }
+    #expect((128..<256).contains(harness.replica.reader.queue.count))
+    #expect(tickets.contains { if case .failure(.overloaded)? = harness.takeRead($0)?.result { true } else { false } })
   }
 
   @Test("Very many exact filters are looked up over several turns")
@@ -109,13 +118,11 @@ import Testing
     let topics = (0..<500).map { "t/\($0)" }
     harness.publish(topics.map { Draft($0, "x") })
     harness.settle()
-    let allowance = ReadAllowance(stepsPerTurn: 100)
-    harness.replica.limitReads(to: allowance)
+    harness.replica.limitReads(to: TimeSlice(.zero) { .zero })
     let ticket = try harness.ask(.topics(after: .zero), topics)
     try #require(harness.replica.hasQueuedReads)
     var output = ReplicaOutput()
     while harness.replica.hasQueuedReads {
-      allowance.renew()
       harness.replica.reader.continueQueued(harness.replica.readContext, into: &output)
     }
     harness.replies += output.replies

@@ -1,5 +1,6 @@
 import Core
 import Journal
+import FeatureKit
 import Presence
 import Raft
 import ShardAPI
@@ -21,6 +22,8 @@ final class ReplicaGroupHarness {
     var output = ReplicaOutput()
     /// The disk does nothing.
     var isStalled = false
+    /// The thread for `BackgroundWork` does nothing.
+    var isBusy = false
     var hasStarted = false
 
     init(_ node: NodeID) { self.node = node }
@@ -31,7 +34,7 @@ final class ReplicaGroupHarness {
     var first: Offset { query { $0.first } ?? .zero }
     var voters: [NodeID] { query { $0.status.raft.membership.voters } ?? [] }
 
-    var present: Int { query { $0.gauges[PresenceFeature.members, default: 0] } ?? 0 }
+    var present: Int { query { $0.gauges[presenceFeatures[0].gauges[0], default: 0] } ?? 0 }
 
     private func query<Value>(_ body: (ShardReplica) -> Value) -> Value? {
       guard let replica = replica.take() else { return nil }
@@ -69,6 +72,7 @@ final class ReplicaGroupHarness {
   func start(_ member: Member) throws {
     var settings = ReplicaSettings(shard: Harness.shard, node: member.node)
     settings.isClustered = true
+    settings.largestStateInTurn = 0
     settings.features = Harness.features
     // As on a node, only the first start knows the founders.
     settings.members = founders.contains(member.node) && !member.hasStarted ? founders : Membership(voters: [])
@@ -115,10 +119,19 @@ final class ReplicaGroupHarness {
     }
     for member in members where member.isUp {
       if !member.isStalled { serveDisk(member) }
+      if !member.isBusy { runBackgroundWork(member) }
       for heartbeat in member.edges.heartbeats(for: member.replica!) { receive(heartbeat, at: member) }
       member.replica!.isTimeUsable = isTimeUsable
       member.replica!.tick(at: now, wall: wall, into: &member.output)
       member.replica!.endTurn(at: now, wall: wall, into: &member.output)
+      collect(member)
+    }
+  }
+
+  private func runBackgroundWork(_ member: Member) {
+    for work in member.replica!.removeBackgroundWork() {
+      work.run()
+      member.replica!.finish(work, at: now, into: &member.output)
       collect(member)
     }
   }
@@ -195,13 +208,14 @@ final class ReplicaGroupHarness {
 
   /// A member's reply to a presence request.
   func ask(_ operation: PresenceOperation, from edge: EdgeReactorID = EdgeReactorID(1), at member: Member) -> Result<
-    PresenceReply.Answer, ShardError
+    PresenceAnswer, ShardError
   >? {
     lastTicket += 1
     let routing: FeatureRequest.Routing = if case .report = operation { .attached } else { .repeated }
     let request = ShardRequest(edge: edge, ticket: Ticket(lastTicket), .feature(FeatureRequest(operation, routing)))
     receive(request, at: member)
-    for reply in member.replies.compactMap({ PresenceReply($0.reply) }) where reply.ticket == request.ticket {
+    for reply in member.replies.compactMap({ FeatureAnswer<PresenceAnswer>($0.reply) })
+    where reply.ticket == request.ticket {
       return reply.result
     }
     return member.replies.detachments[edge.value].map { .failure($0) }

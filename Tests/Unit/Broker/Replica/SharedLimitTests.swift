@@ -47,8 +47,8 @@ import Testing
     let idle = ShardMemory(bytes: 1 << 30, shards: 4, using: MemoryUse(), of: use)
     #expect(busy.topics.bytes == 160 << 20)
     #expect(idle.topics.bytes == 32 << 20)
-    #expect(busy.topics.share(used: 128 << 20, owners: 2) == 128 << 20)
-    #expect(idle.topics.share(used: 0, owners: 2) == 32 << 20)
+    #expect(busy.topics.share(used: 128 << 20, for: .anonymous) == 128 << 20)
+    #expect(idle.topics.share(used: 0, for: .anonymous) == 32 << 20)
     #expect(busy == ShardMemory(bytes: 1 << 30, shards: 4, using: use, of: MemoryUse()))
     #expect(try ShardMemory(decoding: idle.encoded()) == idle)
   }

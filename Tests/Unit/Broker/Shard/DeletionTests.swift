@@ -1,4 +1,5 @@
 import Core
+import FeatureKit
 import ShardAPI
 import Streams
 import Testing
@@ -58,6 +59,40 @@ import Testing
     try state.apply(new)
     try state.apply(change(&log, topic, .create(StreamProperties(contentType: Bytes("text/plain"), timeToLive: nil))))
     #expect(!isNeeded(old, state) && isNeeded(new, state))
+  }
+
+  @Test("Very many deleted topics are hidden and forgotten by several commands, also across snapshots")
+  func manyTopics() throws {
+    var log = LogWriter()
+    var state = ShardState(tables: .ofFeatures)
+    let count = 1500
+    for number in 0..<count { try state.apply(log.record("ann/\(number)", key: "k")) }
+    for number in 0..<count {
+      try state.apply(
+        log.record("ann/\(number * 7 % count)", key: "d", flags: .noMessage, change: StreamChange(.delete)))
+    }
+    let ends = state.visibility.deletedTopics.entries(after: Offset(100), upTo: Offset(900)).map(\.last.value)
+    #expect(Array(ends) == Array(101...900))
+
+    func finish(_ first: ShardCommand) throws -> Int {
+      var commands = 0
+      while let command = commands == 0 ? first : state.unfinishedCommand {
+        var restored = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
+        let entry = log.command([command])
+        try state.apply(entry)
+        try restored.apply(entry)
+        #expect(restored.snapshot() == state.snapshot())
+        #expect(state.deletions.erasable == nil || state.visibility.starts.isEmpty, "erasing has begun too early")
+        commands += 1
+      }
+      return commands
+    }
+    #expect(try finish(.eraseDeleted(upTo: state.applied, bytes: 0)) == 2)
+    #expect(state.deletions.commands == 1 && state.visibility.hidden.count == count)
+    log.time.milliseconds += IdempotencyKeys.publisherLimits.windowMilliseconds
+    #expect(try finish(.forgetTopics(before: log.nextOffset)) == 3)
+    #expect(state.topicMemory == 0 && state.keys.count == 0)
+    #expect(!state.visibility.hasDeletions && state.visibility.deletedTopics.isEmpty)
   }
 
   @Test("Deletions are counted until their messages can be erased, also after a restart")

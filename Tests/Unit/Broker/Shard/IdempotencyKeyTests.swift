@@ -32,6 +32,20 @@ import Testing
     #expect(state.keys.count == 0)
   }
 
+  @Test("A record removes only a few expired keys, and one that has remained can be used again")
+  func manyExpired() throws {
+    var log = LogWriter()
+    var state = ShardState(tables: .ofFeatures)
+    for number in 0..<200 { try state.apply(log.record("a", key: "user\(number % 3)\0\(number)")) }
+    log.time.milliseconds += IdempotencyKeys.publisherLimits.windowMilliseconds
+    let key = "user0\0" + "150"
+    #expect(use(state, "a", key, at: log.time.milliseconds) == nil)
+    try state.apply(log.record("a", key: key))
+    #expect(state.keys.count > 100)
+    for _ in 0..<20 { try state.apply(log.record("a")) }
+    #expect(state.keys.count == 1 && use(state, "a", key, at: log.time.milliseconds) == 201)
+  }
+
   @Test("When there are too many keys, the oldest are removed")
   func bound() throws {
     var log = LogWriter()

@@ -53,8 +53,16 @@ import Testing
       held.append(quota.total.count - before)
     }
     #expect(held[..<8] == [1000, 1000, 1000, 1000, 1000, 1000, 1000, 500])
-    #expect(held[8..<258].allSatisfy { $0 == 10 } && quota.total.count == 10_000)
-    #expect(Quota(count: 10_000).allows(Quota.Amount(count: 10_000), for: .implicit))
+    #expect(held[8..<195].allSatisfy { $0 == 10 } && quota.total.count == 9375)
+    #expect(quota.allows(Quota.Amount(count: 625), for: .implicit))
+  }
+
+  @Test(
+    "Anonymous clients together can have half of a table, an application three quarters, and a server all",
+    arguments: [(Owner.anonymous, 5000), (Owner(application: "shop"), 7500), (Owner.implicit, 10_000)])
+  func standings(owner: Owner, most: Int) {
+    let allowed = [most, most + 1].map { Quota(count: 10_000).allows(Quota.Amount(count: $0), for: owner) }
+    #expect(allowed == [true, false])
   }
 
   @Test("The quotas for consumers and groups hold after a snapshot, and what is removed is available again")

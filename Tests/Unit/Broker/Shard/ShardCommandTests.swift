@@ -21,7 +21,7 @@ import Testing
     let commands = try all()
     let found = try decoded(encoded(commands))
     #expect(try encoded(found) == encoded(commands))
-    guard case .feature(.consumers, let last) = found[3],
+    guard case .feature(.consumers, let last, _) = found[3],
       case .delete(name: "n") = try last.decode(as: ConsumerOperation.self)
     else {
       throw ShardError.invalid("\(found[3])")
@@ -46,7 +46,7 @@ import Testing
     }
     let long = String(repeating: "n", count: Consumer.maximumNameLength + 1)
     #expect(throws: ShardError.self) { try encoded([.deleteConsumer(name: long)]) }
-    #expect(throws: ShardStateError.unknownFeature(FeatureTag(9))) { try decoded([1, 1, 0, 3, 9, 0, 0, 0, 0]) }
+    #expect(throws: ShardStateError.unknownFeature(FeatureTag(9))) { try decoded([1, 1, 0, 3, 9, 0, 0, 0, 0, 0]) }
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
     let newer = log.nonMessage(.command, [7])

@@ -140,7 +140,7 @@ import Testing
   func forgettingInParts() throws {
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
-    let count = ShardCommand.topicsPerSweep + 10
+    let count = ShardCommand.workPerSweep / 4
     for number in 0..<count { try state.apply(log.record("t/\(number)", flags: number % 2 == 0 ? .retain : [])) }
     try state.apply(log.command([.forgetTopics(before: log.nextOffset)]))
     #expect(state.isForgetting)
@@ -161,9 +161,8 @@ import Testing
     var state = ShardState(tables: .ofFeatures)
     for number in 0..<50 { try state.apply(log.record("t/\(number)")) }
     func found(_ filters: [String], after: UInt64, atMost: Int = 100) throws -> [UInt64]? {
-      var steps = 0
-      return state.topics.newest(
-        matching: try filters.map { try Filter($0) }, after: Offset(after), atMost: atMost, steps: &steps)?.map(\.value)
+      try state.topics.newest(
+        matching: filters.map { try Filter($0) }, after: Offset(after), atMost: atMost)?.map(\.value)
         .sorted()
     }
     #expect(try found(["t/+"], after: 47) == [48, 49, 50])

@@ -6,7 +6,7 @@ import Testing
 @testable import Shard
 
 @Suite("The memory for topics and current values") struct ValueQuotaTests {
-  /// A leader with room for 1,000 topics with a value of the usual size. An owner can have 500 of them, and one in the
+  /// A leader with room for 1,000 topics with a value of the usual size. A user can have 100 of them, and one in the
   /// last quarter.
   private struct Leader {
     var log = LogWriter()
@@ -62,7 +62,7 @@ import Testing
     }
   }
 
-  @Test("An owner gets half, whether its values are appended, committed or restored from a snapshot")
+  @Test("A user gets a tenth, whether its values are appended, committed or restored from a snapshot")
   func share() throws {
     var leader = Leader()
     var counts = [leader.fill("a", by: "ann")]
@@ -70,7 +70,7 @@ import Testing
     counts.append(leader.fill("b", by: "ann"))
     try leader.restart()
     counts += [leader.fill("c", by: "ann"), leader.fill("d", by: "bob")]
-    #expect(counts == [500, 0, 0, 250])
+    #expect(counts == [100, 0, 0, 100])
   }
 
   @Test(
@@ -88,7 +88,7 @@ import Testing
     try leader.commit()
     let counts = [leader.fill("c", by: "ann"), leader.fill("d", by: "bob")]
     // Ann still pays for the two topics, which she has created.
-    #expect(counts == [1, 248])
+    #expect(counts == [1, 98])
   }
 
   @Test("Topics without a value count too, until retention removes them, and those that exist take messages")
@@ -97,7 +97,7 @@ import Testing
     func fill(_ prefix: String) -> Int {
       (1000..<9000).prefix { leader.put("\(prefix)/\($0)", by: "ann", flags: []) }.count
     }
-    let room = 500_000 / Bytes("a/1000").withUnsafeBytes(TopicHeads.memory(ofTopic:))
+    let room = 100_000 / Bytes("a/1000").withUnsafeBytes(TopicHeads.memory(ofTopic:))
     #expect(fill("a") == room)
     try leader.restart()
     #expect(fill("b") == 0)
@@ -121,11 +121,11 @@ import Testing
       return true
     }
     try leader.restart()
-    #expect(created.count < 8000 && leader.state.topicMemory <= 500_000)
-    #expect(leader.fill("b", by: "bob") == 250)
+    #expect(created.count < 8000 && leader.state.topicMemory <= 100_000)
+    #expect(leader.fill("b", by: "bob") == 100)
     try leader.commit()
     try leader.state.apply(leader.log.command([.forgetTopics(before: leader.state.applied.next)]))
-    #expect(leader.state.topicMemory == 250_000)
+    #expect(leader.state.topicMemory == 100_000)
   }
 
   @Test("Clearing values and setting them again before the commit gains no room")
@@ -133,24 +133,24 @@ import Testing
     var leader = Leader()
     _ = leader.fill("a", by: "ann")
     try leader.commit()
-    for number in 0..<500 { _ = leader.put("a/\(number)", by: "ann", flags: .clear) }
+    for number in 0..<100 { _ = leader.put("a/\(number)", by: "ann", flags: .clear) }
     _ = leader.fill("a", by: "ann")
-    try leader.commit(500)
+    try leader.commit(100)
     _ = leader.fill("b", by: "ann")
     try leader.commit()
-    #expect(leader.state.topicMemory <= 500_000)
+    #expect(leader.state.topicMemory <= 100_000)
   }
 
   @Test(
-    "The last quarter is kept for small owners, the implicit owner can have everything, and the cluster's own value always fits"
+    "The last quarter is kept for small owners, the last sixteenth for servers, and the cluster's own value always fits"
   )
   func reserve() throws {
     var leader = Leader()
-    let counts = (0..<4).map { leader.fill("t\($0)", by: "user\($0)") }
-    #expect(counts == [500, 250, 1, 1])
+    let counts = (0..<200).map { leader.fill("t\($0)", by: "user\($0)") }
+    #expect(counts.prefix(10) == [100, 100, 100, 100, 100, 100, 100, 50, 1, 1] && counts.last == 0)
     let rest = leader.fill("rest", by: "")
     let answers = [leader.put("late", by: "late"), leader.put("$tidings/cluster", by: "")]
-    #expect(rest == 248 && answers == [false, true])
+    #expect(rest == 63 && answers == [false, true])
   }
 
   @Test("A current value that an edge sends again is stored once, and uses none of its owner's idempotency keys")

@@ -16,7 +16,7 @@ extension MessageSource {
       .leave(isPermanent: random.below(2) == 0), .acknowledge(offsets),
       .release(offsets), .claim(session: random.next(), offsets),
       .extendExpiry(seconds: UInt32(random.below(1000))),
-      .finish(offsets), .delete, .reset(Offset(UInt64(random.below(1000)))),
+      .countFailure(offsets), .reopen(offset()), .finish(offsets), .delete, .reset(Offset(UInt64(random.below(1000)))),
     ]
   }
 
@@ -26,7 +26,9 @@ extension MessageSource {
     let results: [Result<GroupAnswer, ShardError>] = [
       .success(.blank), .failure(.overloaded), .failure(.notLeader(node())),
     ]
-    let pushes: [GroupPush] = [.assigned(group(), gap: gap), .finished(group(), [offset()]), .ended(group())]
+    let pushes: [GroupPush] = [
+      .assigned(group(), gap: gap, failures: [offset(): 3]), .finished(group(), [offset()]), .ended(group()),
+    ]
     let pieces = [records(2, from: 5), records(1, from: 12)]
     return results.map { .answer(FeatureAnswer(shard: shard(), ticket: ticket(), result: $0)) }
       + pushes.map { .push($0, from: shard(), stamp: stamp) }

@@ -3,7 +3,7 @@ import Core
 import Journal
 import MQTTSessions
 import Placement
-import Presence
+@testable import Presence
 import Raft
 import Replica
 import ShardAPI
@@ -221,7 +221,7 @@ struct MessageSource {
       requests.append(ShardRequest(edge: edge(), ticket: ticket(), .group(group(), operation)))
     }
     for operation in presenceOperations() {
-      requests.append(ShardRequest(edge: edge(), ticket: ticket(), .presence(operation)))
+      requests.append(ShardRequest(edge: edge(), ticket: ticket(), .presence(operation, .repeated)))
     }
     for operation in sessionOperations() {
       requests.append(ShardRequest(edge: edge(), ticket: ticket(), .session(operation)))
@@ -241,31 +241,29 @@ struct MessageSource {
   }
 
   mutating func presenceOperations() -> [PresenceOperation] {
-    let rows = PresenceRow.blanks + topics().map { .watch($0) }
+    let rows = Holding.blanks + topics().map { Holding(kind: .watch, topic: $0) }
     return [
-      .report(Report(rows.map { ($0, UInt32(random.below(9))) })),
-      .query(PresenceListRequest(filters: filters(), limit: 100, after: id(), wantsCountOnly: true)),
-      .query(PresenceListRequest(filters: filters(atLeast: 1), limit: 1)),
+      .report(rows.map { $0.counting(random.below(9)) }),
+      .question(.members(PresenceListRequest(filters: filters(), limit: 100, after: id(), wantsCountOnly: true))),
+      .question(.members(PresenceListRequest(filters: filters(atLeast: 1), limit: 1))),
     ]
   }
 
   mutating func presenceReplies() -> [ShardReply] {
-    let denials = PresenceRejection.Reason.allCases.map {
-      PresenceRejection(topic: Topic(trusting: Bytes("a")), id: Bytes("bob"), reason: $0)
-    }
+    let denials = [Rejection(index: 1, reason: .topicFull), Rejection(index: 2, reason: .shardFull)]
     let topics = topics().map { topic in PresenceList.Entry(topic: topic, count: random.below(99), members: members()) }
-    let answers: [Result<PresenceReply.Answer, ShardError>] = [
-      .success(.reported(refused: denials)),
-      .success(.list(PresenceList(topics: topics, count: 1 << 20, isTruncated: true, isPartial: true))),
-      .success(.list(PresenceList(topics: [], count: 0))), .failure(.electing),
+    let answers: [Result<PresenceAnswer, ShardError>] = [
+      .success(.done(rejected: denials)),
+      .success(.members(PresenceList(topics: topics, count: 1 << 20, isTruncated: true, isPartial: true))),
+      .success(.members(PresenceList(topics: [], count: 0))), .failure(.electing),
     ]
     let changes = topics.map { entry in
       PresenceChange(
         topic: entry.topic, begins: true, completes: random.below(2) == 0, isPartial: true, joined: entry.members,
         left: [id()])
     }
-    return answers.map { .answer(PresenceReply(shard: shard(), ticket: ticket(), result: $0)) }
-      + changes.map { .push($0, from: shard()) }
+    return answers.map { .answer(FeatureAnswer(shard: shard(), ticket: ticket(), result: $0)) }
+      + changes.map { .push(PresencePush.change($0), from: shard()) }
   }
 
   mutating func refusals() -> [ShardError] {

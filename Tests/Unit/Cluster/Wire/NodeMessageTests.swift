@@ -59,7 +59,8 @@ struct NodeMessageTests {
     case .reply(let edge, let reply):
       guard case .feature(let feature) = reply else { return "\(message)" }
       let forms: [Any?] = [
-        ConsumerReply(reply), SessionReply(reply), PresenceReply(reply), reply.pushed(as: PresenceChange.self)?.value,
+        ConsumerReply(reply), SessionReply(reply), FeatureAnswer<PresenceAnswer>(reply),
+        reply.pushed(as: PresencePush.self)?.value,
         FeatureAnswer<GroupAnswer>(reply),
         reply.pushed(as: GroupPush.self).map { ($0.value, $0.pieces.flatMap(\.array)) }, SessionNotice(reply),
         FeatureAnswer<StreamAnswer>(reply),

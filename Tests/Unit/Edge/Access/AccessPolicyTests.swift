@@ -61,7 +61,7 @@ struct AccessPolicyTests {
     #expect(!policy.permissions(of: user("ann")).allows(.publish, "sites/{site}/in"))
   }
 
-  @Test("A revocation is stronger than every rule and every grant in a token")
+  @Test("A revocation is stronger than every rule and every permission in a token")
   func revocations() throws {
     let policy = try policy(
       """
@@ -104,14 +104,14 @@ struct AccessPolicyTests {
   func explanations() throws {
     let policy = try policy("anyone subscribe news/#\nuser ann subscribe orders/#, status\nrevoke user bob")
     var ann = user("ann")
-    ann.grants = [.publish(try FilterTemplate("a/{user}"))]
+    ann.permissions = [.publish(try FilterTemplate("a/{user}"))]
     func line(_ request: AccessPolicy.Request, _ identity: Identity) -> Int? {
       if case .rule(let rule, _) = policy.explain(request, by: identity) { rule.line } else { nil }
     }
     #expect(line(.subscribe("news/1"), ann) == 1)
     #expect(line(.subscribe("orders/42"), ann) == 2)
     #expect(line(.privilege(.status), ann) == 2)
-    #expect(policy.explain(.publish("a/ann"), by: ann) == .token(ann.grants[0]))
+    #expect(policy.explain(.publish("a/ann"), by: ann) == .token(ann.permissions[0]))
     #expect(policy.explain(.publish("orders/42"), by: ann) == .nothing)
     if case .revoked(let revocation) = policy.explain(.subscribe("news/1"), by: user("bob")) {
       #expect(revocation.line == 3)

@@ -50,15 +50,16 @@ struct ApplicationsTests {
     #expect(proof.grant(for: try Topic("blog/a"), mayPublish: false, at: now) == nil)
   }
 
-  @Test("Only who may publish to the whole application writes without a limit", arguments: ["shop/#", "shop/a/+"])
-  func writes(filter: String) throws {
+  @Test("Only the server of an application writes without a limit, whatever the others may publish", arguments: 0..<4)
+  func writes(number: Int) throws {
+    let subjects: [ApplicationProof.Subject] = [.server, .user("ann"), .nameless("page"), .anonymous]
     let control = try control(secrets: old)
-    let credentials = try proof(by: control).credentials(of: .user("ann"), publish: [Filter(filter)])
+    let credentials = try proof(by: control).credentials(of: subjects[number], publish: [Filter("shop/#")])
     guard case .identity(let identity) = control.examine(credentials, at: now) else {
       Issue.record("the credentials are refused")
       return
     }
-    #expect((control.policy.limits(of: identity).writes == nil) == (filter == "shop/#"))
+    #expect((control.policy.limits(of: identity).writes == nil) == (number == 0))
   }
 
   @Test("A grant lasts for as long as its application has the secret") func rotation() throws {

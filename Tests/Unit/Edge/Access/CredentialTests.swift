@@ -86,7 +86,8 @@ struct TokenTests {
     #expect(reason(try token(#"{"aud":"tidings"}"#), verifier) == "the token is from another issuer")
     #expect(reason(try token(#"{"iss":"app","aud":"bank"}"#), verifier) == "the token is for another audience")
     #expect(
-      reason(try token("{\(valid),\"tidings\":{\"publish\":\"a\"}}"), verifier) == "grants must be lists of filters")
+      reason(try token("{\(valid),\"tidings\":{\"publish\":\"a\"}}"), verifier)
+        == "permissions must be lists of filters")
     #expect(reason(try token("{\(valid),\"tidings\":{\"delete\":[\"a\"]}}"), verifier) == "'delete' cannot be allowed")
     let other = try TokenSigner(secret: Bytes("another secret with 32 bytes and more"))
     #expect(
@@ -131,6 +132,13 @@ struct TokenTests {
   @Test("Secrets that are too short, and files without a usable key, are refused")
   func unusableKeys() {
     #expect(throws: TokenError.self) { _ = try TokenKeys(secret: Bytes("short")) }
+    let publicForms = [
+      "\u{feff}-----BEGIN PUBLIC KEY-----", #"{"kty":"OKP""#, "https://idp.example/jwks.json", "MCowBQYDK2VwAyEA",
+      "MIIBIjANBgkqhkiG", "MIGfMA0GCSqGSIb3",
+    ]
+    for form in publicForms {
+      #expect(throws: TokenError.self) { _ = try TokenKeys(secret: Bytes(form + String(repeating: "A", count: 40))) }
+    }
     for text in ["", "text", "{}", #"{"keys":[]}"#, #"{"keys":[{"kty":"oct","k":"AAAA"}]}"#] {
       #expect(throws: TokenError.self) { _ = try TokenKeys(parsing: Bytes(text)) }
     }

@@ -1,4 +1,5 @@
 import Core
+import Security
 import Testing
 
 @testable import Access
@@ -15,28 +16,31 @@ struct UserLimitTests {
       try AccessFile(parsing: "users connections 5, messages 100/s\nuser ann messages 50/s, connections 7"))
     var ann = Identity(user: "ann")
     #expect(policy.limits(of: ann).connections == 7 && policy.limits(of: ann).messages?.amount == 100)
-    ann.grants = [.limit(.messages(1000))]
+    ann.permissions = [.limit(.messages(1000))]
     #expect(policy.limits(of: ann).messages?.amount == 1000)
-    #expect(policy.limits(of: .anonymous) == UserLimits())
+    #expect(policy.limits(of: .anonymous).connections == nil && policy.limits(of: .anonymous).messages == nil)
     #expect(
       try writes("users writes 1GiB/day, writes 1MiB/min, writes 10MiB/h", of: ann) == Rate(1 << 20, per: .minute))
     #expect(try writes("users writes 1GiB/s\nuser ann writes unlimited", of: ann) == nil)
   }
 
-  @Test("A client that may publish only because everybody may has a limit, unless the operator says otherwise")
+  @Test("Everybody except servers has a limit of writes, unless the operator says otherwise")
   func defaultWrites() throws {
     let standard = UserLimits.defaultWrites
     var ann = Identity(user: "ann")
     #expect(try writes("anyone publish a", of: .anonymous) == standard)
-    #expect(try writes("anyone publish a", of: ann) == standard)
-    #expect(try writes("users publish a", of: .anonymous) == nil)
+    for rules in ["anyone publish a", "user ann manage #, status", "users publish a\nuser bob server"] {
+      #expect(try writes(rules, of: ann) == standard)
+    }
     #expect(try writes("users publish a, writes 1KiB/h", of: ann) == Rate(1024, per: .hour))
     #expect(try writes("anyone publish a, writes unlimited", of: .anonymous) == nil)
-    #expect(try writes("users publish a\nuser ann status", of: ann) == nil)
-    #expect(try writes("users publish a\nuser bob status", of: ann) == standard)
-    ann.grants = [.subscribe(try FilterTemplate("b"))]
+    for rules in ["user ann server", "user ann admin", "users writes 1KiB/h\nuser ann server"] {
+      #expect(try writes(rules, of: ann) == nil)
+    }
+    #expect(try writes("user ann server, writes 1KiB/h", of: ann) == Rate(1024, per: .hour))
+    ann.permissions = [.publish(try FilterTemplate("b"))]
     #expect(try writes("users publish a", of: ann) == standard)
-    ann.grants = [.publish(try FilterTemplate("b"))]
+    ann.permissions = [.privilege(.server)]
     #expect(try writes("users publish a", of: ann) == nil)
     let reason = AccessPolicy(try AccessFile(parsing: "anyone publish a")).reason(for: .publish("a"), by: .anonymous)
     #expect(reason.hasSuffix("its limit is 'writes 100MiB/day', the default"))

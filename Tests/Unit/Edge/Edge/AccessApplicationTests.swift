@@ -168,7 +168,7 @@ struct AccessApplicationTests {
     #expect(client.responses().isEmpty && fixture.harness.pages.questions.last == #"{"token":"t-1"}"#)
   }
 
-  @Test("An answer that names neither a user nor grants signs nobody in")
+  @Test("An answer that names neither a user nor permissions signs nobody in")
   func errorAsSuccess() throws {
     let fixture = try Fixture()
     let client = try fixture.harness.connect(sending: request("/v1/events?topic=news/1", token))

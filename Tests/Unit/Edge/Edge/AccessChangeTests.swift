@@ -52,7 +52,7 @@ struct PartialRevocationTests {
     #expect(text(client.received).hasPrefix("HTTP/1.1 200") && harness.presence.registry.watchers.isEmpty)
   }
 
-  @Test("An upload ends when its user loses the grant, and subscribers are told that it was interrupted")
+  @Test("An upload ends when its user loses the permission, and subscribers are told that it was interrupted")
   func interruptedUpload() throws {
     let head = request(
       "/v1/topics/orders/7", method: "POST", "Tidings-Split: lines", "Transfer-Encoding: chunked",
@@ -174,7 +174,7 @@ struct TokenRenewalTests {
     }
     let secret = DeviceSecret.generate { 1 }
     var device = Access.Device(
-      name: Bytes("pump"), secret: DeviceSecret(of: Bytes(secret)), grants: Bytes(), created: .blank)
+      name: Bytes("pump"), secret: DeviceSecret(of: Bytes(secret)), permissions: Bytes(), created: .blank)
     store(device)
     let pump = try RawMQTTClient(harness, "pump", user: "pump", password: secret)
     harness.advance(by: .seconds(20))

@@ -25,14 +25,14 @@ struct AccessEventTests {
     let events = admin.events().filter { !$0.data.isEmpty }
     #expect(
       events.map(\.type) == [
-        "command", "sign-in-refused", "request-refused", "request-refused", "access-revoked", "rules-changed",
+        "command", "sign-in-refused", "request-refused", "request-refused", "rules-changed", "access-revoked",
       ])
     guard events.count == 6 else { return }
     #expect(events[0].data.contains(#""user":"root","detail":"drain b""#))
     #expect(events[1].data.contains(#""count":1,"detail":"The token is refused"#))
     // Nobody is blamed for the requests of others.
     #expect(!events[2].data.contains("user") && events[3].data.contains(#""count":1,"user":"reader""#))
-    #expect(events[4].data.contains(#""count":1,"user":"reader""#))
+    #expect(events[5].data.contains(#""count":1,"user":"reader""#))
   }
 
   @Test("An administrator can ask whether a client may do something, and why")

@@ -14,7 +14,7 @@ struct AccessFixture {
   static let rules = """
     anyone       subscribe news/#
     user reader  subscribe orders/#
-    user writer  publish orders/+
+    user writer  manage orders/+
     user viewer  status
     user root    admin
     """

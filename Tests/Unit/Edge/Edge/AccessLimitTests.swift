@@ -22,7 +22,7 @@ struct AccessLimitTests {
       let refused = try #require(
         try harness.connect(sending: request("/v1/events?topic=a", try fixture.bearer(user))).responses().first)
       #expect(refused.status == 429 && refused.body.contains("You already have \(limit) connections to this node"))
-      #expect(try RawMQTTClient(harness, "c", user: "", password: try fixture.token(user)).packets().first?[3] == 0x97)
+      #expect(try RawMQTTClient(harness, "c", user: "", password: try fixture.token(user)).connectCode() == 0x97)
       // Others are not affected, nor is a request of the same user on a connection that it has.
       #expect(try fixture.status(request("/v1/events?topic=a", try fixture.bearer("other"))) == 200)
       #expect(try fixture.status(request("/v1/events?topic=a")) == 200)
@@ -96,8 +96,8 @@ struct AccessLimitTests {
     let token = try fixture.token("ann")
     #expect(
       try fixture.status(post("/v1/topics/a", String(repeating: "x", count: 11_000), try fixture.bearer("ann"))) == 200)
-    #expect(try RawMQTTClient(fixture.harness, "c", user: "", password: token, expiry: 100).packets().first?[3] == 0x97)
-    #expect(try RawMQTTClient(fixture.harness, "c", user: "", password: token, will: "a").packets().first?[3] == 0x97)
+    #expect(try RawMQTTClient(fixture.harness, "c", user: "", password: token, expiry: 100).connectCode() == 0x97)
+    #expect(try RawMQTTClient(fixture.harness, "c", user: "", password: token, will: "a").connectCode() == 0x97)
     let client = try RawMQTTClient(fixture.harness, "c", user: "", password: token)
     #expect(client.packets().first?[3] == 0)
     #expect(client.subscribe([("b", 1)]).first?.last == 1)

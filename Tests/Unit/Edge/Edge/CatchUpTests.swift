@@ -9,6 +9,14 @@ import Testing
 struct CatchUpTests {
   private static let pageBytes = 16 << 10
 
+  /// Jobs get one step in each turn.
+  private func busyHarness() throws -> EdgeHarness {
+    try EdgeHarness(shards: 1) {
+      $0.reading.pageBytes = Self.pageBytes
+      $0.jobTime = .zero
+    }
+  }
+
   @Test("Each old message has its own cursor and its data, whatever its form", arguments: [false, true])
   func cursors(isChunked: Bool) throws {
     let harness = try EdgeHarness(shards: 1) { $0.reading.pageBytes = Self.pageBytes }
@@ -26,9 +34,9 @@ struct CatchUpTests {
     #expect(client.events().map { "\($0.id) \($0.data)" } == expected)
   }
 
-  @Test("While live messages arrive, a turn delivers them first, and then only a part of a page of old ones")
+  @Test("A turn delivers live messages first, and then old ones only for a limited time")
   func liveFirst() throws {
-    let harness = try EdgeHarness(shards: 1) { $0.reading.pageBytes = Self.pageBytes }
+    let harness = try busyHarness()
     for number in 0..<2000 { harness.publish("old", "\(number)", settling: false) }
     let live = try harness.connect(sending: request("/v1/events?topic=live", eventStream))
     let behind = try harness.connect()
@@ -49,9 +57,8 @@ struct CatchUpTests {
 
   @Test("A client that disconnects in the middle of a page does not stop the others")
   func disconnect() throws {
-    let harness = try EdgeHarness(shards: 1) { $0.reading.pageBytes = Self.pageBytes }
+    let harness = try busyHarness()
     for number in 0..<1000 { harness.publish("old", "\(number)", settling: false) }
-    harness.edge.reading.catchUpBudget.noteLiveMessage(at: harness.loop.instant)
     let clients = try (0..<2).map { _ in try harness.connect() }
     for client in clients { client.send(request("/v1/events?topic=old&since=earliest", eventStream)) }
     for _ in 0..<4 { harness.turn() }
@@ -59,31 +66,5 @@ struct CatchUpTests {
     clients[0].close()
     harness.settle()
     #expect(clients[1].events().count == 1000)
-  }
-
-  @Test("A page that takes long is the last one of its turn, however few bytes it gives")
-  func slowPages() throws {
-    let harness = try EdgeHarness(shards: 1) { $0.reading.pageBytes = Self.pageBytes }
-    for number in 0..<1000 { harness.publish("old", "\(number)", settling: false) }
-    harness.edge.reading.catchUpBudget.noteLiveMessage(at: harness.loop.instant)
-    for _ in 0..<2 { try harness.connect().send(request("/v1/events?topic=old&since=earliest", eventStream)) }
-    for _ in 0..<4 { harness.turn() }
-    // After a long turn, the bytes of both pages are within the budget.
-    harness.loop.move(by: .milliseconds(20))
-    harness.loop.timeOfWork = CatchUpBudget.timePerTurn
-    harness.edge.reading.deliverOldPages()
-    #expect(harness.edge.reading.oldPages.count == 1)
-  }
-
-  @Test("Clients catch up also while the turns are long")
-  func longTurns() {
-    var budget = CatchUpBudget(ReadingLimits())
-    let start = Instant.zero + .seconds(5)
-    let page = ReadingLimits().pageBytes
-    #expect(budget.bytes(at: start) == page)
-    budget.noteLiveMessage(at: start)
-    #expect(budget.bytes(at: start) == page / 8)
-    budget.endTurn(at: start, hasPagesLeft: true)
-    #expect(budget.bytes(at: start + .milliseconds(4)) == 1_000_000)
   }
 }

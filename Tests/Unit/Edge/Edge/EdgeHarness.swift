@@ -5,6 +5,7 @@ import Consumers
 import Core
 import DurableStreams
 import EdgeKit
+import Failures
 import Glibc
 import HTTPServer
 import Inspection
@@ -12,7 +13,6 @@ import Presence
 import Redis
 import ShardAPI
 import SharedSubscriptions
-import SubscriberCounts
 import Testing
 import WebSocketAPI
 
@@ -65,7 +65,7 @@ final class EdgeHarness: ShardTransport {
     settings.edge.heartbeat = .seconds(15)
     change(&settings)
     let plugins: [any Plugin] = [
-      ConsumerPlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(), SubscriberCountPlugin(),
+      ConsumerPlugin(), FailurePlugin(), GroupPlugin(), InspectionPlugin(), PresencePlugin(),
       HTTPPlugin(settings.http), APIPlugin(), WebSocketPlugin(hasEcho: settings.diagnostics),
       DurableStreamsPlugin(),
       MQTTPlugin(settings.mqtt), RedisPlugin(prefix: ""), AdminPlugin(), LinePlugin(),

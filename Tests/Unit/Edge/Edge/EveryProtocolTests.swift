@@ -16,7 +16,7 @@ struct EveryProtocolTests {
   /// Streams is counted as "sse" and "longpoll", but has its own code for both.
   static let transports =
     ((try? EdgeHarness().edge.report().transports.map(\.name)) ?? ["none"]) + ["stream-sse", "stream-longpoll"]
-  private static let rules = "anyone subscribe news\nusers publish news, messages 10/s"
+  private static let rules = "anyone subscribe news\nusers manage news, messages 10/s"
   private static let count = 600
 
   private let harness: EdgeHarness
@@ -40,7 +40,7 @@ struct EveryProtocolTests {
     return speaker
   }
 
-  @Test("A client without a grant is refused, and receives nothing", arguments: transports)
+  @Test("A client without a permission is refused, and receives nothing", arguments: transports)
   func refused(transport: String) throws {
     let speaker = try Speaker(transport, subscribingTo: "secrets", harness)
     harness.publish("secrets", "<0>")
@@ -59,7 +59,7 @@ struct EveryProtocolTests {
     #expect(speaker.readAll() == Array(0..<Self.count))
   }
 
-  @Test("A client whose grant is revoked while it catches up gets nothing further", arguments: transports)
+  @Test("A client whose permission is revoked while it catches up gets nothing further", arguments: transports)
   func revoked(transport: String) throws {
     let speaker = try fallBehind(transport)
     harness.edge.setAccess(try AccessFixture.control("anyone subscribe other"))

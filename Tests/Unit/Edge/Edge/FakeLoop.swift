@@ -26,6 +26,12 @@ final class FakeLoop: EdgeHost, SocketHost {
 
   func changeClientCount(_ count: ClientCount, by change: Int) -> Int { clientCounts.change(count, by: change) }
 
+  /// What the process seems to take.
+  var residentSize = 0
+
+  func residentBytes() -> Int { residentSize }
+  func releaseFreeMemory() {}
+
   private var generator = SeededGenerator(seed: 7)
 
   /// How long all work between two looks at the clock seems to take.

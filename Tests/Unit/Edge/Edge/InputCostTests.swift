@@ -163,7 +163,7 @@ struct InputCostTests {
     #expect(client.responses().map(\.status) == [401, 200])
   }
 
-  @Test("A WebSocket without a grant gets small messages and ten seconds; one that signs in gets more")
+  @Test("A WebSocket without a permission gets small messages and ten seconds; one that signs in gets more")
   func strangers() throws {
     let fixture = try AccessFixture("user writer publish a")
     let sockets = try (0..<3).map { _ in try fixture.harness.connect(sending: TestClient.upgrade) }

@@ -221,7 +221,7 @@ struct ManySubscriptionsTests {
         subscribed[topic].hasEnded = true
       case 16 where chance.below(3) == 0:
         harness.settle()
-        harness.edge.reading.feedEnded(ShardID(chance.below(harness.shards.count)))
+        harness.edge.reading.pushes.add(.ended(ShardID(chance.below(harness.shards.count))))
       default: for shard in harness.shards { shard.tick() }
       }
       for _ in 0..<chance.below(4) { harness.turn() }
@@ -256,7 +256,7 @@ struct ManySubscriptionsTests {
     gateway.settle()
     #expect(gateway.notices.last == #"{"op":"closed","id":"b"}"#)
 
-    harness.edge.reading.feedEnded(ShardID(0))
+    harness.edge.reading.pushes.add(.ended(ShardID(0)))
     harness.shards[0].expire(before: harness.publish("a", "<lost>", settling: false).offset.next)
     _ = harness.shards[0].nextReply()
     gateway.settle()

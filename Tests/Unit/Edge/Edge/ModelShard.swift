@@ -8,7 +8,6 @@ import Streams
 
 @testable import Inspection
 @testable import Presence
-@testable import SubscriberCounts
 
 /// A simple in-memory model of a shard: a log, the registered filters, and consumers.
 final class ModelShard {
@@ -35,9 +34,8 @@ final class ModelShard {
   var delaysSessionReplies = false
   private var delayedReplies: [ShardReply] = []
   private var interests: [Filter] = []
-  private var presence = PresenceTable()
-  var presentMembers: Int { presence.quota.total.count }
-  private var counts = CountTable()
+  private let presence = HoldingTable()
+  var presentMembers: Int { presence.sections[Holding.Kind.member.section].count }
   private var pushedUpTo = Offset.zero
   /// Replies and pushes for the edge, in order.
   private(set) var outbox: [ShardReply] = []
@@ -51,7 +49,7 @@ final class ModelShard {
 
   init(_ id: ShardID) {
     self.id = id
-    presence.topicMembers = 3
+    presence.members.capacity = 3
     presence.handle(.settled)
   }
 
@@ -94,11 +92,6 @@ final class ModelShard {
     case .feature:
       if let operation = request.operation(as: ConsumerOperation.self) { consumer(operation, ticket, at: wall) }
       if let operation = request.operation(as: PresenceOperation.self) { handlePresence(operation, request) }
-      if let operation = request.operation(as: CountOperation.self) {
-        let result: Result<CountAnswer, ShardError> =
-          refusal.map { .failure($0) } ?? .success(answer(operation))
-        outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: result)))
-      }
       if let operation = request.operation(as: SessionOperation.self) {
         let reply = ShardReply.answer(SessionReply(shard: id, ticket: ticket, result: sessions.handle(operation)))
         if delaysSessionReplies { delayedReplies.append(reply) } else { outbox.append(reply) }
@@ -166,35 +159,21 @@ final class ModelShard {
     outbox += [.detached(.blank, .electing, from: id), .push(Attachment.Signal.attach, from: id, stamp: .blank)]
   }
 
-  private func answer(_ operation: CountOperation) -> CountAnswer {
-    var position = 0
-    var steps = 0
-    var found = [UInt32]()
-    // Encoding checks the limits.
-    switch try! CountOperation(decoding: operation.encoded()) {
-    case .report(let report):
-      counts.apply(report, of: .blank)
-      return .reported
-    case .totals: return counts.totals
-    case .list(let listing): return counts.page(of: listing, term: 1, steps: &steps)
-    case .count(let questions):
-      while let count = questions.read(at: &position, { counts.count($0, withPatterns: $1, steps: &steps) }) {
-        found.append(UInt32(count))
-      }
-      return .counts(found)
-    }
-  }
-
   private func handlePresence(_ operation: PresenceOperation, _ request: ShardRequest) {
     if let refusal { return outbox.append(request.refused(refusal, by: id)) }
-    let answer: PresenceReply.Answer
-    switch operation {
-    case .report(let report): answer = .reported(refused: presence.apply(report, of: .blank))
-    case .query(let question): answer = .list(presence.query(question))
+    var steps = Int.max
+    let answer: PresenceAnswer
+    // Encoding checks the limits.
+    switch try! PresenceOperation(decoding: operation.encoded()) {
+    case .report(let report): answer = .done(rejected: presence.apply(report, of: .blank))
+    case .question(let question): answer = presence.begin(question, inTerm: 1)(&steps)!
+    case .roster: preconditionFailure("the model has no rosters")
     }
-    outbox.append(.answer(PresenceReply(shard: id, ticket: request.ticket, result: .success(answer))))
-    presence.pushStates { change, _ in outbox.append(.push(change, from: id)) }
-    presence.pushChanges { change, _ in outbox.append(.push(change, from: id)) }
+    outbox.append(.answer(FeatureAnswer(shard: id, ticket: request.ticket, result: .success(answer))))
+    presence.watches.releaseChanges()
+    presence.watches.push(from: presence, rows: .max, isReady: { _ in true }) { change, _ in
+      outbox.append(.push(PresencePush.change(change), from: id))
+    }
   }
 
   /// Reports the current offset to the edge if no recent message matched its filters, like a real shard does
@@ -386,6 +365,10 @@ final class ModelShard {
   }
 
   func cursor(ofConsumer name: String) -> Cursor? { consumers[name]?.cursor }
+}
+
+extension PresenceRegistry {
+  var watchers: [Seat] { (0..<groups.count).map { groups[at: $0] }.filter { $0.mirror != nil }.flatMap(\.seats) }
 }
 
 extension Bytes {

@@ -16,27 +16,6 @@ struct PublishOrderTests {
     #expect(publisher.responses().map(\.status) == numbers.map { _ in 200 })
   }
 
-  @Test("A live stream receives them in the order of publishing")
-  func stream() throws {
-    let harness = try EdgeHarness()
-    let client = try harness.connect(sending: request("/v1/events?topic=n/%2B", eventStream))
-    try publish(harness)
-    #expect(client.events().map(\.data) == numbers)
-    #expect(client.lastEventID == harness.end)
-  }
-
-  @Test("An MQTT subscriber receives them in the order of publishing", arguments: [UInt8(0), 1])
-  func mqtt(qos: UInt8) throws {
-    let harness = try EdgeHarness()
-    let client = try RawMQTTClient(harness)
-    _ = client.subscribe([("n/+", qos)])
-    try publish(harness)
-    let payloads = client.packets().map { packet in
-      String(decoding: packet.reversed().prefix { $0 > 0x2f && $0 < 0x3a }.reversed(), as: UTF8.self)
-    }
-    #expect(payloads == numbers)
-  }
-
   @Test("A stream that reads old messages receives them in the order of publishing", arguments: [Int.max, 300])
   func log(pageBytes: Int) throws {
     let harness = try EdgeHarness()

@@ -36,6 +36,9 @@ struct RawMQTTClient {
         RawMQTTClient.text("MQTT") + [5, flags, 0, 0] + properties + RawMQTTClient.text(name) + message + credentials))
   }
 
+  /// The reason code in the CONNACK, whose length can take two bytes.
+  func connectCode() -> UInt8? { packets().first.map { $0[$0[1] < 128 ? 3 : 4] } }
+
   /// Returns the packets received since the last call.
   func packets() -> [[UInt8]] {
     harness.settle()

@@ -72,6 +72,25 @@ struct StrangerTests {
     #expect(clients.allSatisfy { $0.responses().map(\.status) == [200] })
   }
 
+  @Test("Strangers from many addresses delay a user no more than one does")
+  func manyAddresses() throws {
+    let control = try AccessFixture.control("user writer publish a")
+    let harness = try EdgeHarness {
+      $0.access = SharedAccess(control)
+      $0.inputTime = .zero
+    }
+    let text = post("/v1/topics/a", "x", try fixture.bearer("writer"))
+    let user = try harness.connect(sending: text)
+    #expect(user.responses().map(\.status) == [200])
+    let strangers = try (1...100).map { try harness.connect(from: "192.0.2.\($0)") }
+    for stranger in strangers { stranger.send(request("/healthz")) }
+    harness.turn()
+    user.send(text)
+    for _ in 0..<10 { harness.turn() }
+    #expect(user.responses().map(\.status) == [200])
+    #expect(strangers.contains { $0.received.isEmpty })
+  }
+
   @Test("A trusted proxy keeps its idle connections")
   func proxy() throws {
     let control = try AccessFixture.control("user writer publish a")

@@ -97,7 +97,7 @@ private struct TrustingNode {
 
 @Suite("The edge checks what a plug-in passes on unchecked")
 struct UncheckedRequestTests {
-  @Test("A message needs a grant, also within an admitted request")
+  @Test("A message needs a permission, also within an admitted request")
   func grant() throws {
     let node = try TrustingNode("anyone publish a, subscribe b")
     #expect(node.publish(to: "b") == .unauthorized)
@@ -111,7 +111,7 @@ struct UncheckedRequestTests {
 
   @Test("Invalid topics, and the topics and event types of the node, are refused")
   func names() throws {
-    let node = try TrustingNode()
+    let node = try TrustingNode("anyone manage #")
     for topic in ["", "a/+", "#", "a\nb", String(repeating: "a", count: 70_000)] {
       #expect(node.publish(to: topic) == .badRequest)
     }
@@ -164,7 +164,7 @@ struct UncheckedRequestTests {
     #expect(node.stored.count == 40)
   }
 
-  @Test("Every way to read needs its grant, and a request to a shard cannot carry messages")
+  @Test("Every way to read needs its permission, and a request to a shard cannot carry messages")
   func requests() throws {
     let node = try TrustingNode()
     let read = ReadRequest(filters: [try Filter("a")], start: .after(.zero), maximumBytes: 4096)

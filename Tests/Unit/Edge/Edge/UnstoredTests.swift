@@ -115,7 +115,7 @@ struct UnstoredTests {
   private func overloaded(shards: Int = 2, recentBytes: Int = 16 << 20) throws -> EdgeHarness {
     try EdgeHarness(shards: shards) {
       $0.inputTime = .zero
-      $0.fanout.appendsPerTurn = -1
+      $0.fanout.burstTime = .zero
       $0.fanout.burstPerSubscriber = 2
       $0.fanout.recentUnstoredBytes = recentBytes
       $0.reading.window = 16 << 10
@@ -163,7 +163,7 @@ struct UnstoredTests {
   @Test("The members of a large audience share what they take along when a burst cuts them off")
   func burstForMembers() throws {
     let harness = try EdgeHarness(shards: 1) {
-      $0.fanout.appendsPerTurn = -1
+      $0.fanout.burstTime = .zero
       $0.userMemory = 1 << 20
     }
     let clients = try (0..<20).map { _ in

@@ -88,7 +88,7 @@ struct LogReaderTests {
     let reader = try reader(world, ["#"], from: .cursor(Cursor(cluster: world.cluster, positions: [])), shards: 2)
     let deleted = world.publish("deleted", in: 0)
     let kept = [world.publish("a", in: 0), world.publish("b", in: 1)]
-    Bytes("deleted").withUnsafeBytes { world.feeds.feeds[0].deleteMessages(of: $0, upTo: deleted.offset) }
+    world.delete("deleted", endingAt: deleted)
     #expect(world.run(reader))
     #expect(world.delivered == kept)
   }

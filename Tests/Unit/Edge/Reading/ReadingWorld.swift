@@ -10,6 +10,7 @@ final class ReadingWorld: ReaderClient {
   private var logs: [[Bytes]]
   /// The messages up to this offset were deleted, by shard.
   private var expired: [Int]
+  private var deleted: Set<Position> = []
   private var time = WallTime(milliseconds: 0)
   /// Messages in one page.
   var pageLength = 3
@@ -62,6 +63,12 @@ final class ReadingWorld: ReaderClient {
 
   func expire(_ count: Int, in shard: Int) { expired[shard] = max(expired[shard], min(count, logs[shard].count)) }
 
+  /// Deletes a topic that has only this message.
+  func delete(_ topic: String, endingAt last: Position) {
+    deleted.insert(last)
+    Bytes(topic).withUnsafeBytes { feeds.feeds[last.shard.index].deleteMessages(of: $0, upTo: last.offset) }
+  }
+
   func committed(_ shard: Int) -> Offset { Offset(UInt64(logs[shard].count)) }
 
   /// Answers the oldest read. Returns false if there is none.
@@ -91,8 +98,8 @@ final class ReadingWorld: ReaderClient {
     let last = min(logs[shard].count, start + pageLength)
     let found = logs[shard][start..<last].filter { record in
       record.withUnsafeBytes { bytes in
-        let topic = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped).topic
-        return read.filters.contains { $0.matches(topic) }
+        let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
+        return read.filters.contains { $0.matches(view.topic) } && !deleted.contains(Position(read.shard, view.offset))
       }
     }
     return ReadReply.Page(pieces: Array(found), upTo: Offset(UInt64(last)), committed: end, gap: gap)

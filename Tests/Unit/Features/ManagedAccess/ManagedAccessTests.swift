@@ -44,9 +44,9 @@ private func names<Element>(_ rows: SortedRows<Element>?) -> [String] {
 }
 private func secret(_ number: UInt64) -> Bytes { Bytes(DeviceSecret.generate { number }) }
 
-private func create(_ names: [String], secret number: UInt64 = 1, grants: String = "") -> DeviceChange {
+private func create(_ names: [String], secret number: UInt64 = 1, permissions: String = "") -> DeviceChange {
   let stored = DeviceSecret(of: secret(number))
-  return .create(names.map { (name: Bytes($0), secret: stored) }, grants: Bytes(grants))
+  return .create(names.map { (name: Bytes($0), secret: stored) }, permissions: Bytes(permissions))
 }
 
 private func revoke(_ user: String, before seconds: Int64? = nil) -> RevocationChange {
@@ -82,7 +82,7 @@ struct ManagedAccessTests {
     let ofNew = try stored.answer(&copy)
     try stored.restart()
     let ofRestart = try stored.answer(&copy)
-    try stored.apply(.setGrants(Bytes("new"), to: Bytes("status")))
+    try stored.apply(.setPermissions(Bytes("new"), to: Bytes("status")))
     let ofChange = try stored.answer(&copy)
     #expect([ofNew, ofRestart, ofChange] == [.changed, .none, .restricted])
   }
@@ -122,7 +122,7 @@ struct ManagedAccessTests {
       }
     }
     // The router can send each change twice.
-    for _ in 0..<2 { try devices.apply(create(["d"], grants: "publish devices/{user}")) }
+    for _ in 0..<2 { try devices.apply(create(["d"], permissions: "publish devices/{user}")) }
     try devices.apply(create(["e", "d"], secret: 2))
     #expect(outcomes(at: 0) == [true, false, false] && names(devices.table.rows) == ["d"])
     for _ in 0..<2 {
@@ -138,18 +138,18 @@ struct ManagedAccessTests {
     #expect(outcomes(at: 12) == [false, false, false])
   }
 
-  @Test("The will of a device counts only while its secret and its grant do")
+  @Test("The will of a device counts only while its secret and its permission do")
   func wills() throws {
     var devices = Stored<Device>()
     var control = AccessControl(AccessPolicy(AccessFile()))
-    try devices.apply(create(["d"], grants: "publish gone"))
+    try devices.apply(create(["d"], permissions: "publish gone"))
     control.policy.stored.devices = devices.table.rows
     guard case .identity(let identity) = control.examine(.password(user: "d", password: secret(1)), at: .blank) else {
       throw CodingError.invalid("the device is refused")
     }
     let sender = try? AbsentSender(decoding: AbsentSender(identity, password: nil, topic: "gone").encoded())
     let changes: [DeviceChange] = [
-      .setGrants(Bytes("d"), to: Bytes()), .setGrants(Bytes("d"), to: Bytes("publish #")),
+      .setPermissions(Bytes("d"), to: Bytes()), .setPermissions(Bytes("d"), to: Bytes("publish #")),
       .rotate(Bytes("d"), to: DeviceSecret(of: secret(2)), grace: .zero),
     ]
     let allowed = try changes.map { change in

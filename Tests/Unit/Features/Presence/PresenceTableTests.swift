@@ -5,22 +5,20 @@ import Testing
 
 @testable import Presence
 
-private typealias Row = (row: PresenceRow, count: UInt32)
+extension HoldingTable {
+  fileprivate var memberCount: Int { sections[Holding.Kind.member.section].count }
 
-extension PresenceTable {
-  fileprivate var memberCount: Int { quota.total.count }
-
-  @discardableResult fileprivate mutating func report(_ edge: UInt64, _ rows: [Row]) -> [PresenceRejection] {
-    apply(Report(rows), of: EdgeIdentity(edge))
+  @discardableResult fileprivate func report(_ edge: UInt64, _ rows: [Holding]) -> [Rejection] {
+    apply(rows, of: EdgeIdentity(edge))
   }
 }
 
 @Suite struct PresenceTableTests {
   private let room = topic("room/1")
 
-  private func makeSettledTable(_ change: (inout PresenceTable) -> Void = { _ in }) -> PresenceTable {
-    var table = PresenceTable()
-    change(&table)
+  private func makeSettledTable(_ change: (HoldingTable) -> Void = { _ in }) -> HoldingTable {
+    let table = HoldingTable()
+    change(table)
     table.handle(.settled)
     return table
   }
@@ -28,25 +26,29 @@ extension PresenceTable {
   private func entry(
     _ id: String, connections: UInt32 = 1, data: String = "", topic name: String = "room/1", since: Int64 = 10,
     owner: Owner = .implicit
-  ) -> Row {
+  ) -> Holding {
     let time = WallTime(milliseconds: since)
-    return (
-      .member(PresenceEntry(topic: topic(name), id: Bytes(id), data: Bytes(data), since: time, owner: owner)),
-      connections
-    )
+    return Holding(
+      kind: .member, topic: topic(name), key: Bytes(id), value: Bytes(data), count: Int(connections), since: time,
+      owner: owner)
   }
 
   private func query(
-    _ table: PresenceTable, _ filters: [String], limit: Int = 100, after: String? = nil, count: Bool = false
+    _ table: HoldingTable, _ filters: [String], limit: Int = 100, after: String? = nil, count: Bool = false
   ) throws -> PresenceList {
     let filters = try filters.map { text in try Filter(text) }
-    return table.query(
-      PresenceListRequest(filters: filters, limit: limit, after: after.map { Bytes($0) }, wantsCountOnly: count))
+    let request = PresenceListRequest(
+      filters: filters, limit: limit, after: after.map { Bytes($0) }, wantsCountOnly: count)
+    var search = MemberSearch(request, in: table.members, isPartial: !table.isSettled)
+    while true {
+      var steps = 1
+      if let list = search.advance(by: &steps) { return try PresenceList(decoding: list.encoded()) }
+    }
   }
 
   @Test("The connections of a member fit into a message")
   func extremeNumbers() throws {
-    var table = makeSettledTable()
+    let table = makeSettledTable()
     for source: UInt64 in 1...2 {
       table.report(source, [entry("ann", connections: .max)])
     }
@@ -55,22 +57,22 @@ extension PresenceTable {
 
   @Test("The members of one owner cannot fill a topic or a shard")
   func quotas() throws {
-    var table = makeSettledTable { $0.topicMembers = 20 }
+    let table = makeSettledTable { $0.members.capacity = 20 }
     table.quota = Quota(count: 40)
-    func entries(_ owner: String, _ topics: [String]) -> [Row] {
+    func entries(_ owner: String, _ topics: [String]) -> [Holding] {
       topics.enumerated().map {
         entry("\(owner)\($0)", topic: $1, owner: Owner(owner)!)
       }
     }
     let refused = table.report(1, entries("ann", ["a", "a", "a", "b", "b", "c"]) + entries("bob", ["a"]))
     #expect(
-      refused.map(\.id.text) == ["ann2", "ann5"] && refused.map(\.reason) == [.topicFull, .shardFull])
+      refused.map(\.index) == [2, 5] && refused.map(\.reason) == [.topicFull, .shardFull])
     #expect(table.memberCount == 5)
   }
 
   @Test("A member that is connected to two edges counts once, and is present until both have removed it")
   func mergesConnections() throws {
-    var table = makeSettledTable()
+    let table = makeSettledTable()
     table.report(1, [entry("ann", connections: 2, since: 30)])
     table.report(2, [entry("ann", since: 20), entry("bob")])
     let list = try query(table, ["room/1"])
@@ -80,19 +82,21 @@ extension PresenceTable {
     table.report(1, [entry("ann", connections: 0)])
     #expect(try query(table, ["room/1"]).topics[0].members.map(\.connections) == [1, 1])
     table.handle(.lost(EdgeIdentity(2)))
+    table.sweep(rows: .max)
     #expect(try query(table, ["room/1"]) == PresenceList(topics: [], count: 0))
     #expect(table.memberCount == 0 && table.quota.total.bytes == 0)
   }
 
   @Test("The report of a new attachment removes members that it does not contain, but only at its end")
   func fullSyncInParts() throws {
-    var table = makeSettledTable()
+    let table = makeSettledTable()
     table.report(1, [entry("ann"), entry("bob"), entry("cid")])
     table.handle(.attached(EdgeIdentity(1)))
     table.report(1, [entry("cid")])
     #expect(try query(table, ["room/1"]).count == 3)
     table.report(1, [entry("dan")])
     table.handle(.reported(EdgeIdentity(1)))
+    table.sweep(rows: .max)
     #expect(try query(table, ["room/1"]).topics[0].members.map(\.id.text) == ["cid", "dan"])
   }
 
@@ -100,7 +104,7 @@ extension PresenceTable {
     "The limits per topic, per shard and for its bytes are enforced, and the receipt names rejected members with the reason"
   )
   func enforcesLimits() throws {
-    var table = makeSettledTable { $0.topicMembers = 2 }
+    let table = makeSettledTable { $0.members.capacity = 2 }
     table.quota = Quota(count: 4, bytes: 40)
     let entries = [
       entry("a"), entry("b"), entry("c"), entry("a", topic: "x"),
@@ -109,7 +113,7 @@ extension PresenceTable {
     var refused = table.report(1, entries)
     #expect(refused.map(\.reason) == [.topicFull, .shardFull])
     refused = table.report(1, [entry("e", topic: "y"), entry("f", topic: "z")])
-    #expect(refused == [PresenceRejection(topic: topic("z"), id: Bytes("f"), reason: .shardFull)])
+    #expect(refused.map(\.index) == [1] && refused.map(\.reason) == [.shardFull])
     // Another connection of a present member is not a new member.
     #expect(table.report(2, [entry("a")]).isEmpty)
     #expect(table.memberCount == 4)
@@ -121,7 +125,7 @@ extension PresenceTable {
 
   @Test("A list is sorted, continues after a given member, and reports when there is more")
   func listsInPages() throws {
-    var table = makeSettledTable()
+    let table = makeSettledTable()
     table.report(1, ["c", "a", "é", "b"].map { entry($0) } + [entry("x", topic: "room/2"), entry("y", topic: "hall")])
     let first = try query(table, ["room/1"], limit: 2)
     #expect(first.topics[0].members.map(\.id.text) == ["a", "b"] && first.count == 4 && first.isTruncated)
@@ -147,7 +151,7 @@ extension PresenceTable {
     world.run()
     #expect(world.edges[1].clientLists[room]?.count == 2500)
     #expect(world.edges[1].updates.count > 3)
-    #expect(world.edges[1].updates.allSatisfy { $0.joined.count <= PresenceLimits.messageEntries })
+    #expect(world.edges[1].updates.allSatisfy { $0.joined.count <= PresenceLimits.listed })
     world.watch(0, room)
     world.run()
     #expect(world.edges[0].clientLists[room]?.count == 2500)

@@ -61,7 +61,7 @@ import Testing
     world.watch(0, room)
     func expect(_ data: String) {
       world.run()
-      #expect(world.edges[0].mirror.state(of: room, atMost: 1)?.members.map(\.data.text) == [data])
+      #expect(world.edges[0].mirrors[room]?.members(atMost: 1).map(\.data.text) == [data])
     }
     world.enter(0, room, "ann", data: "1")
     expect("1")
@@ -81,9 +81,9 @@ import Testing
     world.changeLeader()
     world.watch(0, room)
     world.attach(0)
-    #expect(world.edges[0].mirror.state(of: room, atMost: 1)?.isPartial == true)
+    #expect(world.edges[0].mirrors[room]?.isPartial == true)
     world.run(after: .settled)
-    #expect(world.edges[0].mirror.state(of: room, atMost: 1)?.isPartial == false)
+    #expect(world.edges[0].mirrors[room]?.isPartial == false)
     #expect(world.edges[0].updates.map(\.isFullState) == [true, true])
   }
 
@@ -167,8 +167,7 @@ import Testing
     world.watch(1, room)
     world.enter(0, room, "ann")
     world.run()
-    world.edges[1].reporter.remove(.watch(room))
-    world.edges[1].mirror.unwatch(room)
+    world.edges[1].reporter.set(Holding(kind: .watch, topic: room))
     world.watch(1, room)
     world.run()
     #expect(world.edges[1].clientLists[room] == ["ann"])

@@ -34,6 +34,32 @@ struct TopicSelectorTests {
     try check(.exact, "/b/{id}", matches: ["/b/{id}"], not: ["/b/1"])
   }
 
+  @Test("A variable can end at any of several places")
+  func ambiguous() throws {
+    try check(.template, "/c/{a}-{b}", matches: ["/c/a-b", "/c/-", "/c/a-b-c"], not: ["/c/a", "/c/a-b/c"])
+    try check(.template, "/b/{id}{._format}", matches: ["/b/1", "/b/1.json"], not: ["/b/1/2"])
+    try check(.template, "{+a}/x{b}{c}{d}y{e}", matches: ["/xy", "a/x/x1y2"], not: ["/x/y", "/xy/"])
+    let longest = String(repeating: "x", count: PatternAutomaton.maximumLength - 2)
+    try check(.template, "{a}\(longest){b}", matches: [longest, "x\(longest)y"], not: [String(longest.dropLast())])
+    #expect(throws: TopicError.self) { try TopicSelector(.template, Bytes("{a}x\(longest){b}")) }
+    try check(.urlPattern, "/*/:b", matches: ["/a/b/c", "//c?d"], not: ["/a", "/a/"])
+  }
+
+  @Test("A variable stands only for what a URI can contain, and never for a part of an escape")
+  func escapes() throws {
+    try check(.template, "/{+a}", matches: ["/%2f"], not: ["/%", "/%2", "/%zz", "/a b", "/é"])
+    try check(.template, "/{a}1", matches: ["/%201"], not: ["/%21"])
+    try check(.template, "/{a}1{b}", matches: ["/%201"], not: ["/%21", "/%12"])
+  }
+
+  @Test("What is no template is a plain topic")
+  func plain() throws {
+    for text in ["{", "{}", "{a b}", "{a-b}", "{a.}", "{a:0}", "{=a}", "{a}}"] {
+      try check(.template, text, matches: [text], not: ["a", "a}"])
+    }
+    try check(.template, "a b{c}", matches: ["a b{c}"], not: ["a b"])
+  }
+
   @Test("A URL pattern matches any query and fragment")
   func urlPatterns() throws {
     try check(.urlPattern, "/b/:id", matches: ["/b/a:b", "/b/1?a=/", "/b/1#x"], not: ["/b/", "/b/1/2"])
@@ -44,15 +70,16 @@ struct TopicSelectorTests {
     try check(
       .urlPattern, "https://a.b:80/*", matches: ["https://a.b:80/", "https://a.b:80/c/d"], not: ["https://a.b:81/"])
     try check(.urlPattern, "https://*.b/c", matches: ["https://a.b/c"], not: ["https://evil/a.b/c"])
+    try check(.urlPattern, "https://:name.b/:id", matches: ["https://a.b/c"], not: ["https://a.a.b/c"])
     try check(.urlPattern, "https://a.b", matches: ["https://a.b/c"], not: ["https://a.bc"])
   }
 
   @Test("What is malformed, or would be slow, is refused")
   func refused() {
-    for text in ["", "a\n", "{", "{}", "{a b}", "{a:3}", "{a}{b}", "{a}-{b}", "{+a}/{b}", "{?a,b,c,d,e}"] {
+    for text in ["", "a\n", "{?a,b,c,d,e}"] {
       #expect(throws: TopicError.self, "\(text)") { try TopicSelector(.template, Bytes(text)) }
     }
-    for text in ["/(a+)+", "/{a", "/a}", "/a\\", "/*/:b", "/{a}+", "/a?b=c"] {
+    for text in ["/(a+)+", "/{a", "/a}", "/a\\", "/{a}+", "/a?b=c"] {
       #expect(throws: TopicError.self, "\(text)") { try TopicSelector(.urlPattern, Bytes(text)) }
     }
   }

@@ -45,7 +45,7 @@ struct StatusTests {
         broker-1  all   alive  http://127.0.0.1:8080  1d 2h        3      1        1  121 KiB, full in 2h  12/s  0.3/s
 
         SHARD  STATE  LEADER    TERM  FIRST  COMMITTED     SIZE  REPLICAS
-            0  ok     broker-1     4      1       1042  121 KiB  broker-1, bb (-7)
+            0  ok     broker-1     4      1       1042  121 KiB  bb (7 entries behind), broker-1
 
         """)
   }
@@ -71,9 +71,8 @@ struct StatusTests {
     #expect(
       table.text(Palette(isOn: true))
         == "\u{1b}[1mSTATE\u{1b}[0m  \u{1b}[1mNAME\u{1b}[0m\n\u{1b}[32mok\u{1b}[0m     é\\u001b[2J\\n\\u009b\\u202e\n")
-    #expect(
-      ValueText.details(try response(#"{"name":"a\r","idle":true,"gone":null}"#).document())
-        == "name  a\\u000d\nidle  yes\ngone  \n")
+    let object = try response(#"{"name":"a\r","idle":true,"gone":null}"#).document()
+    #expect(Details(of: object, at: WallTime(milliseconds: 0)).text() == "name  a\\u000d\nidle  yes\ngone  none\n")
   }
 
   @Test("A list continues after short pages, stops at its limit, and names all that did not answer")

@@ -12,9 +12,8 @@ struct HistoryPage: Sendable {
   let before: String?
 
   static func query(topic: String, before: String?, limit: Int) -> String {
-    // `URLComponents` would leave '+' and '&' as they are.
-    func encoded(_ text: String) -> String { text.utf8.map { String(format: "%%%02X", $0) }.joined() }
-    return "topic=\(encoded(topic))&limit=\(limit)" + (before.map { "&before=\(encoded($0))" } ?? "")
+    let start = before.map { "&before=\(Transport.percentEncoded($0))" } ?? ""
+    return "topic=\(Transport.percentEncoded(topic))&limit=\(limit)\(start)"
   }
 
   /// The events are only separated here, because `Message` must get their JSON unchanged.

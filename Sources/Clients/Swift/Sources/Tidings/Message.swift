@@ -16,7 +16,7 @@ public enum Item: Sendable {
 
 /// Messages are missing. The subscription continues with the next available one.
 public struct Gap: Sendable, Decodable {
-  /// `expired`, `foreign` or `future`.
+  /// `expired`, `deleted`, `foreign` or `future`.
   public let reason: String
   /// The number of missing messages, if the node knows it.
   public let skipped: UInt64?

@@ -32,7 +32,7 @@ public actor Subscription: AsyncSequence {
 
   /// The parameters of `/v1/events`.
   private struct Query: Encodable {
-    let topics: [String]
+    var topics: [String]
     var format: String? = "json"
     var cursor: String?
     var since: String?
@@ -50,6 +50,7 @@ public actor Subscription: AsyncSequence {
 
   private let transport: Transport
   private let consumer: String?
+  private let onRefused: (@Sendable (String, TidingsError) -> Void)?
   private var query: Query
   private var exchange: Exchange?
   /// The events that have arrived before the subscription has started, newest first.
@@ -59,9 +60,13 @@ public actor Subscription: AsyncSequence {
   private var hasEnded = false
   private var isReading = false
 
-  init(_ filters: [String], start: Start, consumer: String?, newest: Bool, transport: Transport) async throws {
+  init(
+    _ filters: [String], start: Start, consumer: String?, newest: Bool,
+    onRefused: (@Sendable (String, TidingsError) -> Void)?, transport: Transport
+  ) async throws {
     self.transport = transport
     self.consumer = consumer
+    self.onRefused = onRefused
     query = Query(topics: filters, consumer: consumer, ack: consumer == nil ? nil : "explicit", newest: newest)
     switch start {
     case .latest: break
@@ -73,15 +78,7 @@ public actor Subscription: AsyncSequence {
     }
     if consumer != nil {
       // The stream of a consumer does not say when the consumer exists. The answer to a poll does.
-      var poll = query
-      poll.format = nil
-      poll.limit = 1
-      try await transport.send(Transport.Request(path: "v1/events", body: JSONEncoder().encode(poll), topics: filters))
-      { reply in
-        guard case .response(let response, _) = reply.first, response.mimeType == "application/json" else {
-          throw TidingsError.notANode(reply.node)
-        }
-      }
+      try await poll(query, renews: true, retriesForever: false)
       query = Query(topics: filters, consumer: consumer, ack: "explicit")
     }
     try await connect(retriesForever: false)
@@ -140,7 +137,52 @@ public actor Subscription: AsyncSequence {
     }
   }
 
+  /// Makes a short request, to learn whether the node accepts the query.
+  private func poll(_ query: Query, renews: Bool, retriesForever: Bool) async throws {
+    var query = query
+    query.format = nil
+    query.limit = 1
+    let request = Transport.Request(
+      path: "v1/events", body: try JSONEncoder().encode(query), topics: query.topics, retriesForever: retriesForever,
+      renews: renews)
+    try await transport.send(request) { reply in
+      guard case .response(let response, _) = reply.first, response.mimeType == "application/json" else {
+        throw TidingsError.notANode(reply.node)
+      }
+    }
+  }
+
   private func connect(retriesForever: Bool) async throws {
+    while true {
+      do {
+        return try await openStream(retriesForever: retriesForever)
+      } catch let error as TidingsError where error.kind == .forbidden {
+        let count = query.topics.count
+        try await dropRefused(among: query.topics, retriesForever: retriesForever)
+        guard query.topics.count < count else { throw error }
+      }
+    }
+  }
+
+  /// Removes the filters that are refused, except for the last one. The node's answer does not list them, so halving
+  /// finds them.
+  private func dropRefused(among suspects: [String], retriesForever: Bool) async throws {
+    guard let onRefused, query.topics.count > 1 else { return }
+    do {
+      try await poll(Query(topics: suspects), renews: false, retriesForever: retriesForever)
+    } catch let error as TidingsError where error.kind == .forbidden {
+      let middle = suspects.count / 2
+      if middle > 0 {
+        for half in [suspects[..<middle], suspects[middle...]] {
+          try await dropRefused(among: Array(half), retriesForever: retriesForever)
+        }
+      } else if let index = query.topics.firstIndex(where: { $0.utf8.elementsEqual(suspects[0].utf8) }) {
+        onRefused(query.topics.remove(at: index), error)
+      }
+    }
+  }
+
+  private func openStream(retriesForever: Bool) async throws {
     // Without a cursor or a consumer, the subscription has started when the node sends its first cursor. If the stream
     // breaks before that, the node sends all current values again, so none is returned until then.
     let awaitsCursor = query.cursor == nil && query.consumer == nil

@@ -2,15 +2,17 @@ import Foundation
 
 /// A client of one cluster. Tasks can share it, and it needs no cleanup. Cancelling a task ends its request.
 public struct TidingsClient: Sendable {
-  private let transport: Transport
+  /// Returns the user's grants by topic, and leaves out the topics that the user may not open.
+  public typealias Grants = @Sendable (_ topics: [String]) async throws -> [String: String]
+
+  let transport: Transport
 
   /// Creates a client for the node at this address. See the initializer for several addresses.
   public init(
     _ address: String, retryFor: Duration = .seconds(60), token: (@Sendable () async throws -> String?)? = nil,
-    grant: (@Sendable (_ topic: String) async throws -> String?)? = nil,
-    onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
+    grants: Grants? = nil, onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
   ) throws {
-    try self.init([address], retryFor: retryFor, token: token, grant: grant, onRetry: onRetry)
+    try self.init([address], retryFor: retryFor, token: token, grants: grants, onRetry: onRetry)
   }
 
   /// Creates a client. It uses the first address until that fails, and then the next.
@@ -20,13 +22,12 @@ public struct TidingsClient: Sendable {
   ///   - retryFor: How long a request is retried. A subscription that has started is retried without a limit.
   ///   - token: Returns the token to sign in with. It is called again before the token expires, and once after a
   ///     refusal.
-  ///   - grant: Returns the user's grant for one topic, or nil. It is called when the client first uses the topic, and
-  ///     again like `token`.
-  ///   - onRetry: Is told each failure that will be retried, and the delay.
+  ///   - grants: Is called when the client first uses topics that the token does not allow, and again like `token`.
+  ///     Topics that are used together share one call.
+  ///   - onRetry: Is told each failure that will be retried, also of these two functions, and the delay.
   public init(
     _ addresses: [String], retryFor: Duration = .seconds(60), token: (@Sendable () async throws -> String?)? = nil,
-    grant: (@Sendable (_ topic: String) async throws -> String?)? = nil,
-    onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
+    grants: Grants? = nil, onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
   ) throws {
     let nodes = addresses.compactMap { URL(string: $0) }.filter {
       ["http", "https"].contains($0.scheme) && $0.host?.isEmpty == false && $0.user == nil && $0.query == nil
@@ -44,7 +45,8 @@ public struct TidingsClient: Sendable {
         "retryFor must be at most \(Transport.longestRetry). A later retry could store a message twice.")
     }
     transport = Transport(
-      nodes: nodes, tokens: token.map { TokenCache($0) }, grant: grant, retryFor: retryFor, onRetry: onRetry)
+      nodes: nodes, tokens: token.map { TokenCache($0) }, grants: grants.map { GrantCache($0) }, retryFor: retryFor,
+      onRetry: onRetry)
   }
 
   /// Starts a subscription, and returns when it has started. A `consumer` that exists begins after its last
@@ -56,10 +58,19 @@ public struct TidingsClient: Sendable {
   }
 
   /// Starts one subscription for several filters.
-  public func subscribe(_ filters: [String], from start: Start = .latest, consumer: String? = nil, newest: Bool = false)
-    async throws -> Subscription
-  {
-    try await Subscription(filters, start: start, consumer: consumer, newest: newest, transport: transport)
+  ///
+  /// If the user may not read one of them, or no longer, the subscription throws `forbidden`. With `onRefused` it
+  /// continues with the others, and tells this function. The refusal of its last filter is still thrown.
+  public func subscribe(
+    _ filters: [String], from start: Start = .latest, consumer: String? = nil, newest: Bool = false,
+    onRefused: (@Sendable (_ filter: String, TidingsError) -> Void)? = nil
+  ) async throws -> Subscription {
+    guard consumer == nil || onRefused == nil else {
+      throw TidingsError(
+        .invalidRequest, "A consumer cannot continue without one of its topics. Pass either consumer or onRefused.")
+    }
+    return try await Subscription(
+      filters, start: start, consumer: consumer, newest: newest, onRefused: onRefused, transport: transport)
   }
 
   /// Returns the newest `limit` messages of a topic, or those before the message at the position `before`, oldest

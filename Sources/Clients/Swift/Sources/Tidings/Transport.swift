@@ -15,13 +15,11 @@ actor Transport {
   /// The seconds of silence after which a node counts as failed. A stream has a heartbeat every 25 s.
   static let requestTimeout: TimeInterval = 10
   static let streamTimeout: TimeInterval = 45
-  /// With this many grants, the client forgets them all, and asks again for those that it needs.
-  static let maximumGrants = 100_000
 
   /// A request that is safe to repeat.
   struct Request {
     let path: String
-    /// Without a body, the method is GET.
+    /// Without a body, the method is GET or DELETE.
     let body: Data?
     /// The topics and filters whose grants it needs.
     let topics: [String]
@@ -29,6 +27,16 @@ actor Transport {
     var query: String?
     var isStream = false
     var retriesForever = false
+    var isDeletion = false
+    /// Whether it tries once more with a new token and new grants after a refusal.
+    var renews = true
+
+    var isPublish: Bool { path == "v1/publish" }
+  }
+
+  /// `URLComponents` would leave '+' and '&' as they are.
+  static func percentEncoded(_ text: String) -> String {
+    text.utf8.map { String(format: "%%%02X", $0) }.joined()
   }
 
   /// The first part of a successful response, and the means to read the others.
@@ -47,21 +55,19 @@ actor Transport {
 
   private let nodes: [URL]
   private let tokens: TokenCache?
-  private let grant: (@Sendable (String) async throws -> String?)?
-  /// By the bytes of the topic, because different topics can be equal as strings.
-  private var grants: [Data: TokenCache] = [:]
+  private let grants: GrantCache?
   private let retryFor: Duration
   private let onRetry: @Sendable (TidingsError, Duration) -> Void
   private var current = 0
   private var hasReachedNode = false
 
   init(
-    nodes: [URL], tokens: TokenCache?, grant: (@Sendable (String) async throws -> String?)?, retryFor: Duration,
+    nodes: [URL], tokens: TokenCache?, grants: GrantCache?, retryFor: Duration,
     onRetry: @escaping @Sendable (TidingsError, Duration) -> Void
   ) {
     self.nodes = nodes
     self.tokens = tokens
-    self.grant = grant
+    self.grants = grants
     self.retryFor = retryFor
     self.onRetry = onRetry
   }
@@ -73,17 +79,20 @@ actor Transport {
     var wrongAddresses: Set<Int> = []
     var outcome = TidingsError.Outcome.refused
     var hasRenewed = false
-    let caches = grantCaches(of: request.topics)
     while true {
       let index = current
       var token: String?
-      var proofs: [String?] = []
+      var topics: [String] = []
+      var proofs: [String] = []
       var failure: TidingsError
       do {
-        for cache in caches { proofs.append(try await value(of: cache, named: "grant")) }
-        token = try await value(of: tokens, named: "token")
+        token = try await calling("token") { try await tokens?.get() }
+        if let grants {
+          topics = Claims(of: token).topicsNeedingGrants(among: request.topics, toPublish: request.isPublish)
+          proofs = try await calling("grants") { [topics] in try await grants.get(topics) }
+        }
         let result = try await read(
-          try await attempt(request, at: nodes[index], token: token, grants: proofs.compactMap { $0 }))
+          try await attempt(request, at: nodes[index], token: token, grants: proofs.filter { !$0.isEmpty }))
         hasReachedNode = true
         return result
       } catch let error as TidingsError {
@@ -98,9 +107,9 @@ actor Transport {
       switch failure.kind {
       case .authentication, .forbidden:
         // A new token or grant may allow more.
-        guard tokens != nil || !caches.isEmpty, !hasRenewed else { throw failure }
+        guard tokens != nil || !topics.isEmpty, request.renews, !hasRenewed else { throw failure }
         await tokens?.discard(token)
-        for (cache, proof) in zip(caches, proofs) { await cache.discard(proof) }
+        await grants?.discard(proofs, of: topics)
         hasRenewed = true
         continue
       case .address:
@@ -140,21 +149,11 @@ actor Transport {
     return min(Transport.longestBackoff, Transport.firstBackoff * (1 << rounds)) * Double.random(in: 0...1)
   }
 
-  /// A filter with wildcards has no grant.
-  private func grantCaches(of filters: [String]) -> [TokenCache] {
-    guard let grant else { return [] }
-    if grants.count >= Transport.maximumGrants { grants = [:] }
-    return filters.filter { !$0.utf8.contains(UInt8(ascii: "+")) && !$0.utf8.contains(UInt8(ascii: "#")) }.map {
-      topic in
-      let cache = grants[Data(topic.utf8)] ?? TokenCache { try await grant(topic) }
-      grants[Data(topic.utf8)] = cache
-      return cache
-    }
-  }
-
-  private func value(of cache: TokenCache?, named name: String) async throws -> String? {
+  /// Makes a network error of the application's function one that is retried.
+  private func calling<Value: Sendable>(_ name: String, _ get: @Sendable () async throws -> Value) async throws -> Value
+  {
     do {
-      return try await cache?.get()
+      return try await get()
     } catch let error as URLError {
       throw TidingsError(.unavailable, "The \(name) function has failed: \(error.localizedDescription).")
     }
@@ -163,7 +162,7 @@ actor Transport {
   private func attempt(_ request: Request, at node: URL, token: String?, grants: [String]) async throws -> Reply {
     let path = node.appendingPathComponent(request.path)
     var http = URLRequest(url: request.query.flatMap { URL(string: "\(path.absoluteString)?\($0)") } ?? path)
-    http.httpMethod = request.body == nil ? "GET" : "POST"
+    http.httpMethod = request.isDeletion ? "DELETE" : request.body == nil ? "GET" : "POST"
     http.httpBody = request.body
     http.timeoutInterval = request.isStream ? Transport.streamTimeout : Transport.requestTimeout
     http.setValue("application/json", forHTTPHeaderField: "Content-Type")
@@ -178,9 +177,9 @@ actor Transport {
     guard grants.allSatisfy({ $0.utf8.allSatisfy { (0x21...0x7E).contains($0) } }) else {
       throw TidingsError(
         .forbidden,
-        "The grant function has returned something that is not a token. Return nil for a topic without a grant.")
+        "The grants function has returned something that is not a token. Leave out a topic that has no grant.")
     }
-    if !grants.isEmpty, request.path != "v1/publish", let body = request.body {
+    if !grants.isEmpty, !request.isPublish, let body = request.body {
       // A header has no room for many.
       http.httpBody = try body.dropLast() + Data(",\"grants\":".utf8) + JSONEncoder().encode(grants) + Data("}".utf8)
     } else if !grants.isEmpty {
@@ -190,8 +189,9 @@ actor Transport {
     let exchange = request.isStream ? try await Exchange.stream(http) : Exchange(http)
     guard let first = try await exchange.next() else { throw URLError(.networkConnectionLost) }
     if case .response(let response, let body) = first, response.statusCode >= 300 {
-      // All paths that this library uses exist on every node, except those of deleted consumers.
-      if response.statusCode == 404, !request.path.hasPrefix("v1/consumers/") { throw TidingsError.notANode(node) }
+      // All paths that this library uses exist on every node. Only a consumer, or what is to be deleted, can be gone.
+      let canBeGone = request.isDeletion || request.path.hasPrefix("v1/consumers/")
+      if response.statusCode == 404, !canBeGone { throw TidingsError.notANode(node) }
       var error = TidingsError(
         status: response.statusCode, problem: try? JSONDecoder().decode(Problem.self, from: body), node: node)
       if let seconds = response.value(forHTTPHeaderField: "Retry-After").flatMap({ UInt16($0) }), seconds > 0 {

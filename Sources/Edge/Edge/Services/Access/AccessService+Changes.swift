@@ -8,9 +8,6 @@ internal import ShardAPI
 extension AccessService {
   /// How long before its credentials expire a client is told.
   static let warningTime = TimeSpan.seconds(60)
-  /// If the turns are so long that changed rules have not reached all clients after this time, the next step takes the
-  /// rest.
-  static let longestRulesSweep = TimeSpan.milliseconds(500)
 
   /// Makes the node's newest rules and lists apply to clients that sign in. It calls no client, so it can run between
   /// reading input and handling it.
@@ -23,17 +20,16 @@ extension AccessService {
     edge.isAccessEnforced = new.control != nil
     control?.policy.stored = stored
     guard exchange(&rulesVersion, with: new.version).ofFiles != new.version.ofFiles else { return }
-    knownGrants = [:]
+    knownGrants.removeAll()
     updateEverybody()
   }
 
-  /// Applies the newest rules and lists to the connected clients too, in the steps of a `Sweep`.
+  /// Applies the newest rules and lists to the connected clients too, in a job.
   func applyChanges() {
     catchUp()
     let new = rulesVersion
     let old = exchange(&sweptVersion, with: rulesVersion)
-    if new.ofFiles != old.ofFiles { sweepsForFiles = true }
-    if new.newest != old.newest { checkAllClients() }
+    if new.newest != old.newest { checkAllClients(afterChangeOfFiles: new.ofFiles != old.ofFiles) }
     // Each event loop gets the new rules, but the node has changed only once.
     if new.ofFiles != old.ofFiles, id == EdgeReactorID(0) {
       record(.rulesChanged, "The node uses changed rules, passwords or keys.")
@@ -41,36 +37,42 @@ extension AccessService {
     continueEarlySignIns()
   }
 
-  private func checkAllClients() {
-    // The timer of an unfinished sweep serves the new one.
-    let hasTimer = !exchange(&rulesSweep, with: edge.makeSweep()).isFinished
-    if !hasTimer {
-      rulesSweepEnd = now + Self.longestRulesSweep
-      continueApplyingRules()
+  /// The job goes around in a circle. If it began again at each change, frequent changes would keep it from ever
+  /// reaching the last clients.
+  private func checkAllClients(afterChangeOfFiles: Bool) {
+    guard connections.slotCount > 0 else { return }
+    let addedSlots = connections.slotCount - exchange(&unchecked.slotCount, with: connections.slotCount)
+    if unchecked.countForFiles > 0 {
+      unchecked.countForFiles = min(unchecked.slotCount, unchecked.countForFiles + addedSlots)
+    }
+    if afterChangeOfFiles { unchecked.countForFiles = unchecked.slotCount }
+    unchecked.count = unchecked.slotCount
+    edge.jobs.start(for: self) { [self] in
+      // Clients must lose their access within two seconds, so a step is not limited to a few of them.
+      repeat { checkNextClient() } while unchecked.count > 0 && !edge.jobs.slice.isUsedUp
+      return unchecked.count > 0
     }
   }
 
-  func continueApplyingRules() {
-    for slot in now < rulesSweepEnd ? rulesSweep.removeStep() : rulesSweep.removeAll() {
-      guard let connection = connections[slot: slot], !connection.isClosed, !connection.traits.contains(.isOfNode)
-      else { continue }
-      if connection.access.identity.isSignedIn {
-        applyRules(to: connection.access)
-      } else {
-        connection.setAccess(everybody)
-      }
-      let user = connection.access.identity.user
-      let hasLostGrants = connection.dropRevokedGrants(afterChangeOfFiles: sweepsForFiles)
-      // Removals from rooms are frequent. They must not cost a look at each subscription of all other users.
-      guard sweepsForFiles || hasLostGrants || connection.access.isWithdrawn || connection.access.identity.isDevice
-      else { continue }
-      if enforce(on: connection, hasLostGrants: hasLostGrants) { revokedByRules.add(user) }
-    }
-    guard rulesSweep.isFinished else {
-      return edge.schedule(maintenance: EdgeReactor.nextRulesStep, after: Sweep.pause)
-    }
-    sweepsForFiles = false
-    record(exchange(&revokedByRules, with: Revocations()))
+  private func checkNextClient() {
+    let (slot, isForFiles) = (unchecked.next, unchecked.countForFiles > 0)
+    unchecked.next = (slot + 1) % unchecked.slotCount
+    unchecked.count -= 1
+    if isForFiles { unchecked.countForFiles -= 1 }
+    if let connection = connections[slot: slot] { applyRules(to: connection, afterChangeOfFiles: isForFiles) }
+    if unchecked.count == 0 { unchecked.next = 0 }
+    if unchecked.next == 0 { record(exchange(&revokedByRules, with: Revocations())) }
+  }
+
+  private func applyRules(to connection: Connection, afterChangeOfFiles: Bool) {
+    guard !connection.isClosed, !connection.traits.contains(.isOfNode) else { return }
+    if connection.access.digest != nil { applyRules(to: connection.access) } else { connection.setAccess(everybody) }
+    let user = connection.access.identity.user
+    let hasLostGrants = connection.dropRevokedGrants(afterChangeOfFiles: afterChangeOfFiles)
+    // Removals from rooms are frequent. They must not cost a look at each subscription of all other users.
+    guard afterChangeOfFiles || hasLostGrants || connection.access.isWithdrawn || connection.access.identity.isDevice
+    else { return }
+    if enforce(on: connection, hasLostGrants: hasLostGrants) { revokedByRules.add(user) }
   }
 
   /// Returns the access of credentials that were accepted before, if the current rules still accept them. A password

@@ -23,17 +23,18 @@ final class AccessService: EdgeService {
   var known: [CredentialDigest: ClientAccess] = [:]
   /// The same for grants, by their user and their proof. A long-poll presents all of its grants again for each
   /// response.
-  var knownGrants: [CredentialDigest: TopicGrant] = [:]
+  var knownGrants = KnownGrants()
+  /// The keys of `known` in the order in which they are examined, and about the memory of each. It can have keys that were
+  /// removed.
+  private var knownOrder = Queue<(digest: CredentialDigest, bytes: Int)>()
+  private var knownBytes = 0
   /// Counts the changes of the files and the stored lists. An element of `known` can have an older number; see
   /// `knownAccess`.
   var rulesVersion = (newest: 0, ofFiles: 0)
   /// The version for which the last sweep was started.
   var sweptVersion = (newest: 0, ofFiles: 0)
-  /// The connections to which the last change was not applied yet.
-  var rulesSweep = Sweep()
-  /// Whether the files have changed since the last complete sweep, and not only the stored lists.
-  var sweepsForFiles = false
-  var rulesSweepEnd = Instant.zero
+  /// The slots of the connections to which the last change, and the last change of the files, was not applied yet.
+  var unchecked = (next: 0, count: 0, countForFiles: 0, slotCount: 0)
   /// By how many milliseconds the date was ahead of monotonic time when the visits were planned.
   var timeOffset: Int64 = 0
   var revokedByRules = Revocations()
@@ -56,11 +57,8 @@ final class AccessService: EdgeService {
   /// Clients that publish more than they may. Their input waits.
   var throttled: [SlotKey] = []
 
-  /// Beyond this number, the credentials of clients that are not connected are forgotten.
-  private static let usualKnown = 100_000
-  /// With this number, all grants must be verified again.
-  private static let maximumKnownGrants = 50_000
-  private var maximumKnown = usualKnown
+  /// How many known credentials are examined for each new one while they take too much memory, and in each second.
+  private static let examinedCredentials = (forEach: 4, perSecond: 2000)
   /// A client with a wrong password waits this long for the answer, so that the time of the check does not show.
   static let refusalDelay = TimeSpan.seconds(1)
   /// How long to wait before asking an application again that did not answer.
@@ -137,8 +135,7 @@ final class AccessService: EdgeService {
       return grant
     }
     let grant = try control.grant(from: token, for: user, at: host.wallTime)
-    if knownGrants.count >= Self.maximumKnownGrants { knownGrants = [:] }
-    knownGrants[digest] = grant
+    knownGrants.add(grant, as: digest, within: settings.credentialCacheBytes)
     return grant
   }
 
@@ -161,20 +158,40 @@ final class AccessService: EdgeService {
   ) -> ClientAccess {
     // Without a name, all clients with the same token count as one user.
     let user = identity.user ?? "\u{0}\(identity.tokenDigest ?? "\(digest)")"
-    let meter = shared.meters.meter(of: user, at: now)
+    let meter = identity.isSignedIn ? shared.meters.meter(of: user, at: now) : shared.meters.anonymous
     return ClientAccess(
       identity, policy.permissions(of: identity), policy.limits(of: identity), meter: meter, password: password)
   }
 
   private func remember(_ access: ClientAccess, as digest: CredentialDigest) -> ClientAccess {
-    if known.count >= maximumKnown {
-      for digest in Array(known.keys) where isUnused(digest) { known[digest] = nil }
-      maximumKnown = max(Self.usualKnown, 2 * known.count)
-    }
+    if knownBytes > settings.credentialCacheBytes { forgetUnused(examining: Self.examinedCredentials.forEach) }
+    knownOrder.append((digest, access.identity.memory))
+    knownBytes += access.identity.memory
     known[digest] = access
     access.digest = digest
     access.rulesVersion = rulesVersion.newest
     return access
+  }
+
+  /// Forgets credentials that no connection uses, if they have expired or the memory is needed.
+  private func forgetUnused(examining count: Int) {
+    for _ in 0..<min(count, knownOrder.count) {
+      let oldest = knownOrder.removeFirst()
+      let isNeeded = knownBytes > settings.credentialCacheBytes || edge.pressure.isHigh
+      let isWanted = !isNeeded && known[oldest.digest]?.isExpired(at: host.wallTime) == false
+      guard !isWanted, isUnused(oldest.digest) else {
+        knownOrder.append(oldest)
+        continue
+      }
+      known[oldest.digest] = nil
+      knownBytes -= oldest.bytes
+    }
+  }
+
+  /// Runs once a second, and when memory is scarce.
+  func trimCaches() {
+    forgetUnused(examining: Self.examinedCredentials.perSecond)
+    if edge.pressure.isHigh { knownGrants.removeAll() } else { knownGrants.removeExpired(at: host.wallTime) }
   }
 
   /// Handles the result of `NodeServices.check`.
@@ -238,15 +255,40 @@ final class AccessService: EdgeService {
     // Usually, all requests of a connection come from the same user.
     guard connection.access !== access else { return }
     if access.digest != nil {
-      let limit = connection.access.meter === access.meter ? nil : access.limits.connections
+      let isCounted = connection.access.meter === access.meter || !access.identity.isSignedIn
+      let limit = isCounted ? nil : try connectionLimit(of: access, for: connection)
       guard access.meter.update({ $0.connect(atMost: limit) }) else {
-        let reason =
-          "You already have \(access.limits.connections ?? 0) connections to this node, and may not have more. Close one first."
-        connection.recordRefusal(.limit, reason, user: access.identity.user ?? "")
-        throw Problem(.tooManyRequests, reason).asRecorded
+        let detail =
+          "You already have \(limit ?? 0) connections to this node, and may not have more. Close one first, or ask the operator"
+          + " for a higher limit 'connections'."
+        throw refusal(Problem(.tooManyRequests, detail), of: access, connection)
       }
     }
     connection.setAccess(access)
+  }
+
+  /// How many connections the user may have. Throws if the node has no room for users at all.
+  private func connectionLimit(of access: ClientAccess, for connection: Connection) throws(Problem) -> Int? {
+    if access.permissions.allows(.server) { return access.limits.connections }
+    // Monitoring must be able to see why a node is full.
+    let isMonitor =
+      access.permissions.allows(.status)
+      && [.publish, .subscribe].allSatisfy { access.permissions.filters(for: $0).isEmpty }
+    // A proxy sends the requests of many users over one connection, which takes no further room.
+    let isNew = connection.isDisplaceable && !isMonitor
+    let share = edge.connectionBudget.shareOfUser
+    guard !isNew || (share != nil && !edge.pressure.isHigh) else {
+      let limit = share == nil ? "--max-connections" : "--memory"
+      let detail =
+        "This node is near its \(limit), and admits only servers. Try again later, or connect to another node."
+      throw refusal(Problem(.unavailable, detail), of: access, connection)
+    }
+    return access.limits.connections ?? share ?? ConnectionBudget.smallestShare
+  }
+
+  private func refusal(_ problem: Problem, of access: ClientAccess, _ connection: Connection) -> Problem {
+    connection.recordRefusal(.limit, problem.detail, user: access.identity.user ?? "")
+    return problem.asRecorded
   }
 
   /// Continues a connection with new credentials of the same user. Call `enforce` afterwards.
@@ -305,6 +347,7 @@ final class AccessService: EdgeService {
       guard let connection = connections[refusal.connection], !connection.isClosed else { continue }
       connection.finishSignIn(.refused(refusal.reason))
     }
+    trimCaches()
     continueEarlySignIns()
     advancePasswords()
     pendingChecks.removeUnneeded(isConnected: isConnected)
@@ -364,4 +407,12 @@ private struct RepeatedQuestion: Comparable {
   let digest: CredentialDigest
 
   static func < (a: Self, b: Self) -> Bool { a.at < b.at }
+}
+
+extension Identity {
+  /// About what the edge needs to remember it, with the permissions that follow from it.
+  fileprivate var memory: Int {
+    let texts = claims.values.joined().map(\.utf8.count) + permissions.map { 3 * $0.description.utf8.count }
+    return texts.reduce(1536 + 128 * claims.count + claims.keys.reduce(0) { $0 + $1.count }) { $0 + 64 + $1 }
+  }
 }

@@ -77,6 +77,8 @@ final class Audience: Hashable {
   var isListedWithReaders = false
   /// Whether the audience is in `audiencesToWake`.
   var isWakeScheduled = false
+  /// Whether no reader may join, because the audience does not get the rest of a burst; see `Selections`.
+  var isBarred = false
 
   init(_ format: EventFormat, _ filters: [Filter], index: Int, shards: ShardList, now: Instant) {
     self.format = format

@@ -80,28 +80,18 @@ extension Fanout {
   }
 
   /// Removes all filters. What is left is removed like any other audience without subscribers.
-  func abandon(_ audience: Audience) {
+  func abandon(_ audience: Audience, _ jobs: Jobs) {
     guard let own = audience.own else { return }
     audience.own = nil
-    guard own.all.count <= FeedClient.filtersPerChange else {
-      leftovers.append((audience, Array(own.all)))
-      return host.requestImmediateTurn()
-    }
-    // The order must be the same in each run of a simulation.
-    for filter in own.all.sorted(by: { $0.bytes.precedes($1.bytes) }) { unregister(filter, for: audience) }
-  }
-
-  /// Removes the next filters of an abandoned audience that had too many for one turn.
-  func removeLeftovers() {
-    guard let audience = leftovers.last?.audience else { return }
-    host.requestImmediateTurn()
-    for _ in 0..<FeedClient.filtersPerChange {
-      guard let filter = leftovers[leftovers.count - 1].filters.popLast() else {
-        leftovers.removeLast()
-        if audiences[audience.index] == nil { vacantAudiences.append(audience.index) }
-        return
-      }
+    var filters = Array(own.all)
+    // The order must be the same in each run of a simulation, which has only small audiences.
+    if filters.count <= FeedClient.filtersPerChange { filters.sort { $0.bytes.precedes($1.bytes) } }
+    unregistering.insert(audience.index)
+    jobs.forEach(filters) { [self] filter in
       unregister(filter, for: audience)
+    } then: { [self] in
+      unregistering.remove(audience.index)
+      if audiences[audience.index] == nil { vacantAudiences.append(audience.index) }
     }
   }
 }

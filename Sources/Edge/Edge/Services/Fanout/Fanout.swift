@@ -29,13 +29,13 @@ final class Fanout {
   var publishers: [UInt32: Connection] = [:]
   var audiences: [Audience?] = []
   var vacantAudiences: [Int] = []
-  /// Filters of abandoned audiences that are still registered. No other audience may get the index of such an audience.
-  var leftovers: [(audience: Audience, filters: [Filter])] = []
+  /// The abandoned audiences whose filters are still being removed. No other audience may get their index.
+  var unregistering: Set<Int> = []
   /// Finds an audience by its format and filters.
   private var distinctAudiences: Set<Audience> = []
-  private var audiencesOfSeveralShards = 0
-  private var trie = FilterTrie()
-  private var matched: [UInt32] = []
+  var selections = Selections()
+  var trie = FilterTrie()
+  var matched: [UInt32] = []
   private var formats = [RenderedMessages(NoEventEncoder(), Transport("", index: 0))]
   private var singleShards: [Audience.ShardList]
   private var recordNumber: UInt64 = 0
@@ -49,12 +49,16 @@ final class Fanout {
   var audiencesToWake: [Audience] = []
   /// Audiences whose members may have received the last message of a subscription.
   var audiencesToRecheck: [Audience] = []
-  /// What remains of `FanoutLimits.appendsPerTurn`.
-  private var spareAppends = Int.max
+  /// The time of the messages with many audiences, since no message was waiting; see `FanoutLimits.burstTime`.
+  let burst: TimeSlice
+  /// Their subscribers must get readers before the next message.
   var cutOffAudiences: [Audience] = []
   /// By index, the audiences that need nothing more from this burst. Looking at an audience costs fifty times more than
   /// looking here.
   private var isFinished = (withStored: [Bool](), withUnstored: [Bool]())
+  /// By index, how many messages with many audiences each has got in this burst, since its time was used up. The streams
+  /// cannot tell, because they are sent after each turn.
+  private var appendedInBurst: [Int] = []
   /// The appends of a message with this many audiences cost no more than the message itself.
   private static let fewAudiences = 8
   /// Whether messages were deleted that the edge may have kept.
@@ -68,6 +72,7 @@ final class Fanout {
     self.sockets = sockets
     self.shardMap = shardMap
     self.limits = limits
+    burst = TimeSlice(limits.burstTime, clock: host.readClock)
     renderer = EventRenderer(cluster: cluster, shardMap: shardMap)
     feedClients = FeedClients(shardMap: shardMap, cacheBytes: limits.cacheBytes(shards: shardMap.count))
     clocks = (0..<shardMap.count).map { _ in ShardClock(at: .zero) }
@@ -101,6 +106,7 @@ final class Fanout {
     let (isNew, audience) = distinctAudiences.insert(Audience(format, filters, index: index, shards: list, now: now))
     guard isNew else { return audience }
     insert(audience)
+    if format.selection != nil { selections.count += 1 }
     for filter in filters { register(filter, for: audience) }
     return audience
   }
@@ -116,13 +122,9 @@ final class Fanout {
 
   private func insert(_ audience: Audience) {
     if vacantAudiences.popLast() == nil { audiences.append(audience) } else { audiences[audience.index] = audience }
-    if audience.shards.count > 1 { audiencesOfSeveralShards += 1 }
   }
 
-  func setShards(of audience: Audience, to shards: [ShardID]) {
-    audiencesOfSeveralShards += (shards.count > 1 ? 1 : 0) - (audience.shards.count > 1 ? 1 : 0)
-    audience.shardList = list(of: shards)
-  }
+  func setShards(of audience: Audience, to shards: [ShardID]) { audience.shardList = list(of: shards) }
 
   private func list(of shards: [ShardID]) -> Audience.ShardList {
     shards.count == 1 ? singleShards[shards[0].index] : Audience.ShardList(shards, among: shardMap.count)
@@ -191,18 +193,13 @@ final class Fanout {
     precondition(audience.isEmpty, "the audience still has subscribers")
     audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
     for filter in audience.filters { unregister(filter, for: audience) }
-    distinctAudiences.remove(audience)
-    if audience.shards.count > 1 { audiencesOfSeveralShards -= 1 }
+    if distinctAudiences.remove(audience)?.format.selection != nil { selections.count -= 1 }
     audiences[audience.index] = nil
-    dirty.removeAll { $0 == audience.index }
-    audience.isDirty = false
-    if !leftovers.contains(where: { $0.audience === audience }) { vacantAudiences.append(audience.index) }
+    if exchange(&audience.isDirty, with: false) { dirty.removeAll { $0 == audience.index } }
+    if !unregistering.contains(audience.index) { vacantAudiences.append(audience.index) }
   }
 
   // MARK: Delivering
-
-  /// Whether the order of messages in different shards matters to a subscriber.
-  var hasSubscribersOfSeveralShards: Bool { audiencesOfSeveralShards > 0 }
 
   /// The current time by the clock of the record's shard. It decides whether the record has expired.
   func time(of record: RecordView, _ shard: ShardID, now: Instant, wallTime: WallTime) -> WallTime {
@@ -212,18 +209,15 @@ final class Fanout {
     return isNodeTimeUsable ? max(shardTime, wallTime) : shardTime
   }
 
-  /// Renders the messages of one shard into the streams of the matching audiences.
-  func deliver(_ push: FeedPush, now: Instant, wallTime: WallTime) {
-    push.forEachRecord { deliver($0, push.shard, now: now, wallTime: wallTime) }
-    feeds[push.shard.index].append(push)
-  }
-
   /// Renders one message. The caller must add it to the shard's feed after the last one.
   func deliver(_ record: RecordView, _ shard: ShardID, now: Instant, wallTime: WallTime) {
     let wallTime = time(of: record, shard, now: now, wallTime: wallTime)
     if record.isSilent {
       if TopicChange(record)?.effect == .delete {
-        feeds[shard.index].deleteMessages(of: record.topic, upTo: record.offset)
+        feeds[shard.index].deleteMessages(of: record.topic, upTo: record.previous)
+        hasDeletions = true
+      } else if let removal = MessageRemoval(in: record) {
+        feeds[shard.index].forgetPushes(upTo: removal.offset)
         hasDeletions = true
       }
       return feeds[shard.index].advance(to: record.offset)
@@ -246,8 +240,21 @@ final class Fanout {
     recordNumber += 1
     let before = feeds[shard.index].upTo
     feeds[shard.index].advance(to: record.offset)
-    let isOverloaded = spend(appends: matched.count > Self.fewAudiences ? matched.count : 0)
+    let isOverloaded = burst.isUsedUp
     if isOverloaded { removeMatches(that: &isFinished.withStored) }
+    measuredIfCrowded {
+      append(record, shard, after: before, closed: closed, isOverloaded, now: now, wallTime: wallTime)
+    }
+  }
+
+  @inline(__always) private func measuredIfCrowded(_ work: () -> Void) {
+    if matched.count > Self.fewAudiences { burst.measure(work) } else { work() }
+  }
+
+  private func append(
+    _ record: RecordView, _ shard: ShardID, after before: Offset, closed: Filter?, _ isOverloaded: Bool, now: Instant,
+    wallTime: WallTime
+  ) {
     for index in matched {
       guard let audience = audiences[Int(index)], audience.lastRecord != recordNumber else { continue }
       audience.lastRecord = recordNumber
@@ -264,7 +271,7 @@ final class Fanout {
       }
       let rendered = self[audience.format]
       if let closed, rendered.encoder.endsWithTopics, audience.has(closed) { audiencesToRecheck.append(audience) }
-      guard audience.format.includes(record) else { continue }
+      guard selections.includes(record, in: audience) else { continue }
       let shards = audience.shards
       if audience.stream.isEmpty {
         audience.stream.begin(shards: shards.count, arena: &rendered.arena) {
@@ -286,20 +293,14 @@ final class Fanout {
 
   @inline(never) private func detachPublisher(of record: RecordView) { publishers[record.publisher]?.leaveStream() }
 
-  /// Until `endBurst`, the caller must detach the subscribers of `cutOffAudiences` after each message, and let no
-  /// subscriber join or park.
-  func beginBurst() { spareAppends = limits.appendsPerTurn }
-
-  func endBurst() {
-    spareAppends = .max
+  /// Call this before any subscriber can join or park. A burst ends when no message waits.
+  func pause(endsBurst: Bool) {
     if !isFinished.withStored.isEmpty { isFinished.withStored.clear() }
     if !isFinished.withUnstored.isEmpty { isFinished.withUnstored.clear() }
-  }
-
-  /// Counts work of this burst. Returns whether the burst has had more than `FanoutLimits.appendsPerTurn`.
-  @inline(__always) func spend(appends: Int) -> Bool {
-    spareAppends -= appends
-    return spareAppends < 0
+    guard endsBurst else { return }
+    burst.renew()
+    if !appendedInBurst.isEmpty { appendedInBurst.clear() }
+    endSelecting()
   }
 
   @inline(never) private func removeMatches(that isFinished: inout [Bool]) {
@@ -309,7 +310,12 @@ final class Fanout {
 
   @inline(never) private func cutOffAfterBurst(_ audience: Audience) {
     let subscribers = audience.members.count + audience.waiters.count
-    if audience.stream.markCount >= limits.burstPerSubscriber * subscribers { cutOffAudiences.append(audience) }
+    appendedInBurst += repeatElement(0, count: max(0, audiences.count - appendedInBurst.count))
+    if matched.count > Self.fewAudiences { appendedInBurst[audience.index] += 1 }
+    let appended = max(appendedInBurst[audience.index], audience.stream.markCount)
+    guard appended >= limits.burstPerSubscriber * subscribers else { return }
+    appendedInBurst[audience.index] = 0
+    cutOffAudiences.append(audience)
   }
 
   /// The readers of the audience find the remaining unstored messages of this burst themselves.
@@ -324,8 +330,14 @@ final class Fanout {
     matched.clear()
     trie.match(record.topic, into: &matched)
     recordNumber += 1
-    let isOverloaded = spend(appends: matched.count > Self.fewAudiences ? matched.count : 0)
+    let isOverloaded = burst.isUsedUp
     if isOverloaded { removeMatches(that: &isFinished.withUnstored) }
+    measuredIfCrowded { append(unstored: record, shard, isOverloaded, withReaders: &withReaders) }
+  }
+
+  private func append(
+    unstored record: RecordView, _ shard: ShardID, _ isOverloaded: Bool, withReaders: inout [Audience]
+  ) {
     for index in matched {
       guard let audience = audiences[Int(index)], audience.lastRecord != recordNumber else { continue }
       audience.lastRecord = recordNumber
@@ -334,7 +346,7 @@ final class Fanout {
         if isOverloaded, !audience.hasReaders { isFinished.withUnstored[Int(index)] = true }
         continue
       }
-      guard audience.format.includes(record) else { continue }
+      guard selections.includes(record, in: audience) else { continue }
       let rendered = self[audience.format]
       let shards = audience.shards
       if audience.stream.isEmpty {
@@ -406,10 +418,11 @@ final class Fanout {
       cursor[shardIndex] = before
       audience.parkedOffsets = cursor
     }
-    if !audience.isWakeScheduled {
-      audience.isWakeScheduled = true
-      audiencesToWake.append(audience)
-    }
+    wakeReaders(of: audience)
+  }
+
+  func wakeReaders(of audience: Audience) {
+    if !exchange(&audience.isWakeScheduled, with: true) { audiencesToWake.append(audience) }
   }
 
   /// Appends a heartbeat to the audience's stream.

@@ -6,7 +6,7 @@ internal import ShardAPI
 
 extension Connection {
   func publish(_ message: inout NewMessage) throws(Problem) {
-    try check(&message, requiring: .publish)
+    try check(&message, requiring: message.onlyAdds ? .publish : .manage)
     if access.limits.hasRate { try publishWithinLimits(&message) } else { try enqueue(&message) }
   }
 
@@ -23,14 +23,14 @@ extension Connection {
   func keepsAdmission(_ number: Int) -> Bool { writeProblem == nil || access.meter.update { $0.admissions == number } }
 
   /// Checks everything but the user's limits, and sets the sender.
-  @inline(__always) func check(_ message: inout NewMessage, requiring grant: Permissions.Action) throws(Problem) {
+  @inline(__always) func check(_ message: inout NewMessage, requiring permission: Permissions.Action) throws(Problem) {
     let topic = message.topic
     if let error = Topic.validationError(topic.buffer) {
       throw refused(message, Problem(.badRequest, "Invalid topic: \(error.description)."))
     }
     // Most messages need no more than the rules.
-    if Topic.isSystem(topic.buffer) || !access.permissions.allows(grant, topic.buffer),
-      let problem = refusal(ofTopic: topic, for: grant)
+    if Topic.isSystem(topic.buffer) || !access.permissions.allows(permission, topic.buffer),
+      let problem = refusal(ofTopic: topic, for: permission)
     {
       throw refused(message, problem)
     }
@@ -76,7 +76,7 @@ extension Connection {
     if (edge.examinesPublishes && examine(&message)) || message.draft.flags.contains(.unstored) {
       return try publishUnstored(&message, ticket)
     }
-    edge.publishing.enqueue(&message, hasOwner: edge.isAccessEnforced, owner: owner, ticket)
+    edge.publishing.enqueue(&message, hasOwner: edge.isAccessEnforced, owner: owner, isServer: isServer, ticket)
   }
 
   /// Returns whether the rule `--unstored` applies.
@@ -106,7 +106,7 @@ extension Connection {
       let seconds = access.meter.update({ $0.writes.wait(for: rate, at: edge.now) })
     else { return nil }
     return problem(
-      "have used up the limit '\(UserLimit.writes(rate))'. The operator can raise it in the access rules.",
+      "have used up the limit '\(UserLimit.writes(rate))'. The operator can raise it in the access rules, or give you the permission 'server'.",
       wait: seconds, cause: .writeLimit)
   }
 
@@ -137,8 +137,6 @@ extension NewMessage {
     if key.byteCount > RequestLimits.keyLength { return "A key can have at most \(RequestLimits.keyLength) bytes." }
     if properties.byteCount + draft.addedLength > Int(UInt16.max) { return MessageProperties.tooLarge.detail }
     guard !type.isEmpty, let problem = EventType.problem(type) else { return nil }
-    // A client that copies a topic publishes this event again.
-    let isInterruption = payload.isEmpty && type.buffer.elementsEqual(EventType.interrupted.description.utf8)
-    return isInterruption ? nil : problem
+    return payload.isEmpty && EventType.isAnnouncement(type) ? nil : problem
   }
 }

@@ -34,8 +34,6 @@ final class PublishingService {
   var unstored: UnstoredBatches
   var hasUnstored: Bool { unstored.byteCount > 0 }
   var isFull: Bool { unsentBytes &+ unstored.byteCount >= Self.bytesPerTurn }
-  /// The last message without a key of its own, until it is acknowledged.
-  private var lastPublish: (connection: SlotKey, shard: ShardID, ticket: Ticket, at: Instant)?
   /// The connection whose input is being processed, and when the input arrived.
   private var receiving: (connection: SlotKey, at: Instant)?
   /// Whether that input contained a message.
@@ -102,7 +100,8 @@ final class PublishingService {
   /// Encodes the message into its shard's batch. It is not encoded again later. With access control, the key names the
   /// `owner`, who pays for a new topic and a current value.
   @inline(__always) func enqueue(
-    _ message: inout NewMessage, hasOwner: Bool, owner: @autoclosure () -> Owner, _ ticket: Ticket
+    _ message: inout NewMessage, hasOwner: Bool, owner: @autoclosure () -> Owner, isServer: @autoclosure () -> Bool,
+    _ ticket: Ticket
   ) {
     let shard = shardMap.shard(of: message.topic.buffer)
     let isOwned = hasOwner || !message.key.isEmpty
@@ -110,18 +109,19 @@ final class PublishingService {
       (message.owner ?? owner()).qualify(message.key.buffer, into: &ownedKey)
     } else if isOwned {
       let owner = message.owner ?? owner()
-      edgeKey.withNext(followsOtherShard: followsOtherShard(shard, ticket)) { owner.qualify($0, into: &ownedKey) }
+      edgeKey.withNext { owner.qualify($0, into: &ownedKey) }
     }
     let length = message.lengthWithoutKey + (isOwned ? ownedKey.count : EdgeKey.length)
     var entry = PublishEntry(
       ticket: ticket, length: 0, expectedHead: message.expectedHead,
-      wantsAnswer: message.number != nil && message.endsRequest, continuesRequest: message.continuesRequest)
+      wantsAnswer: message.number != nil && message.endsRequest, continuesRequest: message.continuesRequest,
+      isFromServer: hasOwner && isServer())
     let batch = batch(for: shard, adding: length, entry)
     let before = batch.records.count
     if isOwned {
       ownedKey.withUnsafeBytes { message.encode(key: $0.bytes, into: &batch.records) }
     } else {
-      edgeKey.withNext(followsOtherShard: followsOtherShard(shard, ticket)) {
+      edgeKey.withNext {
         message.encode(key: $0.bytes, into: &batch.records)
       }
     }
@@ -129,22 +129,10 @@ final class PublishingService {
     batch.entries.append(entry)
   }
 
-  /// Whether the publisher's previous message may be committed later than its next one, which belongs to `shard`. The
-  /// next one becomes the previous one.
-  @inline(__always) func followsOtherShard(_ shard: ShardID, _ ticket: Ticket) -> Bool {
-    let previous = lastPublish
-    lastPublish = receiving.map { ($0.connection, shard, ticket, $0.at) }
-    guard let previous, let receiving, previous.connection == receiving.connection, previous.shard != shard else {
-      return false
-    }
-    // Some publishers want no acknowledgement. After this time, no message would wait for theirs.
-    return receiving.at - previous.at < PushSequencer.longestWait
-  }
-
   /// Adds a record that is already encoded.
-  func enqueue(encoded record: UnsafeRawBufferPointer, _ ticket: Ticket) {
+  func enqueue(encoded record: UnsafeRawBufferPointer, isFromServer: Bool, _ ticket: Ticket) {
     let shard = shardMap.shard(of: RecordView(trusting: record.baseAddress.unsafelyUnwrapped).topic)
-    let entry = PublishEntry(ticket: ticket, length: record.count)
+    let entry = PublishEntry(ticket: ticket, length: record.count, isFromServer: isFromServer)
     let batch = batch(for: shard, adding: record.count, entry)
     batch.records.append(record)
     batch.entries.append(entry)
@@ -186,7 +174,4 @@ final class PublishingService {
     batches[shard.index] = batch
     return batch
   }
-
-  /// The shard has answered, so the publisher's next message cannot overtake this one.
-  func finish(_ ticket: Ticket) { if lastPublish?.ticket == ticket { lastPublish = nil } }
 }

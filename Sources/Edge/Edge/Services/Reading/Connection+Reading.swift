@@ -55,7 +55,7 @@ extension Connection {
       return then(.success(Cursor(cluster: cluster, positions: edge.shardMap.cursorPositions(found))))
     }
     let request = ReadRequest(filters: next.filters, start: next.firstRead, maximumBytes: readingLimits.pageBytes)
-    // The client learns only offsets, so it needs no grant.
+    // The client learns only offsets, so it needs no permission.
     send(.read(request), to: next.shard) { [unowned self] reply in
       switch reply.page {
       case .success(let page):
@@ -160,12 +160,13 @@ extension Connection: ReaderClient {
   }
 
   func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool {
-    !mayHaveWaiting && append(records, cursors)
+    // A selection can take too long for a whole page.
+    !mayHaveWaiting && reader?.format?.selection == nil && append(records, cursors)
   }
 
   /// While a client catches up, it gets the same messages as its audience, in its own output.
   private func append(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool {
-    guard let reader, let format = reader.format, !deliversItself else { return false }
+    guard let reader, let format = reader.format, !deliversItself, !reader.hasYielded else { return false }
     guard let start = records.baseAddress, !records.isEmpty else { return true }
     beginMessages(of: reader)
     let shard = cursors.shard
@@ -200,8 +201,8 @@ extension Connection: ReaderClient {
     _ = consume shardCursors
     reader.move(cursors, to: last)
     rendered.transport.deliveries += count
-    // Messages that a selection leaves out take time, and never fill the output.
-    if count == 0, edge.turns.isUsedUp {
+    // The output limits the time for rendering, but not that of a selection.
+    if format.selection != nil, edge.turns.isUsedUp {
       reader.hasYielded = true
       edge.reading.scheduleReader(of: self)
     }

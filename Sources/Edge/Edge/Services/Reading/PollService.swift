@@ -42,6 +42,8 @@ final class Poll {
     if let earlier = result.gap {
       gap.from = earlier.from
       gap.reason = earlier.reason
+      let added = gap.filters.filter { !earlier.filters.contains($0) }
+      gap.filters = gap.filters.isEmpty || earlier.filters.isEmpty ? [] : earlier.filters + added
       gap.skipped = earlier.skipped.flatMap { first in gap.skipped.map { first &+ $0 } }
     }
     result.gap = gap
@@ -188,13 +190,20 @@ final class PollService: EdgeService {
         // No reader could find the last message of a topic again if it is unstored.
         if let result = shared?.result, !isOverLimit || (unstored > 0 && connection.wantsNewest) {
           transport.deliveries += result.count
-          poll.then(.success(result))
+          complete(poll, with: result, connection)
         } else {
           counters.unstoredDropped += unstored
           resume(reader, of: connection, in: audience)
         }
       }
     }
+  }
+
+  /// Thousands of responses take too long for one turn.
+  private func complete(_ poll: Poll, with result: PollResult, _ connection: Connection) {
+    guard edge.turns.isUsedUp else { return poll.then(.success(result)) }
+    edge.clearTimer(connection)
+    connection.runInTurn { poll.then(.success(result)) }
   }
 
   private func removeDueWaiters(of audience: Audience) -> [(connection: SlotKey, position: UInt64)] {

@@ -52,7 +52,7 @@ extension ReadingService {
     connection.ownAudience = nil
     edge.memory.release(audience)
     shapes.release(audience: audience.index)
-    fanout.abandon(audience)
+    fanout.abandon(audience, edge.jobs)
     requestVisit(of: audience)
   }
 
@@ -65,9 +65,17 @@ extension ReadingService {
   }
 
   func removeAbandonedAudiences() {
-    for index in fanout.audiences.indices {
-      if let audience = fanout.audiences[index], audience.isEmpty { remove(audience) }
-    }
+    fanout.audiences.indices.forEach(removeIfAbandoned)
     usedAudienceWeight = audienceWeight
+  }
+
+  func beginRemovingAbandonedAudiences() {
+    // Each removal lowers it again.
+    usedAudienceWeight = audienceWeight
+    edge.jobs.forEach(fanout.audiences.indices, removeIfAbandoned)
+  }
+
+  private func removeIfAbandoned(_ index: Int) {
+    if let audience = fanout.audiences[index], audience.isEmpty { remove(audience) }
   }
 }

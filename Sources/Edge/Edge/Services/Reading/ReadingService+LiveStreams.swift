@@ -97,9 +97,7 @@ extension ReadingService {
   /// protocols decide.
   func recheckAudiences() {
     for audience in fanout.audiencesToRecheck where !audience.isDirty {
-      for key in audience.members.map(\.connection) {
-        if let connection = connections[key] { readIndividually(connection) }
-      }
+      edge.jobs.forEach(audience.members.map(\.connection)) { [self] key in connections[key]?.leaveStream() }
     }
     fanout.audiencesToRecheck.removeAll { !$0.isDirty }
   }

@@ -5,6 +5,9 @@ internal import ShardAPI
 
 /// Sends the reads of readers to the shards, and returns the pages.
 extension ReadingService {
+  /// Live messages wait for one part.
+  private static let partsPerPage = 8
+
   func send(_ read: LogReader.Read, for connection: Connection) -> UInt32 {
     let number = edge.requestNumbers.next()
     let ticket = edge.ticket(number, of: connection)
@@ -55,37 +58,24 @@ extension ReadingService {
       let ownBytes = isShared ? 0 : page.byteCount
       oldPages.append((reply, ownBytes))
       oldPageBytes += ownBytes
-      return
+      return edge.jobs.start(for: self) { [self] in
+        edge.measured(deliverPartOfOldPage)
+        return !oldPages.isEmpty
+      }
     }
     edge.measured { deliverReadReply(reply) }
   }
 
-  /// Delivers as much of `oldPages` as this turn allows.
-  func deliverOldPages() {
-    var budget = catchUpBudget.bytes(at: now)
-    let deadline = host.readClock() + CatchUpBudget.timePerTurn
-    while budget > 0, let reply = oldPages.first?.reply {
-      guard let connection = edge.connection(of: reply.ticket) else {
-        oldPageBytes -= oldPages.removeFirst().ownBytes
-        continue
-      }
-      var bytes: Int { connection.output.pendingBytes + (connection.reader?.heldBytes ?? 0) }
-      let before = bytes
-      if case .success(var page) = reply.result,
-        connection.reader?.receivePart(of: &page, limit: budget, forRead: reply.ticket.number, connection) == true
-      {
-        oldPages[0].reply.result = .success(page)
-        break
-      }
-      oldPageBytes -= oldPages.removeFirst().ownBytes
-      deliverReadReply(reply)
-      // Messages that replace each other take time, but no memory.
-      let replaced = connection.wantsNewest ? (try? reply.result.get().byteCount) ?? 0 : 0
-      budget -= max(CatchUpBudget.smallestCost, bytes - before, replaced)
-      if host.readClock() >= deadline { break }
+  private func deliverPartOfOldPage() {
+    let reply = oldPages[0].reply
+    let limit = settings.reading.pageBytes / Self.partsPerPage
+    if let connection = edge.connection(of: reply.ticket), case .success(var page) = reply.result,
+      connection.reader?.receivePart(of: &page, limit: limit, forRead: reply.ticket.number, connection) == true
+    {
+      return oldPages[0].reply.result = .success(page)
     }
-    catchUpBudget.endTurn(at: now, hasPagesLeft: !oldPages.isEmpty)
-    if !oldPages.isEmpty { host.requestImmediateTurn() }
+    oldPageBytes -= oldPages.removeFirst().ownBytes
+    deliverReadReply(reply)
   }
 
   private func deliverReadReply(_ reply: ReadReply) {

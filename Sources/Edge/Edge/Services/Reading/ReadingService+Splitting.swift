@@ -7,7 +7,7 @@ internal import ShardAPI
 extension ReadingService {
   /// Call this before the map changes.
   func prepareForSplit(of parent: ShardID, at offset: Offset) {
-    deliverPushes(in: .arrived)
+    pushes.deliverAll()
     guard fanout.feeds[parent.index].upTo.next < offset else { return }
     // The feed has missed messages. Only readers can get them from both halves in one order.
     for case let audience? in fanout.audiences where audience.shardIndices[parent.index] >= 0 {

@@ -31,23 +31,18 @@ final class ReadingService: EdgeService {
       if (oldPageBytes > limit) != (oldValue > limit) { edge.shards.pausePages(oldPageBytes > limit) }
     }
   }
-  var catchUpBudget: CatchUpBudget
   /// The weight of the filters of all audiences, and what it was after the abandoned ones were last removed.
   var audienceWeight = 0
   var usedAudienceWeight = 0
   var shapes = ShapeBudget()
-  /// Messages from the shards that were not delivered yet.
-  var pushes = PushSequencer()
-  var isPushTimerSet = false
+  let pushes: PushService
   private(set) lazy var unstored = UnstoredService(edge)
-  /// Whether `unstored` has messages that were not delivered yet.
-  var hasUnstored = false
   /// The shards whose feeds may not have resumed after a split.
   var splitFeeds: [ShardID] = []
 
   init(_ edge: EdgeReactor) {
     self.edge = edge
-    catchUpBudget = CatchUpBudget(edge.settings.reading)
+    pushes = PushService(edge)
   }
 
   /// Whether readers can continue in this turn.
@@ -86,7 +81,7 @@ extension ReadingService {
       if audience.parkedOffsets != nil { unpark(audience) }
     }
     if !readersToAdvance.isEmpty { edge.measured(advanceScheduledReaders) }
-    if audienceWeight > 2 * usedAudienceWeight + Self.lingeringWeight { removeAbandonedAudiences() }
+    if audienceWeight > 2 * usedAudienceWeight + Self.lingeringWeight { beginRemovingAbandonedAudiences() }
   }
 
   private func advanceScheduledReaders() {
@@ -125,12 +120,7 @@ extension ReadingService {
 
   /// The feed of `shard` has advanced: readers that wait for it may continue.
   func wakeReadersWaiting(on shard: ShardID) {
-    fanout.forEachAudienceWithReaders { audience in
-      if !audience.isWakeScheduled, audience.shardIndices[shard.index] >= 0 {
-        audience.isWakeScheduled = true
-        fanout.audiencesToWake.append(audience)
-      }
-    }
+    fanout.forEachAudienceWithReaders { if $0.shardIndices[shard.index] >= 0 { fanout.wakeReaders(of: $0) } }
   }
 
   // MARK: Advancing
@@ -169,6 +159,7 @@ extension ReadingService {
         return
       }
       connection.dropsUnstored = false
+      guard reader.audience?.isBarred != true else { return }
       switch reader.goal {
       case .subscribe:
         if let subscriptions = connection.subscriptionSet {

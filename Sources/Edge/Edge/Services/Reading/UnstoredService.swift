@@ -12,9 +12,6 @@ internal import ShardAPI
 ///                                              └─▶ the rest of a burst that is too large: RecentUnstored
 /// ```
 final class UnstoredService: EdgeService {
-  /// What a message for one reader costs, in appends to a stream. The reader gets a copy, so the size matters too.
-  private static let appendsPerOffer = 4
-  private static let bytesPerAppend = 256
   /// In a burst that is too large, each reader still gets this many messages into its backlog, or fewer large ones. So
   /// only the receivers of the burst must search it, and not those of other messages in the same turn.
   private static let messagesBesideBurst = 8
@@ -23,9 +20,6 @@ final class UnstoredService: EdgeService {
   private enum Way { case atOnce, backlog, cursor }
 
   unowned(unsafe) let edge: EdgeReactor
-  /// The pushes of each shard that were not delivered yet, and the shards that may have some.
-  private var pushes: [Queue<FeedPush>]
-  private var waitingShards: [ShardID] = []
   private var withReaders: [Audience] = []
   private var lastNumber: UInt64 = 0
   /// It exists for as long as a client has a cursor into it.
@@ -33,70 +27,31 @@ final class UnstoredService: EdgeService {
   /// By the index of an audience, its messages since the burst became too large. For lookups only.
   private var besideBurst: [Int: Int] = [:]
 
-  init(_ edge: EdgeReactor) {
-    self.edge = edge
-    pushes = Array(repeating: Queue(), count: edge.shardMap.count)
-  }
+  init(_ edge: EdgeReactor) { self.edge = edge }
 
-  /// Continues with a newer map. All pushes must have been delivered.
-  func use(_ map: ShardMap) {
-    pushes = Array(repeating: Queue(), count: map.count)
-    recent?.use(map)
-  }
+  /// Continues with a newer map.
+  func use(_ map: ShardMap) { recent?.use(map) }
 
-  func add(_ push: FeedPush) {
-    if pushes[push.shard.index].isEmpty, !waitingShards.contains(push.shard) { waitingShards.append(push.shard) }
-    pushes[push.shard.index].append(push)
-  }
-
-  /// Delivers what the leader has pushed before the stored message at this offset.
-  func deliver(before offset: Offset, of shard: ShardID) {
-    while let first = pushes[shard.index].first, first.upTo < offset {
-      pushes[shard.index].removeFirst().forEachRecord { deliver($0, shard) }
-    }
-  }
-
-  /// Delivers everything, except in the shards whose stored messages still wait. Returns whether something remains.
-  func deliverAll(unlessHeld isHeld: (ShardID) -> Bool) -> Bool {
-    let merges = waitingShards.count > 1 && fanout.hasSubscribersOfSeveralShards
-    var merge = ShardMerge()
-    for shard in waitingShards where !isHeld(shard) {
-      var pieces: [Bytes] = []
-      while !pushes[shard.index].isEmpty {
-        let push = pushes[shard.index].removeFirst()
-        if merges { pieces += push.pieces } else { push.forEachRecord { deliver($0, shard) } }
-      }
-      if merges { merge.add(pieces, of: shard) }
-    }
-    _ = merge.forEach { shard, record in
-      deliver(record, shard)
-      return true
-    }
-    waitingShards.removeAll { pushes[$0.index].isEmpty }
-    return !waitingShards.isEmpty
-  }
-
-  private func deliver(_ record: RecordView, _ shard: ShardID) {
+  func deliver(_ record: RecordView, _ shard: ShardID) {
     lastNumber += 1
     fanout.deliver(unstored: record, shard, withReaders: &withReaders)
     // All backlogs share one copy.
     var copy: Bytes?
+    if !withReaders.isEmpty { fanout.burst.measure { offerToReaders(record, shard, &copy) } }
+    recent?.append(message(record, shard, &copy, isReplaceable: false))
+  }
+
+  private func offerToReaders(_ record: RecordView, _ shard: ShardID, _ copy: inout Bytes?) {
     while let audience = withReaders.popLast() {
       let way = way(of: record, to: audience)
       for key in audience.parkedReaders { offer(record, shard, &copy, to: key, way, isFromParkedList: true) }
       for key in audience.readers { offer(record, shard, &copy, to: key, way, isFromParkedList: false) }
       if way == .cursor { fanout.readersHaveCursors(in: audience) }
     }
-    recent?.append(message(record, shard, &copy, isReplaceable: false))
-    // These have the message from their streams, so they must not become readers earlier.
-    if !fanout.cutOffAudiences.isEmpty { edge.reading.detachCutOffSubscribers() }
   }
 
   private func way(of record: RecordView, to audience: Audience) -> Way {
-    let readers = audience.parkedReaders.count + audience.readers.count
-    guard fanout.spend(appends: readers * (Self.appendsPerOffer + record.length / Self.bytesPerAppend)) else {
-      return .atOnce
-    }
+    guard fanout.burst.isUsedUp else { return .atOnce }
     let count = besideBurst[audience.index, default: 0] + 1 + record.length / Self.bytesPerMessageBesideBurst
     besideBurst[audience.index] = count
     return count <= Self.messagesBesideBurst ? .backlog : .cursor
@@ -122,7 +77,8 @@ final class UnstoredService: EdgeService {
     if way == .cursor { return leaveRest(to: connection, reader) }
     if reader.isParked {
       // Much output in one turn does not show that the client is behind. Only its socket does.
-      let hasRoom = way == .atOnce && (!connection.isFull || (!connection.isBlocked && edge.sendQueued(connection)))
+      let hasTime = way == .atOnce && !fanout.burst.isUsedUp
+      let hasRoom = hasTime && (!connection.isFull || (!connection.isBlocked && edge.sendQueued(connection)))
       if connection.isClosed { return }
       if hasRoom, reader.audience?.parkedOffsets == nil, connection.deliver(unstored: record, shard, reader) { return }
       guard connection.reader === reader else { return }
@@ -144,8 +100,8 @@ final class UnstoredService: EdgeService {
     edge.reading.scheduleReader(of: connection)
   }
 
-  /// Frees the messages that all cursors have passed, and those beyond the limit.
-  func endBurst() {
+  /// Call this before other work. It frees the messages that all cursors have passed, and those beyond the limit.
+  func pause() {
     if !besideBurst.isEmpty { besideBurst.removeAll() }
     guard let recent else { return }
     recent.trim(toBytes: settings.fanout.recentUnstoredBytes)

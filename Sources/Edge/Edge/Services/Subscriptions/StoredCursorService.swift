@@ -9,13 +9,19 @@ final class StoredCursorService: EdgeService {
   unowned(unsafe) let edge: EdgeReactor
   /// The members of audiences that have such a cursor.
   private var members: [SlotKey] = []
+  /// The same, and those that a job has still to visit. For lookups only.
+  private var watched: Set<SlotKey> = []
 
   init(_ edge: EdgeReactor) { self.edge = edge }
 
-  func watch(_ connection: Connection) { if !members.contains(connection.key) { members.append(connection.key) } }
+  func watch(_ connection: Connection) { if watched.insert(connection.key).inserted { members.append(connection.key) } }
 
   /// Runs once a second.
-  func acknowledgeAll() { members.removeAll { connections[$0].map(acknowledgeWritten) != true } }
+  func acknowledgeAll() {
+    edge.jobs.forEach(exchange(&members, with: [])) { [self] key in
+      if connections[key].map(acknowledgeWritten) == true { members.append(key) } else { watched.remove(key) }
+    }
+  }
 
   /// Acknowledges what a member of an audience was sent. Returns false if it has no stored cursor.
   @discardableResult func acknowledgeWritten(_ connection: Connection) -> Bool {

@@ -4,7 +4,7 @@ internal import Reading
 internal import Security
 internal import ShardAPI
 
-/// The subscriptions of one `Subscriber`. Its commands check grants, limits and budgets.
+/// The subscriptions of one `Subscriber`. Its commands check permissions, limits and budgets.
 ///
 /// ```
 ///   subscribe, unsubscribe ─▶ stop reading ─▶ change the cursors ─▶ new Reader ─ caught up ─▶ Audience, or parked

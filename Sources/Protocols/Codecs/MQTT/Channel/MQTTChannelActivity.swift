@@ -26,6 +26,9 @@ extension MQTTChannel {
     @inline(__always) mutating get { activity ?? beginActivity() }
   }
 
+  /// The memory of the aliases that the client has defined.
+  public var aliasBytes: Int { activity?.incomingAliases.bytes ?? 0 }
+
   private mutating func beginActivity() -> MQTTChannelActivity {
     let new = MQTTChannelActivity()
     new.outgoing.begin(quota: Int(sendQuota), most: settings.maximumInFlight)

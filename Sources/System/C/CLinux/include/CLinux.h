@@ -80,4 +80,10 @@ int tidings_pin_thread(int index);
 /// Returns the number of bytes that are allocated and not freed.
 uint64_t tidings_allocated_bytes(void);
 
+/// Returns the size of the process in memory, or 0 without /proc.
+uint64_t tidings_resident_bytes(void);
+
+/// Returns the allocator's free pages to the kernel.
+void tidings_release_free_memory(void);
+
 #endif

@@ -54,7 +54,7 @@ final class FanoutTests {
       RecordStamp(offset: offset, previous: .zero, time: time, term: 1).stamp($0.baseAddress!)
     }
     let shard = ShardMap(2).shard(of: Bytes(topic))
-    fanout.deliver(FeedPush(shard: shard, pieces: [record.freeze()], upTo: offset), now: .zero, wallTime: time)
+    record.withUnsafeBytes { fanout.deliver(RecordView(trusting: $0.baseAddress!), shard, now: .zero, wallTime: time) }
   }
 
   @discardableResult private func flush(writes: Int = .max) -> Bool {

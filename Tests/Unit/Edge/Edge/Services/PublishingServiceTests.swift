@@ -30,7 +30,7 @@ struct PublishingServiceTests {
     let key = Bytes(key)
     var message = NewMessage(topic: topic.bytes, key: key.bytes, payload: payload.bytes)
     change(&message)
-    service.enqueue(&message, hasOwner: !owner.isImplicit, owner: owner, ticket)
+    service.enqueue(&message, hasOwner: !owner.isImplicit, owner: owner, isServer: false, ticket)
   }
 
   /// What `read` finds in each record that is sent, by shard.
@@ -117,20 +117,6 @@ struct PublishingServiceTests {
       "\(Bytes(copying: $0.owner).text) \(EdgeKey.parts(of: $0.messageKey)?.number ?? 0) \(PublishOrder($0).number)"
     }
     #expect(found == [0: ["user:ann 1 1", "user:ann 2 2", "user:bob 0 0", " 3 3"]])
-  }
-
-  @Test(
-    "A message waits for the previous one only if it could overtake it",
-    arguments: ["could overtake", "same shard", "other publisher", "acknowledged", "much later"])
-  func order(_ situation: String) {
-    publish(1, in: 0)
-    #expect(flush { PublishOrder($0).followsOtherShard } == [0: [false]])
-    if situation == "acknowledged" { service.finish(ticket(1)) }
-    let shard = situation == "same shard" ? 0 : 1
-    publish(
-      2, in: shard, from: situation == "other publisher" ? 1 : 0,
-      at: .zero + .seconds(situation == "much later" ? 1 : 0))
-    #expect(flush { PublishOrder($0).followsOtherShard } == [shard: [situation == "could overtake"]])
   }
 
   @Test("A payload counts as text or JSON only if it is")

@@ -42,13 +42,15 @@ struct FeedClientTests {
     let a = try filter("a")
     client.hold(a)
     client.release(a)
-    #expect(!client.hasChange)
+    let afterRelease = client.nextChange()
+    #expect(afterRelease == nil)
     client.hold(a)
     let change = try nextChange(&client)
     _ = client.handle(InterestReply(shard: shard, ticket: change.ticket, liveFrom: Offset(3)))
     client.release(a)
     client.hold(a)
-    #expect(!client.hasChange)
+    let afterHold = client.nextChange()
+    #expect(afterHold == nil)
     #expect(client.liveFrom(a) == Offset(3))
     client.append(FeedPush(shard: shard, pieces: [Pushes.record(4, "a")], upTo: Offset(4)))
     #expect(client.coverage(of: [a]) == Offset(3))
@@ -83,7 +85,7 @@ struct FeedClientTests {
     client.reopen()
     #expect(client.coverage(of: [a]) == nil)
     let again = try nextChange(&client)
-    #expect(again.add == [a, b] && again.remove.isEmpty)
+    #expect(Set(again.add) == [a, b] && again.remove.isEmpty)
     let isOfTheOldOpening = !client.acceptOrHold(
       FeedPush(shard: shard, pieces: [Pushes.record(7, "a")], upTo: Offset(7)))
     #expect(isOfTheOldOpening)
@@ -123,6 +125,23 @@ struct FeedClientTests {
       return true
     }
     #expect(seen == [2, 5, 9, 11])
+  }
+
+  @Test("A feed with many filters requests them again in several changes, and continues only when all are answered")
+  func reopenInSteps() throws {
+    var client = FeedClient(shard: shard)
+    let filters = try (0...FeedClient.filtersPerChange).map { try filter("t/\($0)") }
+    for each in filters { client.hold(each) }
+    while let change = client.nextChange() {
+      _ = client.handle(InterestReply(shard: shard, ticket: change.ticket, liveFrom: Offset(1)))
+    }
+    client.reopen()
+    for isLast in [false, true] {
+      _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(1)))
+      let held = client.finishCatchUp()
+      #expect((held != nil) == isLast)
+    }
+    #expect(client.coverage(of: filters) == Offset(1))
   }
 
   @Test("A filter that is added while a feed catches up is live from the end of the catch-up")

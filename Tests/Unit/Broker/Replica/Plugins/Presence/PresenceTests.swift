@@ -8,20 +8,26 @@ import Testing
 
 @Suite("Presence in replicas") struct PresenceTests {
   private let room = Topic(trusting: Bytes("room"))
-  private var query: PresenceOperation { .query(PresenceListRequest(filters: [try! Filter("room")], limit: 10)) }
-
-  private func whole(_ ids: [String], watch: Bool = false) -> PresenceOperation {
-    let rows = ids.map { PresenceRow.member(PresenceEntry(topic: room, id: Bytes($0))) } + (watch ? [.watch(room)] : [])
-    return .report(Report(rows.map { ($0, 1) }))
+  private var query: PresenceOperation {
+    .question(.members(PresenceListRequest(filters: [try! Filter("room")], limit: 10)))
   }
 
-  private func list(_ answer: Result<PresenceReply.Answer, ShardError>?) throws -> PresenceList {
-    guard case .list(let list) = try #require(answer).get() else { throw ShardError.noSuchConsumer }
+  private func whole(_ ids: [String], watch: Bool = false) -> PresenceOperation {
+    let rows =
+      ids.map { Holding(kind: .member, topic: room, key: Bytes($0)) }
+      + (watch ? [Holding(kind: .watch, topic: room)] : [])
+    return .report(rows.map { $0.counting(1) })
+  }
+
+  private func list(_ answer: Result<PresenceAnswer, ShardError>?) throws -> PresenceList {
+    guard case .members(let list) = try #require(answer).get() else { throw ShardError.noSuchConsumer }
     return list
   }
 
   private func pushes(_ member: ReplicaGroupHarness.Member, to edge: EdgeReactorID) -> [PresenceChange] {
-    member.replies.filter { $0.edge == edge }.compactMap { $0.reply.pushed(as: PresenceChange.self)?.value }
+    member.replies.filter { $0.edge == edge }.compactMap {
+      if case .change(let change) = $0.reply.pushed(as: PresencePush.self)?.value { change } else { nil }
+    }
   }
 
   @Test("Only the leader handles presence requests, and other replicas name the leader")

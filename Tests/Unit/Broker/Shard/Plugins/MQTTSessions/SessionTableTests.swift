@@ -194,6 +194,16 @@ import Testing
     #expect(try scene.open("again").kept == nil)
   }
 
+  @Test("The sessions of a lost edge are closed by several commands if it had very many")
+  func manySessions() throws {
+    var scene = Fixture()
+    for number in 0..<SessionTable.sessionsPerLoss + 5 { _ = try scene.open("c\(number)") }
+    _ = try scene.change(.ownerLost(scene.one))
+    #expect(scene.state.sessions.connectedCount == 5)
+    _ = try scene.change(.ownerLost(scene.one))
+    #expect(scene.state.sessions.owners.isEmpty)
+  }
+
   @Test("After a client is lost, its will is published once: after its delay, or when the session ends")
   func wills() throws {
     var scene = Fixture()
@@ -324,7 +334,7 @@ import Testing
       }
     }
     // Version 1, one command for sessions, with a change of the unknown kind 9.
-    #expect(throws: ShardStateError.unknownCommand(9)) { try decoded([1, 1, 0, 3, 2, 1, 0, 0, 0, 9]) }
+    #expect(throws: ShardStateError.unknownCommand(9)) { try decoded([1, 1, 0, 3, 2, 1, 0, 0, 0, 9, 0]) }
   }
 }
 

@@ -170,7 +170,11 @@ import Testing
     let bytes = try encoded(commands)
     let values = try [commands, decoded(bytes)].map { list in
       try list.map {
-        if case .feature(_, let message) = $0 { try message.decode(as: GroupCommand.self) } else { GroupCommand?.none }
+        if case .feature(_, let message, _) = $0 {
+          try message.decode(as: GroupCommand.self)
+        } else {
+          GroupCommand?.none
+        }
       }
     }
     #expect(values[0] == values[1])

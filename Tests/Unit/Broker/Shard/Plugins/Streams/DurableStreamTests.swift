@@ -209,7 +209,7 @@ import Testing
       try pipeline.commit(.max)
       return nil
     }
-    for producer in 0..<StreamLimits.producersPerOwner {
+    for producer in 0..<StreamLimits.producers / 10 {
       try pipeline.state.apply(log.record("a", change: append("x", producer)))
     }
     pipeline.state = try ShardState(snapshot: pipeline.state.snapshot(), tables: .ofFeatures)
@@ -227,7 +227,7 @@ import Testing
     var stream = DurableStream()
     stream.properties = StreamProperties(contentType: Bytes("text/plain"))
     stream.owner = Bytes("x")
-    for number in 0..<StreamLimits.streamsPerOwner {
+    for number in 0..<StreamLimits.streams / 10 {
       _ = table.restore(StoredStream(topic: Bytes("\(number)"), stream: stream))
     }
     #expect(!table.hasRoom(for: Bytes("x")) && table.hasRoom(for: Bytes("y")))

@@ -64,7 +64,7 @@ struct RefusalTests {
     let secrets = [1, 2].map { (number: UInt64) in DeviceSecret.generate { number } }
     var stored = StoredAccess.empty
     stored.devices?.store(
-      Device(name: Bytes("pump"), secret: DeviceSecret(of: Bytes(secrets[0])), grants: Bytes(), created: .blank))
+      Device(name: Bytes("pump"), secret: DeviceSecret(of: Bytes(secrets[0])), permissions: Bytes(), created: .blank))
     stored.revocations?.store(
       StoredRevocation(name: Bytes("user:viewer"), issuedBefore: nil, reason: Bytes(), author: Bytes(), time: .blank))
     harness.edge.setStoredAccess(stored, restricts: true)

@@ -104,7 +104,7 @@ import Testing
   @Test("Idle sessions are saved every ten minutes, but not all at the same moment")
   func idleSaves() throws {
     let scene = try Setup()
-    let count = 3 * Sweep.stepSize
+    let count = 3 * Jobs.rowsPerStep
     for number in 0..<count { scene.send(try scene.connect("c\(number)"), subscribe) }
     var saves: Int { scene.shard.sessions.changes.count { if case .save = $0 { true } else { false } } }
     scene.harness.advance(by: .seconds(595))
@@ -114,7 +114,7 @@ import Testing
       scene.harness.advance(by: .milliseconds(100))
       if saves > before { savesPerTick.append(saves - before) }
     }
-    #expect(savesPerTick == [Sweep.stepSize, Sweep.stepSize, Sweep.stepSize])
+    #expect(savesPerTick == [Jobs.rowsPerStep, Jobs.rowsPerStep, Jobs.rowsPerStep])
   }
 
   @Test("SUBACK is sent after the subscription has been saved, and later output follows it")

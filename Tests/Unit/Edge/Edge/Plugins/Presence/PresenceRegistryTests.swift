@@ -10,56 +10,60 @@ import Testing
 struct PresenceRegistryTests {
   private let harness = try! EdgeHarness(shards: 1)
   private var registry: PresenceRegistry { harness.presence.registry }
-  private let member = PresenceMemberKey(topic: Topic(trusting: Bytes("room")), id: Bytes("ann"))
+  private let member = Holding(kind: .member, topic: Topic(trusting: Bytes("room")), key: Bytes("ann"))
+  private var watch: Holding { Holding(kind: .watch, topic: member.topic) }
 
-  private func client(_ number: UInt32) -> SlotKey { SlotKey(index: number, generation: 0) }
-  private func enter(_ number: UInt32) {
-    registry.enter(member, data: Bytes(), client(number), at: WallTime(milliseconds: 1))
+  private func join(_ holding: Holding, _ number: Int) -> Seat {
+    registry.join(holding, SlotKey(index: UInt32(number), generation: 0))
   }
 
-  /// The count of the first row that the shard is told, at this time.
-  private func reported(after seconds: Int) -> Int {
-    registry.endLingering(at: .zero + .seconds(seconds))
-    return Int(registry.reporters[ShardID(0)].nextReport()!.rows[0].count)
+  /// The count that the edge reports at this time.
+  private func reported(_ holding: Holding, after seconds: Int) -> Int {
+    while registry.endLingering(at: .zero + .seconds(seconds)) {}
+    return registry.groups[holding]?.holding.count ?? 0
   }
 
   @Test("A member with several connections stays when one leaves")
   func severalConnections() {
-    for number: UInt32 in 1...3 { enter(number) }
-    registry.leave(member, client(2), until: nil)
-    #expect(reported(after: 1) == 2)
-    #expect(registry.holders[member] == [client(1), client(3)])
+    let seats = (1...3).map { join(member, $0) }
+    registry.leave(seats[1], until: nil)
+    #expect(reported(member, after: 1) == 2)
+    #expect(registry.groups[member]?.seats.map(\.client.index) == [1, 3])
   }
 
   @Test(
     "A member stays between two long-polls, and leaves if no second one comes",
     arguments: [(9, false, 1), (11, false, 0), (11, true, 1)])
   func lingering(seconds: Int, comesBack: Bool, expected: Int) {
-    enter(1)
-    registry.leave(member, client(1), until: .zero + .seconds(10))
-    if comesBack { enter(2) }
-    #expect(reported(after: seconds) == expected)
+    registry.leave(join(member, 1), until: .zero + .seconds(10))
+    if comesBack { _ = join(member, 2) }
+    #expect(reported(member, after: seconds) == expected)
   }
 
-  @Test("When watchers leave in any order, exactly the others remain, also on another topic")
+  @Test("After a pause of the node, members get more time to return, but the memory of watches is released")
+  func pause() {
+    for holding in [member, watch] { registry.leave(join(holding, 1), until: .zero + .seconds(1)) }
+    while registry.endLingering(at: .zero + .seconds(2), keepsMembers: true) {}
+    #expect(registry.groups[member] != nil)
+    #expect(registry.groups[watch] == nil)
+  }
+
+  @Test("A round visits one watcher in each step, and misses none while others leave in any order")
   func crowd() {
-    let all = (0..<200).map(client)
-    let other = Topic(trusting: Bytes("hall"))
-    for watcher in all { registry.watch(member.topic, watcher) }
-    for watcher in all.reversed() { registry.watch(other, watcher) }
     var random = SeededGenerator(seed: 1)
-    var remaining = all.shuffled(using: &random)
-    while let watcher = remaining.popLast() {
-      registry.unwatch(member.topic, watcher)
-      #expect(Set(registry.watchers[member.topic] ?? []) == Set(remaining))
+    var remaining = (0..<200).map { join(watch, $0) }.shuffled(using: &random)
+    var visited: Set<SlotKey> = []
+    registry.scheduleVisits(of: remaining[0].group)
+    while registry.visitNext({ visited.insert($0.client) }) {
+      if remaining.count > 100 { registry.leave(remaining.removeLast(), until: nil) }
+      #expect(Set(registry.watchers.map(\.client)) == Set(remaining.map(\.client)))
     }
-    #expect(registry.watchers == [other: all.reversed()])
+    #expect(visited.isSuperset(of: remaining.map(\.client)))
   }
 
-  @Test("A topic is watched once, until its last watcher leaves", arguments: [1, 2] as [UInt32])
-  func watching(leaving: UInt32) {
-    for number: UInt32 in 1...2 { registry.watch(member.topic, client(number)) }
-    for number in 1...leaving { registry.unwatch(member.topic, client(number)) }
-    #expect(reported(after: 1) == (leaving == 2 ? 0 : 1))
+  @Test("A topic is watched once, until its last watcher leaves", arguments: [1, 2])
+  func watching(leaving: Int) {
+    for seat in (1...2).map({ join(watch, $0) }).prefix(leaving) { registry.leave(seat, until: nil) }
+    #expect(reported(watch, after: 1) == (leaving == 2 ? 0 : 1))
   }
 }

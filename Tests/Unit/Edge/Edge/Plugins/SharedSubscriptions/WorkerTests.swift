@@ -69,7 +69,7 @@ import Testing
   }
 
   @Test(
-    "A worker has at most its limit, gets more after an acknowledgement at any node, and returns the rest when it loses its grant",
+    "A worker has at most its limit, gets more after an acknowledgement at any node, and returns the rest when it loses its permission",
     arguments: ["text/event-stream", "application/x-ndjson", "websocket"])
   func window(transport: String) throws {
     let client = try connect(transport)
@@ -98,7 +98,7 @@ import Testing
     #expect(reports() == ["release [2]", "finish [2]"])
   }
 
-  @Test("A WebSocket that loses the grant for its group continues with its other subscriptions")
+  @Test("A WebSocket that loses the permission for its group continues with its other subscriptions")
   func partlyRevoked() throws {
     let client = try connect("websocket")
     client.sendFrame(#"{"op":"subscribe","id":"n","topic":"news/1"}"#)
@@ -123,7 +123,8 @@ import Testing
     #expect(next.responses().map(\.status) == [204] && reports() == ["release [1, 2]"] && harness.groups.all.isEmpty)
   }
 
-  @Test("Nothing reaches a shard without a user, a grant and valid parameters, and a full shard refuses the worker")
+  @Test(
+    "Nothing reaches a shard without a user, a permission and valid parameters, and a full shard refuses the worker")
   func refusals() throws {
     let writer = try fixture.bearer("writer")
     let ack = "/v1/groups/g/ack?topic=orders/1"

@@ -1,0 +1,45 @@
+/// Work on a large state, which would keep an event loop waiting. The owner of the replica gets it from
+/// `removeBackgroundWork`, runs it on another thread, and then passes it to `finish`.
+public protocol BackgroundWork: AnyObject, Sendable {
+  func run()
+  /// Only for the replica, on its event loop.
+  func markDone()
+}
+
+/// A value that is computed from copies of the state, which nothing else changes.
+///
+/// The other thread uses only `work` and `result`, and the event loop reads the result only after the message that
+/// `run` has returned. That makes `@unchecked Sendable` correct.
+final class Computation<Value>: BackgroundWork, @unchecked Sendable {
+  private var work: (() -> Value)?
+  private var result: Value?
+  private(set) var isDone = false
+
+  init(_ work: @escaping () -> Value) { self.work = work }
+
+  /// The copies are released here too, which can take as long as the work.
+  func run() { result = work.take()?() }
+
+  func markDone() { isDone = true }
+
+  /// Nil until it is done. The result is moved, so that this object does not keep old pages of a state.
+  func removeResult() -> Value? { isDone ? result.take() : nil }
+}
+
+extension ReplicaStore {
+  /// Computes a value at once if the state is small, and otherwise in the background. `bytes` is the size of another
+  /// state than that of the replica.
+  func compute<Value>(bytes: Int? = nil, _ work: @escaping () -> Value) -> Computation<Value> {
+    let computation = Computation(work)
+    if bytes ?? stateBytes > largestStateInTurn {
+      backgroundWork.append(computation)
+    } else {
+      computation.run()
+      computation.markDone()
+    }
+    return computation
+  }
+
+  /// Frees an old state, which can have hundreds of thousands of allocations.
+  func discard<Value>(_ value: Value) { _ = compute { withExtendedLifetime(value) {} } }
+}

@@ -1,0 +1,65 @@
+import Foundation
+
+/// What the client reads of a token or a grant. Only the node verifies it.
+struct Claims: Decodable {
+  /// The seconds before its expiry at which a token is replaced. A token with a short life is replaced after half of
+  /// it.
+  static let renewBefore: TimeInterval = 60
+
+  private struct Permissions: Decodable {
+    let subscribe, publish, manage: [String]?
+  }
+
+  private var expiry: Double?
+  private var permissions: Permissions?
+
+  private enum CodingKeys: CodingKey { case exp, tidings }
+
+  /// A token need not be a JWT, and then has no claims.
+  init(of token: String?) {
+    guard let part = token?.split(separator: ".").dropFirst().first else { return }
+    let base64 =
+      String(part.map { $0 == "-" ? "+" : $0 == "_" ? "/" : $0 }) + String(repeating: "=", count: -part.count & 3)
+    if let json = Data(base64Encoded: base64), let claims = try? JSONDecoder().decode(Claims.self, from: json) {
+      self = claims
+    }
+  }
+
+  init(from decoder: any Decoder) throws {
+    let fields = try decoder.container(keyedBy: CodingKeys.self)
+    expiry = try? fields.decode(Double.self, forKey: .exp)
+    // In a grant, `publish` is not a list.
+    permissions = try? fields.decode(Permissions.self, forKey: .tidings)
+  }
+
+  /// If the expiry is unknown or this clock is wrong, the node's refusal causes the renewal.
+  var renewalTime: Date {
+    let left = expiry.map { Date(timeIntervalSince1970: $0).timeIntervalSinceNow } ?? 0
+    return left > 0 ? Date(timeIntervalSinceNow: max(left / 2, left - Claims.renewBefore)) : .distantFuture
+  }
+
+  /// A filter with wildcards has no grant, and a topic that the token allows needs none.
+  func topicsNeedingGrants(among filters: [String], toPublish: Bool) -> [String] {
+    let lists = toPublish ? [permissions?.publish, permissions?.manage] : [permissions?.subscribe]
+    let allowed = lists.flatMap { $0 ?? [] }
+    return filters.filter { topic in
+      !topic.utf8.contains(UInt8(ascii: "+")) && !topic.utf8.contains(UInt8(ascii: "#"))
+        && !allowed.contains { Claims.matches($0, topic) }
+    }
+  }
+
+  /// `+` matches one level, and `#` all remaining ones. At the first level, neither matches a topic that begins with
+  /// `$`.
+  private static func matches(_ filter: String, _ topic: String) -> Bool {
+    let isReserved = topic.utf8.first == UInt8(ascii: "$")
+    if isReserved, filter.utf8.first != topic.utf8.first { return false }
+    var levels = topic.utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false)[...]
+    for wanted in filter.utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false) {
+      if wanted.elementsEqual("#".utf8) { return true }
+      guard let level = levels.popFirst(), wanted.elementsEqual("+".utf8) || wanted.elementsEqual(level) else {
+        return false
+      }
+    }
+    return levels.isEmpty
+  }
+}

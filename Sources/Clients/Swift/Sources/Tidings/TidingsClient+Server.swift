@@ -1,0 +1,68 @@
+import Foundation
+
+#if canImport(FoundationNetworking)
+import FoundationNetworking
+#endif
+
+/// The calls of an application's server.
+extension TidingsClient {
+  /// Removes one message for all readers, and later from the disks. It needs `manage`. Returns false if the topic has
+  /// no such message, which can also follow an attempt whose answer was lost.
+  @discardableResult
+  public func removeMessage(_ topic: String, position: String) async throws -> Bool {
+    let query = "topic=\(Transport.percentEncoded(topic))&position=\(Transport.percentEncoded(position))"
+    let request = Transport.Request(path: "v1/history", body: nil, topics: [], query: query, isDeletion: true)
+    do {
+      return try await transport.send(request) { reply in
+        guard case .response(let response, _) = reply.first, response.statusCode == 204 else {
+          throw TidingsError.notANode(reply.node, outcome: .unknown)
+        }
+        return true
+      }
+    } catch let error as TidingsError where error.kind == .invalidRequest && error.status == 404 {
+      return false
+    }
+  }
+
+  /// Revokes the grants that a user has for a topic, on all nodes; with `rooms/7/#` also those below. It needs
+  /// `server`, and `manage` for the topic. Make your application refuse new grants first, because the user's clients
+  /// ask for one.
+  public func removeFromRoom(user: String, topic: String) async throws {
+    struct Revocation: Codable {
+      let user, topic: String
+    }
+
+    guard !user.isEmpty, !topic.isEmpty else {
+      throw TidingsError(.invalidRequest, "Pass the name of the user, and the topic of the room, such as rooms/7.")
+    }
+    let body = try JSONEncoder().encode(Revocation(user: user, topic: topic))
+    _ = try await transport.send(Transport.Request(path: "v1/revocations", body: body, topics: [])) { reply in
+      try reply.decode(Revocation.self).user
+    }
+  }
+
+  /// Closes the connections of a user on all nodes. Its clients may connect again. It needs `server`, and closes only
+  /// connections that use topics which this client may manage.
+  @discardableResult
+  public func disconnect(user: String) async throws -> Disconnected {
+    struct Answer: Decodable {
+      let disconnected: Int
+      let missing: [String]?
+    }
+
+    guard !user.isEmpty else { throw TidingsError(.invalidRequest, "Pass the name of the user.") }
+    let query = "user=\(Transport.percentEncoded(user))"
+    let request = Transport.Request(path: "v1/clients", body: nil, topics: [], query: query, isDeletion: true)
+    return try await transport.send(request) { reply in
+      let answer = try reply.decode(Answer.self)
+      return Disconnected(connections: answer.disconnected, missing: answer.missing ?? [])
+    }
+  }
+}
+
+/// The result of `disconnect(user:)`.
+public struct Disconnected: Sendable {
+  public let connections: Int
+  /// The nodes that have not answered. The user may still be connected to them.
+  public let missing: [String]
+}

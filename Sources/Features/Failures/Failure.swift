@@ -1,0 +1,134 @@
+internal import Access
+public import Core
+internal import EdgeKit
+internal import ShardAPI
+
+/// Why a message is in the topic of failures, and how to send it again.
+public struct Failure {
+  public enum Receiver: Equatable {
+    case webhook(String)
+    /// `name` and `owner` are what the routes of groups take.
+    case group(name: String, owner: String, filter: String)
+  }
+
+  public static let topic = Topic(trusting: Bytes(AccessEvent.failuresTopic))
+  /// In characters.
+  public static let longestAnswer = 512
+  private static let prefix = "failed-"
+
+  public let receiver: Receiver
+  public let attempts: Int
+  public let answer: String
+  /// Of the original message.
+  public let topic: Topic, position: Position, time: WallTime
+
+  public init(of record: RecordView, at position: Position, _ receiver: Receiver, attempts: Int, answer: String) {
+    self.receiver = receiver
+    self.attempts = attempts
+    self.answer = String(String.UnicodeScalarView(answer.unicodeScalars.prefix(Self.longestAnswer)))
+    self.position = position
+    topic = Topic(trusting: Bytes(copying: record.topic))
+    time = record.time
+  }
+
+  /// Reads the properties of a copy; nil for any other record.
+  public init?(in copy: RecordView) {
+    let pairs = MessageProperties(copy).pairs.map { ($0.name.text, $0.value.text) }
+    let fields = Dictionary(pairs) { first, _ in first }
+    func field(_ name: String) -> String? { fields[Self.prefix + name] }
+    if let name = field("webhook") {
+      receiver = .webhook(name)
+    } else if let name = field("group"), let filter = field("filter") {
+      receiver = .group(name: name, owner: field("owner") ?? "", filter: filter)
+    } else {
+      return nil
+    }
+    guard let topic = field("topic").flatMap({ try? Topic(Self.unescaped($0)) }),
+      let position = field("position").flatMap({ try? Position(parsing: $0[...]) }),
+      let time = field("time").flatMap({ WallTime(timestamp: $0) })
+    else { return nil }
+    self.topic = topic
+    self.position = position
+    self.time = time
+    attempts = field("attempts").flatMap { Int($0) } ?? 0
+    answer = field("answer") ?? ""
+  }
+
+  private var fields: [(name: String, value: String)] {
+    let whose: [(name: String, value: String)] =
+      switch receiver {
+      case .webhook(let name): [("webhook", name)]
+      case .group(let name, let owner, let filter): [("group", name), ("owner", owner), ("filter", filter)]
+      }
+    let message: [(name: String, value: String)] = [
+      ("topic", Self.escaped(topic)), ("position", position.description), ("time", time.timestamp),
+      ("attempts", String(attempts)), ("answer", answer),
+    ]
+    return (whose + message).filter { !$0.value.isEmpty }
+  }
+
+  /// A topic can have a few characters that a property cannot. They are written like `+feff+`, because no topic has `+`.
+  private static func escaped(_ topic: Topic) -> String {
+    topic.description.unicodeScalars.map {
+      MessageProperties.isAllowed($0) ? String($0) : "+\(String($0.value, radix: 16))+"
+    }.joined()
+  }
+
+  private static func unescaped(_ text: String) -> String {
+    text.utf8.split(separator: UInt8(ascii: "+"), omittingEmptySubsequences: false).enumerated().map { index, bytes in
+      let part = String(decoding: bytes, as: UTF8.self)
+      return index.isMultiple(of: 2)
+        ? part : UInt32(part, radix: 16).flatMap(Unicode.Scalar.init).map { String($0) } ?? ""
+    }.joined()
+  }
+
+  /// The record to publish in the topic of failures. It keeps the properties of the message, if both fit.
+  func copy(of record: RecordView, key: Bytes) -> Bytes {
+    var own = MessageProperties()
+    own.pairs = fields.map { name, value in
+      let text = value.unicodeScalars.map { MessageProperties.isAllowed($0) ? $0 : " " }
+      return (Bytes(Self.prefix + name), Bytes(String(String.UnicodeScalarView(text))))
+    }
+    var all = Self.publishersProperties(of: record)
+    all.pairs = own.pairs + all.pairs
+    let fits = all.size <= MessageProperties.maximumSize && all.pairs.count <= MessageProperties.maximumCount
+    return Self.encode(record, on: Self.topic, fits ? all : own, data: nil, key: key).freeze()
+  }
+
+  /// The message as its receiver got it, from its copy. `data` replaces its payload.
+  public func original(from copy: RecordView, data: Bytes?) -> Bytes {
+    let record = Self.encode(copy, on: topic, Self.publishersProperties(of: copy), data: data, key: Bytes())
+    record.withUnsafeMutableBytes {
+      RecordStamp(offset: position.offset, previous: .zero, time: time, term: 0).stamp($0.baseAddress.unsafelyUnwrapped)
+    }
+    return record.freeze()
+  }
+
+  /// A publisher must not choose where an administrator sends its message.
+  private static func publishersProperties(of record: RecordView) -> MessageProperties {
+    var properties = MessageProperties(record)
+    properties.pairs.removeAll { $0.name.text.hasPrefix(prefix) }
+    return properties
+  }
+
+  /// The result sets no current value, closes nothing, and has no time to live.
+  private static func encode(
+    _ record: RecordView, on topic: Topic, _ properties: MessageProperties, data: Bytes?, key: Bytes
+  )
+    -> ByteBuffer
+  {
+    let (topic, properties) = (topic.bytes, properties.encoded)
+    let (type, contentType) = (Bytes(copying: record.type), Bytes(copying: record.contentType))
+    let payload = data ?? Bytes(copying: record.payload)
+    var message = NewMessage(
+      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, properties: properties.bytes,
+      payload: payload.bytes)
+    // What was not valid JSON may be so after its repair.
+    let isJSON = record.flags.contains(.json) || contentType.text.hasPrefix("application/json")
+    message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: isJSON)
+    message.draft.sender = Bytes(copying: record.sender)
+    var buffer = ByteBuffer()
+    message.encode(key: key.bytes, into: &buffer)
+    return buffer
+  }
+}

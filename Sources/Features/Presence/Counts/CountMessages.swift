@@ -1,0 +1,82 @@
+public import Core
+
+/// What is counted.
+public enum CountedSubscription {
+  case channel(Topic)
+  /// The filter covers the topics of all channels that the pattern matches. A user needs a permission for it to use or to
+  /// see the pattern.
+  case pattern(Glob, within: Filter)
+
+  public var filter: Filter {
+    switch self {
+    case .channel(let topic): Filter(topic)
+    case .pattern(_, let filter): filter
+    }
+  }
+
+  var holding: Holding {
+    switch self {
+    case .channel(let topic):
+      Holding(kind: topic.bytes.withUnsafeBytes { ChannelName.isSharded($0) } ? .shardChannel : .channel, topic: topic)
+    case .pattern(let glob, let filter): Holding(kind: .pattern, topic: .blank, key: glob.text, value: filter.bytes)
+    }
+  }
+}
+
+/// Topics whose subscribers are to be counted, in one piece of memory: each has a flag whether patterns count too, a
+/// u16 length, and its bytes.
+public struct CountQuestions: Sendable {
+  private static let headerLength = 3
+
+  let packed: Bytes
+  /// Whether they are for messages that arrive in the same turn. The leader then counts when it commits those, which is
+  /// when it delivers them.
+  var awaitsCommit = false
+
+  static func append(_ topic: UnsafeRawBufferPointer, withPatterns: Bool, to buffer: inout ByteBuffer) {
+    buffer.append(withPatterns ? 1 : 0)
+    buffer.append(littleEndian: UInt16(topic.count))
+    buffer.append(topic)
+  }
+
+  /// Passes the question at `position` to `body`, and moves to the next one. Returns nil if there is no complete one.
+  func read<R>(at position: inout Int, _ body: (_ topic: UnsafeRawBufferPointer, _ withPatterns: Bool) -> R) -> R? {
+    packed.withUnsafeBytes { bytes in
+      let start = position + Self.headerLength
+      guard start <= bytes.count else { return nil }
+      let withPatterns = bytes[position] != 0
+      let end = start + Int(bytes[position + 1]) + Int(bytes[position + 2]) << 8
+      guard end <= bytes.count else { return nil }
+      position = end
+      return body(UnsafeRawBufferPointer(rebasing: bytes[start..<end]), withPatterns)
+    }
+  }
+}
+
+extension Glob: Coded {
+  public static let blanks = [Glob(Bytes())!]
+
+  public func coded(by c: Coder) -> Glob {
+    let text = c.bytes(text, atMost: Self.maximumLength)
+    return text == self.text ? self : Glob(text) ?? self
+  }
+}
+
+extension CountQuestions: Coded {
+  public static let blanks = [CountQuestions(packed: Bytes())]
+
+  public func coded(by c: Coder) -> Self {
+    let questions = Self(
+      packed: c.bytes(packed, atMost: PresenceLimits.messageBytes + Self.headerLength + Topic.maximumLength),
+      awaitsCommit: c.flag(awaitsCommit))
+    var position = 0
+    var count = 0
+    while let length = questions.read(at: &position, { topic, _ in topic.count }) {
+      c.require(length <= Topic.maximumLength, .tooLong(limit: Topic.maximumLength))
+      count += 1
+    }
+    c.require(position == questions.packed.count, .truncated)
+    c.require(count <= PresenceLimits.messageEntries, .tooMany(limit: PresenceLimits.messageEntries))
+    return questions
+  }
+}

@@ -1,0 +1,183 @@
+internal import Clocks
+internal import Core
+internal import EdgeKit
+internal import ShardAPI
+
+/// Tells the leaders what the clients of an event loop hold: the changes at the end of the turn, and everything again
+/// in each new attachment.
+final class HoldingReporter: AttachedService {
+  private typealias Reply = (Result<Void, ShardError>) -> Void
+
+  private final class ShardState {
+    let id: ShardID
+    var queue = ReportQueue()
+    var ticket: Ticket?
+    /// Whether it waits for the end of the turn, for its job, or for the timer.
+    var isScheduled = false
+    var waiting = Queue<(changeCount: Int, reply: Reply)>()
+
+    init(_ id: ShardID) { self.id = id }
+  }
+
+  private static let retryDelay = TimeSpan.milliseconds(100)
+
+  /// Gets each held row that a leader has accepted or rejected.
+  var reported: (Holding, Rejection.Reason?) -> Void = { _, _ in }
+  private unowned(unsafe) let edge: EdgeContext
+  private var shards: [ShardState]
+  private var due: [ShardState] = []
+  private var refused: [ShardState] = []
+  private var timer: TimerKey!
+  /// The rows of shards that have split, until a job has divided them, and the confirmations that wait for that.
+  private var undivided: [ByteKeyTable<ReportQueue.Entry>] = []
+  private var awaitingDivision = Queue<Reply>()
+
+  init(_ registry: Registry) {
+    edge = registry.edge
+    shards = edge.shardMap.all.map(ShardState.init)
+    timer = registry.addTimer { [unowned self] in due += exchange(&refused, with: []) }
+    registry.leaders.services.append(self)
+    registry.requests.append(Registry.Batch(isDue: { [self] in !due.isEmpty }, flush: flush))
+    registry.shardSplit.append(split)
+  }
+
+  // MARK: Rows
+
+  func set(_ holding: Holding) { update(holding) { $0.set(holding) } }
+  func change(_ holding: Holding, by difference: Int) { update(holding) { $0.change(holding, by: difference) } }
+
+  private func update(_ holding: Holding, _ change: (inout ReportQueue) -> Void) {
+    divide(holding)
+    for shard in homes(of: holding) {
+      change(&shard.queue)
+      schedule(shard)
+    }
+  }
+
+  /// A pattern can match the channels of every shard.
+  private func homes(of holding: Holding) -> ArraySlice<ShardState> {
+    guard holding.kind != .pattern else { return shards[...] }
+    let index = edge.shard(of: holding.topic.bytes).index
+    return shards[index...index]
+  }
+
+  func isConfirmed(_ holding: Holding) -> Bool { homes(of: holding).allSatisfy { $0.queue.isConfirmed(holding) } }
+
+  /// Keeps `then` until the selected leaders have all changes so far. Returns false if they have them already.
+  ///
+  /// With an error, a leader could not be reached. The changes still apply, and are reported later.
+  func awaitConfirmation(from select: @escaping (ShardMap) -> [ShardID], then: @escaping (ShardError?) -> Void) -> Bool
+  {
+    guard select(edge.shardMap).contains(where: isBehind) else { return false }
+    edge.gather(from: select) { [self] (id, reply: @escaping Reply) in
+      guard isBehind(id) else { return reply(.success(())) }
+      guard undivided.isEmpty else { return awaitingDivision.append(reply) }
+      shards[id.index].waiting.append((shards[id.index].queue.changeCount, reply))
+    } then: { results in
+      then(results.compactMap { $0.result.refusal }.first)
+    }
+    return true
+  }
+
+  private func isBehind(_ id: ShardID) -> Bool {
+    !undivided.isEmpty || shards[id.index].queue.confirmedCount < shards[id.index].queue.changeCount
+  }
+
+  // MARK: Reports
+
+  func reportAgain(to id: ShardID) {
+    shards[id.index].queue.reportAgain()
+    schedule(shards[id.index])
+  }
+
+  func isReporting(to id: ShardID) -> Bool { !undivided.isEmpty || shards[id.index].queue.isReportingAgain }
+
+  private func schedule(_ shard: ShardState) {
+    if shard.ticket == nil, shard.queue.backlog > 0, !exchange(&shard.isScheduled, with: true) { due.append(shard) }
+  }
+
+  /// A leader on the same event loop confirms a report at once, and the next one would follow in the same turn. So
+  /// large ones are left to a job.
+  private func flush() {
+    for shard in exchange(&due, with: []) {
+      guard shard.queue.backlog > Jobs.rowsPerStep else {
+        send(shard)
+        continue
+      }
+      edge.jobs.start { [self] in
+        send(shard)
+        return false
+      }
+    }
+  }
+
+  private func send(_ shard: ShardState) {
+    shard.isScheduled = false
+    guard shards[shard.id.index] === shard else { return }
+    guard let report = shard.queue.nextReport() else { return edge.requestImmediateTurn() }
+    let ticket = edge.makePresenceTicket()
+    shard.ticket = ticket
+    edge.ask(shard.id, ticket, .presence(.report(report), .attached), paidBy: .node)
+  }
+
+  /// Returns false if it is not the answer to a report.
+  func receive(_ answer: FeatureAnswer<PresenceAnswer>) -> Bool {
+    let shard = shards[answer.shard.index]
+    guard shard.ticket == answer.ticket else { return false }
+    // The edge is about to learn of the split, and then reports everything again.
+    guard answer.result.refusal != .split else { return true }
+    shard.ticket = nil
+    let rows = shard.queue.finishReport(isAccepted: answer.result.refusal == nil)
+    if case .success(.done(let rejected)) = answer.result {
+      let reasons = Dictionary(rejected.map { ($0.index, $0.reason) }) { first, _ in first }
+      for (index, row) in rows.enumerated() where row.count > 0 { reported(row, reasons[index]) }
+      schedule(shard)
+    } else {
+      shard.isScheduled = true
+      if refused.isEmpty { edge.schedule(timer, after: Self.retryDelay) }
+      refused.append(shard)
+    }
+    let finished = answer.result.refusal == nil ? shard.queue.confirmedCount : .max
+    // A reply can wait again, and must then not get the same error.
+    for _ in 0..<shard.waiting.lowerBound({ $0.changeCount <= finished }) {
+      shard.waiting.removeFirst().reply(answer.result.map { _ in })
+    }
+    return true
+  }
+
+  // MARK: Splits
+
+  /// The leaders of both halves have forgotten all rows.
+  private func split(_ parent: ShardID, _ child: ShardID) {
+    let whole = exchange(&shards[parent.index], with: ShardState(parent))
+    shards.append(ShardState(child))
+    undivided.append(exchange(&whole.queue, with: ReportQueue()).entries)
+    while !whole.waiting.isEmpty { awaitingDivision.append(whole.waiting.removeFirst().reply) }
+    edge.jobs.start(for: self, divideNext)
+  }
+
+  private func divideNext() -> Bool {
+    if let holding = undivided.last?.last?.holding {
+      divide(holding)
+    } else if !undivided.isEmpty {
+      undivided.removeLast()
+      // The end of a turn tells the leaders that have all rows.
+      edge.requestImmediateTurn()
+    } else if !awaitingDivision.isEmpty {
+      // It then asks the shards that have its rows now.
+      awaitingDivision.removeFirst()(.failure(.split))
+    }
+    return !undivided.isEmpty || !awaitingDivision.isEmpty
+  }
+
+  private func divide(_ holding: Holding) {
+    for index in undivided.indices {
+      guard let held = undivided[index][holding]?.holding else { continue }
+      undivided[index][holding] = nil
+      for shard in homes(of: held) where held.count > 0 {
+        shard.queue.inherit(held)
+        schedule(shard)
+      }
+    }
+  }
+}

@@ -1,0 +1,157 @@
+internal import Core
+public import FeatureKit
+internal import ShardAPI
+
+/// What a shard needs for presence, rosters and subscriber counts.
+public let presenceFeatures: [any ShardFeature.Type] = [
+  PresenceFeature.self, GraceTimer<CountGrace>.self, GraceTimer<RosterGrace>.self,
+]
+
+typealias Context = ShardContext<RosterTable>
+
+extension Context {
+  func answer(_ requester: Requester, _ result: Result<PresenceAnswer, ShardError>) { reply(to: requester, result) }
+}
+
+/// Keeps the table at the leader of a shard, and runs the one job that does all long work on it.
+final class PresenceFeature: ShardFeature {
+  typealias Answer = PresenceAnswer
+  typealias Push = PresencePush
+
+  /// A leader that may have been replaced would miss the rows that its successor has confirmed.
+  static let requirement = ShardRequirement.upToDate
+  static let grace: TimeSpan? = Grace.members.span
+  /// A member on two topics counts twice.
+  static let members = FeatureGauge(
+    "tidings_presence_members", "Members present on the shard's topics; only on the leader.")
+  static let gauges = [members]
+  /// What a question gets before it waits in the job. The count of a message is exact only if it needs no more.
+  private static let firstSteps = 500_000
+
+  private var table = HoldingTable()
+  private let rounds = RosterRounds()
+  private var questions = WaitingQuestions()
+  /// The counts of this turn that wait for its messages.
+  private var uncommitted: [(question: TableQuestion, requester: Requester)] = []
+  private var isWorking = false
+  /// For the events of the `GraceTimer`s.
+  private var leading: Context?
+
+  /// It stands for the `RosterTable` too, which has only rows that the quota has admitted.
+  var memory: Int { table.quota.usedMemory }
+
+  func handle(_ operation: PresenceOperation, from requester: Requester, _ shard: Context) {
+    switch operation {
+    case .report(let rows):
+      apply(rows, from: requester, shard)
+      return work(shard)
+    case .roster(let operation):
+      rounds.handle(operation, from: requester, table, shard)
+      if case .published = operation { return work(shard) }
+    case .question(let question):
+      guard case .count(let topics) = question, topics.awaitsCommit,
+        questions.reserve(for: question, of: requester.payer)
+      else { return ask(question, for: requester, shard) }
+      uncommitted.append((question, requester))
+    }
+    // A job's first step runs at once. With one for each client's request, their number would decide how long the turn takes.
+    shard.observeTurns(true)
+  }
+
+  private func apply(_ rows: [Holding], from requester: Requester, _ shard: Context) {
+    guard let edge = requester.identity else { return shard.answer(requester, .failure(.notAttached)) }
+    table.quota.memory = shard.memory.limit(.rosters, for: Self.tag)
+    // A new leader gets the rows in another order, and must not announce a member as gone because it came last.
+    let rejected = table.apply(rows, of: edge) { shard.table.rows.contains($0) }
+    for row in rows { rounds.noteChange(of: row, shard) }
+    shard.answer(requester, .success(.done(rejected: rejected)))
+  }
+
+  private func ask(_ question: TableQuestion, for requester: Requester, _ shard: Context) {
+    let answering = table.begin(question, inTerm: shard.term)
+    let isEarly = question.grace.map { !table.settled.contains($0) } ?? false
+    var steps = Self.firstSteps
+    if !isEarly, !question.isSearch, let answer = answering(&steps) { return shard.answer(requester, .success(answer)) }
+    questions.add(.init(subject: question, requester: requester, answering: answering), isEarly: isEarly, shard)
+    shard.observeTurns(true)
+  }
+
+  /// A subscription that ends before the commit does not get the message, and one that begins before it does.
+  private func awaitCommit(_ shard: Context) {
+    guard !uncommitted.isEmpty else { return }
+    shard.afterProposals { [self, counts = exchange(&uncommitted, with: [])] in resume(counts, unless: $0, shard) }
+  }
+
+  private func resume(
+    _ counts: [(question: TableQuestion, requester: Requester)], unless error: ShardError?, _ shard: Context
+  ) {
+    for (question, requester) in counts {
+      questions.release(question, of: requester.payer)
+      if let error { shard.answer(requester, .failure(error)) } else { ask(question, for: requester, shard) }
+    }
+  }
+
+  func handle(_ event: ShardEvent, _ shard: Context) {
+    switch event {
+    case .leads: leading = shard
+    case .steppedDown(let error):
+      leading = nil
+      resume(exchange(&uncommitted, with: []), unless: error, shard)
+      questions.refuseAll(error, shard)
+      rounds.stepDown(error, shard)
+      let former = exchange(&table, with: HoldingTable())
+      former.loseAllEdges()
+      shard.runJob { former.sweep(rows: $0) }
+    case .turnEnded:
+      shard.observeTurns(false)
+      awaitCommit(shard)
+      work(shard)
+    case .tick:
+      table.watches.releaseChanges()
+      work(shard)
+    case .maintenance:
+      rounds.releaseCounts()
+      work(shard)
+    case .applied: break
+    }
+  }
+
+  func handle(_ event: EdgeEvent, _ shard: Context) { handle(event, after: .members) }
+
+  func handle(_ event: EdgeEvent, after grace: Grace) {
+    guard let shard = leading else { return }
+    table.handle(event, after: grace)
+    switch event {
+    case .settled:
+      questions.settle(after: grace)
+      if grace == .rosters { rounds.settle(table, shard) }
+    case .reported: rounds.retryEarlyLists(table, shard)
+    case .attached, .lost: break
+    }
+    work(shard)
+  }
+
+  private func work(_ shard: Context) {
+    guard !exchange(&isWorking, with: true) else { return }
+    shard.runJob { [self] rows in
+      isWorking = leading != nil && step(rows: rows, shard)
+      return isWorking
+    }
+  }
+
+  private func step(rows: Int, _ shard: Context) -> Bool {
+    let isSweeping = table.sweep(rows: rows) { rounds.noteChange(of: $0, shard) }
+    let isPushing = table.watches.push(from: table, rows: rows, isReady: { shard.contact(with: $0) == .ready }) {
+      shard.push(PresencePush.change($0), to: $1)
+    }
+    let isAnnouncing = rounds.advance(rows: rows, table, shard) { [self] in work(shard) }
+    let isAnswering = questions.answer(rows: rows, shard)
+    return isSweeping || isPushing || isAnnouncing || isAnswering
+  }
+
+  func isIdle(_ shard: Context) -> Bool { table.watches.isEmpty && questions.isEmpty && rounds.isIdle(shard) }
+
+  func measure(_ shard: Context) -> [FeatureGauge: Int] {
+    [Self.members: table.sections[Holding.Kind.member.section].count]
+  }
+}

@@ -1,0 +1,163 @@
+internal import Core
+internal import EdgeKit
+
+/// The connections of an event loop that are one member of a topic, or that watch one topic.
+final class PresenceGroup {
+  fileprivate(set) var holding: Holding
+  /// Only watchers have one.
+  let mirror: PresenceMirror?
+  fileprivate(set) var seats: [Seat] = []
+  /// Set when the leader has had no room for it.
+  fileprivate(set) var rejection: Rejection.Reason?
+  /// Until then, one connection that has ended still counts.
+  fileprivate var lingersUntil: Instant?
+  fileprivate var hasDeadline = false
+  /// The seats that the current round of visits has not reached. Nil between rounds.
+  fileprivate var unvisited: Int?
+  fileprivate var needsRound = false
+
+  fileprivate init(_ holding: Holding) {
+    self.holding = holding
+    mirror = holding.kind == .watch ? PresenceMirror(holding.topic) : nil
+  }
+}
+
+/// One connection in a `PresenceGroup`.
+final class Seat {
+  let group: PresenceGroup
+  let client: SlotKey
+  /// Its place in the group. With a search, a crowd that leaves would take quadratic time.
+  fileprivate var index: Int
+  var answer: PresenceService.Answer?
+  /// Whether a member has been told that it has entered.
+  var isConfirmed = false
+  /// The version of the mirror that a watcher has been told.
+  var version = 0
+
+  fileprivate init(in group: PresenceGroup, _ client: SlotKey) {
+    self.group = group
+    self.client = client
+    index = group.seats.count
+  }
+
+  var topic: Topic { group.holding.topic }
+}
+
+/// The members and the watchers of one event loop. It reports them, and visits those for which there is news.
+final class PresenceRegistry {
+  private struct Deadline: Comparable {
+    let time: Instant
+    let group: PresenceGroup
+
+    static func == (a: Deadline, b: Deadline) -> Bool { a.time == b.time }
+    static func < (a: Deadline, b: Deadline) -> Bool { a.time < b.time }
+  }
+
+  let reporter: HoldingReporter
+  private(set) var groups = ByteKeyTable<PresenceGroup>()
+  /// A group is in one of them only once, however often its clients come and go.
+  private var memberDeadlines = PriorityQueue<Deadline>()
+  private var watchDeadlines = PriorityQueue<Deadline>()
+  /// The groups with news. They take turns, so that a crowd does not delay a small room.
+  private var rounds = Queue<PresenceGroup>()
+
+  init(_ reporter: HoldingReporter) { self.reporter = reporter }
+
+  var isActive: Bool { !memberDeadlines.isEmpty || !watchDeadlines.isEmpty }
+
+  // MARK: Seats
+
+  /// The new connection replaces one that has ended.
+  func join(_ holding: Holding, _ client: SlotKey) -> Seat {
+    let group = groups[holding] ?? PresenceGroup(holding)
+    groups[holding] = group
+    let seat = Seat(in: group, client)
+    group.seats.append(seat)
+    group.lingersUntil = nil
+    report(group, data: holding.value)
+    return seat
+  }
+
+  /// With `until`, the connection counts until then.
+  func leave(_ seat: Seat, until: Instant?) {
+    let group = seat.group
+    group.seats.swapAt(seat.index, group.seats.count - 1)
+    group.seats[seat.index].index = seat.index
+    group.seats.removeLast()
+    if let until {
+      group.lingersUntil = until
+      if !exchange(&group.hasDeadline, with: true) { addDeadline(until, for: group) }
+    }
+    report(group)
+  }
+
+  /// Reports only what has changed, because each report of a watch makes the leader send all members.
+  func report(_ group: PresenceGroup, data: Bytes? = nil) {
+    let connections = group.seats.count + (group.lingersUntil == nil ? 0 : 1)
+    var holding = group.holding.counting(group.mirror == nil ? connections : min(connections, 1))
+    holding.value = data ?? holding.value
+    guard group.rejection == nil, holding.count != group.holding.count || holding.value != group.holding.value else {
+      return
+    }
+    group.holding = holding
+    reporter.set(holding)
+    if connections == 0 { groups[holding] = nil }
+  }
+
+  /// Its connections leave when they are visited.
+  func reject(_ group: PresenceGroup, for reason: Rejection.Reason) {
+    group.rejection = reason
+    groups[group.holding] = nil
+    reporter.set(group.holding.counting(0))
+  }
+
+  private func addDeadline(_ time: Instant, for group: PresenceGroup) {
+    let deadline = Deadline(time: time, group: group)
+    if group.mirror == nil { memberDeadlines.add(deadline) } else { watchDeadlines.add(deadline) }
+  }
+
+  /// Ends the next lingering connection that is due. Returns false if there is none.
+  func endLingering(at now: Instant, keepsMembers: Bool = false) -> Bool {
+    let first: Deadline
+    if let time = watchDeadlines.first?.time, time <= now {
+      first = watchDeadlines.removeFirst()
+    } else if !keepsMembers, let time = memberDeadlines.first?.time, time <= now {
+      first = memberDeadlines.removeFirst()
+    } else {
+      return false
+    }
+    if let until = first.group.lingersUntil, until > now {
+      addDeadline(until, for: first.group)
+    } else {
+      first.group.hasDeadline = false
+      first.group.lingersUntil = nil
+      report(first.group)
+    }
+    return true
+  }
+
+  // MARK: Visits
+
+  func scheduleVisits(of group: PresenceGroup) {
+    guard group.unvisited == nil else { return group.needsRound = true }
+    group.unvisited = group.seats.count
+    rounds.append(group)
+  }
+
+  /// A round goes backwards, because a seat that leaves moves the last one. So it can visit a seat twice, but misses none.
+  /// Returns whether more remain.
+  func visitNext(_ visit: (Seat) -> Void) -> Bool {
+    guard !rounds.isEmpty else { return false }
+    let group = rounds.removeFirst()
+    let remaining = min(group.unvisited ?? 0, group.seats.count)
+    if remaining > 0 {
+      group.unvisited = remaining - 1
+      rounds.append(group)
+      visit(group.seats[remaining - 1])
+    } else {
+      group.unvisited = nil
+      if exchange(&group.needsRound, with: false) { scheduleVisits(of: group) } else { group.mirror?.forgetNotices() }
+    }
+    return !rounds.isEmpty
+  }
+}

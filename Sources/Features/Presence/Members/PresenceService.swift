@@ -1,0 +1,341 @@
+internal import Clocks
+public import Core
+public import EdgeKit
+public import JSON
+internal import Reading
+internal import Security
+internal import ShardAPI
+
+/// Presence of clients on topics, and notifications about it.
+public final class PresenceService: TopicHolder {
+  /// Is told that the client has entered a topic, or why it cannot enter or watch it.
+  public typealias Answer = (_ refusal: String?) -> Void
+
+  /// The topics that a connection has entered or watches.
+  private final class ConnectionPresence {
+    var memberships: [Seat] = []
+    var watches: [Seat] = []
+    /// Whether it is in `slowClients`.
+    var isSlow = false
+    /// When the node next checks that the client is still there, and when it last asked for a sign of life.
+    var nextCheck: Instant?
+    var probedAt: Instant?
+    private var memory: Reservation?
+
+    func reserveMemory(for client: Client) {
+      client.reserve((memberships + watches).reduce(0) { $0 + $1.group.holding.memory }, in: &memory)
+    }
+  }
+
+  private static let timerInterval = TimeSpan.milliseconds(100)
+
+  /// A protocol with rosters returns one of `RosterService.announcers` for the topics whose members its clients see.
+  public var announcerOfMembers: (Topic) -> UInt8? = { _ in nil }
+  private unowned(unsafe) let edge: EdgeContext
+  let registry: PresenceRegistry
+  /// Most clients are not in it.
+  private var clients: [SlotKey: ConnectionPresence] = [:]
+  /// The connections that have entered a topic, by `ConnectionPresence.nextCheck`.
+  private var checks = Queue<(time: Instant, client: SlotKey)>()
+  /// Watchers that have missed notices, because they did not keep up.
+  private var slowClients = Queue<SlotKey>()
+  private var timer: TimerKey!
+  private var isTimerScheduled = false
+
+  init(_ plugins: Registry, _ reporter: HoldingReporter) {
+    edge = plugins.edge
+    registry = PresenceRegistry(reporter)
+    timer = plugins.addTimer { [unowned self] in timerFired() }
+    plugins.topicHolders.append(self)
+  }
+
+  // MARK: Access
+
+  private func mayEnter(_ topic: Topic, as name: Bytes, _ client: Client) -> Bool {
+    name == client.access.publicName || client.allows(.enterAsAnyone, topic.bytes)
+  }
+
+  public func forbiddenTopics(of client: Client) -> [Topic] {
+    guard let presence = clients[client.key] else { return [] }
+    let entered = presence.memberships.filter {
+      !client.allows(.subscribe, $0.topic.bytes) || !mayEnter($0.topic, as: $0.group.holding.key, client)
+    }
+    return entered.map(\.topic) + presence.watches.map(\.topic).filter { !client.allows(.subscribe, $0.bytes) }
+  }
+
+  public func remove(_ topics: [Topic], of client: Client) {
+    for topic in topics { _ = (leave(topic, client), unwatch(topic, client)) }
+  }
+
+  // MARK: Entering and leaving
+
+  /// Returns why the client may not do this, or nil if it may.
+  public func refusal(of options: PresenceOptions, _ client: Client) -> Problem? {
+    for topic in options.topicsToEnter {
+      let isSystem = topic.bytes.withUnsafeBytes { Topic.isSystem($0) }
+      if isSystem {
+        return Problem(
+          .forbidden, "You cannot enter '\(topic)': topics that begin with '$' are reserved for the system.")
+      }
+    }
+    if !options.topicsToEnter.isEmpty, let problem = client.problem(unlessUser: "Only users can enter topics.") {
+      return problem
+    }
+    for topic in options.topicsToEnter + options.topicsToWatch where !client.allows(.subscribe, topic.bytes) {
+      return client.accessProblem("You may not subscribe to '\(topic)' or see its members.", topic: topic.bytes)
+    }
+    for topic in options.topicsToEnter {
+      guard let name = options.name(of: client) else {
+        return Problem(
+          .badRequest,
+          "You have no user name that can be a member's. So enter=TOPIC requires member=NAME, and 'member' an 'id'.")
+      }
+      guard mayEnter(topic, as: name, client) else {
+        return client.accessProblem(
+          "You may enter '\(topic)' only under your user name. Leave out the member's name, or ask for the permission 'enter-as-anyone'.",
+          topic: topic.bytes)
+      }
+      if announcerOfMembers(topic) != nil, let problem = client.writeProblem { return problem }
+    }
+    guard let presence = clients[client.key] else { return nil }
+    let most = PresenceLimits.connectionTopics
+    if Set(presence.memberships.map(\.topic) + options.topicsToEnter).count > most {
+      return Problem(.tooManyRequests, "A connection can enter at most \(most) topics.")
+    }
+    guard Set(presence.watches.map(\.topic) + options.topicsToWatch).count > most else { return nil }
+    return Problem(.tooManyRequests, "A connection can watch the presence of at most \(most) topics.")
+  }
+
+  /// Applies options that have been checked, except for topics whose permission the client has lost since then.
+  /// Without `answer`, the client gets a notice if it cannot enter or watch.
+  public func apply(_ options: PresenceOptions, _ client: Client, answer: Answer? = nil) {
+    guard !options.isEmpty else { return }
+    let presence = clients[client.key] ?? ConnectionPresence()
+    clients[client.key] = presence
+    var seats: [Seat] = []
+    if let name = options.name(of: client) {
+      for topic in options.topicsToEnter
+      where client.allows(.subscribe, topic.bytes) && mayEnter(topic, as: name, client) {
+        seats.append(enter(topic, name, data: options.memberData ?? Bytes(), presence, client))
+      }
+    }
+    for topic in options.topicsToWatch
+    where client.allows(.subscribe, topic.bytes) && !presence.watches.contains(where: { $0.topic == topic }) {
+      let seat = registry.join(Holding(kind: .watch, topic: topic, owner: client.quotaOwner), client.key)
+      presence.watches.append(seat)
+      seats.append(seat)
+    }
+    for seat in seats {
+      seat.answer = answer
+      seat.isConfirmed = false
+      visit(seat)
+    }
+    presence.reserveMemory(for: client)
+  }
+
+  /// If the connection has entered the topic under another ID before, that member leaves.
+  private func enter(_ topic: Topic, _ id: Bytes, data: Bytes, _ presence: ConnectionPresence, _ client: Client) -> Seat
+  {
+    var member = Holding(
+      kind: .member, topic: topic, key: id, value: data, since: edge.wallTime, owner: client.quotaOwner)
+    if let announcer = announcerOfMembers(topic) {
+      member.announces = .presence
+      member.announcer = announcer
+      // Data that grows before the member is announced reaches the log too.
+      let isPaid = registry.groups[member].map { $0.rejection == nil && $0.holding.value.count >= data.count } ?? false
+      if !isPaid { client.chargeForAnnouncements(of: member) }
+    }
+    if let index = presence.memberships.firstIndex(where: { $0.topic == topic }) {
+      let seat = presence.memberships[index]
+      if seat.group.holding.key == id, seat.group.rejection == nil {
+        registry.report(seat.group, data: data)
+        return seat
+      }
+      registry.leave(presence.memberships.remove(at: index), until: nil)
+    }
+    let seat = registry.join(member, client.key)
+    presence.memberships.append(seat)
+    if presence.nextCheck == nil { scheduleCheck(of: presence, client) }
+    return seat
+  }
+
+  /// Returns false if the connection was not present on the topic.
+  public func leave(_ topic: Topic, _ client: Client) -> Bool { removeSeat(on: topic, from: \.memberships, client) }
+
+  /// Returns false if the connection did not watch the topic.
+  public func unwatch(_ topic: Topic, _ client: Client) -> Bool { removeSeat(on: topic, from: \.watches, client) }
+
+  private func removeSeat(
+    on topic: Topic, from seats: ReferenceWritableKeyPath<ConnectionPresence, [Seat]>, _ client: Client
+  ) -> Bool {
+    guard let presence = clients[client.key],
+      let index = presence[keyPath: seats].firstIndex(where: { $0.topic == topic })
+    else { return false }
+    vacate(presence[keyPath: seats].remove(at: index), keepingMemberUntil: nil)
+    presence.reserveMemory(for: client)
+    return true
+  }
+
+  private func vacate(_ seat: Seat, keepingMemberUntil until: Instant?) {
+    // A client that watches a topic again and again would otherwise make the leader send all its members each time.
+    registry.leave(seat, until: seat.group.mirror == nil ? until : edge.now + Self.timerInterval)
+    scheduleTimer()
+  }
+
+  /// The connection has closed, or a poll has received its response. Its members stay for a while, because the client
+  /// usually returns: after a reload, with its next request, or through another node.
+  public func clientEnded(_ client: Client) {
+    guard let presence = clients[client.key] else { return }
+    let forbidden = Set(forbiddenTopics(of: client))
+    clients[client.key] = nil
+    var until = edge.now + PresenceLimits.grace
+    // If this is the only edge, its clients cannot return before it has finished draining and has restarted. They get
+    // as long as a silent client.
+    if edge.isDraining { until = until + edge.settings.heartbeat + edge.settings.heartbeat }
+    for seat in exchange(&presence.memberships, with: []) + exchange(&presence.watches, with: []) {
+      vacate(seat, keepingMemberUntil: forbidden.contains(seat.topic) ? nil : until)
+    }
+  }
+
+  // MARK: Clients that have gone silently
+
+  private func scheduleCheck(of presence: ConnectionPresence, _ client: Client) {
+    let time = edge.now + edge.settings.heartbeat
+    presence.nextCheck = time
+    checks.append((time, client.key))
+    scheduleTimer()
+  }
+
+  /// TCP needs minutes to notice that a client has gone, and behind a proxy it never does. So each check asks for a
+  /// sign of life, and the next one ends the connection if there was none. A client that cannot send shows that it is
+  /// there by connecting again. Returns false if no check is due.
+  private func runNextCheck() -> Bool {
+    guard let (time, key) = checks.first, time <= edge.now else { return false }
+    checks.removeFirst()
+    guard let presence = clients[key], presence.nextCheck == time, let client = edge.client(key) else { return true }
+    presence.nextCheck = nil
+    let probedAt = presence.probedAt.take()
+    guard !presence.memberships.isEmpty else { return true }
+    if let probedAt, client.session.status(of: client).lastInput < probedAt {
+      client.session.handle(.silent, client)
+    } else {
+      presence.probedAt = edge.now
+      scheduleCheck(of: presence, client)
+      client.session.handle(.probe, client)
+    }
+    return true
+  }
+
+  // MARK: News from the leaders
+
+  func receive(_ change: PresenceChange) {
+    guard let group = registry.groups[Holding(kind: .watch, topic: change.topic)], group.mirror?.apply(change) != nil
+    else { return }
+    scheduleVisits(of: group)
+  }
+
+  func reported(_ row: Holding, rejectedFor reason: Rejection.Reason?) {
+    guard let group = registry.groups[row] else { return }
+    if let reason { registry.reject(group, for: reason) }
+    if reason != nil || group.mirror == nil { scheduleVisits(of: group) }
+  }
+
+  /// One push can concern a crowd, and one tick of a leader can bring a push for each of its topics.
+  private func scheduleVisits(of group: PresenceGroup) {
+    registry.scheduleVisits(of: group)
+    edge.jobs.start(for: registry) { [self] in registry.visitNext(visit) }
+  }
+
+  /// Tells a client what it does not know yet about one of its seats.
+  private func visit(_ seat: Seat) {
+    guard let client = edge.client(seat.client), let presence = clients[seat.client] else { return }
+    if let reason = seat.group.rejection {
+      refuse(seat, for: reason, client)
+    } else if let mirror = seat.group.mirror {
+      while seat.version < mirror.version, keepsUp(client, presence) {
+        let (notice, version) = mirror.notice(after: seat.version)
+        seat.version = version
+        client.session.handle(.notice(notice), client)
+      }
+    } else if !seat.isConfirmed, registry.reporter.isConfirmed(seat.group.holding) {
+      seat.isConfirmed = true
+      seat.answer?(nil)
+    }
+  }
+
+  /// A client that does not is visited again later. It then gets the full list, instead of all that it has missed.
+  private func keepsUp(_ client: Client, _ presence: ConnectionPresence) -> Bool {
+    guard client.output.pendingBytes > edge.settings.reading.window else { return true }
+    if !exchange(&presence.isSlow, with: true) { slowClients.append(client.key) }
+    scheduleTimer()
+    return false
+  }
+
+  private func refuse(_ seat: Seat, for reason: Rejection.Reason, _ client: Client) {
+    let isWatch = seat.group.mirror != nil
+    _ = isWatch ? unwatch(seat.topic, client) : leave(seat.topic, client)
+    let detail =
+      switch reason {
+      case .topicFull:
+        "'\(seat.topic)' has \(PresenceLimits.topicMembers) members, or you have used your share of them. You did not enter it."
+      case .shardFull where isWatch:
+        "The shard of '\(seat.topic)' has no room for more of yours. You do not watch the topic."
+      case .shardFull:
+        "The shard of '\(seat.topic)' has no room for more members of yours, or for their data. You did not enter the topic."
+      }
+    if let answer = seat.answer { return answer(detail) }
+    let notice = Notice("presence") { json in
+      json.member("topic", text: seat.topic.bytes)
+      json.member("code", "presence-full")
+      json.member("detail", detail)
+    }
+    client.session.handle(.notice(notice), client)
+  }
+
+  // MARK: Time
+
+  private func scheduleTimer() {
+    guard !isTimerScheduled, registry.isActive || !checks.isEmpty || !slowClients.isEmpty else { return }
+    isTimerScheduled = true
+    edge.schedule(timer, after: Self.timerInterval)
+  }
+
+  private func timerFired() {
+    isTimerScheduled = false
+    var slowCount = slowClients.count
+    edge.jobs.start(for: self) { [self] in
+      if slowCount > 0 {
+        slowCount -= 1
+        catchUp(slowClients.removeFirst())
+        return true
+      }
+      // Watches end even then, because a node that is near its memory waits for that.
+      let wasPaused = edge.wasPaused(within: PresenceLimits.grace)
+      if (!wasPaused && runNextCheck()) || registry.endLingering(at: edge.now, keepsMembers: wasPaused) { return true }
+      scheduleTimer()
+      return false
+    }
+  }
+
+  private func catchUp(_ key: SlotKey) {
+    guard let client = edge.client(key), let presence = clients[key] else { return }
+    presence.isSlow = false
+    for seat in presence.watches where keepsUp(client, presence) { visit(seat) }
+  }
+}
+
+extension JSONBuilder {
+  /// The results of queries also contain `connections`.
+  public mutating func member(_ name: StaticString, _ members: [PresenceMember], withConnections: Bool = false) {
+    array(name) { json in
+      for member in members {
+        json.object { json in
+          json.member("id", text: member.id)
+          json.member("data", json: member.data)
+          json.member("since", member.since)
+          if withConnections { json.member("connections", Int(member.connections)) }
+        }
+      }
+    }
+  }
+}

@@ -1,0 +1,80 @@
+internal import Core
+internal import EdgeKit
+internal import ShardAPI
+
+/// Publishes the rounds of the leaders on this event loop. A leader repeats its round until it is told that all is stored.
+final class RosterPublisher {
+  private struct Attempt {
+    let shard: ShardID
+    let round: String
+    var unanswered: Set<UInt32> = []
+    var failure: ShardError?
+  }
+
+  private unowned(unsafe) let edge: EdgeContext
+  private let node: any NodeAuthority
+  private var attempts: [Attempt] = []
+  private let leftOut: LeftOutRows
+
+  init(_ registry: Registry, _ leftOut: LeftOutRows) {
+    edge = registry.edge
+    node = registry.actAsNode()
+    self.leftOut = leftOut
+  }
+
+  func publish(_ changes: [RosterChange], of shard: ShardID, with announcers: [UInt8: (Holding) -> RosterMessage?]) {
+    guard let round = changes.first?.id, !attempts.contains(where: { $0.shard == shard && $0.round == round }) else {
+      return
+    }
+    var attempt = Attempt(shard: shard, round: round)
+    for change in changes {
+      guard let message = announcers[change.row.announcer]?(change.row) else { continue }
+      let ticket = edge.makePresenceTicket()
+      // It pays for the topic of the message.
+      let owner = Owner(application: change.row.application, forAnonymous: change.row.owner == .anonymous)
+      let record = message.encoded(key: Bytes(owner.qualify(change.id)))
+      attempt.unanswered.insert(ticket.number)
+      node.publish(encoded: record.bytes, isFromServer: false, ticket)
+    }
+    continueWith(attempt)
+  }
+
+  func receive(_ result: PublishResult) {
+    guard let index = attempts.firstIndex(where: { $0.unanswered.contains(result.ticket.number) }) else { return }
+    var attempt = attempts.remove(at: index)
+    attempt.unanswered.remove(result.ticket.number)
+    if case .refused(let error) = result.outcome {
+      switch error {
+      // One topic must not stop the rosters of all others.
+      case .topicClosed, .invalid, .memoryFull, .ownerFull, .quotaExceeded, .feature:
+        if error == .memoryFull || error == .ownerFull { leftOut.add() }
+        let reason = Problem(error).detail
+        edge.node.warn(
+          "announcement-refused", "Subscribers and webhooks miss that a client came or went. \(reason)", [:])
+      default: attempt.failure = error
+      }
+    }
+    continueWith(attempt)
+  }
+
+  private func continueWith(_ attempt: Attempt) {
+    guard attempt.unanswered.isEmpty else { return attempts.append(attempt) }
+    guard attempt.failure == nil || attempt.failure == .diskFull else { return }
+    let outcome: RosterOperation = attempt.failure == nil ? .published(attempt.round) : .diskFull(round: attempt.round)
+    edge.ask(attempt.shard, edge.makePresenceTicket(), .presence(.roster(outcome), .forClient), paidBy: .node)
+  }
+}
+
+extension RosterMessage {
+  fileprivate func encoded(key: Bytes) -> Bytes {
+    let flags = RecordFlags(payload: payload.bytes, isJSON: true)
+    let contentType = Bytes(flags.contains(.json) ? "application/json" : "")
+    var message = NewMessage(
+      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, properties: properties.bytes,
+      payload: payload.bytes)
+    message.draft.flags = flags
+    var record = ByteBuffer()
+    message.encode(key: key.bytes, into: &record)
+    return record.freeze()
+  }
+}

@@ -1,0 +1,143 @@
+public import Core
+public import EdgeKit
+internal import ShardAPI
+
+/// Enters the clients of one event loop in rosters, and asks for the rosters of the cluster. The protocol checks the
+/// permissions.
+///
+/// No result comes for a client that has gone.
+public final class RosterService {
+  /// How long a client waits for a leader that has the reports of its edge.
+  private static let patience = TimeSpan.seconds(10)
+
+  /// By `Holding.announcer`. They run on the leader's node, and must depend on nothing but the changed row.
+  public var announcers: [UInt8: (Holding) -> RosterMessage?] = [:]
+  private unowned(unsafe) let edge: EdgeContext
+  private let reporter: HoldingReporter
+  private let listings: Listings
+
+  init(_ registry: Registry, _ reporter: HoldingReporter, _ listings: Listings) {
+    edge = registry.edge
+    self.reporter = reporter
+    self.listings = listings
+  }
+
+  // MARK: Rows
+
+  /// The service keeps nothing for the client, so its protocol must `leave` each row.
+  public func enter(_ row: Holding, _ client: Client) throws(Problem) {
+    guard row.key.count <= PresenceLimits.keyBytes, row.value.count <= PresenceLimits.valueBytes else {
+      let detail =
+        "A member can have a name of \(PresenceLimits.keyBytes) bytes, and \(PresenceLimits.valueBytes) bytes of data."
+      throw client.recorded(Problem(.contentTooLarge, detail), topic: row.topic.bytes)
+    }
+    var row = row
+    row.since = edge.wallTime
+    // A member is one user's. A channel belongs to its application, unless anybody could have made it up.
+    let isOfApplication = row.key.isEmpty && client.standing != .anonymous
+    row.owner = isOfApplication ? Owner(application: row.application) : client.quotaOwner
+    if row.announces != .nothing {
+      if let problem = client.writeProblem { throw client.recorded(problem, topic: row.topic.bytes) }
+      client.chargeForAnnouncements(of: row)
+    }
+    reporter.change(row, by: 1)
+  }
+
+  public func leave(_ row: Holding) { reporter.change(row, by: -1) }
+
+  /// Calls `then`, possibly at once, when lists on all nodes contain the rows that this event loop has in the topic.
+  public func confirm(_ topic: Topic, _ client: Client, then: @escaping (Problem?) -> Void) {
+    confirm(Filter(topic), until: edge.now + Self.patience, client, then)
+  }
+
+  private func confirm(_ filter: Filter, until end: Instant, _ client: Client, _ then: @escaping (Problem?) -> Void) {
+    let isWaiting = reporter.awaitConfirmation(from: { $0.shards(of: filter) }) { [self] error in
+      guard !client.isClosed else { return }
+      // After an election, one answer can confirm the rows of a crowd.
+      client.runInTurn { [self] in
+        guard let error else { return then(nil) }
+        if edge.now < end { confirm(filter, until: end, client, then) } else { then(Problem(error)) }
+      }
+    }
+    if !isWaiting { then(nil) }
+  }
+
+  // MARK: Questions
+
+  /// The list with which a subscriber begins, after it has entered as `member`. Without one, it has only the row that
+  /// counts subscribers. A new leader answers this before it has heard from all edges, because the subscriber is told of
+  /// the changes that follow.
+  public func start(
+    in topic: Topic, as member: Bytes?, _ client: Client, then: @escaping (Result<Roster, Problem>) -> Void
+  ) {
+    askForList(Filter(topic), .start(topic, member: member ?? Bytes()), client, then)
+  }
+
+  /// The list contains what this event loop has entered before.
+  public func list(_ filter: Filter, _ client: Client, then: @escaping (Result<Roster, Problem>) -> Void) {
+    askForList(filter, .list(filter), client, then)
+  }
+
+  private func askForList(
+    _ filter: Filter, _ operation: RosterOperation, _ client: Client,
+    _ then: @escaping (Result<Roster, Problem>) -> Void
+  ) {
+    confirm(filter, until: edge.now + Self.patience, client) { [self] problem in
+      if let problem { return then(.failure(problem)) }
+      let shards = edge.shardMap.shards(of: filter)
+      guard shards.count == 1 else { return then(.failure(Problem(.conflict, "These topics are in several shards."))) }
+      client.ask(shards[0], .presence(.roster(operation), .forClient)) {
+        [self] (result: Result<PresenceAnswer, ShardError>) in
+        switch result {
+        case .success(.roster(let roster)): then(.success(roster))
+        case .failure(.split): askForList(filter, operation, client, then)
+        default:
+          then(.failure(result.refusal == .rosterTooLarge ? Self.tooLarge : Problem(result.refusal ?? .unknownOutcome)))
+        }
+      }
+    }
+  }
+
+  /// Topics without subscribers and members are left out.
+  public func summarize(
+    _ topics: [Topic], _ client: Client, then: @escaping (Result<[HoldingSummary], Problem>) -> Void
+  ) {
+    edge.gather { map in
+      Set(topics.map { map.shard(of: $0.bytes) }).sorted()
+    } asking: { (shard, reply: @escaping (Result<PresenceAnswer, ShardError>) -> Void) in
+      client.ask(shard, .presence(.question(.summarize(topics)), .forClient), then: reply)
+    } then: { results in
+      var summaries: [HoldingSummary] = []
+      for (_, result) in results {
+        guard case .success(.page(let found, _)) = result else {
+          return then(.failure(Problem(result.refusal ?? .unknownOutcome)))
+        }
+        summaries += found
+      }
+      then(.success(summaries))
+    }
+  }
+
+  /// Finds the topics with subscribers. Clients choose how many there are, so this takes steps, and `convert` runs in them.
+  public func search<Item>(
+    prefix: Bytes, _ client: Client, convert: @escaping (HoldingSummary) -> Item?,
+    then: @escaping (Result<[Item], Problem>) -> Void
+  ) {
+    let limit = { (count: Int, bytes: Int) in
+      count * PresenceLimits.listedRowBytes + bytes > PresenceLimits.rosterBytes ? Self.tooLarge : nil
+    }
+    listings.list(Listing(kind: .roster, prefix: prefix), client, convert: convert, limit: limit, then: then)
+  }
+
+  private static var tooLarge: Problem {
+    Problem(.contentTooLarge, "The list would have more than \(PresenceLimits.rosterBytes) bytes.")
+  }
+}
+
+extension ClientCommands {
+  /// Coming and going can each write a command and a message.
+  func chargeForAnnouncements(of row: Holding) {
+    let bytes = RecordLayout.headerSize + PresenceLimits.listedRowBytes + row.byteCount
+    access.charge(messages: 0, bytes: 4 * bytes, at: context.now)
+  }
+}

@@ -1,0 +1,75 @@
+public import Core
+public import EdgeKit
+internal import Failures
+internal import ShardAPI
+
+/// A message that kills each worker would otherwise be delivered for ever.
+///
+/// ```
+///   lease ends ─▶ counted by the leader, assigned again ─▶ … ─▶ last lease ends ─┐
+///   a worker gives it up ────────────────────────────────────────────────────────┴─▶ copied to the failures ─▶ done
+/// ```
+extension GroupService {
+  /// Ends a lease without an acknowledgement. A message that is given up stays with this edge until its copy is stored.
+  func fail(_ lease: WorkerLease, of group: SharedGroup) {
+    let message = lease.message
+    let (attempts, allowed) = (message.failures + 1, lease.worker.options.attempts)
+    guard allowed > 0, attempts >= allowed else {
+      group.memberships[group.shardIndex(of: message)].failed.append(message.offset)
+      return group.release(message)
+    }
+    message.record.withRecord { record in
+      let failure = Failure(
+        of: record, at: group.position(of: message), group.name.asReceiver, attempts: attempts,
+        answer: "No worker has acknowledged it in time.")
+      failures.store(record, failure, paidBy: group.payer) { [self] result in
+        if case .success = result { group.acknowledge(message) } else { group.release(message) }
+        schedule(group)
+      }
+    }
+  }
+
+  /// Moves a message to the topic of failures at once, whichever member has it.
+  public func giveUp(
+    _ position: Position, of topic: Topic, in name: GroupName, answer: String, _ client: Client,
+    then: @escaping (Result<Void, Problem>) -> Void
+  ) {
+    // The client may read the group's filter, and must learn nothing about other topics.
+    guard topic.bytes.withUnsafeBytes(name.filter.matches) else {
+      return then(.failure(Problem(.badRequest, "The filter of this group does not match the topic '\(topic)'.")))
+    }
+    let (key, payer) = (client.key, Account.client(client.access))
+    // Each step needs the client, and nothing is lost if it goes in between.
+    func next<Value>(_ step: @escaping (Value, Client) -> Void) -> (Result<Value, Problem>) -> Void {
+      { [self] result in
+        guard let client = edge.client(key) else { return }
+        do throws(Problem) { step(try result.get(), client) } catch { then(.failure(error)) }
+      }
+    }
+    let stored = next { [self] (_: Void, client) in acknowledge([position], of: name, client, then: then) }
+    let found = next { [self] (record: Bytes, _) in
+      record.withRecord {
+        let failure = Failure(of: $0, at: position, name.asReceiver, attempts: 1, answer: answer)
+        failures.store($0, failure, paidBy: payer, then: stored)
+      }
+    }
+    let exists = next { [self] (_: Void, client) in failures.read(position, of: topic, for: client, then: found) }
+    ask(about: name, client, then: exists) { _, _ in .finish([]) }
+  }
+
+  /// Delivers a message to the group again. No other subscriber of its topic notices that.
+  public func reopen(
+    _ position: Position, of topic: Topic, in name: GroupName, _ client: Client,
+    then: @escaping (Result<Void, Problem>) -> Void
+  ) {
+    ask(about: name, client, then: then) { shard, map in
+      topic.bytes.withUnsafeBytes(map.shard(of:)) == shard ? .reopen(position.offset) : nil
+    }
+  }
+}
+
+extension GroupName {
+  fileprivate var asReceiver: Failure.Receiver {
+    .group(name: Owner.unqualify(name).text, owner: Owner(of: name).bytes.text, filter: filter.description)
+  }
+}

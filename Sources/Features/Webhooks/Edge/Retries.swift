@@ -1,0 +1,142 @@
+internal import Core
+internal import EdgeKit
+
+/// Decides after a failure whether the message is bad or the receiver is down.
+///
+/// A bad message must be given up, or its topic never moves again. But while a receiver is down, every message fails,
+/// and giving them up would move the whole log to the topic of failures. The status cannot tell: 500 is the answer of a
+/// handler that has lost its database, and also of one that has met a missing field. So an attempt counts against a
+/// message only with evidence:
+///
+/// - the receiver has accepted another request since the previous attempt; or
+/// - it has said that the content is wrong, and has not said so of more than a few topics in a row.
+struct Retries {
+  /// What is known of a topic since the receiver last accepted one of its messages.
+  private struct Trouble {
+    /// Of the first post in the lane, in a row.
+    var failures = 0
+    var last: WebhookProgress.Failure?
+    var failedAt: Instant?
+    var wasOvertaken = false
+    var retryAt: Instant
+    /// The attempts that count. They stay when a message is given up, because a device that sends a bad reading every
+    /// second would otherwise fall behind for ever.
+    var attempts = 0
+    /// A batch that fails is halved, until the bad message is alone.
+    var batch = Int.max
+  }
+
+  enum Verdict: Equatable {
+    case retry(at: Instant)
+    case giveUp(attempts: Int)
+  }
+
+  /// The wait of a topic doubles from the first to the longest. The actual wait is 50 % to 100 % of it.
+  private static let firstWaitMilliseconds = 100
+  private static let longestWaitMilliseconds = 60_000
+  /// After more failed requests in a row, the whole webhook pauses for `pause` after each one.
+  private static let mostInARow = 3
+  private static let pause = TimeSpan.milliseconds(250)
+
+  private let allowedAttempts: Int
+  private var troubles: [WebhookPost.Lane: Trouble] = [:]
+  /// When the newest request was sent that the receiver has accepted.
+  private var acceptedSentAt: Instant?
+  /// Since then: the number of failed requests, and the first few topics whose message failed alone.
+  private var inARow = 0
+  private var failedInARow: Set<WebhookPost.Lane> = []
+  private(set) var pausedUntil = Instant.zero
+
+  init(attempts: Int) { allowedAttempts = attempts }
+
+  func isTroubled(_ lane: WebhookPost.Lane) -> Bool { troubles[lane] != nil }
+  func retryTime(of lane: WebhookPost.Lane) -> Instant? { troubles[lane]?.retryAt }
+  func failures(of lane: WebhookPost.Lane) -> Int { troubles[lane]?.failures ?? 0 }
+  func batch(of lane: WebhookPost.Lane) -> Int { troubles[lane]?.batch ?? .max }
+
+  /// The message that has failed most often, and the oldest of those. O(failing topics).
+  var worst: (failures: Int, last: WebhookProgress.Failure)? {
+    troubles.values.lazy.compactMap { trouble in trouble.last.map { (failures: trouble.failures, last: $0) } }
+      .max { ($0.failures, $1.last.position?.offset ?? .zero) < ($1.failures, $0.last.position?.offset ?? .zero) }
+  }
+
+  /// Returns whether the receiver may have been down, so that the topics which wait should be tried at once.
+  mutating func accepted(_ posts: [WebhookPost], sentAt: Instant) -> Bool {
+    if !troubles.isEmpty { for post in posts { troubles[post.lane] = nil } }
+    acceptedSentAt = max(acceptedSentAt ?? sentAt, sentAt)
+    failedInARow = []
+    return exchange(&inARow, with: 0) > Self.mostInARow
+  }
+
+  /// `isClogged`: the queue is full, so no other request may come as evidence. `random` is below its argument.
+  mutating func failed(
+    _ posts: [WebhookPost], _ problem: Problem, at now: (instant: Instant, wall: WallTime), isClogged: Bool,
+    random: (Int) -> Int
+  ) -> Verdict {
+    func wait(after failures: Int) -> TimeSpan {
+      let wait = min(Self.firstWaitMilliseconds << min(failures - 1, 16), Self.longestWaitMilliseconds)
+      return .milliseconds(wait - random(wait / 2))
+    }
+    inARow += 1
+    if problem.isOverload {
+      let asked = TimeSpan.seconds(min(problem.retryAfterSeconds ?? 0, Self.longestWaitMilliseconds / 1000))
+      pausedUntil = max(pausedUntil, now.instant + max(asked, wait(after: min(inARow, Self.mostInARow))))
+    } else if inARow > Self.mostInARow, !problem.isRefusal {
+      pausedUntil = max(pausedUntil, now.instant + Self.pause)
+    }
+    let lanes = posts.lanes
+    let message = posts.count == 1 ? posts[0].message : nil
+    let last = WebhookProgress.Failure(
+      time: now.wall, reason: WebhookProgress.shortened(problem.detail), topic: message?.topic,
+      position: message?.position)
+    // The steps of halving are no reason to wait longer.
+    let isHalving = posts.count > 1 && !problem.isOverload
+    let failures = isHalving ? 1 : 1 + (troubles[lanes[0]]?.failures ?? 0)
+    let retryAt = now.instant + wait(after: failures)
+    for lane in lanes {
+      var trouble = troubles[lane] ?? Trouble(retryAt: retryAt)
+      (trouble.failures, trouble.last, trouble.retryAt) = (failures, last, retryAt)
+      if !problem.isOverload { trouble.batch = max(1, posts.count / 2) }
+      troubles[lane] = trouble
+    }
+    guard posts.count == 1, !problem.isOverload, let attempts = count(posts[0], problem, isClogged, at: now.instant),
+      allowedAttempts > 0, attempts >= allowedAttempts
+    else { return .retry(at: retryAt) }
+    return .giveUp(attempts: failures)
+  }
+
+  /// Returns the attempts of the post's topic, if this one counts.
+  private mutating func count(_ post: WebhookPost, _ problem: Problem, _ isClogged: Bool, at now: Instant) -> Int? {
+    guard var trouble = troubles[post.lane] else { return nil }
+    defer { troubles[post.lane] = trouble }
+    if failedInARow.count <= Self.mostInARow { failedInARow.insert(post.lane) }
+    let previous = exchange(&trouble.failedAt, with: now)
+    let isOvertaken = previous.flatMap { failed in acceptedSentAt.map { $0 >= failed } } ?? false
+    if isOvertaken { trouble.wasOvertaken = true }
+    let counts =
+      isOvertaken
+      || (failedInARow.count <= Self.mostInARow && (problem.isRefusal || (isClogged && trouble.wasOvertaken)))
+    // The first attempt can have no evidence. It is counted with the next one that has.
+    if counts || trouble.attempts == 0 { trouble.attempts += 1 }
+    return counts ? trouble.attempts : nil
+  }
+
+  /// The first post of the lane is given up, and the next one has not failed yet. Returns its last failure.
+  mutating func passed(_ lane: WebhookPost.Lane, at now: Instant) -> WebhookProgress.Failure? {
+    guard let trouble = troubles[lane] else { return nil }
+    troubles[lane] = Trouble(retryAt: now, attempts: trouble.attempts, batch: trouble.batch)
+    return trouble.last
+  }
+
+  /// Call this when all of the log is read. A failing message that is not in the queue then has expired or was removed.
+  mutating func forget(at now: Instant, unlessQueued isQueued: (WebhookPost.Lane) -> Bool) {
+    let longest = TimeSpan.milliseconds(Self.longestWaitMilliseconds)
+    troubles = troubles.filter { isQueued($0.key) || ($0.value.last == nil && now < $0.value.retryAt + longest) }
+  }
+}
+
+extension Problem {
+  /// The receiver has said that the content of the request is wrong.
+  var isRefusal: Bool { kind == .badRequest }
+  var isOverload: Bool { kind == .tooManyRequests || (retryAfterSeconds ?? 0) > 0 }
+}

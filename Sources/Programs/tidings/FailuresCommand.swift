@@ -1,0 +1,43 @@
+import Client
+import Configuration
+import Core
+import HTTP
+import JSON
+import Terminal
+
+/// `tidings failures`: the messages that webhooks and groups have given up.
+enum FailuresCommand {
+  static var command: Command {
+    Command(
+      "failures", "list, resend and discard messages that were given up",
+      about: "Manage the messages that a webhook or a group of workers has given up (dead letters), newest first.",
+      actions: [
+        Action("list", options: [Listing.limit]) { arguments, _ in
+          let details = ["webhook", "group", "topic", "attempts", "answer"].map { name in
+            Listing.Column("properties", as: name) { ValueText.plain($0?["failed-" + name]) }
+          }
+          let columns = [.init("position"), .init("time", as: "given up", Listing.relativeTime)] + details
+          return try Listing(path: "/v1/history", noun: "failures", columns: columns, shape: .history)
+            .print(arguments, [("topic", "$tidings/failures")])
+        },
+        Action(
+          "resend", "POSITION…", options: [OptionDescription("data", "DATA", "post this instead of the message's data")]
+        ) { try send(.post, $1, "sent again", $0) },
+        Action("discard", "POSITION…") { try send(.delete, $1, "discarded", $0) },
+      ],
+      notes: ["'resend' and 'discard' stop at the first message that fails. With --json, the list has the data."],
+      examples: ["tidings failures", "tidings failures resend 0.1042 --data '{\"celsius\":21}'"])
+  }
+
+  private static func send(_ method: HTTPMethod, _ positions: [String], _ result: String, _ arguments: Arguments) throws
+    -> Int32
+  {
+    let client = try NodeConnection.client(arguments)
+    for position in positions {
+      let data = method == .post ? arguments.text("data").map { Bytes($0) } : nil
+      try client.send(method, RequestTarget.path("/v1/failures", position), json: data)
+      _ = Output.done("\(position) was \(result)", arguments) { $0.member("position", position) }
+    }
+    return ExitCode.ok
+  }
+}

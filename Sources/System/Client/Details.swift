@@ -1,0 +1,60 @@
+public import Core
+public import JSON
+
+/// Formats one object of the API for people: a field on each line, with words as its label and a unit on its value.
+///
+/// It goes by the names of the fields, so it needs no list of them, and shows those of a newer node too.
+public struct Details {
+  /// Fields in seconds, besides those whose names end in `Seconds`.
+  private static let durations: Set<String> = ["seconds", "keepAlive", "expiry", "delay"]
+  private static let labels = ["seconds": "oldest", "bytes": "size", "keepAlive": "keep-alive"]
+
+  private let now: WallTime
+  private var rows: [(label: String, value: String)] = []
+
+  public init(of object: JSONValue, at now: WallTime) {
+    self.now = now
+    add(fieldsOf: object, indent: "")
+  }
+
+  public func text(_ palette: Palette = .plain) -> String {
+    let width = (rows.filter { !$0.value.isEmpty }.map(\.label.count).max() ?? 0) + 2
+    return rows.map { label, value in
+      let padding = value.isEmpty ? "" : String(repeating: " ", count: width - label.count)
+      return palette.heading(label) + padding + value + "\n"
+    }.joined()
+  }
+
+  private mutating func add(fieldsOf object: JSONValue, indent: String) {
+    for field in object.object?.members ?? [] {
+      let label = indent + Self.label(of: field.name).printable()
+      let parts = field.value.array ?? [field.value]
+      guard parts.first?.object?.members.isEmpty == false else {
+        let value = text(of: field.value, named: field.name)
+        rows.append((label, value.isEmpty ? "none" : value.printable()))
+        continue
+      }
+      for (index, part) in parts.enumerated() {
+        rows.append((parts.count > 1 ? "\(label) (\(index + 1) of \(parts.count))" : label, ""))
+        add(fieldsOf: part, indent: indent + "  ")
+      }
+    }
+  }
+
+  private func text(of value: JSONValue, named name: String) -> String {
+    if let number = value.integer {
+      if Self.durations.contains(name) || name.hasSuffix("Seconds") { return ValueText.duration(number) }
+      if name == "bytes" || name.hasSuffix("Bytes") { return ValueText.size(value) }
+    }
+    let distance = ValueText.relativeTime(value, at: now)
+    return distance.isEmpty ? ValueText.plain(value) : "\(distance) (\(ValueText.plain(value)))"
+  }
+
+  /// Turns `lastSeen` into `last seen`, and `lagSeconds` into `lag`. Other names, such as those of headers, stay.
+  private static func label(of name: String) -> String {
+    if let label = labels[name] { return label }
+    guard name.first?.isLowercase == true, name.allSatisfy(\.isLetter) else { return name }
+    let unit = ["Seconds", "Bytes"].first { name.hasSuffix($0) } ?? ""
+    return name.dropLast(unit.count).map { $0.isUppercase ? " " + $0.lowercased() : String($0) }.joined()
+  }
+}
