@@ -297,7 +297,8 @@ class TimeTests(HostileTestCase):
         self.assertEqual(self.assert_ann_is_served(attack), list(range(10_000)) * 3)
         self.assertLess(self.node.peak_memory() - before, 80 * MiB)
 
-    def prepare_unstored_burst(self):
+    def test_many_audiences_of_unstored_messages(self):
+        """They also get all of a batch that no subscriber can read from the log, and others do not wait for it"""
         self.start()
         lines = self.open_subscribers(200)[-1].makefile("rb")
         batch = json.dumps([{"topic": "eve/all", "data": number, "stored": False} for number in range(10_000)])
@@ -306,20 +307,9 @@ class TimeTests(HostileTestCase):
             self.assertLess(self.node.request("POST", "/v1/publish", batch, json_headers("eve"), timeout=120)[0], 300)
             return list(itertools.islice((int(found[1]) for line in lines if (found := re.search(rb'"data":(\d+)', line))), 10_000))
 
-        return attack
-
-    def test_many_audiences_of_unstored_messages(self):
-        """They also get all of a batch that no subscriber can read from the log"""
-        attack = self.prepare_unstored_burst()
         before = self.node.peak_memory()
-        self.assertEqual(attack(), list(range(10_000)))
+        self.assertEqual(self.assert_ann_is_served(attack), list(range(10_000)))
         self.assertLess(self.node.peak_memory() - before, 80 * MiB)
-
-    def test_others_do_not_wait_for_unstored_messages(self):
-        """EXPECTED FAILURE: such a batch should slow down only its subscribers"""
-        # Subscribers that were cut off join again in the next turn, so later messages wait for the whole batch.
-        with self.assertRaisesRegex(AssertionError, "ann had to wait"):
-            self.assert_ann_is_served(self.prepare_unstored_burst())
 
     def test_many_packets_in_one_message(self):
         """One WebSocket message with hundreds of large MQTT packets takes turns, and each packet is answered"""

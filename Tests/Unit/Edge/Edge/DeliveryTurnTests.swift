@@ -92,6 +92,23 @@ struct DeliveryTurnTests {
     #expect(harness.edge.fanout.audiences.allSatisfy { $0?.members.count == 1 })
   }
 
+  @Test("A batch for many audiences does not hold up a later message", arguments: [true, false])
+  func manyAudiences(areStored: Bool) throws {
+    let harness = try EdgeHarness(shards: 1)
+    let crowd = try (0..<50).map {
+      try harness.connect(sending: request("/v1/events?topic=a&topic=own/\($0)", eventStream))
+    }
+    let other = try harness.connect(sending: request("/v1/events?topic=b", eventStream))
+    harness.loop.timeOfWork = .microseconds(100)
+    for number in 0..<1000 { harness.publish("a", "\(number)", stored: areStored, settling: false) }
+    harness.publish("b", "last", settling: false)
+    #expect(turnsUntil(harness) { !other.events().isEmpty } < .max)
+    #expect(crowd.count { $0.events().count == 1000 } < 25)
+    harness.settle()
+    #expect(crowd.allSatisfy { $0.events().compactMap { Int($0.data) } == Array(0..<1000) })
+    #expect(harness.edge.fanout.audiences.allSatisfy { $0?.members.count == 1 })
+  }
+
   @Test("Many long-polls are answered over several turns")
   func polls() throws {
     let harness = try EdgeHarness(shards: 1)

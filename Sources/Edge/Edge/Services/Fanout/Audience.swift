@@ -77,7 +77,7 @@ final class Audience: Hashable {
   var isListedWithReaders = false
   /// Whether the audience is in `audiencesToWake`.
   var isWakeScheduled = false
-  /// Whether no reader may join, because the audience does not get the rest of a burst; see `Selections`.
+  /// Whether no reader may join, because the audience does not get the rest of a burst; see `Burst`.
   var isBarred = false
 
   init(_ format: EventFormat, _ filters: [Filter], index: Int, shards: ShardList, now: Instant) {

@@ -21,9 +21,6 @@ struct Selections {
   fileprivate var answers: [Int: (audience: Audience, message: Int, includes: Bool)] = [:]
   /// By how many nanoseconds the selections of this burst have taken longer than readers would.
   fileprivate var excess: Int64 = 0
-  /// The audiences that were cut off in this burst. Their readers would catch up with the last delivered message at once,
-  /// join again, and keep the next one waiting for ever.
-  fileprivate var barred: [Audience] = []
 
   init(count: Int = 0) { self.count = count }
 
@@ -38,7 +35,7 @@ struct Selections {
 }
 
 extension Fanout {
-  /// Returns false if the message cannot be delivered yet. Then detach `cutOffAudiences`, and ask about it again.
+  /// Returns false if the message cannot be delivered yet. Then detach `Burst.audiencesToDetach`, and ask about it again.
   @inline(__always) func askSelections(about record: RecordView, while hasTime: () -> Bool) -> Bool {
     guard selections.count > 0 || selections.isPaused else { return true }
     if !selections.isPaused { beginAsking(about: record) }
@@ -63,9 +60,7 @@ extension Fanout {
       else { continue }
       let costOfReaders = Selections.nanosecondsPerSubscriber * Int64(audience.members.count)
       guard selections.excess < limits.burstTime.nanoseconds + costOfReaders else {
-        audience.isBarred = true
-        selections.barred.append(audience)
-        cutOffAudiences.append(audience)
+        burst.cutOff(audience)
         continue
       }
       let began = host.readClock()
@@ -74,15 +69,10 @@ extension Fanout {
       selections.excess += (host.readClock() - began).nanoseconds - (isFirstOfBurst ? costOfReaders : 0)
       guard selections.unasked.isEmpty || hasTime() else { return false }
     }
-    return cutOffAudiences.isEmpty
+    return burst.audiencesToDetach.isEmpty
   }
 
   func endSelecting() {
-    guard selections.message > 0 else { return }
-    for audience in selections.barred {
-      audience.isBarred = false
-      wakeReaders(of: audience)
-    }
-    selections = Selections(count: selections.count)
+    if selections.message > 0 { selections = Selections(count: selections.count) }
   }
 }

@@ -49,16 +49,7 @@ final class Fanout {
   var audiencesToWake: [Audience] = []
   /// Audiences whose members may have received the last message of a subscription.
   var audiencesToRecheck: [Audience] = []
-  /// The time of the messages with many audiences, since no message was waiting; see `FanoutLimits.burstTime`.
-  let burst: TimeSlice
-  /// Their subscribers must get readers before the next message.
-  var cutOffAudiences: [Audience] = []
-  /// By index, the audiences that need nothing more from this burst. Looking at an audience costs fifty times more than
-  /// looking here.
-  private var isFinished = (withStored: [Bool](), withUnstored: [Bool]())
-  /// By index, how many messages with many audiences each has got in this burst, since its time was used up. The streams
-  /// cannot tell, because they are sent after each turn.
-  private var appendedInBurst: [Int] = []
+  var burst: Burst
   /// The appends of a message with this many audiences cost no more than the message itself.
   private static let fewAudiences = 8
   /// Whether messages were deleted that the edge may have kept.
@@ -72,7 +63,7 @@ final class Fanout {
     self.sockets = sockets
     self.shardMap = shardMap
     self.limits = limits
-    burst = TimeSlice(limits.burstTime, clock: host.readClock)
+    burst = Burst(time: TimeSlice(limits.burstTime, clock: host.readClock))
     renderer = EventRenderer(cluster: cluster, shardMap: shardMap)
     feedClients = FeedClients(shardMap: shardMap, cacheBytes: limits.cacheBytes(shards: shardMap.count))
     clocks = (0..<shardMap.count).map { _ in ShardClock(at: .zero) }
@@ -240,15 +231,15 @@ final class Fanout {
     recordNumber += 1
     let before = feeds[shard.index].upTo
     feeds[shard.index].advance(to: record.offset)
-    let isOverloaded = burst.isUsedUp
-    if isOverloaded { removeMatches(that: &isFinished.withStored) }
+    let isOverloaded = burst.time.isUsedUp
+    if isOverloaded { removeMatches(that: &burst.isFinished.withStored) }
     measuredIfCrowded {
       append(record, shard, after: before, closed: closed, isOverloaded, now: now, wallTime: wallTime)
     }
   }
 
   @inline(__always) private func measuredIfCrowded(_ work: () -> Void) {
-    if matched.count > Self.fewAudiences { burst.measure(work) } else { work() }
+    if matched.count > Self.fewAudiences { burst.time.measure(work) } else { work() }
   }
 
   private func append(
@@ -266,7 +257,7 @@ final class Fanout {
         if !audience.stream.isEmpty {
           audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
         }
-        if isOverloaded { isFinished.withStored[Int(index)] = true }
+        if isOverloaded { burst.isFinished.withStored[Int(index)] = true }
         continue
       }
       let rendered = self[audience.format]
@@ -295,11 +286,9 @@ final class Fanout {
 
   /// Call this before any subscriber can join or park. A burst ends when no message waits.
   func pause(endsBurst: Bool) {
-    if !isFinished.withStored.isEmpty { isFinished.withStored.clear() }
-    if !isFinished.withUnstored.isEmpty { isFinished.withUnstored.clear() }
+    burst.pause()
     guard endsBurst else { return }
-    burst.renew()
-    if !appendedInBurst.isEmpty { appendedInBurst.clear() }
+    burst.end().forEach(wakeReaders)
     endSelecting()
   }
 
@@ -310,18 +299,16 @@ final class Fanout {
 
   @inline(never) private func cutOffAfterBurst(_ audience: Audience) {
     let subscribers = audience.members.count + audience.waiters.count
-    appendedInBurst += repeatElement(0, count: max(0, audiences.count - appendedInBurst.count))
-    if matched.count > Self.fewAudiences { appendedInBurst[audience.index] += 1 }
-    let appended = max(appendedInBurst[audience.index], audience.stream.markCount)
-    guard appended >= limits.burstPerSubscriber * subscribers else { return }
-    appendedInBurst[audience.index] = 0
-    cutOffAudiences.append(audience)
+    let appended = burst.add(messages: matched.count > Self.fewAudiences ? 1 : 0, to: audience)
+    if max(appended, audience.stream.markCount) >= limits.burstPerSubscriber * subscribers { burst.cutOff(audience) }
   }
 
   /// The readers of the audience find the remaining unstored messages of this burst themselves.
   func readersHaveCursors(in audience: Audience) {
-    guard audience.members.isEmpty, !audience.hasWaiters, audience.index < isFinished.withUnstored.count else { return }
-    isFinished.withUnstored[audience.index] = true
+    guard audience.members.isEmpty, !audience.hasWaiters, audience.index < burst.isFinished.withUnstored.count else {
+      return
+    }
+    burst.isFinished.withUnstored[audience.index] = true
   }
 
   /// Renders an unstored message, and adds the matching audiences that have readers to `withReaders`.
@@ -330,8 +317,8 @@ final class Fanout {
     matched.clear()
     trie.match(record.topic, into: &matched)
     recordNumber += 1
-    let isOverloaded = burst.isUsedUp
-    if isOverloaded { removeMatches(that: &isFinished.withUnstored) }
+    let isOverloaded = burst.time.isUsedUp
+    if isOverloaded { removeMatches(that: &burst.isFinished.withUnstored) }
     measuredIfCrowded { append(unstored: record, shard, isOverloaded, withReaders: &withReaders) }
   }
 
@@ -343,7 +330,7 @@ final class Fanout {
       audience.lastRecord = recordNumber
       if audience.hasReaders { withReaders.append(audience) }
       if audience.members.isEmpty, !audience.hasWaiters {
-        if isOverloaded, !audience.hasReaders { isFinished.withUnstored[Int(index)] = true }
+        if isOverloaded, !audience.hasReaders { burst.isFinished.withUnstored[Int(index)] = true }
         continue
       }
       guard selections.includes(record, in: audience) else { continue }

@@ -47,7 +47,7 @@ final class PushService: EdgeService {
     slice = TimeSlice(edge.settings.fanout.deliveryTime, clock: edge.host.readClock)
   }
 
-  var isEmpty: Bool { waiting.isEmpty && fanout.cutOffAudiences.isEmpty }
+  var isEmpty: Bool { waiting.isEmpty && fanout.burst.audiencesToDetach.isEmpty }
   /// Whether the publishers of this event loop should wait, long before anything is dropped.
   var isCongested: Bool { waitingBytes > settings.fanout.waitingBytes / 8 }
 
@@ -93,7 +93,9 @@ final class PushService: EdgeService {
   private var hasTime: Bool { mustFinish || !slice.isUsedUp }
 
   private func step() {
-    if let audience = fanout.cutOffAudiences.popLast() { return edge.reading.detachWithUnstored(from: audience) }
+    if let audience = fanout.burst.audiencesToDetach.popLast() {
+      return edge.reading.detachWithUnstored(from: audience)
+    }
     switch waiting[0].arrival {
     case .stored(var push):
       if !fanout.feeds[push.shard.index].acceptOrHold(push) {
@@ -159,7 +161,7 @@ final class PushService: EdgeService {
       var length = 0
       piece.withUnsafeBytes { bytes in
         for record in RecordSequence(trusting: bytes) {
-          guard exchange(&isFirst, with: false) || (fanout.cutOffAudiences.isEmpty && hasTime),
+          guard exchange(&isFirst, with: false) || (fanout.burst.audiencesToDetach.isEmpty && hasTime),
             fanout.askSelections(about: record, while: { hasTime })
           else { return }
           deliver(record)

@@ -159,8 +159,8 @@ extension ReadingService {
         return
       }
       connection.dropsUnstored = false
-      guard reader.audience?.isBarred != true else { return }
       switch reader.goal {
+      case .subscribe where reader.audience?.isBarred == true: waitForFeed(reader, connection)
       case .subscribe:
         if let subscriptions = connection.subscriptionSet {
           subscriptions.caughtUp(reader)

@@ -37,7 +37,7 @@ final class UnstoredService: EdgeService {
     fanout.deliver(unstored: record, shard, withReaders: &withReaders)
     // All backlogs share one copy.
     var copy: Bytes?
-    if !withReaders.isEmpty { fanout.burst.measure { offerToReaders(record, shard, &copy) } }
+    if !withReaders.isEmpty { fanout.burst.time.measure { offerToReaders(record, shard, &copy) } }
     recent?.append(message(record, shard, &copy, isReplaceable: false))
   }
 
@@ -47,11 +47,13 @@ final class UnstoredService: EdgeService {
       for key in audience.parkedReaders { offer(record, shard, &copy, to: key, way, isFromParkedList: true) }
       for key in audience.readers { offer(record, shard, &copy, to: key, way, isFromParkedList: false) }
       if way == .cursor { fanout.readersHaveCursors(in: audience) }
+      // They have caught up, and wait only for the end of the burst.
+      if audience.isBarred { fanout.wakeReaders(of: audience) }
     }
   }
 
   private func way(of record: RecordView, to audience: Audience) -> Way {
-    guard fanout.burst.isUsedUp else { return .atOnce }
+    guard fanout.burst.time.isUsedUp else { return .atOnce }
     let count = besideBurst[audience.index, default: 0] + 1 + record.length / Self.bytesPerMessageBesideBurst
     besideBurst[audience.index] = count
     return count <= Self.messagesBesideBurst ? .backlog : .cursor
@@ -77,7 +79,7 @@ final class UnstoredService: EdgeService {
     if way == .cursor { return leaveRest(to: connection, reader) }
     if reader.isParked {
       // Much output in one turn does not show that the client is behind. Only its socket does.
-      let hasTime = way == .atOnce && !fanout.burst.isUsedUp
+      let hasTime = way == .atOnce && !fanout.burst.time.isUsedUp
       let hasRoom = hasTime && (!connection.isFull || (!connection.isBlocked && edge.sendQueued(connection)))
       if connection.isClosed { return }
       if hasRoom, reader.audience?.parkedOffsets == nil, connection.deliver(unstored: record, shard, reader) { return }
