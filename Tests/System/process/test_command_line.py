@@ -366,6 +366,18 @@ class StandaloneTests(unittest.TestCase):
                 client.sendall(bytes.fromhex("101000044d5154540502003c000003616263"))
                 self.assertEqual(client.recv(1)[0] >> 4, 2)
 
+    def test_ready_means_healthy(self):
+        """A script that has waited for /readyz finds a healthy node, however soon it asks"""
+        with Node("--shards", "64") as node:
+            for _ in range(3):
+                self.assertEqual(node.terminate(), 0)
+                node.start(wait=False)
+                deadline = time.monotonic() + 20
+                while (reachable(node) or [0])[0] != 200:
+                    self.assertLess(time.monotonic(), deadline, "the node is not ready")
+                cluster = node.json("/v1/cluster")["cluster"]
+                self.assertEqual(cluster["state"], "healthy", cluster)
+
     def test_damaged_alone(self):
         """A standalone node with a damaged shard still serves reads, and its status names the shard that refuses publishes"""
         with Node() as node:

@@ -303,6 +303,7 @@ final class NodeSharedState: Sendable {
     var peers = PeerView()
     var formationStatus = "This node is not in a cluster yet: it is searching for other nodes."
     var hasMetBrokers = false
+    var awaitsEvidence = true
     var clockProblem: String?
     var isClockSettled = false
     var history = StatusHistory()
@@ -344,6 +345,10 @@ final class NodeSharedState: Sendable {
   /// The brokers that `ClusterPlan.awaitsBrokers` stands for have come.
   var hasMetBrokers: Bool { state.withLock { $0.hasMetBrokers } }
   func metBrokers() { state.withLock { $0.hasMetBrokers = true } }
+
+  /// See `PublishingEvidence.isAwaited(after:)`.
+  var awaitsEvidence: Bool { state.withLock { $0.awaitsEvidence } }
+  func gotEvidence() { state.withLock { $0.awaitsEvidence = false } }
 
   /// What is wrong with this machine's clock, as a sentence.
   var clockProblem: String? { state.withLock { $0.clockProblem } }

@@ -184,6 +184,7 @@ extension NodeReactor: NodeServices {
       return
         "The node waits for the revocations and devices of its cluster, so clients cannot sign in. Shard 0 needs a leader."
     }
+    if plan.sharedState.awaitsEvidence { return "The node is starting, and tests whether it can publish." }
     return plan.sharedState.fitness.notReadyReason
   }
 

@@ -50,7 +50,10 @@ extension NodeReactor: ShardTransport {
     replies.clear()
     routing.moveReplies(into: &replies)
     for reply in replies {
-      if case .feature = reply, evidence.consume(reply, at: loop.now) { continue }
+      if case .feature = reply, evidence.consume(reply, at: loop.now) {
+        checkFirstEvidence()
+        continue
+      }
       if let rest = clusterService == nil ? reply : clusterService?.membership.consume(reply) { edge.receive(rest) }
     }
     replies.clear()

@@ -120,7 +120,6 @@ final class NodeReactor: EventLoopApplication {
       return
     }
     if let broker { clusterService?.timekeeper.voters = Set(broker.statuses().flatMap(\.raft.membership.voters)) }
-    // The answers of a standalone node are there before its first client.
     requestEvidence()
     loop.requestImmediateTurn()
     scheduleTick()
@@ -271,6 +270,11 @@ final class NodeReactor: EventLoopApplication {
   private func requestEvidence() {
     guard index == 0, plan.hasCluster, !isClosing else { return }
     for (shard, request) in evidence.requests(for: edge.shardMap, at: loop.now) { send(request, to: shard) }
+    checkFirstEvidence()
+  }
+
+  func checkFirstEvidence() {
+    if !evidence.isAwaited(after: loop.now - plan.started) { plan.sharedState.gotEvidence() }
   }
 
   private func watchThreads() {

@@ -12,11 +12,15 @@ struct PublishingEvidence {
     var confirmedAt: Instant?
     /// Nil while the router has a request. It answers each one, at the latest when a publish would time out.
     var askAt: Instant? = .zero
+    var hasAnswered = false
   }
 
   /// How long an answer may take. An election ends sooner.
   private static let patience = TimeSpan.seconds(5)
   private static let owner = Ticket.Owner.feature(ProofRequest.feature)
+
+  /// How long a starting node waits for the first answers before it is ready without them.
+  private static let patienceAtStart = TimeSpan.seconds(2)
 
   private var shards: [Shard] = []
 
@@ -49,7 +53,14 @@ struct PublishingEvidence {
     } else {
       shards[index].askAt = now + TimeSpan(nanoseconds: interval.nanoseconds / 10)
     }
+    shards[index].hasAnswered = true
     return true
+  }
+
+  /// Whether a node that has run for this time should still wait. If it were ready before its first answers, its status
+  /// would tell a script that has waited for it that publishing is stopped.
+  func isAwaited(after uptime: TimeSpan) -> Bool {
+    uptime < Self.patienceAtStart && (shards.isEmpty || !shards.allSatisfy(\.hasAnswered))
   }
 
   func unproven(at now: Instant) -> [ShardID] {
