@@ -161,7 +161,7 @@ let modules: [Module] = [
       "Core", "Routing", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "ShardAPI", "EdgeKit", "FeatureKit",
       "Gossip",
       "Sealing", "Placement", "Journal", "GroupLogs", "Raft", "Edge", "HTTPServer", "Replica", "Wire", "Links", "Disks",
-      "Broker", "Logging", "Configuration",
+      "Shard", "Broker", "Logging", "Configuration",
     ]),
   Module(
     path: "Tests/World", kind: .pure,

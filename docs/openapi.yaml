@@ -1363,7 +1363,7 @@ paths:
                   version: {type: integer}
                   settings:
                     type: object
-                    required: [retention, topic-retention, topic-ttl, unstored, max-message, replicas, replace-after, durability]
+                    required: [retention, topic-retention, unstored, max-message, replicas, replace-after, durability]
                     additionalProperties: {type: string}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
@@ -1393,7 +1393,6 @@ paths:
               properties:
                 retention: {type: string}
                 topic-retention: {type: [string, array], items: {type: string}}
-                topic-ttl: {type: [string, array], items: {type: string}}
                 unstored: {type: [string, array], items: {type: string}}
                 max-message: {type: [string, integer]}
                 replicas: {type: [string, integer]}
@@ -1415,9 +1414,9 @@ paths:
                   changes:
                     type: array
                     items: {type: object, required: [name, from, to], additionalProperties: false, properties: {name: {type: string}, from: {type: string}, to: {type: string}}}
-                  deletes: {type: integer, minimum: 0, description: About how many messages the change deletes.}
+                  deletes: {type: integer, minimum: 0, description: How many messages the change deletes.}
                   risk: {type: string, description: "What the failure of a broker costs, if the change lowers `replicas` below 3."}
-                  order: {type: array, items: {type: string}, description: "Which order is given up, if a new rule splits shards."}
+                  remarks: {type: array, items: {type: string}, description: "What may be a mistake: a new rule that matches no stored topic, or sizes that exceed a disk."}
               example: {version: 2, applied: true, changes: [{name: retention, from: "1d,1GiB", to: "7d,10GiB"}], deletes: 0}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
@@ -1450,6 +1449,7 @@ paths:
         - {name: shard, in: query, schema: {type: integer, minimum: 0, default: 0}}
         - {name: shards, in: query, description: "The number of shards in earlier pages. A node that knows fewer answers 503.", schema: {type: integer, minimum: 0, default: 0}}
         - {name: state, in: query, description: "Read the shard's state from this byte on, instead of its messages.", schema: {type: integer, minimum: 0}}
+        - {name: expiry, in: query, description: "With any number, read what the retention has deleted by now.", schema: {type: integer, minimum: 0}}
         - {name: offset, in: query, description: "The offset at which the previous page has ended.", schema: {type: integer, minimum: 0, default: 0}}
       responses:
         "200":
@@ -1979,7 +1979,7 @@ paths:
       operationId: splitShards
       tags: [operate]
       summary: Split shards while the cluster runs
-      description: "Stores a plan, which cannot be cancelled. It needs `to` or `topics`, so a repeated request changes nothing."
+      description: "Stores a plan. It needs `to` or `topics`, so a repeated request changes nothing."
       parameters:
         - {name: dry-run, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
         - {name: version, in: query, description: "The request gets `409` unless this is the current version.", schema: {type: integer, minimum: 1}}
@@ -2018,6 +2018,38 @@ paths:
         "408": {$ref: "#/components/responses/TooSlow"}
         "409": {$ref: "#/components/responses/Conflict"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
+    delete:
+      operationId: cancelSplits
+      tags: [operate]
+      summary: Cancel the splits that have not begun
+      parameters:
+        - {name: dry-run, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
+        - {name: version, in: query, description: "The request gets `409` unless this is the current version.", schema: {type: integer, minimum: 1}}
+      responses:
+        "200":
+          description: What is left of the plan.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [version, count, planned, cancelled]
+                additionalProperties: false
+                properties:
+                  version: {type: integer, description: The version of the settings after the request.}
+                  count: {type: integer}
+                  planned: {type: integer, description: The number of shards when the split that has begun is done.}
+                  cancelled: {type: integer}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
         "429": {$ref: "#/components/responses/TooMany"}
@@ -2721,7 +2753,7 @@ components:
         outcome: {enum: [refused, unknown], description: "Only for a publish. `refused`: the message is not stored. `unknown`: it may be stored."}
     Topic: {type: string, minLength: 1, maxLength: 1024, pattern: '^[^+#\x00-\x1f\x7f-\x9f]+$', description: At most 1024 bytes.}
     Filter: {type: string, minLength: 1, maxLength: 1024, pattern: '^(\+|[^+#/\x00-\x1f\x7f-\x9f]*)(/(\+|[^+#/\x00-\x1f\x7f-\x9f]*))*(/#)?$|^#$', description: "A topic with optional wildcards: `+` matches one level, `#` at the end matches all remaining levels."}
-    Cursor: {type: string, pattern: '^v1~[0-9a-f]{12}(~[0-9]{1,4}-[1-9][A-Za-z0-9_-]+)?(~[0-9]{1,4}\.[0-9]{1,19})*$', description: Send it back unchanged.}
+    Cursor: {type: string, pattern: '^v1~[0-9a-f]{12}(~[0-9]{1,4}-[1-9][A-Za-z0-9_-]+)?(~[0-9]{1,4}\.[0-9]{1,19})*(~db(-[0-9]+)+)?(~(known|due)(~[0-9]{1,4}-[1-9][A-Za-z0-9_-]+)?(~[0-9]{1,4}\.[0-9]{1,19})*)*$', description: Send it back unchanged.}
     CursorOrNone: {anyOf: [{$ref: "#/components/schemas/Cursor"}, {const: "", description: No cursor yet.}]}
     StreamOffset: {type: string, pattern: '^[0-9a-f]{16}_[0-9a-f]{16}$'}
     RefusalReason: {type: string, enum: [tls, credentials, forbidden, invalid, too-large, limit, conflict, storage, unavailable]}
@@ -3162,7 +3194,6 @@ components:
       properties:
         id: {type: integer}
         slot: {type: integer, description: Shards with the same slot share an event loop.}
-        rule: {type: string, description: "The filter of the retention rule that applies, if any."}
         parent: {type: integer}
         topics: {type: string, description: The shard has taken the parent's topics that match this filter.}
         together: {type: array, items: {type: string}, description: "The shard has taken half of the parent's topics, without dividing these leading levels."}
@@ -3175,7 +3206,6 @@ components:
       properties:
         id: {type: integer}
         leader: {anyOf: [{$ref: "#/components/schemas/Identity"}, {type: "null"}]}
-        rule: {type: string, description: "The filter of `--topic-retention` whose topics the shard stores, if any."}
         term: {type: integer}
         state: {enum: [ok, under-replicated, electing, stalled]}
         replicas:

@@ -65,7 +65,7 @@ def log_size(node):
 
 def main(texts=10_000, rate=20, seconds=10):
     os.sched_setaffinity(0, {0})
-    with Node("--reactors", "1", "--topic-ttl", f"runs/#={RETENTION}s") as node:
+    with Node("--reactors", "1", "--topic-retention", f"runs/#={RETENTION}s") as node:
         os.sched_setaffinity(0, {1})
         empty = node.memory()
         producers = start(node, "runs", texts)

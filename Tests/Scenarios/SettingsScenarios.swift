@@ -50,7 +50,7 @@ struct SettingsScenarios {
     }) { cluster in
       try cluster.wait(.seconds(10))
       let refusal = try cluster.require(412, "POST", "/v1/settings", body: #"{"retention":"5s"}"#)
-      #expect(refusal.text.contains("it deletes about"))
+      #expect(refusal.text.contains("it deletes "))
       #expect(try cluster.require(200, "GET", "/v1/settings").text.contains("1h,1GiB"))
       try cluster.change(#"{"retention":"5s"}"#)
       try cluster.wait(until: "all replicas have deleted messages", within: .seconds(15)) {

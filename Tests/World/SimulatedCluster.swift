@@ -38,7 +38,7 @@ public final class SimulatedCluster {
   let simulatedOperator = SimulatedOperator()
   var administrator: SimulatedAdministrator?
   let splitter: SimulatedSplitter?
-  var retentionCheck: RetentionCheck?
+  var retentionCheck = RetentionCheck()
   var publishers: [SimulatedPublisher] = []
   var subscribers: [SimulatedSubscriber] = []
   var consumers: [SimulatedConsumer] = []
@@ -81,11 +81,7 @@ public final class SimulatedCluster {
     ledger = Ledger(
       topics: plan.topics, clients: plan.clients + plan.workers,
       removesExpiredTopics: plan.hasShortRetention)
-    if plan.changesSettings {
-      administrator = SimulatedAdministrator(seed: plan.seed)
-      retentionCheck = RetentionCheck(
-        firstAge: plan.retentionAge == nil ? .seconds(365 * 86_400) : SimulationPlan.changingAge)
-    }
+    if plan.changesSettings { administrator = SimulatedAdministrator(seed: plan.seed) }
     for index in 0..<plan.brokers + plan.edges {
       let isBroker = index < plan.brokers
       let machine = SimulatedMachine(

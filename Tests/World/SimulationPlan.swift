@@ -21,11 +21,11 @@ public struct SimulationPlan: Sendable {
   /// Otherwise there is one standalone node.
   var isClustered = true
   var brokersServeClients = false
-  /// For `--shards`. Rules and splits add more.
+  /// For `--shards`. Splits add more.
   var shards = 2
-  /// The retention rules from the start. They are never removed.
+  /// The retention rules from the start.
   private(set) var rules: [Filter] = []
-  /// Whether shards are split at random, and further rules come and go.
+  /// Whether shards are split at random.
   public var splits = false
   var keepsFirstLevelTogether = false
   /// After this time, the others copy the shards of a broker that is down.
@@ -162,8 +162,6 @@ public struct SimulationPlan: Sendable {
     shards = draw(1, 2, 3, 4)
     keepsFirstLevelTogether = draw(false, false, true)
     setRules(draw([], [], [], ["t1/#"], ["t2", "n/#"]))
-    // A rule can double the shards.
-    if !rules.isEmpty { shards = min(shards, 2) }
     if draw.one(in: 4) { sizes.logBytes = draw(64 << 10, 256 << 10) }
     sizes.append = draw(400, 2 << 10, 16 << 10)
     sizes.tail = draw(1 << 10, 8 << 10, 64 << 10)
@@ -190,10 +188,7 @@ public struct SimulationPlan: Sendable {
   }
 
   /// The value of `--topic-retention`.
-  func topicRetention(adding filters: [String] = []) -> String {
-    let all = rules.map(\.description) + filters
-    return all.isEmpty ? "none" : all.map { "\($0)=\(ruleLimits)" }.joined(separator: ",")
-  }
+  var topicRetention: String { rules.map { "\($0)=\(ruleLimits)" }.joined(separator: ",") }
 
   private mutating func drawClients(_ draw: inout Draw) {
     publishers = draw(2, 3, 4, 6)
@@ -377,7 +372,7 @@ public struct SimulationPlan: Sendable {
     if hasAccessRules { text += " --applications \(Self.applicationsPath)" }
     if machine.isBroker { text += " " + brokerOptions }
     // Edges learn these from the brokers.
-    if machine.isBroker, !rules.isEmpty { text += " --topic-retention " + topicRetention() }
+    if machine.isBroker, !rules.isEmpty { text += " --topic-retention " + topicRetention }
     if managesClients { text += " --client-events stored" }
     if hasTicker { text += " --unstored n/rule,\(redisPrefix)n/redis/+" }
     if redisPrefix.isEmpty { text += " --redis-prefix none" }
@@ -463,7 +458,7 @@ struct NodeSizes {
       if hasShortTurns { settings.rowsPerStep = 1 }
       if hasBackgroundWork { settings.largestStateInTurn = 0 }
       settings.snapshotEveryEntries = snapshotEveryEntries
-      settings.smallestSnapshotEveryBytes = 4 << 10
+      settings.garbageBytes = 4 << 10
       settings.smallestErasure = 500
       settings.eraseAfter = eraseAfter
       settings.examinedBytesPerErasure = 8 << 10

@@ -39,6 +39,8 @@ public struct SimulationReport: Sendable {
   /// Committed splits, and changes of the retention rules.
   public var splits = 0
   public var ruleChanges = 0
+  /// How often a replica got the state of its leader.
+  public var statesTaken = 0
   public var faultsInSplits = 0
   public var forks = 0
   /// How often the guest lost its permission, and the messages that it received.
@@ -80,7 +82,7 @@ public struct SimulationReport: Sendable {
       \.revocations, \.outcasts, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
       \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.webhookOvertakings, \.webhookFailures,
       \.resentFailures, \.unstoredDeliveries,
-      \.roomsLost, \.removedMessages, \.splits, \.ruleChanges, \.faultsInSplits,
+      \.roomsLost, \.removedMessages, \.splits, \.ruleChanges, \.statesTaken, \.faultsInSplits,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
   }

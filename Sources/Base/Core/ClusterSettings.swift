@@ -1,8 +1,11 @@
 /// What must be the same on all nodes, and can change while they run. The log of shard 0 decides each change, and a
 /// higher version always wins.
 public struct ClusterSettings: Hashable, Sendable {
-  /// How much is kept of the topics of a rule, or of all others, in all their shards together.
+  /// How much is kept of the topics of a rule, or of all others.
   public struct Limits: Hashable, Sendable {
+    /// The age of a rule that does not take that of `retention`, and has no limit either.
+    public static var forever: TimeSpan { TimeSpan(nanoseconds: .max) }
+
     public var age: TimeSpan?
     public var bytes: Int?
     public var bytesPerUser: Int?
@@ -14,7 +17,7 @@ public struct ClusterSettings: Hashable, Sendable {
     }
   }
 
-  /// Topics with limits of their own. They have shards of their own, because a log is deleted from its start.
+  /// Topics with limits of their own.
   public struct Rule: Hashable, Sendable {
     public var filter: Filter
     public var limits: Limits
@@ -27,7 +30,7 @@ public struct ClusterSettings: Hashable, Sendable {
 
   public static let replicaRange = 1...9
   public static let messageRange = 1024...64 << 20
-  /// Of `timesToLive`, and of `unstored`. Each publish compares its topic with all of them.
+  /// Of `rules`, and of `unstored`. Each publish compares its topic with all of them.
   public static let maximumFilters = 64
   /// Of the filters of each of these lists together.
   public static let maximumFilterBytes = 4096
@@ -41,7 +44,9 @@ public struct ClusterSettings: Hashable, Sendable {
   public var rules: [Rule] = []
   /// The map that the cluster will have when all splits that were asked for are made. Each shard's leader makes its own.
   public var plannedMap = ShardMap(1)
-  public var timesToLive: [TopicTimeToLive] = []
+  /// The plan is carried out up to this number of shards. The leader of shard 0 raises it by one after each split. So a
+  /// leader that has not heard of a cancellation cannot begin a split that another plan has given to another shard.
+  public var allowedShards = ShardMap.maximumCount
   /// The messages of these topics are not stored.
   public var unstored: [Filter] = []
   /// The maximum size of a message, and of a request that contains several.
@@ -64,13 +69,10 @@ public struct ClusterSettings: Hashable, Sendable {
 
   /// The split that creates the next shard, if one is planned and may begin. Its offset is not known yet.
   public func nextSplit(after map: ShardMap) -> ShardMap.Split? {
-    map.isComplete && plannedMap.count > map.count ? plannedMap.splits[map.count - 1] : nil
+    map.isComplete && min(plannedMap.count, allowedShards) > map.count ? plannedMap.splits[map.count - 1] : nil
   }
 
   public func isSplitting(_ map: ShardMap) -> Bool { !map.isComplete || plannedMap.count > map.count }
-
-  /// The first rule that matches all topics of the shard.
-  public func rule(of shard: ShardID, in map: ShardMap) -> Rule? { rules.first { map.isWithin($0.filter, shard) } }
 
   /// The limits of a rule, or of the topics without one. What a rule leaves out is taken from `retention`; what that
   /// leaves out has no limit.
@@ -79,29 +81,7 @@ public struct ClusterSettings: Hashable, Sendable {
     return Limits(age: own.age ?? retention.age, bytes: own.bytes ?? retention.bytes, bytesPerUser: own.bytesPerUser)
   }
 
-  /// The limits that the shard shares with the others of its rule.
-  public func limits(of shard: ShardID, in map: ShardMap) -> Limits { limits(of: rule(of: shard, in: map)) }
-
-  /// Whether the shard keeps a shorter or a smaller log than with `old`.
-  public func keepsLess(than old: ClusterSettings, of shard: ShardID, in map: ShardMap) -> Bool {
-    let before = old.limits(of: shard, in: map)
-    let after = limits(of: shard, in: map)
-    return (after.age?.nanoseconds ?? .max) < (before.age?.nanoseconds ?? .max)
-      || (after.bytes ?? .max) < (before.bytes ?? .max)
-  }
-
   public func isUnstored(_ topic: UnsafeRawBufferPointer) -> Bool { unstored.contains { $0.matches(topic) } }
-}
-
-/// How long messages on some topics are delivered. Unlike a retention rule, it needs no shards of its own.
-public struct TopicTimeToLive: Hashable, Sendable {
-  public var filter: Filter
-  public var milliseconds: UInt32
-
-  public init(_ filter: Filter, milliseconds: UInt32) {
-    self.filter = filter
-    self.milliseconds = milliseconds
-  }
 }
 
 extension ClusterSettings: Coded {
@@ -122,15 +102,11 @@ extension ClusterSettings: Coded {
     var settings = self
     settings.version = c.number(version)
     settings.retention = limits(retention)
-    settings.rules = c.list(rules, atMost: ShardMap.maximumRules, blank: Rule(.blank, Limits())) {
+    settings.rules = c.list(rules, atMost: Self.maximumFilters, blank: Rule(.blank, Limits())) {
       Rule(c.value($0.filter), limits($0.limits))
     }
     settings.plannedMap = c.value(plannedMap)
-    settings.timesToLive = c.list(
-      timesToLive, atMost: Self.maximumFilters, blank: TopicTimeToLive(.blank, milliseconds: 0)
-    ) {
-      TopicTimeToLive(c.value($0.filter), milliseconds: c.number($0.milliseconds))
-    }
+    settings.allowedShards = c.number(allowedShards, atMost: ShardMap.maximumCount)
     settings.unstored = c.list(unstored, atMost: Self.maximumFilters)
     settings.maximumMessage = c.number(maximumMessage)
     settings.replicas = c.number(replicas)

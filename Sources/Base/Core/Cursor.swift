@@ -6,11 +6,13 @@
 /// Many positions are packed into one part, `~FIRST-WIDTH` and then a number for each shard from FIRST on. It has WIDTH
 /// digits of base64url, and is the offset plus one, or 0 if the shard is not listed. Positions after this part replace
 /// its own, so a client can advance a cursor without unpacking it.
+///
+/// A poll that has not caught up can add `~known` and `~due`, each with its positions.
 public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   /// The largest number of shards in a cluster, and therefore of positions in a cursor.
   public static let maximumPositions = 1024
   /// The length in bytes of the longest possible cursor: every position with the largest numbers.
-  public static let maximumLength = 32 + maximumPositions * (27 + widestPacked)
+  public static let maximumLength = 48 + 3 * maximumPositions * (27 + widestPacked)
   /// Fewer positions stay readable.
   private static let fewestPacked = 5
   /// The width is one decimal digit.
@@ -19,6 +21,11 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   public var cluster: ClusterID
   /// The positions in ascending order of shard, at most one for each shard.
   public private(set) var positions: [Position]
+  /// Where the shards ended when the reader began. What they had deleted by then is no gap for it, although it can lie
+  /// ahead, between older messages that are kept for longer.
+  public var known: [Position] = []
+  /// Where the reader is told of messages that have expired ahead of it, even if later ones have expired since.
+  public var due: [Position] = []
 
   public init(cluster: ClusterID, positions: [Position] = []) {
     self.cluster = cluster
@@ -54,6 +61,17 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   public func write(into buffer: inout ByteBuffer) {
     Cursor.writePrefix(cluster, into: &buffer)
     Cursor.write(positions, into: &buffer)
+    writeNotes(into: &buffer)
+  }
+
+  /// Writes what follows the positions.
+  public func writeNotes(into buffer: inout ByteBuffer) {
+    guard !known.isEmpty || !due.isEmpty else { return }
+    buffer.append(text: "~known")
+    Cursor.write(known, into: &buffer)
+    guard !due.isEmpty else { return }
+    buffer.append(text: "~due")
+    Cursor.write(due, into: &buffer)
   }
 
   /// Writes what follows the prefix, in the shorter form. The shards must ascend.
@@ -142,8 +160,16 @@ extension Cursor {
     guard let cluster = ClusterID(parts[1]) else {
       throw CursorError(description: "the cluster in the cursor must have twelve hexadecimal digits; \(hint)")
     }
+    let mark = parts.firstIndex(of: "known") ?? parts.count
+    self.init(cluster: cluster, positions: try Cursor.positions(in: parts[2..<mark]))
+    let dueMark = parts[mark...].firstIndex(of: "due") ?? parts.count
+    known = try Cursor.positions(in: parts[mark..<dueMark].dropFirst())
+    due = try Cursor.positions(in: parts[dueMark...].dropFirst())
+  }
+
+  private static func positions(in parts: ArraySlice<Substring>) throws(CursorError) -> [Position] {
     var offsets: [ShardID: Offset] = [:]
-    var rest = parts.dropFirst(2)
+    var rest = parts
     if let packed = rest.first.flatMap(Cursor.unpack) {
       offsets = packed
       rest = rest.dropFirst()
@@ -159,7 +185,7 @@ extension Cursor {
     guard offsets.count <= Cursor.maximumPositions else {
       throw CursorError(description: "the cursor lists too many shards; \(hint)")
     }
-    self.init(cluster: cluster, positions: offsets.map { Position($0.key, $0.value) })
+    return offsets.map { Position($0.key, $0.value) }.sorted { $0.shard < $1.shard }
   }
 
   private static func unpack(_ part: Substring) -> [ShardID: Offset]? {

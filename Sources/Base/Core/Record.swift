@@ -63,7 +63,7 @@ public enum EntryKind: UInt8, Sendable {
   case command = 3
   /// The replicas of the shard from this entry on. Only consensus reads it; the state machine skips it.
   case membership = 4
-  /// Entries that were erased, because their messages were deleted. `previous` is the offset of the last one.
+  /// Entries that were erased, because nobody needs them any longer. `previous` is the offset of the last one.
   case erased = 5
 }
 

@@ -55,8 +55,8 @@ public final class ShardMap: Sendable {
   }
 
   public static let maximumCount = Cursor.maximumPositions
-  /// The most retention rules, and the most prefixes of one test.
-  public static let maximumRules = 16
+  /// Of one test.
+  public static let maximumPrefixes = 16
   /// Of all different tests together. A publish may be compared with each.
   public static let maximumFilters = 48
   public static let maximumFilterLength = 128
@@ -131,7 +131,9 @@ public final class ShardMap: Sendable {
   }
 
   private static func check(_ test: Test, among all: [Test]) throws(TopicError) {
-    guard test.filters.count <= maximumRules else { throw TopicError("there can be at most \(maximumRules) prefixes") }
+    guard test.filters.count <= maximumPrefixes else {
+      throw TopicError("there can be at most \(maximumPrefixes) prefixes")
+    }
     guard all.reduce(0, { $0 + $1.filters.count }) <= maximumFilters else {
       throw TopicError("all splits together can have at most \(maximumFilters) filters and prefixes")
     }
@@ -351,7 +353,7 @@ extension ShardMap.Test: Coded {
   public func coded(by c: Coder) -> Self {
     switch self {
     case .filter(let filter): c.kind(0, .filter(c.value(filter)))
-    case .hash(let prefixes): c.kind(1, .hash(together: c.list(prefixes, atMost: ShardMap.maximumRules)))
+    case .hash(let prefixes): c.kind(1, .hash(together: c.list(prefixes, atMost: ShardMap.maximumPrefixes)))
     }
   }
 }

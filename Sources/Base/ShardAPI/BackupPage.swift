@@ -12,7 +12,7 @@ public struct BackupPage: Coded {
   public var cluster: ClusterID
   public var shardMap: ShardMap
   public var release: String
-  /// Retention has deleted the messages up to this offset. 0 if the page does not say.
+  /// Retention has deleted the messages up to this offset. Only the pages of a state say that.
   public var start: Offset
   /// The offset of the state, or the offset after which the next page of messages begins.
   public var end: Offset

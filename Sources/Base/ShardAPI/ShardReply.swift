@@ -21,7 +21,7 @@ public enum ShardReply: Sendable {
   indirect case feature(FeatureReply)
   /// A new leader tells all edges about itself, so that they do not wait for an old one that hangs.
   indirect case newLeader(NodeID, of: ShardID)
-  indirect case epoch(ShardID, Epoch.Notice)
+  indirect case epochEnded(ShardID, Epoch.End)
 
   /// Whether this is the notice that `broker` leads.
   public func isNewLeader(_ broker: NodeID) -> Bool { if case .newLeader(broker, _) = self { true } else { false } }
@@ -31,7 +31,7 @@ public enum ShardReply: Sendable {
     switch self {
     case .published(let shard, _), .feedEnded(let shard, _), .newLeader(_, let shard), .unstoredAnswer(let shard, _):
       shard
-    case .epoch(let shard, _): shard
+    case .epochEnded(let shard, _): shard
     case .read(let reply): reply.shard
     case .history(let reply): reply.shard
     case .interest(let reply): reply.shard
@@ -137,6 +137,8 @@ public struct ReadReply: Sendable {
     public var isCurrentValues: Bool
     /// Further current values follow those of this page. `ReadStart.values` reads them.
     public var hasMoreValues = false
+    /// Where the reader would get its next gap, if nothing more expired; 0 if nowhere.
+    public var lossAhead = Offset.zero
     /// The page comes from a replica that is not the leader, because no leader is known. Other replicas may have newer
     /// messages.
     public var isBehind: Bool
@@ -251,8 +253,11 @@ public struct FeedPush: Sendable {
   public var pieces: [Bytes]
   /// All matching records up to this offset have been pushed.
   public var upTo: Offset
+  /// Some messages up to this offset have expired. Only the shard can tell a reader which.
+  public var expiredUpTo: Offset
 
-  public init(shard: ShardID, pieces: [Bytes], upTo: Offset) {
+  public init(shard: ShardID, pieces: [Bytes], upTo: Offset, expiredUpTo: Offset = .zero) {
+    self.expiredUpTo = expiredUpTo
     self.shard = shard
     self.pieces = pieces
     self.upTo = upTo

@@ -8,7 +8,7 @@ extension ShardRequest {
     case .publish(let batch):
       let waiting = batch.entries.filter(\.wantsAnswer)
       return .published(shard, waiting.map { PublishResult(ticket: $0.ticket, outcome: .refused(refusal)) })
-    case .unstored, .epoch: return .unstoredAnswer(shard, refusal)
+    case .unstored, .awaitsEndOfEpoch: return .unstoredAnswer(shard, refusal)
     case .read: return .read(ReadReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .history: return .history(HistoryReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .interest: return .feedEnded(shard, refusal)

@@ -32,8 +32,8 @@ public struct ShardRequest: Sendable {
     indirect case interest(InterestChange)
     indirect case owned(OwnedOperation)
     indirect case feature(FeatureRequest)
-    /// Only the router sends it.
-    indirect case epoch(Epoch.Signal)
+    /// The router has heard of a split from its node, and asks for `ShardReply.epochEnded`.
+    case awaitsEndOfEpoch
   }
 
   public init(edge: EdgeReactorID, ticket: Ticket, payer: Payer = .node, _ operation: Operation) {
@@ -141,6 +141,8 @@ public enum ReadStart: Sendable, Hashable {
   /// snapshot, whose offset is `upTo` of the page. `hasMoreValues` says that more follows, and the gap where the log
   /// begins. `overloaded` means that the reader must start again.
   case state(at: Offset, position: UInt64)
+  /// No messages, but one record whose payload says what the rules of retention have deleted.
+  case expiry
 }
 
 /// Requests the messages that match the filters, from a start on and up to a maximum size.
@@ -148,8 +150,14 @@ public struct ReadRequest: Sendable {
   public var filters: [Filter]
   public var start: ReadStart
   public var maximumBytes: Int
+  /// What the entries up to this offset have deleted is no gap; see `Cursor.known`.
+  public var known: Offset
+  /// A `lossAhead` of an earlier page; see `Cursor.due`.
+  public var due: Offset
 
-  public init(filters: [Filter], start: ReadStart, maximumBytes: Int) {
+  public init(filters: [Filter], start: ReadStart, maximumBytes: Int, known: Offset = .zero, due: Offset = .zero) {
+    self.known = known
+    self.due = due
     self.filters = filters
     self.start = start
     self.maximumBytes = maximumBytes

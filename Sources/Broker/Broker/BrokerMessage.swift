@@ -15,7 +15,8 @@ public enum BrokerMessage: Sendable {
   indirect case order(ShardID, PlacementOrder)
   /// See `ShardReplica.fitterBrokers`.
   case fitterBrokers([[NodeID]])
-  indirect case usage(ClusterUsage)
+  /// The memory of the smallest broker.
+  case memory(bytes: Int)
   /// See `FitnessJudge.isReachable`.
   case reachable(Bool)
   /// The files of a new replica were created, or that failed. There is no replica if it was born meanwhile.

@@ -6,6 +6,7 @@ internal import Journal
 public import Placement
 public import Raft
 public import Replica
+package import Shard
 public import ShardAPI
 
 /// Runs the shards of one reactor: passes requests and completions to their replicas, and carries out the output of the
@@ -58,7 +59,7 @@ public final class BrokerReactor {
   public var isNodeStarting = true
   private var isReachable = true
   private var fitterBrokers: [[NodeID]] = []
-  private var usage: ClusterUsage
+  private var memoryBytes: Int
   private static let tickMilliseconds = 50
   /// Called on this reactor's thread when a replica is created or deleted while the node runs.
   public var onReplicaChange: (ShardID, ReplicaChange) -> Void = { _, _ in }
@@ -94,7 +95,7 @@ public final class BrokerReactor {
     self.store = store
     self.settings = settings
     self.seed = seed
-    usage = ClusterUsage(memoryBytes: settings.memoryBytes)
+    memoryBytes = settings.memoryBytes
     self.postToSelf = postToSelf
     self.postToSlot = postToSlot
     self.postToEdge = postToEdge
@@ -123,15 +124,18 @@ public final class BrokerReactor {
   public func use(_ map: ShardMap) {
     guard map.version > settings.shardMap.version else { return }
     settings.shardMap = map
-    for shard in hosted { shard.replica.learn(map) }
+    for shard in hosted {
+      shard.replica.learn(map)
+      shard.replica.use(memoryBytes: memoryBytes)
+    }
   }
 
   func register(_ shard: HostedShard) {
     journals.attach(shard.directory, as: shard.id.index)
     shard.replica.limitReads(to: jobs.slice)
-    shard.replica.use(usage)
     shard.replica.learn(settings.cluster)
     shard.replica.learn(settings.shardMap)
+    shard.replica.use(memoryBytes: memoryBytes)
     awaitedBirths[shard.id] = nil
     store.share(shard.replica.birthProspect, of: shard)
     hosted.append(shard)
@@ -167,9 +171,9 @@ public final class BrokerReactor {
       collectOutput(of: shard)
     case .order(let id, let order): execute(order, for: id, at: now)
     case .fitterBrokers(let brokers): fitterBrokers = brokers
-    case .usage(let usage):
-      self.usage = usage
-      for shard in hosted { shard.replica.use(usage) }
+    case .memory(let bytes):
+      memoryBytes = bytes
+      for shard in hosted { shard.replica.use(memoryBytes: bytes) }
     case .reachable(let isReachable): self.isReachable = isReachable
     case .created(let id, let result): finishCreating(id, result, at: now)
     case .reopened(let id, let result): finishReopening(id, result, at: now)
@@ -274,13 +278,16 @@ public final class BrokerReactor {
     let space = store.directory.reserve.space
     if trimTurn.isMultiple(of: 4) { reserveSpaceForSnapshots() }
     if trimTurn == 0 { repeatFailedDeletions(at: now) }
+    let firstUndivided = store.slowestDivision(
+      with: hosted.compactMap(\.replica.firstUndivided).min(), of: settings.ownEdge)
     // The shards take turns, so that one with frequent snapshots cannot keep the others from theirs.
     let first = hosted.firstIndex { $0.id == lastSnapshotShard }.map { $0 + 1 } ?? 0
     for index in first..<first + hosted.count {
       let shard = hosted[index % hosted.count]
-      let allowance = MaintenanceAllowance(
+      var allowance = MaintenanceAllowance(
         mayBeginSnapshot: !isEncoding, mayTrim: shard.id.index % Self.ticksPerTrim == trimTurn,
         mayErase: erasing == nil || erasing == shard.id)
+      allowance.firstUndivided = firstUndivided
       shard.replica.allow(allowance)
       shard.replica.diskSpace = space
       shard.replica.isTimeUsable = isTimeUsable
@@ -326,7 +333,6 @@ public final class BrokerReactor {
     hosted.map { shard in
       var status = shard.replica.status
       status.diskWait = .milliseconds(max(shard.ticksWithoutWrite, shard.ticksWithoutRead) * Self.tickMilliseconds)
-      status.usage = shard.replica.usage
       if withGauges { status.gauges = shard.replica.gauges }
       return status
     }
@@ -336,6 +342,7 @@ public final class BrokerReactor {
     shard(id)?.replica.busiestPrefixes ?? []
   }
 
+  package func state(of id: ShardID) -> ShardState? { shard(id)?.replica.state }
   package func status(of id: ShardID) -> ReplicaStatus? { shard(id)?.replica.status }
 
   func shard(_ id: ShardID) -> HostedShard? { id.index < shardsByNumber.count ? shardsByNumber[id.index] : nil }

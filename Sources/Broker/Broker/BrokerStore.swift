@@ -3,6 +3,7 @@ internal import Core
 public import Disks
 internal import GroupLogs
 package import Hosting
+internal import ShardAPI
 internal import Synchronization
 
 /// The disk access that the reactors of one node share: the locked data directory, and the threads that write and read.
@@ -18,6 +19,7 @@ public final class BrokerStore: Sendable {
   private let stopping = Atomic(false)
   /// Those of all replicas, because a child can belong to another event loop than its parent.
   let birthProspects = Mutex<[ShardID: BirthProspect]>([:])
+  private let divisions = Mutex<[EdgeReactorID: Offset]>([:])
 
   /// Starts the threads. `onEvent` is called on the writer thread.
   package convenience init(
@@ -45,6 +47,14 @@ public final class BrokerStore: Sendable {
 
   /// From now on, replicas that wait to be created are not needed.
   var isStopping: Bool { stopping.load(ordering: .relaxed) }
+
+  /// Takes the lowest `MaintenanceAllowance.firstUndivided` of one event loop, and returns that of all.
+  func slowestDivision(with own: Offset?, of loop: EdgeReactorID) -> Offset? {
+    divisions.withLock {
+      $0[loop] = own
+      return $0.values.min()
+    }
+  }
 
   /// Changes the node's state on another thread, and calls `done` there.
   public func change(

@@ -95,7 +95,7 @@ extension RowTable {
 
   public func snapshot() -> (count: Int, item: (Int) -> Item) { (count, { [values = rows.values] in values[$0] }) }
 
-  public mutating func limit(to memory: ShardMemory) { rows.quota.memory = memory.limit(.rows, for: Self.feature) }
+  public mutating func limit(to memory: ShardMemory) { rows.quota.memory = memory.limit(.rows) }
   public var memory: Int { rows.quota.usedMemory }
 
   public mutating func restore(_ item: Item) -> Bool { rows.restore(item) }

@@ -14,8 +14,8 @@ public struct ShardContext<Table: FeatureTable> {
   public var listeningTime: Instant { host.listeningTime }
   public var time: WallTime { host.moment.time }
   public var term: UInt64 { host.moment.term }
-  /// The offsets between which the log has committed entries. Retention has deleted those up to the lower bound.
-  public var log: (trimmed: Offset, committed: Offset) { host.log }
+  /// The offsets between which the log has committed entries. Messages up to `expired` may be gone.
+  public var log: (trimmed: Offset, expired: Offset, committed: Offset) { host.log }
 
   /// For what only the leader keeps. A table gets its limit with `limit(to:)`.
   public var memory: ShardMemory { host.memory }
@@ -141,15 +141,12 @@ public struct LogPage {
   public let pieces: [Bytes]
   /// Everything up to this offset was examined.
   public let upTo: Offset
-  /// Set if the read had to begin after this offset, because retention has deleted the messages before.
-  public let skippedUpTo: Offset?
-  /// Set if matching messages may have been among those.
+  /// Set if matching messages are gone before the first one of the page.
   public let gap: ReadGap?
 
-  package init(pieces: [Bytes], upTo: Offset, skippedUpTo: Offset?, gap: ReadGap?) {
+  package init(pieces: [Bytes], upTo: Offset, gap: ReadGap?) {
     self.pieces = pieces
     self.upTo = upTo
-    self.skippedUpTo = skippedUpTo
     self.gap = gap
   }
 }
@@ -159,7 +156,7 @@ package protocol FeatureHost: ShardContents {
   var shard: ShardID { get }
   var moment: (now: Instant, time: WallTime, term: UInt64) { get }
   var listeningTime: Instant { get }
-  var log: (trimmed: Offset, committed: Offset) { get }
+  var log: (trimmed: Offset, expired: Offset, committed: Offset) { get }
   var tables: FeatureTables { get nonmutating set }
   var memory: ShardMemory { get }
   var mayPropose: Bool { get }

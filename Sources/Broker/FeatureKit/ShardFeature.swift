@@ -30,8 +30,6 @@ public protocol ShardFeature: AnyObject, SendableMetatype {
   /// An administrator has removed entries from the table.
   func removed(_ removal: Table.Removal, _ shard: ShardContext<Table>)
   func measure(_ shard: ShardContext<Table>) -> [FeatureGauge: Int]
-  /// What the object uses of its limit in `ShardContext.memory`.
-  var memory: Int { get }
 }
 
 /// What a replica must be able to do.
@@ -124,8 +122,6 @@ extension ShardFeature {
   public func removed(_ removal: Table.Removal, _ shard: ShardContext<Table>) {}
 
   public func isIdle(_ shard: ShardContext<Table>) -> Bool { false }
-
-  public var memory: Int { 0 }
 
   /// Decodes the content of a reply that has crossed a link.
   public static func decode(_ content: FeatureReply.Content) throws(CodingError) -> FeatureReply.Content {

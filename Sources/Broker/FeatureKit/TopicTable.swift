@@ -24,11 +24,10 @@ public protocol TopicTable: FeatureTable {
   /// Applies an admitted record on every replica. `newest` is the topic's newest offset before it.
   mutating func apply(_ record: RecordView, newest: @autoclosure () -> Offset)
 
-  /// Not nil if the row keeps its topic: the topic is listed with this offset while it has no messages, and its
-  /// retention does not delete it.
+  /// Not nil if the row keeps its topic: the topic is listed with this offset while it has no messages.
   func keepsTopic(_ row: Row) -> Offset?
 
-  /// Retention has deleted the log before `first`. Returns whether this has removed the row. `newest` returns the
+  /// Retention has deleted the records of the topic before `first`. Returns whether this has removed the row. `newest` returns the
   /// newest offset of a topic.
   mutating func forget(rowAt index: Int, before first: Offset, _ newest: (UnsafeRawBufferPointer) -> Offset) -> Bool
 }
@@ -60,10 +59,13 @@ extension TopicTable {
     }
   }
 
-  package func mayGrow(within limit: ShardMemory) -> Bool { memory < limit.limit(.rows, for: Self.feature).bytes }
+  package func mayGrow(within limit: ShardMemory) -> Bool { memory < limit.limit(.rows).bytes }
 
   package func hasRow(for topic: UnsafeRawBufferPointer) -> Bool { rows.index(of: topic) != nil }
-  package func keeps(_ topic: UnsafeRawBufferPointer) -> Bool { rows[topic].flatMap(keepsTopic) != nil }
+
+  package func withTopic(ofRowAt index: Int, _ body: (UnsafeRawBufferPointer) -> Offset) -> Offset {
+    rows.withKey(at: index, body)
+  }
 
   package var rowCount: Int { rows.count }
 

@@ -14,6 +14,23 @@ extension JournalLog {
       into: &output)
   }
 
+  /// Writes a snapshot that is beyond the end of the log, which is then filled up to it. All entries must be committed
+  /// and durable.
+  public mutating func adopt(_ snapshot: Snapshot, into output: inout JournalOutput) {
+    precondition(failure == nil && damage == nil && snapshotInFlight == nil)
+    precondition(durable.next == next && snapshot.offset >= next, "the snapshot does not follow the log")
+    let stored = StoredSnapshot(snapshot)
+    snapshotInFlight = stored
+    fillTarget = snapshot.offset
+    // Without the mark, the snapshot would prove that entries are missing. It goes into both slots, in case one is
+    // damaged later. The truncation changes nothing, but waits for the marks before it.
+    let barrier = [DiskOperation.truncate(.mark, to: DurableMark.fileSize)]
+    var operations = barrier + nextMark()
+    operations += barrier + nextMark()
+    operations.append(.replace(.snapshot(snapshot.offset), header: snapshot.header, body: snapshot.body))
+    emit(.snapshot(stored), operations, into: &output)
+  }
+
   /// Writes the state before the first entry into a journal that has just been opened and has no intact snapshot. It is
   /// durable on return.
   public mutating func writeFirstSnapshot(_ body: Bytes, to disk: inout some Disk & ~Copyable) throws(DiskError) {
@@ -23,7 +40,7 @@ extension JournalLog {
     damagedSnapshots.removeAll { $0 == .zero }
   }
 
-  /// Whether the log was reset to a snapshot, and still lacks entries that the snapshot covers.
+  /// Whether the log has got a snapshot from elsewhere, and still lacks entries that the snapshot covers.
   public var isBeingFilled: Bool { next <= fillTarget }
 
   mutating func snapshotWritten(_ snapshot: StoredSnapshot, into output: inout JournalOutput) {

@@ -93,8 +93,6 @@ public struct JournalLog: ~Copyable, Sendable {
   public var retainedBytes: Int { segments.reduce(0) { $0 + $1.end } }
   /// The part of `retainedBytes` that erasing can release although no message was deleted.
   public var bookkeepingBytes: Int { segments.reduce(0) { $0 + $1.sizes.bookkeeping } }
-  /// How old the messages were that retention has deleted last, and when, if the reason was the size of the log.
-  public internal(set) var lastTrimBySize: (ageMilliseconds: Int64, at: WallTime)?
   public var segmentCount: Int { segments.count }
   /// The offset of the newest durable snapshot.
   public var snapshotOffset: Offset? { snapshots.last?.offset }

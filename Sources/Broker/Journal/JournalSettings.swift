@@ -27,35 +27,3 @@ public struct JournalSettings: Sendable {
 
   public init() {}
 }
-
-/// How many old messages are kept.
-public struct Retention: Hashable, Sendable {
-  public var ageMilliseconds: Int64
-  /// The size of the messages. Other entries do not count.
-  public var bytes: Int
-  /// The number of logs that share this size. Each can use all of it.
-  public var logs = 1
-  /// The messages of these logs from this time on fill the size, so older ones are deleted.
-  public var displacedBefore: WallTime?
-  /// Segments with these offsets do not count for the size, because they also have the messages of other shards. A rule
-  /// of 1 GiB that inherits 50 GiB would otherwise lose its history.
-  public var uncounted: ClosedRange<Offset>?
-
-  public var equalShare: Int { bytes / logs }
-
-  public init(ageMilliseconds: Int64, bytes: Int) {
-    self.ageMilliseconds = ageMilliseconds
-    self.bytes = bytes
-  }
-
-  public init(_ limits: ClusterSettings.Limits) {
-    self.init(ageMilliseconds: limits.age.map { Int64($0.milliseconds) } ?? .max, bytes: limits.bytes ?? .max)
-  }
-
-  /// Segments are closed at this fraction of the retention time or size.
-  ///
-  /// This way a small log expires too, and a removal deletes little more than it should.
-  static let segmentsPerLimit = 8
-  /// The minimum size at which a segment is closed because of its size.
-  static let smallestSegmentBytes = 1 << 20
-}

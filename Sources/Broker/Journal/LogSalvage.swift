@@ -112,12 +112,15 @@ public struct LogSalvage {
   /// more.
   private mutating func skipDamage() -> Finding? {
     let start = expected!
+    // Offsets can leap where entries were erased, but only in a segment that has a successor.
+    let successors = segmentOffsets.dropFirst(segmentIndex + 1)
+    let limit = max(start.value + UInt64(segment.count), successors.first?.value ?? 0)
     let found: (position: Int, offset: Offset)? = segment.withUnsafeBytes { all in
       let end = all.countWithoutTrailingZeroes
       var at = position + 1
       while at + RecordLayout.entryHeaderSize <= end {
         let offset = all.number(at + RecordLayout.offset)
-        if offset > start.value, offset - start.value <= UInt64(all.count),
+        if offset > start.value, offset <= limit,
           case .valid = RecordView.check(UnsafeRawBufferPointer(rebasing: all[at...]))
         {
           return (at, Offset(offset))

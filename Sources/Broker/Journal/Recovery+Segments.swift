@@ -3,7 +3,8 @@ internal import Core
 extension Recovery {
   /// Reads the segments, oldest first, up to the first damage.
   mutating func readSegments(_ disk: inout some Disk & ~Copyable) throws(DiskError) {
-    for (number, first) in segmentOffsets.enumerated() {
+    while segments.count < segmentOffsets.count {
+      let (number, first) = (segments.count, segmentOffsets[segments.count])
       if let previous = segments.last, previous.last.next != first {
         report(.missingEntries(from: previous.last.next, through: Offset(first.value - 1)))
         return
@@ -35,9 +36,7 @@ extension Recovery {
     -> Bool
   {
     let size = files[.segment(first, version: version(of: first))] ?? 0
-    if var segment = try savedIndex(of: first, &disk), segments.count + 1 < segmentOffsets.count,
-      segment.last.next == segmentOffsets[segments.count + 1]
-    {
+    if var segment = try savedIndex(of: first, &disk), isFollowedByItsSuccessor(segment) {
       segment.reserved = size
       guard size >= segment.end else {
         report(.missingEntries(from: first, through: segment.last))
@@ -51,9 +50,10 @@ extension Recovery {
     segment.version = version(of: first)
     segment.reserved = size
     let rest = try scan(&segment, &disk)
-    segments.append(segment)
     // The first offset of the next segment decides. The bytes after the last entry of this one are its footer.
-    guard segment.last.next == segmentOffsets[segments.count] else {
+    let isWhole = isFollowedByItsSuccessor(segment)
+    segments.append(segment)
+    guard isWhole else {
       let isShort = rest.withUnsafeBytes { $0.countWithoutTrailingZeroes == 0 }
       report(
         isShort
@@ -62,6 +62,15 @@ extension Recovery {
       return false
     }
     return true
+  }
+
+  /// Call this before the segment is added. It forgets the segments that this one has absorbed, if a crash has left them.
+  private mutating func isFollowedByItsSuccessor(_ segment: Segment) -> Bool {
+    let number = segments.count + 1
+    if segment.version > 0, let successor = segmentOffsets[number...].firstIndex(of: segment.last.next) {
+      segmentOffsets.removeSubrange(number..<successor)
+    }
+    return segmentOffsets[number] == segment.last.next
   }
 
   /// Reads the active segment, starting at its last index point. Returns false if it is damaged.

@@ -2,14 +2,13 @@ internal import Core
 
 /// The size of entries, by their use. Memberships and the small entries that stand for erased ones are neither kind.
 struct EntrySizes: Equatable, Sendable {
-  /// What was published, including the renewals of leases. Only this counts for retention.
+  /// What was published, including the renewals of leases.
   var messages = 0
   /// Entries that nobody needs once a snapshot contains their result, such as the changes of sessions, and the renewals
   /// of streams by their readers.
   var bookkeeping = 0
 
-  /// Whether the record has no message, and a `TopicChange` without an effect. Other records without a message come
-  /// from publishers, at any rate, so only retention can bound them.
+  /// Whether the record has no message, and a `TopicChange` without an effect.
   @inline(__always) private static func isNote(_ record: RecordView) -> Bool {
     record.isSilent && record.properties.starts(with: [2, 0])
   }

@@ -1,7 +1,7 @@
 public import Core
 
-/// A new version of a closed segment, from which entries are erased. The owner passes it all entries of the segment in
-/// order.
+/// A new version of a closed segment, or of several in a row, from which entries are erased. The owner passes it all their
+/// entries in order.
 ///
 /// Consecutive erased entries of the same term become one small entry, which keeps their offsets.
 public struct SegmentReplacement: ~Copyable {
@@ -24,16 +24,18 @@ public struct SegmentReplacement: ~Copyable {
   private(set) var entries: ByteBuffer
   private var run: ErasedRun?
 
-  init(for segment: Segment, indexSpacing: Int) {
-    last = segment.last
-    next = segment.first
-    replacedBytes = segment.end
-    entries = ByteBuffer(capacity: segment.end)
+  init(for old: ArraySlice<Segment>, indexSpacing: Int) {
+    let oldest = old[old.startIndex]
+    last = old[old.endIndex - 1].last
+    next = oldest.first
+    replacedBytes = old.reduce(0) { $0 + $1.end }
+    entries = ByteBuffer(capacity: replacedBytes)
     self.indexSpacing = indexSpacing
-    self.segment = Segment(first: segment.first)
-    self.segment.version = segment.version + 1
+    segment = Segment(first: oldest.first)
+    segment.version = oldest.version + 1
   }
 
+  public var first: Offset { segment.first }
   public var isComplete: Bool { next > last }
 
   public mutating func keep(_ entry: RecordView) {
@@ -79,17 +81,17 @@ public struct SegmentReplacement: ~Copyable {
 /// Erasing entries from closed segments.
 ///
 /// The steps on disk: write a new version of the segment and its index, then delete the old ones. After a crash between
-/// these steps, `open` uses the newest version.
+/// these steps, `open` uses the newest version, and ignores the segments that it has absorbed.
 extension JournalLog {
-  /// Starts a new version of the first closed segment that contains any of these offsets. Returns nil if there is none.
-  public func replacement(forEntriesIn range: ClosedRange<Offset>) -> SegmentReplacement? {
+  /// Starts a new version of the first closed segment that contains any of these offsets, or with `merging` of all of
+  /// them. Returns nil if there is none.
+  public func replacement(forEntriesIn range: ClosedRange<Offset>, merging: Bool = false) -> SegmentReplacement? {
     guard failure == nil, damage == nil, replacement == nil else { return nil }
-    for number in segments.indices.dropLast()
-    where segments[number].last >= range.lowerBound && segments[number + 1].isCreated {
-      guard segments[number].first <= range.upperBound else { return nil }
-      return SegmentReplacement(for: segments[number], indexSpacing: settings.indexSpacingBytes)
+    let numbers = segments.indices.dropLast().filter {
+      segments[$0].last >= range.lowerBound && segments[$0].first <= range.upperBound && segments[$0 + 1].isCreated
     }
-    return nil
+    guard let first = numbers.first, let last = merging ? numbers.last : first else { return nil }
+    return SegmentReplacement(for: segments[first...last], indexSpacing: settings.indexSpacingBytes)
   }
 
   /// Whether the segments up to the one with `offset` are closed for good. A closed segment with entries after
@@ -122,10 +124,12 @@ extension JournalLog {
     guard let new = replacement.take(), let number = segments.firstIndex(where: { $0.first == new.first }) else {
       preconditionFailure("the segment was removed while it was replaced")
     }
-    let old = segments[number]
-    segments[number] = new
-    output.facts.append(.erased(bytes: old.end - new.end))
-    emit(.cleanup, [.delete(old.file), .delete(old.indexFile)], into: &output)
+    let old = Array(segments[number...].prefix { $0.first <= new.last })
+    segments.replaceSubrange(number..<number + old.count, with: [new])
+    // Pending writes name their segments by number, and those are all later ones.
+    removedSegments += old.count - 1
+    output.facts.append(.erased(bytes: old.reduce(0) { $0 + $1.end } - new.end))
+    emit(.cleanup, old.flatMap { [.delete($0.file), .delete($0.indexFile)] }, into: &output)
   }
 
   /// Handles a full disk. The current version remains.
@@ -133,37 +137,5 @@ extension JournalLog {
     guard let new = replacement.take() else { return }
     emit(.cleanup, [.delete(new.file), .delete(new.indexFile)], into: &output)
     output.facts.append(.erasingFailed(from: new.first))
-  }
-}
-
-extension ByteBuffer {
-  /// Appends the entry that stands for erased ones.
-  fileprivate mutating func append(erased offsets: ClosedRange<Offset>, time: WallTime, term: UInt64) {
-    let stamp = RecordStamp(offset: offsets.lowerBound, previous: offsets.upperBound, time: time, term: term)
-    ControlEntry.append(.erased, body: UnsafeRawBufferPointer(start: nil, count: 0), stamp: stamp, into: &self)
-  }
-}
-
-extension ReadEntries {
-  /// Returns the entries with one entry for each offset, as consensus needs them. If many were erased, it returns only
-  /// the first ones.
-  public func withEveryOffset(maximumBytes: Int) -> Bytes {
-    bytes.withUnsafeBytes { memory in
-      guard RecordSequence(trusting: memory).contains(where: { $0.lastOffset > $0.offset }) else { return bytes }
-      var result = ByteBuffer()
-      for entry in RecordSequence(trusting: memory) {
-        guard entry.kind == .erased else {
-          result.append(entry.encoded)
-          continue
-        }
-        var offset = max(entry.offset, first)
-        while offset <= entry.lastOffset {
-          result.append(erased: offset...offset, time: entry.time, term: entry.term)
-          offset = offset.next
-          if result.count >= maximumBytes { return result.freeze() }
-        }
-      }
-      return result.freeze()
-    }
   }
 }

@@ -58,9 +58,6 @@ struct PendingBirths {
   var mapWhileCopying: ShardMap?
 
   var isEmpty: Bool { children.isEmpty }
-
-  /// A child can have a longer retention, so the parent applies its own only to make space for the birth.
-  func allowsTrimming(at level: DiskLevel) -> Bool { isEmpty || (!isInProgress && level != .ample) }
 }
 
 /// What a broker needs to create its replica of a new shard from that of the parent.

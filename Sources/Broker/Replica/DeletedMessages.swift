@@ -3,16 +3,18 @@ public import Journal
 internal import Shard
 internal import ShardAPI
 
-/// Which messages in a shard's log were deleted, never became valid, or belong to another shard, for programs that
+/// Which messages in a shard's log were deleted, have expired, never became valid, or belong to another shard, for programs that
 /// read the log without a replica.
 public struct DeletedMessages {
   private var visibility = RecordVisibility()
+  private var state = ShardState()
   private let snapshotOffset: Offset
 
   public init(_ snapshot: Snapshot?) {
     snapshotOffset = snapshot?.offset ?? .zero
     if let snapshot, case .success(let known) = ReplicaSnapshot.decode(snapshot.body, tables: nil) {
-      visibility = known.state.visibility
+      state = known.state
+      visibility = state.visibility
     }
   }
 
@@ -32,8 +34,10 @@ public struct DeletedMessages {
     }
   }
 
+  /// A current value stays when its message has expired.
   public func contains(_ record: RecordView) -> Bool {
-    record.offset <= visibility.start(of: record.topic) || visibility.isIncomplete(record.offset)
+    if record.offset <= state.applied, state.isHidden(record), !state.isCurrentValue(record) { return true }
+    return record.offset <= visibility.start(of: record.topic) || visibility.isIncomplete(record.offset)
       || visibility.isOfOtherShard(record) || visibility.removal(of: record.offset) != nil
   }
 }

@@ -2,229 +2,219 @@ internal import Core
 internal import Journal
 internal import Shard
 
-/// Releases the disk space of deleted messages, of the other half after a split, and of bookkeeping: the entries that
-/// are not messages. Retention does not count those, so nothing else limits them.
+/// Writes closed segments again, without the entries that nobody can read.
+///
+/// Deleted messages and the other half of a split must leave the disk, whatever that costs. The leader decides when:
 ///
 /// ```
-///   the leader: all replicas have the deleted messages ─▶ command `eraseDeleted`
-///   each replica: wait for two snapshots ─▶ read one segment after the other ─▶ write it again without these messages
+///   command `eraseDeleted` ─▶ each replica: wait for two snapshots ─▶ write each segment of the range again
 /// ```
 ///
-/// A replica that joins later receives a snapshot, and then `erased` entries instead of the messages. A replica that
-/// was removed from the shard and returns with an old log cannot apply such an entry, and starts over.
+/// Expired messages and bookkeeping only waste space, so each replica cleans by itself, and only where it pays. It
+/// writes a segment again if that frees half of it. So it writes no more than it frees, and the log is at most twice
+/// as large as its messages. What is left of a flood is tiny, so it joins the segments before it.
 ///
-/// The leader waits for all replicas, because one that lacked the deleted messages could not continue its log from the
-/// others.
+/// Nobody waits for a replica that is down. When it returns, it takes the leader's state instead of the erased entries.
 final class Eraser {
-  /// Each replica needs two snapshots after the command, and a snapshot needs a new entry. In an idle shard, the leader
-  /// writes these entries.
-  private static var entriesAfterCommand: Int { 3 }
-  /// The time between two of these entries, and before a lost command is repeated.
-  private static var repetition: TimeSpan { .seconds(5) }
   private static var pauseAfterFailure: TimeSpan { .seconds(10) }
-  /// A replica that has started late gets no such entries. After this time, it continues with one snapshot.
-  private static var patience: TimeSpan { .seconds(30) }
+  /// Joining segments may write this much, or a quarter of what the cleaning frees.
+  private static var smallestJoin: Int { 64 << 10 }
+  /// With so much bookkeeping, the leader refuses the commands of clients: they come faster than it can erase them.
+  private static var mostBookkeeping: Int { 128 << 20 }
 
-  /// A replica that lacks erased entries must copy the whole log. So the others wait for it, until they have this much
-  /// bookkeeping in excess. At twice this size, and more than the messages have, the leader refuses the commands of
-  /// clients: they come faster than it can erase them.
-  private static var bookkeepingSlack: Int { 64 << 20 }
+  private enum Purpose { case erasing, cleaning, surveying }
+
+  /// The segments that are being read.
+  private struct Pass {
+    let purpose: Purpose
+    let first: Offset
+    let last: Offset
+    var next: Offset
+    var survey = SegmentSurvey()
+  }
 
   private let store: ReplicaStore
+  private let settings: ReplicaSettings
   /// The number of commands that were handled, see `Deletions`.
   private var commands: UInt64 = 0
   /// Where deleted messages may still be.
   private var range: ClosedRange<Offset>?
-  /// The new version of the segment that is being examined.
+  /// An offset at or after the newest command. Earlier snapshots contain what was deleted, and the journal may need all
+  /// entries after them when it is opened.
+  private var commandOffset = Offset.zero
+  private var pass: Pass?
   private var replacement: SegmentReplacement?
   private var isReading = false
   /// The disk was full, or could not be read.
   private var pausedUntil = Instant.zero
-  /// As the leader: when the last command, or an entry after it, was written.
-  private var requestedAt: Instant?
-  /// The number of entries to write after the command, see `entriesAfterCommand`. Followers know it too, because the
-  /// leader can change.
-  private var remainingEntries = 0
+  /// By the first offset of the segment, and valid for these rules. For lookups only.
+  private var surveys: [Offset: SegmentSurvey] = [:]
+  private var surveyedRules = RetentionRules()
+  /// Where the last pass for deleted messages began, until the disk has its result.
+  private var erasedFrom: Offset?
+  /// Set when there is enough to clean, until no segment is worth it.
+  var isCleaning = false
 
-  /// An offset at or after the newest command, and when it was applied. Earlier snapshots contain what was deleted, and
-  /// the journal may need all entries after them when it is opened.
-  private var command = (offset: Offset.zero, appliedAt: Instant.zero)
+  init(_ store: ReplicaStore, _ settings: ReplicaSettings) {
+    self.store = store
+    self.settings = settings
+  }
 
-  /// As the leader: the end of the log when it had enough bookkeeping for erasing. In a busy shard, the replicas never
-  /// all have the newest entry.
-  private var bookkeepingEnd: Offset?
-  /// Whether the commands of clients must wait.
-  private(set) var isOverwhelmed = false
+  /// Whether the other shards of the event loop must wait, because a new segment needs memory for all of it.
+  var isErasing: Bool { pass != nil || store.log.isReplacingSegment }
 
-  /// The other half of the split at `split` is erased up to `offset`.
-  private var divided = (split: Offset.zero, offset: Offset.zero)
+  /// The offset that both snapshots must have passed before erasing can go on; nil if it does not wait for that.
+  var awaitedSnapshot: Offset? { range != nil && store.snapshots.olderOffset < commandOffset ? commandOffset : nil }
 
-  init(_ store: ReplicaStore) { self.store = store }
+  var isOverwhelmed: Bool { store.log.bookkeepingBytes >= max(Self.mostBookkeeping, store.log.retainedBytes / 4 * 3) }
 
   /// Where the log may still have the messages of other shards.
-  var undivided: ClosedRange<Offset>? {
-    let split = store.state.visibility.sharedUpTo
-    let done = divided.split == split ? divided.offset : .zero
-    return done < split ? done.next...split : nil
+  var firstUndivided: Offset? {
+    let first = max(store.log.first, store.state.keepsOtherHalf ? .zero : range?.lowerBound ?? Offset(.max))
+    return first <= store.state.visibility.sharedUpTo ? first : nil
   }
 
-  /// Whether the last tick has waited for a snapshot that is under way.
-  var awaitsSnapshot = false
-
-  /// Whether the other shards of the event loop must wait. After a plan of splits they all erase at once, and on a slow
-  /// disk their snapshots together would hold up every publish.
-  var isErasing: Bool { replacement != nil || awaitsSnapshot }
-
-  /// As the leader: whether the last command, or the last entry after it, is long enough ago for another one.
-  func mayRequest(at now: Instant) -> Bool { requestedAt.map { now - $0 >= Eraser.repetition } ?? true }
-
-  var needsEmptyEntry: Bool { remainingEntries > 0 }
-
-  func emptyEntryAppended(at now: Instant) {
-    remainingEntries -= 1
-    requestedAt = now
-  }
-
-  /// As the leader: the command that allows all replicas to erase what was deleted, if that is worth the work.
-  /// `isReplicated` says whether all of them have the log up to an offset.
-  func request(
-    _ settings: ReplicaSettings, isSpaceNeeded: Bool, at now: Instant, wall: WallTime, isReplicated: (Offset) -> Bool
-  ) -> ShardCommand? {
-    // Until a split is complete, the child may need its half from this log.
-    if let half = store.state.half, !store.map.hasCompleted(ShardID(half.map.count - 1)) { return nil }
-    var command = requestForOtherHalf(isReplicated)
-    if command == nil, range == nil {
-      command =
-        requestForDeletions(settings, isSpaceNeeded: isSpaceNeeded, wall: wall, isReplicated)
-        ?? requestForBookkeeping(settings, isSpaceNeeded: isSpaceNeeded, isReplicated)
+  /// As the leader: the command that lets all replicas erase what was deleted, if that is worth the work.
+  func request(isSpaceNeeded: Bool, wall: WallTime) -> ShardCommand? {
+    guard !store.isSharedWithNewShard else { return nil }
+    // It waits for the whole plan, so that several splits write the log only once.
+    if store.state.keepsOtherHalf {
+      guard store.cluster.isSplitting(store.map) else {
+        return .eraseDeleted(upTo: store.state.visibility.sharedUpTo, bytes: 0)
+      }
     }
-    if command != nil {
-      requestedAt = now
-      bookkeepingEnd = nil
-    }
-    return command
-  }
-
-  /// It waits for the whole plan, so that several splits write the log only once.
-  private func requestForOtherHalf(_ isReplicated: (Offset) -> Bool) -> ShardCommand? {
-    let split = store.state.visibility.sharedUpTo
-    guard store.state.keepsOtherHalf, !store.cluster.isSplitting(store.map), isReplicated(split) else { return nil }
-    return .eraseDeleted(upTo: split, bytes: 0)
-  }
-
-  private func requestForDeletions(
-    _ settings: ReplicaSettings, isSpaceNeeded: Bool, wall: WallTime, _ isReplicated: (Offset) -> Bool
-  ) -> ShardCommand? {
-    guard let waiting = store.state.deletions.waiting, isReplicated(waiting.last) else { return nil }
+    guard range == nil, let waiting = store.state.deletions.waiting else { return nil }
     let isLarge = waiting.bytes >= max(settings.smallestErasure, store.log.retainedBytes / 8, store.snapshots.lastSize)
     guard isSpaceNeeded || isLarge || wall.milliseconds - waiting.since.milliseconds >= settings.eraseAfter.milliseconds
     else { return nil }
     return .eraseDeleted(upTo: waiting.last, bytes: waiting.bytes)
   }
 
-  private func requestForBookkeeping(_ settings: ReplicaSettings, isSpaceNeeded: Bool, _ isReplicated: (Offset) -> Bool)
-    -> ShardCommand?
-  {
-    let excess = excessBookkeeping(settings)
-    guard excess >= 0 || (isSpaceNeeded && store.log.bookkeepingBytes >= settings.smallestErasure) else {
-      bookkeepingEnd = nil
-      return nil
+  /// Returns the next part of the log to read, if there is one. Pass its entries to `examine`.
+  func nextRead(mayBegin: Bool, isSpaceNeeded: Bool, at now: Instant, into output: inout JournalOutput) -> ReadPlan? {
+    noteCommands()
+    guard !isReading, now >= pausedUntil else { return nil }
+    if let range { store.log.closeActiveSegment(ifStartsBy: range.upperBound, into: &output) }
+    if pass == nil, mayBegin, !store.log.isReplacingSegment {
+      if range != nil { beginErasing() }
+      if range == nil, isCleaning { beginCleaning(isSpaceNeeded: isSpaceNeeded) }
     }
-    let end = bookkeepingEnd ?? store.committed
-    bookkeepingEnd = end
-    return isReplicated(end) || excess >= Eraser.bookkeepingSlack ? .eraseDeleted(upTo: end, bytes: 0) : nil
-  }
-
-  /// Erasing costs two snapshots, so it must release at least the size of one.
-  private func excessBookkeeping(_ settings: ReplicaSettings) -> Int {
-    let worthErasing = max(
-      settings.smallestErasure, min(settings.bookkeepingBytes, store.retention.equalShare / 4), store.snapshots.lastSize
-    )
-    return store.log.bookkeepingBytes - worthErasing
-  }
-
-  /// Call this about once a second.
-  func measureBookkeeping(_ settings: ReplicaSettings) {
-    isOverwhelmed = excessBookkeeping(settings) >= max(2 * Eraser.bookkeepingSlack, store.log.retainedBytes / 2)
-  }
-
-  /// Returns the next part of the log to examine, if there is one. Pass its entries to `erase`.
-  func nextRead(maximumBytes: Int, mayBegin: Bool, at now: Instant, into output: inout JournalOutput) -> ReadPlan? {
-    let deletions = store.state.deletions
-    if deletions.commands != commands, let erasable = deletions.erasable {
-      // After a restart it is unknown how much was erased.
-      let isNext = deletions.commands == commands + 1
-      let first = isNext ? min(erasable.lowerBound, range?.lowerBound ?? erasable.lowerBound) : Offset(1)
-      range = first...erasable.upperBound
-      // It has kept entries that can be erased now.
-      replacement = nil
-      commands = deletions.commands
-      command = (store.committed, now)
-      remainingEntries = Eraser.entriesAfterCommand
-    }
-    noteDivided()
-    guard let range, !isReading, now >= pausedUntil else { return nil }
-    store.log.closeActiveSegment(ifStartsBy: range.upperBound, into: &output)
-    guard store.snapshots.olderOffset >= command.offset else {
-      guard mayBegin else { return nil }
-      awaitsSnapshot = store.snapshots.canBegin || !store.snapshots.isIdle
-      if store.snapshots.canBegin {
-        store.snapshots.isWanted = true
-      } else if store.snapshots.isIdle, now - command.appliedAt >= Eraser.patience {
-        store.removeFallbackSnapshot(into: &output)
-      }
-      return nil
-    }
-    if replacement == nil {
-      guard mayBegin, store.log.isFinal(upTo: range.upperBound, committed: store.committed) else { return nil }
-      replacement = store.log.replacement(forEntriesIn: range)
-    }
-    guard let next = replacement?.next else {
-      if !store.log.isReplacingSegment { self.range = nil }
-      return nil
-    }
-    guard let plan = store.log.plan(from: next, maximumBytes: maximumBytes) else {
-      replacement = nil // Retention has deleted the segment.
+    guard let next = pass?.next else { return nil }
+    guard let plan = store.log.plan(from: next, maximumBytes: settings.examinedBytesPerErasure) else {
+      abandonPass() // Retention has deleted the segment.
       return nil
     }
     isReading = true
     return plan
   }
 
-  private func noteDivided() {
-    guard let undivided, !store.state.keepsOtherHalf, !store.log.isReplacingSegment else { return }
-    let next = max(undivided.lowerBound, range?.lowerBound ?? undivided.upperBound.next)
-    divided = (undivided.upperBound, Offset(next.value - 1))
+  private func noteCommands() {
+    let deletions = store.state.deletions
+    guard deletions.commands != commands, let erasable = deletions.erasable else { return }
+    // After a restart it is unknown how much was erased.
+    let isNext = deletions.commands == commands + 1
+    range =
+      (isNext ? min(erasable.lowerBound, range?.lowerBound ?? erasable.lowerBound) : Offset(1))...erasable.upperBound
+    // It has kept entries that can be erased now.
+    abandonPass()
+    commands = deletions.commands
+    commandOffset = store.committed
+  }
+
+  private func abandonPass() {
+    pass = nil
+    replacement = nil
+  }
+
+  private func beginErasing() {
+    guard let range, awaitedSnapshot == nil, store.log.isFinal(upTo: range.upperBound, committed: store.committed)
+    else {
+      return
+    }
+    if !begin(.erasing, range) { self.range = nil }
+  }
+
+  private func beginCleaning(isSpaceNeeded: Bool) {
+    if !surveyedRules.hasSameLimits(as: store.state.expiry.rules) {
+      (surveys, surveyedRules) = ([:], store.state.expiry.rules)
+    }
+    let (starts, oldest) = (store.state.expiry.starts, store.state.oldestNeeded)
+    let segments = store.log.closedSegments(before: store.snapshots.olderOffset.next)
+    if surveys.count > 2 * segments.count { surveys = surveys.filter { $0.key >= store.log.first } }
+    // Trimming takes the first ones without writing. The heirs of a split share theirs until they erase.
+    let first = max(oldest, store.state.keepsOtherHalf ? store.state.visibility.sharedUpTo.next : .zero)
+    for (index, segment) in segments.enumerated() where segment.last >= first {
+      guard let kept = surveys[segment.first]?.keptBytes(starts: starts) else {
+        return pass = Pass(purpose: .surveying, first: segment.first, last: segment.last, next: segment.first)
+      }
+      let freed = segment.bytes - kept
+      guard freed > 0, freed >= segment.bytes / (isSpaceNeeded ? 8 : 2) else { continue }
+      var room = min(max(Self.smallestJoin, freed / 4), store.log.settings.segmentBytes - kept)
+      let joined = segments[..<index].reversed().prefix {
+        room -= $0.bytes
+        return room >= 0 && $0.last >= first
+      }
+      _ = begin(.cleaning, (joined.last ?? segment).first...segment.last)
+      return
+    }
+    isCleaning = false
+  }
+
+  private func begin(_ purpose: Purpose, _ offsets: ClosedRange<Offset>) -> Bool {
+    guard let new = store.log.replacement(forEntriesIn: offsets, merging: purpose == .cleaning) else { return false }
+    pass = Pass(purpose: purpose, first: new.first, last: new.last, next: new.next)
+    replacement = consume new
+    return true
   }
 
   /// Handles entries that were read. Nil means that they could not be read, and are read again later.
-  func erase(from entries: ReadEntries?, into output: inout JournalOutput) {
+  func examine(_ entries: ReadEntries?, into output: inout JournalOutput) {
     isReading = false
-    guard var new = replacement.take(), let entries, let range else { return }
-    let state = store.state
+    guard var current = pass.take(), let entries, entries.first == current.next else { return abandonPass() }
+    var new = replacement.take()
+    let (state, snapshot) = (store.state, store.snapshots.olderOffset)
     entries.bytes.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) {
-        if entry.kind == .erased || (entry.offset <= range.upperBound && !state.needsOnDisk(entry)) {
-          new.erase(entry)
+        // An opening replays the entries after the older snapshot.
+        if current.survey.add(entry, state) || (entry.offset > snapshot && entry.kind != .erased) {
+          new?.keep(entry)
         } else {
-          new.keep(entry)
+          new?.erase(entry)
         }
       }
     }
-    guard new.isComplete else {
+    current.next = entries.next.offset
+    guard current.next > current.last else {
+      pass = current
       replacement = consume new
       return
     }
-    self.range = new.last < range.upperBound ? new.last.next...range.upperBound : nil
-    if new.savedBytes > 0 { store.log.replace(with: new, into: &output) }
+    // The rules can have changed meanwhile.
+    if state.expiry.rules.hasSameLimits(as: surveyedRules), current.last <= snapshot {
+      surveys[current.first] = current.survey
+    }
+    erasedFrom = current.purpose == .erasing ? current.first : nil
+    if current.purpose == .erasing, let range {
+      self.range = current.last < range.upperBound ? current.last.next...range.upperBound : nil
+    }
+    guard let complete = new.take() else { return }
+    if complete.savedBytes > 0 { store.log.replace(with: complete, into: &output) }
   }
 
   /// Handles a full disk.
   func retry(from first: Offset, at now: Instant) {
-    guard let last = store.state.deletions.erasable?.upperBound, first <= last else { return }
-    range = min(first, range?.lowerBound ?? first)...last
+    surveys[first] = nil
     pause(at: now)
+    guard erasedFrom == first, let last = store.state.deletions.erasable?.upperBound, first <= last else { return }
+    range = min(first, range?.lowerBound ?? first)...last
   }
 
-  func pause(at now: Instant) { pausedUntil = now + Eraser.pauseAfterFailure }
+  func pause(at now: Instant) { pausedUntil = now + Self.pauseAfterFailure }
+}
+
+extension ReplicaStore {
+  /// Until a split is complete, the child may need its half from this log.
+  var isSharedWithNewShard: Bool {
+    !births.isEmpty || state.half.map { !map.hasCompleted(ShardID($0.map.count - 1)) } == true
+  }
 }

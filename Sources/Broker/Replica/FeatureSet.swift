@@ -47,7 +47,13 @@ struct ReplicaFeatureHost: FeatureHost {
     (replica.clock, replica.features.time, replica.group.term)
   }
   var listeningTime: Instant { replica.listeningClock.time(at: replica.clock) }
-  var log: (trimmed: Offset, committed: Offset) { (replica.store.beforeFirst, replica.committed) }
+  var log: (trimmed: Offset, expired: Offset, committed: Offset) {
+    let store = replica.store
+    return (
+      max(store.beforeFirst, Offset(store.state.oldestNeeded.value - 1)), store.state.expiry.expiredUpTo,
+      store.committed
+    )
+  }
   var memory: ShardMemory { replica.memory }
   var mayPropose: Bool { replica.appendRefusal == nil && !replica.commandBatch.isFull }
 
@@ -74,10 +80,7 @@ struct ReplicaFeatureHost: FeatureHost {
     replica.state.topics.newest(matching: filters, after: offset, atMost: most)
   }
 
-  func isDeleted(_ record: RecordView) -> Bool {
-    (replica.state.visibility.hasDeletions && record.offset <= replica.state.visibility.start(of: record.topic))
-      || replica.state.visibility.removal(of: record.offset) != nil
-  }
+  func isDeleted(_ record: RecordView) -> Bool { replica.store.state.isDeleted(record) }
 
   func feature<Feature: ShardFeature>(_ type: Feature.Type) -> Feature? { replica.features[type.tag] as? Feature }
 
@@ -142,7 +145,8 @@ struct ReplicaFeatureHost: FeatureHost {
     _ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void
   ) {
     let request = ReadRequest(filters: filters, start: .after(offset), maximumBytes: maximumBytes)
-    var scan = LogScan(request, for: Requester(edge: EdgeReactorID(0), ticket: .none), position: offset)
+    var scan = LogScan(
+      request, for: Requester(edge: EdgeReactorID(0), ticket: .none), position: offset, committed: replica.committed)
     scan.completion = then
     replica.features.reads.append(scan)
   }

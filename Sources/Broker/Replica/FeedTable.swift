@@ -139,7 +139,8 @@ struct FeedTable {
 
   /// Sends one push to each feed with matching records.
   mutating func push(
-    _ shard: ShardID, upTo committed: Offset, counting counters: inout ReplicaCounters, into output: inout ReplicaOutput
+    _ shard: ShardID, upTo committed: Offset, expired: Offset, counting counters: inout ReplicaCounters,
+    into output: inout ReplicaOutput
   ) {
     for number in pushing {
       let index = Int(number)
@@ -149,7 +150,9 @@ struct FeedTable {
       counters.pushes += 1
       for piece in pieces { counters.pushedBytes += UInt64(piece.count) }
       output.replies.append(
-        AddressedReply(edge: feeds[index].edge, reply: .push(FeedPush(shard: shard, pieces: pieces, upTo: committed))))
+        AddressedReply(
+          edge: feeds[index].edge,
+          reply: .push(FeedPush(shard: shard, pieces: pieces, upTo: committed, expiredUpTo: expired))))
     }
     pushing.clear()
   }
@@ -176,12 +179,16 @@ struct FeedTable {
   }
 
   /// Reports the shard's progress to the feeds without matching records.
-  mutating func pushProgress(_ shard: ShardID, upTo committed: Offset, into output: inout ReplicaOutput) {
+  mutating func pushProgress(
+    _ shard: ShardID, upTo committed: Offset, expired: Offset, into output: inout ReplicaOutput
+  ) {
     for index in feeds.indices {
       guard feeds[index].filters > 0, feeds[index].pushedUpTo < committed else { continue }
       feeds[index].pushedUpTo = committed
       output.replies.append(
-        AddressedReply(edge: feeds[index].edge, reply: .push(FeedPush(shard: shard, pieces: [], upTo: committed))))
+        AddressedReply(
+          edge: feeds[index].edge,
+          reply: .push(FeedPush(shard: shard, pieces: [], upTo: committed, expiredUpTo: expired))))
     }
   }
 }

@@ -7,17 +7,14 @@ internal import ShardAPI
 /// Turns the records that a leader receives into entries of its log: asks the gate about each, and gives it its offset
 /// and its time.
 struct PublishAdmission {
-  var gate: PublishGate
+  var gate = PublishGate()
   var order = BatchOrder()
   var writers = LargestShares()
   var prefixes = BusiestPrefixes()
   /// The newest time stamp. Later ones are never lower.
   private var newestStamp: WallTime
 
-  init(_ settings: ReplicaSettings, time: WallTime) {
-    gate = PublishGate(bytesPerOwner: settings.cluster.limits(of: settings.shard, in: settings.shardMap).bytesPerUser)
-    newestStamp = time
-  }
+  init(time: WallTime) { newestStamp = time }
 
   /// Returns the time stamp for an entry that is appended at this time.
   @discardableResult mutating func stamp(_ wall: WallTime) -> WallTime {
@@ -34,7 +31,6 @@ struct PublishAdmission {
     let stamped = stamp(wall)
     let entries = batch.entries
     let target = records.reserve(batch.records.count)
-    let timesToLive = store.cluster.timesToLive
     var offset = next
     let kept = batch.records.withUnsafeBytes { memory -> Int in
       guard let base = memory.baseAddress else { return 0 }
@@ -68,7 +64,6 @@ struct PublishAdmission {
           prefixes.add(record.topic, at: last)
           (target + to).copyMemory(from: base + from - length, byteCount: length)
           while offset <= last {
-            if !timesToLive.isEmpty { timesToLive.limitTimeToLive(ofRecordAt: target + to) }
             RecordStamp(offset: offset, previous: previous, time: stamped, term: term).stamp(target + to)
             to += RecordView(trusting: target + to).length
             previous = offset

@@ -37,9 +37,7 @@ package final class ReplicaBuilder<Storage: Disk> {
   /// Adds a stamped entry. Offsets that it leaves out count as erased.
   package func add(_ entry: RecordView) throws(DiskError) {
     if entry.offset > last.next {
-      let stamp = RecordStamp(
-        offset: last.next, previous: Offset(entry.offset.value - 1), time: entry.time, term: Self.term)
-      ControlEntry.append(.erased, body: UnsafeRawBufferPointer(start: nil, count: 0), stamp: stamp, into: &pending)
+      pending.append(erased: last.next...Offset(entry.offset.value - 1), time: entry.time, term: Self.term)
     }
     pending.append(entry.encoded)
     last = entry.offset

@@ -1,4 +1,4 @@
-internal import Core
+public import Core
 internal import Journal
 internal import Raft
 internal import Shard
@@ -11,6 +11,9 @@ public struct MaintenanceAllowance: Sendable {
   public var mayTrim: Bool
   /// Writing a segment again needs memory for all of it. One at a time is enough for an event loop.
   public var mayErase: Bool
+  /// The heirs of a split share their files, and a file is freed when the last one has written its own part. So they go
+  /// through the log side by side. That needs little space, and all but the first find the file in the page cache.
+  public var firstUndivided: Offset?
 
   public init(mayBeginSnapshot: Bool = true, mayTrim: Bool = true, mayErase: Bool = true) {
     self.mayBeginSnapshot = mayBeginSnapshot
@@ -23,26 +26,38 @@ public struct MaintenanceAllowance: Sendable {
 final class ReplicaMaintenance {
   /// The minimum time between two passes over the topics for expired current values.
   private static var expiryInterval: TimeSpan { .seconds(5) }
-  /// Enough to close a segment and write a large snapshot.
-  private static var hurryTime: TimeSpan { .seconds(30) }
+  /// How long a replica waits for an entry that allows a snapshot, or for the other heirs of a split.
+  private static var patience: TimeSpan { .seconds(30) }
+  /// The time before a leader repeats a command that was lost.
+  private static var repetition: TimeSpan { .seconds(5) }
+  /// A log has at least this many segments for its size, and for its longest age. So it frees its space in small steps.
+  private static var segmentsPerLimit: Int { 8 }
+  /// A pass over the topics waits one second for this many of them.
+  private static var topicsPerSecond: Int { 2000 }
 
   private let settings: ReplicaSettings
   private let store: ReplicaStore
   private let transfers: ReplicaTransfers
-  var eraser: Eraser
+  private(set) var eraser: Eraser
   var allowance = MaintenanceAllowance()
   /// The disk had no space for the term and vote. The next tick writes them again.
   var needsHardStateSave = false
   var isClosing = false
   /// As the leader: whether a command that visits whole tables is not applied yet.
   var hasProposedSweep = false
-  /// As the leader: whether the last search has left topics whose time to live has passed.
-  var hasMoreExpiredTopics = false
+  /// Whether the commands of clients must wait.
+  private(set) var isOverwhelmed = false
+  /// As the leader: when it last asked for erasing.
+  private var requestedAt: Instant?
   private var hasClosed = false
   private var lastTrimAt: Instant
-  private var hurriesUntil = Instant.zero
-  /// Since the shard was opened, topics without messages at or after this offset were removed from the state.
-  private var sweptBefore = Offset.zero
+  private var lastCleaningAt: Instant
+  private var diskLevel = DiskLevel.ample
+  /// The offset that both snapshots must reach, so that space can be freed.
+  private var awaitedSnapshot: Offset?
+  /// Since when that has waited for an entry, and the newest one then.
+  private var idle: (since: Instant, committed: Offset)?
+  private var waitsForHeirsSince: Instant?
   /// When the last pass over the topics began.
   private var sweptAt = Instant.zero
 
@@ -50,26 +65,25 @@ final class ReplicaMaintenance {
     self.settings = settings
     self.store = store
     self.transfers = transfers
-    eraser = Eraser(store)
+    eraser = Eraser(store, settings)
     lastTrimAt = now
+    lastCleaningAt = now
   }
 
   /// Does the work of one tick. Returns whether it has applied the retention, which is also the time for the upkeep of
-  /// a leader. Without `expiry`, nothing is deleted.
+  /// a leader. `keepFrom` returns the oldest entry that the retention needs.
   func run(
-    _ group: inout RaftGroup, diskLevel: DiskLevel, at now: Instant, expiringAt expiry: WallTime?,
+    _ group: inout RaftGroup, diskLevel: DiskLevel, at now: Instant, wall: WallTime, keepFrom: () -> Offset,
     into output: inout ReplicaOutput
   ) -> Bool {
-    eraser.awaitsSnapshot = false
+    self.diskLevel = diskLevel
     if exchange(&needsHardStateSave, with: false) { store.log.saveHardState(group.hardState, into: &output.disk) }
-    // A log that cannot grow needs its maintenance most, but a shutdown must not wait for it.
-    let isWritable = store.log.isAccepting || (store.log.isFull && !isClosing)
-    guard isWritable, !transfers.isInstalling, !store.isBackfilling else {
+    guard mayChangeFiles else {
       finishClosing(into: &output)
       return false
     }
     if allowance.mayBeginSnapshot, store.births.isEmpty,
-      store.snapshots.isDue(at: now, store.retention, isSending: group.isSendingSnapshot)
+      store.snapshots.isDue(at: now, isSending: group.isSendingSnapshot)
     {
       beginSnapshot(group, at: now)
     }
@@ -79,39 +93,113 @@ final class ReplicaMaintenance {
       continueClosing(group, at: now, into: &output)
       return false
     }
-    if store.births.isEmpty,
-      let plan = eraser.nextRead(
-        maximumBytes: settings.examinedBytesPerErasure, mayBegin: allowance.mayErase, at: now, into: &output.disk)
-    {
-      transfers.read(plan, for: .erasure, into: &output)
+    continueErasing(at: now, into: &output)
+    let isTrimming = allowance.mayTrim && now - lastTrimAt >= settings.trimEvery
+    if isTrimming {
+      lastTrimAt = now
+      isOverwhelmed = eraser.isOverwhelmed
+      if !store.isSharedWithNewShard { freeSpace(before: keepFrom(), at: now, wall: wall, into: &output.disk) }
+      if store.beforeFirst > group.base.offset { group.compacted(upTo: store.beforeFirst) }
     }
-    // The snapshot may not fit until another shard has erased.
-    if diskLevel != .ample { eraser.awaitsSnapshot = false }
-    guard allowance.mayTrim, now - lastTrimAt >= settings.trimEvery else { return false }
-    lastTrimAt = now
-    store.updateRetention(undivided: eraser.undivided, disk: diskLevel)
-    eraser.measureBookkeeping(settings)
-    if let expiry, store.births.allowsTrimming(at: diskLevel) {
-      trim(at: expiry, isUrgent: diskLevel != .ample || now < hurriesUntil, into: &output.disk)
-    }
-    if store.beforeFirst > group.base.offset { group.compacted(upTo: store.beforeFirst) }
-    return true
+    hastenSnapshots(at: now, into: &output.disk)
+    return isTrimming
   }
 
-  private func trim(at time: WallTime, isUrgent: Bool, into output: inout JournalOutput) {
-    let retention = store.retention
+  /// A log that cannot grow needs its maintenance most, but a shutdown must not wait for it.
+  private var mayChangeFiles: Bool {
+    (store.log.isAccepting || (store.log.isFull && !isClosing)) && !transfers.isInstalling && !store.isBackfilling
+  }
+
+  /// Call this also when a read or a new segment is done. A flood is faster than one step in each tick.
+  func continueErasing(at now: Instant, into output: inout ReplicaOutput) {
+    guard mayChangeFiles, !isClosing, store.births.isEmpty else { return }
+    let mayBegin = allowance.mayErase && !eraser.isErasing && !waitsForOtherHeirs(at: now)
+    guard
+      let plan = eraser.nextRead(mayBegin: mayBegin, isSpaceNeeded: diskLevel != .ample, at: now, into: &output.disk)
+    else { return }
+    transfers.read(plan, for: .erasure, into: &output)
+  }
+
+  private func waitsForOtherHeirs(at now: Instant) -> Bool {
+    let isAhead = allowance.firstUndivided.flatMap { slowest in eraser.firstUndivided.map { $0 > slowest } } == true
+    let since = waitsForHeirsSince ?? now
+    waitsForHeirsSince = isAhead && now - since < Self.patience ? since : nil
+    return waitsForHeirsSince != nil
+  }
+
+  /// Deletes the segments in which everything has expired, and decides whether the others are cleaned.
+  private func freeSpace(before keepFrom: Offset, at now: Instant, wall: WallTime, into output: inout JournalOutput) {
+    let (rules, active) = (store.rules, store.log.activeSegment)
+    let isLarge = active.bytes >= max(settings.smallestErasure, rules.totalBytes / Self.segmentsPerLimit)
+    let isOld =
+      active.bytes > 0 && store.state.expiry.expiredUpTo >= active.first
+      && wall.milliseconds - active.firstTime.milliseconds >= rules.longestAgeMilliseconds
+        / Int64(Self.segmentsPerLimit)
+    if isLarge || isOld { store.log.closeActiveSegment(ifStartsBy: active.first, into: &output) }
     // Entries that no snapshot contains are needed at the next start.
-    store.log.trim(at: time, retention, keepFrom: store.snapshots.lastOffset.next, into: &output)
-    guard isUrgent, store.log.exceeds(retention, at: time) else { return }
-    if store.log.trimAwaitsSnapshot(at: time, retention) {
-      store.snapshots.isWanted = true
-    } else {
-      store.removeFallbackSnapshot(into: &output)
+    store.log.trim(before: min(keepFrom, store.snapshots.lastOffset.next), into: &output)
+
+    if awaitedSnapshot.map({ $0 <= store.snapshots.olderOffset }) == true { awaitedSnapshot = nil }
+    // Two snapshots must free at least the size of one.
+    let snapshotBytes =
+      store.log.snapshotBytes > settings.smallestErasure && diskLevel == .ample ? store.log.snapshotBytes : 0
+    let expired = store.log.closedSegments(before: keepFrom)
+    if let last = expired.last?.last, expired.reduce(0, { $0 + $1.bytes }) >= snapshotBytes {
+      awaitedSnapshot = awaitedSnapshot ?? last
     }
+
+    guard let kept = store.state.expiry.bytes else { return }
+    let garbage = store.log.erasableBytes - kept
+    let isUrgent = diskLevel != .ample || now - lastCleaningAt >= settings.eraseAfter
+    let enough = max(
+      settings.smallestErasure, isUrgent ? 0 : max(min(settings.garbageBytes, rules.totalBytes / 4), kept / 8),
+      snapshotBytes)
+    guard garbage >= enough else { return }
+    eraser.isCleaning = true
+    lastCleaningAt = now
+    guard awaitedSnapshot == nil, store.log.bytes(from: store.snapshots.olderOffset.next) >= enough else { return }
+    store.log.closeActiveSegment(ifStartsBy: store.committed, into: &output)
+    awaitedSnapshot = store.committed
   }
 
-  /// The operator has lowered the retention, and expects its effect now, not after the next two snapshots.
-  func hurry(at now: Instant) { hurriesUntil = now + Self.hurryTime }
+  /// A snapshot needs a new entry. If a leader writes none, the replica continues with one snapshot.
+  private func hastenSnapshots(at now: Instant, into output: inout JournalOutput) {
+    let awaited = max(eraser.awaitedSnapshot ?? .zero, awaitedSnapshot ?? .zero)
+    guard awaited > store.snapshots.olderOffset, store.snapshots.isIdle else { return idle = nil }
+    guard !store.snapshots.canBegin else {
+      // After a plan, all shards erase at once. On a slow disk, their snapshots together would hold up every publish.
+      if allowance.mayErase { store.snapshots.isWanted = true }
+      return idle = nil
+    }
+    if idle?.committed != store.committed { idle = (now, store.committed) }
+    if let idle, now - idle.since >= Self.patience { store.removeFallbackSnapshot(into: &output) }
+  }
+
+  /// Whether the other shards of the event loop must wait. A snapshot may not fit until another shard has erased.
+  var isErasing: Bool {
+    eraser.isErasing
+      || (eraser.awaitedSnapshot != nil && diskLevel == .ample && (store.snapshots.isWanted || !store.snapshots.isIdle))
+  }
+
+  /// As the leader: whether an idle shard needs an entry, so that it can take the snapshot that frees space.
+  func needsEmptyEntry(at now: Instant) -> Bool {
+    store.queue.isEmpty && idle.map { $0.committed == store.committed && now - $0.since >= settings.trimEvery } == true
+  }
+
+  /// As the leader.
+  func eraseCommand(isSpaceNeeded: Bool, at now: Instant, wall: WallTime) -> ShardCommand? {
+    guard requestedAt.map({ now - $0 >= Self.repetition }) ?? true,
+      let command = eraser.request(isSpaceNeeded: isSpaceNeeded, wall: wall)
+    else { return nil }
+    requestedAt = now
+    return command
+  }
+
+  /// The log was replaced, or the state.
+  func restart() {
+    eraser = Eraser(store, settings)
+    awaitedSnapshot = nil
+  }
 
   private func beginSnapshot(_ group: borrowing RaftGroup, at now: Instant) {
     let outline = group.logMetadata(at: store.committed)
@@ -133,31 +221,14 @@ final class ReplicaMaintenance {
   /// As the leader: the command that removes expired current values and topics without messages, so that all replicas
   /// remove the same ones.
   func sweepCommand(at now: Instant, wall: WallTime) -> ShardCommand? {
-    guard store.state.topicMemory > 0, !store.state.isForgetting, !hasProposedSweep else { return nil }
-    // If retention has deleted only maintenance entries since the newest message, another pass would find nothing, and
-    // its entry would cause the next pass.
-    let wasTrimmed = store.log.first > max(sweptBefore, Offset(1)) && sweptBefore <= store.newestMessage
-    if wasTrimmed {
-      sweptBefore = store.log.first
-    } else {
-      guard now - sweptAt >= ReplicaMaintenance.expiryInterval, store.state.findsExpiredValue(at: wall) else {
-        return nil
-      }
+    guard !store.state.isForgetting, !hasProposedSweep else { return nil }
+    let pause = TimeSpan.seconds(store.state.topics.count / Self.topicsPerSecond)
+    let hasExpired = store.state.expiry.isChanging || (store.state.expiry.needsSweep && now - sweptAt >= pause)
+    guard hasExpired || (now - sweptAt >= Self.expiryInterval && store.state.findsExpiredValue(at: wall)) else {
+      return nil
     }
     sweptAt = now
-    return .forgetTopics(before: sweptBefore)
-  }
-
-  /// As the leader: whether an idle shard needs an empty entry, once per retention time. The last messages are after
-  /// the older of the two snapshots and would never expire. The empty entry makes the next snapshot possible.
-  /// It also moves the time by which followers delete, so they need it even if the leader has nothing left.
-  func needsEmptyEntry(at wall: WallTime, hasFollowers: Bool) -> Bool {
-    guard store.queue.isEmpty, store.snapshots.isIdle, store.snapshots.entriesSince == 0, store.committed > .zero else {
-      return false
-    }
-    let last = store.snapshots.lastOffset
-    guard hasFollowers || (store.log.first <= last && store.snapshots.olderOffset < last) else { return false }
-    return wall.milliseconds - store.state.time.milliseconds >= store.retention.ageMilliseconds
+    return .forgetTopics(before: store.state.oldestNeeded)
   }
 
   private func continueClosing(_ group: borrowing RaftGroup, at now: Instant, into output: inout ReplicaOutput) {

@@ -140,7 +140,6 @@ private struct LogReplay {
   /// What was applied, if the settings ask for it.
   private(set) var commits: [Bytes] = []
   private let reportsCommits: Bool
-  private let countsOwners: Bool
   private let node: NodeID
   private let committed: Offset
   private let inherited: Offset
@@ -149,7 +148,6 @@ private struct LogReplay {
   init(_ settings: ReplicaSettings, _ opening: borrowing OpenedJournal) throws(ReplicaOpenError) {
     state = ShardState(tables: settings.emptyTables)
     node = settings.node
-    countsOwners = settings.cluster.limits(of: settings.shard, in: settings.shardMap).bytesPerUser != nil
     reportsCommits = settings.reportsCommits
     committed = opening.committed
     inherited = settings.inherited
@@ -220,7 +218,7 @@ private struct LogReplay {
     let problem: ShardStateError? = appended.bytes.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) where entry.offset > state.applied {
         do throws(ShardStateError) {
-          try state.apply(entry, countsOwner: countsOwners, outcomes: &outcomes)
+          try state.apply(entry, outcomes: &outcomes)
         } catch { return error }
       }
       return nil

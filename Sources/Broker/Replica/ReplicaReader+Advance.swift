@@ -16,28 +16,27 @@ extension ReplicaReader {
   func advance(_ scan: inout LogScan, _ context: ReadContext) -> ReadStep {
     while scan.position < store.committed {
       if scan.isFull || scan.isExhausted || scan.examined >= settings.examinedBytesPerRead { return .done }
-      if hasNothing(after: scan.position, for: scan.filters) {
-        scan.position = store.committed
-        return .done
+      let end = store.state.endOfNothing(after: scan.position, for: scan.filters)
+      if end > scan.position {
+        scan.skip(to: end, store.state)
+        continue
       }
       if scan.position < store.beforeFirst {
-        // The gap is in the middle of a page, so the next page starts with it.
-        guard scan.pieces.isEmpty else { return .done }
-        skipExpired(&scan)
+        scan.skip(trimmed: store.beforeFirst)
         continue
       }
       if let batch = store.tail.batch(holding: scan.position.next) {
-        scan.examine(batch, upTo: store.committed, store.state.visibility, wall: context.wall)
+        scan.examine(batch, store.state, wall: context.wall)
         continue
       }
       if let last = store.tail.lastSkipped(from: scan.position.next) {
-        scan.position = last
+        scan.skip(to: last, store.state)
         continue
       }
       if scan.isNearlyFull { return .done }
       if let ahead = takeReadAhead(from: scan.position.next) {
         guard let entries = ahead.entries else { return .read(ahead.plan) }
-        scan.examine(entries.bytes, upTo: store.committed, store.state.visibility, wall: context.wall)
+        scan.examine(entries.bytes, store.state, wall: context.wall)
         scan.readPosition = entries.next
         continue
       }
@@ -55,29 +54,16 @@ extension ReplicaReader {
     return .done
   }
 
-  /// Whether the topics of exact filters certainly have nothing after `offset`. A few lookups can replace a scan.
-  private func hasNothing(after offset: Offset, for filters: FilterSet) -> Bool {
-    guard filters.isExact else { return false }
-    for filter in filters.filters {
-      let head = filter.bytes.withUnsafeBytes { store.state.topics.newest($0) }
-      if head > offset || (head == .zero && store.state.mayHaveForgotten(after: offset)) { return false }
-    }
-    return true
-  }
-
-  private func skipExpired(_ scan: inout LogScan) {
-    let from = scan.gap?.reason == .expired ? scan.gap!.from : scan.position
-    if store.state.mayHaveHadMessages(after: from, upTo: store.beforeFirst) {
-      scan.gap = ReadGap(reason: .expired, from: from, to: store.beforeFirst)
-    }
-    scan.position = store.beforeFirst
-  }
-
   /// The gap to report. There is none if the oldest message of the only topic directly follows what the subscriber has
   /// seen.
   func gap(of scan: LogScan) -> ReadGap? {
     guard var gap = scan.gap, gap.reason == .expired else { return scan.gap }
-    gap.skipped = store.state.messages(matching: scan.filters.filters, after: gap.from, upTo: gap.to)
+    if gap.filters.count == scan.filters.filters.count { gap.filters = [] }
+    // Otherwise earlier pages may have passed lost messages.
+    let isContiguous = store.state.expiry.hasOnlyOneStart
+    if isContiguous {
+      gap.skipped = store.state.messages(matching: scan.filters.filters, after: gap.from, upTo: gap.to)
+    }
     guard scan.filters.isExact, scan.filters.filters.count == 1, let previous = scan.previousOfFirst else { return gap }
     if previous == .zero, store.state.mayHaveForgotten(after: gap.from) { return gap }
     if previous == gap.from.next { gap.skipped = 1 }
@@ -87,15 +73,12 @@ extension ReplicaReader {
   /// Reads back along the matching topics, for a subscriber that is far behind, if that costs less than examining
   /// everything since. A client that was away from a busy log for a day then costs only as much as its few messages.
   func sparseRead(_ scan: LogScan, _ request: ReadRequest, for requester: Requester) -> TopicChainRead? {
-    guard scan.gap == nil, scan.position >= store.beforeFirst, store.committed > scan.position else { return nil }
+    guard scan.gap == nil, store.committed > scan.position else { return nil }
     guard !scan.followsFullPage else { return nil }
     let span = store.committed.value - scan.position.value
     let limit = min(Int(clamping: span / settings.scannedEntriesPerRecord), settings.maximumSparseRecords)
     guard limit > 0, scan.filters.isExact || UInt64(store.state.topics.count) * 16 <= span else { return nil }
-    // A chain cannot report a gap.
-    var trial = scan
-    trial.passDeletedTopics(upTo: store.committed, store.state.visibility)
-    guard trial.gap == nil else { return nil }
+    guard hasLostNothing(scan) else { return nil }
     guard let heads = store.state.topics.newest(matching: request.filters, after: scan.position, atMost: limit)
     else { return nil }
     var chain = TopicChainRead(
@@ -112,7 +95,14 @@ extension ReplicaReader {
   func scan(insteadOf chain: TopicChainRead) -> LogScan? {
     guard case .since(let scan, upTo: _) = chain.purpose else { return nil }
     let isWhole = chain.steps.isEmpty && chain.bytes < chain.maximumBytes && chain.examined < chain.maximumRecords
-    return isWhole && scan.position >= store.beforeFirst ? nil : scan
+    return isWhole && hasLostNothing(scan) ? nil : scan
+  }
+
+  /// A chain cannot report a gap.
+  private func hasLostNothing(_ scan: LogScan) -> Bool {
+    var trial = scan
+    trial.skip(to: store.committed, store.state)
+    return trial.gap == nil && store.state.endOfNothing(after: scan.position, for: scan.filters) >= store.beforeFirst
   }
 
   /// The number of entries that are read before the wanted one. The next record of the chain is often among them.
@@ -125,19 +115,18 @@ extension ReplicaReader {
       guard !chain.isDone, let offset = chain.steps.first?.offset else { return .done }
       if case .since = chain.purpose, chain.examined >= chain.maximumRecords { return .done }
       if chain.examined >= settings.maximumChainSteps { return .refused(.overloaded) }
-      let first = store.log.first
       if chain.probe == nil, let removal = store.state.visibility.removal(of: offset) {
         chain.skip(removal)
         continue
       }
       if let batch = store.tail.batch(holding: offset) {
-        guard search.withEntry(offset, in: batch, { chain.process($0, first: first, wall: context.wall) }) else {
+        guard search.withEntry(offset, in: batch, { chain.process($0, in: store, wall: context.wall) }) else {
           preconditionFailure("the batch does not contain the offset")
         }
         continue
       }
       if let stretch = chain.stretch, stretch.first <= offset, offset < stretch.next.offset,
-        search.withEntry(offset, in: stretch.bytes, { chain.process($0, first: first, wall: context.wall) })
+        search.withEntry(offset, in: stretch.bytes, { chain.process($0, in: store, wall: context.wall) })
       {
         continue
       }

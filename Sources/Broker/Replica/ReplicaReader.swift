@@ -58,7 +58,7 @@ final class ReplicaReader {
     guard hasRoom(for: requester) else { return answer(requester, .failure(.overloaded), into: &output) }
     switch request.start {
     case .after(let offset):
-      var scan = LogScan(request, for: requester, position: offset)
+      var scan = LogScan(request, for: requester, position: offset, committed: store.committed)
       if offset > store.committed {
         guard context.doubt == nil else { return answer(requester, .failure(context.refusal), into: &output) }
         scan.gap = ReadGap(reason: .future, from: offset, to: store.committed)
@@ -81,10 +81,17 @@ final class ReplicaReader {
       findNames(request, after: after, for: requester, context, into: &output)
     case .state(let offset, let position):
       answer(requester, exporter.page(of: store, at: offset, from: position, context), into: &output)
+    case .expiry:
+      if let doubt = context.doubt { return answer(requester, .failure(doubt), into: &output) }
+      answer(
+        requester, .success(ReadReply.Page(carrying: store.state.expiry.encodedWithinLimits(), at: store.committed)),
+        into: &output)
     case .earliest:
-      continueRead(.scan(LogScan(request, for: requester, position: store.beforeFirst)), context, into: &output)
+      continueRead(
+        .scan(LogScan(request, for: requester, position: store.beforeFirst, committed: store.committed)), context,
+        into: &output)
     case .time(let time):
-      var scan = LogScan(request, for: requester, position: store.beforeFirst)
+      var scan = LogScan(request, for: requester, position: store.beforeFirst, committed: store.committed)
       scan.notBefore = time
       switch store.log.search(time: time) {
       case .found(let offset):
@@ -97,7 +104,8 @@ final class ReplicaReader {
     case .current:
       // A current value does not say how its topic has ended. So a reader that comes too late starts just before the
       // end, and reads it from the log.
-      let ending = store.state.topics.firstEnding(of: request.filters, after: store.beforeFirst)
+      let kept = max(store.beforeFirst, store.state.endOfNothing(after: .zero, for: FilterSet(request.filters)))
+      let ending = store.state.topics.firstEnding(of: request.filters, after: kept)
       let upTo = ending.map { min(store.committed, Offset($0.value - 1)) } ?? store.committed
       findValues(
         request, after: .zero, upTo: upTo, isBeforeEnding: ending != nil, for: requester, context, into: &output)
@@ -170,11 +178,14 @@ final class ReplicaReader {
       requester: requester, purpose: .history, maximumRecords: limit,
       maximumBytes: HistoryRequest.pageBytes)
     let head = request.topic.bytes.withUnsafeBytes { store.state.topics.newest($0) }
-    chain.after = request.topic.bytes.withUnsafeBytes { store.state.visibility.start(of: $0) }
-    if let before = request.before, before > .zero, before < store.log.first || before <= chain.after {
+    chain.after = request.topic.bytes.withUnsafeBytes { store.state.floor(of: $0) }
+    let gone = request.topic.bytes.withUnsafeBytes {
+      max(store.state.visibility.start(of: $0), store.state.expiry.start(of: $0))
+    }
+    if let before = request.before, before > .zero, before <= max(gone, store.beforeFirst) {
       return answer(requester, history: .failure(.positionGone), into: &output)
     }
-    if head > .zero, limit > 0 {
+    if head > chain.after, limit > 0 {
       if let before = request.before { chain.before = before }
       if chain.before <= head, chain.before >= store.log.first, !store.state.visibility.isIncomplete(chain.before) {
         chain.probe = (request.topic, head)
@@ -251,14 +262,14 @@ final class ReplicaReader {
   ) {
     switch waiting {
     case .scan(var scan):
-      scan.examine(entries.bytes, upTo: store.committed, store.state.visibility, wall: context.wall)
+      scan.examine(entries.bytes, store.state, wall: context.wall)
       scan.readPosition = entries.next
       continueRead(.scan(scan), context, into: &output)
     case .time(var scan):
       // Everything before this range is earlier than the requested time. The scan skips the earlier messages within the
       // range.
       scan.position = min(store.committed, Offset(plan.from.value - 1))
-      scan.examine(entries.bytes, upTo: store.committed, store.state.visibility, wall: context.wall)
+      scan.examine(entries.bytes, store.state, wall: context.wall)
       scan.readPosition = entries.next
       continueRead(.scan(scan), context, into: &output)
     case .chain(var chain):
@@ -273,16 +284,11 @@ final class ReplicaReader {
     guard context.canRead else { return refuse(waiting, context.refusal, into: &output) }
     switch waiting {
     case .scan(var scan):
-      let step = advance(&scan, context)
-      if case .done = step { scan.passDeletedTopics(upTo: scan.position, store.state.visibility) }
-      switch step {
+      switch advance(&scan, context) {
       case .read(let plan): wait(.scan(scan), for: plan, into: &output)
       case .done:
         guard let completion = scan.completion else { return answer(scan, context, into: &output) }
-        // The messages of other topics remain before the end of a deleted one.
-        let skippedUpTo = scan.gap?.reason == .deleted ? nil : scan.gap?.to
-        completion(
-          .success(LogPage(pieces: scan.pieces, upTo: scan.position, skippedUpTo: skippedUpTo, gap: gap(of: scan))))
+        completion(.success(LogPage(pieces: scan.pieces, upTo: scan.position, gap: gap(of: scan))))
       case .refused(let refusal): refuse(.scan(scan), refusal, into: &output)
       }
     case .time(var scan):
@@ -334,10 +340,13 @@ final class ReplicaReader {
       pendingReads.fullPageEnded(at: scan.position)
       beginReadAhead(after: scan, at: context.now, into: &output)
     }
-    let page = ReadReply.Page(
-      pieces: scan.pieces, upTo: scan.position, committed: store.committed, gap: gap(of: scan),
+    // A new reader takes this for `Cursor.known`. What has expired since it began may be a loss that is still ahead.
+    let committed = scan.isOfNewReader ? max(scan.known, scan.position) : store.committed
+    var page = ReadReply.Page(
+      pieces: scan.pieces, upTo: scan.position, committed: committed, gap: gap(of: scan),
       isBehind: context.isBehind,
       isLast: scan.position >= store.committed && store.state.topics.areClosed(scan.filters.filters))
+    page.lossAhead = scan.lossAhead(store.state)
     answer(scan.requester, .success(page), into: &output)
   }
 

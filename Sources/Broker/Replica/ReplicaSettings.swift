@@ -48,11 +48,6 @@ public struct ReplicaSettings: Sendable {
   /// A snapshot is also taken after this time if there is anything new, so that the messages of a quiet log can expire
   /// too.
   public var snapshotEvery = TimeSpan.seconds(600)
-  /// The minimum of new bytes for a snapshot. Retention deletes only what a snapshot contains, so a small retention
-  /// needs more frequent snapshots.
-  public var smallestSnapshotEveryBytes = 1 << 20
-  /// The minimum time between snapshots.
-  public var shortestSnapshotEvery = TimeSpan.seconds(1)
   /// A larger state is encoded, decoded and divided as `BackgroundWork`. Only an owner that runs it sets a limit.
   public var largestStateInTurn = Int.max
   /// Gets the snapshot of such a state on the other thread, before the journal is asked to write it. With nil, the
@@ -67,9 +62,10 @@ public struct ReplicaSettings: Sendable {
   /// after `eraseAfter`.
   public var smallestErasure = 1 << 20
   public var eraseAfter = TimeSpan.seconds(3600)
-  /// The entries that are not messages are erased when they have this size, or a quarter of the retention.
-  public var bookkeepingBytes = 16 << 20
-  /// How much of the log is examined in one tick to erase deleted messages.
+  /// Expired messages and the entries that are not messages are erased when they have this size, or a quarter of the
+  /// retention, and are an eighth of the log.
+  public var garbageBytes = 16 << 20
+  /// How much of the log is read at a time for erasing.
   public var examinedBytesPerErasure = 1 << 20
 
   /// The time from the end of one check of the files to the start of the next.

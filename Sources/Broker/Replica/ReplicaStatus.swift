@@ -63,8 +63,6 @@ public struct ReplicaStatus: Sendable, Equatable {
   /// The memory for topics and current values: how much is used, and how much may be.
   public var topicMemory = 0
   public var topicMemoryLimit = MemoryLimit.unlimited
-  /// The owner of the replica adds it for reports.
-  public var usage = ShardUsage()
   /// About how large the next snapshot will be.
   public var snapshotBytes = 0
 

@@ -16,21 +16,16 @@ final class ReplicaStore {
   var snapshots: SnapshotScheduler
   var tail: RecentTail
   /// The newest settings that this replica knows, from its node or from its log.
-  var cluster: ClusterSettings
+  var cluster: ClusterSettings { didSet { wantedRules = nil } }
   /// The same for the map.
-  var map: ShardMap
+  var map: ShardMap { didSet { wantedRules = nil } }
+  private var wantedRules: RetentionRules?
   var births = PendingBirths()
   let shard: ShardID
-  var usage = ClusterUsage(memoryBytes: .max)
-  /// See `updateRetention`, which runs before anything is deleted.
-  var retention: Retention
   /// Uncommitted appends, oldest first.
   private(set) var queue = Queue<PendingAppend>()
   private(set) var pendingBytes = 0
   private(set) var pendingSplits = 0
-  /// The newest message that was applied since the shard was opened. Before the first one, this is the end of the log
-  /// at the start.
-  var newestMessage: Offset
   var counters = ReplicaCounters()
   /// What the owner has not taken yet.
   var backgroundWork: [any BackgroundWork] = []
@@ -47,8 +42,14 @@ final class ReplicaStore {
     map = settings.shardMap
     shard = settings.shard
     largestStateInTurn = settings.largestStateInTurn
-    retention = Retention(settings.cluster.limits(of: settings.shard, in: settings.shardMap))
-    newestMessage = state.applied
+  }
+
+  /// What the settings ask of this shard. Its state has the rules that are in force.
+  var rules: RetentionRules {
+    if let wantedRules { return wantedRules }
+    let rules = RetentionRules(cluster, for: shard, in: map)
+    wantedRules = rules
+    return rules
   }
 
   var committed: Offset { state.applied }
@@ -194,7 +195,7 @@ final class ReplicaStore {
     snapshots.olderRemoved()
   }
 
-  /// Continues with this state after the log on the disk was emptied.
+  /// Continues with this state which comes from the leader or is empty.
   func restart(with state: ShardState, _ settings: ReplicaSettings, at now: Instant) {
     let isSnapshotWanted = snapshots.isWanted
     discard(self.state)

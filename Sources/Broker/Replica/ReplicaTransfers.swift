@@ -10,7 +10,7 @@ enum Transfer {
   case snapshot(SnapshotRead, isLast: Bool)
   /// An entry to compare with the one that another replica has sent.
   case comparison(HeldAppend)
-  /// Entries to examine for deleted messages.
+  /// Entries for the `Eraser`.
   case erasure
 }
 
@@ -94,16 +94,24 @@ final class ReplicaTransfers {
   func installIfDecoded(in group: inout RaftGroup, isWanted: Bool, freeBytes: Int, into output: inout JournalOutput) {
     guard let (mark, result) = decoding, let decoded = result.removeResult() else { return }
     decoding = nil
-    guard isWanted, let (file, state) = decoded else {
+    // The leader sends it again.
+    let isBusy =
+      mark.keepsLog && (store.log.isWritingSnapshot || store.log.durable < store.lastAppended || !store.queue.isEmpty)
+    guard isWanted, !isBusy, let (file, state) = decoded else {
       isInstalling = false
       return group.snapshotInstallFailed(mark)
     }
     installing = (mark, state)
+    guard !mark.keepsLog else { return store.log.adopt(file, into: &output) }
     store.log.reset(
       after: mark.base.offset, snapshot: file, hardState: group.hardState, freeBytes: freeBytes, into: &output)
   }
 
-  /// Call this when the journal has emptied the log, or has refused to. Returns the snapshot for which it was asked to,
+  func isAdopting(_ snapshot: Offset) -> Bool {
+    installing.map { $0.mark.keepsLog && $0.mark.state == snapshot } ?? false
+  }
+
+  /// Call this when the journal has emptied the log or adopted a snapshot, or has refused to. Returns the snapshot for which it was asked to,
   /// if that was the reason.
   func endInstalling() -> (mark: SnapshotMark, state: ShardState)? {
     isInstalling = false

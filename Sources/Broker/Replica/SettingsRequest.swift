@@ -31,9 +31,10 @@ public struct SettingsAnswer: FeatureValue {
 
   /// Those in force after the request.
   public let settings: ClusterSettings
-  public var deletedMessages: UInt64 = 0
+  /// For `preview`. Nil means that the count continues, if the request is repeated.
+  public var deletedMessages: UInt64?
 
   public func coded(by c: Coder) -> Self {
-    Self(settings: c.value(settings), deletedMessages: c.number(deletedMessages))
+    Self(settings: c.value(settings), deletedMessages: c.optional(deletedMessages, blank: 0) { c.number($0) })
   }
 }

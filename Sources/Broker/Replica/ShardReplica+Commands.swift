@@ -15,7 +15,7 @@ extension ShardReplica {
     let refusal: ShardError? =
       switch purpose {
       case .client:
-        appendRefusal ?? space.refusal(from: .scarce) ?? (maintenance.eraser.isOverwhelmed ? .overloaded : overload)
+        appendRefusal ?? space.refusal(from: .scarce) ?? (maintenance.isOverwhelmed ? .overloaded : overload)
       case .removal: appendRefusal ?? overload
       case .upkeep: nil
       }

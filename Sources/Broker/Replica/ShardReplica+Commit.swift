@@ -43,7 +43,8 @@ extension ShardReplica {
     answers.flush(into: &output)
     if hasCommands { learnSettingsOfLog(into: &output) }
     if hasCommands, isServing { featureHost.announce(.applied) }
-    feeds.push(settings.shard, upTo: committed, counting: &counters, into: &output)
+    feeds.push(
+      settings.shard, upTo: committed, expired: store.state.expiry.expiredUpTo, counting: &counters, into: &output)
   }
 
   /// Returns false if the state cannot apply an entry. Then nothing more is served from this shard.
@@ -82,10 +83,9 @@ extension ShardReplica {
           continue
         }
         do throws(ShardStateError) {
-          try store.state.apply(entry, countsOwner: admission.gate.bytesPerOwner != nil, outcomes: &answers.outcomes)
+          try store.state.apply(entry, outcomes: &answers.outcomes)
         } catch { return error }
         let end = at + entry.length
-        if entry.kind == .record { store.newestMessage = entry.offset }
         if hasFeeds, entry.kind == .record { feeds.offer(entry.topic, at: at..<end, of: bytes) }
         at = end
       }

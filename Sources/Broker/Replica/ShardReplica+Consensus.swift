@@ -169,7 +169,7 @@ extension ShardReplica {
   func finish(_ transfer: Transfer, with read: FinishedRead, into output: inout ReplicaOutput) {
     switch transfer {
     case .entries(let fetch):
-      group.fetched(fetch, read.entries?.withEveryOffset(maximumBytes: fetch.maximumBytes), at: clock, into: &consensus)
+      group.fetched(fetch, read.entries?.bytes, at: clock, into: &consensus)
     case .snapshot(let part, let isLast):
       group.snapshotRead(part, read.snapshotPart, isLast: isLast, at: clock, into: &consensus)
       // Consensus forgets a snapshot that it could not read, and an idle shard takes no other one.
@@ -181,7 +181,9 @@ extension ShardReplica {
     case .erasure:
       if read.hasFailed { maintenance.eraser.pause(at: clock) }
       // An unborn child needs the segments as they are.
-      maintenance.eraser.erase(from: store.births.isEmpty ? read.entries : nil, into: &output.disk)
+      maintenance.eraser.examine(
+        store.births.isEmpty && !transfers.isInstalling ? read.entries : nil, into: &output.disk)
+      if !read.hasFailed { maintenance.continueErasing(at: clock, into: &output) }
     case .comparison(let held):
       // Without its own entry, this replica can acknowledge nothing more, so it has no reason to keep its vote.
       if case .damaged(let reason, _) = read.outcome { handleDamage(reason, into: &output) }

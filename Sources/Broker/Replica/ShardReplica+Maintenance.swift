@@ -19,10 +19,17 @@ extension ShardReplica {
     set { admission.gate.memory = newValue }
   }
 
+  /// Takes the shard's part of the memory of the smallest broker. A leader accepts only what every broker can load.
+  public func use(memoryBytes: Int) { memory = ShardMemory(bytes: memoryBytes, shards: store.map.count) }
+
   /// Sets the work that the next ticks may begin.
   public func allow(_ allowance: MaintenanceAllowance) { maintenance.allowance = allowance }
 
-  public var isErasing: Bool { isParticipating && maintenance.eraser.isErasing }
+  public var isErasing: Bool { isParticipating && maintenance.isErasing }
+  /// See `MaintenanceAllowance.firstUndivided`.
+  public var firstUndivided: Offset? {
+    isParticipating && !store.isBackfilling ? maintenance.eraser.firstUndivided : nil
+  }
   public var isEncodingSnapshot: Bool { store.snapshots.isEncoding }
 
   /// Ask for it at the end of each turn.
@@ -62,11 +69,14 @@ extension ShardReplica {
   func runMaintenance(wall: WallTime, into output: inout ReplicaOutput) {
     if failure == nil { repair.saveDivergenceIfDue(at: clock, into: &output.disk) }
     guard isParticipating else { return maintenance.finishClosing(into: &output) }
-    let expiry = maintenance.allowance.mayTrim ? expiryTime(wall) : nil
-    let hasTrimmed = maintenance.run(&group, diskLevel: space.disk.level, at: clock, expiringAt: expiry, into: &output)
+    // A shard whose disks take no entry cannot wait for the one that would free them.
+    let isStuck = space.blocksCommits(store, group)
+    let hasTrimmed = maintenance.run(
+      &group, diskLevel: space.disk.level, at: clock, wall: wall,
+      keepFrom: { [store] in isStuck ? store.oldestNeeded(at: wall) : store.state.oldestNeeded }, into: &output)
     guard isServing, store.log.isAccepting else { return }
+    tickRetention(wall: wall, into: &output)
     if hasTrimmed { runUpkeep(wall: wall, into: &output) }
-    if hasTrimmed || maintenance.hasMoreExpiredTopics { deleteExpiredTopics(wall: wall) }
     if hasTrimmed { featureHost.announce(.maintenance) }
     if let changes = features.changes.take() { publish(changes, from: EdgeReactorID(0), wall: wall, into: &output) }
     if !maintenance.hasProposedSweep, let command = store.state.unfinishedCommand, appendRefusal == nil {
@@ -82,57 +92,21 @@ extension ShardReplica {
 
   /// As the leader, about once a second.
   private func runUpkeep(wall: WallTime, into output: inout ReplicaOutput) {
-    allowErasing(wall: wall, into: &output)
+    if let command = maintenance.eraseCommand(isSpaceNeeded: space.isNeeded, at: clock, wall: wall) {
+      commandBatch.add(command)
+      appendCommands(wall: wall, into: &output)
+    }
     if state.keys.publisherCount >= Self.fewKeys, appendRefusal == nil { proposeMemoryLimit() }
     if commandBatch.isEmpty, appendRefusal == nil, let command = maintenance.sweepCommand(at: clock, wall: wall) {
       propose(sweep: command, wall: wall, into: &output)
     }
-    tellFollowersSettings(wall: wall, into: &output)
-    if maintenance.needsEmptyEntry(at: wall, hasFollowers: !isOnlyReplica) {
+    refreshSettingsInLog(wall: wall, into: &output)
+    if maintenance.needsEmptyEntry(at: clock), appendRefusal == nil {
       appendNonMessage(.noOp, body: ByteBuffer(), [], wall: wall, into: &output)
     }
-    admission.writers.fade(beyond: store.retention.bytes)
+    admission.writers.fade(beyond: store.rules.totalBytes)
   }
 
   /// So few idempotency keys fit into any memory, and the log needs no entry for the limit.
   private static var fewKeys: Int { 1000 }
-
-  /// How many topics are examined at a time, to find those that have expired.
-  static var examinedTopics: Int { 10_000 }
-  /// How many of them are deleted in one tick.
-  private static var deletedTopics: Int { 500 }
-
-  /// Deletes the topics that were not used for as long as their `TopicTimeToLive`, so that their disk space is
-  /// released.
-  private func deleteExpiredTopics(wall: WallTime) {
-    maintenance.hasMoreExpiredTopics = false
-    guard !store.cluster.timesToLive.isEmpty, !maintenance.isClosing else { return }
-    let expired = state.expiredTopics(examining: Self.examinedTopics, atMost: Self.deletedTopics) {
-      [rules = store.cluster.timesToLive, gate = admission.gate] topic, time in
-      rules.isExpired(topic, lastUsed: time, at: wall) && !gate.hasRecords(of: topic)
-    }
-    maintenance.hasMoreExpiredTopics = expired.count == Self.deletedTopics && appendRefusal == nil
-    var change = ByteBuffer()
-    TopicChange(.delete).encode(into: &change)
-    let deletion = change.freeze()
-    for topic in expired { featureHost.append(change: deletion, to: topic) }
-  }
-
-  private func allowErasing(wall: WallTime, into output: inout ReplicaOutput) {
-    let eraser = maintenance.eraser
-    guard eraser.mayRequest(at: clock) else { return }
-    if eraser.needsEmptyEntry, appendRefusal == nil {
-      eraser.emptyEntryAppended(at: clock)
-      appendNonMessage(.noOp, body: ByteBuffer(), [], wall: wall, into: &output)
-    }
-    func isReplicated(_ offset: Offset) -> Bool {
-      space.isOnAllWritableDisks(offset, of: group, durable: store.log.durable)
-    }
-    guard
-      let command = eraser.request(
-        settings, isSpaceNeeded: space.isNeeded, at: clock, wall: wall, isReplicated: isReplicated)
-    else { return }
-    commandBatch.add(command)
-    appendCommands(wall: wall, into: &output)
-  }
 }

@@ -48,12 +48,11 @@ extension ShardReplica {
     endFeeds(into: &output)
   }
 
-  /// Continues after the log on the disk was emptied, for a snapshot of the leader or for a repair.
-  func logRestarted(into output: inout ReplicaOutput) {
-    answers.refuseUncommitted(.unknownOutcome, into: &output)
+  /// Continues when the disk has a snapshot of the leader, or an empty log for a repair.
+  func stateReplaced(into output: inout ReplicaOutput) {
     comparer = EntryComparer(store)
     check = DiskCheck(settings, store, at: clock)
-    maintenance.eraser = Eraser(store)
+    maintenance.restart()
     let snapshot = transfers.endInstalling()
     store.restart(with: snapshot?.state ?? ShardState(tables: settings.emptyTables), settings, at: clock)
     learnMapOfLog(into: &output)

@@ -49,6 +49,7 @@ extension ShardReplica {
     let isNewborn = epoch.current != .first && committed <= store.map.inherited(by: settings.shard).next
     if !isOnlyReplica || isNewborn { feeds.completeAt = clock + FeedTable.openingTime }
     featureHost.awaitEdges()
+    if appendRefusal == nil { proposeRetention(wall: features.time) }
     output.facts.append(.becameLeader(term: group.term))
   }
 

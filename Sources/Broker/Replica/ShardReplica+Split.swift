@@ -41,20 +41,20 @@ extension ShardReplica {
     if store.isBackfilling { store.births.mapWhileCopying = store.map }
     // A leader serves once a majority has its log.
     if isServing, !store.map.hasCompleted(settings.shard) { announce(store.map.completed(), into: &output) }
+    if isServing { allowNextSplit() }
     splitIfDue(into: &output)
   }
 
   /// As the leader: appends the next split of the plan, if it is one of this shard.
   func splitIfDue(into output: inout ReplicaOutput) {
-    guard isServing, var split = store.cluster.nextSplit(after: store.map), split.parent == settings.shard, maySplit,
-      drainUnstored(into: &output)
+    guard isServing, var split = store.cluster.nextSplit(after: store.map), split.parent == settings.shard, maySplit
     else { return }
     appendCommands(wall: features.time, into: &output)
     guard appendRefusal == nil else { return }
     split.offset = store.log.next
     var entry = CommandEntry()
     do {
-      let command = ShardCommand.split(ShardSplit(map: try store.map.adding(split), settings: store.cluster))
+      let command = ShardCommand.split(ShardSplit(map: try store.map.adding(split)))
       if let refusal = entry.add(command, for: state.tables) { throw refusal }
     } catch {
       return fail("the planned split does not continue the map: \(error)", into: &output)
@@ -69,7 +69,6 @@ extension ShardReplica {
 
   func splitApplied(_ child: UnbornChild, into output: inout ReplicaOutput) {
     store.births.children.append(child)
-    learnSettingsOfLog(into: &output)
     learnMapOfLog(into: &output)
     endEpochIfSplit(into: &output)
   }

@@ -45,10 +45,10 @@ extension ShardReplica {
     return damagedMembers.contains(member.node) ? .damaged : nil
   }
 
-  /// Retention deletes large parts at a time. So a displacement is reported for as long as the deleted messages were
+  /// A displacement is reported for as long as the deleted messages were
   /// kept, and at least for an hour.
   private var displacement: ReplicaStatus.Displacement? {
-    guard let (age, time) = store.log.lastTrimBySize,
+    guard let (age, time) = store.state.expiry.displacement,
       features.time.milliseconds - time.milliseconds < max(age, 3_600_000)
     else { return nil }
     let largest = admission.writers.shares.first

@@ -38,6 +38,7 @@ public final class ShardReplica {
   var proposedMemory: ShardMemory?
   /// Whether a command with settings is not applied yet.
   var hasProposedSettings = false
+  var retention = RetentionWork()
   var features: FeatureSet
   var attachments = Attachments()
   var leaseWatch = LeaseWatch()
@@ -73,7 +74,7 @@ public final class ShardReplica {
     self.store = store
     self.group = group
     self.transfers = transfers
-    admission = PublishAdmission(settings, time: store.state.time)
+    admission = PublishAdmission(time: store.state.time)
     answers = PendingAnswers(settings.shard, store)
     features = FeatureSet(settings, time: store.state.time)
     reader = ReplicaReader(settings, store)
@@ -122,7 +123,8 @@ public final class ShardReplica {
       handleSettings(feature, from: requester, into: &output)
     case .feature(let feature) where feature.feature == ProofRequest.feature: handleProofRequest(from: requester)
     case .feature(let feature): featureHost.handle(feature, from: requester)
-    case .epoch(let signal): handle(signal, from: request.edge, into: &output)
+    // This replica has not even received the split. The router does not wait long.
+    case .awaitsEndOfEpoch: break
     case .owned(let operation): featureHost.handle(operation, from: requester)
     }
     if commandBatch.isFull { appendCommands(wall: wall, into: &output) }
@@ -196,9 +198,9 @@ public final class ShardReplica {
       if isServing { memberRepairs.promoteLearners(in: &group, except: damagedMembers, at: now, &consensus) }
     }
     processEvents(into: &output)
-    feeds.pushProgress(settings.shard, upTo: committed, into: &output)
+    feeds.pushProgress(settings.shard, upTo: committed, expired: store.state.expiry.expiredUpTo, into: &output)
     reader.tick(at: now)
-    tickEpoch(into: &output)
+    if !epoch.informed.isEmpty { epoch.informed = [] }
     if isServing {
       featureHost.tickAttachments()
       if features.needsTick.contains(true) { featureHost.tick() }
@@ -228,7 +230,7 @@ public final class ShardReplica {
   public func removeEdge(_ edge: EdgeReactorID) {
     removeFeed(of: edge)
     admission.order.remove(edge)
-    epoch.remove(edge)
+    epoch.held.removeAll { $0.edge == edge }
     leaseWatch.edgeLost(at: clock)
     featureHost.linkClosed(edge)
   }
@@ -249,8 +251,7 @@ public final class ShardReplica {
       return feeds.push(unstored: records, settings.shard, after: committed, into: &output)
     }
     discard(unstored: records)
-    let answer = refusal ?? (clock < feeds.completeAt || isPausingUnstored ? .electing : nil)
-    if answer == nil, !epoch.unstoredSenders.contains(edge) { epoch.unstoredSenders.append(edge) }
+    let answer = refusal ?? (clock < feeds.completeAt || hasUnappliedSplit ? .electing : nil)
     output.replies.append(AddressedReply(edge: edge, reply: .unstoredAnswer(settings.shard, answer)))
   }
 
@@ -303,6 +304,9 @@ public final class ShardReplica {
         group.readable(upTo: offset)
         store.tail.shrink(durable: offset)
       case .full, .spaceAvailable: space.announce(store, into: &output)
+      case .snapshotWritten(let offset) where transfers.isAdopting(offset): stateReplaced(into: &output)
+      case .snapshotFailed(let offset) where transfers.isAdopting(offset):
+        if let snapshot = transfers.endInstalling() { group.snapshotInstallFailed(snapshot.mark) }
       case .snapshotWritten(let offset):
         store.snapshots.written(offset)
         check.snapshotWritten(into: &output)
@@ -316,13 +320,16 @@ public final class ShardReplica {
       case .erased(let bytes):
         counters.erasedBytes += UInt64(max(0, bytes))
         output.facts.append(.erased(bytes: bytes))
+        if isParticipating { maintenance.continueErasing(at: clock, into: &output) }
       case .erasingFailed(let first): maintenance.eraser.retry(from: first, at: clock)
       case .failed(let error): fail("\(error)", into: &output)
       case .hardStateSaved(let state):
         if !repair.isActive { group.hardStateSaved(state, at: clock, into: &consensus) }
       case .hardStateFailed: maintenance.needsHardStateSave = true
       case .divergenceFailed: repair.divergenceRefused(at: clock)
-      case .resetDone: logRestarted(into: &output)
+      case .resetDone:
+        answers.refuseUncommitted(.unknownOutcome, into: &output)
+        stateReplaced(into: &output)
       case .resetFailed: logRestartRefused(into: &output)
       }
     }

@@ -127,14 +127,6 @@ struct ShardSpace {
     output.send(.startOver(term: group.term), to: stuck.node)
   }
 
-  /// Whether all members have the log up to `offset` on their disks, except those whose logs cannot grow.
-  func isOnAllWritableDisks(_ offset: Offset, of group: borrowing RaftGroup, durable: Offset) -> Bool {
-    if group.offsetOnAllMembers >= offset { return true }
-    guard !reports.isEmpty, durable >= offset else { return false }
-    let own = group.node
-    return group.status.members.allSatisfy { $0.node == own || $0.match >= offset || level(of: $0.node) == .exhausted }
-  }
-
   /// Refuses the records of a batch that need disk space, and returns the others. A record that belongs to a larger
   /// request is always refused.
   func refuseMessages(of batch: PublishBatch, _ refusal: ShardError) -> (rest: PublishBatch, refused: [PublishResult]) {

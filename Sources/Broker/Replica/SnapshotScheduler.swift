@@ -25,14 +25,11 @@ struct SnapshotScheduler: ~Copyable {
   /// A snapshot on the disk is damaged. The next one is due at once, even if it contains nothing new.
   var isReplacementNeeded = false
   private var retry = RetrySchedule(first: .milliseconds(100), longest: .seconds(2))
-  private let every: (entries: Int, leastBytes: Int, mostBytes: Int, leastTime: TimeSpan, mostTime: TimeSpan)
+  private let every: (entries: Int, bytes: Int, time: TimeSpan)
 
   /// `applied` is the offset at which the replay ended.
   init(_ settings: ReplicaSettings, lastOffset: Offset, applied: Offset, at now: Instant) {
-    every = (
-      settings.snapshotEveryEntries, settings.smallestSnapshotEveryBytes, settings.snapshotEveryBytes,
-      settings.shortestSnapshotEvery, settings.snapshotEvery
-    )
+    every = (settings.snapshotEveryEntries, settings.snapshotEveryBytes, settings.snapshotEvery)
     self.lastOffset = lastOffset
     entriesSince = Int(applied.value - min(lastOffset, applied).value)
     startedAt = now
@@ -51,14 +48,11 @@ struct SnapshotScheduler: ~Copyable {
 
   /// A new snapshot deletes an old one, and its transfer begins again. In a busy shard it might never end, so meanwhile
   /// the growth of the log is no reason for a snapshot.
-  func isDue(at now: Instant, _ retention: Retention, isSending: @autoclosure () -> Bool) -> Bool {
+  func isDue(at now: Instant, isSending: @autoclosure () -> Bool) -> Bool {
     guard canBegin, retry.isDue(at: now) else { return false }
-    let enoughBytes = min(every.mostBytes, max(every.leastBytes, retention.equalShare / 4, lastSize))
     let isWorthItsSize = lastSize <= max(bytesSince, Self.smallSize)
-    let hasGrown = isWorthItsSize && (entriesSince >= every.entries || bytesSince >= enoughBytes)
-    // The longest time limits the age, so that it fits into nanoseconds.
-    let age = TimeSpan.milliseconds(Int(min(retention.ageMilliseconds, Int64(every.mostTime.milliseconds))))
-    return isWanted || isReplacementNeeded || now - startedAt >= max(every.leastTime, age) || (hasGrown && !isSending())
+    let hasGrown = isWorthItsSize && (entriesSince >= every.entries || bytesSince >= every.bytes)
+    return isWanted || isReplacementNeeded || now - startedAt >= every.time || (hasGrown && !isSending())
   }
 
   mutating func begin(_ snapshot: Computation<Snapshot>, of offset: Offset, at now: Instant) {

@@ -54,16 +54,7 @@ struct StateExporter {
       return .failure(.overloaded)
     }
     export.usedAt = context.now
-    var record = ByteBuffer()
-    let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
-    export.nextPage().withUnsafeBytes {
-      RecordDraft().encode(
-        topic: nothing, type: nothing, contentType: nothing, key: nothing, properties: nothing, payload: $0,
-        into: &record)
-    }
-    let stamp = RecordStamp(offset: Offset(1), previous: .zero, time: WallTime(milliseconds: 0), term: 0)
-    record.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped) }
-    var page = ReadReply.Page(pieces: [record.freeze()], upTo: export.offset, committed: export.offset)
+    var page = ReadReply.Page(carrying: export.nextPage(), at: export.offset)
     if store.beforeFirst > .zero { page.gap = ReadGap(reason: .expired, from: .zero, to: store.beforeFirst) }
     page.hasMoreValues = export.hasMore
     if !export.hasMore { current = nil }
@@ -72,5 +63,21 @@ struct StateExporter {
 
   mutating func discardUnused(at now: Instant) {
     if let usedAt = current?.usedAt, now - usedAt >= StateExport.lifetime { current = nil }
+  }
+}
+
+extension ReadReply.Page {
+  /// A page with one record, which only carries bytes for a backup.
+  init(carrying payload: Bytes, at offset: Offset) {
+    var record = ByteBuffer()
+    let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
+    payload.withUnsafeBytes {
+      RecordDraft().encode(
+        topic: nothing, type: nothing, contentType: nothing, key: nothing, properties: nothing, payload: $0,
+        into: &record)
+    }
+    let stamp = RecordStamp(offset: Offset(1), previous: .zero, time: WallTime(milliseconds: 0), term: 0)
+    record.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped) }
+    self.init(pieces: [record.freeze()], upTo: offset, committed: offset)
   }
 }

@@ -1,6 +1,7 @@
 internal import Core
 internal import FeatureKit
 internal import Journal
+internal import Shard
 internal import ShardAPI
 
 /// A read that follows topics back from record to record. The newest record of all topics comes first.
@@ -59,7 +60,8 @@ struct TopicChainRead {
   mutating func push(_ step: Step) { steps.add(step) }
 
   /// Processes the record of the newest step, and continues with the topic's previous record.
-  mutating func process(_ record: RecordView, first: Offset, wall: WallTime) {
+  mutating func process(_ record: RecordView, in store: ReplicaStore, wall: WallTime) {
+    var floor = max(after, store.beforeFirst)
     var step = steps.removeFirst()
     // A search can find a topic twice.
     while steps.first?.offset == step.offset { steps.removeFirst() }
@@ -72,6 +74,8 @@ struct TopicChainRead {
     } else {
       // The topic was deleted and erased while the read waited.
       guard record.kind == .record else { return }
+      if record.previous <= store.state.hiddenUpTo { floor = max(floor, store.state.floor(of: record.topic)) }
+      guard record.offset > floor else { return }
       if step.offset < before, !record.isExpired(at: wall) {
         guard found.isEmpty || isHistory || bytes + record.length <= maximumBytes else {
           bytes = maximumBytes
@@ -84,7 +88,7 @@ struct TopicChainRead {
       }
       step.offset = record.previous
     }
-    if step.remaining > 0, step.offset >= first, step.offset > after { push(step) }
+    if step.remaining > 0, step.offset > floor { push(step) }
   }
 
   /// Continues the newest step before a removed message, whose record may be erased.

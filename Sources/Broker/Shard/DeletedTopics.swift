@@ -8,8 +8,13 @@ public struct DeletedTopics {
   public struct Entry {
     /// The newest message of the topic when it was deleted.
     public let last: Offset
+    /// The deletion.
+    public let cause: Offset
     public let disguisedName: Bytes
   }
+
+  /// Beyond this number, the oldest ones count as expired messages of their rule.
+  static let maximumCount = 100_000
 
   /// Further levels are ignored, so that a disguised filter is not longer than a filter may be.
   private static let levels = 32
@@ -19,6 +24,8 @@ public struct DeletedTopics {
 
   /// Sorted by `last`. No page is empty.
   private(set) var pages: [[Entry]] = []
+
+  private(set) var count = 0
 
   public var isEmpty: Bool { pages.isEmpty }
 
@@ -31,6 +38,7 @@ public struct DeletedTopics {
   }
 
   mutating func add(_ entry: Entry) {
+    count += 1
     guard !isEmpty else { return pages = [[entry]] }
     let page = max(0, pages.lowerBound { $0[0].last <= entry.last } - 1)
     pages[page].insert(entry, at: pages[page].lowerBound { $0.last <= entry.last })
@@ -39,11 +47,12 @@ public struct DeletedTopics {
     pages[page...page] = [Array(whole[..<(whole.count / 2)]), Array(whole[(whole.count / 2)...])]
   }
 
-  mutating func removeOldest(ifBefore first: Offset) -> Bool {
-    guard !isEmpty, pages[0][0].last < first else { return false }
-    pages[0].removeFirst()
+  mutating func removeOldest(ifBefore first: Offset) -> Entry? {
+    guard !isEmpty, pages[0][0].last < first else { return nil }
+    count -= 1
+    let oldest = pages[0].removeFirst()
     if pages[0].isEmpty { pages.removeFirst() }
-    return true
+    return oldest
   }
 
   static func disguise(_ name: UnsafeRawBufferPointer) -> Bytes {

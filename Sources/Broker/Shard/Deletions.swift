@@ -1,10 +1,9 @@
 public import Core
 
-/// Deleted messages that may still be on the disk. Nobody can read them. The same command also erases the entries that
-/// are not messages.
+/// Deleted messages that may still be on the disk. Nobody can read them.
 ///
 /// ```
-/// messages are deleted ─▶ `waiting` ─▶ all replicas have them: command `eraseDeleted` ─▶ `erasable`
+/// messages are deleted ─▶ `waiting` ─▶ large or old enough: command `eraseDeleted` ─▶ `erasable`
 /// ```
 public struct Deletions: Hashable, Sendable {
   public struct Waiting: Hashable, Sendable {
@@ -44,17 +43,5 @@ public struct Deletions: Hashable, Sendable {
     waiting =
       known.last > offset
       ? Waiting(first: known.first, last: known.last, bytes: known.bytes - min(bytes, known.bytes), since: time) : nil
-  }
-}
-
-extension ShardState {
-  /// Whether the disk must keep an entry of which a snapshot contains the result.
-  public func needsOnDisk(_ entry: RecordView) -> Bool {
-    switch entry.kind {
-    case .record:
-      !entry.isSilent && !visibility.isErasable(entry) && (keepsOtherHalf || !visibility.isOfOtherShard(entry))
-    case .noOp, .command, .erased: false
-    case .membership, nil: true
-    }
   }
 }

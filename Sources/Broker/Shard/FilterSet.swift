@@ -9,6 +9,7 @@ public struct FilterSet {
   public let filters: [Filter]
   /// Whether no filter has wildcards.
   public let isExact: Bool
+  let isEverything: Bool
   /// The work of matching so far. A step is about the work of comparing one level of a topic.
   public private(set) var steps = 0
   /// The part of `steps` that was needed once, before the first match.
@@ -17,11 +18,20 @@ public struct FilterSet {
   private var scratch: [UInt32] = []
 
   public init(_ filters: [Filter]) {
+    self.init(filters: filters, isExact: !filters.contains(where: \.hasWildcard), isEverything: false)
+  }
+
+  /// It matches every topic, also those that `#` does not.
+  public static var everything: FilterSet { FilterSet(filters: [], isExact: false, isEverything: true) }
+
+  private init(filters: [Filter], isExact: Bool, isEverything: Bool) {
     self.filters = filters
-    isExact = !filters.contains(where: \.hasWildcard)
+    self.isExact = isExact
+    self.isEverything = isEverything
   }
 
   public mutating func matches(_ topic: UnsafeRawBufferPointer) -> Bool {
+    if isEverything { return true }
     guard filters.count > FilterSet.linearLimit else {
       steps += filters.count * (1 + topic.count / 32)
       return filters.contains { $0.matches(topic) }

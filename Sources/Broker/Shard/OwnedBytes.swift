@@ -9,9 +9,10 @@ internal import ShardAPI
 /// which is therefore only a little too high.
 ///
 /// An owner at its limit is refused: deleting its oldest messages would cut holes into topics that others share. Each
-/// shard counts for itself, and hears of the others later, so that a publish waits for none of them.
+/// shard counts for itself.
 struct OwnedBytes {
   struct Run {
+    /// See `account(of:under:)`.
     let owner: Bytes
     var last: Offset
     var bytes: Int
@@ -27,8 +28,19 @@ struct OwnedBytes {
   /// The runs of deleted topics have this name. They count until they are erased, because they fill the log until then.
   static var deleted: UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: ("" as StaticString).utf8Start, count: 0) }
 
-  mutating func add(_ record: RecordView, bytes: Int, topicExists: Bool = true) {
-    add(bytes, of: record.owner, on: topicExists ? record.topic : Self.deleted, at: record.offset)
+  /// An owner has a total for each rule. Its name begins with a checksum of the filter, so it stays when other rules change.
+  static func account(of owner: UnsafeRawBufferPointer, under rule: RetentionRules.Rule) -> Bytes {
+    var name = ByteBuffer(capacity: 4 + owner.count)
+    name.append(littleEndian: rule.topics.filter?.bytes.withUnsafeBytes { CRC32C.of($0) } ?? 0)
+    name.append(owner)
+    return name.freeze()
+  }
+
+  mutating func add(_ record: RecordView, bytes: Int, under rule: RetentionRules.Rule, topicExists: Bool) {
+    guard !record.owner.isEmpty else { return }
+    Self.account(of: record.owner, under: rule).withUnsafeBytes {
+      add(bytes, of: $0, on: topicExists ? record.topic : Self.deleted, at: record.offset)
+    }
   }
 
   mutating func delete(_ topic: UnsafeRawBufferPointer, at offset: Offset) {
@@ -39,7 +51,6 @@ struct OwnedBytes {
   private mutating func add(
     _ bytes: Int, of owner: UnsafeRawBufferPointer, on name: UnsafeRawBufferPointer, at offset: Offset
   ) {
-    guard !owner.isEmpty else { return }
     totals.add(bytes, to: owner)
     let topic = runs.insert(name, default: []).index
     let end = runs[at: topic].lowerBound { $0.owner.withUnsafeBytes { !owner.lexicographicallyPrecedes($0) } }

@@ -56,18 +56,12 @@ public struct PublishGate {
   private var keyName: [UInt8] = []
 
   public var memory: ShardMemory
-  public var bytesPerOwner: Int?
-  /// By owner. These count for `bytesPerOwner` too.
-  private var bytesInOtherShards = ByteKeyTable<Int>()
+  /// Those of the settings. They limit each owner already while their entry is on its way.
+  public var rules: RetentionRules
 
-  public init(memory: ShardMemory = .largest, bytesPerOwner: Int? = nil) {
+  public init(memory: ShardMemory = .largest, rules: RetentionRules = RetentionRules()) {
     self.memory = memory
-    self.bytesPerOwner = bytesPerOwner
-  }
-
-  public mutating func setBytesInOtherShards(_ bytesByOwner: [Bytes: Int]) {
-    bytesInOtherShards.removeAll()
-    for (owner, bytes) in bytesByOwner { owner.withUnsafeBytes { bytesInOtherShards.set($0, bytes) } }
+    self.rules = rules
   }
 
   /// Decides on `record`. An accepted record counts as appended at `offset`.
@@ -83,7 +77,8 @@ public struct PublishGate {
     let key = record.messageKey
     if let use = earlierUse(of: key, on: record.topic, at: time, over: &state) { return .duplicate(use) }
     if let key = EdgeKey.parts(of: key), state.keys.edges.isForgotten(key) { return .retryTooLate }
-    if let bytesPerOwner, hasReached(bytesPerOwner, record, over: &state) { return .ownerFull }
+    let account = rules.areSpecific ? limitedAccount(of: record) : nil
+    if let account, hasReached(account.limit, in: account.name, record, over: &state) { return .ownerFull }
     let topic = record.topic
     let hasChange = TopicChange.isIn(record)
     var growth = PendingValues.Growth()
@@ -136,7 +131,7 @@ public struct PublishGate {
       _ = consultTable(record, at: offset, time, TopicHead(newest: previous, isClosed: false), over: &state)
     }
     newer.heads[at: index] = offset
-    if bytesPerOwner != nil { newer.bytesByOwner.add(partBytes + record.length, to: record.owner) }
+    account?.name.withUnsafeBytes { newer.bytesByOwner.add(partBytes + record.length, to: $0) }
     if record.flags.contains(.clear) {
       newer.values.clear(topic)
     } else if record.flags.contains(.retain) {
@@ -212,6 +207,7 @@ public struct PublishGate {
     if Topic.isSystem(record.topic) { return true }
     let total = state.topicMemory + older.values.growth + newer.values.growth + growth.total
     let limit = memory.topics
+    if limit.accepts(oneOf: growth.total, besides: total - growth.total, for: standing) { return true }
     if growth.total > 0, total > limit.room(for: standing) { return false }
     let owner = record.owner
     guard growth.own > 0, standing != .server else { return true }
@@ -219,18 +215,26 @@ public struct PublishGate {
     return state.topics.accounts.bytes(of: owner) + pending + growth.own <= limit.share(used: total, for: standing)
   }
 
+  @inline(never) private func limitedAccount(of record: RecordView) -> (name: Bytes, limit: Int)? {
+    guard !record.owner.isEmpty else { return nil }
+    let rule = rules.all[rules.index(of: record.topic)]
+    return rule.bytesPerOwner.map { (OwnedBytes.account(of: record.owner, under: rule), $0) }
+  }
+
   /// The size of the record does not matter. Otherwise a large message could be refused, and a smaller one after it be
   /// stored.
   ///
   /// An owner at its limit can still close, delete and clear what exists.
-  @inline(never) private mutating func hasReached(_ limit: Int, _ record: RecordView, over state: inout ShardState)
+  @inline(never) private mutating func hasReached(
+    _ limit: Int, in account: Bytes, _ record: RecordView, over state: inout ShardState
+  )
     -> Bool
   {
-    let owner = record.owner
     let topic = record.topic
-    let pending = (older.bytesByOwner[owner] ?? 0) + (newer.bytesByOwner[owner] ?? 0)
-    let stored = (state.topics.ownedBytes.totals[owner] ?? 0) + (bytesInOtherShards[owner] ?? 0)
-    guard !owner.isEmpty, stored + pending >= limit else { return false }
+    let used = account.withUnsafeBytes { name in
+      (older.bytesByOwner[name] ?? 0) + (newer.bytesByOwner[name] ?? 0) + (state.topics.ownedBytes.totals[name] ?? 0)
+    }
+    guard used >= limit else { return false }
     if record.flags.contains(.clear) { return currentValue(topic, over: &state).bytes == 0 }
     guard record.flags.contains(.noMessage), newest(topic, over: &state) > .zero else { return true }
     return !record.flags.contains(.close) && ![.delete, .remove].contains(TopicChange(record)?.effect)
@@ -300,7 +304,7 @@ public struct PublishGate {
   }
 
   /// Removes everything, because the log was truncated to what is applied.
-  public mutating func reset() { self = PublishGate(memory: memory, bytesPerOwner: bytesPerOwner) }
+  public mutating func reset() { self = PublishGate(memory: memory, rules: rules) }
 }
 
 extension ByteKeyTable {

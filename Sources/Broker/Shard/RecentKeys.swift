@@ -28,7 +28,7 @@ struct RecentKeys {
   }
 
   /// Keys beyond the limit are removed when the next one is inserted.
-  mutating func limit(to memory: ShardMemory) { quota.memory = memory.limit(.keys, for: .keys) }
+  mutating func limit(to memory: ShardMemory) { quota.memory = memory.limit(.keys) }
 
   var count: Int { table.count }
   var memory: Int { quota.usedMemory }

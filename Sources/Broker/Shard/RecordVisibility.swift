@@ -2,13 +2,15 @@ public import Core
 internal import FeatureKit
 public import ShardAPI
 
-/// Which records in the log nobody may read: deleted and removed messages, the parts of incomplete requests, and the topics that a
-/// split has given to another shard.
+/// What hides records besides the heads of their topics: removed messages, and the parts of incomplete requests. It also
+/// knows where topics have begun and ended.
 public struct RecordVisibility {
   /// By topic, the offset up to which its messages were deleted, or after which it has begun.
   private(set) var starts = PagedTable<Offset>()
-  /// More such topics, which are not in `starts`.
-  var hidden = HiddenTopics()
+  /// No record up to this offset is kept, whatever its rule.
+  var goneUpTo = Offset.zero
+  /// No record after this offset was deleted with its topic, or is of another shard.
+  var hiddenUpTo = Offset.zero
   var requests = IncompleteRequests()
   public internal(set) var deletedTopics = DeletedTopics()
   /// Single messages that were removed, sorted by offset.
@@ -20,13 +22,8 @@ public struct RecordVisibility {
 
   public init() {}
 
-  /// Whether any topic has a start.
-  public var hasDeletions: Bool { starts.count + hidden.count > 0 }
-
   /// Records of the topic up to this offset do not belong to it.
-  public func start(of topic: UnsafeRawBufferPointer) -> Offset {
-    hasDeletions ? starts[topic] ?? hidden.start(of: topic) : .zero
-  }
+  public func start(of topic: UnsafeRawBufferPointer) -> Offset { starts[topic] ?? .zero }
 
   /// Whether the record at this offset belongs to a request that is not completely in the log.
   @inline(__always) public func isIncomplete(_ offset: Offset) -> Bool {
@@ -54,12 +51,6 @@ public struct RecordVisibility {
   /// Whether the last applied entry is a part of a request, whose rest may still follow.
   public var endsWithinRequest: Bool { requests.current != nil }
 
-  /// Whether nobody can ever read the record again.
-  func isErasable(_ record: RecordView) -> Bool {
-    record.offset <= start(of: record.topic) || requests.isAbandoned(record.offset)
-      || removal(of: record.offset) != nil
-  }
-
   /// Finds incomplete requests, for programs that read a log without its state. Pass every entry.
   public mutating func followRequests(_ entry: RecordView) {
     _ = requests.abandon(unlessContinuedBy: entry)
@@ -70,10 +61,9 @@ public struct RecordVisibility {
     }
   }
 
-  /// Moves the start of a topic to `offset`, unless it is later already. Returns the start before. The topic is stored
-  /// by its name from now on.
+  /// Moves the start of a topic to `offset`, unless it is later already. Returns the start before.
   @discardableResult public mutating func raiseStart(of topic: UnsafeRawBufferPointer, to offset: Offset) -> Offset {
-    let old = starts[topic] ?? hidden.remove(topic)
+    let old = start(of: topic)
     if max(old, offset) > .zero { starts.set(topic, max(old, offset)) }
     return old
   }
@@ -81,19 +71,16 @@ public struct RecordVisibility {
   public mutating func keep(_ half: ShardHalf, upTo offset: Offset) {
     self.half = half
     sharedUpTo = offset
+    hiddenUpTo = max(hiddenUpTo, offset)
     starts.keep(half)
-  }
-
-  /// Replaces the name of a deleted topic by its digest.
-  mutating func hideName(at index: Int) {
-    starts.withKey(at: index) { hidden.add($0, start: starts[at: index]) }
-    starts.remove(at: index)
   }
 
   mutating func removeStart(at index: Int) { starts.remove(at: index) }
 
   /// Retention has deleted the records before `first`. What is known about whole topics needs a `Sweep`.
   mutating func forgetMessages(before first: Offset) {
+    goneUpTo = max(goneUpTo, Offset(max(first.value, 1) - 1))
+    hiddenUpTo = max(hiddenUpTo, goneUpTo)
     requests.forget(before: first)
     removals.removeFirst(removals.lowerBound { $0.offset < first })
   }

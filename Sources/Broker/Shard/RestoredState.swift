@@ -10,8 +10,25 @@ internal import ShardAPI
 package struct RestoredState {
   package private(set) var state: ShardState
   private var keyName: [UInt8] = []
+  private var requests = IncompleteRequests()
 
   package init(tables: FeatureTables) { state = ShardState(tables: tables) }
+
+  /// Call this before the first message, so that it counts for its rule and its owner.
+  package mutating func use(_ rules: RetentionRules) { state.expiry.use(rules, after: .zero, at: state.time) }
+
+  /// Readers with an older cursor get a gap, whatever their topics.
+  package mutating func loseEverything(upTo last: Offset) {
+    state.expiry.restore(Expiry.Loss(topics: RetentionRules.Topics(), last: last, cause: last))
+  }
+
+  /// For a shard that keeps its offsets.
+  package mutating func keepLosses(of source: ShardState) {
+    for loss in source.expiry.losses {
+      let (last, cause) = (min(loss.last, source.applied), min(loss.cause, source.applied))
+      state.expiry.restore(Expiry.Loss(topics: loss.topics, last: last, cause: cause))
+    }
+  }
 
   /// Adds what is left of a topic from before the log: its newest offset there, and perhaps its current value.
   package mutating func add(_ topic: UnsafeRawBufferPointer, _ old: TopicHeads.Head, newest: Offset, value: Bytes?) {
@@ -21,9 +38,15 @@ package struct RestoredState {
       topic, TopicHeads.Head(newest: newest, time: old.time, count: 0, bytes: 0), creator: creator, retained: value)
   }
 
-  package mutating func add(_ message: RecordView, isCurrentValue: Bool, countsOwner: Bool) {
+  package mutating func add(_ message: RecordView, isCurrentValue: Bool) {
+    // The new log has nothing to hide, and the topic can have lost messages before this one.
+    state.topics.setFloor(at: state.topics.insertTopic(of: message), to: .zero)
     state.topics.apply(message)
-    if countsOwner { state.topics.ownedBytes.add(message, bytes: message.length) }
+    if TopicChange(message)?.effect == .part {
+      requests.add(message)
+    } else {
+      state.count(message, parts: requests.complete(), isKept: true)
+    }
     // The value that has replaced it may be missing, because its time to live has passed.
     if message.flags.contains(.retain), !isCurrentValue { state.topics.dropValue(of: message.topic) }
     state.keys.apply(message, name: &keyName)
@@ -63,6 +86,8 @@ package struct RestoredState {
     state.time = time
     state.forgottenUpTo = forgottenUpTo
     state.nonMessages = NonMessageEntries(runs: [], knownAfter: end) ?? NonMessageEntries()
+    // Streams without messages are in no tally. A census covers them.
+    if state.tables.topicCount > 0 { state.expiry.uncountAll(upTo: end) }
     // New replicas must get the snapshot, because the log lacks the commands.
     if end.value > 1 { state.deletions.erasable = Offset(1)...Offset(end.value - 1) }
     return state
@@ -71,6 +96,16 @@ package struct RestoredState {
 
 extension ShardState {
   package var newestForgotten: Offset { forgottenUpTo }
+
+  /// Hides what has expired while a backup was reading the messages. Only a restore may use the result.
+  package mutating func expire(as later: Expiry) {
+    for index in 0..<topics.count {
+      let floor = topics.withTopic(at: index) { max(self.floor(of: $0), later.formerStart(of: $0)) }
+      topics.setFloor(at: index, to: floor)
+    }
+    visibility.hiddenUpTo = applied
+    expiry = later
+  }
 
   /// Continues after entries that are lost. Only a restore may use the result: it builds topics and keys again from the
   /// messages that exist.

@@ -5,7 +5,7 @@ public import ShardAPI
 extension ShardCommand: Coded {
   public static let blanks: [Self] = [
     .forgetTopics(before: .zero), .eraseDeleted(upTo: .zero, bytes: 0), .removeOwned(.blank), .feature(.blank, .blank),
-    .limitMemory(.blank), .useSettings(.blank), .split(.blank),
+    .limitMemory(.blank), .useSettings(.blank), .split(.blank), .useRules(.blank), .count(.blank), .expire, .recount,
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -18,6 +18,10 @@ extension ShardCommand: Coded {
     case .limitMemory(let memory): c.kind(4, .limitMemory(c.value(memory)))
     case .useSettings(let settings): c.kind(5, .useSettings(c.value(settings)))
     case .split(let split): c.kind(Self.splitKind, .split(c.value(split)))
+    case .useRules(let rules): c.kind(7, .useRules(c.value(rules)))
+    case .count(let census): c.kind(8, .count(c.value(census)))
+    case .expire: c.kind(9, self)
+    case .recount: c.kind(10, self)
     }
   }
 }
@@ -63,7 +67,9 @@ extension ShardCommand {
       } catch {
         throw ShardStateError(error)
       }
-    case .forgetTopics, .eraseDeleted, .removeOwned, .limitMemory, .useSettings, .split: return self
+    case .forgetTopics, .eraseDeleted, .removeOwned, .limitMemory, .useSettings, .split, .useRules, .count, .expire,
+      .recount:
+      return self
     }
   }
 }

@@ -3,10 +3,10 @@ public import ShardAPI
 
 /// A change to a shard's state that is not a message. The `command` entries of the log contain these.
 public enum ShardCommand: Sendable {
-  /// Removes topics that have no current value and no message at or after this offset. Retention has deleted everything
-  /// before it. It also removes expired current values.
+  /// Removes expired current values, and the topics that have neither a current value nor a message that is kept. No rule
+  /// keeps anything before this offset.
   case forgetTopics(before: Offset)
-  /// Allows all replicas to erase deleted messages and bookkeeping up to this offset from their disks.
+  /// Allows all replicas to erase deleted messages up to this offset from their disks.
   case eraseDeleted(upTo: Offset, bytes: UInt64)
   /// A command for the table of a feature. The shares of the table's `Quota` do not apply to a server.
   case feature(FeatureTag, FeatureMessage, isForServer: Bool = false)
@@ -14,9 +14,16 @@ public enum ShardCommand: Sendable {
   case removeOwned(OwnedSelection)
   /// Sets the limits for idempotency keys and for the tables of features.
   case limitMemory(ShardMemory)
-  /// In shard 0, changes the settings of the cluster. In every shard, tells the followers which retention applies from
-  /// here on.
+  /// In shard 0, changes the settings of the cluster.
   indirect case useSettings(ClusterSettings)
+  /// Sets how much the shard keeps from here on.
+  indirect case useRules(RetentionRules)
+  /// Lets the messages expire that have reached their age at the time of the entry.
+  case expire
+  /// Asks for a `Census` in place of the guesses of a split.
+  case recount
+  /// Completes the tallies of rules that have changed.
+  indirect case count(Census)
   /// Gives some of the topics to a new shard.
   indirect case split(ShardSplit)
 

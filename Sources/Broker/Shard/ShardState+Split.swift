@@ -5,13 +5,8 @@ internal import FeatureKit
 public struct ShardSplit: Sendable {
   /// Its last split is this one, with the offset of the entry.
   public var map: ShardMap
-  /// The leader's, so that no replica of the child deletes by settings that lack the child's rule.
-  public var settings: ClusterSettings
 
-  public init(map: ShardMap, settings: ClusterSettings) {
-    self.map = map
-    self.settings = settings
-  }
+  public init(map: ShardMap) { self.map = map }
 
   /// Nil unless the entry contains a split. Other entries are not decoded.
   ///
@@ -29,12 +24,11 @@ public struct ShardSplit: Sendable {
 }
 
 extension ShardSplit: Coded {
-  public static let blanks = [ShardSplit(map: ShardMap(2), settings: .blank)]
+  public static let blanks = [ShardSplit(map: ShardMap(2))]
 
   public func coded(by c: Coder) -> Self {
     var split = self
     split.map = c.value(map)
-    split.settings = c.value(settings)
     c.require(split.map.count > 1, .outOfBounds)
     return split
   }
@@ -59,6 +53,7 @@ extension ShardState {
     // These name no topic. The parent goes on paying for them, so that they count once.
     while child.topics.accounts.releaseOldestDeposit(ifBefore: entry.offset) {}
     child.topics.ownedBytes.release(OwnedBytes.deleted, before: entry.offset)
+    child.settings = nil
     child.applied = entry.offset
     child.time = entry.time
     return child
@@ -67,10 +62,10 @@ extension ShardState {
   mutating func become(_ shard: ShardID, of split: ShardSplit) {
     keep(ShardHalf(shard, in: split.map), upTo: split.offset)
     deletions.add(bytes: 0, after: .zero, at: split.offset, time)
-    use(split.settings)
+    expiry.keep(ShardHalf(shard, in: split.map), after: split.map.splits[split.child.index - 1].test)
   }
 
-  /// What has no topic's name stays in both halves: retry keys, digests of deleted topics, and abandoned requests.
+  /// What has no topic's name stays in both halves: retry keys, the ends of deleted topics, and abandoned requests.
   mutating func keep(_ half: ShardHalf, upTo offset: Offset) {
     keys.keep(half, of: topics)
     leases.keep(half, &topics)

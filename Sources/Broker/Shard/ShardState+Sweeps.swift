@@ -9,7 +9,7 @@ struct Sweep {
   enum Part: UInt8 {
     /// The parts of `forgetTopics`, in their order. The rows of a feature come before their topics: without its topic,
     /// a row would seem never to have had messages.
-    case keys, deposits, rows, hidden, deleted, starts, topics
+    case keys, deposits, rows, deleted, starts, topics
     /// The only part of `eraseDeleted`.
     case names
 
@@ -27,7 +27,7 @@ struct Sweep {
 extension ShardState {
   /// What a row counts in `ShardCommand.workPerSweep`.
   private enum Work: Int {
-    case look = 1, lookup = 4, removal = 10, digest = 20
+    case look = 1, lookup = 4, removal = 10
   }
 
   /// Whether `forgetTopics` has started a pass over the topics and not finished it.
@@ -43,11 +43,13 @@ extension ShardState {
     if forgetting == nil {
       topics.ownedBytes.release(OwnedBytes.deleted, before: first)
       visibility.forgetMessages(before: first)
+      expiry.needsSweep = false
     }
     forgetting = advance(forgetting ?? Sweep(part: .keys, offset: first), at: time)
+    if forgetting == nil { expiry.endChange() }
   }
 
-  /// Erasing begins when all names are hidden, because the snapshots that it waits for must not have them.
+  /// Erasing begins when all names are gone, because the snapshots that it waits for must not have them.
   mutating func eraseDeleted(upTo offset: Offset, bytes: UInt64, at time: WallTime) {
     let sweep = hiding ?? Sweep(part: .names, offset: min(offset, applied), bytes: bytes)
     hiding = advance(sweep, at: time)
@@ -78,7 +80,6 @@ extension ShardState {
     switch part {
     case .keys, .deposits, .deleted: .max
     case .rows: tables.topicCount
-    case .hidden: visibility.hidden.count
     case .starts, .names: visibility.starts.count
     case .topics: topics.count
     }
@@ -88,25 +89,56 @@ extension ShardState {
   private mutating func visit(_ index: Int, of part: Sweep.Part, _ offset: Offset, _ time: WallTime) -> Work? {
     switch part {
     case .keys: return keys.publishers.removeOldest(ifExpiredAt: time) ? .removal : nil
-    case .deposits: return topics.accounts.releaseOldestDeposit(ifBefore: offset) ? .lookup : nil
-    case .deleted: return visibility.deletedTopics.removeOldest(ifBefore: offset) ? .lookup : nil
+    case .deposits:
+      // A deposit does not know its topic, and must not wait for the longest rule.
+      return topics.accounts.releaseOldestDeposit(ifBefore: max(offset, expiry.expiredUpTo.next)) ? .lookup : nil
+    case .deleted: return forgetOldestDeletedTopic(ifBefore: offset) ? .removal : nil
     case .rows:
-      let wasRemoved = tables.forget(rowAt: index, before: offset) { [topics] in topics.newest($0) }
+      guard let first = tables.ofTopics?.withTopic(ofRowAt: index, { firstKept(of: $0, atLeast: offset) }) else {
+        return nil
+      }
+      let wasRemoved = tables.forget(rowAt: index, before: first) { [topics] in topics.newest($0) }
       return wasRemoved ? .removal : .lookup
-    case .hidden: return visibility.hidden.forget(at: index, before: offset) ? .removal : .look
     case .starts:
-      guard visibility.starts[at: index] < offset else { return .look }
-      guard !isInUse(startAt: index, since: offset) else { return .lookup }
+      let first = visibility.starts.withKey(at: index) { firstKept(of: $0, atLeast: offset) }
+      guard visibility.starts[at: index] < first else { return .look }
+      guard !isInUse(startAt: index, since: first) else { return .lookup }
       visibility.removeStart(at: index)
       return .removal
-    case .topics: return topics.forget(at: index, before: offset, time, newest: &forgottenUpTo) ? .removal : .look
+    case .topics:
+      let first = topics.withTopic(at: index) { firstKept(of: $0, atLeast: offset) }
+      if expiry.isChanging { keepFormerStart(ofTopicAt: index) }
+      if topics.forget(at: index, before: first, time, newest: &forgottenUpTo) { return .removal }
+      return expiry.rules.areSpecific || expiry.isChanging ? .lookup : .look
     case .names:
-      guard visibility.hidden.count < HiddenTopics.maximumCount else { return nil }
       guard visibility.starts[at: index] <= offset else { return .look }
       guard !isInUse(startAt: index, since: Offset(1)) else { return .lookup }
-      visibility.hideName(at: index)
-      return .digest
+      visibility.removeStart(at: index)
+      return .removal
     }
+  }
+
+  private func firstKept(of topic: UnsafeRawBufferPointer, atLeast first: Offset) -> Offset {
+    max(first, expiry.start(of: topic).next)
+  }
+
+  private mutating func keepFormerStart(ofTopicAt index: Int) {
+    let start = topics.withTopic(at: index, expiry.formerStart)
+    guard start > topics.head(at: index).floor else { return }
+    topics.setFloor(at: index, to: start)
+    // The floor no longer shows when the topic began.
+    forgottenUpTo = max(forgottenUpTo, start)
+  }
+
+  /// Readers that have not come so far are then told that messages of the topic's rule have expired.
+  mutating func forgetOldestDeletedTopic(ifBefore first: Offset) -> Bool {
+    guard let oldest = visibility.deletedTopics.removeOldest(ifBefore: first) else { return false }
+    let rule = oldest.disguisedName.withUnsafeBytes { name in
+      expiry.rules.all.firstIndex { $0.topics.filter.map(DeletedTopics.disguise)?.matches(name) != false }
+    }
+    expiry.lose(oldest.last, ofRule: rule ?? 0, at: oldest.cause)
+    forgottenUpTo = max(forgottenUpTo, oldest.last)
+    return true
   }
 
   private func isInUse(startAt index: Int, since first: Offset) -> Bool {

@@ -1,6 +1,6 @@
 public import Core
 internal import FeatureKit
-public import ShardAPI
+internal import ShardAPI
 
 /// Questions about all topics of a shard.
 extension ShardState {
@@ -9,7 +9,7 @@ extension ShardState {
 
   /// About the size of a snapshot, without features.
   public var estimatedSnapshotBytes: Int {
-    topics.retainedBytes + topics.nameBytes + 35 * topics.count + 64 * (keys.publisherCount + keys.edges.runCount)
+    topics.retainedBytes + topics.nameBytes + 43 * topics.count + 64 * (keys.publisherCount + keys.edges.runCount)
   }
 
   /// About the memory of the whole state.
@@ -19,28 +19,6 @@ extension ShardState {
 
   /// What counts for `ShardMemory.topics`.
   public var topicMemory: Int { topics.accounts.total }
-
-  public var memoryUse: MemoryUse {
-    var use = MemoryUse()
-    use[.topics] = topicMemory
-    use[.keys] = keys.publishers.memory
-    for table in tables.all { use[type(of: table).feature] = table.memory }
-    return use
-  }
-
-  /// The owners that have most in the log, see `OwnedBytes`. O(owners).
-  public func largestOwners(_ count: Int, above least: Int) -> [(owner: Bytes, bytes: Int)] {
-    let totals = topics.ownedBytes.totals
-    let indices = (0..<totals.count).filter { totals[at: $0] > least }.sorted { totals[at: $0] > totals[at: $1] }
-    return indices.prefix(count).map { index in (totals.withKey(at: index) { Bytes(copying: $0) }, totals[at: index]) }
-  }
-
-  /// What was ever published to the matching topics. With more than `limit` topics, it is unknown, and as large as can be.
-  public func size(of filter: Filter, examining limit: Int) -> (messages: UInt64, bytes: UInt64) {
-    guard topics.count <= limit else { return (.max, .max) }
-    let heads = (0..<topics.count).filter { topics.withTopic(at: $0) { filter.matches($0) } }.map(topics.head(at:))
-    return (heads.reduce(0) { $0 + UInt64($1.count) }, heads.reduce(0) { $0 &+ $1.bytes })
-  }
 
   /// Whether a `forgetTopics` would remove a current value. Each call examines another part of them.
   public mutating func findsExpiredValue(at time: WallTime) -> Bool {

@@ -5,7 +5,7 @@ public import ShardAPI
 /// The state machine of a shard. It is identical on all replicas that have applied the same log.
 ///
 /// ```
-/// log entry ──apply──▶ topic heads · current values · deletions · leases · idempotency keys · tables of features ──▶ snapshot
+/// log entry ──apply──▶ topic heads · current values · deletions · expiry · leases · idempotency keys · tables of features ──▶ snapshot
 /// ```
 ///
 /// This is a value: the copy for a snapshot does not change when the original does.
@@ -13,12 +13,13 @@ public struct ShardState {
   public internal(set) var topics = TopicHeads()
   public internal(set) var visibility = RecordVisibility()
   public internal(set) var deletions = Deletions()
+  public internal(set) var expiry = Expiry()
   public internal(set) var keys = IdempotencyKeys()
   public package(set) var tables: FeatureTables
   var leases = LeaseTable()
   /// The limits for `keys` and `tables`.
   public private(set) var memory = ShardMemory.largest
-  /// The newest settings in the log. It has none before they change or delete something.
+  /// The newest settings in the log of shard 0. It has none before they change.
   public package(set) var settings: ClusterSettings?
   /// The offset of the last applied entry.
   public internal(set) var applied = Offset.zero
@@ -33,8 +34,6 @@ public struct ShardState {
   var hiding: Sweep?
   /// No removed topic had a message after this offset.
   var forgottenUpTo = Offset.zero
-  /// The topic that `expiredTopics` examined last. Not part of snapshots.
-  private var searchIndex = 0
   private var keyName: [UInt8] = []
 
   /// What a topic that begins with a change takes in the `TopicTable`, besides its name.
@@ -46,17 +45,14 @@ public struct ShardState {
 
   /// Applies one committed entry, and appends the results of its commands to `outcomes`.
   ///
-  /// After an error the state is unchanged, and no further entry may be applied to it. With `countsOwner`, a message
-  /// counts in `OwnedBytes`. Only the leader's `PublishGate` reads these, so replicas need not agree on that.
-  public mutating func apply(_ entry: RecordView, countsOwner: Bool = false, outcomes: inout [CommandOutcome])
-    throws(ShardStateError)
-  {
+  /// After an error, no further entry may be applied to the state.
+  public mutating func apply(_ entry: RecordView, outcomes: inout [CommandOutcome]) throws(ShardStateError) {
     let offset = entry.offset
     guard offset == applied.next else { throw .outOfOrder(expected: applied.next, found: offset) }
     if visibility.endsWithinRequest { abandonRequest(unlessContinuedBy: entry) }
     switch entry.kind {
     case .record:
-      applyRecord(entry, offset, countsOwner: countsOwner)
+      applyRecord(entry, offset)
     case .command:
       var commands = try ShardCommand.decode(entry.body)
       for index in commands.indices { commands[index] = try commands[index].decoded(for: tables) }
@@ -75,13 +71,16 @@ public struct ShardState {
     time = entry.time
   }
 
-  @inline(__always) private mutating func applyRecord(_ record: RecordView, _ offset: Offset, countsOwner: Bool) {
-    if TopicChange.isIn(record) {
+  @inline(__always) private mutating func applyRecord(_ record: RecordView, _ offset: Offset) {
+    var parts: IncompleteRequests.Parts?
+    let hasChange = TopicChange.isIn(record)
+    if hasChange {
       if let removal = MessageRemoval(in: record) {
         apply(removal, of: record)
       } else if let change = TopicChange(record) {
         guard change.effect != .part else { return visibility.requests.add(record) }
-        apply(change.effect, of: record, countsOwner: countsOwner)
+        parts = visibility.requests.complete()
+        apply(change.effect, of: record, parts: parts)
       }
     } else if tables.topicCount > 0, !record.isSilent {
       tables.apply(record, newest: topics.newest(record.topic))
@@ -93,37 +92,45 @@ public struct ShardState {
       topics.apply(record)
       messages += 1
     }
-    if countsOwner {
-      topics.ownedBytes.add(
-        record, bytes: record.length, topicExists: !record.isSilent || topics.newest(record.topic) > .zero)
-    }
+    count(record, parts: parts, isKept: hasChange || !record.isSilent)
     keys.apply(record, name: &keyName)
+  }
+
+  /// A change is kept like a message without a size, so that a stream without messages expires too.
+  @inline(__always) mutating func count(_ record: RecordView, parts: IncompleteRequests.Parts?, isKept: Bool) {
+    let rule = expiry.rules.index(of: record.topic)
+    if isKept { expiry.add(record, parts: parts, toRule: rule) }
+    guard expiry.rules.all[rule].bytesPerOwner != nil else { return }
+    topics.ownedBytes.add(
+      record, bytes: record.length + Int(clamping: parts?.bytes ?? 0), under: expiry.rules.all[rule],
+      topicExists: !record.isSilent || topics.newest(record.topic) > .zero)
   }
 
   private mutating func apply(_ removal: MessageRemoval, of record: RecordView) {
     guard visibility.add(removal) else { return }
     topics.accounts.deposit(UInt32(Self.removalBytes), of: record.owner, at: record.offset)
     deletions.add(bytes: 0, after: Offset(removal.offset.value - 1), at: record.offset, record.time)
+    expiry.noteDeleted(bytes: nil, of: record.topic, at: Offset(record.offset.value - 1))
     let value = topics.retainedValue(record.topic)
     if withExtendedLifetime(value, { value?.recordView.offset }) == removal.offset {
       topics.dropValue(of: record.topic)
     }
   }
 
-  private mutating func apply(_ effect: TopicChange.Effect, of record: RecordView, countsOwner: Bool) {
+  private mutating func apply(_ effect: TopicChange.Effect, of record: RecordView, parts: IncompleteRequests.Parts?) {
     let offset = record.offset
     let head = topics.head(record.topic)
-    let parts = visibility.requests.complete()
     tables.apply(record, newest: head?.newest ?? .zero)
     let beginning =
       effect == .begin && (head?.newest ?? .zero) == .zero
       ? Offset((parts?.offsets.lowerBound ?? offset).value - 1) : .zero
     let start = visibility.raiseStart(of: record.topic, to: effect == .delete ? offset : beginning)
-    // The leader deletes only what has expired, and its records have no key. Expiry is no gap.
+    // The leader deletes only streams that have reached their life span, and its records have no key. That is no gap.
     let isLoss = effect == .delete && head != nil && !record.key.isEmpty
     if isLoss, let head {
       visibility.deletedTopics.add(
-        DeletedTopics.Entry(last: head.newest, disguisedName: DeletedTopics.disguise(record.topic)))
+        DeletedTopics.Entry(last: head.newest, cause: offset, disguisedName: DeletedTopics.disguise(record.topic)))
+      if visibility.deletedTopics.count > DeletedTopics.maximumCount { _ = forgetOldestDeletedTopic(ifBefore: offset) }
     }
     if isLoss || (start == .zero && (effect == .delete || beginning > .zero)) {
       let payer = head.map(topics.creator) ?? Bytes(copying: record.owner)
@@ -133,12 +140,13 @@ public struct ShardState {
     }
     if effect == .delete {
       deletions.add(bytes: head?.bytes ?? 0, after: start, at: offset, record.time)
+      expiry.noteDeleted(bytes: head?.bytes ?? 0, of: record.topic, at: Offset(offset.value - 1))
+      visibility.hiddenUpTo = offset
       topics.ownedBytes.delete(record.topic, at: offset)
       topics.delete(record.topic)
       leases.remove(record.topic, &topics)
     } else if let parts {
       topics.add(parts, before: record)
-      if countsOwner { topics.ownedBytes.add(record, bytes: Int(clamping: parts.bytes)) }
       messages += parts.count
     }
   }
@@ -148,41 +156,6 @@ public struct ShardState {
     let first = parts.offsets.lowerBound.value
     for index in 0..<parts.count { nonMessages.append(Offset(first + index)) }
     deletions.add(bytes: parts.bytes, after: Offset(first - 1), at: entry.offset, entry.time)
-  }
-
-  /// Topics that neither a current value nor a feature keeps, for whose name and time of the newest record `isExpired`
-  /// is true. Each call examines up to `limit` topics until it has found `most`, and continues where the last one
-  /// stopped.
-  public mutating func expiredTopics(
-    examining limit: Int, atMost most: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool
-  ) -> [Bytes] {
-    var found: [Bytes] = []
-    for _ in 0..<min(limit, topics.count) where found.count < most {
-      searchIndex = (searchIndex + 1) % topics.count
-      if hasExpired(topicAt: searchIndex, isExpired) {
-        topics.withTopic(at: searchIndex) { found.append(Bytes(copying: $0)) }
-      }
-    }
-    return found
-  }
-
-  /// The messages of the topics that `expiredTopics` would find. With more than `limit` topics, it is estimated from a
-  /// sample, and never 0.
-  public func messagesOfExpiredTopics(examining limit: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool)
-    -> UInt64
-  {
-    let step = topics.count / limit + 1
-    var count: UInt64 = 0
-    for index in stride(from: 0, to: topics.count, by: step) where hasExpired(topicAt: index, isExpired) {
-      count += UInt64(topics.head(at: index).count)
-    }
-    return step == 1 ? count : max(1, count * UInt64(step))
-  }
-
-  private func hasExpired(topicAt index: Int, _ isExpired: (UnsafeRawBufferPointer, WallTime) -> Bool) -> Bool {
-    let head = topics.head(at: index)
-    return head.retained == 0
-      && topics.withTopic(at: index) { isExpired($0, head.time) && tables.ofTopics?.keeps($0) != true }
   }
 
   /// The end of a topic, and the offset after which its messages begin.
@@ -212,6 +185,21 @@ public struct ShardState {
     case .useSettings(let new):
       use(new)
       return .success(())
+    case .useRules(let rules):
+      // A sweep that has begun lacks the former starts in the topics that it has passed.
+      let wasChanging = expiry.isChanging
+      expiry.use(rules, after: applied, at: time)
+      if expiry.isChanging, !wasChanging { forgetting = nil }
+      return .success(())
+    case .recount:
+      expiry.forgetGuesses(upTo: applied)
+      return .success(())
+    case .expire:
+      expiry.expire(at: time, applied.next)
+      return .success(())
+    case .count(let census):
+      expiry.apply(census, at: applied.next)
+      return .success(())
     case .split(let split):
       become(split.parent, of: split)
       return .success(())
@@ -231,9 +219,6 @@ public struct ShardState {
     for index in tables.all.indices { tables[index].limit(to: memory) }
   }
 
-  /// Whether a topic that is unknown here may have had messages after `offset`, because topics were removed.
-  public func mayHaveForgotten(after offset: Offset) -> Bool { forgottenUpTo > offset }
-
   /// Whether there may have been messages after `from` and up to `to`, of any topic.
   public func mayHaveHadMessages(after from: Offset, upTo to: Offset) -> Bool {
     nonMessages.count(after: from, upTo: to) != to.value - from.value
@@ -246,12 +231,5 @@ public struct ShardState {
     guard let others = nonMessages.count(after: from, upTo: to), topics.areAllMatched(by: filters) else { return nil }
     if mayHaveForgotten(after: from), !filters.contains(where: \.isEverything) { return nil }
     return to.value - from.value - others
-  }
-
-  /// At most this many entries after `from` and up to `to` are messages.
-  public func mostMessages(after from: Offset, upTo to: Offset) -> UInt64 {
-    guard from < to else { return 0 }
-    return min(
-      messages, to.value - from.value - (nonMessages.count(after: max(from, nonMessages.knownAfter), upTo: to) ?? 0))
   }
 }

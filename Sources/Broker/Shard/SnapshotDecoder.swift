@@ -80,6 +80,8 @@ public struct SnapshotDecoder: ~Copyable {
       state.messages = try reader.u64()
       let sweeps = try reader.u64()
       state.forgottenUpTo = Offset(try reader.u64())
+      state.visibility.goneUpTo = Offset(try reader.u64())
+      state.visibility.hiddenUpTo = Offset(try reader.u64())
       state.limit(to: try ShardMemory(decoding: reader.copiedField()))
       for _ in 0..<sweeps { try readSweep(&reader) }
     case .nonMessages:
@@ -130,14 +132,12 @@ public struct SnapshotDecoder: ~Copyable {
       }
     case .incomplete:
       state.visibility.requests = try IncompleteRequests(&reader, applied: state.applied)
-    case .hidden:
-      let key = try reader.copiedField()
-      guard state.visibility.hidden.restore(key, start: Offset(try reader.u64())) else {
-        throw ShardStateError.malformedSnapshot("invalid digest")
-      }
+    case .expiry:
+      state.expiry = try Expiry(decoding: Bytes(copying: reader.bytes.extracting(try reader.skip(reader.remaining))))
     case .deleted:
       let name = try reader.copiedField()
-      state.visibility.deletedTopics.add(DeletedTopics.Entry(last: Offset(try reader.u64()), disguisedName: name))
+      state.visibility.deletedTopics.add(
+        DeletedTopics.Entry(last: Offset(try reader.u64()), cause: Offset(try reader.u64()), disguisedName: name))
     case .removal:
       guard let removal = MessageRemoval(offset: Offset(try reader.u64()), previous: Offset(try reader.u64())),
         state.visibility.add(removal)
@@ -215,6 +215,7 @@ public struct SnapshotDecoder: ~Copyable {
     let topic = try reader.field()
     let creator = try reader.copiedField()
     let newest = Offset(try reader.u64())
+    let floor = Offset(try reader.u64())
     let count = try reader.u32()
     let bytes = try reader.u64()
     let time = try reader.time()
@@ -228,10 +229,10 @@ public struct SnapshotDecoder: ~Copyable {
       guard isMessage else { throw ShardStateError.malformedSnapshot("invalid current value") }
       retained = record
     }
+    var head = TopicHeads.Head(newest: newest, time: time, count: count, bytes: bytes)
+    head.floor = floor
     let isNew = reader.bytes.extracting(topic).withUnsafeBytes { name in
-      state.topics.restore(
-        name, TopicHeads.Head(newest: newest, time: time, count: count, bytes: bytes), creator: creator,
-        retained: retained)
+      state.topics.restore(name, head, creator: creator, retained: retained)
     }
     guard isNew else { throw ShardStateError.malformedSnapshot("duplicate topic") }
   }

@@ -9,7 +9,6 @@ public struct SnapshotEncoder {
     case header
     case topics(Int)
     case starts(Int)
-    case hidden(Int)
     case deleted(page: Int)
     case removals(Int)
     case leases(Int)
@@ -41,6 +40,7 @@ public struct SnapshotEncoder {
       case .header:
         writeHeader(into: &buffer)
         writeDeletions(into: &buffer)
+        SnapshotEncoder.writeItem(.expiry, into: &buffer) { $0.append(state.expiry.encodedWithinLimits()) }
         if let settings = state.settings {
           SnapshotEncoder.writeItem(.settings, into: &buffer) { $0.append(field: settings.bytes) }
         }
@@ -58,7 +58,7 @@ public struct SnapshotEncoder {
         guard index < state.visibility.starts.count else {
           let requests = state.visibility.requests
           if !requests.isEmpty { SnapshotEncoder.writeItem(.incomplete, into: &buffer) { requests.encode(into: &$0) } }
-          section = .hidden(0)
+          section = .deleted(page: 0)
           continue
         }
         SnapshotEncoder.writeItem(.start, into: &buffer) { buffer in
@@ -66,16 +66,6 @@ public struct SnapshotEncoder {
           buffer.append(littleEndian: state.visibility.starts[at: index].value)
         }
         section = .starts(index + 1)
-      case .hidden(let index):
-        guard index < state.visibility.hidden.count else {
-          section = .deleted(page: 0)
-          continue
-        }
-        SnapshotEncoder.writeItem(.hidden, into: &buffer) { buffer in
-          state.visibility.hidden.table.withKey(at: index) { buffer.append(field: $0) }
-          buffer.append(littleEndian: state.visibility.hidden.table[at: index].value)
-        }
-        section = .hidden(index + 1)
       case .deleted(let page):
         guard page < state.visibility.deletedTopics.pages.count else {
           section = .removals(0)
@@ -85,6 +75,7 @@ public struct SnapshotEncoder {
           SnapshotEncoder.writeItem(.deleted, into: &buffer) { buffer in
             buffer.append(field: entry.disguisedName)
             buffer.append(littleEndian: entry.last.value)
+            buffer.append(littleEndian: entry.cause.value)
           }
         }
         section = .deleted(page: page + 1)
@@ -153,7 +144,9 @@ public struct SnapshotEncoder {
       buffer.append(littleEndian: state.time.milliseconds)
       buffer.append(littleEndian: state.messages)
       buffer.append(littleEndian: UInt64(sweeps.count))
-      buffer.append(littleEndian: state.forgottenUpTo.value)
+      for offset in [state.forgottenUpTo, state.visibility.goneUpTo, state.visibility.hiddenUpTo] {
+        buffer.append(littleEndian: offset.value)
+      }
       buffer.append(field: state.memory.encodedWithinLimits())
       for sweep in sweeps {
         buffer.append(sweep.part.rawValue)
@@ -198,6 +191,7 @@ public struct SnapshotEncoder {
       state.topics.withTopic(at: index) { buffer.append(field: $0) }
       state.topics.creator(of: head).withUnsafeBytes { buffer.append(field: $0) }
       buffer.append(littleEndian: head.newest.value)
+      buffer.append(littleEndian: head.floor.value)
       buffer.append(littleEndian: head.count)
       buffer.append(littleEndian: head.bytes)
       buffer.append(littleEndian: head.time.milliseconds)

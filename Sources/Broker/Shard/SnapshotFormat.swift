@@ -4,18 +4,18 @@ internal import Core
 /// in parts.
 ///
 /// ```
-/// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweeps, u64 forgotten, ShardMemory;
+/// header       u16 version, u64 applied, i64 time, u64 messages, u64 sweeps, u64 forgotten, u64 gone, u64 hidden, ShardMemory;
 ///              then u8 part, u64 offset, u64 bytes and u64 remaining of each `Sweep`
+/// expiry       see Expiry
 /// settings     see ClusterSettings; only if the log has had any
 /// half         u16 shard, the map as of its last split; only if the log has had any
-/// topic        name, creator, u64 newest, u32 count, u64 bytes, i64 time, the record of the current value if any
+/// topic        name, creator, u64 newest, u64 floor, u32 count, u64 bytes, i64 time, the record of the current value if any
 /// closed       the name of a closed topic; after the topic
 /// owned        topic, owner, u64 last offset, u64 bytes of one run of `OwnedBytes`
 /// start        topic, u64 offset after which its messages begin
 /// lease        topic, u32 milliseconds, i64 renewed, the payer if any
 /// deposit      owner, u32 bytes, u64 offset; oldest first
-/// hidden       digest of a deleted topic, u64 offset of the deletion
-/// deleted      disguised name of a deleted topic, u64 offset of its last message
+/// deleted      disguised name of a deleted topic, u64 offset of its last message, u64 offset of the deletion
 /// removal      u64 offset of a removed message, u64 offset of the one before
 /// incomplete   see IncompleteRequests; only if there are any
 /// key          u32 length and name, u64 offset, i64 time; oldest first
@@ -40,7 +40,7 @@ enum SnapshotFormat {
     case nonMessages = 6
     case closed = 9
     case start = 10
-    case hidden = 32
+    case expiry = 32
     case lease = 33
     case deposit = 34
     case settings = 35

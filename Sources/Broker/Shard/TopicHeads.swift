@@ -7,6 +7,8 @@ internal import ShardAPI
 public struct TopicHeads {
   public struct Head {
     public internal(set) var newest: Offset
+    /// The records up to this offset are of an earlier topic with this name, or have expired under an earlier rule.
+    var floor = Offset.zero
     var time: WallTime
     /// The size of all its records, including those that retention has deleted.
     var bytes: UInt64
@@ -175,17 +177,23 @@ public struct TopicHeads {
 
   /// Counts the other messages of the request that ends with this record, which is applied next.
   mutating func add(_ parts: IncompleteRequests.Parts, before record: RecordView) {
-    let index = insertTopic(of: record)
+    let index = insertTopic(of: record, first: parts.offsets.lowerBound)
     table[at: index].add(parts, at: record.time)
   }
 
   /// Returns the index of the topic of a record that is applied next. A new topic belongs to `creator`, or else to the
   /// owner of the record.
-  @inline(__always) mutating func insertTopic(of record: RecordView, creator: UnsafeRawBufferPointer? = nil) -> Int {
+  @inline(__always) mutating func insertTopic(
+    of record: RecordView, first: Offset? = nil, creator: UnsafeRawBufferPointer? = nil
+  ) -> Int {
     let (index, isNew) = table.insert(record.topic, default: Head(newest: .zero, time: record.time, count: 0, bytes: 0))
-    if isNew { register(record.topic, at: index, creator: creator ?? record.owner) }
+    guard isNew else { return index }
+    table[at: index].floor = Offset((first ?? record.offset).value - 1)
+    register(record.topic, at: index, creator: creator ?? record.owner)
     return index
   }
+
+  mutating func setFloor(at index: Int, to floor: Offset) { table[at: index].floor = floor }
 
   private mutating func register(_ topic: UnsafeRawBufferPointer, at index: Int, creator: UnsafeRawBufferPointer) {
     signatures.append(TopicSignature(topic))

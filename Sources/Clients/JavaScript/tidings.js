@@ -100,7 +100,7 @@ export class TopicClosedError extends Refused { name = "TopicClosedError"; }
  */
 export class Cursor {
   constructor(text) {
-    const [version, cluster, ...places] = text.split("~");
+    const [version, cluster, ...places] = text.split("~known")[0].split("~"); // Only the next poll needs the rest.
     if (version !== "v1" || !cluster) throw new TypeError(`not a valid cursor: ${text}`);
     this.cluster = cluster;
     const pairs = places.flatMap((place) => (place.includes(".") ? [place.split(".")] : Cursor.#unpack(place)));

@@ -56,8 +56,7 @@ struct EntryCache {
     }
     var index = offset >= newest.first ? chunks.count - 1 : chunkIndex(of: offset)
     let piece = chunks[index]
-    let start = offset == piece.first ? 0 : piece.position(of: offset)
-    let first = start == 0 ? piece.bytes : piece.bytes.slice(start..<piece.bytes.count)
+    let first = offset == piece.first ? piece.bytes : piece.bytes.entries(from: offset)
     var last = piece.last
     index += 1
     guard index < chunks.count, first.count + chunks[index].bytes.count <= maximumBytes else { return (first, last) }

@@ -3,7 +3,7 @@ internal import Core
 /// Sending a snapshot to a follower that needs entries from before the start of the log (§5.3).
 extension FollowerSet {
   mutating func beginSnapshot(
-    _ index: Int, from log: borrowing RaftLog, at now: Instant, _ counters: inout RaftCounters,
+    _ index: Int, keepsLog: Bool = false, from log: borrowing RaftLog, at now: Instant, _ counters: inout RaftCounters,
     into output: inout RaftOutput
   ) {
     guard let state = log.snapshot, state >= max(log.base.offset, log.memberships.endOfVote(of: progress[index].node))
@@ -14,7 +14,7 @@ extension FollowerSet {
       return
     }
     counters.snapshotsBegun += 1
-    let mark = SnapshotMark(state: state, base: log.base, membership: log.memberships.base)
+    let mark = SnapshotMark(state: state, base: log.base, membership: log.memberships.base, keepsLog: keepsLog)
     readChunk(index, SnapshotTransfer(mark: mark), into: &output)
   }
 

@@ -142,7 +142,8 @@ struct FollowerSet: ~Copyable {
     progress[index].fetchingFrom = nil
     let previous = Offset(fetch.from.value - 1)
     guard progress[index].next == fetch.from, progress[index].canSend(settings) else { return }
-    guard let entries, !entries.isEmpty, let previousTerm = log.term(at: previous) else {
+    guard let entries = entries?.entries(from: fetch.from), !entries.isEmpty, let previousTerm = log.term(at: previous)
+    else {
       // The reply to a later heartbeat triggers the next attempt, with a snapshot if the entries were removed.
       progress[index].probe(after: progress[index].match, base: log.base.offset)
       progress[index].probedAt = now
@@ -152,7 +153,7 @@ struct FollowerSet: ~Copyable {
       var expected = fetch.from
       for entry in RecordSequence(trusting: memory) {
         precondition(entry.offset == expected, "these are not the requested entries")
-        expected = expected.next
+        expected = entry.lastOffset.next
       }
       return Offset(expected.value - 1)
     }
@@ -171,7 +172,7 @@ struct FollowerSet: ~Copyable {
     case .replicate:
       progress[index].next = max(progress[index].next, reply.received.next)
     case .snapshot(let sending):
-      if reply.received >= sending.mark.base.offset {
+      if sending.mark.keepsLog || reply.received >= sending.mark.base.offset {
         progress[index].hasSnapshot = true
         progress[index].replicate(after: reply.received)
       }
@@ -195,7 +196,7 @@ struct FollowerSet: ~Copyable {
     case .snapshot(let sending):
       // If the log starts with its first entry, this does not show whether the snapshot is installed. The reply to the
       // last chunk does.
-      if sending.mark.base.offset > .zero, reply.received >= sending.mark.base.offset {
+      if !sending.mark.keepsLog, sending.mark.base.offset > .zero, reply.received >= sending.mark.base.offset {
         progress[index].replicate(after: reply.received)
       }
     }
@@ -213,6 +214,12 @@ struct FollowerSet: ~Copyable {
     _ rejection: AppendRejection, of index: Int, from log: borrowing RaftLog, at now: Instant,
     _ counters: inout RaftCounters, into output: inout RaftOutput
   ) {
+    if rejection.needsState {
+      if case .snapshot = progress[index].mode { return }
+      progress[index].probe(after: min(rejection.rejected, log.last), base: log.base.offset)
+      let keepsLog = rejection.rejected >= log.base.offset
+      return beginSnapshot(index, keepsLog: keepsLog, from: log, at: now, &counters, into: &output)
+    }
     // The follower has everything that it acknowledged, so this rejection was sent before the acknowledgement.
     guard rejection.rejected > progress[index].match else {
       output.facts.append(.acknowledgementContradicted(progress[index].node, acknowledged: progress[index].match))

@@ -36,7 +36,7 @@ public struct LogSummary: Sendable {
     entries.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) {
         precondition(entry.offset == terms.last.next, "there is a gap in the log")
-        terms.append(upTo: entry.offset, term: entry.term)
+        terms.append(upTo: entry.lastOffset, term: entry.term)
         time = entry.time
         if entry.kind == .membership, let membership = Membership(decoding: entry.body) {
           memberships.append(membership, at: entry.offset)

@@ -60,9 +60,6 @@ extension RaftGroup {
     acknowledge(atOnce: hasPendingReply, into: &output)
   }
 
-  /// As a leader: the offset up to which all members have the log on their disks.
-  public var offsetOnAllMembers: Offset { followers.progress.reduce(durable) { min($0, $1.match) } }
-
   /// Reports that the log was trimmed up to `offset`. These entries must be applied and in the snapshot.
   public mutating func compacted(upTo offset: Offset) { log.compact(upTo: offset) }
 

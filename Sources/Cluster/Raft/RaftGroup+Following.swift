@@ -16,13 +16,13 @@ extension RaftGroup {
       let rejection = AppendRejection(term: term, rejected: previous.offset, hint: position)
       return output.send(.appendRejection(rejection), to: node)
     }
-    guard let (known, last) = log.knownPrefix(of: append) else {
+    guard let (known, last, erased) = log.knownPrefix(of: append) else {
       return reportContradiction(at: previous.offset, node, into: &output)
     }
-    let isNew = known < append.entries.count
+    let isNew = known < last
     if isNew {
       // The entries stay in the cache. They may have arrived together with much larger ones of other shards.
-      let entries = append.entries.slice(known..<append.entries.count).compacted
+      let entries = append.entries.entries(from: known.next).compacted
       let (first, firstTerm) = entries.withUnsafeBytes { memory in
         let entry = RecordView(trusting: memory.baseAddress!)
         return (entry.offset, entry.term)
@@ -32,11 +32,27 @@ extension RaftGroup {
       guard first > received, first <= log.last || firstTerm >= log.terms.lastTerm else {
         return reportContradiction(at: first, node, into: &output)
       }
-      appendToLog(entries, cut: first <= log.last ? first : nil, into: &output)
+      let cut = first <= log.last ? first : nil
+      guard erased <= max(known, log.snapshot ?? .zero) else {
+        return requestState(cutting: cut, from: node, into: &output)
+      }
+      appendToLog(entries, cut: cut, into: &output)
     }
     received = max(received, min(last, log.last))
     commit(upTo: min(append.committed, received), into: &output)
     acknowledge(atOnce: append.isProbe || !isNew, into: &output)
+  }
+
+  /// The leader has erased entries that this replica has not applied, for example while it was down. Starting over
+  /// would copy a year of messages for a minute of absence, and would forget entries that it has acknowledged. So it
+  /// keeps what it shares with the leader, takes a newer state, and then continues its log.
+  private mutating func requestState(cutting cut: Offset?, from node: NodeID, into output: inout RaftOutput) {
+    if cut != nil { appendToLog(Bytes(), cut: cut, into: &output) }
+    received = log.last
+    // Only committed entries are erased.
+    commit(upTo: log.last, into: &output)
+    let rejection = AppendRejection(term: term, rejected: log.last, hint: log.end, needsState: true)
+    output.send(.appendRejection(rejection), to: node)
   }
 
   /// Returns the newest entry of the message that this replica also has, with the same offset and term, and has not

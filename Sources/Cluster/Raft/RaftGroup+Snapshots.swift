@@ -31,7 +31,14 @@ extension RaftGroup {
   mutating func handle(_ chunk: SnapshotChunk, from node: NodeID, into output: inout RaftOutput) {
     let base = chunk.mark.base
     let isNew = log.last == .zero && log.snapshot == nil
-    if incomingSnapshot?.isInstalling != true {
+    if incomingSnapshot?.isInstalling != true, chunk.mark.keepsLog {
+      // Otherwise this replica no longer needs it, or does not know that its log is the beginning of the leader's.
+      guard committed == log.last, max(log.last, log.snapshot ?? .zero) < chunk.mark.state else {
+        incomingSnapshot = nil
+        return acknowledge(atOnce: true, into: &output)
+      }
+      if incomingSnapshot?.mark != chunk.mark { incomingSnapshot = IncomingSnapshot(mark: chunk.mark) }
+    } else if incomingSnapshot?.isInstalling != true {
       if base.offset <= log.provenCommitted, let own = log.term(at: base.offset), own != base.term {
         return dispute(at: log.base.offset, node, into: &output)
       }
@@ -67,10 +74,14 @@ extension RaftGroup {
     guard let incoming = incomingSnapshot, incoming.isInstalling, incoming.mark == mark else { return }
     counters.snapshotsInstalled += 1
     incomingSnapshot = nil
-    log.install(mark, time: time)
     output.facts.append(.snapshotInstalled(mark))
-    membershipChanged(into: &output)
-    commit(upTo: mark.base.offset, into: &output)
+    if mark.keepsLog {
+      log.adopt(mark, time: time)
+    } else {
+      log.install(mark, time: time)
+      membershipChanged(into: &output)
+      commit(upTo: mark.base.offset, into: &output)
+    }
     resetElectionTimer()
     acknowledge(atOnce: true, into: &output)
   }

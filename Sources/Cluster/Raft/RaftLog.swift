@@ -73,7 +73,7 @@ struct RaftLog: ~Copyable {
         if entry.kind == .membership, let membership = Membership(decoding: entry.body) {
           found.append((entry.offset, membership))
         }
-        previous = entry.offset
+        previous = entry.lastOffset
         newestTime = entry.time
         at += length
       }
@@ -160,25 +160,35 @@ struct RaftLog: ~Copyable {
     }
   }
 
-  /// Returns the size of the entries that the log already contains, and the offset of the last entry.
+  /// Takes the state of a snapshot, and keeps the entries, which end before it.
+  mutating func adopt(_ mark: SnapshotMark, time: WallTime) {
+    precondition(last < mark.state, "the log already contains what is in the snapshot")
+    snapshot = mark.state
+    provenCommitted = max(provenCommitted, mark.state)
+    newestTime = max(newestTime, time)
+  }
+
+  /// Returns up to which offset the log already contains the entries, the offset of the last one, and the last offset
+  /// that was erased, if any.
   ///
   /// Returns nil if the entries are not consecutive.
-  func knownPrefix(of append: AppendEntries) -> (known: Int, last: Offset)? {
+  func knownPrefix(of append: AppendEntries) -> (known: Offset, last: Offset, erased: Offset)? {
     append.entries.withUnsafeBytes { memory in
-      var known = 0
-      var isKnown = true
       var previous = append.previous
+      var known = previous.offset
+      var erased = Offset.zero
       for entry in RecordSequence(trusting: memory) {
         let position = LogPosition(offset: entry.offset, term: entry.term)
         guard position.offset == previous.offset.next, position.term >= previous.term, position.term <= append.term
         else { return nil }
-        if isKnown {
-          isKnown = hasEntry(at: position)
-          if isKnown { known += entry.length }
+        if known == previous.offset, hasEntry(at: position) {
+          // The log can end, or continue in a later term, in the middle of what an erased entry stands for.
+          known = terms.newest(upTo: entry.lastOffset, termAtMost: entry.term) ?? entry.lastOffset
         }
-        previous = position
+        if entry.kind == .erased { erased = entry.lastOffset }
+        previous = LogPosition(offset: entry.lastOffset, term: entry.term)
       }
-      return (known, previous.offset)
+      return (known, previous.offset, erased)
     }
   }
 

@@ -9,9 +9,9 @@ public import Core
 ///  3 vote            like preVote                                         4 voteReply       u8 granted
 ///  5 append          u64 previous offset   u64 its term   u64 committed   u8 probe   u32 length, entries
 ///  6 appendReply     u64 received   u64 durable
-///  7 appendRejection u64 rejected   u64 hint offset   u64 its term
+///  7 appendRejection u64 rejected   u64 hint offset   u64 its term   u8 needs state
 ///  8 snapshotChunk   u64 state   u64 base offset   u64 its term   u16 length, membership   u64 position   u8 last
-///                    u32 length, bytes
+///                    u8 keeps log   u32 length, bytes
 ///  9 snapshotReply   u64 state   u64 received
 /// 10 heartbeat       u64 committed   i64 sent at
 /// 11 heartbeatReply  i64 sent at   u64 received   u64 durable
@@ -40,6 +40,7 @@ extension RaftMessage {
       buffer.begin(.appendRejection, rejection.term)
       buffer.append(littleEndian: rejection.rejected.value)
       buffer.append(rejection.hint)
+      buffer.append(rejection.needsState)
     case .snapshotChunk(let chunk): buffer.append(chunk)
     case .snapshotReply(let reply):
       buffer.begin(.snapshotReply, reply.term)
@@ -77,7 +78,9 @@ extension RaftMessage {
       let (received, durable) = try reader.acknowledged()
       self = .appendReply(AppendReply(term: term, received: received, durable: durable))
     case .appendRejection:
-      self = .appendRejection(AppendRejection(term: term, rejected: try reader.offset(), hint: try reader.position()))
+      self = .appendRejection(
+        AppendRejection(
+          term: term, rejected: try reader.offset(), hint: try reader.position(), needsState: try reader.boolean()))
     case .snapshotChunk: self = .snapshotChunk(try reader.snapshotChunk(term, in: bytes))
     case .snapshotReply:
       self = .snapshotReply(
@@ -129,6 +132,7 @@ extension FieldReader<RaftMessageError> {
     let encoded = message.slice(try skip(Int(try u16())))
     let position = try snapshotPosition()
     let isLast = try boolean()
+    let keepsLog = try boolean()
     let piece = message.slice(try range(atMost: RaftLimits.chunkBytes))
     guard base.offset <= state, base.term <= term else { throw .contradiction }
     // The log of the group contains no membership yet.
@@ -137,7 +141,7 @@ extension FieldReader<RaftMessageError> {
       guard let found = encoded.withUnsafeBytes({ Membership(decoding: $0) }) else { throw .malformedMembership }
       membership = found
     }
-    let mark = SnapshotMark(state: state, base: base, membership: membership)
+    let mark = SnapshotMark(state: state, base: base, membership: membership, keepsLog: keepsLog)
     return SnapshotChunk(term: term, mark: mark, position: position, bytes: piece, isLast: isLast)
   }
 }
@@ -149,15 +153,12 @@ private func checkEntries(_ memory: UnsafeRawBufferPointer) throws(RaftMessageEr
       throw .damagedEntries
     }
     let entry = RecordView(trusting: memory.baseAddress! + at)
-    guard entry.offset.value <= RaftLimits.maximumNumber, entry.term <= RaftLimits.maximumNumber else {
+    guard entry.lastOffset.value <= RaftLimits.maximumNumber, entry.term <= RaftLimits.maximumNumber else {
       throw .outOfBounds
     }
     guard RaftLimits.times.contains(entry.time.milliseconds) else { throw .outOfBounds }
-    // Consensus has one entry for each offset, also where the journal has one for many. Readers follow `previous` into
-    // the log.
-    guard entry.lastOffset == entry.offset, entry.kind != .record || entry.previous < entry.offset else {
-      throw .contradiction
-    }
+    // Readers follow `previous` into the log.
+    guard entry.kind != .record || entry.previous < entry.offset else { throw .contradiction }
     at += length
   }
 }
@@ -213,6 +214,7 @@ extension ByteBuffer {
     store(littleEndian: UInt16(count - length - 2), at: length)
     append(littleEndian: UInt64(chunk.position))
     append(chunk.isLast)
+    append(chunk.mark.keepsLog)
     append(littleEndian: UInt32(chunk.bytes.count))
     append(chunk.bytes)
   }

@@ -84,8 +84,11 @@ public struct AppendRejection: Hashable, Sendable {
   public var rejected: Offset
   /// The newest entry of the follower at or before `rejected` whose term is not later. The logs share nothing above it.
   public var hint: LogPosition
+  /// The follower does have the log up to `rejected`. But later entries were erased, so it needs their result.
+  public var needsState: Bool
 
-  public init(term: Term, rejected: Offset, hint: LogPosition) {
+  public init(term: Term, rejected: Offset, hint: LogPosition, needsState: Bool = false) {
+    self.needsState = needsState
     self.term = term
     self.rejected = rejected
     self.hint = hint
@@ -134,8 +137,11 @@ public struct SnapshotMark: Hashable, Sendable {
   public var base: LogPosition
   /// The membership at `base` or later.
   public var membership: Membership
+  /// Whether the follower takes only the state, and continues its own log.
+  public var keepsLog: Bool
 
-  public init(state: Offset, base: LogPosition, membership: Membership) {
+  public init(state: Offset, base: LogPosition, membership: Membership, keepsLog: Bool = false) {
+    self.keepsLog = keepsLog
     self.state = state
     self.base = base
     self.membership = membership

@@ -29,6 +29,7 @@ extension FeedPush {
       part.pieces.append(piece.slice(start..<end))
     }
     part.upTo = upTo
+    part.expiredUpTo = expiredUpTo
     parts.append(part)
     return parts
   }

@@ -76,13 +76,13 @@ public enum NodeMessage: Sendable {
     case .replica(_, .repair): .urgent
     case .request(_, let request):
       switch request.operation {
-      case .publish, .unstored, .interest, .epoch: .live
+      case .publish, .unstored, .interest, .awaitsEndOfEpoch: .live
       case .feature(let request): request.isBulk ? .bulk : .live
       case .read, .history, .owned: .bulk
       }
     case .reply(_, let reply):
       switch reply {
-      case .published, .interest, .push, .unstored, .unstoredAnswer, .feedEnded, .newLeader, .epoch: .live
+      case .published, .interest, .push, .unstored, .unstoredAnswer, .feedEnded, .newLeader, .epochEnded: .live
       case .feature(let reply): reply.isBulk ? .bulk : .live
       case .read, .history, .owned: .bulk
       }

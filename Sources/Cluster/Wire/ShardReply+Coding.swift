@@ -3,7 +3,7 @@ public import ShardAPI
 
 // u8 part, then
 //   1 published   u32 count, then u64 ticket, u8 outcome, and either u64 offset and i64 time or an error, each
-//   2 push        u64 up to   records
+//   2 push        u64 up to   u64 expired up to   records
 //   3 other       a `ReplyHead`   records
 //   4 unstored    u64 up to   records
 // All but the third are the hot path, and are coded by hand. Several pieces of records are written one after the other
@@ -31,7 +31,7 @@ private struct ReplyHead: Coded {
     .newLeader(.blank, of: .blank),
     .owned(OwnedReply(shard: .blank, ticket: .none, result: .failure(.blank))),
     .feature(FeatureReply(shard: .blank, feature: .blank, .blank)), .unstoredAnswer(.blank, nil),
-    .epoch(.blank, .blank),
+    .epochEnded(.blank, .blank),
   ].map(ReplyHead.init)
 
   let reply: ShardReply
@@ -80,7 +80,7 @@ private struct ReplyHead: Coded {
             shard: .blank, feature: c.value(reply.feature), c.value(reply.content), isBulk: c.flag(reply.isBulk),
             stamp: c.optional(reply.stamp))))
     case .unstoredAnswer(_, let refusal): return c.kind(7, .unstoredAnswer(.blank, c.optional(refusal)))
-    case .epoch(_, let notice): return c.kind(8, .epoch(.blank, c.value(notice)))
+    case .epochEnded(_, let end): return c.kind(8, .epochEnded(.blank, c.value(end)))
     case .published, .push, .unstored: preconditionFailure("the hot path has its own encoder")
     }
   }
@@ -131,7 +131,7 @@ private struct ReplyHead: Coded {
     case .newLeader(let leader, _): whole = .newLeader(leader, of: shard)
     case .owned(let reply): whole = .owned(OwnedReply(shard: shard, ticket: reply.ticket, result: reply.result))
     case .unstoredAnswer(_, let refusal): whole = .unstoredAnswer(shard, refusal)
-    case .epoch(_, let notice): whole = .epoch(shard, notice)
+    case .epochEnded(_, let end): whole = .epochEnded(shard, end)
     case .published, .push, .unstored: preconditionFailure("the hot path has its own decoder")
     }
     guard rest.isEmpty else { throw .trailingBytes }
@@ -148,6 +148,7 @@ extension ReadReply.Page: Coded {
       pieces: pieces, upTo: c.value(upTo), committed: c.value(committed), gap: c.optional(gap),
       isCurrentValues: c.flag(isCurrentValues), isBehind: c.flag(isBehind), isLast: c.flag(isLast))
     page.hasMoreValues = c.flag(hasMoreValues)
+    page.lossAhead = c.value(lossAhead)
     return page
   }
 }
@@ -175,6 +176,7 @@ extension ShardReply {
     case .push(let push):
       buffer.append(Part.push.rawValue)
       buffer.append(push.upTo)
+      buffer.append(push.expiredUpTo)
       for piece in push.pieces { buffer.append(piece) }
     case .unstored(let push):
       buffer.append(Part.unstored.rawValue)
@@ -216,9 +218,12 @@ extension FieldReader<WireError> {
     case .published: return .published(shard, try results())
     case .push:
       let upTo = try offset()
+      let expired = try offset()
       let records = try rest(of: payload)
-      guard try RecordValidator.validateAll(records, isAscending: true) <= upTo else { throw .contradiction }
-      return .push(FeedPush(shard: shard, pieces: records.isEmpty ? [] : [records], upTo: upTo))
+      guard max(expired, try RecordValidator.validateAll(records, isAscending: true)) <= upTo else {
+        throw .contradiction
+      }
+      return .push(FeedPush(shard: shard, pieces: records.isEmpty ? [] : [records], upTo: upTo, expiredUpTo: expired))
     case .unstored:
       let upTo = try offset()
       return .unstored(

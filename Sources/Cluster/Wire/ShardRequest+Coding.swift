@@ -43,7 +43,7 @@ extension ShardRequest.Operation: Coded {
     .read(ReadRequest(filters: [], start: .blank, maximumBytes: 0)),
     .history(HistoryRequest(topic: .blank, before: nil, limit: 0)),
     .interest(InterestChange(add: [], remove: [])), .owned(.blank),
-    .feature(FeatureRequest(feature: .blank, message: .blank)), .epoch(.blank),
+    .feature(FeatureRequest(feature: .blank, message: .blank)), .awaitsEndOfEpoch,
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -54,7 +54,9 @@ extension ShardRequest.Operation: Coded {
         .read(
           ReadRequest(
             filters: c.list(read.filters, atMost: WireLimits.elements), start: c.value(read.start),
-            maximumBytes: c.number(read.maximumBytes, atMost: WireLimits.pageBytes))))
+            maximumBytes: c.number(read.maximumBytes, atMost: WireLimits.pageBytes), known: c.clientOffset(read.known),
+            due: c.clientOffset(read.due)))
+      )
     case .history(let history):
       c.kind(
         1,
@@ -78,7 +80,7 @@ extension ShardRequest.Operation: Coded {
           FeatureRequest(
             feature: c.value(request.feature), message: c.value(request.message), isBulk: c.flag(request.isBulk),
             stamp: c.optional(request.stamp))))
-    case .epoch(let signal): c.kind(5, .epoch(c.value(signal)))
+    case .awaitsEndOfEpoch: c.kind(5, self)
     case .publish, .unstored: preconditionFailure("records have their own encoder")
     }
   }
@@ -88,7 +90,7 @@ extension ReadStart: Coded {
   public static let blanks: [Self] = [
     .after(.zero), .latest, .earliest, .topics(after: .zero), .time(.blank), .last(0), .current,
     .values(after: .zero, upTo: .zero),
-    .state(at: .zero, position: 0),
+    .state(at: .zero, position: 0), .expiry,
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -102,6 +104,7 @@ extension ReadStart: Coded {
     case .current: c.kind(6, self)
     case .values(let after, let upTo): c.kind(7, .values(after: c.clientOffset(after), upTo: c.clientOffset(upTo)))
     case .state(let offset, let position): c.kind(8, .state(at: c.clientOffset(offset), position: c.number(position)))
+    case .expiry: c.kind(9, self)
     }
   }
 }

@@ -152,9 +152,6 @@ public final class EdgeReactor: EdgeState {
     for notify in registry.shardSplit { notify(parent, child) }
   }
 
-  /// Whether all who have received unstored messages before a split would receive them again.
-  public var areSubscribersReady: Bool { reading.areSubscribersReady }
-
   // MARK: Access
 
   /// Call this after each change of `settings.access`. Connected clients lose what they no longer may, a few in each
@@ -217,7 +214,7 @@ public final class EdgeReactor: EdgeState {
     case .interest(let reply): reading.pushes.add(.interest(reply))
     case .feedEnded(let shard, _): reading.pushes.add(.ended(shard))
     // Only the router needs to know.
-    case .newLeader, .unstoredAnswer, .epoch: break
+    case .newLeader, .unstoredAnswer, .epochEnded: break
     case .history(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .owned(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .feature(let signal) where signal.feature == .attachment: registry.leaders.receive(signal)

@@ -139,6 +139,8 @@ public final class PollResult {
   public package(set) var count = 0
   /// Where the next poll continues.
   public package(set) var positions: [Position] = []
+  /// See `Cursor`.
+  public package(set) var notes: (known: [Position], due: [Position]) = ([], [])
   /// Set if further current values follow after this one.
   public package(set) var valuesPosition: Position?
   /// From the start of the first gap to the end of the last one.

@@ -7,6 +7,9 @@ internal import ShardAPI
 ///   shard 0   0.6       0.8       │ 0.11  0.12      Clients build cursors from positions. One that got 0.8 or 0.11
 ///   shard 1        0.7       0.9  │ 1.11  1.12      first, and then lost its connection, would never get 0.7.
 /// ```
+///
+/// A gap waits for its turn like a message. Otherwise the other half would hold the client's cursor back, and the client
+/// would get the gap again with each request.
 extension LogReader {
   /// The part of a page that some cursors have not passed.
   private struct Source {
@@ -16,6 +19,11 @@ extension LogReader {
     /// The bytes of the first piece that were passed.
     var passed = 0
     let upTo: Offset
+    /// It comes before the records.
+    var gap: ReadGap?
+
+    /// The offset of the gap or of the record that is next.
+    var next: Offset? { gap.map { $0.to <= upTo ? $0.to : nil } ?? record?.offset }
 
     /// Its memory belongs to `pieces`.
     var record: RecordView? {
@@ -113,7 +121,7 @@ extension LogReader {
     guard let page = held ?? inheritedPages[aligned.shard] else { return nil }
     return Source(
       aligned: aligned, filters: filters(of: aligned), pieces: ArraySlice(page.pieces.filter { !$0.isEmpty }),
-      upTo: min(page.upTo, aligned.ceiling ?? page.upTo))
+      upTo: min(page.upTo, aligned.ceiling ?? page.upTo), gap: held == nil ? page.gap : nil)
   }
 
   private func keepRest(of source: Source) {
@@ -122,19 +130,24 @@ extension LogReader {
       page.pieces = source.rest
       cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].heldPage =
         offset(of: aligned) < page.upTo ? page : nil
-    } else if source.record == nil {
+    } else if source.next == nil {
       inheritedPages[aligned.shard] = nil
     } else {
       inheritedPages[aligned.shard]?.pieces = source.rest
+      inheritedPages[aligned.shard]?.gap = source.gap
     }
   }
 
   /// Delivers until one source ends. Returns false if the client accepts no more.
   private func deliver(_ sources: inout [Source], _ client: any ReaderClient) -> Bool {
     for source in sources { moveToNextRecord(of: source) }
-    while let (index, record) = Self.next(among: sources) {
+    while let index = Self.next(among: sources) {
       guard !client.isFull, !isReplaced else { return false }
       let aligned = sources[index].aligned
+      guard sources[index].gap == nil, let record = sources[index].record else {
+        reportGap(of: index, among: &sources, client)
+        continue
+      }
       if isWanted(record, aligned.shard, sources[index].filters, cursors[aligned.cursorIndex].index, client) {
         guard deliver(record, aligned, client) else { return false }
       }
@@ -144,18 +157,30 @@ extension LogReader {
     return true
   }
 
+  /// The heirs of a log have inherited its losses too. A single subscription is told of each only once.
+  private func reportGap(of index: Int, among sources: inout [Source], _ client: any ReaderClient) {
+    guard var gap = sources[index].gap.take() else { return }
+    let isSingle = cursors.count == 1 && cursors[0].index == nil
+    for other in sources.indices where isSingle && sources[other].gap?.to == gap.to && sources[other].next != nil {
+      if sources[other].gap.take()?.filters != gap.filters { gap.filters = [] }
+      moveToNextRecord(of: sources[other])
+    }
+    report(gap, sources[index].aligned, client)
+    moveToNextRecord(of: sources[index])
+  }
+
   /// A cursor that stayed further back would hold back the one that is sent with a message of another shard.
   private func moveToNextRecord(of source: Source) {
-    let next = source.record.map { Offset($0.offset.value - 1) } ?? source.upTo
+    let next = source.next.map { Offset($0.value - 1) } ?? source.upTo
     move(source.aligned, to: max(next, offset(of: source.aligned)))
   }
 
-  private static func next(among sources: [Source]) -> (index: Int, record: RecordView)? {
-    var lowest: (index: Int, record: RecordView)?
+  private static func next(among sources: [Source]) -> Int? {
+    var lowest: (index: Int, offset: Offset)?
     for index in sources.indices {
-      guard let record = sources[index].record else { return nil }
-      if lowest.map({ record.offset < $0.record.offset }) ?? true { lowest = (index, record) }
+      guard let offset = sources[index].next else { return nil }
+      if offset < lowest?.offset ?? Offset(.max) { lowest = (index, offset) }
     }
-    return lowest
+    return lowest?.index
   }
 }

@@ -15,6 +15,9 @@ extension LogReader {
     let cursorIndex = aligned.cursorIndex
     let shardIndex = aligned.shardIndex
     cursors[cursorIndex].shardCursors[shardIndex].isLast = page.isLast
+    if cursors[cursorIndex].shardCursors[shardIndex].due <= page.upTo {
+      cursors[cursorIndex].shardCursors[shardIndex].due = page.lossAhead
+    }
     if page.isCurrentValues { return receiveValues(page, cursorIndex, shardIndex, client) }
     if let start = cursors[cursorIndex].shardCursors[shardIndex].start {
       resolve(start, page, cursorIndex, shardIndex)
@@ -27,12 +30,11 @@ extension LogReader {
             subscription: cursors[cursorIndex].subscriptionID))
       }
       if mustHold(page, for: start, cursorIndex, shardIndex) { return client.continueReading() }
-    } else if let gap = page.gap {
+    } else if let gap = page.gap, !aligned.isInherited {
       report(gap, aligned, client)
     }
     if aligned.isInherited {
-      // After a gap, other cursors may be the least advanced ones.
-      if page.gap == nil { inheritedPages[aligned.shard] = page }
+      inheritedPages[aligned.shard] = page
       return client.continueReading()
     }
     if isProbe {
@@ -83,6 +85,7 @@ extension LogReader {
     let offset = cursors[cursorIndex].shardCursors[shardIndex].startOffset(with: page)
     cursors[cursorIndex].shardCursors[shardIndex].phase = .ready
     cursors[cursorIndex].shardCursors[shardIndex].offset = offset
+    cursors[cursorIndex].shardCursors[shardIndex].known = page.committed
     // The last messages of each topic are not a contiguous range. Another subscription may want the messages in
     // between.
     if case .last = start {
@@ -102,7 +105,7 @@ extension LogReader {
       // The last messages of each topic are not a contiguous range, so they cannot be read again by offset.
       cursors[cursorIndex].shardCursors[shardIndex].heldPage = page
       return true
-    case .latest, .after, .current, .values, .topics, .state: return false
+    case .latest, .after, .current, .values, .topics, .state, .expiry: return false
     }
   }
 
@@ -146,7 +149,7 @@ extension LogReader {
 
   /// Moves the cursors past a gap, and reports the gap to each subscription that it concerns. The number of skipped
   /// messages is only known for all their filters together.
-  private func report(_ gap: ReadGap, _ aligned: AlignedCursors, _ client: any ReaderClient) {
+  final func report(_ gap: ReadGap, _ aligned: AlignedCursors, _ client: any ReaderClient) {
     let subscriptions = ([aligned.cursorIndex] + aligned.others.map(\.cursorIndex)).flatMap { at in
       let indexed = cursors[at].index?.subscriptions(in: aligned.shard) ?? []
       let hit = indexed.filter { gap.filters.isEmpty || $0.filters.contains(where: gap.filters.contains) }
@@ -160,9 +163,12 @@ extension LogReader {
     move(aligned, to: gap.to)
     for (name, positions) in subscriptions {
       let after = positions.map { $0.shard == aligned.shard ? Position($0.shard, gap.to) : $0 }
+      let before = positions.map {
+        $0.shard == aligned.shard && aligned.isInherited ? Position($0.shard, gap.from) : $0
+      }
       client.report(
         SubscriptionGap(
-          reason: SubscriptionGap.Reason(gap.reason), from: text(of: positions, client), to: text(of: after, client),
+          reason: SubscriptionGap.Reason(gap.reason), from: text(of: before, client), to: text(of: after, client),
           skipped: subscriptions.count == 1 ? gap.skipped : nil, subscription: name, shardGap: (gap, aligned.shard)))
     }
   }

@@ -38,6 +38,7 @@ extension LogReader.ShardCursor {
     return new.successors(of: Position(shard, offset), since: old.count).map { position in
       let half = ShardHalf(position.shard, in: new)
       var part = Self(shard: half.shard, filters: filters.filter(half.overlaps), offset: position.offset, phase: phase)
+      part.known = new.offset(of: half.shard, in: Cursor(cluster: .blank, positions: [Position(shard, known)]))
       part.heldPage = heldPage
       part.heldPage?.pieces.keep(half)
       part.values = values

@@ -22,6 +22,9 @@ open class LogReader {
     public var maximumBytes: Int
     /// A probe only finds out whether an offset exists.
     public var isProbe: Bool
+    /// See `ReadRequest`.
+    public var known = Offset.zero
+    public var due = Offset.zero
   }
 
   /// How far `advance` came.
@@ -72,6 +75,15 @@ open class LogReader {
     }
     let least = leastOffsets
     return shards.map { least[$0] ?? .zero }
+  }
+
+  /// `Cursor.known` and `Cursor.due`, each empty when the reader has passed it.
+  public final var notes: (known: [Position], due: [Position]) {
+    func positions(_ note: (ShardCursor) -> Offset) -> [Position] {
+      guard cursors.count == 1, cursors[0].shardCursors.contains(where: { note($0) > $0.offset }) else { return [] }
+      return cursors[0].shardCursors.map { Position($0.shard, note($0)) }
+    }
+    return (positions(\.known), positions(\.due))
   }
 
   final var leastOffsets: [ShardID: Offset] {
@@ -181,9 +193,15 @@ open class LogReader {
     if let index = cursors[aligned.cursorIndex].index, !aligned.isReadWithoutIndex {
       filters += index.filters(in: aligned.shard)
     }
+    let known = aligned.others.reduce(cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].known) {
+      min($0, cursors[$1.cursorIndex].shardCursors[$1.shardIndex].known)
+    }
+    let due = cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].due
     let read = Read(
       shard: aligned.shard, start: start, filters: filters,
-      maximumBytes: maximumBytes ?? client.readingLimits.pageBytes, isProbe: isProbe)
+      maximumBytes: maximumBytes ?? client.readingLimits.pageBytes, isProbe: isProbe,
+      known: start == .after(offset(of: aligned)) && known > offset(of: aligned) ? known : .zero,
+      due: due > offset(of: aligned) ? due : .zero)
     pendingReads.append((client.send(read), aligned, isProbe))
   }
 

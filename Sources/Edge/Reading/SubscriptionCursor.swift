@@ -52,6 +52,7 @@ extension LogReader {
     public init(_ query: ReadQuery, subscriptionID: String = "", in cluster: ClusterID, shardMap: ShardMap) {
       let shardCursors = shardMap.shards(of: query.filters).map { shard in
         var offset = Offset.zero
+        var (known, due) = (Offset.zero, Offset.zero)
         let phase: Phase
         switch query.start {
         case .latest: phase = .awaitsLive
@@ -62,12 +63,18 @@ extension LogReader {
         case .cursor(let cursor) where cursor.cluster == cluster,
           .remainingValues(let cursor, _) where cursor.cluster == cluster:
           offset = shardMap.offset(of: shard, in: cursor)
+          if !cursor.known.isEmpty {
+            known = shardMap.offset(of: shard, in: Cursor(cluster: cluster, positions: cursor.known))
+          }
+          due = cursor.due.first { $0.shard == shard }?.offset ?? .zero
           phase = .ready
         case .cursor: phase = .start(.earliest)
         case .remainingValues: phase = .start(.current)
         }
-        return ShardCursor(
-          shard: shard, filters: shardMap.filters(query.filters, in: shard), offset: offset, phase: phase)
+        var cursor = ShardCursor(
+          shard: shard, filters: shardMap.filters(query.filters, in: shard), offset: offset, phase: phase, known: known)
+        cursor.due = due
+        return cursor
       }
       self.init(filters: query.filters, subscriptionID: subscriptionID, shardCursors: shardCursors)
       wantsNewest = query.wantsNewest
@@ -107,6 +114,9 @@ extension LogReader {
     public var filters: [Filter]
     public var offset: Offset
     public var phase: Phase
+    /// See `Cursor`.
+    var known: Offset
+    var due = Offset.zero
     /// Whether the last read reached the end of the committed log.
     public var isAtEnd = false
     /// Whether nothing can follow the last page, because its topics are closed.
@@ -133,7 +143,8 @@ extension LogReader {
       heldBytes = UInt32(clamping: valueBytes + (page?.byteCount ?? 0))
     }
 
-    public init(shard: ShardID, filters: [Filter], offset: Offset, phase: Phase = .ready) {
+    public init(shard: ShardID, filters: [Filter], offset: Offset, phase: Phase = .ready, known: Offset = .zero) {
+      self.known = known
       self.shard = shard
       self.filters = filters
       self.offset = offset

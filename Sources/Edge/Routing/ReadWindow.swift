@@ -71,7 +71,7 @@ struct ReadAdmission {
     case .read: (admitsPagesOfReaders || request.ticket.owner == .feed) && pages.take(for: request.payer)
     case .history: histories.take(for: request.payer)
     case .feature(let feature): !feature.isBulk || lists.take(for: request.payer)
-    case .publish, .unstored, .interest, .owned, .epoch: true
+    case .publish, .unstored, .interest, .owned, .awaitsEndOfEpoch: true
     }
   }
 }

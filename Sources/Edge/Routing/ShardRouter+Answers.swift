@@ -49,7 +49,7 @@ extension ShardRouter {
     case .owned(let answer):
       handleReply(
         reply, answer.shard.index, answer.ticket, answer.result.refusal, from: broker, at: now, into: &output)
-    case .epoch(let shard, let notice): handle(notice, shard.index, from: broker, at: now, into: &output)
+    case .epochEnded(let shard, let end): handle(end, shard.index, from: broker, at: now, into: &output)
     case .feature(let feature): handle(feature, reply, from: broker, at: now, into: &output)
     }
   }

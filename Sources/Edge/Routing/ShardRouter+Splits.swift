@@ -1,15 +1,6 @@
 public import Core
 internal import ShardAPI
 
-/// Keeps the unstored messages of a split shard until its leader says that all subscribers are back.
-struct UnstoredHold {
-  let epoch: Epoch
-  let until: Instant
-  /// The parent, and then all shards that have come from it since.
-  var shards: [Int]
-  var hasReportedReady = false
-}
-
 /// Follows the splits of shards, one at a time; see `Epoch`.
 ///
 /// The router first waits for the last replies of the parent. Without them, pushes would be lost, and the outcome of
@@ -20,12 +11,12 @@ extension ShardRouter {
     newestMap = newer
     for index in routes.indices where routes[index].outdatedSince == nil && isOutdated(index) {
       routes[index].outdatedSince = now
-      for broker in brokers where routes[index].awaits(broker) { send(.awaitsEnd, index, to: broker, into: &output) }
+      for broker in brokers where routes[index].awaits(broker) { askForEnd(index, from: broker, into: &output) }
     }
   }
 
-  /// Whether `dueSplit` or `reportReady` may have something to do.
-  public var isFollowingSplit: Bool { newestMap.count > routes.count || !unstoredHolds.isEmpty }
+  /// Whether `dueSplit` may have something to do.
+  public var isFollowingSplit: Bool { newestMap.count > routes.count }
 
   /// The parent of the next split, if the edge can adopt that now.
   public func dueSplit(at now: Instant) -> ShardID? {
@@ -63,52 +54,22 @@ extension ShardRouter {
     routes[parent].feed = .ended
     routes[parent].changes.removeAll()
     for index in [parent, child] {
-      routes[index].takeMessages(of: old, in: map, at: now)
+      routes[index].takeMessages(of: old, in: map)
       routes[index].outdatedSince = isOutdated(index) ? now : nil
       schedule(index)
     }
     divideRequests(of: split.parent, into: &output)
-    for hold in unstoredHolds.indices where unstoredHolds[hold].shards.contains(parent) {
-      unstoredHolds[hold].shards.append(child)
-    }
-    unstoredHolds.append(
-      UnstoredHold(epoch: routes[parent].epoch, until: now + Epoch.readyTimeout, shards: [parent, child]))
     for (reply, broker) in exchange(&earlyReplies, with: []) { receive(reply, from: broker, at: now, into: &output) }
     return map
   }
 
-  /// The subscribers of the edge receive from all shards of its map.
-  public mutating func reportReady(into output: inout RouterOutput) {
-    for (position, hold) in unstoredHolds.enumerated() where !hold.hasReportedReady {
-      guard let leader = routes[hold.shards[0]].leader, brokers.contains(leader) else { continue }
-      unstoredHolds[position].hasReportedReady = true
-      send(.ready, hold.shards[0], in: hold.epoch, to: leader, into: &output)
-    }
-  }
-
   mutating func handle(
-    _ notice: Epoch.Notice, _ index: Int, from broker: NodeID, at now: Instant, into output: inout RouterOutput
+    _ end: Epoch.End, _ index: Int, from broker: NodeID, at now: Instant, into output: inout RouterOutput
   ) {
-    switch notice {
-    case .holdUnstored:
-      routes[index].unstored.pause(at: now)
-      if brokers.contains(broker) { send(.unstoredHeld, index, to: broker, into: &output) }
-    case .ended(let next, let newer):
-      guard next > routes[index].epoch else { return }
-      routes[index].takeBack(from: broker)
-      if routes[index].attachment?.broker == broker { detach(index, into: &output) }
-      learn(newer, at: now, into: &output)
-    case .resume(let epoch): releaseUnstored(at: now) { $0.epoch == epoch }
-    }
-  }
-
-  mutating func releaseUnstored(at now: Instant, where hasEnded: (UnstoredHold) -> Bool) {
-    let released = unstoredHolds.filter(hasEnded).flatMap(\.shards)
-    unstoredHolds.removeAll(where: hasEnded)
-    for index in released where !unstoredHolds.contains(where: { $0.shards.contains(index) }) {
-      routes[index].unstored.pause(isHeld: false, at: now)
-      schedule(index)
-    }
+    guard end.next > routes[index].epoch else { return }
+    routes[index].takeBack(from: broker)
+    if routes[index].attachment?.broker == broker { detach(index, into: &output) }
+    learn(end.map, at: now, into: &output)
   }
 
   private func isOutdated(_ index: Int) -> Bool { newestMap.epoch(of: ShardID(index)) >= map.count }
@@ -126,11 +87,9 @@ extension ShardRouter {
     }
   }
 
-  private func send(
-    _ signal: Epoch.Signal, _ index: Int, in epoch: Epoch? = nil, to broker: NodeID, into output: inout RouterOutput
-  ) {
-    var request = ShardRequest(edge: address, ticket: .none, .epoch(signal))
-    request.epoch = epoch ?? routes[index].epoch
+  private func askForEnd(_ index: Int, from broker: NodeID, into output: inout RouterOutput) {
+    var request = ShardRequest(edge: address, ticket: .none, .awaitsEndOfEpoch)
+    request.epoch = routes[index].epoch
     output.sends.append(RoutedSend(to: broker, shard: ShardID(index), request: request))
   }
 }
@@ -149,11 +108,10 @@ extension ShardRoute {
     if feedBroker == broker { feedBroker = nil }
   }
 
-  fileprivate mutating func takeMessages(of parent: ShardRoute, in map: ShardMap, at now: Instant) {
+  fileprivate mutating func takeMessages(of parent: ShardRoute, in map: ShardMap) {
     let half = ShardHalf(shard, in: map)
     epoch = Epoch(of: shard, in: map)
     publishes = parent.publishes.entries(of: half)
     unstored = parent.unstored.messages(of: half)
-    unstored.pause(isHeld: true, at: now)
   }
 }

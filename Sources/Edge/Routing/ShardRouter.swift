@@ -20,7 +20,6 @@ public struct ShardRouter: ~Copyable {
   /// The map of the edge, and the newest known one.
   var map: ShardMap
   public internal(set) var newestMap: ShardMap
-  var unstoredHolds: [UnstoredHold] = []
   /// What shards have announced in an epoch that the edge has not reached.
   var earlyReplies: [(reply: ShardReply, broker: NodeID)] = []
   let identity: EdgeIdentity
@@ -109,7 +108,7 @@ public struct ShardRouter: ~Copyable {
     schedule(index)
     switch request.operation {
     case .publish(let batch): enqueue(batch, of: request, index, at: now, into: &output)
-    case .unstored, .epoch: preconditionFailure("only the router creates these")
+    case .unstored, .awaitsEndOfEpoch: preconditionFailure("only the router creates these")
     case .interest(let change):
       if change.restarts { routes[index].changes.removeAll() }
       routes[index].changes.append(request)
@@ -277,7 +276,6 @@ public struct ShardRouter: ~Copyable {
 
   /// Handles timeouts. Call this every 20 to 100 ms.
   public mutating func tick(at now: Instant, into output: inout RouterOutput) {
-    if !unstoredHolds.isEmpty { releaseUnstored(at: now) { now >= $0.until } }
     if now >= nextHeartbeat {
       nextHeartbeat = now + Attachment.heartbeatInterval
       for index in routes.indices { routes[index].attachment?.isHeartbeatDue = true }

@@ -20,10 +20,6 @@ struct UnstoredRoute {
   private var unconfirmedBytes = 0
   /// The open question, with the bytes that were sent before it.
   private var question: (broker: NodeID, at: Instant, bytes: Int)?
-  /// After a split, until the subscribers of all edges are back.
-  private var isHeld = false
-  /// When a split has last made progress. The time before does not count as a wait for a leader.
-  private var pausedAt = Instant.zero
 
   var isWaiting: Bool { !waiting.isEmpty }
 
@@ -42,7 +38,7 @@ struct UnstoredRoute {
   mutating func flush(
     to broker: NodeID, _ shard: ShardID, at now: Instant, _ settings: RouterSettings, into output: inout RouterOutput
   ) {
-    guard !isHeld, let edge = waiting.first?.request.edge else { return }
+    guard let edge = waiting.first?.request.edge else { return }
     func send(_ records: Bytes) {
       output.sends.append(
         RoutedSend(to: broker, shard: shard, request: ShardRequest(edge: edge, ticket: .none, .unstored(records))))
@@ -87,14 +83,6 @@ struct UnstoredRoute {
     if question?.broker == broker { question = nil }
   }
 
-  /// Further messages need a new confirmation.
-  mutating func pause(isHeld: Bool? = nil, at now: Instant) {
-    self.isHeld = isHeld ?? self.isHeld
-    pausedAt = now
-    leader = nil
-    question = nil
-  }
-
   /// The waiting messages of one half after a split.
   func messages(of half: ShardHalf) -> UnstoredRoute {
     var route = UnstoredRoute()
@@ -111,7 +99,6 @@ struct UnstoredRoute {
     _ shard: ShardID, at now: Instant, _ settings: RouterSettings, into refused: inout [ShardReply]
   ) {
     while let first = waiting.first, now - first.since >= settings.electionTimeout {
-      guard now - pausedAt >= settings.electionTimeout || now - first.since >= settings.requestTimeout else { return }
       waiting.removeFirst()
       waitingBytes -= first.batch.records.count
       refused.append(first.request.refused(leader == nil ? .noQuorum : .overloaded, by: shard))

@@ -145,11 +145,7 @@ struct GroupCoordinator {
     entries[index].lastPageBytes = bytes
     guard bytes == 0 || memory.hasRoom(for: bytes, of: entries[index].owner) else { return }
     memory.add(bytes, for: entries[index].owner)
-    if let skipped = page.skippedUpTo ?? page.gap?.to, entries[index].assignments.skipExpired(upTo: skipped),
-      let gap = page.gap
-    {
-      entries[index].addGap(gap)
-    }
+    if let gap = page.gap, entries[index].assignments.skipExpired(upTo: gap.to) { entries[index].addGap(gap) }
     entries[index].readAheadUpTo = page.upTo
     entries[index].readAheadRound = entries[index].assignments.round
     for piece in page.pieces {

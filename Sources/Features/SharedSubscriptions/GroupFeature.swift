@@ -317,7 +317,7 @@ public final class GroupFeature: ShardFeature {
     for entry in groups.entries where entry.isStarted && shard.mayPropose {
       guard let progress = shard.table[entry.group], !reopening.contains(entry.group) else { continue }
       if let range = entry.assignments.idleRange(cursor: progress.cursor),
-        progress.cursor < shard.log.trimmed || range.last.value - progress.cursor.value >= GroupCoordinator.idleEntries
+        progress.cursor < shard.log.expired || range.last.value - progress.cursor.value >= GroupCoordinator.idleEntries
       {
         shard.propose(.acknowledge(entry.group, [range]), for: .upkeep)
       } else if entry.assignments.members > 0,

@@ -23,6 +23,11 @@ package enum DescriptorBudget {
   /// How many requests a broker's webhooks may make at once.
   package static func outgoingRequests(within openFiles: Int) -> Int { min(512, openFiles / 32) }
 
+  /// How many shards a broker can have before only the fewest connections are left.
+  package static func shards(within openFiles: Int, _ configuration: NodeConfiguration, peers: Int) -> Int {
+    (connections(within: openFiles, configuration, shards: 0, peers: peers) - fewestConnections) / perShard
+  }
+
   /// How many client connections a limit of open files allows.
   package static func connections(within openFiles: Int, _ configuration: NodeConfiguration, shards: Int, peers: Int)
     -> Int

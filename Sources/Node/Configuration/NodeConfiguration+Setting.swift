@@ -11,7 +11,7 @@ extension NodeConfiguration {
     if let setting = Setting(rawValue: option.name) {
       try setting.set(text, in: &settings, at: location)
       givenSettings.append(setting)
-      guard setting == .topicRetention else { return }
+      return
     }
     switch option.name {
     case "role": role = try NodeConfiguration.choice(text, option, at: location)
@@ -46,9 +46,7 @@ extension NodeConfiguration {
     case "data":
       guard !text.isEmpty else { throw UsageError("\(location) is empty", hint: "give the name of a directory") }
       dataDirectory = text
-    case "shards", "topic-retention":
-      try shardOptions.set(option.name, to: text, at: location)
-      shardMap = try shardOptions.map(replacing: ShardMap(1), rules: settings.rules)
+    case "shards": shardMap = ShardMap(try OptionValue.number(text, in: ServeOption.Bounds.shards, of: location))
     case "memory": memoryBytes = try OptionValue.size(text, in: ServeOption.Bounds.memoryBytes, of: location)
     case "reactors": reactors = try OptionValue.number(text, in: ServeOption.Bounds.reactors, of: location)
     case "auth":

@@ -49,7 +49,6 @@ public struct NodeConfiguration: Sendable {
   public var clusterAuthorityFile: String?
   public var advertise: Endpoint?
   public var dataDirectory = "./tidings-data"
-  package var shardOptions = ShardOptions()
   /// The shards of a new cluster.
   package var shardMap: ShardMap {
     get { settings.plannedMap }

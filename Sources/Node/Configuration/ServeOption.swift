@@ -114,11 +114,8 @@ public enum ServeOption {
       "maximum age and size of the stored messages; you can leave out either"),
     Option(
       "topic-retention", "FILTER=LIMITS,…", .list, default: "none",
-      "topics with limits of their own: chat/#=365d:10GiB:100MiB/user; the first filter that matches decides"
+      "topics with limits of their own: runs/#=1h,chat/#=forever:10GiB:100MiB/user; the first filter that matches decides"
     ),
-    Option(
-      "topic-ttl", "FILTER=AGE,…", .list, default: "none",
-      "deliver messages on these topics only for this time; the first filter that matches decides"),
     Option(
       "unstored", "FILTER,…", .list, default: "none",
       "do not store the messages on these topics; only current subscribers receive them"),

@@ -6,7 +6,6 @@ internal import JSON
 package enum Setting: String, CaseIterable, Sendable {
   case retention
   case topicRetention = "topic-retention"
-  case topicTimeToLive = "topic-ttl"
   case unstored
   case maximumMessage = "max-message"
   case replicas
@@ -16,8 +15,7 @@ package enum Setting: String, CaseIterable, Sendable {
   /// Shorter or smaller limits would delete messages before subscribers can read them.
   private static let shortestAge = TimeSpan.seconds(1)
   private static let smallestSize = 1 << 20
-  /// Messages store their time to live as 32 bits.
-  private static let longestTimeToLive = TimeSpan.seconds(49 * 86_400)
+  private static let forever = "forever"
 
   /// Equal values have the same text, and `set` can read it.
   package func text(in settings: ClusterSettings) -> String {
@@ -25,8 +23,6 @@ package enum Setting: String, CaseIterable, Sendable {
     return switch self {
     case .retention: list(Self.parts(of: settings.retention))
     case .topicRetention: list(settings.rules.map(Self.text))
-    case .topicTimeToLive:
-      list(settings.timesToLive.map { "\($0.filter)=\(TimeSpan.milliseconds(Int($0.milliseconds)).text)" })
     case .unstored: list(settings.unstored.map(\.description))
     case .maximumMessage: ByteSize.text(settings.maximumMessage)
     case .replicas: "\(settings.replicas)"
@@ -41,11 +37,10 @@ package enum Setting: String, CaseIterable, Sendable {
     case .retention:
       settings.retention = try Self.limits(
         NodeConfiguration.splitList(text), as: text, at: location, hint: "write an age, a size, or both: 24h,1GiB")
-    case .topicRetention:
-      var options = ShardOptions()
-      try options.set(rawValue, to: text, at: location)
-      options.setRules(in: &settings)
-    case .topicTimeToLive: settings.timesToLive = try Self.timesToLive(text, at: location)
+      if settings.retention == ClusterSettings.Limits(age: ClusterSettings.Limits.forever) {
+        throw UsageError("\(location) needs an age or a size", hint: "add a size: forever,100GiB")
+      }
+    case .topicRetention: settings.rules = try Self.rules(text, at: location)
     case .unstored: settings.unstored = try Self.unstoredTopics(text, at: location)
     case .maximumMessage:
       settings.maximumMessage = try OptionValue.size(text, in: ClusterSettings.messageRange, of: location)
@@ -61,7 +56,6 @@ package enum Setting: String, CaseIterable, Sendable {
     switch self {
     case .retention: target.retention = source.retention
     case .topicRetention: target.rules = source.rules
-    case .topicTimeToLive: target.timesToLive = source.timesToLive
     case .unstored: target.unstored = source.unstored
     case .maximumMessage: target.maximumMessage = source.maximumMessage
     case .replicas: target.replicas = source.replicas
@@ -90,8 +84,11 @@ package enum Setting: String, CaseIterable, Sendable {
   // MARK: Limits and lists
 
   private static func parts(of limits: ClusterSettings.Limits) -> [String] {
-    [limits.age?.text, limits.bytes.map(ByteSize.text), limits.bytesPerUser.map { ByteSize.text($0) + "/user" }]
-      .compactMap(\.self)
+    [
+      limits.age.map { $0 == ClusterSettings.Limits.forever ? forever : $0.text }, limits.bytes.map(ByteSize.text),
+      limits.bytesPerUser.map { ByteSize.text($0) + "/user" },
+    ]
+    .compactMap(\.self)
   }
 
   private static func text(of rule: ClusterSettings.Rule) -> String {
@@ -111,19 +108,25 @@ package enum Setting: String, CaseIterable, Sendable {
         limits.bytes = try OptionValue.size(part, in: smallestSize...Int.max, of: location)
       } else {
         guard limits.age == nil else { throw UsageError("\(location) has two ages, '\(text)'", hint: hint) }
-        limits.age = try OptionValue.duration(part, in: shortestAge...TimeSpan(nanoseconds: Int64.max), of: location)
+        limits.age =
+          part == forever
+          ? ClusterSettings.Limits.forever
+          : try OptionValue.duration(part, in: shortestAge...TimeSpan(nanoseconds: Int64.max), of: location)
       }
     }
     return limits
   }
 
-  private static func timesToLive(_ text: String, at location: String) throws(UsageError) -> [TopicTimeToLive] {
-    let hint = "write a topic filter and an age: runs/#=1h"
-    return try entries(of: text, at: location).map { part throws(UsageError) in
-      let (filter, value) = try OptionValue.rule(part, of: location, hint: hint)
-      let age = try OptionValue.duration(value, in: shortestAge...longestTimeToLive, of: location)
-      return TopicTimeToLive(filter, milliseconds: UInt32(age.milliseconds))
+  static func rules(_ text: String, at location: String) throws(UsageError) -> [ClusterSettings.Rule] {
+    var rules: [ClusterSettings.Rule] = []
+    for part in try entries(of: text, at: location) {
+      let rule = try ClusterSettings.Rule(part, at: location)
+      if let earlier = rules.first(where: { $0.filter.covers(rule.filter) }) {
+        throw UsageError("\(location): '\(rule.filter)' would never apply, because '\(earlier.filter)' comes before it")
+      }
+      rules.append(rule)
     }
+    return rules
   }
 
   private static func unstoredTopics(_ text: String, at location: String) throws(UsageError) -> [Filter] {
@@ -146,5 +149,24 @@ package enum Setting: String, CaseIterable, Sendable {
       )
     }
     return parts
+  }
+}
+
+extension ClusterSettings.Rule {
+  /// The limits of a rule that has those of `--retention`.
+  fileprivate static let withoutLimits = "default"
+  private static let perUser = "/user"
+
+  /// Reads one rule of `--topic-retention`, such as `chat/#=365d:10GiB:100MiB/user`.
+  fileprivate init(_ text: String, at location: String) throws(UsageError) {
+    let hint = "write a topic filter and its limits: chat/#=365d, or chat/#=365d:10GiB:100MiB/user"
+    let (filter, value) = try OptionValue.rule(text, of: location, hint: hint)
+    let parts = value.split(separator: ":").map(String.init).filter { $0 != Self.withoutLimits }
+    let quotas = parts.filter { $0.hasSuffix(Self.perUser) }.map { String($0.dropLast(Self.perUser.count)) }
+    let others = parts.filter { !$0.hasSuffix(Self.perUser) }
+    guard quotas.count <= 1 else { throw UsageError("\(location): '\(text)' has '\(Self.perUser)' twice", hint: hint) }
+    self.init(filter, ClusterSettings.Limits())
+    if !others.isEmpty { limits = try Setting.limits(others, as: value, at: location, hint: hint) }
+    if let quota = quotas.first { limits.bytesPerUser = try OptionValue.size(quota, in: 1024...Int.max, of: location) }
   }
 }

@@ -30,6 +30,13 @@ package struct SplitPlanner {
     }
     if let only, only.index >= shares.count { throw TopicError("there is no shard \(only)") }
     let wanted = together.map { Set($0).sorted { $0.bytes.precedes($1.bytes) } }
+    guard count >= shares.count else {
+      throw TopicError("the cluster has \(shares.count) shards already, and only a restore can merge them")
+    }
+    // The same request again has nothing to do, but other levels would be forgotten.
+    if count == shares.count, let wanted, splits.last?.test ?? .hash(together: []) != .hash(together: wanted) {
+      throw TopicError("the cluster has \(count) shards already, and only a split can name levels that stay together")
+    }
     var candidates: [Int] = []
     for index in shares.indices where only?.index ?? index == index {
       let halves = try ShardMap(2, together: wanted ?? shares[index].prefixes)
@@ -47,17 +54,6 @@ package struct SplitPlanner {
   /// Moves these topics out of each shard in which they can be beside others.
   package mutating func separate(_ filter: Filter) throws(TopicError) {
     for shard in try map().shards(mixing: filter) { add(ShardMap.Split(shard, by: .filter(filter), slot: freeSlot)) }
-  }
-
-  /// Splits until all topics of a shard have the same rule. A rule adds no load, so it wakes no further event loop.
-  package mutating func separate(_ rules: [ClusterSettings.Rule]) throws(TopicError) {
-    for (index, rule) in rules.enumerated() {
-      let map = try map()
-      for shard in map.shards(mixing: rule.filter)
-      where !rules[..<index].contains(where: { map.isWithin($0.filter, shard) }) {
-        add(ShardMap.Split(shard, by: .filter(rule.filter), slot: map.slot(of: shard)))
-      }
-    }
   }
 
   private mutating func add(_ split: ShardMap.Split) {
@@ -94,10 +90,14 @@ extension ClusterSettings {
     var planner = SplitPlanner(after: before)
     try extend(&planner)
     let after = try planner.map()
-    if after.count > before.count { plannedMap = after }
+    guard after.count > before.count else { return }
+    plannedMap = after
+    if before.count == map.count { allowedShards = map.count + 1 }
   }
 
-  package mutating func planRules(after map: ShardMap) throws(TopicError) {
-    try planSplits(after: map) { [rules] planner throws(TopicError) in try planner.separate(rules) }
+  /// Takes back the splits that may not begin yet.
+  package mutating func cancelSplits(after map: ShardMap) throws(TopicError) {
+    let kept = max(map.count, allowedShards)
+    if plannedMap.count > kept { plannedMap = try ShardMap(splits: Array(plannedMap.splits.prefix(kept - 1))) }
   }
 }

@@ -154,7 +154,8 @@ final class NodeBootstrap {
 
   /// A cluster with more shards may have begun with this option, and have been split since.
   private func compareOptions(with actual: ShardMap, of place: String) {
-    guard let count = configuration.shardOptions.count, count > actual.count else { return }
+    let count = configuration.shardMap.count
+    guard count > actual.count else { return }
     log.warning(
       "shards", "--shards \(count) is ignored, because the \(place) exists. Use 'tidings shards split --to \(count)'.",
       ["shards": LogValue(actual.count), "asked-for": LogValue(count)])
@@ -242,21 +243,12 @@ final class NodeBootstrap {
   private func loadSettings(shards: ShardMap) throws(NodeStartError) {
     let stored = StoredSettings(state)
     guard state.origin != .cluster else { return settings = stored ?? StoredSettings(.unknown) }
-    if stored == nil, state.hasCreatedShards { try requireRules(for: shards) }
+    if stored == nil, state.hasCreatedShards { try requireRules() }
     if !configuration.isClustered { settings.settings.replicas = 1 }
     // If a restore has found no settings, --shards must not become a plan for the existing shards.
     settings.settings.plannedMap = shards
     settings = stored ?? settings
-    do throws(TopicError) {
-      try settings.obey(configuration, shards: shards)
-      // A plan that is stored already must not keep the node from starting.
-      let before = stored?.settings.finalMap(after: shards) ?? shards
-      let splits = SplitPlan(from: before, to: settings.settings.finalMap(after: shards))
-      try splits.keepWhole(access?.control.applications.withCommonOrder ?? [])
-      if !splits.children.isEmpty {
-        log.info("shards", "--topic-retention splits the log. " + splits.lostOrder.joined(separator: " "))
-      }
-    } catch { throw NodeStartError(invalidRules: error) }
+    settings.obey(configuration)
     guard settings != stored else { return }
     for rule in stored?.settings.rules ?? [] where !settings.settings.rules.map(\.filter).contains(rule.filter) {
       log.warning("settings", "--topic-retention has removed the rule for \(rule.filter), so other limits apply there.")
@@ -265,14 +257,12 @@ final class NodeBootstrap {
   }
 
   /// A node that has lost its rules would delete the messages that they have kept.
-  private func requireRules(for shards: ShardMap) throws(NodeStartError) {
+  private func requireRules() throws(NodeStartError) {
     guard !configuration.givenSettings.contains(.topicRetention) else { return }
-    for case .filter(let filter) in shards.splits.map(\.test) {
-      throw NodeStartError(
-        event: "shards",
-        message: "The restore has found no settings, and \(filter) may have had a retention rule. Nothing was changed."
-          + " Give all rules with --topic-retention, or 'none'.", isConfiguration: true)
-    }
+    throw NodeStartError(
+      event: "settings",
+      message: "The restore has found no settings, and some topics may have had a retention rule. Nothing was changed."
+        + " Give all rules with --topic-retention, or 'none'.", isConfiguration: true)
   }
 
   private func formationRecord() throws(NodeStartError) -> ClusterFormationRecord {

@@ -16,7 +16,6 @@ public final class Restoration {
   public let newShards: ShardMap
   /// By old shard, the new ones that can get some of its topics.
   let destinations: [Set<ShardID>]
-  private let countsOwners: [Bool]
   let keepsPositions: Bool
   let cluster: ClusterID
   var targets: [RestoredState]
@@ -29,7 +28,10 @@ public final class Restoration {
   let base: Offset
 
   /// `sources` are all shards of the backup, in order.
-  public init(_ sources: [ShardBackup], from oldShards: ShardMap, to wanted: ShardMap, cluster: ClusterID)
+  public init(
+    _ sources: [ShardBackup], from oldShards: ShardMap, to wanted: ShardMap, cluster: ClusterID,
+    _ settings: ClusterSettings
+  )
     throws(TopicError)
   {
     self.oldShards = oldShards
@@ -42,7 +44,6 @@ public final class Restoration {
     destinations = ShardBounds.all(in: oldShards).map { old in
       Set(wanted.all.filter { old.mayShareTopics(with: bounds[$0.index]) })
     }
-    countsOwners = bounds.map(\.isWithinFilter)
     map = OffsetMap(oldShards)
     self.sources = sources
     self.cluster = cluster
@@ -51,7 +52,11 @@ public final class Restoration {
     // Lower numbers are in the keys of published wills.
     _ = empty.add(
       .newestWill(sources.map { $0.state.tables[SessionTable.self].newestWill }.max() ?? 0), to: SessionTable.self)
-    targets = Array(repeating: empty, count: newShards.count)
+    targets = newShards.all.map { [newShards, keepsPositions] shard in
+      var target = empty
+      if !settings.rules.isEmpty || !keepsPositions { target.use(RetentionRules(settings, for: shard, in: newShards)) }
+      return target
+    }
     // The inherited messages of a fork are counted from its start, and must not reach into the log if that start has
     // expired.
     ends =
@@ -83,11 +88,19 @@ public final class Restoration {
     let hasForgotten = sources.contains { $0.state.newestForgotten > .zero }
     for (index, log) in logs.enumerated() {
       let forgotten = keepsPositions ? sources[index].state.newestForgotten : hasForgotten ? starts[index] : .zero
+      if keepsPositions { targets[index].keepLosses(of: sources[index].state) }
+      // A damaged log can lack more than its state knows.
+      if !keepsPositions || sources[index].state.oldestNeeded <= starts[index] {
+        targets[index].loseEverything(upTo: starts[index])
+      }
       targets[index].place(in: ShardHalf(ShardID(index), in: newShards))
       try log.finish(targets[index].finish(at: ends[index].next, time, forgottenUpTo: forgotten), on: node)
     }
     return targets.reduce(0) { $0 + $1.state.messages }
   }
+
+  /// How many of the written messages exceed the sizes of their new shards.
+  public var displacedMessages: UInt64 { targets.reduce(0) { $0 + $1.state.expiry.expiredMessages } }
 
   private func shard(of topic: UnsafeRawBufferPointer, in source: ShardBackup) -> Int {
     keepsPositions ? source.id.index : newShards.shard(of: topic).index
@@ -107,8 +120,9 @@ public final class Restoration {
   private func copyTopicsBeforeLogs() {
     forEachTopic { topic, index, source in
       let head = source.state.topics.head(at: index)
-      var value = source.state.topics.retainedValue(at: index).flatMap { $0.recordOffset <= source.start ? $0 : nil }
-      guard var newest = head.newest <= source.start ? head.newest : value?.recordOffset else { return }
+      let start = source.start(of: topic)
+      var value = source.state.topics.retainedValue(at: index).flatMap { $0.recordOffset <= start ? $0 : nil }
+      guard var newest = head.newest <= start ? head.newest : value?.recordOffset else { return }
       let target = shard(of: topic, in: source)
       if !keepsPositions {
         newest = ends[target].next
@@ -165,8 +179,7 @@ public final class Restoration {
       copy.append(old.encoded)
       copy.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped) }
       let new = RecordView(trusting: copy.readPointer)
-      targets[target].add(
-        new, isCurrentValue: source.isCurrentValue(old), countsOwner: countsOwners[target])
+      targets[target].add(new, isCurrentValue: source.state.isCurrentValue(old))
       try logs[target].add(new)
       if let record = try source.next() { queue.add(NextMessage(record: record, source: next.source)) }
     }
@@ -176,8 +189,10 @@ public final class Restoration {
   /// Readers follow these offsets, so they must skip the messages that the backup lacks. One before the log tells them
   /// that messages have expired.
   private func previous(of old: RecordView, from source: ShardBackup, in target: Int) -> Offset {
-    let newest = targets[target].state.topics.newest(old.topic)
-    guard newest <= starts[target], old.previous > .zero, old.previous <= source.start else { return newest }
+    let head = targets[target].state.topics.head(old.topic)
+    guard head?.count ?? 0 == 0, old.previous > .zero, old.previous <= source.start(of: old.topic) else {
+      return head?.newest ?? .zero
+    }
     return keepsPositions ? old.previous : starts[target]
   }
 }

@@ -24,7 +24,7 @@ public final class ShardBackup {
 
   let id: ShardID
   let state: ShardState
-  /// Retention had deleted the messages up to this offset.
+  /// Retention had deleted all messages up to this offset.
   let start: Offset
   private let nextPart: () throws -> Bytes?
   private var part = Bytes()
@@ -34,11 +34,16 @@ public final class ShardBackup {
   private var newestMatch: [Filter: Offset] = [:]
 
   /// `nextPart` returns the records in order, in parts that end with a record, and then nil.
-  public convenience init(_ id: ShardID, snapshot: Bytes, start: Offset, nextPart: @escaping () throws -> Bytes?)
+  public convenience init(
+    _ id: ShardID, snapshot: Bytes, expiry: Bytes, start: Offset, nextPart: @escaping () throws -> Bytes?
+  )
     throws(RestoreError)
   {
-    let state: ShardState
-    do throws(ShardStateError) { state = try ShardState(snapshot: snapshot, tables: .restorable) } catch {
+    var state: ShardState
+    do {
+      state = try ShardState(snapshot: snapshot, tables: .restorable)
+      state.expire(as: try Expiry(decoding: expiry))
+    } catch {
       throw RestoreError("shard \(id): \(error)")
     }
     try self.init(id, state: state, start: start, nextPart: nextPart)
@@ -47,7 +52,7 @@ public final class ShardBackup {
   init(_ id: ShardID, state: ShardState, start: Offset, nextPart: @escaping () throws -> Bytes?) throws(RestoreError) {
     self.id = id
     self.state = state
-    self.start = start
+    self.start = max(start, min(state.expiry.starts.min() ?? .zero, state.applied))
     self.nextPart = nextPart
     guard start <= state.applied, state.applied.value < ShardBackup.maximumOffset else {
       throw RestoreError("shard \(id) has invalid offsets")
@@ -73,16 +78,15 @@ public final class ShardBackup {
       else { throw RestoreError("shard \(id) has an invalid message after offset \(last)") }
       position += length
       last = record.offset
-      // The last page of a shard can reach beyond its state, and retention can overtake the first ones.
+      // The last page of a shard can reach beyond its state.
       guard last > start, last <= state.applied else { continue }
       guard !state.visibility.isOfOtherShard(record) else { continue }
       if state.needsOnDisk(record), !state.visibility.isIncomplete(last) { return record }
     }
   }
 
-  func isCurrentValue(_ record: RecordView) -> Bool {
-    record.flags.contains(.retain) && state.topics.retainedValue(record.topic)?.recordOffset == record.offset
-  }
+  /// Retention had deleted the messages of the topic up to this offset.
+  func start(of topic: UnsafeRawBufferPointer) -> Offset { max(start, state.floor(of: topic)) }
 
   /// Whether there are messages after `offset` that match, or may have been before retention deleted them.
   func hasMessages(matching filter: Filter, after offset: Offset) -> Bool {

@@ -24,8 +24,5 @@ struct ShardBounds {
     return all
   }
 
-  /// Only such a shard can have a retention rule.
-  var isWithinFilter: Bool { answers.contains { $0.key.bit == nil && $0.value } }
-
   func mayShareTopics(with other: ShardBounds) -> Bool { !answers.contains { other.answers[$0.key] == !$0.value } }
 }

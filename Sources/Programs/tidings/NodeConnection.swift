@@ -76,7 +76,9 @@ struct NodeConnection {
     credentials = .password(user: user, password: password)
   }
 
-  func makeClient() -> HTTPClient { HTTPClient(server: server, credentials: credentials) }
+  func makeClient(timeout: TimeSpan = HTTPClient.defaultTimeout) -> HTTPClient {
+    HTTPClient(server: server, credentials: credentials, timeout: timeout)
+  }
 
   static func client(_ arguments: Arguments) throws(UsageError) -> HTTPClient {
     try NodeConnection(arguments).makeClient()

@@ -13,6 +13,8 @@ enum SettingsCommand {
   private static let path = "/v1/settings"
   /// How often, and how many times, the command looks whether all nodes have a change.
   private static let poll = (interval: TimeSpan.milliseconds(100), count: 100)
+  /// To count what a change deletes, the leaders may have to read their logs.
+  private static let longestCount = TimeSpan.seconds(1800)
 
   static var command: Command {
     let options = [
@@ -63,7 +65,7 @@ enum SettingsCommand {
   private static func change(_ method: HTTPMethod, _ values: [(name: String, text: String)], _ arguments: Arguments)
     throws -> Int32
   {
-    let client = try NodeConnection.client(arguments)
+    let client = try NodeConnection(arguments).makeClient(timeout: longestCount)
     let body = Setting.json(values)
     let preview = try client.send(method, path, [("dry-run", "true")], json: body)
     let document = try preview.document()
@@ -74,9 +76,8 @@ enum SettingsCommand {
       Console.print(
         "\(ValueText.plain(change["name"])): \(ValueText.plain(change["from"])) -> \(ValueText.plain(change["to"]))\n")
     }
-    if document["order"] != nil { Console.printNotice("This splits shards, which only a restore can undo.") }
-    ShardsCommand.printLostOrder(in: document)
-    if deleted > 0 { Console.printNotice("this deletes about \(ValueText.counted(deleted, "message"))") }
+    for remark in document["remarks"]?.array ?? [] { Console.printNotice(ValueText.plain(remark)) }
+    if deleted > 0 { Console.printNotice("this deletes \(ValueText.counted(deleted, "message"))") }
     if let risk { Console.printNotice(risk.printable()) }
     guard !changes.isEmpty else {
       return Output.done("the settings are like this already", arguments, json: preview.body)
@@ -94,7 +95,6 @@ enum SettingsCommand {
     // The version makes sure that the change is the one that was shown.
     let version = document["version"]?.integer ?? 0
     let result = try client.send(method, path, [("version", "\(version)"), ("confirm", "\(isConfirmed)")], json: body)
-    if document["order"] != nil { try ShardsCommand.awaitSplits(of: result, client) }
     waitForNodes(toPass: version, client)
     return Output.done("the settings were changed", arguments, json: result.body)
   }

@@ -30,10 +30,12 @@ enum ShardsCommand {
       actions: [
         Action("list") { arguments, _ in try list(arguments) },
         Action("split", options: options) { arguments, _ in try split(arguments) },
+        Action("cancel") { arguments, _ in try cancel(arguments) },
       ],
       notes: [
         "Each topic keeps its messages and its order, and cursors stay valid. Only a restore merges shards again.",
         "The cluster finishes a split even if you interrupt the command. With --to or --topics, a repeated command only waits for that.",
+        "'cancel' takes back the splits that have not begun.",
       ],
       examples: ["tidings shards split --to 4 --together 'users/+'", "tidings shards split --topics 'telemetry/#'"])
   }
@@ -41,11 +43,10 @@ enum ShardsCommand {
   private static func list(_ arguments: Arguments) throws -> Int32 {
     let response = try NodeConnection.client(arguments).send(.get, path)
     let document = try response.document()
-    var table = TextTable(["shard", "state", "origin", "rule"])
+    var table = TextTable(["shard", "state", "origin"])
     for shard in document["shards"]?.array ?? [] {
       table.add([
         ValueText.plain(shard["id"]), ValueText.plain(shard["state"]), origin(of: shard),
-        ValueText.plain(shard["rule"]),
       ])
     }
     if arguments.has("json") { Output.print(json: response.body) } else { Console.print(table.text(Output.palette)) }
@@ -70,7 +71,7 @@ enum ShardsCommand {
     for shard in splits where !arguments.has("json") {
       Console.print("shard \(ValueText.plain(shard["id"])): \(origin(of: shard))\n")
     }
-    printLostOrder(in: preview)
+    for sentence in preview["order"]?.array ?? [] { Console.printNotice(ValueText.plain(sentence)) }
     guard !arguments.has("dry-run") else {
       return Output.done("nothing was changed, because this is a dry run", arguments, json: response.body)
     }
@@ -84,7 +85,12 @@ enum ShardsCommand {
       // The version makes sure that the plan is the one that was shown.
       response = try client.send(.post, path, [("version", "\(preview["version"]?.integer ?? 0)")], json: body)
     }
-    try awaitSplits(of: response, client)
+    let count = try awaitSplits(of: response, client)
+    guard count >= planned else {
+      Console.show(
+        problem: "the plan was cancelled, and the cluster has \(ValueText.counted(count, "shard"))", hint: "")
+      return ExitCode.failed
+    }
     let shards = ValueText.counted(planned, "shard")
     let result = (splits.isEmpty ? "no further split is needed: " : "") + "the cluster has \(shards)"
     return Output.done(result, arguments, json: response.body)
@@ -120,12 +126,16 @@ enum ShardsCommand {
     return count
   }
 
-  static func printLostOrder(in preview: JSONValue) {
-    for sentence in preview["order"]?.array ?? [] { Console.printNotice(ValueText.plain(sentence)) }
+  private static func cancel(_ arguments: Arguments) throws -> Int32 {
+    let response = try NodeConnection.client(arguments).send(.delete, path)
+    let document = try response.document()
+    let cancelled = ValueText.counted(document["cancelled"]?.integer ?? 0, "split")
+    let shards = ValueText.counted(document["planned"]?.integer ?? 0, "shard")
+    return Output.done("cancelled \(cancelled); the cluster will have \(shards)", arguments, json: response.body)
   }
 
-  /// Prints the progress of the splits that a change has planned, until all nodes have the new shards.
-  static func awaitSplits(of change: ClientResponse, _ client: HTTPClient) throws(ClientError) {
+  /// Prints the progress of the splits that a change has planned, until all nodes have the new shards. Returns their number.
+  private static func awaitSplits(of change: ClientResponse, _ client: HTTPClient) throws(ClientError) -> Int {
     let version = try change.document()["version"]?.integer ?? 0
     var shownCount: Int?
     var failures = 0
@@ -138,7 +148,7 @@ enum ShardsCommand {
           shownCount = document["count"]?.integer
         } else if document["version"]?.integer ?? .max >= version {
           // With a lower version, a load balancer has chosen a node that does not know the plan yet.
-          return
+          return document["count"]?.integer ?? 0
         }
       } catch {
         failures += 1

@@ -117,6 +117,13 @@ final class Polls {
     var cursor = renderer.text(of: result.positions, namingAll: !result.isLive)
     if let position = result.valuesPosition {
       cursor = Bytes(cursor.text + ReadQuery.Start.valuesMark + position.description)
+    } else {
+      var notes = Cursor(cluster: .blank)
+      (notes.known, notes.due) = result.notes
+      var longer = ByteBuffer()
+      longer.append(cursor)
+      notes.writeNotes(into: &longer)
+      cursor = longer.freeze()
     }
     var body = ByteBuffer(capacity: result.events.count + cursor.count + 256)
     body.appendObject { json in

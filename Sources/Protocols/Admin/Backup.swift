@@ -12,12 +12,14 @@ enum Backup {
     do throws(TopicError) { return try Filter(text) } catch { preconditionFailure("\(error)") }
   }
 
-  /// `GET /v1/backup`: a page of a shard's state (with `state`) or of its messages. The client asks for the next page,
+  /// `GET /v1/backup`: a page of a shard's state (with `state`) or of its messages, or what has expired by now (with `expiry`). The client asks for the next page,
   /// so it sets the pace.
   static func readPage(_ request: Request) throws(Problem) {
     var numbers: [String: UInt64] = [:]
     try request.parameters { name, value in
-      guard ["shard", "offset", "state", "shards"].contains(name) else { return Problem(unknownParameter: name) }
+      guard ["shard", "offset", "state", "expiry", "shards"].contains(name) else {
+        return Problem(unknownParameter: name)
+      }
       numbers[name] = UInt64(value)
       return numbers[name] == nil ? Problem(.badRequest, "'\(name)' must be a number.") : nil
     }
@@ -31,11 +33,12 @@ enum Backup {
       throw Problem(.unavailable, "This node has not learned of the newest split yet. Try again.")
     }
     guard shard < UInt64(map.count) else { throw Problem(.badRequest, "'shard' must be 0 to \(map.count - 1).") }
-    if (position ?? offset.value) == 0, shard == 0 {
+    let isExpiry = numbers["expiry"] != nil
+    if (position ?? offset.value) == 0, shard == 0, !isExpiry {
       request.client.recordCommand("backup of the \(position == nil ? "messages" : "state")")
     }
-    let start: ReadStart = position.map { .state(at: offset, position: $0) } ?? .after(offset)
-    let read = ReadRequest(filters: filters, start: start, maximumBytes: BackupPage.contentBytes)
+    let start: ReadStart = position.map { .state(at: offset, position: $0) } ?? (isExpiry ? .expiry : .after(offset))
+    let read = ReadRequest(filters: filters, start: start, maximumBytes: BackupPage.contentBytes, known: Offset(.max))
     request.client.readAsAdministrator(read, from: ShardID(Int(shard))) { result in
       switch result {
       case .failure(let problem) where problem.cause == .overloaded && position != nil:
@@ -46,10 +49,12 @@ enum Backup {
       case .failure(let problem): request.respond(problem)
       case .success(let read):
         var content = Bytes(joining: read.pieces)
-        if position != nil { content = content.slice(min(RecordLayout.headerSize, content.count)..<content.count) }
+        if position != nil || isExpiry {
+          content = content.slice(min(RecordLayout.headerSize, content.count)..<content.count)
+        }
         let page = BackupPage(
           cluster: settings.cluster, shardMap: map, release: settings.version,
-          start: read.gap?.reason == .expired ? read.gap?.to ?? .zero : .zero, end: read.upTo,
+          start: position != nil ? read.gap?.to ?? .zero : .zero, end: read.upTo,
           hasMore: read.hasMoreValues, content: content)
         request.respond(.ok, type: "application/octet-stream", page.encodedWithinLimits())
       }

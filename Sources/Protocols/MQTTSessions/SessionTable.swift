@@ -60,7 +60,7 @@ public struct SessionTable: FeatureTable {
 
   public subscript(client: Bytes) -> StoredSession? { client.withUnsafeBytes { byClient[$0] } }
 
-  public mutating func limit(to memory: ShardMemory) { quota.memory = memory.limit(.sessions, for: Self.feature) }
+  public mutating func limit(to memory: ShardMemory) { quota.memory = memory.limit(.sessions) }
   public var memory: Int { quota.usedMemory }
 
   /// Both halves continue from the same `lastWill`, so a late `removeWill` for a will that has moved finds no other.

@@ -84,8 +84,7 @@ public enum ClusterStatus {
 
   private static func shardTable(_ shards: [JSONValue], _ names: [String: String]) -> TextTable {
     func name(_ id: String) -> String { names[id] ?? id }
-    let rule = shards.contains { $0["rule"] != nil } ? ["rule"] : []
-    var table = TextTable(["shard", "state", "leader", "term", "first", "committed", "size", "replicas"] + rule)
+    var table = TextTable(["shard", "state", "leader", "term", "first", "committed", "size", "replicas"])
     for shard in shards {
       let lags = (shard["replicas"]?.array ?? []).map { (name: name(text($0, "node")), lag: $0["lag"]?.integer ?? 0) }
       let replicas = lags.sorted { rank($0.name) < rank($1.name) }.map { name, lag in
@@ -96,7 +95,7 @@ public enum ClusterStatus {
           text(shard, "id"), text(shard, "state"), name(text(shard, "leader")), text(shard, "term"),
           text(shard, "first"), text(shard, "committed"), ValueText.size(shard["bytes"]),
           replicas.joined(separator: ", "),
-        ] + rule.map { text(shard, $0) })
+        ])
     }
     return table
   }

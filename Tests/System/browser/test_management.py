@@ -169,7 +169,7 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         review("24h,16GiB")
         dashboard.wait_for("This is the current value.", "dialog")
         review("1d,1MiB")
-        self.assertRegex(dashboard.wait_for("retention: 1d,16GiB → 1d,1MiB", "dialog"), r"deletes about \d+ messages")
+        self.assertRegex(dashboard.wait_for("retention: 1d,16GiB → 1d,1MiB", "dialog"), r"deletes \d+ messages")
         self.assertEqual(page.evaluate("document.activeElement.innerText"), "Cancel")
         self.assertEqual(node.json("/v1/settings")["version"], 1)
         dashboard.click("Apply and delete")

@@ -220,10 +220,9 @@ class MercureTest(NodeTest):
 
     def test_hub_is_not_divided(self):
         """A split cannot be undone, so one that would take the hub's order is refused."""
-        for path, fields in (SHARDS, {"topics": "@shop/private/#"}), ("/v1/settings", {"topic-retention": "+/audit/#=365d"}):
-            status, _, answer = self.node.request("POST", path, json.dumps(fields))
-            self.assertEqual(status, 400)
-            self.assertIn(b"needs one order", answer)
+        status, _, answer = self.node.request("POST", SHARDS, json.dumps({"topics": "@shop/private/#"}))
+        self.assertEqual(status, 400)
+        self.assertIn(b"needs one order", answer)
 
     def test_resuming(self):
         """A subscriber resumes after any ID, also that of another topic, and is told if the ID is unknown."""

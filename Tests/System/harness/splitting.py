@@ -43,7 +43,6 @@ def split(node, **fields):
 
 def set_rules(node, rules):
     plan(node, "/v1/settings?confirm=true", {"topic-retention": rules})
-    wait_for_splits(node)
 
 
 def applications(folder):
@@ -142,7 +141,7 @@ Step = collections.namedtuple("Step", "name seconds pause")
 
 
 def grow_under_load(folder, kills, fill=lambda edge: None):
-    """Goes from 1 to 2 to 8 shards and adds a rule. With `kills`, a leader dies in each step. Returns the steps, and the checked report."""
+    """Goes from 1 to 2 to 8 shards, and adds a rule. With `kills`, a leader dies in each step. Returns the steps, and the checked report."""
     cluster, steps = Cluster(shards=1, options=applications(folder), broker_options=("--retention", "1d,10GiB")), []
     for edge, mqtt, redis in zip(cluster.edges, cluster.serve_mqtt(), cluster.serve_redis()):
         edge.mqtt, edge.redis = mqtt, redis
@@ -168,5 +167,5 @@ def grow_under_load(folder, kills, fill=lambda edge: None):
             cluster.wait_healthy(5 * PATIENCE)
             pauses = [later - earlier for each in workload.publishers for earlier, later in itertools.pairwise(each.acknowledged_at[:]) if later > began]
             steps.append(Step(json.dumps(fields), seconds, max(pauses)))
-        assert [node.json(SHARDS)["count"] for node in cluster.nodes] == [16] * 5
+        assert [node.json(SHARDS)["count"] for node in cluster.nodes] == [8] * 5
         return steps, workload.finish().check()

@@ -246,6 +246,7 @@ TABLE = [
         "list failures", "send a failure again", "discard a failure")),
     ("show the shards", REQUESTS, "admin", request("GET", "/v1/cluster/shards")),
     ("split shards", REQUESTS, "admin", request("POST", "/v1/cluster/shards", allowed=400)),
+    ("cancel splits", REQUESTS, "admin", request("DELETE", "/v1/cluster/shards")),
     ("show the settings", REQUESTS, "admin", request("GET", "/v1/settings")),
     ("change settings", REQUESTS, "admin", request("POST", "/v1/settings", allowed=400)),
     ("replace the settings", REQUESTS, "admin", request("PUT", "/v1/settings?dry-run=true", '{"retention":"2d"}')),

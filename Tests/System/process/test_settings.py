@@ -22,10 +22,10 @@ from harness.websocket import WebSocket, WebSocketClosed
 from harness.wire import Wire, request
 
 DEFAULTS = {
-    "retention": "1d,16GiB", "topic-retention": "none", "topic-ttl": "none", "unstored": "none", "max-message": "1MiB", "replicas": "3",
+    "retention": "1d,16GiB", "topic-retention": "none", "unstored": "none", "max-message": "1MiB", "replicas": "3",
     "replace-after": "10m", "durability": "fsync",
 }
-OTHERS = {"retention": "7d,2GiB", "topic-ttl": "runs/#=1h", "unstored": "typing/#", "max-message": "2MiB", "replace-after": "1h", "durability": "memory"}
+OTHERS = {"retention": "7d,2GiB", "topic-retention": "runs/#=1h", "unstored": "typing/#", "max-message": "2MiB", "replace-after": "1h", "durability": "memory"}
 
 
 def command(node, *words, input=""):
@@ -130,7 +130,7 @@ class TestRunningCluster:
         for name, value, expected in [
             ("retension", "1h", 400), ("http", "127.0.0.1:1", 400), ("shards", 2, 400), ("retention", "soon", 400), ("retention", "0s", 400),
             ("retention", {}, 400), ("max-message", "65MiB", 400), ("max-message", 1, 400), ("replicas", 0, 400), ("replicas", 1e30, 400),
-            ("durability", "maybe", 400), ("unstored", "a/#/b", 400), ("topic-ttl", "a=50d", 400), ("replicas", 4, 409), ("topic-retention", "a/#=soon", 400),
+            ("durability", "maybe", 400), ("unstored", "a/#/b", 400), ("topic-retention", "a/#=1h,a/b=1m", 400), ("replicas", 4, 409), ("topic-retention", "a/#=soon", 400),
         ]:
             status, problem = post(edge, {"replace-after": "1h", name: value}, "confirm=true")
             assert (status, name in problem.get("detail", "")) == (expected, True), (name, value, problem)
@@ -213,11 +213,11 @@ class TestRunningCluster:
         assert [event["data"] for event in read(edge, "ticks")] == ["before"] * 3 + ["after"] * 3
         assert len(read(edge, "@redis/ticks")) == 2
 
-    def test_a_time_to_live_asks_and_takes_effect(self, edge):
+    def test_a_short_rule_asks_and_takes_effect(self, edge):
         edge.publish("runs/old", "x")
-        until(lambda: post(edge, {"topic-ttl": "runs/#=1s"}, "dry-run=true")[1]["deletes"] > 0, 10, "the old message to count")
-        assert post(edge, {"topic-ttl": "runs/#=1s"})[0] == 412
-        apply(edge, {"topic-ttl": "runs/#=1s"})
+        until(lambda: post(edge, {"topic-retention": "runs/#=1s"}, "dry-run=true")[1]["deletes"] > 0, 10, "the old message to count")
+        assert post(edge, {"topic-retention": "runs/#=1s"})[0] == 412
+        apply(edge, {"topic-retention": "runs/#=1s"})
         edge.publish("runs/new", "x")
         until(lambda: not read(edge, "runs/new"), 10, "the message to expire")
 
@@ -229,7 +229,6 @@ def test_a_change_that_deletes_says_how_much_and_asks():
         fill(edge, "chat/1", 20)
         assert post(edge, {"retention": "1h,1GiB"}, "dry-run=true")[1]["deletes"] == 0
         announced = post(edge, {"retention": "1d,1MiB"}, "dry-run=true")[1]["deletes"]
-        assert 29 <= announced <= 45
         assert post(edge, {"retention": "1d,1MiB"})[0] == 412
         refused = command(edge, *words)
         assert (refused.returncode, "--yes" in refused.stderr) == (1, True)
@@ -238,7 +237,7 @@ def test_a_change_that_deletes_says_how_much_and_asks():
         code, shown = on_terminal("settings", *words, "--url", edge.url, typed="y\n")
         assert (code, f"{announced} messages" in shown) == (0, True), shown
         until(lambda: len(read(edge, "bulk")) < 40, 30, "the new retention")
-        assert 40 - len(read(edge, "bulk")) <= announced and len(read(edge, "chat/1")) == 20
+        assert 40 - len(read(edge, "bulk")) == announced and len(read(edge, "chat/1")) == 20
 
         assert command(edge, "set", "topic-retention", "chat/#=1s", "--yes").returncode == 0
         until(lambda: not read(edge, "chat/1"), 30, "the new limit of the rule")
@@ -372,8 +371,8 @@ def test_a_standalone_node_obeys_the_options_that_have_changed():
         assert post(node, {"max-message": "4KiB", "unstored": "a"})[0] == 200
         restart(node, *node.options)
         assert settings(node) == alone | {"retention": "2d,1GiB", "max-message": "4KiB", "unstored": "a"}
-        restart(node, "--max-message", "8KiB", "--topic-ttl", "b=1h")
-        assert settings(node) == alone | {"max-message": "8KiB", "unstored": "a", "topic-ttl": "b=1h"}
+        restart(node, "--max-message", "8KiB", "--topic-retention", "b=1h")
+        assert settings(node) == alone | {"max-message": "8KiB", "unstored": "a", "topic-retention": "b=1h"}
         node.publish("large", "x" * 8000)
         apply(node, {})
         assert settings(node) == alone
@@ -390,7 +389,7 @@ def test_a_lost_file_brings_no_older_settings_back(tmp_path):
     with Node("--shards", "1", data=str(tmp_path)) as node:
         apply(node, {"retention": "1h"})
         node.terminate()
-        restart(node, "--retention", "365d", "--topic-ttl", "brief=1s")
+        restart(node, "--retention", "365d", "--topic-retention", "brief=1s")
         node.publish("brief", "x")
         until(lambda: not node.json("/v1/topics?topic=brief")["topics"], 30, "the shard's maintenance, which also logs the settings")
         node.terminate()

@@ -2,11 +2,12 @@
 
 import json
 import os
+import re
 import subprocess
 
-from harness.node import BINARY, Node, until
-from harness.splitting import applications
-from harness.stored import JSON, read, run
+from harness.node import BINARY, Node
+from harness.splitting import split, wait_for_splits
+from harness.stored import JSON, read
 from harness.terminal import VARIABLES
 
 PATH = "/v1/cluster/shards"
@@ -18,19 +19,20 @@ def command(node, *words):
 
 def test_split():
     """The command asks first, says which order is given up, and can be repeated. A restart with the old options keeps its shards."""
-    split = "shards", "split", "--to", "3", "--together", "users/+"
+    words = "shards", "split", "--to", "3", "--together", "users/+"
     with Node("--shards", "1") as node:
-        unconfirmed = command(node, *split)
+        unconfirmed = command(node, *words)
         assert unconfirmed.returncode == 1 and "unless they begin with the same users/+" in unconfirmed.stderr
         assert node.json(PATH)["planned"] == 1
         for _ in range(2):
-            done = command(node, *split, "--yes")
+            done = command(node, *words, "--yes")
             assert done.returncode == 0 and "the cluster has 3 shards" in done.stderr, done.stderr
-        done = command(node, "settings", "set", "topic-retention", "users/ann/#=365d")
-        assert done.returncode == 0 and "no longer have a common order" in done.stderr, done.stderr
+        for others, reason in [(("--to", "2"), "only a restore can merge"), (("--to", "3", "--together", "rooms/+"), "only a split can name")]:
+            refused = command(node, "shards", "split", *others, "--yes")
+            assert refused.returncode != 0 and reason in refused.stderr, refused.stderr
         node.kill()
         node.start()
-        assert [shard.get("rule") for shard in node.json(PATH)["shards"]] == [None, None, None, "users/ann/#"]
+        assert node.json(PATH)["count"] == 3
         assert "half of shard 0, by users/+" in command(node, "shards").stdout
 
 
@@ -59,17 +61,39 @@ def test_a_damaged_copy_of_the_state_loses_neither_the_map_nor_the_rules():
             assert "audit/#" in command(again, "settings").stdout
 
 
-def test_a_rule_in_the_options_keeps_a_hub_whole_and_logs_the_lost_order(tmp_path):
-    data, access, rule = str(tmp_path / "data"), applications(tmp_path), ("--topic-retention", "@hub/a/#=1d")
-    refused = run("serve", "--data", data, "--http", "127.0.0.1:0", "--mqtt", "off", *access, *rule)
-    assert refused.returncode == 2 and "needs one order" in refused.stderr
-    with Node("--shards", "1", data=data) as node:
-        assert node.json(PATH)["planned"] == 1
-    with Node("--shards", "1", *rule, data=data) as node:
-        until(lambda: "@hub/a/# no longer have a common order" in node.whole_log())
-    # A hub that was added later does not stop the node.
-    with Node("--shards", "1", *access, *rule, data=data) as node:
-        assert node.json(PATH)["planned"] == 2
+def test_the_rest_of_a_plan_can_be_cancelled():
+    with Node("--shards", "1") as node:
+        node.publish("a", "kept")
+        assert node.request("POST", PATH, '{"to":128}', JSON)[0] == 200
+        done = command(node, "shards", "cancel")
+        assert done.returncode == 0 and "cancelled" in done.stderr, done.stderr
+        planned = node.json(PATH)["planned"]
+        wait_for_splits(node)
+        node.kill()
+        node.start()
+        assert node.json(PATH)["count"] == node.json(PATH)["planned"] == planned < 128
+        split(node, topics="a")
+        assert [event["data"] for event in read(node, "#")] == ["kept"]
+
+
+def test_a_plan_must_fit_the_open_files_and_the_memory():
+    with Node("--shards", "1", "--memory", "512MiB") as node:
+        status, _, answer = node.request("POST", PATH, '{"to":256}', JSON)
+        assert (status, b"of memory" in answer) == (409, True), answer
+    node = Node("--shards", "1")
+    words = node.command()
+    node.command = lambda: ["prlimit", "--nofile=256", *words]
+    with node:
+        status, _, answer = node.request("POST", PATH, '{"to":128}', JSON)
+        assert (status, b"open files" in answer) == (409, True), answer
+        split(node, to=int(re.search(rb"allows (\d+)", answer)[1]))
+        node.publish("a", "x")
+        assert len(read(node, "#")) == 1
+
+
+def test_a_nearly_empty_node_with_many_shards_accepts_a_large_value():
+    with Node("--shards", "128", "--memory", "512MiB") as node:
+        node.publish("large", "x" * 1_000_000, method="PUT")
 
 
 def test_bad_input():

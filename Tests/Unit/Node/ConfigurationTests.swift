@@ -55,7 +55,7 @@ struct ConfigurationTests {
       "mqtt-max-session-expiry": "2d", "mqtt-max-inflight": "9",
       "redis": "127.0.0.1:21", "redis-tls": "127.0.0.1:22", "redis-prefix": "@chat/", "cluster": "127.0.0.1:3",
       "advertise": "10.0.0.1:4", "join": "a:1,b:2", "bootstrap-expect": "5", "replicas": "2",
-      "cluster-secret-file": "s", "data": "d", "shards": "3", "retention": "1h,2MiB", "topic-ttl": "a/#=1h",
+      "cluster-secret-file": "s", "data": "d", "shards": "3", "retention": "1h,2MiB",
       "topic-retention": "a/#=1h", "reactors": "5", "durability": "memory", "auth": "none",
       "origins": "*", "hosts": "a.example", "trusted-proxies": "10.0.0.0/8", "memory": "2GiB",
       "user-memory": "1GiB", "client-events": "stored", "proxy-header": "forwarded", "proxy-protocol": "mqtt,https",
@@ -73,7 +73,7 @@ struct ConfigurationTests {
       let byFlag = "\(try read(["--\(option.name)=\(sample)"]))"
       #expect("\(try read(environment: [option.variable: sample]))" == byFlag)
       #expect("\(try read(file: "{ '\(option.name)': '\(sample)' }"))" == byFlag)
-      if option.name != "role" { #expect(byFlag != defaults, "--\(option.name) changes something") }
+      if !["role", "shards"].contains(option.name) { #expect(byFlag != defaults, "--\(option.name) changes something") }
     }
     #expect(samples.count == ServeOption.table.count)
   }
@@ -144,12 +144,9 @@ struct ConfigurationTests {
       (["--unstored", "a,$tidings/#"], "--unstored: '$tidings/#' is reserved for the system"),
       (["--topic-retention", "a/#=1h:2h"], "--topic-retention has two ages"),
       (["--topic-retention", "a/#=1h,a/b=2h"], "--topic-retention: 'a/b' would never apply"),
-      (
-        ["--shards", "1020", "--topic-retention", "a/#=1h"], "--topic-retention: a cluster can have at most 1024 shards"
-      ),
-      (["--topic-ttl", "runs/#"], "--topic-ttl: 'runs/#' has no age"),
-      (["--topic-ttl", "runs/#/x=1h"], "--topic-ttl: 'runs/#/x' is not a topic filter"),
-      (["--topic-ttl", "runs/#=50d"], "--topic-ttl cannot be '50d'"),
+      (["--topic-retention", "runs/#"], "--topic-retention: 'runs/#' has no age"),
+      (["--topic-retention", "runs/#/x=1h"], "--topic-retention: 'runs/#/x' is not a topic filter"),
+      (["--retention", "forever"], "--retention needs an age or a size"),
       (["--join", "a"], "--join: 'a' has no port"),
       (["--bootstrap-expect", "0"], "--bootstrap-expect cannot be '0'"),
       (["--replicas", "10"], "--replicas cannot be '10'"),

@@ -13,7 +13,10 @@ struct SplitPlanningTests {
     let users = [try Filter("users/+")]
     var planner = SplitPlanner(after: ShardMap(1))
     try planner.halve(until: 3, together: users)
-    for count in [8, 8, 4] { try planner.halve(until: count, together: nil) }
+    for count in [8, 8] { try planner.halve(until: count, together: nil) }
+    try planner.halve(until: 8, together: users)
+    #expect(throws: TopicError.self) { try planner.halve(until: 4, together: nil) }
+    #expect(throws: TopicError.self) { try planner.halve(until: 8, together: [Filter("rooms/+")]) }
     #expect(try planner.map() == ShardMap(8, together: users))
     try planner.halve(ShardID(5), until: 11, together: [])
     #expect(try planner.map().splits.suffix(3).map(\.parent.index) == [5, 5, 8])
@@ -31,22 +34,15 @@ struct SplitPlanningTests {
     #expect(try planner.map().children(of: ShardID(1)).isEmpty)
   }
 
-  @Test("After each change of the rules, a topic's shard has the first rule that matches the topic")
-  func rules() throws {
-    var map = ShardMap(2)
+  @Test("A cancellation keeps the one split that a leader may have begun")
+  func cancelling() throws {
     var settings = ClusterSettings()
-    for rules in ["a/#=1h", "a/b/#=1h,a/#=2h", "a/#=1h,+/c=2h", "+/c=2h,a/#=1h", "none", "a/b=1h,#=2h"] {
-      try Setting.topicRetention.set(rules, in: &settings, at: "")
-      try settings.planRules(after: map)
-      map = settings.finalMap(after: map)
-      for topic in try ["a", "a/b", "a/b/c", "a/c", "b/c", "c", "$s/c"].map({ try Filter($0) }) {
-        let wanted = settings.rules.first { $0.filter.covers(topic) }
-        #expect(settings.rule(of: map.shard(of: topic.bytes), in: map) == wanted, "\(topic) with \(rules)")
-      }
-      try settings.planRules(after: map)
-      #expect(!settings.isSplitting(map))
+    try settings.planSplits(after: ShardMap(1)) { planner throws(TopicError) in
+      try planner.halve(until: 8, together: nil)
     }
-    #expect(Set(map.all.map(map.slot)) == [0, 1])
+    #expect(settings.nextSplit(after: ShardMap(1)) != nil && settings.nextSplit(after: ShardMap(2)) == nil)
+    try settings.cancelSplits(after: ShardMap(1))
+    #expect(settings.plannedMap == ShardMap(2))
   }
 
   @Test("An application that needs one order is not divided")
@@ -65,7 +61,7 @@ struct SplitPlanningTests {
     let replica = NodeReport.Shard(
       id: ShardID(0), isLeader: false, term: 1, committed: 1, topics: 1, json: Bytes(), bytesForSplit: 100)
     let disk = NodeReport.Disk(freeBytes: 130, emptyLogBytes: 10)
-    var reports = voters.map { NodeReport(node: $0, json: Bytes(), shards: [replica], disk: disk) }
+    var reports = voters.map { NodeReport(node: $0, json: Bytes(), shards: [replica], memory: 16 << 20, disk: disk) }
     reports[0].shards[0].isLeader = true
     reports[0].shards[0].leaderStatus = ShardStatus(shard: ShardID(0), voters: voters)
     change(&reports)
@@ -75,7 +71,7 @@ struct SplitPlanningTests {
     return nil
   }
 
-  @Test("A split needs a majority, disk space, settled members and one release")
+  @Test("A split needs a majority, disk space, memory, open files, settled members and one release")
   func refusals() {
     #expect(refusal { $0.removeLast(1) } == nil)
     #expect(refusal { $0.removeLast(2) } == .unavailable)
@@ -83,6 +79,8 @@ struct SplitPlanningTests {
     #expect(refusal { $0[2].disk?.freeBytes = 129 } == .insufficientStorage)
     #expect(refusal { $0[2].shards[0].bytesForSplit = .max } == .insufficientStorage)
     #expect(refusal { $0[0].shards[0].leaderStatus?.isChanging = true } == .conflict)
+    #expect(refusal { $0[2].memory -= 1 } == .conflict)
+    #expect(refusal { $0[2].disk?.mostShards = 3 } == .conflict)
     #expect(refusal(releases: ["1", "2"]) { _ in } == .conflict)
   }
 }

@@ -61,7 +61,11 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       for bytes in output.commits {
         try cluster.ledger.checkCommit(bytes, shard: shard.index, by: machine.name, knows: clockConfirmedAt)
       }
-      for bytes in output.commits { try cluster.retentionCheck?.add(bytes, of: shard.index, at: cluster.now) }
+      for bytes in output.commits { try cluster.retentionCheck.add(bytes, of: shard.index, at: cluster.now) }
+      if !output.commits.isEmpty, let state = brokers.lazy.compactMap({ $0()?.state(of: shard) }).first {
+        try cluster.retentionCheck.observe(
+          state, of: shard, on: machine.name, &cluster.ledger, mayLackOld: cluster.report.restores > 0)
+      }
       for fact in output.facts { try check(fact, of: shard) }
       for addressed in output.messages { machine.disk.promises.record(addressed.message, of: shard) }
       for addressed in output.replies {
@@ -110,9 +114,15 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
 
   /// Readers get a gap before the disk has deleted the files.
   private func recordStart(of shard: ShardID) {
-    cluster.after(.zero) { [self, process] in
-      if process.isAlive, let status = status(of: shard.index) { cluster.ledger.recordStart(status.first, of: shard) }
+    cluster.after(.zero) { [self, process] () throws(CheckError) in
+      if process.isAlive, let status = status(of: shard.index) { try checkStart(status.first, of: shard) }
     }
+  }
+
+  private func checkStart(_ first: Offset, of shard: ShardID) throws(CheckError) {
+    guard first > Offset(1) else { return }
+    let clock = max(machine.systemTime(cluster.now), SimulatedMachine.correctTime(cluster.now))
+    try cluster.retentionCheck.observe(start: first, of: shard, on: machine.name, clock: clock, &cluster.ledger)
   }
 
   private func mayBeDamaged(_ shard: ShardID) -> Bool { machine.disk.isDamaged || excused.contains(shard) }
@@ -124,8 +134,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     case .becameLeader(let term):
       cluster.lastElection = cluster.now
       try cluster.ledger.recordLeader(name, shard: shard.index, term: term)
-    case .opened(let verdict, let first, _):
-      cluster.ledger.recordStart(first, of: shard)
+    case .opened(let verdict, _, _):
       committed[shard] = nil
       if verdict == .fresh { machine.disk.promises.remove(shard) } else { checkPromises(of: shard) }
       if verdict == .fresh { cluster.ambush(machine, percent: cluster.plan.ambushPercent) }
@@ -169,14 +178,8 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       check(map)
       guard !map.isComplete, cluster.injectsFaults, let operations = machine.operationsAfterSplit.take() else { break }
       machine.disk.scheduleStop(after: operations, seed: cluster.random.next())
-    case .trimmed(let first):
-      let clock = max(machine.systemTime(cluster.now), SimulatedMachine.correctTime(cluster.now))
-      try cluster.retentionCheck?.checkTrim(of: shard.index, before: first, by: name, clock: clock)
-      guard cluster.plan.rules.contains(where: { cluster.ledger.map.isWithin($0, shard) }),
-        cluster.plan.retentionAge == nil,
-        cluster.plan.ruleLimits == SimulationPlan.ampleRuleLimits
-      else { break }
-      throw CheckError("\(name) has deleted messages of shard \(shard), although its rule is within its own limits")
+    case .trimmed(let first): try checkStart(first, of: shard)
+    case .snapshotInstalled: cluster.report.statesTaken += 1
     case .repaired: cluster.report.repaired += 1
     case .erased(let bytes): cluster.report.erasedBytes += bytes
     case .diverged(let divergence):

@@ -110,13 +110,8 @@ struct Ledger {
     return map.all.map { Position($0, $0 == split.parent ? halfway : Offset(UInt64(shards[$0.index].entries.count))) }
   }
 
-  /// Records that the log of a replica begins at `first`.
-  mutating func recordStart(_ first: Offset, of shard: ShardID) {
-    guard first > .zero else { return }
-    for topic in topics.indices {
-      let deleted = offset(of: [Position(shard, Offset(first.value - 1))], inTopic: topic)
-      topics[topic].deleted = max(topics[topic].deleted, deleted ?? .zero)
-    }
+  mutating func recordLoss(of topic: Int, upTo offset: Offset) {
+    topics[topic].deleted = max(topics[topic].deleted, offset)
   }
 
   /// How far these positions cover a topic; nil if they say nothing about it.
@@ -343,6 +338,9 @@ struct Ledger {
       throw CheckError("\(name) received \(record), although it had already read up to offset \(seen.offset)")
     }
     try checkProgress(upTo: Offset(record.offset.value - 1), seen: &seen, by: name, because: "\(record)")
+    if let lost = seen.untold {
+      throw CheckError("\(name) received \(record), but was not told that \(lost) has expired")
+    }
     if let ends = record.expiresAt, currentTime > ends, !toleratesExpired {
       throw CheckError("\(name) received \(record) long after it expired")
     }
@@ -356,7 +354,13 @@ struct Ledger {
     throws(CheckError)
   {
     guard offset > seen.offset else { return }
-    if let record = nextMessage(after: seen), record.offset <= offset {
+    for record in topics[seen.topic].records(after: seen.offset).prefix(while: { $0.offset <= offset })
+    where record.expiresAt == nil {
+      // The gap comes when the subscriber has passed the last expired message of the rule.
+      guard record.offset > topics[seen.topic].deleted else {
+        seen.lost = record
+        continue
+      }
       throw CheckError(
         "\(name) did not receive \(record), now in shard \(topics[seen.topic].owner): after offset \(seen.offset), it got \(cause())"
       )
@@ -371,26 +375,16 @@ struct Ledger {
     }
   }
 
-  /// The next message of a topic that a subscriber must receive.
+  /// The next message of a topic that a subscriber must receive, or be told of.
   func nextMessage(after seen: LedgerCursor) -> LedgerRecord? {
-    topics[seen.topic].records(after: max(seen.offset, seen.excused)).first { $0.expiresAt == nil }
+    let excused = min(seen.told, topics[seen.topic].deleted)
+    return seen.untold ?? topics[seen.topic].records(after: max(seen.offset, excused)).first { $0.expiresAt == nil }
   }
 
-  /// The last offset of a topic that more than one shard has inherited.
-  private func sharedHistory(of topic: Int) -> Offset { map.lastSharedOffset(of: topics[topic].owner) }
-
-  /// A notice cannot say what one heir of a log has deleted, while another one still has its half.
-  func excuseDeletedHistory(_ seen: inout LedgerCursor) {
-    let shared = sharedHistory(of: seen.topic)
-    if shared > .zero, seen.offset <= shared { seen.excused = topics[seen.topic].deleted }
-  }
-
-  /// Moves a subscriber to the end of a gap. What one heir has deleted is no reason to skip the messages of another.
+  /// Moves a subscriber to the end of a gap, in which all messages must be gone.
   func checkGap(upTo offset: Offset, seen: inout LedgerCursor, by name: String) throws(CheckError) {
     try checkProgress(
-      upTo: min(offset, sharedHistory(of: seen.topic)), seen: &seen, by: name,
-      because: "a gap up to offset \(offset), although no replica has deleted that message")
-    seen.skip(to: offset)
+      upTo: offset, seen: &seen, by: name, because: "a gap up to offset \(offset), although that message is kept")
   }
 
   /// The current value of a topic for a subscriber that starts at `start`.
@@ -443,10 +437,17 @@ struct Ledger {
 struct LedgerCursor {
   let topic: Int
   var offset = Offset.zero
-  /// After a notice of a gap, the messages up to here may arrive or not.
-  var excused = Offset.zero
+  /// The end of the last gap.
+  var told = Offset.zero
+  /// The last expired message that the subscriber has passed.
+  var lost: LedgerRecord?
 
-  mutating func skip(to end: Offset) { offset = max(offset, end) }
+  var untold: LedgerRecord? { lost.flatMap { $0.offset > told ? $0 : nil } }
+
+  mutating func skip(to end: Offset) {
+    offset = max(offset, end)
+    if lost?.offset == end { lost = nil }
+  }
 }
 
 extension ShardMap {

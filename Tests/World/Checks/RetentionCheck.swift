@@ -1,24 +1,40 @@
 internal import Core
 internal import Shard
 
-/// Checks that no replica deletes a message before settings that were in force allowed it. It knows only the committed
-/// entries.
+/// Follows which messages the replicas hide, and compares that with the committed entries and settings. No message may
+/// go before rules that were in force allowed it, none may come back, and all replicas must hide the same.
 struct RetentionCheck {
+  private struct Message {
+    let offset: Offset
+    let time: WallTime
+    let topic: Bytes
+    let bytes: Int
+    var isGone = false
+  }
+
+  private struct Log {
+    var newest: (offset: Offset, time: WallTime) = (.zero, WallTime(milliseconds: 0))
+    /// With those of the other half, from before a split.
+    var messages: [Message] = []
+    /// By version of the settings: when the log got newer rules. For lookups only, like the next one.
+    var ends: [UInt64: (offset: Offset, time: WallTime)] = [:]
+    /// Where the rules start, by the offset that a replica had applied.
+    var starts: [Offset: [Offset]] = [:]
+    var observed: (applied: Offset, starts: [Offset], oldest: Offset) = (.zero, [], .zero)
+  }
+
   /// The error of synchronized clocks.
   private static let slackMilliseconds: Int64 = 1500
 
-  /// The age of the retention by version. A version is in force in a shard until its log has a newer one.
-  private var versions: [(version: UInt64, age: Int64, endsInShard: [Int: WallTime])] = []
-  /// The newest entry of each shard, and the times of its messages.
-  private var newest: [Int: (offset: Offset, time: WallTime)] = [:]
-  private var messages: [Int: [(offset: Offset, time: WallTime)]] = [:]
+  private var versions: [ClusterSettings] = []
+  private var logs: [Int: Log] = [:]
 
-  init(firstAge: TimeSpan) { versions = [(1, Int64(firstAge.milliseconds), [:])] }
+  mutating func begin(with settings: ClusterSettings) { if versions.isEmpty { versions = [settings] } }
 
   mutating func add(_ entries: Bytes, of shard: Int, at now: Instant) throws(CheckError) {
     do throws(ShardStateError) {
       try entries.withUnsafeBytes { memory throws(ShardStateError) in
-        for entry in RecordSequence(trusting: memory) where entry.offset > newest[shard]?.offset ?? .zero {
+        for entry in RecordSequence(trusting: memory) where entry.offset > logs[shard]?.newest.offset ?? .zero {
           try add(entry, of: shard, at: now)
         }
       }
@@ -26,37 +42,128 @@ struct RetentionCheck {
   }
 
   private mutating func add(_ entry: RecordView, of shard: Int, at now: Instant) throws(ShardStateError) {
-    newest[shard] = (entry.offset, entry.time)
-    if entry.kind == .record { messages[shard, default: []].append((entry.offset, entry.time)) }
-    guard entry.kind == .command else { return }
-    if let child = ShardSplit(in: entry)?.child.index {
-      newest[child] = newest[child] ?? newest[shard]
-      messages[child] = messages[shard, default: []] + messages[child, default: []]
-      for index in versions.indices {
-        versions[index].endsInShard[child] = versions[index].endsInShard[shard] ?? versions[index].endsInShard[child]
-      }
+    logs[shard, default: Log()].newest = (entry.offset, entry.time)
+    if entry.kind == .record, !entry.isSilent {
+      let message = Message(
+        offset: entry.offset, time: entry.time, topic: Bytes(copying: entry.topic), bytes: entry.length)
+      logs[shard]?.messages.append(message)
     }
-    for case .useSettings(let settings) in try ShardCommand.decode(entry.body) {
-      if settings.version > versions[versions.count - 1].version {
-        versions.append((settings.version, Int64(settings.retention.age?.milliseconds ?? .max), [:]))
-      }
-      for index in versions.indices
-      where versions[index].version < settings.version && versions[index].endsInShard[shard] == nil {
-        versions[index].endsInShard[shard] = max(entry.time, SimulatedMachine.correctTime(now))
+    guard entry.kind == .command else { return }
+    for command in try ShardCommand.decode(entry.body) {
+      switch command {
+      case .split(let split): logs[split.child.index] = logs[shard]
+      case .useSettings(let settings): versions.append(settings)
+      case .useRules(let rules):
+        for old in versions.map(\.version) where old < rules.version && logs[shard]?.ends[old] == nil {
+          logs[shard]?.ends[old] = (entry.offset, max(entry.time, SimulatedMachine.correctTime(now)))
+        }
+      default: break
       }
     }
   }
 
-  /// `clock` is the latest time that the broker can have used.
-  func checkTrim(of shard: Int, before first: Offset, by broker: String, clock: WallTime) throws(CheckError) {
-    guard let last = messages[shard]?.last(where: { $0.offset < first }) else { return }
-    let now = max(clock, newest[shard]?.time ?? clock)
-    let isAllowed = versions.contains {
-      ($0.endsInShard[shard] ?? now).milliseconds + Self.slackMilliseconds - last.time.milliseconds >= $0.age
-    }
-    guard isAllowed else {
+  /// Call this when a replica has applied entries.
+  mutating func observe(
+    _ state: ShardState, of shard: ShardID, on broker: String, _ ledger: inout Ledger, mayLackOld: Bool
+  )
+    throws(CheckError)
+  {
+    guard state.expiry.expiredUpTo > .zero, let last = logs[shard.index]?.observed else { return }
+    let starts = state.expiry.starts
+    if let other = logs[shard.index]?.starts.updateValue(starts, forKey: state.applied), other != starts {
       throw CheckError(
-        "\(broker) has deleted offset \(last.offset) of shard \(shard), but the settings never allowed that")
+        "at offset \(state.applied) of shard \(shard), \(broker) has expired up to \(starts), but another up to \(other)"
+      )
     }
+    guard state.applied >= last.applied else { return }
+    logs[shard.index]?.observed = (state.applied, starts, state.oldestNeeded)
+    if starts != last.starts || state.oldestNeeded != last.oldest {
+      try remove(from: shard, by: broker, at: state.time, half: state.half, &ledger) {
+        [oldest = state.oldestNeeded] message in
+        message.offset < oldest || message.offset <= message.topic.withUnsafeBytes(state.expiry.start)
+      }
+    }
+    // A restored log does not have them at all.
+    for (number, topic) in ledger.topics.enumerated() where topic.owner == shard && !mayLackOld {
+      guard let record = topic.records.last(where: { $0.offset <= topic.deleted }), record.offset >= state.oldestNeeded,
+        record.offset > Bytes("t\(number)").withUnsafeBytes(state.floor)
+      else { continue }
+      throw CheckError("\(record) has expired, but \(broker) can read it again")
+    }
+  }
+
+  /// `clock` is the latest time that the broker can have used.
+  mutating func observe(
+    start first: Offset, of shard: ShardID, on broker: String, clock: WallTime, _ ledger: inout Ledger
+  )
+    throws(CheckError)
+  {
+    guard let log = logs[shard.index] else { return }
+    let half = ShardHalf(shard, in: ledger.map)
+    try remove(from: shard, by: broker, at: max(clock, log.newest.time), half: half, &ledger) { $0.offset < first }
+  }
+
+  private mutating func remove(
+    from shard: ShardID, by broker: String, at time: WallTime, half: ShardHalf?, _ ledger: inout Ledger,
+    where isGone: (Message) -> Bool
+  ) throws(CheckError) {
+    guard var log = logs.removeValue(forKey: shard.index) else { return }
+    defer { logs[shard.index] = log }
+    var newest: [Int: Int] = [:]
+    for index in log.messages.indices where !log.messages[index].isGone && isGone(log.messages[index]) {
+      log.messages[index].isGone = true
+      let name = log.messages[index].topic
+      // Clients delete other topics too.
+      if half?.has(topic: name) != false, let topic = ledger.topics.indices.first(where: { name == Bytes("t\($0)") }) {
+        newest[topic] = index
+      }
+    }
+    for (topic, index) in newest.sorted(by: { $0.key < $1.key }) {
+      let message = log.messages[index]
+      guard versions.contains(where: { allow($0, toDelete: index, of: log, shard, ledger.map, at: time) }) else {
+        throw CheckError(
+          "\(broker) has deleted offset \(message.offset) of t\(topic) in shard \(shard), but no rule allowed that")
+      }
+      ledger.recordLoss(of: topic, upTo: message.offset)
+    }
+  }
+
+  private func allow(
+    _ settings: ClusterSettings, toDelete index: Int, of log: Log, _ shard: ShardID, _ map: ShardMap, at time: WallTime
+  )
+    -> Bool
+  {
+    let message = log.messages[index]
+    let rule = settings.rule(of: message.topic)
+    let limits = settings.limits(of: rule)
+    let end = log.ends[settings.version] ?? (Offset(.max), time)
+    let age = end.time.milliseconds + Self.slackMilliseconds - message.time.milliseconds
+    if let limit = limits.age, age >= limit.milliseconds { return true }
+    let newer = log.messages[(index + 1)...].filter { $0.offset < end.offset && settings.rule(of: $0.topic) == rule }
+    let splits = map.ancestry(of: shard).reduce(0) { $0 + map.children(of: $1).count }
+    return limits.bytes.map { newer.reduce(0) { $0 + $1.bytes } >= $0 >> splits } ?? false
+  }
+
+  /// Whether a message is gone after the cursor that has shared a rule with topics of these filters.
+  func hasLoss(after cursor: [Position], for filters: [Filter], _ ledger: Ledger) -> Bool {
+    logs.contains { shard, log in
+      let start = ledger.offset(of: cursor, in: ShardID(shard)) ?? .zero
+      return log.messages.contains { message in
+        message.isGone && message.offset > start
+          && versions.contains { settings in
+            let rule = settings.rule(of: message.topic)
+            let earlier = settings.rules.prefix { $0 != rule }
+            return filters.contains { filter in
+              rule?.filter.overlaps(filter) != false && !earlier.contains { $0.filter.covers(filter) }
+            }
+          }
+      }
+    }
+  }
+}
+
+extension ClusterSettings {
+  fileprivate func rule(of topic: Bytes) -> Rule? {
+    rules.first { rule in topic.withUnsafeBytes { rule.filter.matches($0) } }
   }
 }

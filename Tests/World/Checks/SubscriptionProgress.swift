@@ -179,19 +179,12 @@ struct SubscriptionProgress {
   mutating func receiveResponse(_ body: Bytes, _ cluster: SimulatedCluster, by name: String) throws(CheckError) {
     let members = try ReceivedJSON.members(of: body)
     let gap = try members["gap"].map { text throws(CheckError) in
-      try ReceivedGap(ReceivedJSON.members(of: Bytes(text)), cluster, by: name)
+      try ReceivedGap(ReceivedJSON.members(of: Bytes(text)), for: topics.filters(in: cluster.plan), cluster, by: name)
     }
-    if gap != nil { excuseDeletedHistory(cluster.ledger) }
+    if let gap { note(gap, cluster.ledger) }
     for event in try ReceivedJSON.elements(of: members["events"] ?? "") {
       let event = try ReceivedJSON.members(of: event)
       let position = try ReceivedJSON.position(event["position"] ?? "")
-      for (index, offset) in offsets(of: [Position(position.shard, Offset(position.offset.value - 1))], cluster.ledger)
-      {
-        guard let range = gap?.range(ofTopic: progress[index].topic, cluster.ledger), offset >= range.from,
-          progress[index].seen != nil
-        else { continue }
-        try cluster.ledger.checkGap(upTo: min(offset, range.to), seen: &progress[index].seen!, by: name)
-      }
       let number = SimulatedMessage.number(in: event["data"] ?? "")
       try receiveMessage(number, at: position, isCurrent: event["retained"] == "true", cluster, by: name)
       resume?.advance(to: position)
@@ -202,15 +195,13 @@ struct SubscriptionProgress {
 
   mutating func receiveGap(_ members: [String: String], _ cluster: SimulatedCluster, by name: String) throws(CheckError)
   {
-    let gap = try ReceivedGap(members, cluster, by: name)
-    excuseDeletedHistory(cluster.ledger)
+    let gap = try ReceivedGap(members, for: topics.filters(in: cluster.plan), cluster, by: name)
+    note(gap, cluster.ledger)
     try skip(gap, cluster.ledger, by: name)
   }
 
-  private mutating func excuseDeletedHistory(_ ledger: Ledger) {
-    for index in progress.indices where progress[index].seen != nil {
-      ledger.excuseDeletedHistory(&progress[index].seen!)
-    }
+  private mutating func note(_ gap: ReceivedGap, _ ledger: Ledger) {
+    for index in progress.indices where progress[index].seen != nil { gap.tell(&progress[index].seen!, ledger) }
   }
 
   private mutating func skip(_ gap: ReceivedGap, _ ledger: Ledger, by name: String) throws(CheckError) {
@@ -233,7 +224,9 @@ struct ReceivedGap {
   /// The positions that it moves.
   let ends: [Position]
 
-  init(_ members: [String: String], _ cluster: SimulatedCluster, by name: String) throws(CheckError) {
+  init(_ members: [String: String], for filters: [String], _ cluster: SimulatedCluster, by name: String)
+    throws(CheckError)
+  {
     guard members["reason"] == "expired", cluster.plan.hasShortRetention else {
       throw CheckError("\(name) received an unexpected gap notice: \(members.sorted { $0.key < $1.key })")
     }
@@ -244,6 +237,18 @@ struct ReceivedGap {
     self.from = from
     ends = to.positions.filter { $0.offset > from[$0.shard] }
     for end in ends { try cluster.ledger.checkExists(end, for: name) }
+    guard !ends.isEmpty else {
+      throw CheckError("\(name) received a gap that does not move its cursor, \(from.positions)")
+    }
+    guard
+      cluster.retentionCheck.hasLoss(after: from.positions, for: filters.compactMap { try? Filter($0) }, cluster.ledger)
+    else {
+      throw CheckError("\(name) received a gap after \(from.positions), but nothing that \(filters) can match is gone")
+    }
+  }
+
+  func tell(_ seen: inout LedgerCursor, _ ledger: Ledger) {
+    seen.told = max(seen.told, ledger.offset(of: ends, inTopic: seen.topic) ?? .zero)
   }
 
   func range(ofTopic topic: Int, _ ledger: Ledger) -> (from: Offset, to: Offset)? {

@@ -114,9 +114,9 @@ final class SimulatedReceiver {
   private func checkGap(_ event: [String: String], _ accepted: inout [LedgerCursor], _ cluster: SimulatedCluster)
     throws(CheckError)
   {
-    let gap = try ReceivedGap(ReceivedJSON.members(of: Bytes(event["data"] ?? "")), cluster, by: Self.name)
+    let gap = try ReceivedGap(ReceivedJSON.members(of: Bytes(event["data"] ?? "")), for: ["#"], cluster, by: Self.name)
     for topic in accepted.indices {
-      cluster.ledger.excuseDeletedHistory(&accepted[topic])
+      gap.tell(&accepted[topic], cluster.ledger)
       guard let range = gap.range(ofTopic: topic, cluster.ledger) else { continue }
       try cluster.ledger.checkProgress(upTo: range.from, seen: &accepted[topic], by: Self.name, because: "a later gap")
       try cluster.ledger.checkGap(upTo: range.to, seen: &accepted[topic], by: Self.name)

@@ -78,7 +78,10 @@ final class SimulatedProcess: @unchecked Sendable {
       return mqtt
     }
     if let bytes = cluster.plan.sizes.logBytes { configuration.settings.retention.bytes = bytes * cluster.plan.shards }
-    if computer.isBroker { checker.check(configuration.shardMap) }
+    if computer.isBroker {
+      checker.check(configuration.shardMap)
+      cluster.retentionCheck.begin(with: configuration.settings)
+    }
     if cluster.plan.sizes.limitsReads {
       configuration.router.reads.pages = 16
       configuration.router.reads.lists = 4

@@ -6,7 +6,7 @@ internal import Replica
 final class SimulatedAdministrator {
   /// No node of a cluster that exists may obey them.
   static let wrongOptions = [
-    "--retention", "1s", "--topic-ttl", "+=1s", "--unstored", "t0", "--durability", "memory", "--replicas", "1",
+    "--retention", "1s", "--topic-retention", "+=1s", "--unstored", "t0", "--durability", "memory", "--replicas", "1",
   ]
 
   private var random: SeededGenerator
@@ -35,7 +35,8 @@ final class SimulatedAdministrator {
   }
 
   private func nextChange(_ plan: SimulationPlan) -> String {
-    switch random.below(4) {
+    switch random.below(6) {
+    case 2, 3: plan.randomRules(&random)
     case 0: #"{"max-message":"\#(1024 + random.below(1024))KiB"}"#
     // With fewer replicas than planned, the damaged disks could be a majority.
     case 1: #"{"replicas":\#(plan.replicas + random.below(plan.brokers - plan.replicas + 1))}"#
@@ -72,5 +73,18 @@ final class SimulatedAdministrator {
       cluster.leader(of: $0)?.status.raft.membership.voters.count != cluster.plan.replicas
     }
     return unfinished.map { "shard \($0) does not get the \(cluster.plan.replicas) replicas of the settings" }
+  }
+}
+
+extension SimulationPlan {
+  /// A change to some rules in any order. They delete messages only if the clients of this plan can lose some.
+  func randomRules(_ random: inout SeededGenerator) -> String {
+    // None covers another, because such rules are refused in the wrong order. Some overlap.
+    var filters = ["t0", "t1/#", "t3", "t4/#", "t5", "n/#", "p/#", "+/stored", SimulatedMember.topic]
+    let limits = [ruleLimits, "forever", "30d:1GiB"] + (hasShortRetention ? ["1s", "3s", "3s:1GiB"] : [])
+    let rules = (0..<random.below(5)).map { _ in
+      "\(filters.remove(at: random.below(filters.count)))=\(limits[random.below(limits.count)])"
+    }
+    return #"{"topic-retention":"\#(rules.isEmpty ? "none" : rules.joined(separator: ","))"}"#
   }
 }

@@ -1,6 +1,6 @@
 internal import Core
 
-/// Splits shards, and adds and removes retention rules, through any node and while faults happen.
+/// Splits shards, cancels plans, and changes retention rules, through any node and while faults happen.
 final class SimulatedSplitter {
   enum Step { case appended, committed, born, elected, complete }
 
@@ -9,11 +9,11 @@ final class SimulatedSplitter {
   static let operationsOfBirth = 64
   /// Each shard makes the run slower. The last plan can exceed this.
   private static let enoughSplits = 5
-  /// None covers another, because such rules are refused in the wrong order.
   private static let filters = ["t0", "t1/#", "t3", "t4/#", "t5", "n/#", "p/#", SimulatedMember.topic]
 
   private var random: SeededGenerator
-  private var addedRules: [String] = []
+  /// A plan is a promise only if no cancellation can have followed it.
+  private var hasCancelled = false
   private var waitingRequests = 0
   /// By child. It is only used for lookup.
   private var reachedSteps: [ShardID: Set<Step>] = [:]
@@ -51,9 +51,11 @@ final class SimulatedSplitter {
     let pause = random.below(random.below(3) == 0 ? 300 : Int(cluster.plan.duration.milliseconds) / 4)
     cluster.after(.milliseconds(pause)) { self.performNextAction(cluster) }
     guard cluster.ledger.committedCount > 0, let node = cluster.randomEdge else { return }
-    if !addedRules.isEmpty, random.below(4) == 0 {
-      addedRules.remove(at: random.below(addedRules.count))
-      sendRules(to: node, cluster)
+    if random.below(3) == 0 {
+      send(cluster.plan.randomRules(&random), target: "/v1/settings?confirm=true", to: node, cluster)
+    } else if cluster.ledger.promisedShards > cluster.shards.count, random.below(2) == 0 {
+      (hasCancelled, cluster.ledger.promisedShards) = (true, 0)
+      cluster.request("DELETE", Self.path, to: node)
     } else if cluster.ledger.earlierCursors.count < Self.enoughSplits {
       split(through: node, cluster)
     }
@@ -64,19 +66,11 @@ final class SimulatedSplitter {
     let together = cluster.plan.keepsFirstLevelTogether ? #","together":["+"]"# : ""
     switch random.below(6) {
     case 0: send(#"{"topics":"\#(random.below(8) == 0 ? "n/mixed" : filter)"}"#, to: node, cluster)
-    case 1 where !(cluster.plan.rules.map(\.description) + addedRules).contains(filter):
-      addedRules.append(filter)
-      sendRules(to: node, cluster)
     case 2, 3: send(#"{"to":\#(cluster.shards.count + 1 + random.below(3))\#(together)}"#, to: node, cluster)
     default:
       let count = cluster.shards.count
       send(#"{"shard":\#(random.below(count)),"to":\#(count + 1)\#(together)}"#, to: node, cluster)
     }
-  }
-
-  private func sendRules(to node: SimulatedMachine, _ cluster: SimulatedCluster) {
-    let body = #"{"topic-retention":"\#(cluster.plan.topicRetention(adding: addedRules))"}"#
-    send(body, target: "/v1/settings?confirm=true", to: node, cluster)
   }
 
   private func send(_ body: String, target: String = path, to node: SimulatedMachine, _ cluster: SimulatedCluster) {
@@ -95,7 +89,7 @@ final class SimulatedSplitter {
       case 200 where target == Self.path:
         let planned = try ReceivedJSON.members(of: response.body)["planned"].flatMap { Int($0) }
         guard let planned else { throw CheckError("\(response.body.text) has no plan") }
-        cluster.ledger.promisedShards = max(cluster.ledger.promisedShards, planned)
+        if !hasCancelled { cluster.ledger.promisedShards = max(cluster.ledger.promisedShards, planned) }
       case 200: cluster.report.ruleChanges += 1
       // The node may know other shards than the ledger did.
       case 400 where !body.contains("topic"): break

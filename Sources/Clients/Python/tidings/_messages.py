@@ -9,6 +9,7 @@ from typing import Any
 import httpx
 
 CLOSED = "tidings.closed"
+KNOWN = "~known"  # What follows it in a cursor is only for the node.
 DIGITS = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"  # of a packed cursor
 
 
@@ -69,7 +70,8 @@ def decode_page(response: httpx.Response) -> Page:
 
 def items_of(events: list[Any], cursor: str, origins: dict[str, str]) -> tuple[str, list[Message]]:
     """Returns the cursor before these events, and their messages. Only the cursor after them is known, so the others are calculated backwards."""
-    version, cluster, *positions = cursor.split("~")
+    reached, mark, known = cursor.partition(KNOWN)
+    version, cluster, *positions = reached.split("~")
     # A packed part stays the first one. The positions that are added after it replace its own.
     by_shard = {position.split(".")[0]: position for position in positions}
     messages = []
@@ -84,7 +86,7 @@ def items_of(events: list[Any], cursor: str, origins: dict[str, str]) -> tuple[s
             shard, offset = event["position"].split(".")
             for heir in heirs_of(shard, int(offset), origins):
                 by_shard[heir] = f"{heir}.{int(offset) - 1}"
-            cursor = cursor and "~".join([version, cluster, *by_shard.values()])
+            cursor = cursor and "~".join([version, cluster, *by_shard.values()]) + mark + known
     return cursor, messages[::-1]
 
 
@@ -111,7 +113,7 @@ def decode_message(event: dict[str, Any], cursor: str) -> Message:
 
 def parse_cursor(cursor: str) -> tuple[str, dict[int, int]]:
     """Returns the cluster, and the offset in each shard."""
-    _, cluster, *parts = cursor.split("~")
+    _, cluster, *parts = cursor.partition(KNOWN)[0].split("~")
     offsets = {}
     for part in parts:
         if "." in part:

@@ -51,7 +51,7 @@ extension Connection {
     case .history(let request): refusal(of: [Filter(request.topic)])
     case .owned: refusalUnlessAdministrator()
     case .feature: nil
-    case .publish, .unstored, .interest, .epoch:
+    case .publish, .unstored, .interest, .awaitsEndOfEpoch:
       Problem(.internalError, "A protocol must use 'publish' or 'subscribe' for this.")
     }
   }

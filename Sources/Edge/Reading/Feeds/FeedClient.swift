@@ -267,9 +267,6 @@ public struct FeedClient {
     return coverage(of: filters).map { offset >= $0 } ?? false
   }
 
-  /// Whether the filters that were live before `reopen` are live again.
-  public var hasResumed: Bool { liveFilterCount > 0 || filterStates.isEmpty }
-
   /// Becomes the feed of one half of its shard, and continues at the split. Subscribers that have not come so far need
   /// readers.
   mutating func keep(_ half: ShardHalf) {

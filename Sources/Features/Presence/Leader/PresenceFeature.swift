@@ -38,7 +38,6 @@ final class PresenceFeature: ShardFeature {
   private var leading: Context?
 
   /// It stands for the `RosterTable` too, which has only rows that the quota has admitted.
-  var memory: Int { table.quota.usedMemory }
 
   func handle(_ operation: PresenceOperation, from requester: Requester, _ shard: Context) {
     switch operation {
@@ -60,7 +59,7 @@ final class PresenceFeature: ShardFeature {
 
   private func apply(_ rows: [Holding], from requester: Requester, _ shard: Context) {
     guard let edge = requester.identity else { return shard.answer(requester, .failure(.notAttached)) }
-    table.quota.memory = shard.memory.limit(.rosters, for: Self.tag)
+    table.quota.memory = shard.memory.limit(.rosters)
     // A new leader gets the rows in another order, and must not announce a member as gone because it came last.
     let rejected = table.apply(rows, of: edge) { shard.table.rows.contains($0) }
     for row in rows { rounds.noteChange(of: row, shard) }

@@ -207,9 +207,10 @@ public final class SharedGroup {
   /// lost since, another edge may have had the message too, and only the leader knows.
   public func requeue(_ message: Message) {
     let membership = memberships[shardIndex(of: message)]
-    guard membership.isJoined, !membership.doubtful.contains(message.offset), !members.isEmpty else {
-      return release(message)
-    }
+    // If it is no longer held, a session that was resumed has claimed it meanwhile.
+    guard membership.isJoined, !membership.doubtful.contains(message.offset), !members.isEmpty,
+      membership.held[message.offset] != nil
+    else { return release(message) }
     memberships[shardIndex(of: message)].held[message.offset] = nil
     queue.insert(message, at: 0)
   }

@@ -268,11 +268,15 @@ extension NodePlan {
 
   /// How many clients the node accepts now. It changes with the number of other nodes.
   var connectionLimit: Int {
-    let peers = sharedState.peers.members.count { !$0.status.hasEnded }
-    return min(
+    min(
       edge.maximumConnections,
-      DescriptorBudget.connections(within: machine.descriptorLimit(), configuration, shards: shardCount, peers: peers))
+      DescriptorBudget.connections(
+        within: machine.descriptorLimit(), configuration, shards: shardCount, peers: peerCount))
   }
+
+  var mostShards: Int { DescriptorBudget.shards(within: machine.descriptorLimit(), configuration, peers: peerCount) }
+
+  private var peerCount: Int { sharedState.peers.members.count { !$0.status.hasEnded } }
 
   /// Why a restored broker does not serve yet, or nil.
   var missingBrokers: String? {

@@ -426,7 +426,6 @@ final class NodeReactor: EventLoopApplication {
     repeat {
       loop.beginWork("requests to shards")
       edge.flushRequests()
-      if routing.isFollowingSplit, edge.areSubscribersReady { routing.reportReady() }
       routing.flush(at: loop.now)
       // Other event loops may have nothing to do until they get these requests and replies.
       flushMailboxes()

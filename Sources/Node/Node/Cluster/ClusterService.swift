@@ -105,16 +105,8 @@ final class ClusterService: LinkHost, GossipHost {
     let status = StatusPage(plan: plan, own: report, peers: plan.sharedState.peers)
     let health = status.health
     fitness.update(status, health)
-    if plan.store != nil { shareUsage(status) }
+    if plan.store != nil { peers.postToAll(.broker(.memory(bytes: memories.smallest(after: status)))) }
     leaderLog.update(from: report, health, of: plan, at: peers.now)
-  }
-
-  /// Tells this node's replicas what all shards use of the limits that they share.
-  private func shareUsage(_ status: StatusPage) {
-    let reports = status.reports.flatMap(\.shards).map { ($0.id, $0.usage) }
-    let usage = ClusterUsage(
-      memoryBytes: memories.smallest(after: status), reports: reports, plan.settings.current, plan.shardMap)
-    peers.postToAll(.broker(.usage(usage)))
   }
 
   /// Tells the edges of all nodes that this node leads the shard.

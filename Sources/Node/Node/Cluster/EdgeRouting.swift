@@ -76,11 +76,6 @@ final class EdgeRouting {
     return router.adoptSplit(at: now, into: &output)
   }
 
-  func reportReady() {
-    router.reportReady(into: &output)
-    collectOutput()
-  }
-
   /// Moves the replies for the edge into an empty array, whose memory is used for the next ones.
   func moveReplies(into replies: inout [ShardReply]) { swap(&replies, &output.replies) }
 

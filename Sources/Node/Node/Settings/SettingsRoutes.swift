@@ -7,6 +7,7 @@ internal import JSON
 internal import Placement
 internal import Replica
 internal import Security
+internal import Shard
 internal import ShardAPI
 
 /// Administrators read and change the settings of the cluster, which include the plan for its shards.
@@ -30,6 +31,9 @@ struct SettingsRoutes: Plugin {
     }
     http.add([.post], "/v1/cluster/shards", for: .admin) { request throws(Problem) in
       try SplitRequest(SettingsTransaction(request, plan, saves, status)).begin()
+    }
+    http.add([.delete], "/v1/cluster/shards", for: .admin) { request throws(Problem) in
+      try SettingsTransaction(request, plan, saves, status).cancelSplits()
     }
   }
 
@@ -55,6 +59,8 @@ private final class SettingsChange {
   private var affected: [Setting] = []
   private var new = ClusterSettings.unknown
   private var deletedMessages: UInt64 = 0
+  /// What the operator may not have meant.
+  private var remarks: [String] = []
 
   private var plan: NodePlan { transaction.plan }
   private var old: ClusterSettings { transaction.old }
@@ -82,19 +88,50 @@ private final class SettingsChange {
     guard new != old else { return respond(isApplied: false) }
     new.version += 1
     if new.replicas > old.replicas { try checkBrokers() }
-    do throws(TopicError) { try new.planRules(after: transaction.map) } catch {
-      throw Problem(.badRequest, "Nothing was changed: \(error).")
-    }
-    try transaction.checkSplits(of: new) { [self] () throws(Problem) in
-      try countDeletions(in: mayDelete ? transaction.map.all[...] : [])
+    guard new.retention != old.retention || new.rules != old.rules else { return try store() }
+    transaction.readStatus { [self] status throws(Problem) in
+      remarks = disksThatAreTooSmall(status)
+      try findUnused(new.rules.map(\.filter).filter { !old.rules.map(\.filter).contains($0) }[...])
     }
   }
 
   /// A higher retention needs no answer from the other shards, so it can be set while they are down.
   private var mayDelete: Bool {
-    let map = new.finalMap(after: transaction.map)
-    return new.timesToLive != old.timesToLive || new.rules.map(\.filter) != old.rules.map(\.filter)
-      || map.all.contains { new.keepsLess(than: old, of: $0, in: map) }
+    func rules(_ settings: ClusterSettings) -> RetentionRules {
+      RetentionRules(settings, for: ShardID(0), in: ShardMap(1))
+    }
+    return rules(new).mayKeepLess(than: rules(old))
+  }
+
+  private func disksThatAreTooSmall(_ status: StatusPage) -> [String] {
+    let total = RetentionRules(new, for: ShardID(0), in: ShardMap(1)).totalBytes
+    guard total < .max else { return [] }
+    return status.reports.compactMap { report in
+      let needed = total / transaction.map.count * report.shards.count
+      guard let room = report.disk.map({ Int(clamping: $0.bytesForLogs) }), needed > room else { return nil }
+      return
+        "the sizes add up to \(ByteSize.rounded(needed)) on \(report.description?.name ?? report.node.description),"
+        + " but its disk has room for \(ByteSize.rounded(room))"
+    }
+  }
+
+  /// A typing error in a filter would otherwise show only when the messages are gone.
+  private func findUnused(_ filters: ArraySlice<Filter>, after searched: Int = 0) throws(Problem) {
+    guard let filter = filters.first else { return try countDeletions(in: mayDelete ? transaction.map.all[...] : []) }
+    let request = transaction.request
+    guard let shard = request.edge.shardMap.shards(of: filter).dropFirst(searched).first else {
+      remarks.append("no stored topic matches \(filter)")
+      return try findUnused(filters.dropFirst())
+    }
+    let read = ReadRequest(filters: [filter], start: .topics(after: .zero), maximumBytes: 1)
+    let proceed = request.onSuccess { [self] (page: ReadReply.Page) throws(Problem) in
+      if page.byteCount > 0 {
+        try findUnused(filters.dropFirst())
+      } else {
+        try findUnused(filters, after: searched + 1)
+      }
+    }
+    request.client.readAsAdministrator(read, from: shard) { proceed($0) }
   }
 
   /// With fewer than three replicas, a majority is all of them.
@@ -115,7 +152,7 @@ private final class SettingsChange {
     )
   }
 
-  /// Asks one shard after the other, because each answer can take its leader some milliseconds.
+  /// Asks one shard after the other, because its leader may have to read its log.
   private func countDeletions(in shards: ArraySlice<ShardID>) throws(Problem) {
     guard let next = shards.first else { return try store() }
     // An event loop adopts a split a moment after its node has learned of it.
@@ -123,14 +160,15 @@ private final class SettingsChange {
       throw Problem(.unavailable, "Nothing was changed: shard \(next) is just being created. Try again.")
     }
     transaction.ask(.preview(new), of: next) { [self] answer throws(Problem) in
-      deletedMessages &+= answer.deletedMessages
+      guard let count = answer.deletedMessages else { return try countDeletions(in: shards) }
+      deletedMessages &+= count
       try countDeletions(in: shards.dropFirst())
     }
   }
 
   private func store() throws(Problem) {
     guard !transaction.isDryRun else { return respond(isApplied: false) }
-    let costs = [deletedMessages > 0 ? "it deletes about \(deletedMessages) messages" : nil, risk].compactMap { $0 }
+    let costs = [deletedMessages > 0 ? "it deletes \(deletedMessages) messages" : nil, risk].compactMap { $0 }
     guard costs.isEmpty || transaction.isConfirmed else {
       throw Problem(
         .preconditionFailed,
@@ -156,9 +194,7 @@ private final class SettingsChange {
       }
       json.member("deletes", Int(clamping: deletedMessages))
       if let risk { json.member("risk", risk) }
-      if new.plannedMap != old.plannedMap {
-        json.array("order", of: SplitPlan(from: transaction.map, to: new.plannedMap).lostOrder)
-      }
+      if !remarks.isEmpty { json.array("remarks", of: remarks) }
     })
   }
 }

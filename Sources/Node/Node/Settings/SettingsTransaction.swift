@@ -59,9 +59,8 @@ final class SettingsTransaction {
     }
   }
 
-  /// Continues only if the cluster can make the splits that these settings add, because a plan cannot be cancelled.
+  /// Continues only if the cluster can make the splits that these settings add.
   func checkSplits(of new: ClusterSettings, then: @escaping () throws(Problem) -> Void) throws(Problem) {
-    guard new.plannedMap != old.plannedMap else { return try then() }
     guard !old.isSplitting(map) else {
       throw Problem(.conflict, "Nothing was changed: another split is in progress. 'tidings shards' shows it.")
     }
@@ -70,10 +69,14 @@ final class SettingsTransaction {
     {
       throw Problem(.badRequest, "Nothing was changed: \(error).")
     }
-    let proceed = request.onSuccess { (page: StatusPage) throws(Problem) in
+    readStatus { page throws(Problem) in
       try SplitCheck(page).check(splits)
       try then()
     }
+  }
+
+  func readStatus(then: @escaping (StatusPage) throws(Problem) -> Void) {
+    let proceed = request.onSuccess(then)
     status.collect { proceed(.success($0)) }
   }
 

@@ -24,7 +24,7 @@ struct StoredSettings: Equatable {
 
   /// A broker that has the only copy of the data obeys the options that have changed since its last start. So a restart
   /// with another option works, and one with the same options does not undo `tidings settings`.
-  mutating func obey(_ configuration: NodeConfiguration, shards: ShardMap) throws(TopicError) {
+  mutating func obey(_ configuration: NodeConfiguration) {
     let old = settings
     for (index, setting) in Setting.allCases.enumerated() {
       let isGiven = configuration.givenSettings.contains(setting)
@@ -42,7 +42,6 @@ struct StoredSettings: Equatable {
     } else if old.replicas == 1 {
       settings.replicas = configuration.settings.replicas
     }
-    try settings.planRules(after: shards)
     if settings != old { settings.version += 1 }
   }
 }

@@ -1,6 +1,7 @@
 internal import Core
 internal import EdgeKit
 internal import Placement
+internal import ShardAPI
 
 /// Decides from the reports of the nodes whether a cluster can begin to split.
 struct SplitCheck {
@@ -15,7 +16,10 @@ struct SplitCheck {
       throw Self.refusal(.conflict, "the nodes run the releases \(list). Finish the upgrade first")
     }
     let children = Dictionary(splits.children.map { (splits.source(of: $0), 1) }, uniquingKeysWith: +)
-    for report in reports { try checkDisk(of: report, children) }
+    for report in reports {
+      try checkDisk(of: report, children)
+      try checkRoom(of: report, children, shards: splits.after.count)
+    }
     let replicas = Dictionary(grouping: reports.flatMap(\.replicas), by: \.shard)
     for parent in children.keys.sorted() { try check(parent, replicas[parent] ?? []) }
   }
@@ -34,6 +38,24 @@ struct SplitCheck {
         .insufficientStorage,
         "the disk of \(name) is too full: the split needs \(ByteSize.rounded(Int(clamping: needed))) for a while,"
           + " and \(ByteSize.rounded(Int(clamping: disk.freeBytes))) are free. Free some space there")
+    }
+  }
+
+  private func checkRoom(of report: NodeReport, _ children: [ShardID: Int], shards: Int) throws(Problem) {
+    guard let disk = report.disk else { return }
+    let name = names[report.node] ?? report.node.description
+    let replicas = report.shards.reduce(0) { $0 + 1 + children[$1.id, default: 0] }
+    guard replicas <= disk.mostShards else {
+      throw Self.refusal(
+        .conflict,
+        "\(name) would have \(replicas) shards, but its limit of open files allows \(disk.mostShards). Raise that limit, or plan fewer"
+      )
+    }
+    guard report.memory / UInt64(shards) >= ShardMemory.smallestShare else {
+      throw Self.refusal(
+        .conflict,
+        "\(shards) shards need \(ByteSize.text(shards * ShardMemory.smallestShare)) of memory on each broker, but \(name) has"
+          + " \(ByteSize.rounded(Int(clamping: report.memory))). Give it more, or plan fewer")
     }
   }
 

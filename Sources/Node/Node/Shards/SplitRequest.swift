@@ -83,9 +83,33 @@ struct SplitRequest {
       json.member("count", transaction.map.count)
       json.member("planned", splits.after.count)
       json.array("splits") { json in
-        for shard in splits.children { json.object { splits.after.write(shard, new, &$0) } }
+        for shard in splits.children { json.object { splits.after.write(shard, &$0) } }
       }
       json.array("order", of: splits.lostOrder)
     })
+  }
+}
+
+extension SettingsTransaction {
+  /// `DELETE /v1/cluster/shards`.
+  func cancelSplits() {
+    read { [self] () throws(Problem) in
+      var new = old
+      do throws(TopicError) { try new.cancelSplits(after: map) } catch {
+        preconditionFailure("the beginning of a map is valid: \(error)")
+      }
+      let planned = new.finalMap(after: map).count
+      func respond(version: UInt64) {
+        request.respond(json: { json in
+          json.member("version", version)
+          json.member("count", map.count)
+          json.member("planned", planned)
+          json.member("cancelled", old.finalMap(after: map).count - planned)
+        })
+      }
+      guard new != old, !isDryRun else { return respond(version: old.version) }
+      new.version += 1
+      store(new, as: "cancel the splits after shard \(planned - 1)") { [new] in respond(version: new.version) }
+    }
   }
 }

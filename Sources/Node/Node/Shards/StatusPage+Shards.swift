@@ -11,11 +11,10 @@ extension StatusPage {
   var splitProgress: String? {
     guard plan.hasCluster else { return nil }
     let progress = "splitting: \(map.isComplete ? map.count : map.count - 1) of \(plannedShards) shards"
-    guard map.isComplete else {
-      return "\(progress); shard \(map.count - 1) is starting, and needs a majority with free disk space"
-    }
-    if let next = plan.settings.current.nextSplit(after: map) {
-      return "\(progress); shard \(next.parent) is next, and needs a majority with free disk space"
+    let need = reports.contains { $0.disk?.isFull == true } ? ", and needs a majority with free disk space" : ""
+    guard map.isComplete else { return "\(progress); shard \(map.count - 1) is starting\(need)" }
+    if let next = plan.settings.current.plannedMap.splits.dropFirst(map.count - 1).first {
+      return "\(progress); shard \(next.parent) is next\(need)"
     }
     let isKnownToAll = reports.allSatisfy { $0.mapVersion ?? .max >= map.version }
     return isKnownToAll ? nil : "\(progress); some nodes have not reported the last one yet"
@@ -34,7 +33,7 @@ extension StatusPage {
     json.array("shards") { json in
       for shard in planned.all {
         json.object { json in
-          planned.write(shard, settings, &json)
+          planned.write(shard, &json)
           guard shard.index < map.count else { return json.member("state", "planned") }
           json.member("state", map.hasCompleted(shard) ? "ready" : "starting")
           if shard.index > 0 { json.member("offset", map.inherited(by: shard).value) }
@@ -46,10 +45,9 @@ extension StatusPage {
 
 extension ShardMap {
   /// Writes the fields that say where a shard comes from.
-  func write(_ shard: ShardID, _ settings: ClusterSettings, _ json: inout JSONBuilder) {
+  func write(_ shard: ShardID, _ json: inout JSONBuilder) {
     json.member("id", shard.index)
     json.member("slot", slot(of: shard))
-    if let rule = settings.rule(of: shard, in: self) { json.member("rule", rule.filter.description) }
     guard let origin = origin(of: shard) else { return }
     json.member("parent", origin.parent.index)
     switch origin.test {

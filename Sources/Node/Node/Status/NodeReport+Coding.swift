@@ -38,7 +38,9 @@ extension NodeReport: Coded {
       ignoredOptions: c.list(ignoredOptions, atMost: mostNames, blank: "") { c.text($0, atMost: unlimited) },
       mapVersion: c.optional(mapVersion, blank: 0) { c.number($0, atMost: unlimited) },
       disk: c.optional(disk, blank: Disk()) {
-        Disk(freeBytes: c.number($0.freeBytes), isFull: c.flag($0.isFull), emptyLogBytes: c.number($0.emptyLogBytes))
+        Disk(
+          freeBytes: c.number($0.freeBytes), isFull: c.flag($0.isFull), emptyLogBytes: c.number($0.emptyLogBytes),
+          bytesForLogs: c.number($0.bytesForLogs), mostShards: c.number($0.mostShards))
       }, unproven: c.list(unproven, atMost: unlimited))
   }
 }
@@ -59,7 +61,7 @@ extension NodeReport.Shard {
         $0.coded(by: c)
       }, json: c.bytes(json, atMost: unlimited),
       condition: conditions[c.number(conditions.prefix { $0 != condition }.count, atMost: conditions.count - 1)],
-      leader: c.optional(leader), voters: c.nodes(voters), usage: c.value(usage), bytesForSplit: c.number(bytesForSplit)
+      leader: c.optional(leader), voters: c.nodes(voters), bytesForSplit: c.number(bytesForSplit)
     )
   }
 }

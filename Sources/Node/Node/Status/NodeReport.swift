@@ -23,7 +23,6 @@ struct NodeReport: Sendable {
     var leader: NodeID?
     /// The voters, according to this replica.
     var voters: [NodeID] = []
-    var usage = ShardUsage()
     /// The space that a split needs until both halves have erased what they do not keep.
     var bytesForSplit: UInt64 = 0
   }
@@ -32,6 +31,10 @@ struct NodeReport: Sendable {
     var freeBytes: UInt64 = 0
     var isFull = false
     var emptyLogBytes: UInt64 = 0
+    /// The size of the logs, and of the free space.
+    var bytesForLogs: UInt64 = 0
+    /// How many replicas the broker's limit of open files allows.
+    var mostShards: UInt64 = .max
   }
 
   var node: NodeID

@@ -63,7 +63,9 @@ struct NodeReportBuilder {
     report.disk = (plan.store?.directory).map {
       NodeReport.Disk(
         freeBytes: UInt64(clamping: $0.reserve.space.freeBytes), isFull: $0.reserve.space.level != .ample,
-        emptyLogBytes: UInt64($0.reserve.firstGrowthBytes))
+        emptyLogBytes: UInt64($0.reserve.firstGrowthBytes),
+        bytesForLogs: shards.reduce(UInt64(clamping: $0.reserve.space.freeBytes)) { $0 &+ UInt64($1.bytes) },
+        mostShards: UInt64(plan.mostShards))
     }
     report.json = node(report)
     report.shards = shards.map { status in
@@ -74,8 +76,8 @@ struct NodeReportBuilder {
         topics: UInt64(status.topics), leaderStatus: status.situation(on: plan.node), json: shard(status),
         condition: status.reportedCondition,
         leader: status.isServing ? plan.node : isDiverged(status) ? nil : status.raft.leader,
-        voters: status.raft.membership.voters, usage: status.usage,
-        bytesForSplit: UInt64(status.bytes + 2 * status.snapshotBytes))
+        voters: status.raft.membership.voters,
+        bytesForSplit: UInt64(min(status.bytes, 2 * plan.broker.journal.segmentBytes) + 2 * status.snapshotBytes))
     }
     report.unproven = reports.flatMap(\.unproven)
     report.unreachable = reports.compactMap(\.clusterPort).flatMap(\.unreachable)
@@ -135,7 +137,7 @@ struct NodeReportBuilder {
       worst.writer.map { "\($0) has written most: at least \(worst.percent) %" }
       ?? "'tidings topics' shows the largest topics"
     return
-      "\(Self.name(shard, among: affected.count)): the size of --retention deletes messages after \(age.text), before their age does; \(writer)"
+      "\(Self.name(shard, among: affected.count)): the size of its retention deletes messages after \(age.text), before their age does; \(writer)"
   }
 
   private var memoryNotice: String? {
@@ -214,9 +216,6 @@ struct NodeReportBuilder {
   private func shard(_ status: ReplicaStatus) -> Bytes {
     Bytes.object { json in
       json.member("id", Int(status.shard.value))
-      if let rule = plan.settings.current.rule(of: status.shard, in: plan.shardMap) {
-        json.member("rule", rule.filter.description)
-      }
       let leader = status.isServing ? plan.node : status.raft.leader
       json.member("leader", orNull: leader?.description)
       json.member("term", status.raft.term)

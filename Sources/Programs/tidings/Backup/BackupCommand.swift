@@ -168,9 +168,11 @@ private final class BackupWriter {
         return page
       }
       offset = page.end
-      shard.start = min(max(shard.start, page.start), end)
       try add(page.content, isLast: offset >= end, to: &shard.messages, "\(index)-messages")
     }
+    // Messages that have expired meanwhile are missing, although the state knows of them.
+    let page = try retrying(for: timeout) { try read("shard=\(index)&expiry=1") }
+    try add(page.content, isLast: true, to: &shard.expiry, "\(index)-expiry")
   }
 
   private func read(_ query: String) throws -> BackupPage {

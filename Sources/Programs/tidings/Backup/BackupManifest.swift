@@ -18,6 +18,7 @@ struct BackupError: Error, CustomStringConvertible {
 /// shard START              one for each shard, in order; retention had deleted the messages up to START
 /// state NAME SHA-256       the parts of its snapshot
 /// messages NAME SHA-256    the parts of its records
+/// expiry NAME SHA-256      what had expired when the last record was read
 /// checksum SHA-256         of all lines before
 /// ```
 struct BackupManifest {
@@ -30,6 +31,7 @@ struct BackupManifest {
     var start = Offset.zero
     var state: [Part] = []
     var messages: [Part] = []
+    var expiry: [Part] = []
   }
 
   static let name = "manifest"
@@ -57,6 +59,7 @@ struct BackupManifest {
       text += "shard \(shard.start)\n"
       for part in shard.state { text += "state \(part.name) \(part.checksum)\n" }
       for part in shard.messages { text += "messages \(part.name) \(part.checksum)\n" }
+      for part in shard.expiry { text += "expiry \(part.name) \(part.checksum)\n" }
     }
     return Bytes(text + "checksum \(BackupManifest.checksum(of: Bytes(text)))\n")
   }
@@ -98,10 +101,10 @@ extension BackupManifest {
         words[1].allSatisfy({ $0.isASCII && ($0.isLetter || $0.isNumber || $0 == "-") })
       else { throw damaged }
       let part = Part(name: words[1], checksum: words[2])
-      if words[0] == "state" {
-        shards[shards.count - 1].state.append(part)
-      } else {
-        shards[shards.count - 1].messages.append(part)
+      switch words[0] {
+      case "state": shards[shards.count - 1].state.append(part)
+      case "expiry": shards[shards.count - 1].expiry.append(part)
+      default: shards[shards.count - 1].messages.append(part)
       }
     }
     // This compares the checksum, and everything that was not read.

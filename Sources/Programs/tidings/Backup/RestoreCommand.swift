@@ -57,7 +57,7 @@ enum RestoreCommand {
     guard let path = arguments.text("data"), !path.isEmpty else {
       throw UsageError("--data is missing", hint: "add --data DIR")
     }
-    let options = try ShardOptions(arguments)
+    let options = try RestoreOptions(arguments)
     let store = try BackupOptions.store(arguments)
     do {
       _ = try SystemResources.raiseDescriptorLimit()
@@ -82,7 +82,7 @@ enum RestoreCommand {
     }
   }
 
-  private static func restore(to path: String, _ options: ShardOptions, from read: () throws -> RestoreSource) throws
+  private static func restore(to path: String, _ options: RestoreOptions, from read: () throws -> RestoreSource) throws
     -> (
       messages: UInt64, shards: Int, time: String
     )
@@ -121,6 +121,12 @@ enum RestoreCommand {
       if content == nil { rmdir(path) }
       throw error
     }
+    if restoration.displacedMessages > 0 {
+      Console.show(
+        warning:
+          "\(restoration.displacedMessages) of the messages exceed the retention of their shards, and cannot be read",
+        hint: "each shard gets a part of each size; to keep them, restore with fewer --shards or larger sizes")
+    }
     // Without the state, no node starts with a directory that has other files.
     let last = DataDirectory.stateNames
     for name in try (Folder.list(unfinished) ?? []).filter({ !last.contains($0) }) + last {
@@ -133,17 +139,16 @@ enum RestoreCommand {
     return (messages, state.shardMap.count, source.time)
   }
 
-  /// Without options, the shards stay as they are, and the new cluster makes the splits that were still planned.
-  private static func plan(_ cluster: ClusterID, from source: RestoreSource, _ options: ShardOptions) throws
+  /// Without `--shards`, the shards stay as they are, and the new cluster makes the splits that were still planned.
+  private static func plan(_ cluster: ClusterID, from source: RestoreSource, _ options: RestoreOptions) throws
     -> (Restoration, ClusterSettings?)
   {
     let old = source.shardMap.completed()
-    let hasOptions = options.count != nil || options.rules != nil
     var settings = source.settings ?? .unknown
     options.setRules(in: &settings)
-    let wanted = hasOptions ? try options.map(replacing: old, rules: settings.rules) : old
-    let restoration = try Restoration(source.shards, from: old, to: wanted, cluster: cluster)
-    if hasOptions || !settings.isSplitting(old) { settings.plannedMap = restoration.newShards }
+    let restoration = try Restoration(
+      source.shards, from: old, to: options.map(replacing: old), cluster: cluster, settings)
+    if options.count != nil || !settings.isSplitting(old) { settings.plannedMap = restoration.newShards }
     return (restoration, source.settings == nil ? nil : settings)
   }
 
@@ -164,7 +169,8 @@ enum RestoreCommand {
     }
     let shards = try manifest.shards.enumerated().map { index, shard in
       var parts = shard.messages[...]
-      return try ShardBackup(ShardID(index), snapshot: Bytes(joining: try shard.state.map(read)), start: shard.start) {
+      let (state, expiry) = (Bytes(joining: try shard.state.map(read)), Bytes(joining: try shard.expiry.map(read)))
+      return try ShardBackup(ShardID(index), snapshot: state, expiry: expiry, start: shard.start) {
         try parts.popFirst().map(read)
       }
     }

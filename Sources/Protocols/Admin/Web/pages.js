@@ -617,7 +617,6 @@ const revocations = (parameters) => [
 const MEANINGS = {
   retention: "How long messages are kept, and how much of them, such as 7d,10GiB.",
   "topic-retention": "Topics with limits of their own, such as chat/#=365d:10GiB, or none.",
-  "topic-ttl": "How long new messages on some topics are delivered, such as runs/#=1h, or none.",
   unstored: "Topics whose messages are not stored, such as chat/+/typing, or none.",
   "max-message": "The size of the largest message.",
   replicas: "How many brokers store each shard.",
@@ -630,11 +629,11 @@ const changeSetting = (name, { version, settings }) => ask(`Change ${name}`, MEA
   fields: field("Value", "value", { value: settings[name], required: true }), verb: "Review",
   run: async ({ value }) => {
     const post = (parameters) => request("POST", "/v1/settings", { version, ...parameters }, { json: { [name]: value.trim() } });
-    const { changes, deletes, risk, order = [] } = await post({ "dry-run": true });
+    const { changes, deletes, risk, remarks = [] } = await post({ "dry-run": true });
     if (changes.length === 0) throw new Error("This is the current value.");
-    const warning = deletes > 0 ? `This deletes about ${many(deletes, "message")}, and cannot be undone.` : risk && `Be careful: ${risk}.`;
+    const warning = deletes > 0 ? `This deletes ${many(deletes, "message")}, and cannot be undone.` : risk && `Be careful: ${risk}.`;
     const isDangerous = warning !== undefined;
-    return () => ask(`Change ${name}?`, [warning ?? "All nodes use it within seconds.", ...order].join(" "), {
+    return () => ask(`Change ${name}?`, [warning ?? "All nodes use it within seconds.", ...remarks.map((remark) => `Note: ${remark}.`)].join(" "), {
       fields: changes.map(({ name, from, to }) => payload(`${name}: ${from} → ${to}`)),
       verb: deletes > 0 ? "Apply and delete" : "Apply", isDangerous, run: () => post({ confirm: isDangerous || undefined }), done: `Changed ${name}.`,
     });
@@ -704,7 +703,6 @@ const SHARDS = {
   columns: [
     ["Shard", ({ id }) => id, "short"],
     ["Origin", origin, "long"],
-    ["Retention rule", ({ rule }) => rule],
     ["State", ({ state }) => badge(state)],
     ["", ({ id }) => actions(button("Halve", () => halve(id)))],
   ],

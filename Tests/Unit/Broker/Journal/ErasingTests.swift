@@ -40,7 +40,7 @@ import Testing
       let found = bench.log.plan(from: Offset(offset), maximumBytes: 300)
       let plan = try #require(found)
       let entries = try plan.parse(bench.read(plan))
-      let every = entries.withEveryOffset(maximumBytes: 300)
+      let every = entries.bytes.entries(from: Offset(offset))
       #expect(every.records.first?.offset == offset)
       #expect(entries.next.offset > Offset(offset))
     }
@@ -53,7 +53,7 @@ import Testing
   @Test("A segment is final when it is closed, its successor exists, and a new leader cannot truncate it")
   func finalSegments() throws {
     var bench = try log()
-    let first = bench.log.startOfActiveSegment
+    let first = bench.log.activeSegment.first
     let last = bench.log.durable
     var answers = [bench.log.isFinal(upTo: first, committed: last)]
     bench.log.closeActiveSegment(ifStartsBy: first, into: &bench.output)
@@ -67,11 +67,13 @@ import Testing
     #expect(answers == [false, false, false, true])
   }
 
-  @Test("After a crash at any step, the journal uses one complete version of the segment", arguments: [false, true])
-  func crashes(isDiskFull: Bool) throws {
+  @Test(
+    "After a crash at any step, the journal uses one complete version of the segment", arguments: [false, true],
+    [false, true])
+  func crashes(isDiskFull: Bool, joinsSegments: Bool) throws {
     var bench = try log()
     if isDiskFull { bench.disk.capacity = bench.disk.used + 4096 }
-    let isErasing = try bench.erase(in: 1...150) { $0 % 3 != 0 }
+    let isErasing = try bench.erase(in: 1...150, merging: joinsSegments) { $0 % 3 != 0 }
     #expect(isErasing)
     var problems: [String] = []
     var step: UInt64 = 0
@@ -89,6 +91,19 @@ import Testing
     #expect(remaining == bench.appended)
   }
 
+  @Test("An active segment that is still empty stays when the one before it is replaced")
+  func emptySuccessor() throws {
+    var bench = try log()
+    let next = bench.log.next
+    bench.log.endSegment(into: &bench.output)
+    bench.collect()
+    bench.runUntilIdle()
+    let isErasing = try bench.erase(in: next.value - 1...next.value - 1) { _ in true }
+    bench.runUntilIdle()
+    let first = bench.log.activeSegment.first
+    #expect(isErasing && first == next)
+  }
+
   @Test("Entries can be erased again from a segment, and retention deletes its newest version")
   func repeatedly() throws {
     var bench = try log()
@@ -102,9 +117,7 @@ import Testing
     bench.log.writeSnapshot(Snapshot(offset: Offset(200), body: Bytes("state")), into: &bench.output)
     bench.collect()
     bench.runUntilIdle()
-    bench.log.trim(
-      at: WallTime(milliseconds: 5000), Retention(ageMilliseconds: 1 << 40, bytes: 1), keepFrom: Offset(.max),
-      into: &bench.output)
+    bench.log.trim(before: Offset(.max), into: &bench.output)
     bench.collect()
     bench.runUntilIdle()
     #expect(bench.log.first > Offset(60))

@@ -176,8 +176,11 @@ struct JournalHarness: ~Copyable {
   }
 
   /// Erases entries of the first closed segment with entries in `range`. Returns false if there is no such segment.
-  mutating func erase(in range: ClosedRange<UInt64>, where isErased: (UInt64) -> Bool) throws -> Bool {
-    guard var new = log.replacement(forEntriesIn: Offset(range.lowerBound)...Offset(range.upperBound)) else {
+  mutating func erase(in range: ClosedRange<UInt64>, merging: Bool = false, where isErased: (UInt64) -> Bool) throws
+    -> Bool
+  {
+    guard var new = log.replacement(forEntriesIn: Offset(range.lowerBound)...Offset(range.upperBound), merging: merging)
+    else {
       return false
     }
     while !new.isComplete {
@@ -209,9 +212,11 @@ struct JournalHarness: ~Copyable {
     {
       let entries = try plan.parse(read(plan))
       #expect(entries.count > 0)
-      entries.withEveryOffset(maximumBytes: .max).withUnsafeBytes { memory in
+      entries.bytes.withUnsafeBytes { memory in
         for entry in RecordSequence(trusting: memory) {
-          found[entry.offset.value] = entry.kind == .erased ? erased[entry.offset.value] ?? [] : Array(entry.encoded)
+          for offset in entry.offset.value...entry.lastOffset.value {
+            found[offset] = entry.kind == .erased ? erased[offset] ?? [] : Array(entry.encoded)
+          }
         }
       }
       place = entries.next

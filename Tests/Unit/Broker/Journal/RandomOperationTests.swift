@@ -59,9 +59,7 @@ struct RandomOperations: ~Copyable {
     case 25:
       snapshot()
     case 26:
-      bench.log.trim(
-        at: WallTime(milliseconds: Int64(clock)), Retention(ageMilliseconds: 1 << 40, bytes: 20_000),
-        keepFrom: Offset(.max), into: &bench.output)
+      bench.log.trim(before: Offset(max(101, bench.log.next.value) - 100), into: &bench.output)
       bench.collect()
     case 27:
       restart()
@@ -98,7 +96,7 @@ struct RandomOperations: ~Copyable {
     let last = min(bench.log.snapshotOffset ?? .zero, bench.log.durable).value
     guard isServing, !isRestarting, last >= bench.log.first.value else { return }
     let divisor = UInt64(1 + generator.below(3))
-    _ = try bench.erase(in: bench.log.first.value...last) { $0 / 3 % divisor == 0 }
+    _ = try bench.erase(in: bench.log.first.value...last, merging: divisor < 3) { $0 / 3 % divisor == 0 }
   }
 
   private mutating func saveState() {

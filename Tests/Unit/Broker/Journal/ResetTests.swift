@@ -36,9 +36,7 @@ import Testing
     bench.log.writeSnapshot(Snapshot(offset: Offset(300), body: Bytes("old")), into: &bench.output)
     bench.collect()
     bench.run()
-    bench.log.trim(
-      at: WallTime(milliseconds: 5000), Retention(ageMilliseconds: 1_000_000, bytes: 30_000), keepFrom: Offset(.max),
-      into: &bench.output)
+    bench.log.trim(before: Offset(250), into: &bench.output)
     bench.collect()
     bench.runUntilIdle()
     #expect(bench.log.first > Offset(1) && bench.log.segmentCount > 2)

@@ -3,10 +3,8 @@ import Journal
 import Testing
 
 @Suite struct RetentionTests {
-  static let generous = Retention(ageMilliseconds: 1_000_000, bytes: 1 << 40)
-
-  func trim(_ bench: inout JournalHarness, at now: Int64, _ retention: Retention, keepFrom: Offset = Offset(.max)) {
-    bench.log.trim(at: WallTime(milliseconds: now), retention, keepFrom: keepFrom, into: &bench.output)
+  func trim(_ bench: inout JournalHarness, before keepFrom: Offset = Offset(.max)) {
+    bench.log.trim(before: keepFrom, into: &bench.output)
     bench.collect()
     bench.run()
   }
@@ -17,47 +15,28 @@ import Testing
     bench.run()
   }
 
-  @Test("Whole segments are removed by age and by size, unless they are still needed")
+  @Test("Whole segments are removed, unless they are still needed")
   func trimming() throws {
     var bench = try JournalHarness()
     for time in 0..<10 { bench.append(count: 60, size: 150, at: 1000 + Int64(time) * 1000) }
     bench.runUntilIdle()
-    trim(&bench, at: 3_000_000, Self.generous)
+    trim(&bench)
     #expect(bench.log.first == Offset(1), "it was removed without a snapshot")
     snapshot(&bench, at: Offset(300))
-    trim(&bench, at: 5000, Self.generous)
-    #expect(bench.log.first == Offset(1), "it was removed too early")
-    trim(&bench, at: 1_003_500, Self.generous, keepFrom: Offset(100))
+    trim(&bench, before: Offset(100))
     #expect(bench.log.first <= Offset(100) && bench.log.first > Offset(1))
-    trim(&bench, at: 1_003_500, Self.generous)
-    let byAge = bench.log.first
-    #expect(byAge > Offset(60) && byAge <= Offset(181))
-    trim(&bench, at: 5000, Retention(ageMilliseconds: 1_000_000, bytes: 1))
-    #expect(bench.log.first > byAge && bench.log.first <= Offset(301))
+    let earlier = bench.log.first
+    trim(&bench)
+    #expect(bench.log.first > earlier && bench.log.first <= Offset(301))
     let kept = bench.appended.filter { $0.key >= bench.log.first.value }
     #expect(bench.log.retainedBytes == kept.values.reduce(0) { $0 + $1.count })
     let found = try bench.readAll()
     #expect(found == kept)
-    let absent = bench.log.plan(single: byAge)
+    let absent = bench.log.plan(single: earlier)
     #expect(absent == nil)
     bench.runUntilIdle()
     try bench.reopen()
     #expect(bench.verdict == .clean && bench.log.first.value == kept.keys.min())
-  }
-
-  @Test("Inherited segments do not count for the size, and the messages of other logs displace older ones")
-  func sharedSize() throws {
-    var bench = try JournalHarness()
-    for time in 0..<10 { bench.append(count: 60, size: 150, at: 1000 + Int64(time) * 1000) }
-    bench.runUntilIdle()
-    snapshot(&bench, at: Offset(600))
-    var retention = Retention(ageMilliseconds: 1_000_000, bytes: 1)
-    retention.uncounted = Offset(1)...Offset(600)
-    trim(&bench, at: 10_000, retention)
-    #expect(bench.log.first == Offset(1))
-    retention.displacedBefore = WallTime(milliseconds: 3500)
-    trim(&bench, at: 10_000, retention)
-    #expect(bench.log.first > Offset(60) && bench.log.first <= Offset(181))
   }
 
   @Test("Entries of a small log expire too, and offsets never start again")
@@ -66,11 +45,10 @@ import Testing
     bench.append(count: 3, at: 1000)
     bench.runUntilIdle()
     snapshot(&bench, at: Offset(3))
-    trim(&bench, at: 100_000, Self.generous)
-    #expect(bench.log.segmentCount == 1, "the segment was closed too early")
-    trim(&bench, at: 200_000, Self.generous)
+    bench.log.closeActiveSegment(ifStartsBy: Offset(3), into: &bench.output)
+    trim(&bench, before: Offset(3))
     #expect(bench.log.segmentCount == 2 && bench.log.first == Offset(1))
-    trim(&bench, at: 2_000_000, Self.generous)
+    trim(&bench)
     #expect(bench.log.first == Offset(4) && bench.log.next == Offset(4) && bench.log.retainedBytes == 0)
     #expect(bench.facts.contains(.trimmed(first: Offset(4))))
     bench.runUntilIdle()
@@ -87,9 +65,7 @@ import Testing
     for time in 0..<10 { bench.append(count: 60, size: 150, at: 1000 + Int64(time) * 1000) }
     bench.runUntilIdle()
     snapshot(&bench, at: Offset(500))
-    bench.log.trim(
-      at: WallTime(milliseconds: 5000), Retention(ageMilliseconds: 1_000_000, bytes: 1), keepFrom: Offset(.max),
-      into: &bench.output)
+    bench.log.trim(before: Offset(.max), into: &bench.output)
     bench.collect()
     let steps = try #require(bench.waiting.last).operations
     #expect(steps.count > 6)
@@ -136,7 +112,7 @@ import Testing
     for time in 0..<10 { bench.append(count: 60, size: 150, at: 1000 + Int64(time) * 1000) }
     bench.runUntilIdle()
     snapshot(&bench, at: Offset(500))
-    trim(&bench, at: 5000, Retention(ageMilliseconds: 1_000_000, bytes: 1))
+    trim(&bench)
     let first = bench.log.first
     bench.disk.flip(.snapshot(Offset(500)), bit: 300)
     try bench.reopen()

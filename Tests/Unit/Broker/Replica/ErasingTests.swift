@@ -36,7 +36,6 @@ import Testing
     }
     var settings = ClusterSettings()
     settings.version = 2
-    settings.rules = [ClusterSettings.Rule(try Filter("other/#"), .init())]
     settings.plannedMap = try ShardMap(splits: map.splits + [.init(Harness.shard, by: .filter(Filter("other/#")))])
     harness.replica.learn(settings)
     run(seconds: 3)
@@ -45,12 +44,12 @@ import Testing
     run(seconds: 60)
     let others = topics.count { $0.hasPrefix("other") }
     #expect(Seen.all(try harness.page(.earliest, ["#"]).pieces).count == topics.count - others)
-    #expect(harness.replica.status.counters.erasedBytes == 0 && harness.replica.maintenance.eraser.undivided != nil)
+    #expect(harness.replica.status.counters.erasedBytes == 0 && harness.replica.firstUndivided != nil)
 
     harness.replica.learn(harness.replica.store.map.completed())
     run(seconds: 60)
     #expect(harness.replica.status.counters.erasedBytes >= 1000 * others)
-    #expect(harness.replica.maintenance.eraser.undivided == nil)
+    #expect(harness.replica.firstUndivided == nil)
     #expect(Seen.all(try harness.page(.earliest, ["#"]).pieces).count == topics.count - others)
   }
 
@@ -144,38 +143,5 @@ import Testing
       }
       #expect(harness.replica.status.bytes < before - 19_000, "\(topic)")
     }
-  }
-
-  @Test(
-    "A topic leaves the disk when its own retention has passed since its last message, unless it has a current value")
-  func topicTimeToLive() throws {
-    let rule = TopicTimeToLive(try Filter("runs/#"), milliseconds: 10_000)
-    let harness = try Harness {
-      $0.cluster.timesToLive = [rule]
-      $0.smallestErasure = 15_000
-    }
-    var value = Draft("runs/value", "kept")
-    value.flags = .retain
-    harness.publish([
-      Draft("runs/old", String(repeating: ".", count: 20_000)), Draft("runs/late", "1"), value, Draft("other", "kept"),
-    ])
-    harness.settle()
-    let before = harness.replica.status.bytes
-    // This message is not committed yet when its topic would expire.
-    harness.tick(after: 9000)
-    harness.publish([Draft("runs/late", "2")])
-    harness.tick(after: 2000)
-    harness.settle()
-    func topics() -> [String] {
-      ["runs/old", "runs/late", "runs/value", "other"].filter {
-        Bytes($0).withUnsafeBytes { harness.replica.state.topics.head($0) != nil }
-      }
-    }
-    #expect(topics() == ["runs/late", "runs/value", "other"])
-    for _ in 0..<60 {
-      harness.tick(after: 1000)
-      harness.settle()
-    }
-    #expect(topics() == ["runs/value", "other"] && harness.replica.status.bytes < before - 19_000)
   }
 }

@@ -153,6 +153,15 @@ final class Harness {
     }
   }
 
+  /// Also does the reads and jobs that wait for their turn.
+  func finishWork() {
+    settle()
+    while replica.hasQueuedReads {
+      replica.continueRead(at: now, wall: wall, into: &output)
+      settle()
+    }
+  }
+
   func close() {
     replica.close(at: now, wall: wall, into: &output)
     collect()

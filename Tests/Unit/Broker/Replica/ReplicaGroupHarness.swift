@@ -123,6 +123,7 @@ final class ReplicaGroupHarness {
       for heartbeat in member.edges.heartbeats(for: member.replica!) { receive(heartbeat, at: member) }
       member.replica!.isTimeUsable = isTimeUsable
       member.replica!.tick(at: now, wall: wall, into: &member.output)
+      while member.replica!.hasQueuedReads { member.replica!.continueRead(at: now, wall: wall, into: &member.output) }
       member.replica!.endTurn(at: now, wall: wall, into: &member.output)
       collect(member)
     }
@@ -185,11 +186,11 @@ final class ReplicaGroupHarness {
   }
 
   @discardableResult func publish(
-    _ payload: String, key: String = "", followsUnanswered: Bool = false, at member: Member
+    _ payload: String, topic: String = "t", key: String = "", followsUnanswered: Bool = false, at member: Member
   ) -> Ticket {
     let batch = PublishBatch()
     let record = RecordDraft()
-    record.encode(topic: "t", key: key, payload: Array(payload.utf8), into: &batch.records)
+    record.encode(topic: topic, key: key, payload: Array(payload.utf8), into: &batch.records)
     lastTicket += 1
     batch.entries.append(
       PublishEntry(ticket: Ticket(lastTicket), length: batch.records.count, expectedHead: nil, wantsAnswer: true))

@@ -168,8 +168,7 @@ import Testing
     let group = try ReplicaGroupHarness(3) {
       $0.snapshotEveryEntries = 20
       $0.cluster.retention = .init(age: .seconds(3600), bytes: 4 << 10)
-      $0.smallestSnapshotEveryBytes = 1 << 10
-      $0.shortestSnapshotEvery = .milliseconds(100)
+      $0.smallestErasure = 1 << 10
       $0.trimEvery = .milliseconds(100)
       $0.raft.entryCacheBytes = 1 << 10
       $0.raft.snapshotChunkBytes = 500
@@ -199,6 +198,39 @@ import Testing
     group.cut = []
     group.run { group.leader != nil }
     #expect(try group.contents(of: try group.elect()).suffix(5) == expected.suffix(5))
+  }
+
+  @Test("The others free space without a replica that is down. It returns with its log and its vote")
+  func erasedWhileAway() throws {
+    let flood = ClusterSettings.Rule(try Filter("flood"), .init(age: .seconds(1)))
+    let group = try ReplicaGroupHarness(3) {
+      $0.cluster.rules = [flood]
+      ($0.smallestErasure, $0.garbageBytes) = (1 << 10, 1 << 10)
+      $0.trimEvery = .milliseconds(100)
+      $0.raft.entryCacheBytes = 1 << 10
+    }
+    _ = try group.publishUntilAccepted("first")
+    #expect(group.run { group.isLevel })
+    let away = try #require(group.members.first { !$0.isServing })
+    group.stop(away)
+    let leader = try group.elect()
+    for number in 0..<20 {
+      for _ in 0..<50 { group.publish(String(repeating: "y", count: 200), topic: "flood", at: leader) }
+      _ = try group.publishUntilAccepted("m\(number)")
+    }
+    #expect(group.run { leader.replica?.status.bytes ?? .max < 30_000 })
+    // The shard now depends on the vote of the replica that was away.
+    group.stop(try #require(group.members.first { !$0.isServing && $0 !== away }))
+    try group.start(away)
+    _ = try group.publishUntilAccepted("last")
+    let facts = group.removeFacts(away)
+    #expect(facts.contains { if case .snapshotInstalled = $0 { true } else { false } } && !facts.contains(.rebuilding))
+    #expect(away.replica?.status.bytes ?? .max < 30_000 && away.first == Offset(1))
+    group.stop(away, powerOff: true)
+    try group.start(away)
+    _ = try group.publishUntilAccepted("after")
+    #expect(
+      try group.contents(of: group.elect()).map(\.payload) == ["first"] + (0..<20).map { "m\($0)" } + ["last", "after"])
   }
 
   @Test(

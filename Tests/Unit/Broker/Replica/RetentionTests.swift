@@ -32,12 +32,14 @@ import Testing
   @Test("After retention has deleted messages, a subscriber receives a gap notice and the remaining messages")
   func gap() throws {
     let harness = try trimmed()
-    let first = harness.replica.first
-    #expect(first > Offset(50))
+    let first = harness.replica.state.oldestNeeded
+    #expect(harness.replica.first > Offset(50))
     #expect(harness.facts.contains { if case .trimmed = $0 { true } else { false } })
     let page = try harness.page(.after(Offset(7)), ["#"])
     let skipped = try #require(page.gap?.skipped)
-    #expect(page.gap == ReadGap(reason: .expired, from: Offset(7), to: Offset(first.value - 1), skipped: skipped))
+    #expect(
+      page.gap
+        == ReadGap(reason: .expired, from: Offset(7), to: harness.replica.state.expiry.expiredUpTo, skipped: skipped))
     // The skipped messages are all published ones, without those up to the cursor and those that remain.
     #expect(Int(skipped) == 202 - Self.messagesUpToSeven - Seen.all(page.pieces).count)
     #expect(try harness.page(.after(Offset(7)), ["kept"]).gap?.skipped == nil)
@@ -47,7 +49,9 @@ import Testing
     #expect(Seen.all(earliest.pieces) == Seen.all(page.pieces))
     #expect(try harness.history("busy", limit: 1000).count == Seen.all(earliest.pieces).count)
     #expect(try harness.history("busy", before: first.value).isEmpty)
-    #expect(throws: ShardError.positionGone) { try harness.history("busy", before: first.value - 1) }
+    #expect(throws: ShardError.positionGone) {
+      try harness.history("busy", before: harness.replica.state.expiry.expiredUpTo.value)
+    }
   }
 
   @Test("A subscriber that has missed nothing receives no gap notice")
@@ -62,34 +66,13 @@ import Testing
     #expect(Bytes("rare").withUnsafeBytes { harness.replica.state.topics.head($0) } == nil)
     #expect(try harness.page(.after(.zero), ["rare"]).gap?.reason == .expired)
     // The oldest remaining message directly follows the one that was read.
-    let first = harness.replica.first
+    let first = harness.replica.state.oldestNeeded
     let seen = try #require(harness.history("busy", limit: 1000).last).withUnsafeBytes {
       RecordView(trusting: $0.baseAddress!).previous
     }
     #expect(seen < first)
     #expect(try harness.page(.after(seen), ["busy"]).gap == nil)
     #expect(try harness.page(.after(Offset(seen.value - 1)), ["busy"]).gap != nil)
-  }
-
-  @Test("Messages on some topics are delivered for a shorter time. Current values stay")
-  func topicTimeToLive() throws {
-    let harness = try Harness {
-      $0.cluster.timesToLive = [
-        TopicTimeToLive(try! Filter("a/kept"), milliseconds: 3_600_000),
-        TopicTimeToLive(try! Filter("a/#"), milliseconds: 10_000),
-      ]
-    }
-    harness.publish([
-      Draft("a/1"), Draft("a/kept"), Draft("b"), Draft("a/2", flags: .retain), Draft("a/3", timeToLive: 2000),
-      Draft("a/4", timeToLive: 60_000),
-    ])
-    harness.settle()
-    func topics() throws -> [String] { Seen.all(try harness.page(.earliest, ["#"]).pieces).map(\.topic) }
-    #expect(try topics() == ["a/1", "a/kept", "b", "a/2", "a/3", "a/4"])
-    harness.tick(after: 3000)
-    #expect(try topics() == ["a/1", "a/kept", "b", "a/2", "a/4"])
-    harness.tick(after: 7000)
-    #expect(try topics() == ["a/kept", "b", "a/2"])
   }
 
   @Test("An expired current value leaves the state, and the others stay")
@@ -136,7 +119,7 @@ import Testing
   func overtaken() throws {
     let harness = try trimmed()
     harness.endTurn()
-    let first = harness.replica.first
+    let first = harness.replica.state.oldestNeeded
     let ticket = try harness.ask(.after(Offset(first.value - 1)), ["#"])
     #expect(!harness.reads.isEmpty)
     for number in 0..<60 {
@@ -146,7 +129,7 @@ import Testing
       harness.tick(after: 1000)
       while !harness.batches.isEmpty { harness.write() }
     }
-    #expect(harness.replica.first > first)
+    #expect(harness.replica.state.oldestNeeded > first)
     harness.settle()
     let page = try #require(harness.takeRead(ticket)).result.get()
     #expect(page.gap?.from == Offset(first.value - 1))

@@ -54,18 +54,18 @@ import Testing
     #expect(state.snapshot().array.firstRange(of: Array(topic.utf8)) == nil)
 
     state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
-    #expect(!isNeeded(old, state) && Bytes(topic).withUnsafeBytes { state.visibility.start(of: $0) } == Offset(2))
+    #expect(!isNeeded(old, state))
     let new = log.record(topic)
     try state.apply(new)
     try state.apply(change(&log, topic, .create(StreamProperties(contentType: Bytes("text/plain"), timeToLive: nil))))
     #expect(!isNeeded(old, state) && isNeeded(new, state))
   }
 
-  @Test("Very many deleted topics are hidden and forgotten by several commands, also across snapshots")
+  @Test("Very many deleted topics are forgotten by several commands, also across snapshots")
   func manyTopics() throws {
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
-    let count = 1500
+    let count = 2500
     for number in 0..<count { try state.apply(log.record("ann/\(number)", key: "k")) }
     for number in 0..<count {
       try state.apply(
@@ -88,11 +88,11 @@ import Testing
       return commands
     }
     #expect(try finish(.eraseDeleted(upTo: state.applied, bytes: 0)) == 2)
-    #expect(state.deletions.commands == 1 && state.visibility.hidden.count == count)
+    #expect(state.deletions.commands == 1 && state.visibility.starts.isEmpty)
     log.time.milliseconds += IdempotencyKeys.publisherLimits.windowMilliseconds
-    #expect(try finish(.forgetTopics(before: log.nextOffset)) == 3)
+    #expect(try finish(.forgetTopics(before: log.nextOffset)) > 2)
     #expect(state.topicMemory == 0 && state.keys.count == 0)
-    #expect(!state.visibility.hasDeletions && state.visibility.deletedTopics.isEmpty)
+    #expect(state.visibility.starts.isEmpty && state.visibility.deletedTopics.isEmpty)
   }
 
   @Test("Deletions are counted until their messages can be erased, also after a restart")

@@ -12,7 +12,7 @@ import Testing
 
   private func command(at offset: Offset) throws -> ShardCommand {
     let map = try ShardMap(1).adding(ShardMap.Split(ShardID(0), by: .filter(Filter("c/#")), at: offset))
-    return .split(ShardSplit(map: map, settings: ClusterSettings()))
+    return .split(ShardSplit(map: map))
   }
 
   /// Returns the child, which has `c/#`, as it comes from its snapshot.

@@ -127,7 +127,7 @@ struct RaftMessageCodingTests {
 
   @Test("A length above the limit is rejected before memory is allocated")
   func tooLong() {
-    for (message, at) in [(Self.samples[4], 35), (Self.samples[9], 45)] {
+    for (message, at) in [(Self.samples[4], 35), (Self.samples[9], 46)] {
       var bytes = Self.encoded(message)
       for place in at..<at + 4 { bytes[place] = 0xff }
       #expect(Self.decodingError(bytes) == .tooLong)

@@ -40,7 +40,7 @@ struct ExtremeValueTests {
     #expect(try refusal(of: append(record(time: time))) == .raft(.outOfBounds))
   }
 
-  @Test("An appended entry refers only to earlier ones, and stands for one offset")
+  @Test("An appended entry refers only to earlier ones, and an erased one ends within the limit")
   func references() throws {
     func erased(through last: UInt64) -> Bytes {
       var buffer = ByteBuffer()
@@ -51,7 +51,8 @@ struct ExtremeValueTests {
     #expect(try refusal(of: append(record())) == nil)
     #expect(try refusal(of: append(record(previous: 900))) == .raft(.contradiction))
     #expect(try refusal(of: append(erased(through: 5))) == nil)
-    #expect(try refusal(of: append(erased(through: 900))) == .raft(.contradiction))
+    #expect(try refusal(of: append(erased(through: 900))) == nil)
+    #expect(try refusal(of: append(erased(through: .max))) == .raft(.outOfBounds))
   }
 
   @Test("A group cannot acknowledge an offset that its shard could not apply")

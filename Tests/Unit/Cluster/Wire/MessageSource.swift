@@ -226,7 +226,7 @@ struct MessageSource {
     for operation in sessionOperations() {
       requests.append(ShardRequest(edge: edge(), ticket: ticket(), .session(operation)))
     }
-    for signal in Epoch.Signal.blanks { requests.append(ShardRequest(edge: edge(), ticket: .none, .epoch(signal))) }
+    requests.append(ShardRequest(edge: edge(), ticket: .none, .awaitsEndOfEpoch))
     for index in requests.indices { requests[index].epoch = Epoch(UInt16(index)) }
     return requests
   }
@@ -308,9 +308,7 @@ struct MessageSource {
     replies.append(.newLeader(NodeID(7), of: shard()))
     replies.append(.unstored(FeedPush(shard: shard(), pieces: [unstoredRecords()], upTo: offset())))
     replies += [.unstoredAnswer(shard(), nil), .unstoredAnswer(shard(), .notLeader(NodeID(7)))]
-    for notice in [Epoch.Notice.holdUnstored, .ended(before: Epoch(2), ShardMap(3)), .resume(Epoch(2))] {
-      replies.append(.epoch(shard(), notice))
-    }
+    replies.append(.epochEnded(shard(), Epoch.End(before: Epoch(2), ShardMap(3))))
     let gaps: [ReadGap?] = [
       nil, ReadGap(reason: .expired, from: Offset(.max), to: offset(), skipped: random.next()),
       ReadGap(reason: .foreign, from: .zero, to: offset()), ReadGap(reason: .future, from: .zero, to: .zero),

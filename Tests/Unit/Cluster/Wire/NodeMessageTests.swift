@@ -74,7 +74,7 @@ struct NodeMessageTests {
   private static func meaning(_ operation: ShardRequest.Operation) -> String {
     switch operation {
     case .publish(let batch): "\(batch.entries) \(batch.records.withUnsafeBytes { [UInt8]($0) })"
-    case .epoch(let signal): "\(signal)"
+    case .awaitsEndOfEpoch: "awaitsEnd"
     case .unstored(let records): "\(records.array)"
     case .interest(let change): "\(change.add.map(\.description)) \(change.remove.map(\.description)) \(change.seen)"
     case .read(let read): "\(read.filters.map(\.description)) \(read.start) \(read.maximumBytes)"

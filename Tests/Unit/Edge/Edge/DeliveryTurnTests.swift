@@ -92,7 +92,8 @@ struct DeliveryTurnTests {
     #expect(harness.edge.fanout.audiences.allSatisfy { $0?.members.count == 1 })
   }
 
-  @Test("A batch for many audiences does not hold up a later message", arguments: [true, false])
+  @Test(
+    "The audiences of an expensive batch are cut off once, and join again when it has ended", arguments: [true, false])
   func manyAudiences(areStored: Bool) throws {
     let harness = try EdgeHarness(shards: 1)
     let crowd = try (0..<50).map {
@@ -102,8 +103,11 @@ struct DeliveryTurnTests {
     harness.loop.timeOfWork = .microseconds(100)
     for number in 0..<1000 { harness.publish("a", "\(number)", stored: areStored, settling: false) }
     harness.publish("b", "last", settling: false)
-    #expect(turnsUntil(harness) { !other.events().isEmpty } < .max)
-    #expect(crowd.count { $0.events().count == 1000 } < 25)
+    // The only member that stays is the other client.
+    var members: Int { harness.edge.fanout.audiences.reduce(0) { $0 + ($1?.members.count ?? 0) } }
+    #expect(turnsUntil(harness) { members == 1 } < .max && other.events().isEmpty)
+    #expect(turnsUntil(harness) { members > 1 || harness.edge.reading.pushes.isEmpty } < .max)
+    #expect(harness.edge.reading.pushes.isEmpty)
     harness.settle()
     #expect(crowd.allSatisfy { $0.events().compactMap { Int($0.data) } == Array(0..<1000) })
     #expect(harness.edge.fanout.audiences.allSatisfy { $0?.members.count == 1 })

@@ -70,7 +70,7 @@ final class ModelShard {
     let ticket = request.ticket
     switch request.operation {
     case .publish(let batch): publish(batch, at: wall)
-    case .unstored, .epoch: preconditionFailure("only a router sends this")
+    case .unstored, .awaitsEndOfEpoch: preconditionFailure("only a router sends this")
     case .read(let read):
       reads += 1
       filtersRead += read.filters.count
@@ -295,7 +295,7 @@ final class ModelShard {
         if perTopic[record.topic, default: 0] <= count { kept.append(record) }
       }
       return ReadReply.Page(pieces: kept.reversed(), upTo: committed, committed: committed)
-    case .topics, .state: preconditionFailure("no test lists topics or takes a backup")
+    case .topics, .state, .expiry: preconditionFailure("no test lists topics or takes a backup")
     case .earliest: return page(request, after: Offset(first.value - 1))
     case .time(let time):
       let index = log.firstIndex { $0.view.time >= time } ?? log.count

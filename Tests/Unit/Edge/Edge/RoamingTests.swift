@@ -88,9 +88,7 @@ struct RoamingTests {
     let reads = harness.edge.counters.reads
     harness.publish("b", "before", settling: false)
     try harness.split(harness.shards[0], by: .filter(Filter("b")))
-    #expect(!harness.edge.areSubscribersReady)
     harness.settle()
-    #expect(harness.edge.areSubscribersReady)
     harness.publish("b", "unstored", stored: false)
     harness.publish("b", "after")
     #expect(member.events().map(\.data) == ["before", "unstored", "after"])

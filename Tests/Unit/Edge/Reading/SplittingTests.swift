@@ -95,9 +95,6 @@ struct SplittingTests {
     try world.split(ShardID(0), by: .filter(Filter("b")))
     world.expired[ShardID(half)] = Offset(5)
     world.connect([ReadQuery(filters: filters, start: .cursor(world.builtCursor))])
-    for _ in 0..<3 where world.gaps.isEmpty { world.step() }
-    let gap = try #require(world.gaps.first)
-    #expect(try world.map.offset(of: ShardID(1 - half), in: Cursor(parsing: gap.to)) == .zero)
     #expect(world.finish())
     #expect(world.gaps.count == 1)
     #expect(world.delivered.map(\.description) == (half == 0 ? ["0.2", "0.4"] : ["0.1", "0.3"]))

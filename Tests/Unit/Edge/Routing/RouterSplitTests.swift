@@ -10,7 +10,7 @@ import Testing
   private let edge = EdgeReactorID(0)
   /// The child has the topic `t`, which the fixture uses.
   private let map: ShardMap
-  private var ended: ShardReply { .epoch(parent, .ended(before: Epoch(1), map)) }
+  private var ended: ShardReply { .epochEnded(parent, Epoch.End(before: Epoch(1), map)) }
 
   init() throws { map = try ShardMap(1).adding(ShardMap.Split(ShardID(0), by: .filter(Filter("t")), at: Offset(9))) }
 
@@ -73,30 +73,10 @@ import Testing
     _ = fixture.adoptAndFlush()
     let later = try map.adding(ShardMap.Split(child, by: .filter(Filter("+")), at: Offset(20)))
     fixture.receive(a, .newLeader(a, of: ShardID(2)))
-    fixture.receive(a, .epoch(parent, .ended(before: Epoch(1), later)))
+    fixture.receive(a, .epochEnded(parent, Epoch.End(before: Epoch(1), later)))
     let (sent, answers) = (fixture.adoptAndFlush(), fixture.readAnswers)
     #expect(sent == ["2/2 1"])
     #expect(answers == [2])
-  }
-
-  @Test("Unstored messages wait from the leader's request until it says that all subscribers are back")
-  func unstored() {
-    var fixture = RouterFixture(leader: a, [a])
-    fixture.publishUnstored(1)
-    _ = fixture.adoptAndFlush()
-    fixture.receive(a, .unstoredAnswer(parent, nil))
-    var sent = [fixture.adoptAndFlush()]
-    fixture.publishUnstored(2)
-    let replies: [ShardReply] = [
-      .epoch(parent, .holdUnstored), ended, .newLeader(a, of: child), .epoch(parent, .resume(Epoch(1))),
-      .unstoredAnswer(child, nil),
-    ]
-    for reply in replies {
-      fixture.receive(a, reply)
-      fixture.router.reportReady(into: &fixture.output)
-      sent.append(fixture.adoptAndFlush())
-    }
-    #expect(sent == [["0/0 unstored"], ["0/0 unstoredHeld", "0/0 ?"], [], ["0/1 ready"], ["1/1 ?"], ["1/1 unstored"]])
   }
 
   @Test("A single shard keeps more publishes than it may have in transit")
@@ -126,7 +106,7 @@ extension RouterFixture {
         switch send.request.operation {
         case .publish(let batch): "\(batch.entries.map(\.ticket.value))"
         case .unstored(let records): records.isEmpty ? "?" : "unstored"
-        case .epoch(let signal): "\(signal)"
+        case .awaitsEndOfEpoch: "awaitsEnd"
         default: "\(send.request.ticket.value)"
         }
       return "\(send.shard.index)/\(send.request.epoch.value) \(content)"

@@ -127,6 +127,7 @@ final class PollService: EdgeService {
     connection.sendNewest(reader)
     connection.stopReading()
     poll.result.positions = reader.positions
+    poll.result.notes = reader.notes
     poll.result.valuesPosition = reader.valuesPosition
     poll.then(error.map { .failure($0) } ?? .success(poll.result))
   }

@@ -98,6 +98,11 @@ final class PushService: EdgeService {
     }
     switch waiting[0].arrival {
     case .stored(var push):
+      // A reader that a page has taken past expired messages must come to the shard again, which then tells it.
+      if push.expiredUpTo > fanout.feeds[push.shard.index].cache.floor {
+        fanout.feeds[push.shard.index].forgetPushes(upTo: push.expiredUpTo)
+        fanout.hasDeletions = true
+      }
       if !fanout.feeds[push.shard.index].acceptOrHold(push) {
         // The last filter can have gone while the selections were asked about its next record.
         fanout.endSelecting()

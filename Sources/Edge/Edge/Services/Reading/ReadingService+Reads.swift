@@ -16,7 +16,9 @@ extension ReadingService {
       read.filters.count <= RequestLimits.filters
     {
       switch sharedReads.lookUp(
-        to: SharedReads.Key(shard: read.shard, after: offset, filters: read.filters), ticket, at: now)
+        to: SharedReads.Key(shard: read.shard, after: offset, filters: read.filters, known: read.known, due: read.due),
+        ticket, at: now
+      )
       {
       case .mustRead: break
       case .pending:
@@ -29,7 +31,8 @@ extension ReadingService {
       }
     }
     counters.reads += 1
-    let request = ReadRequest(filters: read.filters, start: read.start, maximumBytes: read.maximumBytes)
+    let request = ReadRequest(
+      filters: read.filters, start: read.start, maximumBytes: read.maximumBytes, known: read.known, due: read.due)
     ask(read.shard, ShardRequest(edge: id, ticket: ticket, payer: connection.payer, .read(request)))
     return number
   }

@@ -27,14 +27,7 @@ extension ReadingService {
     fanout.split(parent, child, in: new)
     unstored.use(new)
     sharedReads = SharedReads()
-    splitFeeds += [parent, child]
     host.requestImmediateTurn()
-  }
-
-  /// Whether unstored messages reach all who received them before the splits.
-  var areSubscribersReady: Bool {
-    splitFeeds.removeAll { fanout.feeds[$0.index].hasResumed }
-    return splitFeeds.isEmpty
   }
 }
 

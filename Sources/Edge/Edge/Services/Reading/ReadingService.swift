@@ -37,8 +37,6 @@ final class ReadingService: EdgeService {
   var shapes = ShapeBudget()
   let pushes: PushService
   private(set) lazy var unstored = UnstoredService(edge)
-  /// The shards whose feeds may not have resumed after a split.
-  var splitFeeds: [ShardID] = []
 
   init(_ edge: EdgeReactor) {
     self.edge = edge
@@ -130,6 +128,8 @@ extension ReadingService {
     if let format = reader.wantedFormat, !findAudience(format, for: reader, connection) {
       return reader.poll == nil ? connection.report(.overBudget) : fail(reader, .overloaded, connection)
     }
+    // Its selection was too slow for the burst, and would make each turn of the burst longer.
+    if let audience = reader.audience, audience.isBarred, audience.format.selection != nil { return }
     reader.poll?.collectExcerpt()
     // Nothing is read for a connection with a full socket. The reader keeps its cursor and continues when the socket
     // drains.

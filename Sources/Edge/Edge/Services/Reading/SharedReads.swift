@@ -16,6 +16,8 @@ struct SharedReads {
     var shard: ShardID
     var after: Offset
     var filters: [Filter]
+    var known = Offset.zero
+    var due = Offset.zero
   }
 
   private struct CachedPage {

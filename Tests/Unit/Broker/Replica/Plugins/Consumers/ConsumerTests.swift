@@ -24,7 +24,6 @@ import Testing
     let harness = try Harness {
       $0.cluster.retention.bytes = 20_000
       $0.smallestErasure = 1000
-      $0.smallestSnapshotEveryBytes = 1000
     }
     harness.publish([Draft("kept")])
     send(harness, .open(name: "n", filters: [try Filter("a/#")], cursor: cursor(1)))

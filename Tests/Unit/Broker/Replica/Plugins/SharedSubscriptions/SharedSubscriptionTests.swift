@@ -366,7 +366,7 @@ extension Harness {
   func gap() throws {
     let harness = try Harness { settings in
       settings.cluster.retention = .init(age: .seconds(60), bytes: 20 << 10)
-      settings.smallestSnapshotEveryBytes = 1 << 10
+      settings.smallestErasure = 1 << 10
     }
     _ = harness.join()
     harness.share(.extendExpiry(seconds: 3600))
@@ -382,7 +382,7 @@ extension Harness {
       harness.tick(after: 1100)
       harness.settleTurns()
     }
-    let first = harness.replica.first
+    let first = harness.replica.state.oldestNeeded
     #expect(first > Offset(10))
     _ = harness.join()
     _ = harness.join(edge: 2)
@@ -397,7 +397,7 @@ extension Harness {
   func quiet() throws {
     let harness = try Harness { settings in
       settings.cluster.retention = .init(age: .seconds(60), bytes: 20 << 10)
-      settings.smallestSnapshotEveryBytes = 1 << 10
+      settings.smallestErasure = 1 << 10
     }
     _ = harness.join()
     harness.settleTurns()

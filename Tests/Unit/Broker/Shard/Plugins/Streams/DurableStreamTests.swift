@@ -144,7 +144,7 @@ import Testing
     state = try ShardState(snapshot: state.snapshot(), tables: .ofFeatures)
     #expect(Bytes("a").withUnsafeBytes { state.visibility.start(of: $0) } == Offset(1))
     try state.apply(log.command([.forgetTopics(before: Offset(3))]))
-    #expect(!state.visibility.hasDeletions)
+    #expect(state.visibility.starts.isEmpty)
   }
 
   @Test("Every refusal survives its way as an error of the shard")

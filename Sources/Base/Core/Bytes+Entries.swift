@@ -1,0 +1,26 @@
+extension Bytes {
+  /// The entries from this offset on. An `erased` entry that begins earlier is replaced by one that begins there.
+  public func entries(from offset: Offset) -> Bytes {
+    withUnsafeBytes { memory in
+      var at = 0
+      for entry in RecordSequence(trusting: memory) {
+        guard entry.offset < offset else { break }
+        at += entry.length
+        guard entry.lastOffset >= offset else { continue }
+        var shortened = ByteBuffer(capacity: entry.length + count - at)
+        shortened.append(erased: offset...entry.lastOffset, time: entry.time, term: entry.term)
+        shortened.append(slice(at..<count))
+        return shortened.freeze()
+      }
+      return at == 0 ? self : slice(at..<count)
+    }
+  }
+}
+
+extension ByteBuffer {
+  /// Appends the entry that stands for erased ones.
+  public mutating func append(erased offsets: ClosedRange<Offset>, time: WallTime, term: UInt64) {
+    let stamp = RecordStamp(offset: offsets.lowerBound, previous: offsets.upperBound, time: time, term: term)
+    ControlEntry.append(.erased, body: UnsafeRawBufferPointer(start: nil, count: 0), stamp: stamp, into: &self)
+  }
+}

@@ -1,0 +1,109 @@
+public import Core
+
+/// How much one shard keeps of which topics.
+public struct RetentionRules: Equatable, Sendable {
+  /// The topics that match a filter, and none of the filters that come before it.
+  struct Topics: Hashable, Sendable {
+    /// Nil matches everything.
+    var filter: Filter?
+    var except: [Filter] = []
+
+    func contains(_ topic: UnsafeRawBufferPointer) -> Bool {
+      filter?.matches(topic) != false && !except.contains { $0.matches(topic) }
+    }
+
+    func overlaps(_ other: Filter) -> Bool { filter?.overlaps(other) != false && !except.contains { $0.covers(other) } }
+  }
+
+  struct Rule: Equatable, Sendable {
+    var topics = Topics()
+    var ageMilliseconds = Int64.max
+    var bytes = Int.max
+    var bytesPerOwner: Int?
+  }
+
+  /// Of the settings. A leader with older ones must not undo them.
+  public private(set) var version: UInt64 = 0
+  /// The last one is for all other topics.
+  private(set) var all = [Rule()]
+
+  /// They keep everything.
+  public init() {}
+
+  /// Each split in the history of the shard has halved the sizes, unless one side got all topics of the rule. So the
+  /// shards need not know what the others hold.
+  public init(_ settings: ClusterSettings, for shard: ShardID, in map: ShardMap) {
+    version = settings.version
+    all = (settings.rules.map(Optional.some) + [nil]).enumerated().map { index, rule in
+      let earlier = settings.rules.prefix(index).map(\.filter)
+      let limits = settings.limits(of: rule)
+      let age = limits.age.flatMap { $0 == ClusterSettings.Limits.forever ? nil : Int64($0.milliseconds) }
+      return Rule(
+        topics: Topics(filter: rule?.filter, except: earlier.filter { rule?.filter.overlaps($0) != false }),
+        ageMilliseconds: age ?? .max, bytes: limits.bytes ?? .max, bytesPerOwner: limits.bytesPerUser)
+    }
+    var youngest = map.count
+    for ancestor in map.ancestry(of: shard) {
+      for child in map.children(of: ancestor) where child.index <= youngest {
+        divide(by: map.splits[child.index - 1].test)
+      }
+      youngest = ancestor.index
+    }
+  }
+
+  mutating func divide(by test: ShardMap.Test) {
+    for index in all.indices where all[index].bytes < .max && all[index].topics.isDivided(by: test) {
+      all[index].bytes = max(1, all[index].bytes / 2)
+    }
+  }
+
+  /// Whether messages must be counted by their topic or their owner.
+  public var areSpecific: Bool { all.count > 1 }
+  public var longestAgeMilliseconds: Int64 { all.reduce(0) { max($0, $1.ageMilliseconds) } }
+  public var totalBytes: Int { all.reduce(0) { $0 > .max - $1.bytes ? .max : $0 + $1.bytes } }
+
+  public func hasSameLimits(as other: RetentionRules) -> Bool { all == other.all }
+
+  /// Whether these rules can delete a message that the others keep.
+  public func mayKeepLess(than other: RetentionRules) -> Bool {
+    all.contains { rule in
+      guard let old = other.all.first(where: { $0.topics == rule.topics }) else { return true }
+      return rule.ageMilliseconds < old.ageMilliseconds || rule.bytes < old.bytes
+    }
+  }
+
+  @inline(__always) func index(of topic: UnsafeRawBufferPointer) -> Int {
+    all.count == 1 ? 0 : all.firstIndex { $0.topics.filter?.matches(topic) != false } ?? 0
+  }
+}
+
+extension RetentionRules.Topics {
+  /// Whether both sides of a split can have some of these topics.
+  func isDivided(by test: ShardMap.Test) -> Bool {
+    switch test {
+    case .filter(let taken): overlaps(taken) && filter.map(taken.covers) != true
+    case .hash(let prefixes): filter.map { (try? ShardMap(2, together: prefixes))?.shards(of: $0).count != 1 } ?? true
+    }
+  }
+
+  func coded(by c: Coder) -> Self {
+    Self(filter: c.optional(filter), except: c.list(except, atMost: ClusterSettings.maximumFilters))
+  }
+}
+
+extension RetentionRules: Coded {
+  public static let blanks = [RetentionRules()]
+
+  public func coded(by c: Coder) -> Self {
+    var rules = self
+    rules.version = c.number(version)
+    rules.all = c.list(all, atMost: ClusterSettings.maximumFilters + 1, blank: Rule()) { rule in
+      Rule(
+        topics: rule.topics.coded(by: c), ageMilliseconds: c.number(rule.ageMilliseconds), bytes: c.number(rule.bytes),
+        bytesPerOwner: c.optional(rule.bytesPerOwner, blank: 0) { c.number($0) })
+    }
+    let isValid = rules.all.allSatisfy { $0.ageMilliseconds > 0 && $0.bytes > 0 }
+    c.require(isValid && rules.all.last.map { $0.topics.filter == nil } == true, .outOfBounds)
+    return rules
+  }
+}

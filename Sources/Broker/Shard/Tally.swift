@@ -1,0 +1,149 @@
+public import Core
+
+/// The messages that a shard keeps for one rule. They are counted in stretches, which expire as a whole.
+///
+/// A stretch ends when it has a thirty-second of the bytes or of the time of all stretches. So there are only some
+/// hundred of them, and they are fine enough for any limit that they have grown up to.
+public struct Tally: Equatable, Sendable {
+  struct Stretch: Equatable {
+    var first: Offset
+    var last: Offset
+    /// 0 if it only has records that change a topic.
+    var lastMessage: Offset
+    var firstTime: WallTime
+    var lastTime: WallTime
+    var bytes: Int
+    var messages: UInt64
+  }
+
+  private static let resolution = 32
+  private static let smallestStretch = (bytes: 4096, milliseconds: Int64(250))
+
+  /// Oldest first.
+  private(set) var stretches: [Stretch] = []
+  private(set) var bytes = 0
+  /// The records up to this offset have expired.
+  private(set) var start = Offset.zero
+  /// The last of them that was a message.
+  private(set) var lastExpired = Offset.zero
+  /// Only for a count that is in progress.
+  public private(set) var expiredMessages: UInt64 = 0
+
+  public init() {}
+
+  @inline(__always) mutating func add(_ new: Stretch) {
+    bytes += new.bytes
+    let newest = stretches.count - 1
+    guard newest >= 0, !isComplete(stretches[newest], at: new.lastTime) else { return stretches.append(new) }
+    stretches[newest].extend(by: new)
+  }
+
+  @inline(__always) private func isComplete(_ stretch: Stretch, at time: WallTime) -> Bool {
+    let span = (time.milliseconds &- stretches[0].firstTime.milliseconds) / Int64(Self.resolution)
+    return stretch.bytes >= max(Self.smallestStretch.bytes, bytes / Self.resolution)
+      || time.milliseconds &- stretch.firstTime.milliseconds >= max(Self.smallestStretch.milliseconds, span)
+  }
+
+  /// Whether the newer stretches fill the size by themselves. So a rule keeps at least its size.
+  @inline(__always) func exceeds(_ size: Int) -> Bool { bytes >= size && bytes - stretches[0].bytes >= size }
+
+  /// When the oldest stretch reaches this age; nil if never.
+  func end(at ageMilliseconds: Int64) -> WallTime? {
+    guard let (end, isNever) = stretches.first?.lastTime.milliseconds.addingReportingOverflow(ageMilliseconds), !isNever
+    else { return nil }
+    return WallTime(milliseconds: end)
+  }
+
+  /// Removes what the rule no longer keeps. Returns the newest of these stretches.
+  @discardableResult mutating func expire(by rule: RetentionRules.Rule, at time: WallTime) -> Stretch? {
+    var newest: Stretch?
+    while exceeds(rule.bytes) || end(at: rule.ageMilliseconds).map({ $0 <= time }) == true {
+      let oldest = stretches.removeFirst()
+      bytes -= oldest.bytes
+      start = oldest.last
+      lastExpired = max(lastExpired, oldest.lastMessage)
+      expiredMessages &+= oldest.messages
+      newest = oldest
+    }
+    return newest
+  }
+
+  /// Adds offsets that have no messages, but may have other records.
+  mutating func cover(_ offsets: ClosedRange<Offset>, at time: WallTime) {
+    stretches.append(
+      Stretch(
+        first: offsets.lowerBound, last: offsets.upperBound, lastMessage: .zero, firstTime: time, lastTime: time,
+        bytes: 0, messages: 0))
+  }
+
+  /// Forgets the stretches, but not what has expired.
+  mutating func removeAll() {
+    stretches = []
+    bytes = 0
+  }
+
+  mutating func prepend(_ earlier: Tally) {
+    stretches = earlier.stretches + stretches
+    bytes += earlier.bytes
+    start = max(start, earlier.start)
+    lastExpired = max(lastExpired, earlier.lastExpired)
+  }
+
+  /// The other half of a split is taken to have as much as this one.
+  mutating func halve() {
+    for index in stretches.indices {
+      stretches[index].bytes /= 2
+      stretches[index].messages -= stretches[index].messages / 2
+    }
+    bytes = stretches.reduce(0) { $0 + $1.bytes }
+  }
+
+  public static func == (a: Tally, b: Tally) -> Bool {
+    a.stretches == b.stretches && a.start == b.start && a.lastExpired == b.lastExpired
+  }
+}
+
+extension Tally.Stretch {
+  /// `parts` are the earlier records of the same request, which must expire together with it.
+  @inline(__always) init(_ record: RecordView, parts: IncompleteRequests.Parts?) {
+    let isMessage = !record.isSilent
+    self.init(
+      first: parts?.offsets.lowerBound ?? record.offset, last: record.offset,
+      lastMessage: isMessage ? record.offset : .zero, firstTime: record.time, lastTime: record.time,
+      bytes: isMessage ? record.length + Int(clamping: parts?.bytes ?? 0) : 0,
+      messages: isMessage ? 1 + (parts?.count ?? 0) : 0)
+  }
+
+  @inline(__always) fileprivate mutating func extend(by later: Self) {
+    last = later.last
+    lastMessage = max(lastMessage, later.lastMessage)
+    lastTime = max(lastTime, later.lastTime)
+    bytes += later.bytes
+    messages &+= later.messages
+  }
+}
+
+extension Tally: Coded {
+  public static let blanks = [Tally()]
+  /// Stretches grow with their number, so even the largest offsets and times need far fewer.
+  private static let maximumStretches = 1 << 14
+
+  public func coded(by c: Coder) -> Self {
+    var tally = self
+    let blank = Stretch(
+      first: .zero, last: .zero, lastMessage: .zero, firstTime: .blank, lastTime: .blank, bytes: 0, messages: 0)
+    tally.stretches = c.list(stretches, atMost: Self.maximumStretches, blank: blank) {
+      Stretch(
+        first: c.value($0.first), last: c.value($0.last), lastMessage: c.value($0.lastMessage),
+        firstTime: WallTime(milliseconds: c.number($0.firstTime.milliseconds)),
+        lastTime: WallTime(milliseconds: c.number($0.lastTime.milliseconds)), bytes: c.number($0.bytes),
+        messages: c.number($0.messages))
+    }
+    tally.start = c.value(start)
+    tally.lastExpired = c.value(lastExpired)
+    let isValid = tally.stretches.allSatisfy { $0.first > .zero && (0..<1 << 48).contains($0.bytes) }
+    c.require(isValid, .outOfBounds)
+    tally.bytes = isValid ? tally.stretches.reduce(0) { $0 + $1.bytes } : 0
+    return tally
+  }
+}

@@ -1,0 +1,190 @@
+"""Retention rules: one log, in which some topics are kept for longer than others."""
+
+import json
+import pathlib
+import secrets
+
+import pytest
+
+from harness.access import create_token
+from harness.cluster import Cluster, is_balanced
+from harness.node import Node, until
+from harness.splitting import set_rules
+from harness.stored import JSON, read, run, succeed
+
+
+def publish_all(node, topics, data="x"):
+    status, _, body = node.request("POST", "/v1/publish", json.dumps([{"topic": topic, "data": data} for topic in topics]), JSON)
+    assert (status, json.loads(body)["failed"]) == (200, 0)
+
+
+def pages(node, query, start):
+    """Returns the events and the gaps of all pages."""
+    events, gaps = [], []
+    while True:
+        page = node.json(f"/v1/events?{query}&{start}")
+        events += page["events"]
+        gaps += [page["gap"]] if "gap" in page else []
+        if not page["events"] and "gap" not in page:
+            return events, gaps
+        start = "cursor=" + page["cursor"]
+
+
+def log_bytes(node):
+    while True:
+        try:
+            return sum(file.stat().st_size for file in pathlib.Path(node.data, "shards").rglob("*.log"))
+        except FileNotFoundError:
+            continue
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(edges=1, shards=1, broker_options=("--retention", "30d,1MiB")) as cluster:
+        set_rules(cluster.edges[0], "telemetry/#=1h,chat/#=365d:1GiB")
+        yield cluster
+
+
+@pytest.mark.parametrize("busy, quiet", [("telemetry/1", ["orders/1", "chat/1"]), ("logs/1", ["telemetry/2", "chat/2"])])
+def test_a_busy_neighbour_deletes_only_its_own_history(cluster, busy, quiet):
+    edge = cluster.edges[0]
+    for topic in [busy, *quiet]:
+        edge.publish(topic, "first")
+
+    def has_lost_its_first_message():
+        edge.publish(busy, "x" * 200_000)
+        return edge.json(f"/v1/events?topic={busy}&since=earliest&limit=1")["events"][0]["data"] != "first"
+
+    until(has_lost_its_first_message, 60)
+    assert [[event["data"] for event in read(edge, topic)] for topic in quiet] == [["first"], ["first"]]
+
+
+def test_a_rule_keeps_messages_longer_than_the_default_and_cannot_be_forgotten():
+    with Node("--shards", "1", "--retention", "1s", "--topic-retention", "chat/#=365d") as node:
+        publish_all(node, ["chat/1", "other"])
+        until(lambda: not read(node, "other"), 60)
+        node.kill()
+        for options, age in [((), "365d"), (("--topic-retention", "chat/#=30d"), "30d")]:
+            node.options = ("--retention", "1s", *options)
+            node.start()
+            assert node.json("/v1/settings")["settings"]["topic-retention"].startswith(f"chat/#={age}")
+            # If the node was killed before the removal had reached the disk, it removes the expired message again.
+            until(lambda: not read(node, "other"), 60)
+            assert [event["topic"] for event in read(node, "#")] == ["chat/1"]
+            node.kill()
+
+
+def test_a_rule_limits_the_bytes_of_each_user(tmp_path):
+    secret = secrets.token_hex(32).encode()
+    (tmp_path / "secret").write_bytes(secret)
+    (tmp_path / "rules").write_text("users manage #, subscribe #, writes unlimited\nuser root admin\n")
+    access = ("--access", str(tmp_path / "rules"), "--jwt-secret-file", str(tmp_path / "secret"))
+    with Node("--shards", "1", "--topic-retention", "chat/#=365d:4KiB/user", *access) as node:
+        def request(user, path, body="x" * 1000, **headers):
+            return node.request("POST", path, body, {"Authorization": f"Bearer {create_token(secret, user, 600)}", **headers})
+
+        batch = json.dumps([{"topic": f"chat/{number}", "data": "x" * 1000} for number in range(10)] + [{"topic": "chat/0", "data": "small"}])
+        assert json.loads(request("ann", "/v1/publish", batch, **JSON)[2])["published"] == 4
+        assert [request("ann", f"/v1/topics/chat/{name}", "", **{"Tidings-Close": "true"})[0] for name in ("new", "1")] == [507, 200]
+        # Its messages fill the log until they are erased.
+        succeed("topics", "delete", "chat/0", "--url", node.url, "--token", create_token(secret, "root", 600))
+        for stop in (node.kill, node.terminate):
+            stop()
+            node.start()
+            status, _, body = request("ann", "/v1/topics/chat/9")
+            assert (status, b"Your stored messages have reached their limit" in body) == (507, True)
+        assert (request("bob", "/v1/topics/chat/0")[0], request("ann", "/v1/topics/other")[0]) == (200, 200)
+
+
+def test_rules_change_any_number_of_times_and_keep_the_order():
+    with Node("--shards", "1") as node:
+        topics = [f"{number}/a" for number in range(60)]
+        for topic in topics:
+            node.publish(topic, "x")
+            set_rules(node, f"{topic[:-1]}#=forever")
+        assert [event["topic"] for event in read(node, "#")] == topics
+        assert node.json("/v1/cluster/shards")["planned"] == 1
+
+
+def test_a_change_names_what_it_deletes_and_what_looks_wrong():
+    with Node("--shards", "1") as node:
+        def preview(rules):
+            return run("settings", "set", "topic-retention", rules, "--dry-run", "--url", node.url).stderr
+
+        for _ in range(10):
+            publish_all(node, ["audit/1", "other"] * 500)
+        assert "no stored topic matches adit/#" in (typo := preview("adit/#=1s")) and "deletes" not in typo
+        assert "but its disk has room for" in preview("audit/#=1000TiB")
+        until(lambda: "this deletes 5000 messages" in preview("audit/#=1s"), what="the messages to be a second old")
+        set_rules(node, "audit/#=1s")
+        until(lambda: len(read(node, "#")) == 5000, what="the rule to apply")
+        set_rules(node, "none")
+        node.kill()
+        node.start()
+        assert {event["topic"] for event in read(node, "#")} == {"other"}
+
+
+def test_a_gap_is_true_and_comes_once():
+    with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node:
+        before = node.json("/v1/events?topic=%23")["cursor"]
+        for _ in range(5):
+            publish_all(node, ["audit/1", "other"] * 200)
+        until(lambda: not read(node, "other") and not node.json("/v1/topics?topic=other")["topics"], 30, "the other topic to expire")
+        for filter, start, expected in [("%23", "since=earliest", 0), ("%23", f"cursor={before}", 1), ("audit/%23", f"cursor={before}", 0)]:
+            events, gaps = pages(node, f"topic={filter}&limit=70", start)
+            assert (len(events), len(gaps)) == (1000, expected), (filter, start)
+
+
+def test_a_chat_outlives_a_flood():
+    """The disks stay small, also while a broker is down. That broker and a new one get the chat."""
+    with Cluster(edges=0, shards=1, broker_options=("--topic-retention", "chat/#=forever,telemetry/#=4MiB")) as cluster:
+        leader = cluster.leader_of(0)
+        away, other = [broker for broker in cluster.brokers if broker is not leader]
+        away.kill()
+        for number in range(300):
+            publish_all(leader, [f"telemetry/{device}" for device in range(100)], "x" * 5000)
+            leader.publish("chat/room", str(number))
+        until(lambda: max(log_bytes(leader), log_bytes(other)) < 20 << 20, 60, "150 MB to shrink")
+        away.start()
+        cluster.wait_healthy(60)
+        added = cluster.add("broker-4", "broker").start()
+        succeed("settings", "set", "replace-after", "5s", "--url", other.url)
+        leader.kill()
+        until(lambda: is_balanced(other, [away.name, other.name, added.name]), 90, "the new broker to copy the log")
+        until(lambda: max(log_bytes(away), log_bytes(added)) < 20 << 20, 60, "their logs to be small")
+        assert [event["data"] for event in read(added, "chat/#")] == [str(number) for number in range(300)]
+
+
+def test_a_reader_that_never_catches_up_is_told():
+    with Node("--shards", "1", "--topic-retention", "brief=1s") as node:
+        def is_told():
+            nonlocal cursor
+            publish_all(node, ["brief", "kept"])
+            page = node.json(f"/v1/events?topic=%23&limit=1&cursor={cursor}")
+            cursor = page["cursor"]
+            return page.get("gap")
+
+        cursor = node.json("/v1/events?topic=%23")["cursor"]
+        for _ in range(30):
+            publish_all(node, ["brief", "kept"])
+        until(lambda: publish_all(node, ["brief", "kept"]) or len(read(node, "kept")) > len(read(node, "brief")) + 40, 30, "messages to expire")
+        assert "skipped" not in until(is_told, 30, "a gap")
+
+
+def test_another_rule_does_not_delete_an_empty_stream():
+    with Node("--shards", "1", "--topic-retention", "brief=1s") as node:
+        assert node.request("PUT", "/v1/streams/runs/1", "", {"Content-Type": "text/plain"})[0] == 201
+        node.publish("other", "x")
+        set_rules(node, "brief=1s,chat/#=365d")
+        node.publish("brief", "x")
+        until(lambda: not node.json("/v1/topics?topic=brief")["topics"], 30, "the node to forget what has expired")
+        assert node.request("HEAD", "/v1/streams/runs/1")[0] == 200
+
+
+def test_removed_messages_do_not_displace_others():
+    with Node("--shards", "1", "--topic-retention", "chat/#=1MiB") as node:
+        node.publish("chat/1", "kept")
+        for _ in range(30):
+            position = node.publish("chat/2", "x" * 100_000)["position"]
+            assert node.request("DELETE", f"/v1/history?topic=chat/2&position={position}")[0] < 300
+        assert len(read(node, "chat/1")) == 1
