@@ -66,6 +66,7 @@ let modules: [Module] = [
   Module(
     path: "Sources/Features/Webhooks", kind: .plugin,
     imports: ["Core", "JSON", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "Failures", "COpenSSL"]),
+  Module(path: "Sources/Features/Postgres", kind: .plugin, imports: ["Core", "JSON", "ShardAPI", "EdgeKit"]),
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
@@ -151,7 +152,7 @@ let modules: [Module] = [
       "Core", "Routing", "Hosting", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "FeatureKit", "Consumers",
       "Presence",
       "SharedSubscriptions", "MQTTSessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
-      "Failures", "Pusher", "Mercure",
+      "Failures", "Postgres", "Pusher", "Mercure",
       "Sealing", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Links",
       "Broker", "Logging",
     ]),
@@ -181,7 +182,7 @@ let modules: [Module] = [
     imports: [
       "Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "EdgeKit", "Logging", "Configuration",
       "Node", "Linux", "TLS",
-      "Client", "SecureLinks",
+      "Client", "SecureLinks", "CPostgres",
     ]),
   Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
   Module(path: "Sources/Programs/Terminal", kind: .shell, imports: ["Core", "Configuration"]),
@@ -190,7 +191,7 @@ let modules: [Module] = [
     imports: [
       "CLinux", "Core", "JSON", "HTTP", "ShardAPI", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access",
       "Security", "Logging", "Configuration", "Node", "Client", "Terminal",
-      "Restore", "EdgeKit", "COpenSSL",
+      "Restore", "EdgeKit", "COpenSSL", "CWeb",
     ]),
   Module(
     path: "Sources/Programs/tidings-lab", kind: .program,
@@ -236,6 +237,8 @@ let cTargets: [Target] =
     .systemLibrary(
       name: "CCurl", path: "Sources/System/C/CCurl", pkgConfig: "libcurl", providers: [.apt(["libcurl4-openssl-dev"])]),
     .systemLibrary(
+      name: "CPostgres", path: "Sources/System/C/CPostgres", pkgConfig: "libpq", providers: [.apt(["libpq-dev"])]),
+    .systemLibrary(
       name: "COpenSSL", path: "Sources/System/C/COpenSSL", pkgConfig: "openssl", providers: [.apt(["libssl-dev"])]),
   ]
 
@@ -249,6 +252,8 @@ func closure(of name: String) -> Set<String> {
   return module.imports.reduce(into: [name]) { $0.formUnion(closure(of: $1)) }
 }
 
+let otherFiles = ["Admin": ["Clients/README.md", "Webhooks/README.md", "Web"], "Postgres": ["schema.sql"]]
+
 let moduleTargets: [Target] = modules.map { module in
   let skipsOptimiser = hasChecks && rarelyRun.contains(module.name)
   let settings = strict + release + (skipsOptimiser ? [.unsafeFlags(unoptimised)] : [])
@@ -260,7 +265,7 @@ let moduleTargets: [Target] = modules.map { module in
     name: module.name,
     dependencies: dependencies(module.imports),
     path: module.path,
-    exclude: module.name == "Admin" ? ["README.md", "Clients/README.md", "Webhooks/README.md", "Web"] : ["README.md"],
+    exclude: ["README.md"] + otherFiles[module.name, default: []],
     packageAccess: module.kind != .plugin,
     swiftSettings: settings)
 }
@@ -306,6 +311,7 @@ let testTargets: [Target] =
     tests("Unit/Protocols/MQTTSessions", ["MQTTSessions", "SharedSubscriptions", "MQTT", "ShardAPI"]),
     tests("Unit/Features/ManagedAccess", ["ManagedAccess", "Access", "Security", "ShardAPI", "FeatureKit"]),
     tests("Unit/Features/Failures", ["Failures", "EdgeKit", "ShardAPI"]),
+    tests("Unit/Features/Postgres", ["Postgres", "EdgeKit", "JSON"]),
     tests("Unit/Features/Webhooks", ["Webhooks", "EdgeKit"]),
     tests("Unit/Protocols/Pusher", ["Pusher", "EdgeKit"]),
     tests("Unit/Cluster/Gossip", ["Gossip"], isOptimised: true),

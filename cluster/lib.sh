@@ -1,7 +1,7 @@
 # Functions that cluster/up and Tests/run share. Source this file; do not run it. It expects the repository's path in $root.
 
 # The Debian packages that a build needs.
-build_packages=(zlib1g-dev libssl-dev libnghttp2-dev libcurl4-openssl-dev pkg-config libmimalloc2.0)
+build_packages=(zlib1g-dev libssl-dev libnghttp2-dev libcurl4-openssl-dev libpq-dev pkg-config libmimalloc2.0)
 
 # The build with checks (see Package.swift) has its own folder, so that switching between the two compiles nothing.
 scratch="$root/.build${WITH_CHECKS:+/checked}"

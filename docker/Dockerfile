@@ -10,7 +10,7 @@ ARG BASE=debian:bookworm-slim
 ARG PROGRAM=compiled
 
 FROM ${SWIFT} AS compiled
-RUN apt-get update && apt-get install -y --no-install-recommends libcurl4-openssl-dev libnghttp2-dev libssl-dev pkg-config zlib1g-dev && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install -y --no-install-recommends libcurl4-openssl-dev libnghttp2-dev libpq-dev libssl-dev pkg-config zlib1g-dev && rm -rf /var/lib/apt/lists/*
 COPY . /build
 RUN cd /build && swift build -c release -debug-info-format none --product tidings --static-swift-stdlib \
  && mkdir -p /program/bin && strip --strip-debug -o /program/bin/tidings .build/release/tidings && rm -rf .build
@@ -22,7 +22,7 @@ COPY . /
 FROM ${PROGRAM} AS program
 
 FROM ${BASE}
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libcurl4 libnghttp2-14 libssl3 libstdc++6 zlib1g && rm -rf /var/lib/apt/lists/* \
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libcurl4 libnghttp2-14 libpq5 libssl3 libstdc++6 zlib1g && rm -rf /var/lib/apt/lists/* \
  && useradd --uid 7400 --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin tidings \
  && install -d -o tidings -g tidings -m 0700 /var/lib/tidings
 COPY --from=program /program /usr/local

@@ -54,6 +54,7 @@ public final class SimulatedCluster {
   private(set) var lodgers: SimulatedLodgers?
   private(set) var moderator: SimulatedModerator?
   let receiver: SimulatedReceiver?
+  let database: SimulatedDatabase?
   var nextMessage: UInt32 = 1
   /// Whether random faults and the operator's procedures may begin.
   var injectsFaults = true
@@ -74,6 +75,7 @@ public final class SimulatedCluster {
     self.plan = plan
     self.listener = listener
     receiver = plan.hasWebhook ? SimulatedReceiver(plan) : nil
+    database = plan.hasDatabase ? SimulatedDatabase(seed: plan.seed) : nil
     splitter = plan.splits ? SimulatedSplitter(seed: plan.seed) : nil
     random = SeededGenerator(seed: plan.seed)
     clientRandom = SeededGenerator(seed: plan.seed ^ 0x6d71_7474)
@@ -81,6 +83,7 @@ public final class SimulatedCluster {
     ledger = Ledger(
       topics: plan.topics, clients: plan.clients + plan.workers,
       removesExpiredTopics: plan.hasShortRetention)
+    ledger.database = database
     if plan.changesSettings { administrator = SimulatedAdministrator(seed: plan.seed) }
     for index in 0..<plan.brokers + plan.edges {
       let isBroker = index < plan.brokers
@@ -118,6 +121,7 @@ public final class SimulatedCluster {
     streamReaders = streamWriters.map { SimulatedStreamReader(of: $0, seed: plan.seed) }
     let applications = "{\(SimulatedPusherClient.application), \(SimulatedMercureClients.application)}"
     operatorFiles.write(applications, to: SimulationPlan.applicationsPath)
+    operatorFiles.write("postgresql://database/shop", to: SimulatedDatabase.urlFile)
     operatorFiles.write(SimulatedUsers.secret, to: SimulationPlan.tokenSecretPath)
     operatorFiles.write(SimulatedUsers.rules(admittingGuest: true), to: SimulationPlan.rulesPath)
     operatorFiles.write("the secret of the simulated cluster\n", to: SimulationPlan.secretPath)
@@ -220,6 +224,7 @@ public final class SimulatedCluster {
       soon { self.ticker?.begin(self) }
     }
     if let receiver { soon { receiver.performNextAction(self) } }
+    if let database { soon { database.performNextAction(self) } }
     soon(checkMemory)
   }
 

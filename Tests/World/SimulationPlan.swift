@@ -58,6 +58,7 @@ public struct SimulationPlan: Sendable {
   /// An operator lists, traces and disconnects clients, and the nodes store the events of clients.
   var managesClients = false
   var hasWebhook = false
+  var hasDatabase = false
   var hasPipeliningProducer = false
   /// Unstored messages, and subscribers that want only the newest ones.
   var hasTicker = false
@@ -208,6 +209,7 @@ public struct SimulationPlan: Sendable {
     http2Percent = draw(0, 30, 100)
     // The following clients need all messages when they reconnect.
     guard !hasShortRetention else { return }
+    hasDatabase = seed % 7 < 3
     hasPipeliningProducer = draw.one(in: 3)
     streamWriters = draw(0, 0, 0, 1, 2, 3)
     clients = draw(0, 0, 1, 2, 3, 4)
@@ -260,6 +262,7 @@ public struct SimulationPlan: Sendable {
       streamWriters = 0
       redisClients = 0
       hasWebhook = false
+      hasDatabase = false
       meanFaultMilliseconds = draw(500, 2000)
       faultDurationPercent = draw(20, 50)
       setFaults([
@@ -270,6 +273,8 @@ public struct SimulationPlan: Sendable {
     case 5...8:
       // A replaced disk is a lost disk, so no other disk is damaged.
       hasOperator = true
+      // It may restore the brokers, but not the database.
+      hasDatabase = false
       damageableBrokers = []
       // If all other nodes restart too, none knows the name of a broker that was replaced. Only this time helps then.
       replaceAfterSeconds = 30
@@ -340,7 +345,7 @@ public struct SimulationPlan: Sendable {
   /// select them.
   var wildcard: String {
     duration == .zero || lasting != nil || streamWriters > 0 || hasHostileClient || hasPipeliningProducer || hasTicker
-      || hasMercure
+      || hasMercure || hasDatabase
       ? "+" : "#"
   }
 
@@ -373,6 +378,7 @@ public struct SimulationPlan: Sendable {
     if machine.isBroker { text += " " + brokerOptions }
     // Edges learn these from the brokers.
     if machine.isBroker, !rules.isEmpty { text += " --topic-retention " + topicRetention }
+    if hasDatabase { text += " --postgres-file \(SimulatedDatabase.urlFile) --postgres-topics db/#" }
     if managesClients { text += " --client-events stored" }
     if hasTicker { text += " --unstored n/rule,\(redisPrefix)n/redis/+" }
     if redisPrefix.isEmpty { text += " --redis-prefix none" }

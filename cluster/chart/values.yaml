@@ -27,6 +27,13 @@ tls:
   # Whether the authority in its key ca.crt identifies clients by their certificates.
   clientCertificates: false
 
+# Brokers publish what this database commits.
+postgres:
+  # A Secret with the key 'url'.
+  secret: ""
+  # The topics to which it may publish. Example: [orders/#]
+  topics: []
+
 # The settings of the cluster: retention, topic-retention, unstored, max-message, replicas, replace-after and durability.
 # Every upgrade applies them, without a restart. One that is left out gets its default. Example: {retention: "7d,500MiB", replicas: 5}
 settings: {}

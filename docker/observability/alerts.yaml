@@ -223,6 +223,21 @@ groups:
           summary: "A webhook or a group has given up messages: see why with `tidings failures`, and send them again or discard them"
           description: Their receiver does not have them. They stay in the topic of failures until they expire.
 
+      - alert: TidingsDatabaseRowsWait
+        expr: max by (job) (tidings_postgres_up) == 0 or max by (job) (tidings_postgres_lag_seconds) > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "What PostgreSQL commits does not reach its subscribers: see why with `tidings status`"
+          description: The rows wait in the table tidings.outbox, and none is lost.
+
+      - alert: TidingsDatabaseRowsRefused
+        expr: max by (job) (tidings_postgres_refused_rows) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has refused {{ $value }} rows of PostgreSQL: see why in the table tidings.failures, and publish them again or delete them"
+          description: Their subscribers do not have them.
+
       - alert: TidingsDiskLow
         expr: tidings_disk_free_bytes < 1e9 or tidings_disk_free_bytes < on (job, instance) 0.1 * sum by (job, instance) (tidings_journal_bytes)
         for: 5m

@@ -7,7 +7,7 @@
 /// digits of base64url, and is the offset plus one, or 0 if the shard is not listed. Positions after this part replace
 /// its own, so a client can advance a cursor without unpacking it.
 ///
-/// A poll that has not caught up can add `~known` and `~due`, each with its positions.
+/// A cursor from a database can have a `DatabaseSnapshot` among its positions. A poll that has not caught up can add `~known` and `~due`, each with its positions.
 public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   /// The largest number of shards in a cluster, and therefore of positions in a cursor.
   public static let maximumPositions = 1024
@@ -26,6 +26,7 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   public var known: [Position] = []
   /// Where the reader is told of messages that have expired ahead of it, even if later ones have expired since.
   public var due: [Position] = []
+  public var seen: DatabaseSnapshot?
 
   public init(cluster: ClusterID, positions: [Position] = []) {
     self.cluster = cluster
@@ -66,6 +67,7 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
 
   /// Writes what follows the positions.
   public func writeNotes(into buffer: inout ByteBuffer) {
+    if let seen { buffer.append(text: "~" + seen.text) }
     guard !known.isEmpty || !due.isEmpty else { return }
     buffer.append(text: "~known")
     Cursor.write(known, into: &buffer)
@@ -153,16 +155,24 @@ extension Cursor {
     guard text.utf8.count <= Cursor.maximumLength else {
       throw CursorError(description: "the cursor is too long; \(hint)")
     }
-    let parts = text.split(separator: "~", omittingEmptySubsequences: false)
+    var parts = text.split(separator: "~", omittingEmptySubsequences: false)
     guard parts.count >= 2, parts[0] == "v1" else {
       throw CursorError(description: "this is not a cursor, or its version is unknown; \(hint)")
     }
     guard let cluster = ClusterID(parts[1]) else {
       throw CursorError(description: "the cluster in the cursor must have twelve hexadecimal digits; \(hint)")
     }
+    var seen: DatabaseSnapshot?
+    if let index = parts[2...].firstIndex(where: { $0.hasPrefix("db-") }) {
+      seen = DatabaseSnapshot(parts.remove(at: index))
+      if seen == nil {
+        throw CursorError(description: "the part of the cursor that begins with db- is not valid; \(hint)")
+      }
+    }
     let mark = parts.firstIndex(of: "known") ?? parts.count
     self.init(cluster: cluster, positions: try Cursor.positions(in: parts[2..<mark]))
     let dueMark = parts[mark...].firstIndex(of: "due") ?? parts.count
+    self.seen = seen
     known = try Cursor.positions(in: parts[mark..<dueMark].dropFirst())
     due = try Cursor.positions(in: parts[dueMark...].dropFirst())
   }
@@ -208,7 +218,7 @@ extension Cursor {
     return offsets
   }
 
-  fileprivate static func decimal<T: FixedWidthInteger>(_ text: Substring) -> T? {
+  static func decimal<T: FixedWidthInteger>(_ text: Substring) -> T? {
     guard !text.isEmpty, text.utf8.allSatisfy(\.isDigit) else { return nil }
     return T(text)
   }

@@ -81,6 +81,8 @@ extension ShardReplica {
     case .accepting: return space.disk.level == .ample ? check.damage.map { .damaged($0) } ?? .ok : .full
     case .full: return .full
     case .failed(let error): return .failed("\(error)")
+    // Placement would take the copy for a failed one, and begin it again. On a slow disk it would never end.
+    case .damaged(.unfinishedReset) where transfers.isInstalling: return .ok
     case .damaged(let damage): return .failed("\(damage)")
     }
   }

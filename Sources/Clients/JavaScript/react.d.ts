@@ -1,4 +1,4 @@
-import type { Client, Filters, Gap, Member, Run, RunOptions, Start, TidingsError, TidingsEvent } from "./tidings.js";
+import type { Client, Filters, Gap, LoadContext, Member, Run, RunOptions, Start, TidingsError, TidingsEvent } from "./tidings.js";
 
 export interface Live {
   /** Why the hook receives nothing more, or nothing more of `error.topics`. */
@@ -18,6 +18,13 @@ export interface SubscriptionHookOptions<Data> extends Start {
 export function useSubscription<Data = unknown>(
   client: Client | null, filters: Filters | null, options?: SubscriptionHookOptions<Data>,
 ): Live & { events: readonly TidingsEvent<Data>[]; ended: boolean };
+
+/** Returns the data of `load`, with all later events applied to it. It loads again after a gap, and when `key` changes. */
+export function useLoaded<State, Data = unknown>(client: Client | null, filters: Filters | null, options: {
+  load(context: LoadContext & { signal: AbortSignal }): Promise<{ data: State; cursor: string }>;
+  apply(data: State, event: TidingsEvent<Data>): State;
+  key?: unknown;
+}): Live & { data?: State };
 
 /** Returns the latest events of one topic and all that follow, oldest first, without those that were removed. `loadOlder` puts the previous page before them. */
 export function useHistory<Data = unknown>(client: Client | null, topic: string | null, options?: { pageSize?: number }): Live & {

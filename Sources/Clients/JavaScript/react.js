@@ -54,6 +54,22 @@ export function useSubscription(client, filters, options = {}) {
   });
 }
 
+export function useLoaded(client, filters, options) {
+  const latest = useRef(options);
+  useEffect(() => void (latest.current = options));
+  return useLive(client, filters && [filters, options.key], {}, (update, signal) => {
+    client.subscribe(filters, (event) => update(({ data }) => ({ data: latest.current.apply(data, event) })), {
+      signal,
+      load: async ({ now }) => {
+        const { data, cursor } = await latest.current.load({ now, signal });
+        update({ data, error: undefined });
+        return cursor;
+      },
+      onError: (error) => update({ error }),
+    });
+  });
+}
+
 /** The notices stay in the list, because a page that is on its way can still have their messages. */
 function withoutRemoved(events) {
   const removed = new Set(events.flatMap(({ type, properties }) => (type === "tidings.removed" && properties?.removed) || []));

@@ -81,9 +81,19 @@ export interface Start {
   since?: string;
 }
 
+export interface LoadContext {
+  /** The cursor after all messages that exist now. */
+  now(): Promise<string>;
+}
+
 export interface SubscribeOptions extends Start, Abortable {
   /** A key of `localStorage` under which the cursor is kept between visits. */
   storage?: string;
+  /**
+   * Shows the application's state, and returns the cursor after it: that of `tidings.cursor()` in PostgreSQL, or that of `now()` before it
+   * loads, with which messages can repeat. It is called at the start, after each gap, and until it succeeds.
+   */
+  load?(context: LoadContext): Promise<string>;
   /** The node has confirmed the start. With `retained`, the handler has received all current values. */
   onStart?(subscription: Subscription): void;
   onGap?(gap: Gap, subscription: Subscription): void;

@@ -37,6 +37,7 @@ const FEW = 8; // grants that fit into a header; suspects that are examined one 
 // The HTTP status for WebSocket error codes. All others count as 400.
 const STATUS = { unauthorized: 401, forbidden: 403, "grant-refused": 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, "memory-full": 507, "user-full": 507, unavailable: 503 };
 const CLOSED = "tidings.closed"; // the type of the notice that no message follows on a topic
+const REVERTED = "tidings.reverted"; // the type of the notice that a database has lost transactions of a topic
 const JOINED = ["text", "reasoning"]; // the types whose consecutive pieces are one text
 const FIRST_EVENT = "first-event"; // a property of the end of a complete run: the type of the message with which it has begun
 const STARTING = 5_000; // ms after which a run that is not stored counts as expired
@@ -103,7 +104,7 @@ export class Cursor {
     const [version, cluster, ...places] = text.split("~known")[0].split("~"); // Only the next poll needs the rest.
     if (version !== "v1" || !cluster) throw new TypeError(`not a valid cursor: ${text}`);
     this.cluster = cluster;
-    const pairs = places.flatMap((place) => (place.includes(".") ? [place.split(".")] : Cursor.#unpack(place)));
+    const pairs = places.filter((place) => !place.startsWith("db-")).flatMap((place) => (place.includes(".") ? [place.split(".")] : Cursor.#unpack(place)));
     this.places = new Map(pairs.map(([shard, offset]) => [Number(shard), BigInt(offset)]));
   }
 
@@ -156,6 +157,24 @@ export class Cursor {
   }
 }
 
+/** The transactions that an application had seen when it selected `tidings.cursor()`. Subscriptions share a stream, so each skips its own. */
+class Snapshot {
+  static of(cursor) {
+    const text = /~db(-\d+){3,}/.exec(cursor)?.[0];
+    return text ? new Snapshot(text) : null;
+  }
+
+  constructor(text) {
+    const [source, lastRow, end, ...open] = text.split("-").slice(1).map(BigInt);
+    Object.assign(this, { text, source, lastRow, end, open });
+  }
+
+  has({ properties }) {
+    const [source, transaction, row] = properties?.["tidings-commit"]?.split("-").map(BigInt) ?? [];
+    return source === this.source && row <= this.lastRow && transaction > 0n && transaction < this.end && !this.open.includes(this.end - transaction);
+  }
+}
+
 /** Filters, a handler, and the cursor up to which the handler has received everything. */
 class Subscription {
   received = null; // known when the server has sent the start cursor
@@ -165,6 +184,7 @@ class Subscription {
   latest = null; // the position of the last message, until a notice about it follows
   closing = null; // the latest notice that a topic is closed
   isRefused = false;
+  loading = null; // `{at, attempt}` of the last call of `load`
   #closed = new Set(); // topics without further messages
   #saving = false;
   #hasStarted = false;
@@ -179,11 +199,12 @@ class Subscription {
     const { since, last, retained } = options;
     // The first of these options that is set. Without any, the subscription starts with new messages.
     this.start = cursor ? { cursor } : retained ? { retained } : last !== undefined ? { last } : since ? { since } : {};
+    this.seen = Snapshot.of(cursor);
   }
 
   /** The current cursor. Pass it as `cursor` to resume from here, on any page, any node and any transport. */
   get cursor() {
-    return this.received?.toString() ?? this.start.cursor ?? null;
+    return this.received ? `${this.received}${this.seen?.text ?? ""}` : this.start.cursor ?? null;
   }
 
   get beginsNow() {
@@ -260,7 +281,13 @@ class Subscription {
       this.closing = event;
       return this.#end(event.topic);
     }
-    callSafely(this.handler, event, this);
+    if (event.type === REVERTED && this.options.load) this.client.reload(this);
+    else if (!this.seen?.has(event)) callSafely(this.handler, event, this);
+  }
+
+  tellGap(gap) {
+    this.options.onGap?.(gap, this);
+    if (this.options.load) this.client.reload(this);
   }
 
   /** Whether nothing follows, because all topics are closed or refused. */
@@ -634,14 +661,47 @@ export class Client {
    * reports that a topic is closed. If all are, `subscription.ended` is true, and nothing follows. `onError(error,
    * subscription)` reports that the server has refused `error.topics`, and the subscription continues with its other
    * filters; by default, the client's `onError` does. It also reports when `token` or `grants` fails, and is tried again.
-   * `signal` unsubscribes when it is aborted.
+   * `signal` unsubscribes when it is aborted. `load({now})` shows the application's state, and returns the cursor after it. It is
+   * called instead of any other start, again after a gap, and until it succeeds. `now()` resolves to the present cursor.
    */
   subscribe(filters, handler, options = {}) {
     const subscription = new Subscription(this, [filters].flat(), handler, options);
     if (options.signal?.aborted) return subscription;
     subscription.detach = onAbort(options.signal, () => subscription.unsubscribe());
-    this.#admit(subscription);
+    if (options.load) this.reload(subscription);
+    else this.#admit(subscription);
     return subscription;
+  }
+
+  /** Keeps a subscription out of the stream until its `load` has returned a cursor. */
+  async reload(subscription) {
+    const before = subscription.loading;
+    // A gap right after a load would otherwise cause an endless row of requests.
+    const loading = (subscription.loading = { attempt: before && Date.now() - before.at < BACKOFF.most ? before.attempt + 1 : 0, at: Date.now() });
+    const wasActive = this.subscriptions.has(subscription);
+    if (before && !wasActive) return; // `onGap` has unsubscribed.
+    this.#suspend(subscription);
+    this.#waiting.set(subscription, false);
+    if (wasActive) queueMicrotask(() => (this.#socket || this.#isSpread ? this.#scheduleChanges() : this.#replace()));
+    const now = async () => (await this.#retry((signal) => this.ask(subscription.filters, {}, { signal }))).cursor;
+    for (; ; loading.attempt += 1) {
+      await (loading.attempt > 0 ? pause(backoff(loading.attempt - 1)) : null);
+      if (!this.#waiting.has(subscription)) return;
+      try {
+        const cursor = await subscription.options.load({ now });
+        if (typeof cursor !== "string") throw new TypeError("'load' must return a cursor: that of tidings.cursor(), or that of now() before it loads");
+        new Cursor(cursor);
+        Object.assign(subscription, { start: { cursor }, seen: Snapshot.of(cursor) });
+        break;
+      } catch (error) {
+        if (!this.#waiting.has(subscription)) return;
+        if (error instanceof Refused) return this.#endRefused(subscription, error);
+        const failure = Object.assign(new UnavailableError(`'load' has failed, and is tried again: ${error?.message}`), { cause: error });
+        callSafely(subscription.options.onError ?? this.options.onError ?? logError, failure, subscription);
+      }
+    }
+    loading.at = Date.now();
+    if (this.#waiting.delete(subscription)) this.#admit(subscription);
   }
 
   /**
@@ -1045,11 +1105,13 @@ export class Client {
   async #begin(subscription, stream) {
     let question = subscription.start;
     // More current values follow while there is no plain cursor.
-    while (!subscription.received && this.subscriptions.has(subscription)) question = { cursor: await this.#poll(subscription, question, stream) };
+    const { loading } = subscription;
+    while (!subscription.received && this.subscriptions.has(subscription) && subscription.loading === loading) question = { cursor: await this.#poll(subscription, question, stream) };
   }
 
   /** Delivers one response to one subscription, and returns its cursor. */
   async #poll(subscription, question, stream) {
+    const { loading } = subscription;
     let answer;
     try {
       answer = await this.ask(subscription.filters, question, { signal: stream.signal });
@@ -1058,9 +1120,10 @@ export class Client {
       return this.#refuse(subscription, error);
     }
     stream.signal.throwIfAborted();
-    if (!this.subscriptions.has(subscription)) return undefined;
-    if (answer.gap) subscription.options.onGap?.(answer.gap, subscription);
-    for (const event of answer.events) subscription.notify(readable(event));
+    if (!this.subscriptions.has(subscription) || subscription.loading !== loading) return undefined;
+    if (answer.gap) subscription.tellGap(answer.gap);
+    for (const event of answer.events) if (subscription.loading === loading) subscription.notify(readable(event));
+    if (subscription.loading !== loading) return undefined;
     if (!answer.cursor.includes("~values~")) subscription.moveTo(this.#noteStart(answer), answer.origins);
     if (answer.closed) subscription.endAll();
     return answer.cursor;
@@ -1152,7 +1215,7 @@ export class Client {
       }
       if (!isHit) continue;
       // Subscriptions share a stream, but a deleted topic concerns only those whose filters the node names.
-      if (gap.topics?.some((filter) => subscription.filters.includes(filter)) ?? true) subscription.options.onGap?.(gap, subscription);
+      if (gap.topics?.some((filter) => subscription.filters.includes(filter)) ?? true) subscription.tellGap(gap);
       subscription.keep();
     }
   }
@@ -1495,15 +1558,16 @@ export class Client {
    * WebSocket begins, and the events of the WebSocket wait for them.
    */
   async #join(subscription, stream) {
-    subscription.joining = { target: null, events: [], isClosed: false };
+    const joining = (subscription.joining = { target: null, events: [], isClosed: false });
     await this.#persist((attempt) => this.#begin(subscription, attempt), stream);
-    if (!stream.signal.aborted && this.subscriptions.has(subscription)) subscription.wire = this.#openWire(subscription.filters);
+    if (!stream.signal.aborted && this.subscriptions.has(subscription) && subscription.joining === joining) subscription.wire = this.#openWire(subscription.filters);
   }
 
   async #catchUp(subscription, target, stream) {
-    subscription.joining.target = target;
+    const { joining } = subscription;
+    joining.target = target;
     const isBehind = () => [...target.places].some(([shard, offset]) => !subscription.received.has(shard, offset));
-    while (!stream.signal.aborted && this.subscriptions.has(subscription)) {
+    while (!stream.signal.aborted && this.subscriptions.has(subscription) && subscription.joining === joining) {
       if (!isBehind()) return subscription.finishJoining();
       const before = subscription.cursor;
       await this.#persist((attempt) => this.#poll(subscription, { cursor: before }, attempt), stream);

@@ -11,8 +11,8 @@ public struct EventFormat: Hashable, Sendable {
   /// For clients that have no shared stream, and a protocol that `deliversItself`.
   public static var individual: EventFormat { EventFormat(index: 0) }
 
-  /// The same format, without the messages that the selection does not accept. It is for streams that the edge writes:
-  /// not for polls, and not for a protocol that `deliversItself`.
+  /// The same format, without the messages that the selection does not accept. It is for what the edge writes,
+  /// and not for a protocol that `deliversItself`.
   public func selecting(_ selection: MessageSelection) -> EventFormat {
     var format = self
     format.selection = selection

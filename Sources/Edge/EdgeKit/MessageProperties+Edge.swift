@@ -9,7 +9,10 @@ extension MessageProperties {
   /// MQTT subscribers get the fields of a message under these names, and rely on them. A grant is a secret of its
   /// client.
   private static let reservedNames = Set(
-    ["event", "key", "close", "stored", "position", "sender", "grant"].map { Bytes("tidings-" + $0) })
+    ["event", "key", "close", "stored", "position", "sender", "grant", "commit"].map { Bytes("tidings-" + $0) })
+
+  /// Whether only a node may set a property with this name.
+  public static func isReserved(_ name: Bytes) -> Bool { reservedNames.contains(name) }
 
   public static var tooMany: Problem {
     Problem(.badRequest, "A message can have at most \(maximumCount) properties. Put the rest into its data.")
@@ -30,7 +33,7 @@ extension MessageProperties {
         .badRequest,
         "The name and the value of a property must be UTF-8 text without control characters, such as line breaks.")
     }
-    guard !Self.reservedNames.contains(name) else {
+    guard !Self.isReserved(name) else {
       throw Problem(.badRequest, "The property '\(name.text)' is reserved. Use another name.")
     }
     for value in values { pairs.append((name, value)) }

@@ -105,10 +105,12 @@ public enum EventType {
   public static let interrupted: StaticString = "tidings.interrupted"
   /// Its property `removed` has the position of a message that was removed from the topic.
   public static let removed: StaticString = "tidings.removed"
+  /// A database has lost transactions whose messages were delivered on this topic.
+  public static let reverted: StaticString = "tidings.reverted"
 
   /// Whether the type is that of an empty message which the node writes. A client that copies a topic publishes it again.
   public static func isAnnouncement(_ type: RawSpan) -> Bool {
-    [interrupted, removed].contains { name in name.withUTF8Buffer { type.buffer.elementsEqual($0) } }
+    [interrupted, removed, reverted].contains { name in name.withUTF8Buffer { type.buffer.elementsEqual($0) } }
   }
 
   package static func isReserved(_ type: RawSpan) -> Bool { reserved.withUTF8Buffer { type.buffer.starts(with: $0) } }

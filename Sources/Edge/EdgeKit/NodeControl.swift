@@ -33,6 +33,15 @@ public protocol NodeControl: AnyObject {
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>)
   /// Costs nothing until the first post.
   func webPoster(to url: String) -> any WebPoster
+  /// The file has the URL of a PostgreSQL database. It is read for each new connection.
+  func database(urlFile: String) -> any Database
+}
+
+/// Runs one statement after the other, on a thread of its own, and connects whenever that is needed.
+public protocol Database: AnyObject {
+  /// The statement has one parameter, is a transaction of its own, and selects one text. `then` is called in a later turn.
+  /// The problem is a `notFound` if the statement names something that does not exist.
+  func run(_ statement: String, with parameter: Bytes, then: @escaping (Result<Bytes, Problem>) -> Void)
 }
 
 /// Sends JSON to one URL, in order. A server that hangs delays only the posts of this object.
@@ -123,7 +132,8 @@ public struct PluginReport: Sendable {
 
   public init() {}
 
-  /// Adds a metric. Every event loop must add the same ones, in the same order.
+  /// Adds a metric, which is a gauge unless its name ends with `_total`. Every event loop must add the same ones, in the
+  /// same order.
   public mutating func count(_ name: String, _ help: String, _ value: Int, label: (name: String, value: String)? = nil)
   {
     counters.append(Counter(name: name, help: help, label: label, value: value))

@@ -11,6 +11,8 @@ public protocol Plugin: Sendable {
   /// Its options of `tidings serve`, apart from the addresses. It reads them from the `OptionValues` with which it is
   /// created.
   static var options: [Option] { get }
+  /// Their heading in the help, if it has no listeners.
+  static var optionsTitle: String { get }
   /// For a protocol with keys of its own: what it reads from the file of `--applications`.
   static var applicationSettings: (any ApplicationSettings.Type)? { get }
   /// Creates what the plug-in needs on one event loop. The plug-ins that precede it in the node's list are installed
@@ -21,6 +23,7 @@ public protocol Plugin: Sendable {
 extension Plugin {
   public static var listeners: [ListenerProtocol] { [] }
   public static var options: [Option] { [] }
+  public static var optionsTitle: String { "Clients" }
   public static var applicationSettings: (any ApplicationSettings.Type)? { nil }
 }
 

@@ -124,7 +124,6 @@ public struct PollRequest {
   public let wait: TimeSpan
 
   public init(_ query: ReadQuery, as format: EventFormat, limit: Int, wait: TimeSpan) {
-    precondition(format.selection == nil, "a poll returns all messages that match its filters")
     self.query = query
     self.format = format
     self.limit = limit

@@ -21,6 +21,8 @@ public struct ReadQuery {
     /// A poll that ends among the current values appends this and the position of the last one to its cursor.
     public static let valuesMark = "~values~"
 
+    public var seen: DatabaseSnapshot? { if case .cursor(let cursor) = self { cursor.seen } else { nil } }
+
     /// Parses a cursor as a client has received it.
     public init(cursor text: String) throws(CursorError) {
       let parts = text.split(separator: "~", omittingEmptySubsequences: false)

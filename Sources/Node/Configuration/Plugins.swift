@@ -12,6 +12,7 @@ internal import MQTTServer
 internal import MQTTSessions
 internal import ManagedAccess
 internal import Mercure
+internal import Postgres
 internal import Presence
 internal import Pusher
 internal import Redis
@@ -57,6 +58,7 @@ extension NodeConfiguration {
       PusherPlugin(),
       WebhookAPIPlugin(storesClientEvents: clientAdmin.storesEvents),
       FailureAPIPlugin(),
+      PostgresPlugin(pluginValues),
       AdminPlugin(),
     ]
   }

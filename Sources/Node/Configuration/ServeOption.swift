@@ -39,7 +39,9 @@ public enum ServeOption {
     + pluginGroups + [("Logging and diagnostics", logging)]
 
   private static var pluginGroups: [(heading: String, options: [Option])] {
-    pluginTypes.map { ($0.listeners.first?.title ?? "Clients", $0.listeners.flatMap(\.addressOptions) + $0.options) }
+    pluginTypes.map {
+      ($0.listeners.first?.title ?? $0.optionsTitle, $0.listeners.flatMap(\.addressOptions) + $0.options)
+    }
   }
 
   private static let node: [Option] = [

@@ -18,6 +18,13 @@ public protocol Host: Sendable {
   func connections(for configuration: NodeConfiguration, secret: ClusterSecret) throws(UsageError) -> any Connections
   /// Checks the URL, but does not connect yet.
   func webServer(at url: String) throws(UsageError) -> any WebServer
+  /// Waits for the connection. The problem never contains the password.
+  func connectToDatabase(at url: String) throws(Problem) -> any DatabaseConnection
+}
+
+/// Waits for each result, so only one thread may use it, and no event loop. See `Database`.
+public protocol DatabaseConnection: AnyObject {
+  func run(_ statement: String, with parameter: Bytes) throws(Problem) -> Bytes
 }
 
 /// The TCP connections of a node. Encryption happens behind this boundary, so the node sees only plain bytes.

@@ -104,7 +104,7 @@ final class Events {
   {
     guard let stream else { return try polls.start(query, cursor, parameters, request) }
     if request.options.isHead { return stream.session.begin(request) }
-    try request.client.subscribe(to: query, as: stream.format, advancing: cursor)
+    try request.client.subscribe(to: query, as: stream.format.skipping(query.start.seen), advancing: cursor)
     let starting = StartingStream(request, stream.session) { [presence] in
       presence.apply(parameters.presence, request.client)
     }

@@ -34,8 +34,10 @@ final class Polls {
     let poll = PendingPoll(
       request, self, advancing: cursor, waits: wait > .zero,
       sharedFilters: Self.isShareable(parameters, request) ? query.filters : nil)
+    poll.seen = query.start.seen
     try client.poll(
-      PollRequest(query, as: format, limit: parameters.limit, wait: wait), then: { poll.finish($0) })
+      PollRequest(query, as: format.skipping(query.start.seen), limit: parameters.limit, wait: wait),
+      then: { poll.finish($0) })
     if poll.waits { client.speak(poll) }
     presence.apply(parameters.presence, client)
   }
@@ -89,7 +91,7 @@ final class Polls {
   private static func respond(with result: PollResult, to poll: PendingPoll) {
     let (request, waits) = (poll.request, poll.waits)
     let edge = request.edge
-    let (cursor, body) = result.rendered ?? render(result, edge.renderer)
+    let (cursor, body) = result.rendered ?? render(result, poll.seen, edge.renderer)
     result.rendered = (cursor, body)
     let isInHead = cursor.count <= longestCursorInHead
     let isEmpty = isInHead && result.count == 0 && result.gap == nil && !result.hasEnded
@@ -113,13 +115,16 @@ final class Polls {
     }
   }
 
-  private static func render(_ result: PollResult, _ renderer: EventRenderer) -> (cursor: Bytes, body: SharedBody) {
+  private static func render(_ result: PollResult, _ seen: DatabaseSnapshot?, _ renderer: EventRenderer) -> (
+    cursor: Bytes, body: SharedBody
+  ) {
     var cursor = renderer.text(of: result.positions, namingAll: !result.isLive)
     if let position = result.valuesPosition {
       cursor = Bytes(cursor.text + ReadQuery.Start.valuesMark + position.description)
     } else {
       var notes = Cursor(cluster: .blank)
       (notes.known, notes.due) = result.notes
+      notes.seen = seen
       var longer = ByteBuffer()
       longer.append(cursor)
       notes.writeNotes(into: &longer)
@@ -146,6 +151,7 @@ private final class PendingPoll: RequestProtocol {
   /// Nil if the response is only for this request.
   let sharedFilters: [Filter]?
   let waits: Bool
+  var seen: DatabaseSnapshot?
 
   init(_ request: Request, _ polls: Polls, advancing cursor: StoredCursor?, waits: Bool, sharedFilters: [Filter]?) {
     self.request = request

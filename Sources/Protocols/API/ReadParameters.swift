@@ -281,9 +281,19 @@ public struct ReadParameters {
       return Problem(.badRequest, "newest and consumer cannot be combined, because a consumer receives every message.")
     }
     if let lastEventID, !lastEventID.isEmpty {
+      let seen = cursor?.seen
       do throws(CursorError) { cursor = try ReadQuery.Start(cursor: lastEventID) } catch {
         return Problem(.badRequest, "Last-Event-ID: \(error.description).")
       }
+      // The IDs of events lack the snapshot, but an `EventSource` repeats its URL.
+      if case .cursor(var resumed) = cursor, resumed.seen == nil {
+        resumed.seen = seen
+        cursor = .cursor(resumed)
+      }
+    }
+    if cursor?.seen != nil, consumer != nil {
+      return Problem(
+        .badRequest, "A consumer cannot begin at a cursor of tidings.cursor(). Subscribe without consumer.")
     }
     if let cursor {
       start = cursor

@@ -15,8 +15,6 @@ enum MQTTRecordProperties {
   static let storedName: StaticString = "tidings-stored"
   /// Requests the position of each message in SUBSCRIBE, and contains it in PUBLISH.
   static let positionName: StaticString = "tidings-position"
-  /// Grants for single topics, in CONNECT and SUBSCRIBE.
-  static let grantName: StaticString = "tidings-grant"
   /// The verified name of the publisher.
   static let senderName: StaticString = "tidings-sender"
 
@@ -71,15 +69,8 @@ struct MQTTRecordFields {
         closesTopic = property.value.isEqual(to: "true")
       } else if property.name.isEqual(to: MQTTRecordProperties.storedName) {
         isStored = !property.value.isEqual(to: "false")
-      } else if property.name.isEqual(to: MQTTRecordProperties.positionName)
-        || property.name.isEqual(to: MQTTRecordProperties.senderName)
-      {
-        // Subscribers rely on these, so only the node sets them.
-        continue
-      } else if property.name.isEqual(to: MQTTRecordProperties.grantName) {
-        // Subscribers must not learn a secret that the client has sent in the wrong packet.
-        continue
-      } else {
+      } else if !MessageProperties.isReserved(property.name) {
+        // Reserved ones are dropped and not refused, because a bridge publishes what it has received.
         properties.appendUserProperty(property.name, property.value)
       }
     }

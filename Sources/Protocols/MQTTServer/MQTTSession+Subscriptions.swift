@@ -85,9 +85,11 @@ extension MQTTSession: Subscriber {
       guard refusal == nil else { continue }
       // It replaces the one with the same filter ([MQTT-3.8.4-3]).
       if known != nil { subscriptions[filter] = nil } else { mqtt.subscriptionCount += 1 }
-      subscriptions[filter] = MQTTSession.Subscription(
+      var added = MQTTSession.Subscription(
         filter: filter, options: subscription, identifier: request.identifier, wantsPositions: wantsPositions,
         isConfirmed: known?.isConfirmed ?? false)
+      added.seen = cursor?.seen
+      subscriptions[filter] = added
       if filter.isSysFilter { sysFilters = (sysFilters ?? []) + (wantsValues ? [filter] : []) }
     }
     guard !accepted.isEmpty || !groups.isEmpty else {

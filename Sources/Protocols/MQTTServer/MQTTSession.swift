@@ -21,6 +21,8 @@ final class MQTTSession {
     let wantsPositions: Bool
     /// Whether the client has received a SUBACK for this filter.
     var isConfirmed: Bool
+    /// From its cursor. A stored session does not keep it.
+    var seen: DatabaseSnapshot?
 
     init(
       filter: Filter, options: MQTTSubscription, identifier: UInt32?, wantsPositions: Bool = false,
@@ -37,7 +39,9 @@ final class MQTTSession {
     }
 
     /// Whether its messages are the same for all clients.
-    var isPlain: Bool { qos == .atMostOnce && !noLocal && !retainAsPublished && identifier == nil && !wantsPositions }
+    var isPlain: Bool {
+      qos == .atMostOnce && !noLocal && !retainAsPublished && identifier == nil && !wantsPositions && seen == nil
+    }
 
     var options: MQTTSubscription {
       var options = MQTTSubscription(filter.bytes, qos)
@@ -192,7 +196,7 @@ final class MQTTSession {
     let isOwn = record.publisher == publisher
     var found: MQTTDelivery?
     subscriptions.forEach(matching: topic) { subscription in
-      if isOwn, subscription.noLocal { return }
+      if (isOwn && subscription.noLocal) || subscription.seen?.contains(record) == true { return }
       var delivery = found ?? MQTTDelivery(.atMostOnce)
       delivery.qos = max(delivery.qos, subscription.qos)
       if subscription.retainAsPublished, record.flags.contains(.retain) || record.flags.contains(.clear) {

@@ -61,7 +61,23 @@ extension WebSocketSession: Subscriber {
     } catch { return refuse(error) }
     if let problem = parameters.resolveStart(lastEventID: nil, now: edge.wallTime) { return refuse(problem) }
     if let consumer = parameters.consumer { return subscribe(as: consumer, parameters, id, client) }
-    do { try client.subscriptions.subscribe(to: parameters.query, as: id.text, advancing: nil) } catch {
+    subscribe(to: parameters.query, id, advancing: nil, client)
+  }
+
+  private func subscribe(
+    to query: ReadQuery, _ id: Bytes, advancing stored: (cursor: StoredCursor, isNew: Bool)?, _ client: Client
+  ) {
+    let before = pending.loads
+    if query.start.seen != nil || !before.isEmpty {
+      if let refusal = client.subscriptions.refusal(of: [], as: id.text, hasStoredCursor: false) {
+        return send(refusal, id, client)
+      }
+      do { try pending.loads.add(query, as: id.text, among: client.subscriptions.cursors) } catch {
+        return sendError(client, OperationError(code: "bad-request", detail: error.detail), id: id)
+      }
+    }
+    do { try client.subscriptions.subscribe(to: query, as: id.text, advancing: stored) } catch {
+      pending.loads = before
       send(error, id, client)
     }
   }
@@ -85,9 +101,7 @@ extension WebSocketSession: Subscriber {
       case .failure(let problem): sendError(client, OperationError(problem), id: id)
       case .success(let (consumer, isNew)):
         let cursor = consumer.storedCursor(acknowledgingAutomatically: parameters.acknowledgesAutomatically)
-        do throws(Problem) {
-          try subscriptions.subscribe(to: consumer.query, as: id.text, advancing: (cursor, isNew))
-        } catch { send(error, id, client) }
+        subscribe(to: consumer.query, id, advancing: (cursor, isNew), client)
       }
       runDeferred(client)
     }
@@ -104,6 +118,7 @@ extension WebSocketSession: Subscriber {
   }
 
   func unsubscribe(_ id: Bytes?, _ client: Client) {
+    if let id, !pending.loads.isEmpty { pending.loads.remove(id.text) }
     guard let id, removeWorkers(where: { other, _ in other == id }) || client.subscriptions.unsubscribe(id.text) else {
       return sendError(
         client, OperationError(code: "no-such-id", detail: "There is no subscription with this 'id'."), id: id)
@@ -145,7 +160,9 @@ extension WebSocketSession: Subscriber {
     case .joinedStream: client.clearTimer()
     case .leftStream: client.setTimer(after: edge.settings.heartbeat)
     case .caughtUp: runDeferred(client)
-    case .closed(let name): send("closed", id: Bytes(name), client)
+    case .closed(let name):
+      if !pending.loads.isEmpty { pending.loads.remove(name) }
+      send("closed", id: Bytes(name), client)
     case .revoked(let filters):
       removeWorkers { filters.contains($1.options.filter) }
       send(.revoked(filters.map(\.bytes)), client)

@@ -29,10 +29,11 @@ final class WebSocketSession {
     var signInReference: Bytes?
     /// The subscriptions with `group`, which last until the client ends them.
     var workers: [(id: Bytes, worker: GroupWorker)] = []
+    var loads = Loads()
 
     var isUnused: Bool {
       publishes.isEmpty && acknowledgements == 0 && deferredOperations.isEmpty && signInReference == nil
-        && workers.isEmpty
+        && workers.isEmpty && loads.isEmpty
     }
     var isFull: Bool { payloadBytes >= RequestLimits.unansweredBytes }
 
@@ -102,7 +103,7 @@ final class WebSocketSession {
   }
 
   var formats: WebSocketFormats { wantsBinary ? service.binaryFrames : service.textFrames }
-  var format: EventFormat { isCompressed ? formats.compressed : formats.plain }
+  var format: EventFormat { pending.loads.apply(to: isCompressed ? formats.compressed : formats.plain) }
 }
 
 /// An error in an operation of a client.

@@ -23,6 +23,8 @@ public final class Subscriber {
   private var generator: SeededGenerator
   private var backoff = Backoff()
   private var cursor = Bytes()
+  /// The part of the first cursor that events do not repeat.
+  private var loaded: DatabaseSnapshot?
   private var eventCount = 0
   /// Whether the last event of the stream said that a topic is closed. The stream then ends because nothing follows,
   /// which the node confirms.
@@ -48,6 +50,9 @@ public final class Subscriber {
   /// Runs until the limit is reached, all topics are closed, or an error occurs that a retry cannot solve.
   public func run() throws(ClientError) {
     if let kept = try cursorFile?.read() { cursor = Bytes(kept) }
+    var first = cursor.text
+    if first.isEmpty, case .cursor(let given) = request.start { first = given }
+    loaded = (try? Cursor(parsing: first))?.seen
     var lastReason = ""
     var hasConfirmedEnd = false
     while !hasReachedLimit {
@@ -128,7 +133,12 @@ public final class Subscriber {
     }
   }
 
-  private func storeCursor(_ fresh: Bytes) throws(ClientError) {
+  private func storeCursor(_ received: Bytes) throws(ClientError) {
+    var fresh = received
+    if let loaded, var whole = try? Cursor(parsing: received.text) {
+      whole.seen = loaded
+      fresh = Bytes(whole.description)
+    }
     guard !fresh.isEmpty, fresh != cursor else { return }
     cursor = fresh
     try cursorFile?.write(fresh.text)

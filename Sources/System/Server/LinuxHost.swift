@@ -2,6 +2,7 @@ internal import Client
 public import Configuration
 internal import Core
 public import Disks
+public import EdgeKit
 internal import Glibc
 internal import HTTP
 public import Hosting
@@ -59,6 +60,10 @@ public struct LinuxHost: Host {
       let server = try ServerURL(reading: address)
       return RemoteServer(url: server, target: server.target(of: address) + url.dropFirst(address.count))
     } catch { throw UsageError("\(error)") }
+  }
+
+  public func connectToDatabase(at url: String) throws(Problem) -> any DatabaseConnection {
+    try PostgresConnection(url)
   }
 }
 

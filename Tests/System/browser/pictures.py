@@ -13,7 +13,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 from harness import javascript
 from harness.browser import Browser
-from harness.examples import Example, bundle_editor, type_at
+from harness.examples import Example, bundle_editor, start_chat, type_at
 from harness.node import ROOT, until
 
 PICTURES = ROOT / "docs" / "images" / "examples"
@@ -33,6 +33,18 @@ def model_answer(browser, example):
     page.until('document.getElementById("link").className === "connected"')
     page.run('document.querySelector("input").value = "How can an answer survive a reload?"; document.querySelector("form button").click()')
     page.until('document.querySelector(".text")?.textContent.length > 330', 30)
+    return page
+
+
+def database_chat(browser, example):
+    address = start_chat(example)
+    for row in [
+        ("lobby", "bob", "Is order 42 on its way?"), ("lobby", "ann", "It left an hour ago."), ("lobby", "bob", "Thanks!"), ("support", "eve", "Hello?"),
+        *[("orders", "shop", f"Order {number} is paid.") for number in range(43, 46)],
+    ]:
+        example.postgres.query("INSERT INTO messages (room, sender, text) VALUES (%s, %s, %s)", row)
+    page = browser.open(address, size=(700, 390))
+    page.until('document.querySelector("nav").textContent === "lobbyorders3support1"')
     return page
 
 
@@ -188,7 +200,7 @@ def draw_terminals(browser, panes, size):
 
 def main(wanted):
     with Browser() as browser:
-        for draw in (model_answer, progress_bar, sensor_dashboard, chat, shared_text, notification_bell, private_messages, log_tail, worker_group):
+        for draw in (model_answer, progress_bar, sensor_dashboard, chat, database_chat, shared_text, notification_bell, private_messages, log_tail, worker_group):
             name = draw.__name__.replace("_", "-")
             if wanted and name not in wanted:
                 continue

@@ -234,6 +234,20 @@ class ReactTests(BrowserTestCase):
         page.run("show({ enter })")
         self.assertEqual((page.evaluate("client.publish('scroll', 0).then(() => states)"), page.console), ([], []))
 
+    def test_loaded_data(self):
+        """JavaScript: useLoaded applies events to what it has loaded, and loads again when the database has lost a transaction"""
+        page = self.browser.open(f"{self.site}/hooks/ann")
+        page.run(f"""
+          const client = connect("{self.node.url}", {{ token: "{self.everything}" }});
+          const load = async ({{ now }}) => ({{ cursor: await now(), data: 100 }});
+          show({{ sum: () => useLoaded(client, "sum", {{ load, apply: (sum, {{ data }}) => sum + Number(data) }}) }});
+        """)
+        page.until("seen.sum.data === 100")
+        self.publish("sum", "3")
+        page.until("seen.sum.data === 103")
+        self.node.request("POST", "/v1/publish", '[{"topic": "sum", "type": "tidings.reverted"}]', {"Authorization": f"Bearer {self.everything}"})
+        page.until("seen.sum.data === 100")
+
     def test_runs(self):
         """JavaScript: useRun has the typed pieces and the reason of a run, and says when it has expired"""
         self.publish("typed", "Let me see.", Tidings_Event="reasoning")

@@ -71,6 +71,9 @@ ALERTS = {
     "TidingsWebhookFails": (7, {f"tidings_shard_webhooks_failing{{{SHARD}}}": "1x9"}, {f"tidings_shard_webhooks_failing{{{SHARD}}}": "1x3 0 1x9"}),
     "TidingsWebhookLags": (7, {f"tidings_shard_webhook_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_shard_webhook_lag_seconds{{{SHARD}}}": "60x9"}),
     "TidingsMessagesGivenUp": (30, {f"tidings_failures_total{{{NODE}}}": "0 0 1x40"}, {f"tidings_failures_total{{{NODE}}}": "7x10 0x30"}),
+    "TidingsDatabaseRowsWait": (
+        5, {f"tidings_postgres_up{{{NODE}}}": "0x9"}, {f"tidings_postgres_up{{{NODE}}}": "0x9", 'tidings_postgres_up{job="tidings",instance="b"}': "1x9"}),
+    "TidingsDatabaseRowsRefused": (2, {f"tidings_postgres_refused_rows{{{NODE}}}": "3x9"}, {f"tidings_postgres_refused_rows{{{NODE}}}": "0x9"}),
     "TidingsDiskLow": (
         7, {f"tidings_disk_free_bytes{{{NODE}}}": "5000000000x9", f"tidings_journal_bytes{{{SHARD}}}": "90000000000x9"},
         {f"tidings_disk_free_bytes{{{NODE}}}": "5000000000x9", f"tidings_journal_bytes{{{SHARD}}}": "9000000000x9"}),

@@ -11,6 +11,7 @@ import tempfile
 import urllib.request
 
 from .node import BINARY, ROOT, Node, free_port, until
+from .postgres import Postgres
 from .websocket import WebSocket
 
 ADDRESS = "127.0.0.1:8080"  # as written in the documentation; replaced by the address of the test's node
@@ -93,6 +94,7 @@ class Document:
         self.groups = []
         self.background = []
         self.node = None
+        self.postgres = None
         self.ports = {}
         self.variables = {}
 
@@ -103,6 +105,9 @@ class Document:
         named = console + [line for block in self.blocks if block.words for line in block.lines]
         needs_node = bool(console) or any(block.kind == "websocket" for block in self.blocks)
         listeners = []
+        if any("$PGDATABASE" in line for line in console):
+            self.postgres = Postgres().__enter__()
+            self.variables |= self.postgres.variables
         if needs_node and not starts_own_node:
             for option, port in (("--mqtt", MQTT_PORT), ("--redis", REDIS_PORT)):
                 if any(port in line for line in named):
@@ -131,6 +136,8 @@ class Document:
                 pass
         if self.node:
             self.node.stop()
+        if self.postgres:
+            self.postgres.__exit__()
         shutil.rmtree(self.directory, ignore_errors=True)
 
     def run(self):

@@ -34,6 +34,14 @@ def bundle_editor(example, project):
     example.run_command(command.removeprefix("npx "))
 
 
+def start_chat(example):
+    """Starts the chat in PostgreSQL, and returns the address of its page."""
+    example.variables["TIDINGS_MQTT"] = "off"
+    example.run_console(example.blocks[0])
+    example.postgres.wait_for_nodes()
+    return example.serve_page("app.py")
+
+
 def type_at(page, name, index, text):
     """Types into the shared text."""
     page.call("Page.bringToFront")

@@ -142,6 +142,7 @@ def test_what_retention_has_deleted_stays_deleted(tmp_path):
     with Node("--shards", "1", "--retention", "1h,2MiB", data=str(tmp_path / "directory")) as node:
         node.publish("bulk", "seen")
         consume(node, "slow", "bulk")
+        node.publish("bulk", "missed")
         values = {f"values/{number}": secrets.token_hex(size) for number, size in enumerate([10, 450_000, 100_000, 100_000])}
         for topic, value in values.items():
             node.publish(topic, value, method="PUT")

@@ -65,7 +65,7 @@ class UsageTests(unittest.TestCase):
 
     def test_json_everywhere(self):
         """Every command that prints a result has --json"""
-        for command in set(re.findall(r"^  tidings ([a-z-]+)", run("--help")[1], re.MULTILINE)) - {"serve", "completion"}:
+        for command in set(re.findall(r"^  tidings ([a-z-]+)", run("--help")[1], re.MULTILINE)) - {"serve", "completion", "postgres"}:
             self.assertIn(" --json ", run(command, "--help")[1], command)
 
     def test_no_node(self):

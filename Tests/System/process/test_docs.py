@@ -120,9 +120,9 @@ class DocumentationTests(unittest.TestCase):
         folder = tempfile.mkdtemp(prefix="tidings-certificates-")
         self.addCleanup(shutil.rmtree, folder)
         subprocess.run([BINARY, "certificate", "--out", folder], check=True, capture_output=True)
-        # A cluster node with TLS exports all metrics of a standalone node, and more.
+        # A cluster node with TLS and a database exports all metrics of a standalone node, and more.
         tls = ["--https", "127.0.0.1:0", "--certificate", f"{folder}/node.pem", "--key", f"{folder}/node-key.pem"]
-        with Node("--cluster", f"127.0.0.1:{free_port()}", *tls) as node:
+        with Node("--cluster", f"127.0.0.1:{free_port()}", *tls, "--postgres-file", "/dev/null") as node:
             stream = WebSocket(node.port)
             stream.subscribe("metrics")
             node.publish("metrics", "creates a latency sample")

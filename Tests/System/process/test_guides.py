@@ -1,16 +1,14 @@
 """The programs of the guides keep their promises when responses are lost and processes are killed. test_docs.py runs their commands."""
 
 import os
-import pathlib
 import subprocess
-import tempfile
 
-import psycopg
 import pytest
 
 from harness.documents import ADDRESS, PYTHON_CLIENT, blocks
 from harness.node import BINARY, ROOT, Node, until
 from harness.clients import PATIENCE, Balancer, running, website
+from harness.postgres import Postgres
 from harness.python_client import tidings
 
 
@@ -43,37 +41,10 @@ def test_other_languages(command, tmp_path):
     assert (done.returncode != 0, "the reason" in done.stdout + done.stderr, statuses) == (True, True, [200])
 
 
-class Postgres:
-    """A server with its data and its socket in a folder. It refuses to run as root."""
-
-    def __init__(self, folder):
-        self.folder = folder
-        self.programs = max(pathlib.Path("/usr/lib/postgresql").glob("*/bin"))
-        self.user = "postgres" if os.getuid() == 0 else None
-        os.chmod(folder, 0o777)
-        self.run("initdb", "--no-sync", "--auth=trust", "--username=postgres", "--no-locale", "--encoding=UTF8")
-        self.start()
-
-    def run(self, program, *arguments):
-        subprocess.run([self.programs / program, "--pgdata", f"{self.folder}/data", *arguments], user=self.user, cwd=self.folder, check=True)
-
-    def start(self):
-        self.run("pg_ctl", "start", "--options", f"-k {self.folder} -p 5432 -c listen_addresses=''")
-
-    def crash(self):
-        self.run("pg_ctl", "stop", "--mode", "immediate")
-
-    def query(self, text):
-        with psycopg.connect(host=self.folder, port=5432, user="postgres", dbname="postgres") as connection:
-            return connection.execute(text).fetchall()
-
-
 @pytest.fixture
 def postgres():
-    with tempfile.TemporaryDirectory() as folder:
-        server = Postgres(folder)
+    with Postgres() as server:
         yield server
-        server.crash()
 
 
 def test_postgresql(postgres, tmp_path):
@@ -102,8 +73,7 @@ def test_postgresql(postgres, tmp_path):
     with Node() as node, tidings.Client(node.url) as client:
         create, work, measure, show = write_files("tutorials/postgresql.md", tmp_path, node.address)
         environment = os.environ | {
-            "PATH": f"{BINARY.parent}:/usr/bin:/bin", "PYTHONPATH": str(PYTHON_CLIENT), "TIDINGS_URL": node.url,
-            "PGHOST": postgres.folder, "PGPORT": "5432", "PGUSER": "postgres", "PGDATABASE": "postgres"}
+            "PATH": f"{BINARY.parent}:/usr/bin:/bin", "PYTHONPATH": str(PYTHON_CLIENT), "TIDINGS_URL": node.url} | postgres.variables
         assert shell(create).communicate()[0] == "CREATE TABLE\n" * 2
         client.publish("sensors/0/temperature", "warm\0")
         worker = shell(work)

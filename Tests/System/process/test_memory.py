@@ -210,7 +210,7 @@ class DisplacementTests(AccessTestCase):
         token = create_token(SECRET, "root", 600)
         text = subprocess.run([BINARY, "status", "--url", node.url, "--token", token], capture_output=True, text=True, check=True).stdout
         self.assertIn("is healthy", text)
-        self.assertRegex(text, r"note: shard 0: the size of --retention deletes messages after \w+, before their age does; user:eve has written most: at least 9\d %")
+        self.assertRegex(text, r"note: shard 0: the size of its retention deletes messages after \w+, before their age does; user:eve has written most: at least 9\d %")
 
 
 if __name__ == "__main__":

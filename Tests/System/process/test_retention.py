@@ -1,7 +1,6 @@
 """Retention rules: one log, in which some topics are kept for longer than others."""
 
 import json
-import pathlib
 import secrets
 
 import pytest
@@ -30,12 +29,9 @@ def pages(node, query, start):
         start = "cursor=" + page["cursor"]
 
 
-def log_bytes(node):
-    while True:
-        try:
-            return sum(file.stat().st_size for file in pathlib.Path(node.data, "shards").rglob("*.log"))
-        except FileNotFoundError:
-            continue
+def is_small(broker):
+    """Twice the 4 MiB and 3% that the rule keeps, and 16 MiB that were not cleaned yet."""
+    return broker.metric("tidings_journal_bytes") < 25 << 20
 
 
 @pytest.fixture(scope="module")
@@ -144,14 +140,14 @@ def test_a_chat_outlives_a_flood():
         for number in range(300):
             publish_all(leader, [f"telemetry/{device}" for device in range(100)], "x" * 5000)
             leader.publish("chat/room", str(number))
-        until(lambda: max(log_bytes(leader), log_bytes(other)) < 20 << 20, 60, "150 MB to shrink")
+        until(lambda: is_small(leader) and is_small(other), 60, "150 MB to shrink")
         away.start()
         cluster.wait_healthy(60)
         added = cluster.add("broker-4", "broker").start()
         succeed("settings", "set", "replace-after", "5s", "--url", other.url)
         leader.kill()
         until(lambda: is_balanced(other, [away.name, other.name, added.name]), 90, "the new broker to copy the log")
-        until(lambda: max(log_bytes(away), log_bytes(added)) < 20 << 20, 60, "their logs to be small")
+        until(lambda: is_small(away) and is_small(added), 60, "their logs to be small")
         assert [event["data"] for event in read(added, "chat/#")] == [str(number) for number in range(300)]
 
 

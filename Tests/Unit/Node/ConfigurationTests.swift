@@ -62,7 +62,7 @@ struct ConfigurationTests {
       "write-timeout": "2m", "heartbeat": "5s", "drain-window": "0s", "replace-after": "90s", "rack": "b2",
       "max-connections": "7", "unstored": "a/#,b", "max-message": "2MiB", "redis-max-message": "3MiB",
       "https": "127.0.0.1:5", "mqtts": "127.0.0.1:6", "certificate": "c", "key": "k", "client-ca": "a", "access": "r",
-      "access-url": "http://app", "applications": "ap",
+      "access-url": "http://app", "postgres-file": "u", "postgres-topics": "a/#,b", "applications": "ap",
       "password-file": "p", "cluster-certificate": "cc", "cluster-key": "ck", "cluster-ca": "ca",
       "jwt-secret-file": "t", "jwt-keys": "j", "jwt-issuer": "i", "jwt-audience": "u",
       "diagnostics": "on", "log-format": "json", "log-level": "debug",
@@ -73,7 +73,9 @@ struct ConfigurationTests {
       let byFlag = "\(try read(["--\(option.name)=\(sample)"]))"
       #expect("\(try read(environment: [option.variable: sample]))" == byFlag)
       #expect("\(try read(file: "{ '\(option.name)': '\(sample)' }"))" == byFlag)
-      if !["role", "shards"].contains(option.name) { #expect(byFlag != defaults, "--\(option.name) changes something") }
+      if !["role", "shards"].contains(option.name) {
+        #expect(byFlag != defaults, "--\(option.name) changes something")
+      }
     }
     #expect(samples.count == ServeOption.table.count)
   }

@@ -12,6 +12,7 @@ struct PluginAPITests {
     "HTTPService.swift": "renews, closes or interrupts the topic of a body that is being published",
     "MQTTPlugin.swift": "publishes wills, keeps the owner of a session, and finds messages to send again",
     "RedisPlugin.swift": "has its own option for the size of a message",
+    "Relay.swift": "publishes the rows of a database, on the topics that the operator has named",
     "RosterPublisher.swift": "announces members, also when their clients have gone",
     "WebhookService.swift": "reads the topics that an administrator has chosen",
   ]

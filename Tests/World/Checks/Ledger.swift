@@ -73,6 +73,8 @@ struct Ledger {
   /// stop.
   private(set) var haveSessionsAged = false
   /// The positions of the messages that the topic of failures has for the webhook.
+  /// It checks the messages of its own topics.
+  var database: SimulatedDatabase?
   private(set) var givenUpByWebhook: Set<Position> = []
   /// The same for the group of workers, each with the offset of its copy. They count as delivered only when they are.
   var givenUpByGroup: [(copy: Offset, message: UInt32)] = []
@@ -201,6 +203,7 @@ struct Ledger {
       return nil
     }
     if entry.topic.starts(with: SimulatedMercureClients.prefix.utf8) { return nil }
+    if let database, entry.topic.starts(with: "db/".utf8) { return database.check(entry, at: position) }
     committedCount += 1
     let message = SimulatedMessage(entry)
     if forbiddenMessages.contains(message.number) {

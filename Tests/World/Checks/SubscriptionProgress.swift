@@ -237,7 +237,12 @@ struct ReceivedGap {
     self.from = from
     ends = to.positions.filter { $0.offset > from[$0.shard] }
     for end in ends { try cluster.ledger.checkExists(end, for: name) }
-    guard !ends.isEmpty else {
+    // Before a split, a message of the other half can have the offset at which the gap ends. It follows the gap.
+    let map = cluster.ledger.map
+    let isBeforeSplit = from.positions.contains {
+      $0.shard.index < map.count && $0.offset < map.lastSharedOffset(of: $0.shard)
+    }
+    guard !ends.isEmpty || isBeforeSplit else {
       throw CheckError("\(name) received a gap that does not move its cursor, \(from.positions)")
     }
     guard

@@ -155,6 +155,8 @@ extension SimulatedProcess: Host, LogOutput, Connections {
     return SimulatedWebServer(process: self)
   }
 
+  func connectToDatabase(at url: String) -> any DatabaseConnection { SimulatedDatabaseConnection(self) }
+
   func write(_ line: UnsafeRawBufferPointer, timeout: TimeSpan) -> Bool {
     guard isAlive else { return true }
     // Without the time, and the end of the line.

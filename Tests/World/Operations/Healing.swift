@@ -142,7 +142,7 @@ extension SimulatedCluster {
     }
     for client in redisClients { if let problem = client.recoveryProblem(self) { return problem } }
     return clientRecoveryProblem() ?? presenceRecoveryProblem() ?? streamRecoveryProblem()
-      ?? pusherRecoveryProblem() ?? receiver?.recoveryProblem(self)
+      ?? pusherRecoveryProblem() ?? receiver?.recoveryProblem(self) ?? database?.recoveryProblem
   }
 
   /// Cuts the power of all brokers, and checks that all members still have everything that was ever committed.

@@ -10,7 +10,7 @@ while [ "$(date +%s)" -lt $deadline ]; do
     output=$(tidings shards split --url "$url" --to "$COUNT" ${TOGETHER:+--together "$TOGETHER"} --yes 2>&1) || result=$?
     printf '%s\n' "$output"
     case $result:$output in
-      0:*) exit 0 ;;
+      0:* | *'only a restore can merge'*) exit 0 ;;
       2:* | *'HTTP 400'* | *'HTTP 507'*) break 2 ;;
     esac
   done

@@ -90,6 +90,11 @@ access:
     applications: TIDINGS_APPLICATIONS
     {{- end }}
 {{- end }}
+{{- if .Values.postgres.secret }}
+postgres:
+  secret: {{ .Values.postgres.secret | quote }}
+  keys: {url: TIDINGS_POSTGRES_FILE}
+{{- end }}
 {{- if .Values.tls.secret }}
 tls:
   secret: {{ .Values.tls.secret | quote }}
@@ -97,10 +102,10 @@ tls:
 {{- end }}
 {{- end }}
 
-{{/* The Secrets that a role needs. Only edges serve clients, so brokers do not get the private key. */}}
+{{/* The Secrets that a role needs. Only edges serve clients, so brokers do not get the private key. Only brokers read the database. */}}
 {{- define "tidings.secretsOf" -}}
 {{- $secrets := include "tidings.secrets" (first .) | fromYaml }}
-{{- toYaml (ternary (omit $secrets "tls") $secrets (eq (last .) "broker")) }}
+{{- toYaml (omit $secrets (ternary "tls" "postgres" (eq (last .) "broker"))) }}
 {{- end }}
 
 {{- define "tidings.environment" -}}
@@ -121,6 +126,9 @@ tls:
 - {name: TIDINGS_RACK, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
 - {name: TIDINGS_MQTT, value: "off"}
 - {name: TIDINGS_REDIS, value: "off"}
+{{- if $.Values.postgres.secret }}
+- {name: TIDINGS_POSTGRES_TOPICS, value: {{ join "," $.Values.postgres.topics | required "postgres.topics must name the topics to which the database may publish" | quote }}}
+{{- end }}
 {{- else if $.Values.tls.secret }}
 - {name: TIDINGS_HTTPS, value: "0.0.0.0:8443"}
 - {name: TIDINGS_MQTTS, value: "0.0.0.0:8883"}

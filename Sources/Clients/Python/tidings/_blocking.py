@@ -5,14 +5,15 @@ import datetime
 import functools
 import os
 import ssl
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from ._background import block_on
 from ._client import AsyncClient
-from ._messages import Gap, Message
+from ._messages import REVERTED, Gap, Message
 from ._publishing import Published
 from ._runs import START_WITHIN, Run
-from ._subscription import AsyncSubscription, OnRefused
+from ._subscription import RELOAD_PAUSE, AsyncSubscription, OnRefused
 from ._transport import OnRetry
 from ._users import Disconnected, Presence
 from ._writing import LEASE, WAIT, Relayed, RunWriter
@@ -90,6 +91,17 @@ class Client:
         return Subscription(block_on(self._client.subscribe(
             filters, cursor=cursor, since=since, last=last, retained=retained, consumer=consumer, include_closed=include_closed, timeout=timeout,
             newest=newest, on_refused=on_refused)))
+
+    def follow(self, filters: str | Sequence[str], load: Callable[[], str]) -> Iterator[Message]:
+        """Yields the messages after the state that `load` has fetched. See `AsyncClient.follow`."""
+        while True:
+            for item in self.subscribe(filters, cursor=load()):
+                if isinstance(item, Gap) or item.type == REVERTED:
+                    break
+                yield item
+            else:
+                return
+            time.sleep(RELOAD_PAUSE)
 
     def history(self, topic: str, *, before: str | None = None, limit: int = 50) -> list[Message]:
         """Returns older messages of a topic. See `AsyncClient.history`."""

@@ -7,17 +7,17 @@ import inspect
 import math
 import secrets
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 
 from ._background import bound_to, in_background
 from ._errors import TidingsError
 from ._grants import Grants
 from ._history import delete_topic, read_history, remove_message
-from ._messages import Message
+from ._messages import REVERTED, Gap, Message
 from ._polling import Poller
 from ._publishing import Properties, Published, Publisher, encode
 from ._runs import START_WITHIN, Run, read_run
-from ._subscription import AsyncSubscription, OnRefused
+from ._subscription import RELOAD_PAUSE, AsyncSubscription, OnRefused
 from ._tokens import Token, as_list, name_of
 from ._transport import OnRetry, Transport
 from ._users import Disconnected, Presence, disconnect, members, remove_from_room, sign_out
@@ -111,6 +111,21 @@ class AsyncClient:
         subscription = AsyncSubscription(self._poller, as_list(filters), consumer, include_closed, timeout, newest, on_refused)
         await subscription._start({"cursor": cursor, "since": since, "last": last, "retained": retained})
         return subscription
+
+    async def follow(self, filters: str | Sequence[str], load: Callable[[], Awaitable[str]]) -> AsyncIterator[Message]:
+        """Yields the messages after the state that `load` has fetched, and calls it again after a gap.
+
+        `load` returns a cursor: that of `tidings.cursor()` in PostgreSQL, or else that of a subscription which it has begun before
+        it loads. With the latter, messages can repeat what the state already has.
+        """
+        while True:
+            async for item in await self.subscribe(filters, cursor=await load()):
+                if isinstance(item, Gap) or item.type == REVERTED:
+                    break
+                yield item
+            else:
+                return
+            await asyncio.sleep(RELOAD_PAUSE)
 
     async def history(self, topic: str, *, before: str | None = None, limit: int = 50) -> list[Message]:
         """Returns the newest `limit` messages of a topic, or those before the message at the position `before`, oldest first.

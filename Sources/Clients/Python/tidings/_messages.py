@@ -3,12 +3,14 @@
 import base64
 import dataclasses
 import datetime
+import re
 import string
 from typing import Any
 
 import httpx
 
 CLOSED = "tidings.closed"
+REVERTED = "tidings.reverted"
 KNOWN = "~known"  # What follows it in a cursor is only for the node.
 DIGITS = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"  # of a packed cursor
 
@@ -63,6 +65,25 @@ class Page:
     """The position at which a shard has split from another one, by its number."""
 
 
+class Snapshot:
+    """The transactions that an application had seen when it selected `tidings.cursor()`. Subscriptions share polls, so each skips its own."""
+
+    def __init__(self, cursor: str) -> None:
+        found = re.search(r"~db(-\d+){3,}", cursor)
+        self._text = found[0] if found else ""
+        self._numbers = [int(number) for number in self._text.split("-")[1:]]
+
+    def add_to(self, cursor: str) -> str:
+        return cursor if self._text in cursor else cursor + self._text
+
+    def has(self, message: Message) -> bool:
+        if not self._text or not (stamp := message.properties.get("tidings-commit")):
+            return False
+        own, last_row, end, *unfinished = self._numbers
+        source, transaction, row, _ = map(int, str(stamp).split("-"))
+        return source == own and row <= last_row and 0 < transaction < end and end - transaction not in unfinished
+
+
 def decode_page(response: httpx.Response) -> Page:
     page: Any = {"events": [], "cursor": response.headers["Tidings-Cursor"]} if response.status_code == 204 else response.json()
     return Page(page["events"], page["cursor"], page.get("gap"), page.get("closed", False), len(response.content), page.get("origins", {}))
@@ -115,7 +136,7 @@ def parse_cursor(cursor: str) -> tuple[str, dict[int, int]]:
     """Returns the cluster, and the offset in each shard."""
     _, cluster, *parts = cursor.partition(KNOWN)[0].split("~")
     offsets = {}
-    for part in parts:
+    for part in (part for part in parts if not part.startswith("db-")):
         if "." in part:
             shard, offset = part.split(".")
             offsets[int(shard)] = int(offset)

@@ -5,16 +5,18 @@ A subscription causes requests only while the application waits for its next ite
 
 import asyncio
 import collections
+import dataclasses
 import time
 import urllib.parse
 import weakref
 from collections.abc import Callable
 
 from ._errors import ForbiddenError, InvalidRequestError
-from ._messages import CLOSED, Gap, Message, items_of
+from ._messages import CLOSED, Gap, Message, Snapshot, items_of
 from ._polling import Inbox, Poller
 
 RECENT = 1  # seconds after catching up in which a subscription can join a shared poll, which has to go back to its cursor
+RELOAD_PAUSE = 1  # seconds before `follow` loads again, because the next cursor can have a gap too
 FULL_EVENTS = 1_000  # a node ends a response after this many events
 LARGE_PAGE = 262_144  # bytes. A node also ends a response before the event that would exceed 1 MiB, so this one or the next is large
 
@@ -43,6 +45,7 @@ class AsyncSubscription:
         self._refusals: collections.deque[tuple[str, ForbiddenError]] = collections.deque()
         self._inbox = Inbox(list(dict.fromkeys(filters)), newest)
         self._was_short = False
+        self._seen = Snapshot("")
         self._lock = asyncio.Lock()
         weakref.finalize(self, setattr, self._inbox, "is_abandoned", True)
 
@@ -68,6 +71,7 @@ class AsyncSubscription:
         # Only the first request names the consumer. The node would answer the others from the last acknowledgement again.
         consumer = {} if self._consumer is None else {"consumer": self._consumer, "ack": "explicit"}
         self.cursor = str(start["cursor"] or "")
+        self._seen = Snapshot(self.cursor)
         while True:
             try:
                 return await self._poll({**start, **consumer}, forever=False)
@@ -96,7 +100,7 @@ class AsyncSubscription:
             # The cursor of a quiet subscription moves as well, so that retention does not pass it.
             if inbox.poll and not inbox.items:
                 inbox.poll.settle(inbox)
-                self.cursor = inbox.end
+                self.cursor = self._seen.add_to(inbox.end)
             raise TimeoutError(f"No message has arrived on {', '.join(inbox.filters)} within {self._timeout} s.") from None
 
     async def _advance(self) -> None:
@@ -106,7 +110,7 @@ class AsyncSubscription:
         elif time.monotonic() - inbox.caught_up_at < RECENT:
             self._poller.join(inbox)
         else:
-            await self._poll({"cursor": inbox.end}, forever=True)
+            await self._poll({"cursor": self._seen.add_to(inbox.end)}, forever=True)
 
     async def _drop_refused(self, suspects: list[str], forever: bool) -> bool:
         """Removes the filters that are refused, except for the last one, and returns whether there were any.
@@ -123,14 +127,14 @@ class AsyncSubscription:
 
     def _has_item(self) -> bool:
         items = self._inbox.items
-        while items and not self._include_closed and isinstance(items[0], Message) and items[0].type == CLOSED:
+        while items and isinstance(first := items[0], Message) and (self._seen.has(first) or (first.type == CLOSED and not self._include_closed)):
             self._pop()
         return bool(items)
 
     def _pop(self) -> Message | Gap:
         item = self._inbox.items.popleft()
-        self.cursor = item.cursor
-        return item
+        self.cursor = self._seen.add_to(item.cursor)
+        return item if self.cursor == item.cursor else dataclasses.replace(item, cursor=self.cursor)
 
     async def _poll(self, parameters: dict[str, object], forever: bool) -> None:
         inbox = self._inbox

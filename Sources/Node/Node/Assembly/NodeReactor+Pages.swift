@@ -85,6 +85,7 @@ extension NodeReactor: NodeServices {
   }
 
   func webPoster(to url: String) -> any WebPoster { PostingThread(to: url, for: self) }
+  func database(urlFile: String) -> any Database { DatabaseThread(urlFile: urlFile, for: self) }
 
   func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) {
     let mailbox = loop.mailbox

@@ -184,7 +184,8 @@ struct MetricsPage {
   private func plugins(_ writer: inout MetricsWriter) {
     for (index, counter) in (reports.first?.edge.plugins.counters ?? []).enumerated() {
       let labels: MetricsWriter.Labels = counter.label.map { [$0.name: $0.value] } ?? [:]
-      writer.write(.counter(counter.name, counter.help), sum { $0.edge.plugins.counters[index].value }, labels)
+      let metric = (counter.name.hasSuffix("_total") ? Metric.counter : Metric.gauge)(counter.name, counter.help)
+      writer.write(metric, sum { $0.edge.plugins.counters[index].value }, labels)
     }
   }
 

@@ -29,6 +29,12 @@ static const uint8_t tidings_js[] = {
 #embed "../../../Clients/JavaScript/tidings.js"
 };
 
+static const uint8_t schema_sql[] = {
+#embed "../../../Features/Postgres/schema.sql"
+};
+
+tidings_web_file tidings_postgres_schema(void) { return (tidings_web_file){schema_sql, sizeof schema_sql}; }
+
 tidings_web_file tidings_web_file_at(const char *path) {
   if (strcmp(path, "/dashboard.css") == 0) return (tidings_web_file){dashboard_css, sizeof dashboard_css};
   if (strcmp(path, "/dashboard.js") == 0) return (tidings_web_file){dashboard_js, sizeof dashboard_js};

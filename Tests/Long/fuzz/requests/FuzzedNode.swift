@@ -348,6 +348,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {}
   func report(_ refusal: Refusal, count: Int) {}
   func webPoster(to url: String) -> any WebPoster { preconditionFailure("the node has no plug-in that posts") }
+  func database(urlFile: String) -> any Database { preconditionFailure("the node reads no database") }
   func share(_ stored: StoredAccess, restricts: Bool) {}
   func replaceToken(ofStream number: UInt64, by token: Bytes) {}
   var passwordGate: (any SharedPasswordGate)? { nil }

@@ -149,6 +149,10 @@ extension Connection: ReaderClient {
 
   func deliver(_ record: RecordView, _ cursors: LogReader.AlignedCursors) -> Bool {
     guard let reader else { return false }
+    // For the others, `append` asks the selection.
+    if reader.poll != nil || wantsNewest, (reader.poll?.format ?? reader.format)?.includes(record) == false {
+      return true
+    }
     return mayHaveWaiting ? deliverAmongWaiting(record, cursors, reader) : deliverNow(record, cursors, reader)
   }
 

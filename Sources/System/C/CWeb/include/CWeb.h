@@ -13,4 +13,7 @@ typedef struct {
 /// Returns the script or style sheet with this path, and for any other path the page itself.
 tidings_web_file tidings_web_file_at(const char *_Nonnull path);
 
+/// What `tidings postgres schema` prints.
+tidings_web_file tidings_postgres_schema(void);
+
 #endif

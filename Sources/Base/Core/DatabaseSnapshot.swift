@@ -1,0 +1,60 @@
+/// Which transactions of a database an application had seen when it loaded its data. `tidings.cursor()` adds it to a cursor.
+///
+/// The order of commits is unknown, so no position separates their messages from the later ones. Each message says which
+/// transaction has published it, and the subscriber skips those that its data already contains.
+///
+/// Its text is `db-SOURCE-ROW-END`, and then `-DISTANCE` from END for each transaction that was still open.
+public final class DatabaseSnapshot: Hashable, Sendable {
+  public static let maximumOpen = 2048
+
+  /// Where a message comes from. Its text is `SOURCE-TRANSACTION-ROW-NONCE`.
+  public struct Stamp: Sendable {
+    /// The name of the message's property.
+    public static var property: StaticString { "tidings-commit" }
+
+    public let source: UInt64
+    /// 0 for a message that every subscriber must get.
+    public let transaction: UInt64
+    public let row: UInt64
+
+    public init?(_ text: Bytes) {
+      guard let numbers = DatabaseSnapshot.numbers(in: text.text[...]), numbers.count == 4 else { return nil }
+      (source, transaction, row) = (numbers[0], numbers[1], numbers[2])
+    }
+  }
+
+  public let text: String
+  private let source: UInt64
+  /// The last row that it could see. After a crash, the database can use the number of a transaction again, but not that
+  /// of a committed row.
+  private let lastRow: UInt64
+  /// The first transaction that had not ended, and after which none had.
+  private let end: UInt64
+  private let openDistances: Set<UInt64>
+
+  init?(_ text: Substring) {
+    guard let numbers = Self.numbers(in: text.dropFirst(3)), (3...3 + Self.maximumOpen).contains(numbers.count) else {
+      return nil
+    }
+    self.text = String(text)
+    (source, lastRow, end) = (numbers[0], numbers[1], numbers[2])
+    openDistances = Set(numbers[3...])
+  }
+
+  private static func numbers(in text: Substring) -> [UInt64]? {
+    let parts = text.split(separator: "-", omittingEmptySubsequences: false)
+    let numbers: [UInt64] = parts.compactMap(Cursor.decimal)
+    return numbers.count == parts.count ? numbers : nil
+  }
+
+  public func contains(_ stamp: Stamp) -> Bool {
+    stamp.source == source && stamp.row <= lastRow && stamp.transaction > 0 && stamp.transaction < end
+      && !openDistances.contains(end - stamp.transaction)
+  }
+
+  /// About how much memory it takes.
+  public var weight: Int { 128 + text.utf8.count + 16 * openDistances.count }
+
+  public static func == (a: DatabaseSnapshot, b: DatabaseSnapshot) -> Bool { a.text == b.text }
+  public func hash(into hasher: inout Hasher) { hasher.combine(text) }
+}

@@ -1,0 +1,110 @@
+internal import Core
+internal import EdgeKit
+internal import JSON
+
+/// One call of `tidings.relay` in schema.sql: it stores the result of the last round, and returns the next rows.
+enum Exchange {
+  static let statement = "SELECT tidings.relay($1)"
+  /// Of the schema.
+  static let version = 1
+
+  /// The row of `tidings.position`. Only a relay that knows it can replace it.
+  struct Position {
+    let round: Int
+    /// Nil until a node has connected.
+    let cursor: String?
+  }
+
+  /// What a round has done. The database deletes these rows and stores the cursor in one transaction.
+  struct Outcome {
+    struct Message {
+      let stamp: Bytes
+      let topic: Bytes
+    }
+
+    let position: Position
+    let cursor: Cursor
+    let stored: [Message]
+    let refused: [(stamp: Bytes, reason: String)]
+  }
+
+  struct Row {
+    let stamp: Bytes
+    let topic: Bytes
+    let type: Bytes
+    /// JSON, or nothing for an announcement.
+    let data: Bytes
+    let isRetained: Bool
+    let properties: [(name: Bytes, value: Bytes)]
+  }
+
+  struct Reply {
+    let source: UInt64
+    let position: Position
+    /// In the order of the calls that have published them.
+    let rows: [Row]
+    /// Whether further rows did not fit.
+    let hasMore: Bool
+    /// The age of the first row.
+    let lagMilliseconds: Int
+    /// Only if the request has asked for them.
+    let counts: (waiting: Int, refused: Int)?
+  }
+
+  static func request(after outcome: Outcome?, maximumMessage: Int, wantsCounts: Bool) -> Bytes {
+    Bytes.object { json in
+      json.member("version", version)
+      json.member("maxMessage", maximumMessage)
+      json.member("count", wantsCounts)
+      guard let outcome else { return }
+      json.member("round", outcome.position.round)
+      json.member("from", orNull: outcome.position.cursor)
+      json.member("cursor", outcome.cursor.description)
+      json.array("stored") { json in
+        for message in outcome.stored {
+          json.object {
+            $0.member("stamp", text: message.stamp)
+            $0.member("topic", text: message.topic)
+          }
+        }
+      }
+      json.array("refused") { json in
+        for row in outcome.refused {
+          json.object {
+            $0.member("stamp", text: row.stamp)
+            $0.member("reason", row.reason)
+          }
+        }
+      }
+    }
+  }
+
+  /// Nil if another node has stored its round first.
+  static func reply(_ text: Bytes) throws(Problem) -> Reply? {
+    let invalid = Problem(.notFound, "tidings.relay has returned something unexpected")
+    guard let json = try? JSONValue(parsing: text.bytes) else { throw invalid }
+    if json.isNull { return nil }
+    guard let source = json["source"]?.integer.flatMap({ UInt64(exactly: $0) }), let round = json["round"]?.integer,
+      let list = json["rows"]?.array, let hasMore = json["more"]?.boolean, let lag = json["lag"]?.integer
+    else { throw invalid }
+    var rows: [Row] = []
+    for row in list {
+      guard let fields = row.array, fields.count == 6, let stamp = fields[0].string, let topic = fields[1].string else {
+        throw invalid
+      }
+      // They are pairs and not an object, because names that differ for the database can be equal strings here.
+      let properties = fields[5].array?.map { pair in
+        (name: Bytes(pair.array?.first?.string ?? ""), value: Bytes(pair.array?.last?.string ?? ""))
+      }
+      rows.append(
+        Row(
+          stamp: Bytes(stamp), topic: Bytes(topic), type: Bytes(fields[2].string ?? ""),
+          data: Bytes(fields[3].string ?? ""),
+          isRetained: fields[4].boolean == true, properties: properties ?? []))
+    }
+    return Reply(
+      source: source, position: Position(round: round, cursor: json["cursor"]?.string), rows: rows, hasMore: hasMore,
+      lagMilliseconds: lag,
+      counts: json["waiting"]?.integer.map { (waiting: $0, refused: json["refused"]?.integer ?? 0) })
+  }
+}

@@ -1,0 +1,97 @@
+internal import CPostgres
+internal import Core
+internal import EdgeKit
+internal import Glibc
+internal import Node
+
+/// A connection of libpq. It keeps no state in its session, so it works behind a pooler in transaction mode.
+final class PostgresConnection: DatabaseConnection {
+  /// How long the server may be silent during a statement.
+  private static let timeoutSeconds: Int32 = 30
+  /// The URL can replace them.
+  private static let defaults = [
+    ("application_name", "tidings"), ("connect_timeout", "10"), ("tcp_user_timeout", "20000"),
+    ("target_session_attrs", "read-write"),
+  ]
+  /// The codes for a schema and a function that do not exist.
+  private static let missing = ["3F000", "42883"]
+
+  private let handle: OpaquePointer
+
+  init(_ text: String) throws(Problem) {
+    let url = String(text.drop(while: \.isWhitespace).reversed().drop(while: \.isWhitespace).reversed())
+    try Self.check(url)
+    let options = Self.defaults + [("dbname", url), ("client_encoding", "UTF8")]
+    let (names, values) = (options.map { strdup($0.0) }, options.map { strdup($0.1) })
+    defer { for text in names + values { free(text) } }
+    guard
+      let handle = PQconnectdbParams(
+        names.map { UnsafePointer($0) } + [nil], values.map { UnsafePointer($0) } + [nil], 1)
+    else { throw Problem(.unavailable, "there is no memory for a connection") }
+    self.handle = handle
+    PQsetNoticeProcessor(handle, { _, _ in }, nil)
+    guard PQstatus(handle) == CONNECTION_OK else { throw lastProblem }
+  }
+
+  deinit { PQfinish(handle) }
+
+  /// libpq quotes what it cannot parse. With a special character in the password, it also takes a part of that for the host
+  /// or the port, and names it in its errors.
+  private static func check(_ url: String) throws(Problem) {
+    let parsed = PQconninfoParse(url, nil)
+    defer { PQconninfoFree(parsed) }
+    let beforeHost = url.split(separator: "@", omittingEmptySubsequences: false).dropLast()
+    guard let parsed, url.hasPrefix("postgresql://") || url.hasPrefix("postgres://"), beforeHost.count <= 1,
+      beforeHost.allSatisfy({ $0.count { $0 == "/" } == 2 && !$0.contains("?") }),
+      ports(in: parsed).allSatisfy({ UInt16($0) != nil })
+    else {
+      throw Problem(
+        .unavailable,
+        "the file has no valid URL. Write postgresql://USER:PASSWORD@HOST/DATABASE, with %40 for @, %2F for / and %25 for % in a value"
+      )
+    }
+  }
+
+  private static func ports(in options: UnsafeMutablePointer<PQconninfoOption>) -> [Substring] {
+    let all = sequence(first: options) { $0 + 1 }.prefix { $0.pointee.keyword != nil }
+    return line(all.first { line($0.pointee.keyword) == "port" }?.pointee.val).split(separator: ",")
+  }
+
+  private var lastProblem: Problem { Problem(.unavailable, Self.line(PQerrorMessage(handle))) }
+
+  private static func line(_ text: UnsafePointer<CChar>?) -> String {
+    text.map { String(cString: $0).split(whereSeparator: \.isWhitespace).joined(separator: " ") } ?? ""
+  }
+
+  func run(_ statement: String, with parameter: Bytes) throws(Problem) -> Bytes {
+    let isSent = parameter.text.withCString { PQsendQueryParams(handle, statement, 1, nil, [$0], nil, nil, 0) }
+    guard isSent == 1 else { throw lastProblem }
+    var value: Bytes?
+    // The commit follows the row, and can still fail.
+    while let result = try nextResult() {
+      defer { PQclear(result) }
+      guard PQresultStatus(result) == PGRES_TUPLES_OK, PQntuples(result) == 1, PQnfields(result) == 1 else {
+        let (code, message) = (
+          PQresultErrorField(result, Int32(UInt8(ascii: "C"))), PQresultErrorField(result, Int32(UInt8(ascii: "M")))
+        )
+        guard message != nil else { throw lastProblem }
+        throw Problem(Self.missing.contains(Self.line(code)) ? .notFound : .unavailable, Self.line(message))
+      }
+      value = Bytes(
+        copying: UnsafeRawBufferPointer(start: PQgetvalue(result, 0, 0), count: Int(PQgetlength(result, 0, 0))))
+    }
+    guard let value else { throw lastProblem }
+    return value
+  }
+
+  private func nextResult() throws(Problem) -> OpaquePointer? {
+    while PQisBusy(handle) == 1 {
+      var socket = pollfd(fd: PQsocket(handle), events: Int16(POLLIN), revents: 0)
+      guard poll(&socket, 1, Self.timeoutSeconds * 1000) != 0 else {
+        throw Problem(.unavailable, "the database has not answered for \(Self.timeoutSeconds) seconds")
+      }
+      guard PQconsumeInput(handle) == 1 else { throw lastProblem }
+    }
+    return PQgetResult(handle)
+  }
+}

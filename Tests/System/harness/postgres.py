@@ -1,0 +1,147 @@
+"""PostgreSQL and PgBouncer, and an application whose transactions publish."""
+
+import contextlib
+import os
+import pathlib
+import random
+import shutil
+import subprocess
+import tempfile
+import threading
+
+import psycopg
+
+from .node import BINARY, free_port, until
+
+PROGRAMS = max(pathlib.Path("/usr/lib/postgresql").glob("*/bin"), default=None)
+# Neither program runs as root.
+USER = "postgres" if os.getuid() == 0 else None
+PASSWORD = "very-secret"
+
+
+class Postgres:
+    """A server in a temporary folder. The role `shop` owns the database `shop`, and has no special right but to create others."""
+
+    def __init__(self, *settings, standby_of=None):
+        self.settings, self.primary, self.port = settings, standby_of, free_port()
+
+    def __enter__(self):
+        self.folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-postgres-"))
+        self.folder.chmod(0o777)
+        if self.primary:
+            self.run("pg_basebackup", "--host", self.primary.folder, "--port", str(self.primary.port), "--username=postgres", "--write-recovery-conf", "--checkpoint=fast", "--no-sync")
+            self.start()
+            return self
+        self.run("initdb", "--no-sync", "--auth-local=trust", "--auth-host=scram-sha-256", "--username=postgres", "--no-locale", "--encoding=UTF8")
+        self.start()
+        with psycopg.connect(host=str(self.folder), port=self.port, user="postgres", autocommit=True) as connection:
+            connection.execute(f"CREATE ROLE shop LOGIN CREATEDB PASSWORD '{PASSWORD}'")
+            connection.execute("CREATE DATABASE shop OWNER shop")
+        return self
+
+    def __exit__(self, *_):
+        if (self.folder / "data/postmaster.pid").exists():
+            self.crash()
+        shutil.rmtree(self.folder)
+
+    def run(self, program, *arguments):
+        subprocess.run([PROGRAMS / program, "--pgdata", self.folder / "data", *arguments], user=USER, cwd=self.folder, check=True, stdout=subprocess.DEVNULL)
+
+    def start(self):
+        settings = " ".join(f"-c {each}" for each in ("listen_addresses=127.0.0.1", *self.settings))
+        self.run("pg_ctl", "start", "--log", self.folder / "log", "--options", f"-k {self.folder} -p {self.port} {settings}")
+
+    def crash(self):
+        self.run("pg_ctl", "stop", "--mode", "immediate")
+
+    @property
+    def variables(self):
+        return {"PGHOST": str(self.folder), "PGPORT": str(self.port), "PGUSER": "shop", "PGDATABASE": "shop"}
+
+    def connect(self, **options):
+        return psycopg.connect(**{"host": str(self.folder), "port": self.port, "user": "shop", "dbname": "shop"} | options)
+
+    def query(self, text, values=None):
+        with self.connect() as connection:
+            result = connection.execute(text, values)
+            return result.fetchall() if result.description else None
+
+    def install(self):
+        self.query(subprocess.run([BINARY, "postgres", "schema"], check=True, capture_output=True, text=True).stdout)
+
+    def options(self, topics="#", url=None):
+        """Returns the options of a node that reads this database."""
+        (self.folder / "url").write_text((url or f"postgresql://shop:{PASSWORD}@127.0.0.1:{self.port}/shop") + "\n")
+        return "--postgres-file", str(self.folder / "url"), "--postgres-topics", topics
+
+    def wait_for_nodes(self, seconds=60):
+        """Waits until a node has stored a cursor, and no row waits."""
+        done = "SELECT cursor IS NOT NULL AND NOT EXISTS (SELECT FROM tidings.outbox) FROM tidings.position"
+        until(lambda: self.query(done)[0][0], seconds, "the nodes to publish all rows")
+
+
+@contextlib.contextmanager
+def pooled(postgres):
+    """Runs PgBouncer in transaction mode, with TLS. Yields the URL."""
+    folder, port = postgres.folder, free_port()
+    subprocess.run(
+        ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=localhost", "-keyout", "key", "-out", "certificate"],
+        user=USER, cwd=folder, check=True, capture_output=True)
+    (folder / "users").write_text(f'"shop" "{PASSWORD}"\n')
+    (folder / "pgbouncer.ini").write_text(f"""[databases]
+shop = host={folder} port={postgres.port}
+[pgbouncer]
+listen_addr = 127.0.0.1
+listen_port = {port}
+unix_socket_dir =
+pool_mode = transaction
+server_login_retry = 1
+auth_type = scram-sha-256
+auth_file = users
+client_tls_sslmode = require
+client_tls_key_file = key
+client_tls_cert_file = certificate
+""")
+    with subprocess.Popen(["/usr/sbin/pgbouncer", "--quiet", "pgbouncer.ini"], user=USER, cwd=folder) as process:
+        try:
+            yield f"postgresql://shop:{PASSWORD}@localhost:{port}/shop?sslmode=verify-full&sslrootcert={folder}/certificate"
+        finally:
+            process.kill()
+
+
+class Writers(contextlib.AbstractContextManager):
+    """Threads that call `write(connection, generator)` in transactions. Some of these are long, and some are rolled back."""
+
+    def __init__(self, postgres, count, write, pause=0.1):
+        self.commits, self.stopped, self.errors = 0, threading.Event(), []
+        self.threads = [threading.Thread(target=self.run, args=(postgres, write, pause, random.Random(seed))) for seed in range(count)]
+        for thread in self.threads:
+            thread.start()
+
+    def run(self, postgres, write, pause, generator):
+        while not self.stopped.wait(0.1):
+            try:
+                with postgres.connect() as connection:
+                    while not self.stopped.wait(generator.random() * pause):
+                        write(connection, generator)
+                        self.stopped.wait(generator.random() * (1 if generator.random() < 0.02 else 0.01))
+                        if generator.random() < 0.1:
+                            connection.rollback()
+                        else:
+                            connection.commit()
+                            self.commits += 1
+            except psycopg.OperationalError:
+                continue  # The test has killed the database.
+            except Exception as error:
+                self.errors.append(error)
+                return
+
+    def wait_for(self, commits):
+        goal = self.commits + commits
+        until(lambda: self.commits >= goal or self.errors, 60, "commits")
+
+    def __exit__(self, *_):
+        self.stopped.set()
+        for thread in self.threads:
+            thread.join()
+        assert not self.errors
