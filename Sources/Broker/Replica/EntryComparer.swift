@@ -48,7 +48,8 @@ struct EntryComparer {
 
   private func checksum(of entry: LogPosition) -> UInt32? {
     if let known, known.entry == entry { return known.checksum }
-    return store.batch(holding: entry.offset)?.withEntry(entry.offset) { $0.checksum }
+    // A replica that copies the log receives erased entries, and the next leader may not have erased them yet.
+    return store.batch(holding: entry.offset)?.withEntry(entry.offset) { $0.kind == .erased ? nil : $0.checksum } ?? nil
   }
 
   /// Handles this replica's own entry after it was read. Returns whether the held message can be compared now.
