@@ -132,13 +132,11 @@ final class StreamWatcher: RequestProtocol {
 
   // MARK: Ending
 
-  /// Retention has deleted messages that the client needs. Nothing after them is sent.
+  /// Messages that the client needs are gone. Nothing after them is sent.
   private func endAtGap(_ client: Client) {
     if query.mode == .events { sendGap(client) }
-    // A response that has begun can only end. The client's next request gets the status.
-    guard isLongPoll else { return client.closeWhenSent() }
-    client.stopReading()
-    stream.respond(StreamRequest.gapProblem)
+    // The client's next request finds out whether data has expired or the stream was deleted, and gets that status.
+    if isLongPoll { respond(isAtEnd: false, client) } else { client.closeWhenSent() }
   }
 
   func timerFired(_ client: Client) {
