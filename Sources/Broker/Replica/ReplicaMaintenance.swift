@@ -157,7 +157,9 @@ final class ReplicaMaintenance {
     guard garbage >= enough else { return }
     eraser.isCleaning = true
     lastCleaningAt = now
-    guard awaitedSnapshot == nil, store.log.bytes(from: store.snapshots.olderOffset.next) >= enough else { return }
+    // A segment is cleaned as a whole, so all of it waits, even if the snapshots lack only its last entry.
+    let waiting = store.log.closedSegments(before: store.snapshots.olderOffset.next).last?.last.next ?? store.log.first
+    guard awaitedSnapshot == nil, store.log.bytes(from: waiting) >= enough else { return }
     store.log.closeActiveSegment(ifStartsBy: store.committed, into: &output)
     awaitedSnapshot = store.committed
   }
