@@ -107,11 +107,15 @@ public struct Expiry: Equatable, Sendable {
   /// eighth of a size that matters. Without `bytes`, it is one message of average size.
   mutating func noteDeleted(bytes: UInt64?, of topic: UnsafeRawBufferPointer, at offset: Offset) {
     let index = rules.index(of: topic)
-    let (size, held) = (rules.all[index].bytes, accounts[index].tally.bytes)
+    let held = accounts[index].tally.bytes
     let bytes = bytes ?? UInt64(held) / max(1, accounts[index].tally.stretches.reduce(0) { $0 &+ $1.messages })
     accounts[index].isEstimate = true
     accounts[index].deletedBytes = min(held, accounts[index].deletedBytes + min(held, Int(clamping: bytes)))
-    if accounts[index].uncounted == nil, accounts[index].deletedBytes >= max(size, 8) / 8 {
+    uncountIfMuchIsDeleted(index, at: offset)
+  }
+
+  private mutating func uncountIfMuchIsDeleted(_ index: Int, at offset: Offset) {
+    if accounts[index].uncounted == nil, accounts[index].deletedBytes >= max(rules.all[index].bytes, 8) / 8 {
       uncount(index, upTo: offset)
     }
   }
@@ -208,6 +212,8 @@ public struct Expiry: Equatable, Sendable {
       accounts[part.rule].uncounted = nil
       accounts[part.rule].tally.prepend(part.tally)
       if part.tally.start > .zero { noteExpired(part.rule, at: offset) }
+      // The census does not know what was published and deleted while the leader was counting.
+      uncountIfMuchIsDeleted(part.rule, at: offset)
     }
   }
 
