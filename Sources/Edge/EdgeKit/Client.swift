@@ -176,11 +176,11 @@ public protocol ClientCommands: ClientState {
   /// This covers `RequestLimits.admittedMessages`. Each is charged, and passes all other checks. `body` can leave the
   /// rest to `runInTurn`; `writes` can refuse that rest if a later request of the user was admitted.
   func admitRequest(topic: Bytes, _ body: () throws(Problem) -> Void) throws(Problem)
-  /// Why the user's limit `messages` admits no new request now, or nil. `publish` looks at it itself. The problem is
-  /// not recorded yet.
-  var rateProblem: Problem? { get }
-  /// The same for the limit `writes`, at which `ask` looks too.
-  var writeProblem: Problem? { get }
+  /// Throws if the user's limit `messages` admits no new request now. `publish` checks this itself. The problem is not
+  /// recorded yet.
+  func checkRateLimit() throws(Problem)
+  /// The same for the limit `writes`, which `ask` checks too.
+  func checkWriteLimit() throws(Problem)
 
   // MARK: Reading
 
@@ -194,8 +194,8 @@ public protocol ClientCommands: ClientState {
   func finishPoll()
   /// Finds out where a query starts, and delivers nothing. Subscriptions continue meanwhile.
   func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, Problem>) -> Void)
-  /// Returns why the budgets do not cover a subscription to these filters alone, or nil.
-  func budgetProblem(of filters: [Filter]) -> Problem?
+  /// Throws unless the budgets cover a subscription to these filters alone.
+  func checkBudget(for filters: [Filter]) throws(Problem)
 
   /// Ends the only subscription.
   func stopReading()
@@ -287,41 +287,45 @@ extension ClientCommands {
   /// Whose share something uses whose name has no owner, such as a member. A server has no share.
   public var quotaOwner: Owner { isServer ? .implicit : owner }
 
-  /// Why the client may not change what others rely on; nil if it may. Reading alone needs no user.
-  public func problem(unlessUser detail: String) -> Problem? {
-    context.isAccessEnforced && !access.identity.isSignedIn ? accessProblem(detail) : nil
+  /// Only a user may change what others rely on. Reading alone needs no user.
+  public func requireUser(_ detail: String) throws(Problem) {
+    if context.isAccessEnforced, !access.identity.isSignedIn { throw accessProblem(detail) }
   }
 
-  /// Why the client may not publish to this topic or manage it, or nil.
-  public func refusal(ofTopic topic: RawSpan, for action: Permissions.Action = .publish) -> Problem? {
+  /// Throws unless the client may publish to this topic, or manage it.
+  public func requireAccess(toTopic topic: RawSpan, for action: Permissions.Action = .publish) throws(Problem) {
     if Topic.isSystem(topic.buffer) {
       let problem = Problem(
         .forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.")
-      return recorded(problem, topic: Bytes(copying: topic))
+      throw recorded(problem, topic: Bytes(copying: topic))
     }
-    guard !allows(action, topic) else { return nil }
+    guard !allows(action, topic) else { return }
     let detail =
       action == .manage
       ? "Closing, leasing or deleting a topic, creating a stream and removing a message needs the permission 'manage'."
       : "You may not publish to this topic."
-    return accessProblem(detail, topic: Bytes(copying: topic))
+    throw accessProblem(detail, topic: Bytes(copying: topic))
   }
 
   public func admitRequest(_ body: () throws(Problem) -> Void) throws(Problem) {
     try admitRequest(topic: Bytes(), body)
   }
 
-  /// Why the user's limits admit no request to publish, or nil.
-  public func limitProblem(topic: Bytes) -> Problem? {
-    guard let problem = rateProblem ?? writeProblem else { return nil }
-    context.counters.publishErrors += 1
-    return recorded(problem, topic: topic)
+  /// Throws if the user's limits admit no request to publish.
+  public func checkLimits(topic: Bytes) throws(Problem) {
+    do {
+      try checkRateLimit()
+      try checkWriteLimit()
+    } catch {
+      context.counters.publishErrors += 1
+      throw recorded(error, topic: topic)
+    }
   }
 
-  /// Why the client may not subscribe to these filters, or nil.
-  public func refusal(of filters: [Filter]) -> Problem? {
-    filters.first { !allows(.subscribe, $0.bytes) }.map {
-      accessProblem("You may not subscribe to '\($0)'.", topic: $0.bytes)
+  /// Throws unless the client may subscribe to all of these filters.
+  public func requireAccess(to filters: [Filter]) throws(Problem) {
+    for filter in filters where !allows(.subscribe, filter.bytes) {
+      throw accessProblem("You may not subscribe to '\(filter)'.", topic: filter.bytes)
     }
   }
 

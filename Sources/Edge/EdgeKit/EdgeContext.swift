@@ -83,7 +83,7 @@ public protocol EdgeCommands: EdgeState, EdgeClock {
 
   /// Sends a request of a service to a feature; any other traps. The reply comes to `Registry.receive`.
   ///
-  /// It is charged but never refused, so look at a client's `writeProblem` before accepting its work.
+  /// It is charged but never refused, so call a client's `checkWriteLimit` before accepting its work.
   func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy payer: Account)
   /// Whether records of this size join the shard's earlier ones in one batch. A shard refuses each batch on its own.
   func hasRoom(for bytes: Int, in shard: ShardID) -> Bool
@@ -112,14 +112,14 @@ extension EdgeCommands {
   }
 
   /// Refuses a cursor from a node that has learned of a split earlier. Ignoring its newest shard would repeat messages.
-  public func problem(of start: ReadQuery.Start) -> Problem? {
+  public func check(_ start: ReadQuery.Start) throws(Problem) {
     switch start {
     case .cursor(let cursor), .remainingValues(let cursor, _):
-      guard cursor.cluster == settings.cluster, shardMap.isOlder(than: cursor) else { return nil }
-      return Problem(
+      guard cursor.cluster == settings.cluster, shardMap.isOlder(than: cursor) else { return }
+      throw Problem(
         .unavailable, "The cursor names a shard that this node does not know yet. Try again in a moment.",
         cause: .electing)
-    case .latest, .earliest, .time, .last, .current: return nil
+    case .latest, .earliest, .time, .last, .current: return
     }
   }
 

@@ -34,8 +34,8 @@ public protocol SubscriptionCommands {
   /// Subscribes to all filters of the query, or to none. A name that is in use is a `conflict`.
   func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?)
     throws(Problem)
-  /// Returns why `subscribe` would refuse these filters now, or nil.
-  func refusal(of filters: [Filter], as name: String, hasStoredCursor: Bool) -> Problem?
+  /// Throws if `subscribe` would refuse these filters now.
+  func check(_ filters: [Filter], as name: String, hasStoredCursor: Bool) throws(Problem)
 
   /// For protocols that answer each filter of a request on its own.
   func makeRequest() -> SubscriptionRequest

@@ -38,9 +38,9 @@ public final class ConsumerService {
     }
   }
 
-  /// Why the client may not use consumers at all, or nil.
-  public func refusal(_ client: Client) -> Problem? {
-    client.problem(unlessUser: "Only users can be durable consumers.")
+  /// Throws if the client may not use consumers at all.
+  public func requireUser(_ client: Client) throws(Problem) {
+    try client.requireUser("Only users can be durable consumers.")
   }
 
   public func isFromThisCluster(_ cursor: Cursor) -> Bool {
@@ -50,14 +50,14 @@ public final class ConsumerService {
 
   /// Finds the client's own consumer with this name, or creates it from the query.
   public func open(_ name: String, _ query: ReadQuery, _ client: Client, then: @escaping (Opened) -> Void) {
-    if let problem = refusal(client) { return then(.failure(problem)) }
+    do { try requireUser(client) } catch { return then(.failure(error)) }
     let name = client.owner.qualify(name)
     request(.show(name: name), named: name, client) { [self] result in
       switch result {
       case .success(let consumer):
         let differs = !query.filters.isEmpty && Set(query.filters) != Set(consumer.filters)
-        let problem = client.refusal(of: consumer.filters) ?? (differs ? Problem(ofConsumer: .consumerDiffers) : nil)
-        then(problem.map { .failure($0) } ?? .success((consumer, false)))
+        do throws(Problem) { try client.requireAccess(to: consumer.filters) } catch { return then(.failure(error)) }
+        then(differs ? .failure(Problem(ofConsumer: .consumerDiffers)) : .success((consumer, false)))
       case .failure(let problem) where problem.cause == .noSuchConsumer: create(name, query, client, then: then)
       case .failure(let problem): then(.failure(problem))
       }
@@ -65,7 +65,7 @@ public final class ConsumerService {
   }
 
   private func create(_ name: String, _ query: ReadQuery, _ client: Client, then: @escaping (Opened) -> Void) {
-    if let problem = Self.problem(ofNew: query) { return then(.failure(problem)) }
+    do { try Self.check(new: query) } catch { return then(.failure(error)) }
     client.findStart(of: query) { [self] start in
       switch start {
       case .failure(let problem): then(.failure(problem))
@@ -74,24 +74,25 @@ public final class ConsumerService {
           // The rules or the client's token may have changed since its request.
           then(
             result.flatMap { consumer in
-              client.refusal(of: consumer.filters).map { .failure($0) } ?? .success((consumer, true))
+              do throws(Problem) { try client.requireAccess(to: consumer.filters) } catch { return .failure(error) }
+              return .success((consumer, true))
             })
         }
       }
     }
   }
 
-  private static func problem(ofNew query: ReadQuery) -> Problem? {
+  private static func check(new query: ReadQuery) throws(Problem) {
     if query.filters.isEmpty {
-      return Problem(
+      throw Problem(
         .notFound, "There is no consumer with this name. To create it, add topic=FILTER.", cause: .noSuchConsumer)
     }
     switch query.start {
     case .last, .current, .remainingValues:
-      return Problem(.badRequest, "A new consumer can start at since=… or at a cursor, but not with last or retained.")
+      throw Problem(.badRequest, "A new consumer can start at since=… or at a cursor, but not with last or retained.")
     default:
-      guard query.filters.count > Consumer.maximumFilters else { return nil }
-      return Problem(
+      guard query.filters.count > Consumer.maximumFilters else { return }
+      throw Problem(
         .invalid("a consumer can have at most \(Consumer.maximumFilters) filters; use wildcards or several consumers"))
     }
   }

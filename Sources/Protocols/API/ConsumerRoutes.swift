@@ -21,7 +21,7 @@ struct ConsumerRoutes {
     let client = request.client
     let owner = named ?? client.owner
     let isAdministrator = !request.edge.isAccessEnforced || client.isAdministrator
-    if !isAdministrator, let problem = consumers.refusal(client) { throw problem }
+    if !isAdministrator { try consumers.requireUser(client) }
     guard isAdministrator || owner == client.owner else {
       throw client.accessProblem("The consumers of other users require the permission 'admin'.")
     }
@@ -30,7 +30,7 @@ struct ConsumerRoutes {
     if isAdministrator { return then(stored) }
     // A user can have tokens with different permissions. Only one that may read the consumer's topics may use it.
     send(.show(name: stored), stored, request) { consumer throws(Problem) in
-      if let problem = client.refusal(of: consumer.filters) { throw problem }
+      try client.requireAccess(to: consumer.filters)
       then(stored)
     }
   }

@@ -51,9 +51,8 @@ final class Events {
       throw problem
     }
     // No consumer is created for a request that is refused.
-    if let problem = client.refusal(of: parameters.filters) ?? client.budgetProblem(of: parameters.filters) {
-      throw problem
-    }
+    try client.requireAccess(to: parameters.filters)
+    try client.checkBudget(for: parameters.filters)
     let stream = try stream(for: request, parameters)
     if parameters.consumer != nil || worker != nil || !parameters.presence.topicsToEnter.isEmpty,
       request.mayBeFromOtherSite
@@ -70,7 +69,7 @@ final class Events {
         .badRequest, "enter=TOPIC requires a connection that stays open. Add wait=SECONDS, or accept text/event-stream."
       )
     }
-    if let problem = presence.refusal(of: parameters.presence, client) { throw problem }
+    try presence.check(parameters.presence, client)
     guard let name = parameters.consumer else { return try start(parameters.query, nil, parameters, stream, request) }
     let opened = request.onSuccess { [self, parameters] (opened: (consumer: Consumer, isNew: Bool)) throws(Problem) in
       let cursor = opened.consumer.storedCursor(acknowledgingAutomatically: parameters.acknowledgesAutomatically)

@@ -18,7 +18,7 @@ struct Removals {
   func remove(_ request: Request) throws(Problem) {
     let client = request.client
     let (topic, position) = try parameters(of: request)
-    if let problem = client.refusal(ofTopic: topic.bytes.bytes, for: .manage) { throw problem }
+    try client.requireAccess(toTopic: topic.bytes.bytes, for: .manage)
     let found = request.onSuccess { (record: Bytes) throws(Problem) in
       let (removal, closesTopic) = record.withRecord {
         (MessageRemoval(offset: $0.offset, previous: $0.previous), $0.flags.contains(.close))

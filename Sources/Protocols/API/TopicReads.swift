@@ -107,11 +107,8 @@ final class TopicReads {
     var parameters = ReadParameters()
     try request.parameters { parameters.apply($0, $1) }
     try request.client.present(grants: parameters.grants)
-    if let problem = parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime)
-      ?? request.client.refusal(of: parameters.filters)
-    {
-      throw problem
-    }
+    if let problem = parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime) { throw problem }
+    try request.client.requireAccess(to: parameters.filters)
     let cluster = request.edge.settings.cluster
     let shardMap = request.edge.shardMap
     let shards = shardMap.shards(of: parameters.filters)

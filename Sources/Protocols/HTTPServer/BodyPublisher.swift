@@ -213,10 +213,11 @@ final class BodyPublisher {
     guard let lease, !hasEnded, checkAccess(client) else { return }
     // Otherwise silent requests with short leases could write more than their user may. The first renewal was admitted
     // with the request.
-    if renewal != nil, lease.milliseconds < Lease.standard.milliseconds,
-      (client.rateProblem ?? client.writeProblem) != nil
-    {
-      return
+    if renewal != nil, lease.milliseconds < Lease.standard.milliseconds {
+      do {
+        try client.checkRateLimit()
+        try client.checkWriteLimit()
+      } catch { return }
     }
     var draft = RecordDraft()
     draft.renew(lease, hasMessage: false)
@@ -336,51 +337,58 @@ extension HTTPSession {
   @discardableResult func beginPublishingBody(_ client: Client) -> BodyPublisher? {
     guard let split = head.first(.tidingsSplit) else { return nil }
     let span = headSpan
-    var (options, problem) = examineRequest(client)
+    var options = responseOptions(client)
     options.connection = .close
-    guard route.handler == nil, head.method == .post else {
-      respondWithProblem(
-        client, reserveResponse(options),
-        problem ?? Problem(.badRequest, "Tidings-Split can only be used with POST /v1/topics/{topic}."))
+    let isPublish = route.handler == nil && head.method == .post
+    let topicStart = topics.count
+    var topic: Bytes { topics.withUnsafeBytes { Bytes(copying: UnsafeRawBufferPointer(rebasing: $0[topicStart...])) } }
+    do throws(Problem) {
+      try examineRequest(client, &options)
+      guard isPublish else {
+        throw Problem(.badRequest, "Tidings-Split can only be used with POST /v1/topics/{topic}.")
+      }
+      guard let kind = BodyPublisher.Split(rawValue: span.text(split)) else {
+        throw Problem(.badRequest, "Tidings-Split must be 'lines', 'events' or 'chunks'.")
+      }
+      try decodeTopic()
+      let publisher = try makePublisher(kind, to: topic, options, client)
+      bodyPublisher = publisher
+      publisher.renewLease(client)
+      return publisher
+    } catch {
+      let topic = topic
+      respondWithProblem(client, reserveResponse(options), isPublish ? record(error, topic: topic, client) : error)
       return nil
     }
+  }
+
+  private func makePublisher(_ kind: BodyPublisher.Split, to topic: Bytes, _ options: ResponseOptions, _ client: Client)
+    throws(Problem) -> BodyPublisher
+  {
+    try client.requireAccess(toTopic: topic.bytes)
+    try client.checkLimits(topic: topic)
+    let span = headSpan
     var facts = PublishHeaders()
-    let topicStart = topics.count
-    let kind = BodyPublisher.Split(rawValue: span.text(split))
-    if kind == nil { problem = problem ?? Problem(.badRequest, "Tidings-Split must be 'lines', 'events' or 'chunks'.") }
-    problem = problem ?? decodeTopic()
-    let topic = Bytes(copying: topics.bytes.extracting(topicStart..<topics.count))
-    problem =
-      problem ?? client.refusal(ofTopic: topic.bytes) ?? client.limitProblem(topic: topic)
-      ?? facts.parse(&head, span, http)
-    if problem == nil, facts.expectedHead != nil || !facts.key.isEmpty {
-      problem = Problem(
+    try facts.parse(&head, span, http)
+    if facts.expectedHead != nil || !facts.key.isEmpty {
+      throw Problem(
         .badRequest,
         "Tidings-Split cannot be combined with If-Match or Idempotency-Key, because the body becomes several messages.")
     }
-    if problem == nil, !facts.isStored || topic.withUnsafeBytes(edge.clusterSettings.isUnstored) {
-      problem = Problem(needsStorage: "Tidings-Split")
+    if !facts.isStored || topic.withUnsafeBytes(edge.clusterSettings.isUnstored) {
+      throw Problem(needsStorage: "Tidings-Split")
     }
-    var properties = MessageProperties()
-    do throws(Problem) { properties = try MessageProperties(head.fields, span) } catch { problem = problem ?? error }
+    let properties = try MessageProperties(head.fields, span)
     let closes = head.first(.tidingsClose).map { span.text($0) != "false" } ?? true
     let isManager = client.allows(.manage, topic)
-    if problem == nil, closes, !isManager {
-      problem = client.accessProblem(
+    if closes, !isManager {
+      throw client.accessProblem(
         "Tidings-Split closes the topic, which needs the permission 'manage'. To leave it open, send Tidings-Close: false.",
         topic: topic)
     }
-    let response = reserveResponse(options)
-    if let problem {
-      respondWithProblem(client, response, record(problem, topic: topic, client))
-      return nil
-    }
-    let publisher = BodyPublisher(
-      http, kind ?? .lines, to: topic, facts, properties, closes: closes, isManager: isManager, span, response: response
-    )
-    bodyPublisher = publisher
-    publisher.renewLease(client)
-    return publisher
+    return BodyPublisher(
+      http, kind, to: topic, facts, properties, closes: closes, isManager: isManager, span,
+      response: reserveResponse(options))
   }
 
   /// Handles the result of a message. Returns false if it belongs to another request.

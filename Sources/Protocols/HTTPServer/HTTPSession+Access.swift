@@ -124,15 +124,15 @@ extension HTTPSession {
     }
   }
 
-  /// Why the node does not answer to the name in `Host`; nil if it does.
-  func hostProblem(_ client: Client) -> Problem? {
-    guard let hosts = http.settings.hosts, let name = head.authority else { return nil }
+  /// Throws unless the node answers to the name in `Host`.
+  func checkHost(_ client: Client) throws(Problem) {
+    guard let hosts = http.settings.hosts, let name = head.authority else { return }
     let isAllowed = headBytes.withUnsafeBytes {
       hosts.allows(UnsafeRawBufferPointer(rebasing: $0[name]), isFromBrowser: { isFromBrowser })
     }
     // With TLS, the browser has checked the name against the certificate.
-    if isAllowed || client.isEncrypted || route.traits.contains(.acceptsAnyHost) { return nil }
-    return Problem(
+    if isAllowed || client.isEncrypted || route.traits.contains(.acceptsAnyHost) { return }
+    throw Problem(
       .forbidden, "This node does not answer to the name in the header Host. To allow the name, add it to --hosts.")
   }
 
@@ -142,13 +142,13 @@ extension HTTPSession {
     return head.fields.contains(.origin) || span.text(agent).utf8.starts(with: "Mozilla/".utf8)
   }
 
-  /// Why the current request is refused, whatever it contains; nil if it may be made.
-  func refusal(_ client: Client) -> Problem? {
-    if let signInProblem, !route.traits.contains(.isPublic) { return signInProblem }
+  /// Throws if the current request is refused, whatever it contains.
+  func requireAccessToRoute(_ client: Client) throws(Problem) {
+    if let signInProblem, !route.traits.contains(.isPublic) { throw signInProblem }
     guard let privilege = route.privilege, edge.isAccessEnforced, !client.access.permissions.allows(privilege) else {
-      return nil
+      return
     }
-    return client.accessProblem("This requires the permission '\(privilege.rawValue)'.")
+    throw client.accessProblem("This requires the permission '\(privilege.rawValue)'.")
   }
 
   /// Says how to sign in. Browsers ask for a name and a password only if the answer says `Basic`. On other pages, that

@@ -139,7 +139,10 @@ extension HTTPSession: ClientProtocol {
     signInProblem = problem
     var options = ResponseOptions(connection: .close)
     // Otherwise the head can be incomplete.
-    if isSigningIn { (options, _) = examineRequest(client) }
+    if isSigningIn {
+      options = responseOptions(client)
+      try? examineRequest(client, &options)
+    }
     options.connection = .close
     respondWithProblem(client, reserveResponse(options), problem)
   }

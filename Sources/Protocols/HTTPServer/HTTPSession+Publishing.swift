@@ -54,11 +54,12 @@ extension HTTPSession {
   func publish(_ client: Client, _ options: ResponseOptions, body: RawSpan) {
     let topicStart = topics.count
     var headers = PublishHeaders(isRetained: head.method == .put)
-    if let problem = decodeTopic() ?? headers.parse(&head, headSpan, http) {
-      return refusePublish(problem, topic: topicStart..<topics.count, options, client)
-    }
     let properties: MessageProperties
-    do throws(Problem) { properties = try MessageProperties(head.fields, headSpan) } catch {
+    do throws(Problem) {
+      try decodeTopic()
+      try headers.parse(&head, headSpan, http)
+      properties = try MessageProperties(head.fields, headSpan)
+    } catch {
       return refusePublish(error, topic: topicStart..<topics.count, options, client)
     }
     guard properties.isEmpty else {
@@ -165,7 +166,8 @@ extension HTTPSession {
   func clearValue(_ request: Request) throws(Problem) {
     let topicStart = topics.count
     var headers = PublishHeaders()
-    if let problem = decodeTopic() ?? headers.parse(&head, headSpan, http) { throw problem }
+    try decodeTopic()
+    try headers.parse(&head, headSpan, http)
     let properties = try request.properties()
     let topic = topicStart..<topics.count
     let name = Bytes(copying: topics.bytes.extracting(topic))
@@ -181,12 +183,12 @@ extension HTTPSession {
   }
 
   /// Decodes the topic in the path, and appends it to the session's `topics`.
-  func decodeTopic() -> Problem? {
+  func decodeTopic() throws(Problem) {
     let start = topics.count
     let path = head.path.dropFirst(Router.topicsPath.utf8CodeUnitCount)
-    guard PercentCoding.decode(path, in: headSpan, into: &topics) else { return Self.invalidEncoding }
+    guard PercentCoding.decode(path, in: headSpan, into: &topics) else { throw Self.invalidEncoding }
     let error = topics.withUnsafeBytes { Topic.validationError(UnsafeRawBufferPointer(rebasing: $0[start...])) }
-    return error.map { Problem(.badRequest, "Invalid topic: \($0.description).") }
+    if let error { throw Problem(.badRequest, "Invalid topic: \(error.description).") }
   }
 
   private static var invalidEncoding: Problem {

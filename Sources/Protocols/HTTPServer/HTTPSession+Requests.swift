@@ -86,22 +86,24 @@ extension HTTPSession {
   /// Keeps a large body only if the client may make the request. The response follows the body in any case, because
   /// many clients cannot read it earlier.
   private func checkLargeBody(_ client: Client) {
-    let (options, problem) = examineRequest(client)
-    guard let problem = problem ?? refusalOfLargeBody(client) else { return }
-    bodyRefusal = (options, record(problem, topic: requestedTopic, client))
-    discardBody()
+    var options = responseOptions(client)
+    do throws(Problem) {
+      try examineRequest(client, &options)
+      if route.handler == nil { try requireAccessToRequestedTopic(client) }
+      if client.isStranger { throw client.accessProblem("You may not send a body of this size.") }
+    } catch {
+      bodyRefusal = (options, record(error, topic: requestedTopic, client))
+      discardBody()
+    }
   }
 
-  private func refusalOfLargeBody(_ client: Client) -> Problem? {
-    if route.handler == nil,
-      let problem = requestedTopic.withUnsafeBytes({
-        Topic.validationError($0) == nil ? client.refusal(ofTopic: $0.bytes) : nil
-      })
-    {
+  private func requireAccessToRequestedTopic(_ client: Client) throws(Problem) {
+    let topic = requestedTopic
+    guard topic.withUnsafeBytes(Topic.validationError) == nil else { return }
+    do { try client.requireAccess(toTopic: topic.bytes) } catch {
       edge.counters.publishErrors += 1
-      return problem
+      throw error
     }
-    return client.isStranger ? client.accessProblem("You may not send a body of this size.") : nil
   }
 
   func headArrived(_ client: Client) {
@@ -140,16 +142,21 @@ extension HTTPSession {
     respondWithProblem(client, reserveResponse(ResponseOptions(connection: .close)), problem, as: failure.status)
   }
 
-  /// How the response to the current request must be sent, and why the request is refused before its operation begins,
-  /// or nil.
-  func examineRequest(_ client: Client) -> (ResponseOptions, Problem?) {
-    let edge = edge
-    let span = headSpan
-    let traits = route.traits
+  /// How the response to the current request must be sent. `examineRequest` adds the origin.
+  func responseOptions(_ client: Client) -> ResponseOptions {
     var options = ResponseOptions(
       connection: HTTPResponseEncoder.connection(for: head, closing: edge.isDraining || client.isFromReserve))
     options.isHead = head.method == .head
-    if let problem = hostProblem(client) { return (options, problem) }
+    return options
+  }
+
+  /// Throws if the current request is refused before its operation begins. The origin is set also then, so that a web
+  /// page can read the refusal.
+  func examineRequest(_ client: Client, _ options: inout ResponseOptions) throws(Problem) {
+    let edge = edge
+    let span = headSpan
+    let traits = route.traits
+    try checkHost(client)
     var isRefusedOrigin = false
     if let origin = head.first(.origin) {
       switch http.settings.origins.decide(origin: span.text(origin), host: head.authority.map { span.text($0) }) {
@@ -159,30 +166,25 @@ extension HTTPSession {
       }
     }
     if edge.isDraining, traits.contains(.isLongLived) {
-      return (
-        options, Problem(.unavailable, "This node is draining and accepts no new subscribers. Connect to another node.")
-      )
+      throw Problem(.unavailable, "This node is draining and accepts no new subscribers. Connect to another node.")
     }
     if edge.settings.isForming, !traits.contains(.needsNoCluster) {
       let reason = edge.node.notReadyReason ?? "This node is not part of a cluster yet."
       var problem = Problem(.unavailable, reason)
       if head.method != .get, head.method != .head { problem.outcome = .refused }
-      return (options, problem)
+      throw problem
     }
     if isRefusedOrigin {
-      return (
-        options,
-        Problem(
-          .forbidden,
-          "This node does not accept requests from web pages of this origin. To allow it, add the origin to --origins.")
-      )
+      throw Problem(
+        .forbidden,
+        "This node does not accept requests from web pages of this origin. To allow it, add the origin to --origins.")
     }
-    return (options, refusal(client))
+    try requireAccessToRoute(client)
   }
 
   func requestArrived(_ client: Client, body: RawSpan) {
-    let (options, problem) = examineRequest(client)
-    if let problem {
+    var options = responseOptions(client)
+    do { try examineRequest(client, &options) } catch let problem {
       let request = Request(self, route, options, body: Bytes(), client)
       return request.respond(record(problem, topic: requestedTopic, client))
     }

@@ -17,40 +17,40 @@ struct PublishHeaders {
   var isStored = true
 
   /// `head` is `inout` only to avoid a copy.
-  mutating func parse(_ head: inout HTTPRequestHead, _ span: RawSpan, _ http: HTTPService) -> Problem? {
+  mutating func parse(_ head: inout HTTPRequestHead, _ span: RawSpan, _ http: HTTPService) throws(Problem) {
     if let contentType = head.first(.contentType) {
       guard contentType.count <= RequestLimits.contentTypeLength else {
-        return Problem(.badRequest, "Content-Type can have at most \(RequestLimits.contentTypeLength) bytes.")
+        throw Problem(.badRequest, "Content-Type can have at most \(RequestLimits.contentTypeLength) bytes.")
       }
       guard let isJSON = http.examine(contentType: span.extracting(contentType)) else {
-        return Problem(.unsupportedMediaType, "Content-Type is not a valid media type. Example: application/json.")
+        throw Problem(.unsupportedMediaType, "Content-Type is not a valid media type. Example: application/json.")
       }
       self.contentType = contentType
       self.isJSON = isJSON
     }
     if let type = head.first(.tidingsEvent) {
       guard span.extracting(type).withUnsafeBytes(UTF8Validator.isValid) else {
-        return Problem(.badRequest, "Tidings-Event must be UTF-8 text.")
+        throw Problem(.badRequest, "Tidings-Event must be UTF-8 text.")
       }
       let problem = EventType.problem(span.extracting(type))
-      if let problem { return Problem(.badRequest, "Tidings-Event: \(problem)") }
+      if let problem { throw Problem(.badRequest, "Tidings-Event: \(problem)") }
       self.type = type
     }
     if let key = head.first(.idempotencyKey) {
       guard key.count > 0, key.count <= RequestLimits.keyLength else {
-        return Problem(.badRequest, "Idempotency-Key must have 1 to \(RequestLimits.keyLength) bytes.")
+        throw Problem(.badRequest, "Idempotency-Key must have 1 to \(RequestLimits.keyLength) bytes.")
       }
       self.key = key
     }
     if let text = head.first(.tidingsTTL) {
       switch RequestValueParser.timeToLive(span.text(text)) {
       case .success(let milliseconds): self.timeToLive = milliseconds
-      case .failure(let problem): return Problem(.badRequest, "Tidings-TTL: \(problem.description)")
+      case .failure(let problem): throw Problem(.badRequest, "Tidings-TTL: \(problem.description)")
       }
     }
     if let text = head.first(.tidingsLease) {
       guard let lease = RequestValueParser.lease(span.text(text)) else {
-        return Problem(.badRequest, RequestValueParser.leaseRule("Tidings-Lease"))
+        throw Problem(.badRequest, RequestValueParser.leaseRule("Tidings-Lease"))
       }
       self.lease = lease
     }
@@ -58,33 +58,32 @@ struct PublishHeaders {
       switch span.text(ack) {
       case "committed": break
       case "none": self.wantsCommit = false
-      default: return Problem(.badRequest, "Tidings-Ack must be 'committed' or 'none'.")
+      default: throw Problem(.badRequest, "Tidings-Ack must be 'committed' or 'none'.")
       }
     }
     if let close = head.first(.tidingsClose) {
       switch span.text(close) {
       case "true": self.closesTopic = true
       case "false": break
-      default: return Problem(.badRequest, "Tidings-Close must be 'true' or 'false'.")
+      default: throw Problem(.badRequest, "Tidings-Close must be 'true' or 'false'.")
       }
     }
     if let stored = head.first(.tidingsStored) {
       switch span.text(stored) {
       case "true": break
       case "false": self.isStored = false
-      default: return Problem(.badRequest, "Tidings-Stored must be 'true' or 'false'.")
+      default: throw Problem(.badRequest, "Tidings-Stored must be 'true' or 'false'.")
       }
     }
     if let condition = head.first(.ifMatch) {
       guard let offset = RequestValueParser.expectedHead(span.text(condition)) else {
-        return Problem(
+        throw Problem(
           .badRequest,
           "If-Match must be the topic's newest offset as a number, a position or a cursor, or 0 if the topic has no messages."
         )
       }
       self.expectedHead = offset
     }
-    return nil
   }
 }
 

@@ -146,10 +146,10 @@ extension MQTTSession {
       mqtt.countRefusedMessage(reason, text, topic: request.topic, client)
       return completePublish(request.ticket, .refused(reason, text), client)
     }
-    if let problem = client.writeProblem, facts.isStored,
+    if client.access.limits.writes != nil, facts.isStored,
       !request.topic.withUnsafeBytes(edge.clusterSettings.isUnstored)
     {
-      return refuse(request, overLimit: problem, client)
+      do { try client.checkWriteLimit() } catch { return refuse(request, overLimit: error, client) }
     }
     guard let persistence = self.persistence, persistence.isDurable else {
       return send(request, facts, number: nil, client)

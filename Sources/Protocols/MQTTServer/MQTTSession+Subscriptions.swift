@@ -44,10 +44,10 @@ extension MQTTSession: Subscriber {
     }
     let isStored =
       persistence?.isDurable == true || request.subscriptions.contains { MQTTSharedFilter.isShared($0.filter) }
-    if isStored, let problem = client.writeProblem {
-      client.recorded(problem)
+    do { if isStored { try client.checkWriteLimit() } } catch {
+      client.recorded(error)
       let codes = request.subscriptions.map { _ in MQTTReasonCode.quotaExceeded }
-      return withChannel(client) { $0.subscribed(request.ticket, codes, problem.detail, at: edge.now, into: &$1) }
+      return withChannel(client) { $0.subscribed(request.ticket, codes, error.detail, at: edge.now, into: &$1) }
     }
     let grantProblem = presentGrants(in: request.properties, client)
     var codes: [MQTTReasonCode] = []
@@ -110,7 +110,7 @@ extension MQTTSession: Subscriber {
   }
 
   private func refusal(ofSysFilter filter: Filter, _ client: Client) -> MQTTReasonCode? {
-    guard client.refusal(of: [filter]) == nil else { return .notAuthorized }
+    do { try client.requireAccess(to: [filter]) } catch { return .notAuthorized }
     return subscriptions[filter] == nil && subscriptions.totals.sysFilters >= Self.maximumSysFilters
       ? refuse(oneMore: filter.bytes, client) : nil
   }

@@ -68,7 +68,8 @@ extension RedisSession: Subscriber {
       }
       // As in Redis, one name without a permission refuses the others too.
       for each in wanted where isAdding {
-        if let problem = client.refusal(of: [try each.get().filter]) { throw RedisError(problem) }
+        let filter = try each.get().filter
+        do throws(Problem) { try client.requireAccess(to: [filter]) } catch { throw RedisError(error) }
       }
       for (index, each) in zip(step, wanted) {
         if case .success(let subscription) = each, subscriptions.contains(subscription) != isAdding {
@@ -118,8 +119,8 @@ extension RedisSession: Subscriber {
       let problem = Problem(.tooManyRequests, "A connection can have at most \(RedisLimits.patterns) patterns.")
       throw RedisError(client.recorded(problem, topic: subscription.filter.bytes))
     }
-    if let problem = redis.counts.add(subscription, client) {
-      throw RedisError(client.recorded(problem, topic: subscription.filter.bytes))
+    do { try redis.counts.add(subscription, client) } catch {
+      throw RedisError(client.recorded(error, topic: subscription.filter.bytes))
     }
     let filter = subscription.filter
     // A filter that the client has already is added again. Its start tells a client that is behind where the new

@@ -26,7 +26,7 @@ extension WebSocketSession {
       options.memberData = member.data
     }
     if operation.events == true { options.topicsToWatch = [topic] }
-    if let problem = service.presence.refusal(of: options, client) {
+    do { try service.presence.check(options, client) } catch let problem {
       let code: StaticString =
         problem.kind == .badRequest ? "bad-request" : problem.kind == .tooManyRequests ? "too-many" : "unavailable"
       return sendError(client, OperationError(problem, fallback: code), id: id, reference: reference)

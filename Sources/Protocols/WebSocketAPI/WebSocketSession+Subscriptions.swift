@@ -53,8 +53,8 @@ extension WebSocketSession: Subscriber {
     guard worker(id) == nil else { return sendError(client, .idInUse, id: id) }
     do throws(Problem) {
       if let options = try parameters.workerOptions() {
-        if let refusal = client.subscriptions.refusal(of: [], as: id.text, hasStoredCursor: false) {
-          return send(refusal, id, client)
+        do { try client.subscriptions.check([], as: id.text, hasStoredCursor: false) } catch {
+          return send(error, id, client)
         }
         return join(options, id, client)
       }
@@ -69,8 +69,8 @@ extension WebSocketSession: Subscriber {
   ) {
     let before = pending.loads
     if query.start.seen != nil || !before.isEmpty {
-      if let refusal = client.subscriptions.refusal(of: [], as: id.text, hasStoredCursor: false) {
-        return send(refusal, id, client)
+      do { try client.subscriptions.check([], as: id.text, hasStoredCursor: false) } catch {
+        return send(error, id, client)
       }
       do { try pending.loads.add(query, as: id.text, among: client.subscriptions.cursors) } catch {
         return sendError(client, OperationError(code: "bad-request", detail: error.detail), id: id)
@@ -86,8 +86,8 @@ extension WebSocketSession: Subscriber {
   private func subscribe(as consumer: String, _ parameters: ReadParameters, _ id: Bytes, _ client: Client) {
     let subscriptions = client.subscriptions
     // No consumer is created for a subscription that is refused.
-    if let refusal = subscriptions.refusal(of: parameters.filters, as: id.text, hasStoredCursor: true) {
-      return send(refusal, id, client)
+    do { try subscriptions.check(parameters.filters, as: id.text, hasStoredCursor: true) } catch {
+      return send(error, id, client)
     }
     guard !subscriptions.cursors.contains(where: { $0.storedCursor?.name == client.owner.qualify(consumer) }) else {
       return sendError(

@@ -13,25 +13,25 @@ struct Question {
 extension Connection {
   func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<ShardReply, Problem>) -> Void)
   {
-    if let problem = refusal(of: operation) { return then(.failure(problem)) }
+    do { try requireAccess(for: operation) } catch { return then(.failure(error)) }
     // An administrator must be able to revoke a user, whatever it has written itself.
-    if access.limits.writes != nil, operation.featureValue?.effect == .writes, !isAdministrator,
-      let problem = writeProblem
-    {
-      return then(.failure(recorded(problem)))
+    if access.limits.writes != nil, operation.featureValue?.effect == .writes, !isAdministrator {
+      do { try checkWriteLimit() } catch { return then(.failure(recorded(error))) }
     }
     send(operation, to: shard) { [unowned self] reply in
       // The rules may have changed meanwhile.
-      then(refusal(of: operation).map { .failure($0) } ?? .success(reply))
+      do throws(Problem) { try requireAccess(for: operation) } catch { return then(.failure(error)) }
+      then(.success(reply))
     }
   }
 
   func readAsAdministrator(
     _ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void
   ) {
-    if let problem = refusalUnlessAdministrator() { return then(.failure(problem)) }
+    do { try requireAdministrator() } catch { return then(.failure(error)) }
     send(.read(request), to: shard) { [unowned self] reply in
-      then(refusalUnlessAdministrator().map { .failure($0) } ?? reply.page)
+      do throws(Problem) { try requireAdministrator() } catch { return then(.failure(error)) }
+      then(reply.page)
     }
   }
 
@@ -45,19 +45,19 @@ extension Connection {
     edge.send(ShardRequest(edge: edge.id, ticket: ticket, payer: payer, operation), to: shard)
   }
 
-  private func refusal(of operation: ShardRequest.Operation) -> Problem? {
+  private func requireAccess(for operation: ShardRequest.Operation) throws(Problem) {
     switch operation {
-    case .read(let request): refusal(of: request.filters)
-    case .history(let request): refusal(of: [Filter(request.topic)])
-    case .owned: refusalUnlessAdministrator()
-    case .feature: nil
+    case .read(let request): try requireAccess(to: request.filters)
+    case .history(let request): try requireAccess(to: [Filter(request.topic)])
+    case .owned: try requireAdministrator()
+    case .feature: break
     case .publish, .unstored, .interest, .awaitsEndOfEpoch:
-      Problem(.internalError, "A protocol must use 'publish' or 'subscribe' for this.")
+      throw Problem(.internalError, "A protocol must use 'publish' or 'subscribe' for this.")
     }
   }
 
-  private func refusalUnlessAdministrator() -> Problem? {
-    isAdministrator ? nil : accessProblem("This requires the permission 'admin'.")
+  private func requireAdministrator() throws(Problem) {
+    guard isAdministrator else { throw accessProblem("This requires the permission 'admin'.") }
   }
 
   /// Returns false if the connection has no question with this number.

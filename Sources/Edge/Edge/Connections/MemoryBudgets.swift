@@ -105,17 +105,17 @@ final class MemoryBudgets: EdgeService {
     return excess(weight, over: connection.socket.isCarried ? Self.streamFilterAllowance : Self.filterAllowance)
   }
 
-  /// Returns why a connection may not go from the `current` filters to the `wanted` ones, or nil.
-  func refusal(ofFilters wanted: FilterLoad, insteadOf current: FilterLoad = FilterLoad(), _ connection: Connection)
-    -> Problem?
+  /// Throws if a connection may not go from the `current` filters to the `wanted` ones.
+  func check(filters wanted: FilterLoad, insteadOf current: FilterLoad = FilterLoad(), _ connection: Connection)
+    throws(Problem)
   {
     guard wanted.count <= settings.maximumFilters else {
-      return Problem(
+      throw Problem(
         .badRequest, "The subscriptions of a connection can have at most \(settings.maximumFilters) filters.")
     }
-    guard wanted.weight - wanted.count * Filter.leastWeight <= RequestLimits.filterBytes else { return .tooManyFilters }
+    guard wanted.weight - wanted.count * Filter.leastWeight <= RequestLimits.filterBytes else { throw .tooManyFilters }
     let more = excess(ofFilters: wanted.weight, connection) - excess(ofFilters: current.weight, connection)
-    guard more > 0 else { return nil }
+    guard more > 0 else { return }
     let user = connection.access.meter
     var missing = change(.filters, of: user, by: 0) + more - budget(of: connection)
     // Abandoned audiences are removed as soon as their memory is needed.
@@ -124,8 +124,8 @@ final class MemoryBudgets: EdgeService {
         missing -= charge.bytes
       }
     }
-    guard missing > 0 else { return nil }
-    return Problem(
+    guard missing > 0 else { return }
+    throw Problem(
       .tooManyRequests,
       "The filters of your connections have used up --user-memory. End other subscriptions, or use fewer filters.")
   }

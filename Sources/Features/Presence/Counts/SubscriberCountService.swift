@@ -81,14 +81,14 @@ public final class SubscriberCountService {
 
   // MARK: Subscriptions
 
-  /// Counts one more subscription, or returns why not. The service keeps nothing for the client, so its protocol must
+  /// Counts one more subscription. The service keeps nothing for the client, so its protocol must
   /// `remove` each one.
-  public func add(_ subscription: CountedSubscription, _ client: Client) -> Problem? {
-    if let problem = client.refusal(of: [subscription.filter]) { return problem }
+  public func add(_ subscription: CountedSubscription, _ client: Client) throws(Problem) {
+    try client.requireAccess(to: [subscription.filter])
     if case .pattern(let glob, _) = subscription {
       if patterns[glob.text] == nil {
         guard patternQuota.allows(glob.amount, for: client.quotaOwner) else {
-          return Problem(
+          throw Problem(
             .tooManyRequests,
             "This node has no room for the pattern. Use fewer patterns, or less text between two stars.")
         }
@@ -99,7 +99,6 @@ public final class SubscriberCountService {
     var holding = subscription.holding
     holding.owner = client.quotaOwner
     reporter.change(holding, by: 1)
-    return nil
   }
 
   public func remove(_ subscription: CountedSubscription) {

@@ -69,41 +69,39 @@ public final class PresenceService: TopicHolder {
 
   // MARK: Entering and leaving
 
-  /// Returns why the client may not do this, or nil if it may.
-  public func refusal(of options: PresenceOptions, _ client: Client) -> Problem? {
+  /// Throws unless the client may do all of this.
+  public func check(_ options: PresenceOptions, _ client: Client) throws(Problem) {
     for topic in options.topicsToEnter {
       let isSystem = topic.bytes.withUnsafeBytes { Topic.isSystem($0) }
       if isSystem {
-        return Problem(
+        throw Problem(
           .forbidden, "You cannot enter '\(topic)': topics that begin with '$' are reserved for the system.")
       }
     }
-    if !options.topicsToEnter.isEmpty, let problem = client.problem(unlessUser: "Only users can enter topics.") {
-      return problem
-    }
+    if !options.topicsToEnter.isEmpty { try client.requireUser("Only users can enter topics.") }
     for topic in options.topicsToEnter + options.topicsToWatch where !client.allows(.subscribe, topic.bytes) {
-      return client.accessProblem("You may not subscribe to '\(topic)' or see its members.", topic: topic.bytes)
+      throw client.accessProblem("You may not subscribe to '\(topic)' or see its members.", topic: topic.bytes)
     }
     for topic in options.topicsToEnter {
       guard let name = options.name(of: client) else {
-        return Problem(
+        throw Problem(
           .badRequest,
           "You have no user name that can be a member's. So enter=TOPIC requires member=NAME, and 'member' an 'id'.")
       }
       guard mayEnter(topic, as: name, client) else {
-        return client.accessProblem(
+        throw client.accessProblem(
           "You may enter '\(topic)' only under your user name. Leave out the member's name, or ask for the permission 'enter-as-anyone'.",
           topic: topic.bytes)
       }
-      if announcerOfMembers(topic) != nil, let problem = client.writeProblem { return problem }
+      if announcerOfMembers(topic) != nil { try client.checkWriteLimit() }
     }
-    guard let presence = clients[client.key] else { return nil }
+    guard let presence = clients[client.key] else { return }
     let most = PresenceLimits.connectionTopics
     if Set(presence.memberships.map(\.topic) + options.topicsToEnter).count > most {
-      return Problem(.tooManyRequests, "A connection can enter at most \(most) topics.")
+      throw Problem(.tooManyRequests, "A connection can enter at most \(most) topics.")
     }
-    guard Set(presence.watches.map(\.topic) + options.topicsToWatch).count > most else { return nil }
-    return Problem(.tooManyRequests, "A connection can watch the presence of at most \(most) topics.")
+    guard Set(presence.watches.map(\.topic) + options.topicsToWatch).count > most else { return }
+    throw Problem(.tooManyRequests, "A connection can watch the presence of at most \(most) topics.")
   }
 
   /// Applies options that have been checked, except for topics whose permission the client has lost since then.

@@ -37,7 +37,7 @@ public final class RosterService {
     let isOfApplication = row.key.isEmpty && client.standing != .anonymous
     row.owner = isOfApplication ? Owner(application: row.application) : client.quotaOwner
     if row.announces != .nothing {
-      if let problem = client.writeProblem { throw client.recorded(problem, topic: row.topic.bytes) }
+      do { try client.checkWriteLimit() } catch { throw client.recorded(error, topic: row.topic.bytes) }
       client.chargeForAnnouncements(of: row)
     }
     reporter.change(row, by: 1)

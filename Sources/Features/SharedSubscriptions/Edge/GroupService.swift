@@ -81,7 +81,7 @@ public final class GroupService: AttachedService {
   public func join(_ name: GroupName, as member: any GroupMember, expiry: UInt32, _ client: Client) throws(Problem)
     -> SharedGroup
   {
-    if let problem = client.refusal(of: [name.filter]) { throw problem }
+    try client.requireAccess(to: [name.filter])
     guard byName[name] != nil || hasRoom(for: Owner(of: name.name), client.standing) else {
       throw client.recorded(Problem(.quotaExceeded), topic: name.filter.bytes)
     }

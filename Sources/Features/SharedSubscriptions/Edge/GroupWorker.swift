@@ -62,7 +62,7 @@ public final class GroupWorker: GroupMember {
     key = client.key
     self.handler = handler
     name = try service.name(options.group, options.filter, client)
-    if let problem = client.writeProblem { throw client.recorded(problem) }
+    do { try client.checkWriteLimit() } catch { throw client.recorded(error) }
     group = try service.join(name, as: self, expiry: GroupLimits.workerExpiry, client)
     group?.waitingMembers.insert(key)
   }
@@ -163,10 +163,8 @@ extension GroupService {
     guard owner == nil || owner == client.owner else {
       throw client.accessProblem("The groups of other users require the permission 'admin'.")
     }
-    if let problem = client.problem(unlessUser: "Only users can be workers of a group.") ?? client.refusal(of: [filter])
-    {
-      throw problem
-    }
+    try client.requireUser("Only users can be workers of a group.")
+    try client.requireAccess(to: [filter])
     return GroupName(name: client.owner.qualify(Bytes(chosen)), filter: filter)
   }
 

@@ -154,7 +154,7 @@ extension Request {
     guard cursor.cluster == settings.cluster else {
       throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was changed.")
     }
-    if let problem = edge.problem(of: .cursor(cursor)) { throw problem }
+    try edge.check(.cursor(cursor))
     try then(progress(of: filters) { _ in cursor })
   }
 

@@ -187,10 +187,11 @@ extension MQTTSessionService {
     }
     let expiry = mqtt.settings.channel.sessionExpiry(for: connect)
     // A client that stores nothing can still connect and receive.
-    if let problem = (connect.will == nil ? nil : client.rateProblem)
-      ?? (connect.will == nil && expiry == 0 ? nil : client.writeProblem)
-    {
-      return rejectConnect(session, client, .quotaExceeded, client.recorded(problem).detail)
+    do {
+      if connect.will != nil { try client.checkRateLimit() }
+      if connect.will != nil || expiry != 0 { try client.checkWriteLimit() }
+    } catch {
+      return rejectConnect(session, client, .quotaExceeded, client.recorded(error).detail)
     }
     // An existing connection must close its session before this one opens it.
     takeOver(stored)

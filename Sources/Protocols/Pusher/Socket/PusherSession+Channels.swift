@@ -74,7 +74,7 @@ extension PusherSession: Subscriber {
     if let member { addMembership(of: member.id, client) }
     do throws(Problem) {
       if let grant = subscription.grant { try client.hold(grant) }
-      if let problem = client.refusal(of: [Filter(subscription.topic)]) { throw problem }
+      try client.requireAccess(to: [Filter(subscription.topic)])
       for entry in Announcements.entries(for: channel, of: member, in: application) {
         try service.rosters.enter(entry, client)
         subscription.entries.append(entry)

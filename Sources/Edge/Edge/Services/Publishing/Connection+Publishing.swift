@@ -11,7 +11,7 @@ extension Connection {
   }
 
   func admitRequest(topic: Bytes, _ body: () throws(Problem) -> Void) throws(Problem) {
-    if let problem = limitProblem(topic: topic) { throw problem }
+    try checkLimits(topic: topic)
     let number = access.meter.update { $0.admit() }
     edge.publishing.admitted = (key, number, RequestLimits.admittedMessages)
     defer { edge.publishing.admitted = nil }
@@ -20,7 +20,9 @@ extension Connection {
 
   /// Only the newest request of a user can overdraw `writes` in a later turn. Otherwise each of its connections could
   /// begin one while something is left.
-  func keepsAdmission(_ number: Int) -> Bool { writeProblem == nil || access.meter.update { $0.admissions == number } }
+  func keepsAdmission(_ number: Int) -> Bool {
+    (try? checkWriteLimit()) != nil || access.meter.update { $0.admissions == number }
+  }
 
   /// Checks everything but the user's limits, and sets the sender.
   @inline(__always) func check(_ message: inout NewMessage, requiring permission: Permissions.Action) throws(Problem) {
@@ -29,10 +31,8 @@ extension Connection {
       throw refused(message, Problem(.badRequest, "Invalid topic: \(error.description)."))
     }
     // Most messages need no more than the rules.
-    if Topic.isSystem(topic.buffer) || !access.permissions.allows(permission, topic.buffer),
-      let problem = refusal(ofTopic: topic, for: permission)
-    {
-      throw refused(message, problem)
+    if Topic.isSystem(topic.buffer) || !access.permissions.allows(permission, topic.buffer) {
+      do { try requireAccess(toTopic: topic, for: permission) } catch { throw refused(message, error) }
     }
     message.draft.flags.remove(.sender)
     if access.publicName != nil || !message.draft.sender.isEmpty { message.draft.sender = access.sender(on: topic) }
@@ -57,9 +57,11 @@ extension Connection {
     if let admitted = edge.publishing.admitted, admitted.connection == key, admitted.messages > 0 {
       edge.publishing.admitted?.messages -= 1
     } else {
-      if !waits, let problem = rateProblem { throw refused(message, problem) }
       let isStored = !message.draft.flags.contains(.unstored) && !edge.clusterSettings.isUnstored(message.topic.buffer)
-      if isStored, let problem = writeProblem { throw refused(message, problem) }
+      do {
+        if !waits { try checkRateLimit() }
+        if isStored { try checkWriteLimit() }
+      } catch { throw refused(message, error) }
     }
     try enqueueAndCharge(&message, messages: 1)
     if waits { throttleIfNeeded() }
@@ -94,18 +96,18 @@ extension Connection {
 
   // MARK: Limits
 
-  var rateProblem: Problem? {
+  func checkRateLimit() throws(Problem) {
     guard let rate = access.limits.messages,
       let seconds = access.meter.update({ $0.messages.wait(for: rate, at: edge.now) })
-    else { return nil }
-    return problem("may publish \(rate.amount) messages per second.", wait: seconds, cause: nil)
+    else { return }
+    throw problem("may publish \(rate.amount) messages per second.", wait: seconds, cause: nil)
   }
 
-  var writeProblem: Problem? {
+  func checkWriteLimit() throws(Problem) {
     guard let rate = access.limits.writes,
       let seconds = access.meter.update({ $0.writes.wait(for: rate, at: edge.now) })
-    else { return nil }
-    return problem(
+    else { return }
+    throw problem(
       "have used up the limit '\(UserLimit.writes(rate))'. The operator can raise it in the access rules, or give you the permission 'server'.",
       wait: seconds, cause: .writeLimit)
   }

@@ -12,10 +12,10 @@ extension Connection {
 
   func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) throws(Problem) {
     guard readingState == .nothing else { throw Problem(.conflict, "This connection has a subscription.") }
-    if let problem = refusal(of: query.filters) ?? budgetProblem(of: query.filters) ?? shapeProblem(of: query.filters) {
-      throw problem
-    }
-    if let problem = edge.problem(of: query.start) { throw problem }
+    try requireAccess(to: query.filters)
+    try checkBudget(for: query.filters)
+    try checkShapes(of: query.filters)
+    try edge.check(query.start)
     let reader = Reader(goal: .subscribe(format), cursors: [edge.makeCursor(for: query)])
     // A client that resumes with a cursor knows its start.
     if case .cursor = query.start { reader.hasAnnouncedStart = true }
@@ -26,10 +26,11 @@ extension Connection {
   }
 
   func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) throws(Problem) {
-    if let problem = refusal(of: request.query.filters) ?? budgetProblem(of: request.query.filters) { throw problem }
-    if let problem = edge.problem(of: request.query.start) { throw problem }
+    try requireAccess(to: request.query.filters)
+    try checkBudget(for: request.query.filters)
+    try edge.check(request.query.start)
     let poll = Poll(request, at: edge.now, then: then)
-    if poll.waits, let problem = shapeProblem(of: request.query.filters) { throw problem }
+    if poll.waits { try checkShapes(of: request.query.filters) }
     wantsNewest = request.query.wantsNewest
     edge.reading.start(
       Reader(goal: .poll(poll), cursors: [edge.makeCursor(for: request.query)]), on: self,
@@ -39,7 +40,7 @@ extension Connection {
   func finishPoll() { edge.polls.finishWaiting(self) }
 
   func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, Problem>) -> Void) {
-    if let problem = edge.problem(of: query.start) { return then(.failure(problem)) }
+    do { try edge.check(query.start) } catch { return then(.failure(error)) }
     let shardCount = edge.shardMap.count
     findStart(in: edge.makeCursor(for: query).shardCursors[...], after: []) { [unowned self] result in
       if edge.shardMap.count == shardCount { then(result) } else { findStart(of: query, then: then) }
@@ -65,12 +66,12 @@ extension Connection {
     }
   }
 
-  func budgetProblem(of filters: [Filter]) -> Problem? {
-    edge.memory.refusal(ofFilters: FilterLoad(filters), self).map { recordLimit($0, filters.first) }
+  func checkBudget(for filters: [Filter]) throws(Problem) {
+    do { try edge.memory.check(filters: FilterLoad(filters), self) } catch { throw recordLimit(error, filters.first) }
   }
 
-  private func shapeProblem(of filters: [Filter]) -> Problem? {
-    edge.reading.refusal(ofShapes: FilterLoad(filters), self).map { recordLimit($0, filters.first) }
+  private func checkShapes(of filters: [Filter]) throws(Problem) {
+    do { try edge.reading.check(shapes: FilterLoad(filters), self) } catch { throw recordLimit(error, filters.first) }
   }
 
   func recordLimit(_ problem: Problem, _ filter: Filter?) -> Problem {

@@ -35,11 +35,12 @@ struct ShapeBudget {
 }
 
 extension ReadingService {
-  /// Returns why a connection may not subscribe to these filters, or nil. Abandoned audiences do not count, because
+  /// Throws if a connection may not subscribe to these filters. Abandoned audiences do not count, because
   /// `makeRoom` removes them.
-  func refusal(ofShapes load: FilterLoad, _ connection: Connection) -> Problem? {
-    guard let owner = owner(charged: load, connection) else { return nil }
-    return shapes.covers(load, of: owner) { fanout.audiences[$0]?.isEmpty == false } ? nil : .tooManyShapes
+  func check(shapes load: FilterLoad, _ connection: Connection) throws(Problem) {
+    guard let owner = owner(charged: load, connection) else { return }
+    let isCovered = shapes.covers(load, of: owner) { fanout.audiences[$0]?.isEmpty == false }
+    guard isCovered else { throw .tooManyShapes }
   }
 
   /// Checks again when the filters get their audience. Other connections can have subscribed in the same turn, and

@@ -65,7 +65,8 @@ struct Subscriptions: SubscriptionCommands {
   }
 
   func add(_ filter: Filter, from start: ReadQuery.Start, to request: inout SubscriptionRequest) throws(Problem) {
-    if let problem = connection.refusal(of: [filter]) ?? edge.problem(of: start) { throw problem }
+    try connection.requireAccess(to: [filter])
+    try edge.check(start)
     if !subscriber.namesSubscriptions, request.known.contains(filter) || connection.ownAudience?.has(filter) == true {
       guard
         cursors.count < Self.maximumRepetitions
@@ -77,7 +78,7 @@ struct Subscriptions: SubscriptionCommands {
     } else {
       var load = request.after
       load.add(filter)
-      if let problem = problem(of: load, insteadOf: request.before) { throw connection.recordLimit(problem, filter) }
+      try checkBudgets(for: load, insteadOf: request.before, adding: filter)
       request.after = load
       request.known.insert(filter)
     }
@@ -92,37 +93,41 @@ struct Subscriptions: SubscriptionCommands {
     add(request.queries.map { edge.makeCursor(for: $0, subscription: name) })
   }
 
-  func refusal(of filters: [Filter], as name: String, hasStoredCursor: Bool) -> Problem? {
-    if let problem = connection.refusal(of: filters) { return problem }
-    if cursors.contains(subscription: name) { return Problem(.conflict, "A subscription with this name exists.") }
+  func check(_ filters: [Filter], as name: String, hasStoredCursor: Bool) throws(Problem) {
+    try connection.requireAccess(to: filters)
+    if cursors.contains(subscription: name) { throw Problem(.conflict, "A subscription with this name exists.") }
     if hasStoredCursor, cursors.count(where: { $0.storedCursor != nil }) >= Self.maximumStoredCursors {
-      return connection.recordLimit(
+      throw connection.recordLimit(
         Problem(.badRequest, "A connection can advance at most \(Self.maximumStoredCursors) stored cursors."),
         filters.first)
     }
     if let own = connection.ownAudience?.own,
       filters.contains(where: { own.count(of: $0) >= Self.maximumWithSameFilter })
     {
-      return connection.recordLimit(
+      throw connection.recordLimit(
         Problem(
           .badRequest, "At most \(Self.maximumWithSameFilter) subscriptions of a connection can have the same filter."),
         filters.first)
     }
     var request = makeRequest()
     for filter in filters { request.after.add(filter) }
-    return problem(of: request.after, insteadOf: request.before).map { connection.recordLimit($0, filters.first) }
+    try checkBudgets(for: request.after, insteadOf: request.before, adding: filters.first)
   }
 
-  private func problem(of wanted: FilterLoad, insteadOf current: FilterLoad) -> Problem? {
-    edge.memory.refusal(ofFilters: wanted, insteadOf: current, connection)
-      ?? edge.reading.refusal(ofShapes: wanted, connection)
+  private func checkBudgets(for wanted: FilterLoad, insteadOf current: FilterLoad, adding filter: Filter?)
+    throws(Problem)
+  {
+    do {
+      try edge.memory.check(filters: wanted, insteadOf: current, connection)
+      try edge.reading.check(shapes: wanted, connection)
+    } catch { throw connection.recordLimit(error, filter) }
   }
 
   func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?)
     throws(Problem)
   {
-    if let refusal = refusal(of: query.filters, as: name, hasStoredCursor: stored != nil) { throw refusal }
-    if let problem = edge.problem(of: query.start) { throw problem }
+    try check(query.filters, as: name, hasStoredCursor: stored != nil)
+    try edge.check(query.start)
     if query.wantsNewest {
       guard cursors.count(where: \.wantsNewest) < Self.maximumNewest else {
         throw connection.recordLimit(
