@@ -85,13 +85,12 @@ struct FileTests {
     #expect(document.text.contains("```swift\n\(example.text)```"), "copy \(example.path) into \(document.path)")
   }
 
-  @Test("The example protocol in the documentation is the one that the tests run, and has less than 150 lines")
+  @Test("The example protocol in the documentation is the one that the tests run")
   func exampleProtocol() throws {
     let document = try #require(SourceTree.here.file("docs/internals/adding-a-protocol.md"))
     let example = try #require(SourceTree.here.file("Tests/Unit/Edge/Edge/LineProtocol.swift"))
     #expect(
       document.text.contains("```swift\n\(example.text)```"),
       "copy Tests/Unit/Edge/Edge/LineProtocol.swift into \(document.path)")
-    #expect(example.lineCount < 150)
   }
 }

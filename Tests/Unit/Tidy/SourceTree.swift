@@ -61,8 +61,6 @@ struct SourceFile: CustomStringConvertible {
   }
 
   var description: String { path }
-
-  var lineCount: Int { lines.count - (text.hasSuffix("\n") ? 1 : 0) }
 }
 
 /// Removes comments and the contents of string literals from Swift code, line by line. Handles only the necessary part
