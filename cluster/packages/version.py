@@ -20,6 +20,11 @@ def pattern(name):
     return re.compile(f"^({FILES[name]})({VERSION})", re.MULTILINE)
 
 
+def current():
+    name = next(iter(FILES))
+    return pattern(name).search((ROOT / name).read_text())[2]
+
+
 def check(version):
     for name in FILES:
         if {found for _, found in pattern(name).findall((ROOT / name).read_text())} != {version}:

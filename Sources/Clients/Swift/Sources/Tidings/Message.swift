@@ -2,7 +2,9 @@ import Foundation
 
 /// What a subscription yields. A gap is an item, so that the compiler asks what to do about it.
 public enum Item: Sendable {
+  /// The next message of one of the subscribed topics.
   case message(Message)
+  /// Some messages cannot be delivered, for example because they expired while the subscriber was away.
   case gap(Gap)
 
   /// Subscribe with this cursor to continue after this item.
@@ -16,7 +18,12 @@ public enum Item: Sendable {
 
 /// Messages are missing. The subscription continues with the next available one.
 public struct Gap: Sendable, Decodable {
-  /// `expired`, `deleted`, `foreign` or `future`.
+  /// Why the messages are missing.
+  ///
+  /// - `expired`: retention has deleted them.
+  /// - `deleted`: a client has deleted their topic.
+  /// - `foreign`: the cursor belongs to another cluster.
+  /// - `future`: the cursor is beyond the newest message.
   public let reason: String
   /// The number of missing messages, if the node knows it.
   public let skipped: UInt64?
@@ -28,13 +35,17 @@ public struct Gap: Sendable, Decodable {
 
 /// A message that a subscription has received.
 public struct Message: Sendable {
+  /// The topic to which the message was published.
   public let topic: String
   /// The payload. It is empty for notices such as `tidings.cleared`.
   public let data: Data
+  /// The event type, such as `created`, if the message has one.
   public let type: String?
+  /// The media type of ``data``, such as `application/json`.
   public let contentType: String?
   /// The user who has published the message, if the node has verified and stamped it.
   public let sender: String?
+  /// When the cluster accepted the message.
   public let time: Date
   /// Identifies the message within its cluster. It is empty for an unstored message.
   public let position: String

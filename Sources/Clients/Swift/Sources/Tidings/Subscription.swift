@@ -10,6 +10,7 @@ public enum Start: Sendable {
   case latest
   /// With the oldest stored message.
   case earliest
+  /// With the first message at or after this time.
   case since(Date)
   /// With this number of recent messages of each topic.
   case last(Int)
@@ -24,9 +25,11 @@ public enum Start: Sendable {
 /// Read it from one task at a time. If that task is cancelled, the loop throws `CancellationError` and the connection
 /// closes; a later loop continues with the next item. Releasing the subscription closes the connection too.
 public actor Subscription: AsyncSequence {
+  /// Reads a subscription in a `for try await` loop.
   public struct AsyncIterator: AsyncIteratorProtocol, Sendable {
     let subscription: Subscription
 
+    /// Returns the next item, or nil if all topics are closed.
     public func next() async throws -> Item? { try await subscription.next() }
   }
 
@@ -84,6 +87,7 @@ public actor Subscription: AsyncSequence {
     try await connect(retriesForever: false)
   }
 
+  /// Returns an iterator that continues after the last item that the subscription has returned.
   public nonisolated func makeAsyncIterator() -> AsyncIterator { AsyncIterator(subscription: self) }
 
   /// Returns the next item, or nil if all topics are closed.

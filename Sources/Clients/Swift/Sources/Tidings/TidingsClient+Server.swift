@@ -6,8 +6,12 @@ import FoundationNetworking
 
 /// The calls of an application's server.
 extension TidingsClient {
-  /// Removes one message for all readers, and later from the disks. It needs `manage`. Returns false if the topic has
-  /// no such message, which can also follow an attempt whose answer was lost.
+  /// Removes one message for all readers, and later from the disks.
+  ///
+  /// The client needs the permission `manage` for the topic.
+  ///
+  /// - Returns: False if the topic has no such message. That is also the result if the first attempt removed the
+  ///   message, its answer was lost, and the client tried again.
   @discardableResult
   public func removeMessage(_ topic: String, position: String) async throws -> Bool {
     let query = "topic=\(Transport.percentEncoded(topic))&position=\(Transport.percentEncoded(position))"
@@ -24,9 +28,10 @@ extension TidingsClient {
     }
   }
 
-  /// Revokes the grants that a user has for a topic, on all nodes; with `rooms/7/#` also those below. It needs
-  /// `server`, and `manage` for the topic. Make your application refuse new grants first, because the user's clients
-  /// ask for one.
+  /// Revokes the grants that a user has for a topic, on all nodes; with `rooms/7/#` also those below.
+  ///
+  /// The client needs the permission `server`, and `manage` for the topic. Make your application refuse new grants
+  /// first. Otherwise the user's clients ask it for one, and are back in the room.
   public func removeFromRoom(user: String, topic: String) async throws {
     struct Revocation: Codable {
       let user, topic: String
@@ -41,8 +46,9 @@ extension TidingsClient {
     }
   }
 
-  /// Closes the connections of a user on all nodes. Its clients may connect again. It needs `server`, and closes only
-  /// connections that use topics which this client may manage.
+  /// Closes the connections of a user on all nodes. Its clients may connect again.
+  ///
+  /// The call needs the permission `server`, and closes only connections that use topics which this client may manage.
   @discardableResult
   public func disconnect(user: String) async throws -> Disconnected {
     struct Answer: Decodable {
@@ -60,8 +66,9 @@ extension TidingsClient {
   }
 }
 
-/// The result of `disconnect(user:)`.
+/// The result of ``TidingsClient/disconnect(user:)``.
 public struct Disconnected: Sendable {
+  /// The number of connections that were closed.
   public let connections: Int
   /// The nodes that have not answered. The user may still be connected to them.
   public let missing: [String]

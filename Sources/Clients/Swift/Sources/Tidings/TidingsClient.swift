@@ -7,7 +7,9 @@ public struct TidingsClient: Sendable {
 
   let transport: Transport
 
-  /// Creates a client for the node at this address. See the initializer for several addresses.
+  /// Creates a client for the node at this address.
+  ///
+  /// The other parameters are those of ``init(_:retryFor:token:grants:onRetry:)-([String],_,_,_,_)``.
   public init(
     _ address: String, retryFor: Duration = .seconds(60), token: (@Sendable () async throws -> String?)? = nil,
     grants: Grants? = nil, onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
@@ -49,8 +51,13 @@ public struct TidingsClient: Sendable {
       onRetry: onRetry)
   }
 
-  /// Starts a subscription, and returns when it has started. A `consumer` that exists begins after its last
-  /// acknowledgement. With `newest`, a subscription that is behind gets only the newest message of each topic.
+  /// Starts a subscription, and returns when it has started.
+  ///
+  /// - Parameter filter: A topic, or a filter in which `+` matches one level and `#` all remaining ones.
+  /// - Parameter start: Where the subscription starts.
+  /// - Parameter consumer: A name under which the cluster stores the progress. A consumer that exists ignores `start`,
+  ///   and begins after the last ``Subscription/acknowledge(_:)``.
+  /// - Parameter newest: Whether a subscription that is behind gets only the newest message of each topic.
   public func subscribe(_ filter: String, from start: Start = .latest, consumer: String? = nil, newest: Bool = false)
     async throws -> Subscription
   {
@@ -59,8 +66,8 @@ public struct TidingsClient: Sendable {
 
   /// Starts one subscription for several filters.
   ///
-  /// If the user may not read one of them, or no longer, the subscription throws `forbidden`. With `onRefused` it
-  /// continues with the others, and tells this function. The refusal of its last filter is still thrown.
+  /// If the user may not read one of them, or no longer, the subscription throws ``TidingsError/Kind/forbidden``. With
+  /// `onRefused` it continues with the others, and tells this function. The refusal of its last filter is still thrown.
   public func subscribe(
     _ filters: [String], from start: Start = .latest, consumer: String? = nil, newest: Bool = false,
     onRefused: (@Sendable (_ filter: String, TidingsError) -> Void)? = nil
@@ -74,8 +81,12 @@ public struct TidingsClient: Sendable {
   }
 
   /// Returns the newest `limit` messages of a topic, or those before the message at the position `before`, oldest
-  /// first. There are fewer only at the beginning of what is stored. If that message has been removed, the error is
-  /// `positionGone`.
+  /// first.
+  ///
+  /// To scroll back, pass the ``Message/position`` of the oldest message that you have. A result with fewer than
+  /// `limit` messages has reached the beginning of what is stored.
+  ///
+  /// - Throws: ``TidingsError/Kind/positionGone`` if the message at `before` and all older ones are gone.
   public func history(_ topic: String, before: String? = nil, limit: Int = 50) async throws -> [Message] {
     var messages: [Message] = []
     var before = before
@@ -96,8 +107,11 @@ public struct TidingsClient: Sendable {
     return messages.reversed()
   }
 
-  /// Publishes a value as JSON, and returns when it is on disk. All attempts use one idempotency key, so the message is
-  /// stored once.
+  /// Publishes a value as JSON, and returns when it is on disk.
+  ///
+  /// All attempts use one idempotency key, so the message is stored once.
+  ///
+  /// - Throws: A ``TidingsError``, whose ``TidingsError/outcome`` says whether the message may be stored anyway.
   @discardableResult
   public func publish(
     _ topic: String, json value: some Encodable, encoder: JSONEncoder = JSONEncoder(),
@@ -109,7 +123,7 @@ public struct TidingsClient: Sendable {
       topic, field: "data", value: encoder.encode(value), contentType: "application/json", options: options)
   }
 
-  /// Publishes text.
+  /// Publishes text, with the guarantees of ``publish(_:json:encoder:options:)``.
   @discardableResult
   public func publish(_ topic: String, text: String, options: PublishOptions = PublishOptions()) async throws
     -> Published
@@ -119,7 +133,7 @@ public struct TidingsClient: Sendable {
       options: options)
   }
 
-  /// Publishes bytes.
+  /// Publishes bytes, with the guarantees of ``publish(_:json:encoder:options:)``.
   @discardableResult
   public func publish(
     _ topic: String, data: Data, contentType: String = "application/octet-stream",
@@ -191,11 +205,13 @@ public struct TidingsClient: Sendable {
   }
 }
 
+/// The attributes of a message, and the conditions under which it is published.
 public struct PublishOptions: Sendable {
   /// The event type.
   public var type: String?
   /// The idempotency key; random by default. Set it if your program may repeat the call.
   public var key: String?
+  /// The time after which the message is no longer delivered. Without it, only retention limits its life.
   public var timeToLive: Duration?
   /// Makes the message the current value (retained message) of its topic.
   public var retain: Bool
@@ -212,6 +228,7 @@ public struct PublishOptions: Sendable {
   /// What the receiver should send with its answer.
   public var correlationData: Data?
 
+  /// Creates options. The defaults publish an ordinary, stored message.
   public init(
     type: String? = nil, key: String? = nil, timeToLive: Duration? = nil, retain: Bool = false, ifMatch: String? = nil,
     close: Bool = false, isStored: Bool = true, properties: [String: [String]] = [:], responseTopic: String? = nil,
@@ -232,7 +249,9 @@ public struct PublishOptions: Sendable {
 
 /// A message is on disk. If it is unstored, it has only been sent, and its position and cursor are empty.
 public struct Published: Sendable {
+  /// Identifies the message within its cluster, for example for ``PublishOptions/ifMatch``.
   public let position: String
+  /// Subscribe with this cursor to continue after this message.
   public let cursor: String
   /// Whether an earlier request with the same key has stored it. That can be an earlier attempt of the same call.
   public let isDuplicate: Bool

@@ -1,7 +1,8 @@
 import Foundation
 
-/// A request has failed. `kind` says what the caller can do, and `description` says why.
+/// A request has failed. Its `kind` says what the caller can do, and its `description` says why.
 public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
+  /// The causes of a failure that a caller can tell apart.
   public enum Kind: String, Sendable {
     /// No node has accepted the request within `retryFor`. It can succeed later.
     case unavailable
@@ -21,14 +22,18 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
     case conflict
   }
 
+  /// Whether a publish that has failed may have stored its message anyway.
   public enum Outcome: String, Sendable {
     /// The message was certainly not stored.
     case refused
-    /// The message may be stored.
+    /// The message may be stored, for example because the connection broke before the answer. Publish it again with
+    /// ``TidingsError/key``.
     case unknown
   }
 
+  /// The cause of the failure.
   public let kind: Kind
+  /// What has happened and what to do about it, for people to read.
   public internal(set) var description: String
   /// The HTTP status, if there was a response.
   public internal(set) var status: Int?
@@ -38,6 +43,7 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
   public internal(set) var key: String?
   var retryAfter: Duration?
 
+  /// The same text as ``description``.
   public var errorDescription: String? { description }
 
   init(_ kind: Kind, _ description: String, outcome: Outcome = .refused) {
