@@ -5,7 +5,7 @@ internal import ShardAPI
 
 /// It is not the reactor itself, so that a plug-in cannot get it by casting its `EdgeContext`.
 final class Authority: NodeAuthority {
-  private unowned(unsafe) let edge: EdgeReactor
+  private unowned let edge: EdgeReactor
 
   init(_ edge: EdgeReactor) { self.edge = edge }
 

@@ -26,8 +26,8 @@ public final class EdgeReactor: EdgeState {
 
   let host: any EdgeHost
   let sockets: EdgeSockets
-  unowned(unsafe) let shards: any ShardTransport
-  unowned(unsafe) let nodeServices: any NodeServices
+  unowned let shards: any ShardTransport
+  unowned let nodeServices: any NodeServices
 
   /// Whether publishes need a closer look, because there are unstored topics or an observer.
   private(set) var examinesPublishes = false

@@ -12,7 +12,7 @@ public final class ClientVisits {
     let then: () -> Void
   }
 
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private var waiting = Queue<Visit>()
 
   public init(_ registry: Registry) { edge = registry.edge }

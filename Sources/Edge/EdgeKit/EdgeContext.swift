@@ -18,7 +18,7 @@ open class EdgeState {
   public package(set) final var shardMap: ShardMap
   public let renderer: EventRenderer
   /// What only the whole node knows and can do.
-  public unowned(unsafe) let node: any NodeControl
+  public unowned let node: any NodeControl
   /// For every loop whose length depends on the number of clients, or on what they hold.
   public let jobs: Jobs
   public final var counters = EdgeCounters()

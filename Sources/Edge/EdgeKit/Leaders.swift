@@ -20,7 +20,7 @@ extension AttachedService {
 public final class Leaders {
   public var services: [any AttachedService] = []
   public private(set) lazy var identity = EdgeIdentity(edge.randomNumber())
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private var reporting: [(shard: ShardID, stamp: Attachment.Stamp)] = []
 
   init(_ edge: EdgeContext) { self.edge = edge }

@@ -52,7 +52,7 @@ public final class Registry {
     }
   }
 
-  public unowned(unsafe) let edge: EdgeContext
+  public unowned let edge: EdgeContext
   public let leaders: Leaders
   public var listeners: [ListenerProtocol: Listener] = [:]
   /// Requests to the shards. They are sent before the publishes of the turn.

@@ -21,7 +21,7 @@ public struct ConsumerPlugin: Plugin {
 public final class ConsumerService {
   public typealias Opened = Result<(consumer: Consumer, isNew: Bool), Problem>
 
-  fileprivate unowned(unsafe) let edge: EdgeContext
+  fileprivate unowned let edge: EdgeContext
 
   init(_ edge: EdgeContext) { self.edge = edge }
 

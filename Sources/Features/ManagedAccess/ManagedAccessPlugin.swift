@@ -25,7 +25,7 @@ private final class NodeLists {
 
 /// Has one request for a list on its way at all times.
 private final class ListFollower<Row: ListedRow> {
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private let lists: NodeLists
   private let field: WritableKeyPath<StoredAccess, SortedRows<Row>?>
   private var copy = ListCopy<Row>()

@@ -19,7 +19,7 @@ final class SightingReporter {
   /// Even with the longest texts, a request stays small.
   private static let rowsPerRequest = 250
 
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private let visits: ClientVisits
   private var timer: TimerKey!
   /// The names of `waiting`, oldest first.

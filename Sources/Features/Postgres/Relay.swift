@@ -14,7 +14,7 @@ final class Relay: ClientProtocol {
   private static let upkeepInterval = TimeSpan.seconds(5)
 
   let profile: ClientProfile
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private let authority: any NodeAuthority
   private let database: any Database
   private let filters: [Filter]

@@ -9,7 +9,7 @@ internal import Security
 
 /// The status of the cluster, once or as a stream.
 final class StatusRoutes {
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private let untilClose, chunked: EventStreamProtocol
   private var subscribers: [SlotKey] = []
 

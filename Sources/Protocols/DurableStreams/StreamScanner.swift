@@ -13,7 +13,7 @@ protocol StreamSink: AnyObject {
 /// Reads the records of a stream from a position on, page by page. It never passes over missing messages: it stops at a
 /// gap, and the request fails if the stream was deleted in the meantime.
 final class StreamScanner {
-  private unowned(unsafe) let request: StreamRequest
+  private unowned let request: StreamRequest
   private let topic: Bytes
   /// The stream as it was before the first read.
   private let status: StreamStatus

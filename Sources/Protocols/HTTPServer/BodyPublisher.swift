@@ -49,7 +49,7 @@ final class BodyPublisher {
   private var renewal: UInt32?
   /// Chunks are divided if they are larger than a message may be.
   private var largestChunk: Int { max(4, edge.clusterSettings.maximumMessage) }
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private let authority: any NodeAuthority
   let response: UInt32
 

@@ -65,7 +65,7 @@ final class UpdateStream: ClientProtocol {
 private final class UpdateEncoder: EventEncoder {
   let hasHeartbeats = true
   let endsWithTopics = false
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private let isChunked: Bool
 
   init(_ edge: EdgeContext, isChunked: Bool) {

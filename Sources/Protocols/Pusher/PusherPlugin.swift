@@ -57,7 +57,7 @@ enum PusherLimits {
 
 /// What the Pusher clients of an event loop share.
 final class PusherService {
-  unowned(unsafe) let edge: EdgeContext
+  unowned let edge: EdgeContext
   let http: HTTPService
   let rosters: RosterService
   let transport: Transport

@@ -7,7 +7,7 @@ internal import Webhooks
 
 /// Posts what Pusher's webhooks are told, and skips the events of the application's own servers.
 struct PusherWebhookFormat: WebhookFormat {
-  unowned(unsafe) let edge: EdgeContext
+  unowned let edge: EdgeContext
 
   func body(of record: RecordView) -> Bytes? { event(of: record).map(body(with:)) }
 

@@ -28,7 +28,7 @@ final class MemoryPressure: EdgeService {
   private static let mostExamined = 16_384
   private static let mostClosed = 256
 
-  unowned(unsafe) let edge: EdgeReactor
+  unowned let edge: EdgeReactor
   private(set) var isHigh = false
   private var lastHighAt: Instant?
   private var closedCount = 0

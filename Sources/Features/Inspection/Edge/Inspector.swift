@@ -23,7 +23,7 @@ public struct InspectedPage<Item> {
 
 /// Asks the shards about their contents, for one event loop. It checks no permissions.
 public final class Inspector {
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private var pending: [Ticket: (Result<InspectionAnswer, ShardError>) -> Void] = [:]
   private var lastRequest: UInt32 = 0
   /// Each list and each round has at most one step here.

@@ -23,7 +23,7 @@ final class HoldingReporter: AttachedService {
 
   /// Gets each held row that a leader has accepted or rejected.
   var reported: (Holding, Rejection.Reason?) -> Void = { _, _ in }
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private var shards: [ShardState]
   private var due: [ShardState] = []
   private var refused: [ShardState] = []

@@ -19,7 +19,7 @@ final class Listings {
     var next: (page: Listing, shardCount: Int)?
   }
 
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   /// Both are for lookups only. A listing in progress has the number of its request.
   private var waiting: [Owner: Queue<Collector>] = [:]
   private var inProgress: [UInt32: Collector] = [:]

@@ -45,7 +45,7 @@ extension EdgeCommands {
 
 /// Counts what is neither counted, listed nor announced, because there is no room for its row or its message.
 final class LeftOutRows {
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private var count = 0
   private var lastTime: Instant?
 

@@ -31,7 +31,7 @@ public final class PresenceService: TopicHolder {
 
   /// A protocol with rosters returns one of `RosterService.announcers` for the topics whose members its clients see.
   public var announcerOfMembers: (Topic) -> UInt8? = { _ in nil }
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   let registry: PresenceRegistry
   /// Most clients are not in it.
   private var clients: [SlotKey: ConnectionPresence] = [:]

@@ -11,7 +11,7 @@ final class RosterPublisher {
     var failure: ShardError?
   }
 
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private let node: any NodeAuthority
   private var attempts: [Attempt] = []
   private let leftOut: LeftOutRows

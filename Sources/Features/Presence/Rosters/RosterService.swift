@@ -12,7 +12,7 @@ public final class RosterService {
 
   /// By `Holding.announcer`. They run on the leader's node, and must depend on nothing but the changed row.
   public var announcers: [UInt8: (Holding) -> RosterMessage?] = [:]
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private let reporter: HoldingReporter
   private let listings: Listings
 

@@ -54,7 +54,7 @@ public final class GroupService: AttachedService {
     let then: ((ShardError?) -> Void)?
   }
 
-  unowned(unsafe) let edge: EdgeContext
+  unowned let edge: EdgeContext
   let failures: FailureService
   private var byName: [GroupName: SharedGroup] = [:]
   /// All groups, in the order in which they were created.

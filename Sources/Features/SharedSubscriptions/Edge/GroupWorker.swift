@@ -42,7 +42,7 @@ public final class GroupWorker: GroupMember {
   public var handler: ((Event, Client) -> Void)?
   /// Set it to receive no further messages.
   public var isPaused = false
-  private unowned(unsafe) let service: GroupService
+  private unowned let service: GroupService
   private let key: SlotKey
   /// Nil after the worker has left.
   private var group: SharedGroup?

@@ -21,7 +21,7 @@ public final class WebhookService {
   /// The same for all messages that administrators send again.
   private static let maximumRepeats = 8
 
-  unowned(unsafe) let edge: EdgeContext
+  unowned let edge: EdgeContext
   let authority: any NodeAuthority
   let transport: Transport
   let formats: WebhookFormats

@@ -10,7 +10,7 @@ final class ClientDirectory {
   /// Beyond this size, an answer leaves out filters. So clients with long filters cannot make it exceed its limit.
   private static let bytesWithFilters = QuestionLimits.answerBytes / 4
 
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private let visits: ClientVisits
   private let loop: UInt64
 

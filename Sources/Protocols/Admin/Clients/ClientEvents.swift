@@ -19,7 +19,7 @@ final class ClientEvents {
   /// one would wait for it.
   private static let delay = TimeSpan.milliseconds(10)
 
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private let authority: any NodeAuthority
   private let mode: Mode
   private let directory: ClientDirectory

@@ -3,7 +3,7 @@ internal import EdgeKit
 
 /// The traces of one event loop. It is the edge's observer only while one of them runs.
 final class TraceService {
-  private unowned(unsafe) let edge: EdgeContext
+  private unowned let edge: EdgeContext
   private let visits: ClientVisits
   /// Oldest first.
   private var traces: [Trace] = []

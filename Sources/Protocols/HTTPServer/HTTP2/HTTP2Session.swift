@@ -16,7 +16,7 @@ final class HTTP2Session: ClientProtocol {
   /// How often a connection with streams is checked.
   static let watchInterval = TimeSpan.seconds(5)
 
-  unowned(unsafe) let http: HTTPService
+  unowned let http: HTTPService
   var edge: EdgeContext { http.edge }
   /// Set when the session begins, because the server needs the session.
   private(set) var server: HTTP2Server!

@@ -14,7 +14,7 @@ internal import ShardAPI
 ///   end of the connection ─▶ leave ─ close, with the session's state ─▶ shard
 /// ```
 final class MQTTSessionService: AttachedService {
-  unowned(unsafe) var mqtt: MQTTService!
+  unowned var mqtt: MQTTService!
   var edge: EdgeContext { mqtt.edge }
   var registry: MQTTSessionRegistry<SlotKey>
   /// Connected clients by client identifier.

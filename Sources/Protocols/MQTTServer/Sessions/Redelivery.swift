@@ -9,7 +9,7 @@ internal import SharedSubscriptions
 /// Messages that were in flight when a session ended. They are read from the log again and sent in their original order
 /// ([MQTT-4.4.0-1]).
 struct Redelivery {
-  unowned(unsafe) let mqtt: MQTTService
+  unowned let mqtt: MQTTService
   private var edge: EdgeContext { mqtt.edge }
 
   /// The size of one read. Most sessions have few messages in flight, and these are close together.

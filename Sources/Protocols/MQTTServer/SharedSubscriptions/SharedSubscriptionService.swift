@@ -7,7 +7,7 @@ internal import SharedSubscriptions
 
 /// What is special about MQTT clients as members of groups: their packets, and QoS 2. `GroupService` does the rest.
 final class SharedSubscriptionService {
-  unowned(unsafe) var mqtt: MQTTService!
+  unowned var mqtt: MQTTService!
   var edge: EdgeContext { mqtt.edge }
   let service: GroupService
   /// The deliveries of sessions that are being closed, and the identity of each session.

@@ -12,7 +12,7 @@ internal import Reading
 ///   PUBLISH, QoS 0 ◀───┴─── changed values ◀────── publish(SysTopicValues) ◀────────────────────────┘
 /// ```
 final class SystemTopicService {
-  unowned(unsafe) var mqtt: MQTTService!
+  unowned var mqtt: MQTTService!
   var edge: EdgeContext { mqtt.edge }
   var publisher: SysTopicPublisher
 

@@ -11,7 +11,7 @@ final class PusherSession: ClientProtocol {
   private static let checkInterval = TimeSpan.seconds(PusherLimits.activitySeconds / 2)
   private static let readRetryDelay = TimeSpan.milliseconds(250)
 
-  unowned(unsafe) let service: PusherService
+  unowned let service: PusherService
   let socket: SocketID
   let applicationName: String
   var channels = ChannelTable()

@@ -81,7 +81,7 @@ private final class StreamExcerpt {
 final class PollService: EdgeService {
   private static let fewWaiters = 4
 
-  unowned(unsafe) let edge: EdgeReactor
+  unowned let edge: EdgeReactor
 
   init(_ edge: EdgeReactor) { self.edge = edge }
 

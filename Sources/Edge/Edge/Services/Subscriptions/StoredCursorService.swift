@@ -6,7 +6,7 @@ internal import ShardAPI
 /// Advances the stored cursors that are acknowledged automatically. A message counts as acknowledged when it has been
 /// written to the socket.
 final class StoredCursorService: EdgeService {
-  unowned(unsafe) let edge: EdgeReactor
+  unowned let edge: EdgeReactor
   /// The members of audiences that have such a cursor.
   private var members: [SlotKey] = []
   /// The same, and those that a job has still to visit. For lookups only.

@@ -1,0 +1,37 @@
+import Foundation
+import Testing
+
+/// Limits the places where neither the compiler nor the runtime notices that memory has been freed.
+@Suite("Lifetimes")
+struct LifetimeTests {
+  /// The files that may use `unowned(unsafe)`, and why they read the reference for every message. Each refers to the
+  /// edge or one of its services, which live as long as their event loop.
+  static let uncheckedReferences = [
+    "AccessService.swift": "signs in each publish over HTTP",
+    "Client.swift": "every command and every write of a client",
+    "HTTPService.swift": "each publish of its protocol",
+    "HTTPSession.swift": "each publish of its protocol",
+    "MQTTPlugin.swift": "each publish of its protocol",
+    "MQTTSession.swift": "each publish of its protocol",
+    "MemoryBudgets.swift": "counts what each read and write leaves behind",
+    "PushService.swift": "delivers each stored message",
+    "ReadingService.swift": "delivers to each client outside of a shared stream",
+    "RedisPlugin.swift": "each publish of its protocol",
+    "SubscriberCountService.swift": "counts the receivers of each of Redis' publishes",
+    "UnstoredService.swift": "delivers each unstored message",
+    "WebSocketPlugin.swift": "each publish of its protocol",
+    "WebSocketSession.swift": "each publish of its protocol",
+  ]
+
+  private static let sources = SourceTree.here.files.filter { $0.path.hasPrefix("Sources/") }
+
+  private static func namesOfFiles(with word: String) -> [String] {
+    sources.filter { $0.codeLines.contains { $0.code.hasWord(word) } }
+      .map { URL(filePath: $0.path).lastPathComponent }.sorted()
+  }
+
+  @Test("Only the path of each message has unchecked references")
+  func references() {
+    #expect(Self.namesOfFiles(with: "unowned(unsafe)") == Self.uncheckedReferences.keys.sorted())
+  }
+}
