@@ -44,6 +44,10 @@ public enum Base64 {
     buffer.advance(length)
   }
 
+  public static func append(encoded bytes: RawSpan, into buffer: inout ByteBuffer) {
+    bytes.withUnsafeBytes { append(encoded: $0, into: &buffer) }
+  }
+
   /// Decodes `text` and appends the result. If `text` is not valid base64, it appends nothing and returns false.
   public static func append(
     decoded text: UnsafeRawBufferPointer, variant: Variant = .standard, into buffer: inout ByteBuffer

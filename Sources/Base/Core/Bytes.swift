@@ -166,6 +166,9 @@ extension RawSpan {
     unsafe unsafeLoad(fromByteOffset: offset, as: UInt8.self)
   }
 
+  /// Invalid UTF-8 is replaced.
+  public var text: String { text(0..<byteCount) }
+
   /// Returns the bytes of `range` as text. Invalid UTF-8 is replaced.
   public func text(_ range: Range<Int>) -> String {
     withUnsafeBytes { String(decoding: UnsafeRawBufferPointer(rebasing: $0[range]), as: UTF8.self) }

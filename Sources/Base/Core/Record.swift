@@ -118,17 +118,17 @@ public struct RecordDraft {
   /// Appends an encoded record without a stamp. Every part must fit its length field, which the limits of the edges
   /// ensure.
   @inlinable @inline(__always) public func encode(
-    topic: UnsafeRawBufferPointer, type: UnsafeRawBufferPointer, contentType: UnsafeRawBufferPointer,
-    key: UnsafeRawBufferPointer, properties: UnsafeRawBufferPointer, payload: UnsafeRawBufferPointer,
-    into buffer: inout ByteBuffer
+    topic: RawSpan, type: RawSpan = RawSpan(), contentType: RawSpan = RawSpan(),
+    key: RawSpan = RawSpan(), properties: RawSpan = RawSpan(), payload: RawSpan, into buffer: inout ByteBuffer
   ) {
-    let propertiesLength = properties.count + addedLength
+    let propertiesLength = properties.byteCount + addedLength
     precondition(
-      topic.count | type.count | contentType.count | key.count | propertiesLength <= 0xffff
-        && payload.count <= 0x7fff_ffff)
+      topic.byteCount | type.byteCount | contentType.byteCount | key.byteCount | propertiesLength <= 0xffff
+        && payload.byteCount <= 0x7fff_ffff)
     let total =
-      RecordLayout.headerSize &+ topic.count &+ type.count &+ contentType.count &+ key.count &+ propertiesLength
-      &+ payload.count
+      RecordLayout.headerSize &+ topic.byteCount &+ type.byteCount &+ contentType.byteCount &+ key.byteCount
+      &+ propertiesLength
+      &+ payload.byteCount
     let start = buffer.reserve(total)
     start.initializeMemory(as: UInt8.self, repeating: 0, count: RecordLayout.headerSize)
     start.storeBytes(of: UInt32(total).littleEndian, as: UInt32.self)
@@ -136,27 +136,29 @@ public struct RecordDraft {
     start.storeBytes(
       of: (sender.isEmpty ? flags : flags.union(.sender)).rawValue, toByteOffset: RecordLayout.flags, as: UInt8.self)
     start.storeBytes(
-      of: UInt16(truncatingIfNeeded: topic.count).littleEndian, toByteOffset: RecordLayout.topicLength, as: UInt16.self)
+      of: UInt16(truncatingIfNeeded: topic.byteCount).littleEndian, toByteOffset: RecordLayout.topicLength,
+      as: UInt16.self)
     start.storeBytes(
-      of: UInt16(truncatingIfNeeded: type.count).littleEndian, toByteOffset: RecordLayout.typeLength, as: UInt16.self)
+      of: UInt16(truncatingIfNeeded: type.byteCount).littleEndian, toByteOffset: RecordLayout.typeLength,
+      as: UInt16.self)
     start.storeBytes(
-      of: UInt16(truncatingIfNeeded: contentType.count).littleEndian, toByteOffset: RecordLayout.contentTypeLength,
+      of: UInt16(truncatingIfNeeded: contentType.byteCount).littleEndian, toByteOffset: RecordLayout.contentTypeLength,
       as: UInt16.self)
     start.storeBytes(of: timeToLiveMilliseconds.littleEndian, toByteOffset: RecordLayout.timeToLive, as: UInt32.self)
     start.storeBytes(
-      of: UInt16(truncatingIfNeeded: key.count).littleEndian, toByteOffset: RecordLayout.keyLength, as: UInt16.self)
+      of: UInt16(truncatingIfNeeded: key.byteCount).littleEndian, toByteOffset: RecordLayout.keyLength, as: UInt16.self)
     start.storeBytes(
       of: UInt16(truncatingIfNeeded: propertiesLength).littleEndian, toByteOffset: RecordLayout.propertiesLength,
       as: UInt16.self)
     start.storeBytes(
-      of: UInt32(truncatingIfNeeded: payload.count).littleEndian, toByteOffset: RecordLayout.payloadLength,
+      of: UInt32(truncatingIfNeeded: payload.byteCount).littleEndian, toByteOffset: RecordLayout.payloadLength,
       as: UInt32.self)
     start.storeBytes(of: publisher.littleEndian, toByteOffset: RecordLayout.publisher, as: UInt32.self)
     var at = start + RecordLayout.headerSize
-    @inline(__always) func put(_ part: UnsafeRawBufferPointer) {
-      guard part.count > 0, let source = part.baseAddress else { return }
-      at.copyMemory(from: source, byteCount: part.count)
-      at += part.count
+    @inline(__always) func put(_ part: RawSpan) {
+      guard !part.isEmpty else { return }
+      part.withUnsafeBytes { at.copyMemory(from: $0.baseAddress.unsafelyUnwrapped, byteCount: $0.count) }
+      at += part.byteCount
     }
     put(topic)
     put(type)
@@ -168,7 +170,7 @@ public struct RecordDraft {
       at += Lease.encodedLength
     }
     if !sender.isEmpty {
-      sender.withUnsafeBytes { put($0) }
+      put(sender.bytes)
       at.storeBytes(of: UInt8(sender.count), as: UInt8.self)
       at += 1
     }
@@ -181,21 +183,11 @@ public struct RecordDraft {
     topic: String, type: String = "", contentType: String = "", key: String = "", properties: [UInt8] = [],
     payload: [UInt8], into buffer: inout ByteBuffer
   ) {
-    let parts = [Array(topic.utf8), Array(type.utf8), Array(contentType.utf8), Array(key.utf8), properties, payload]
-    var joined: [UInt8] = []
-    var ends: [Int] = []
-    for part in parts {
-      joined += part
-      ends.append(joined.count)
-    }
-    joined.withUnsafeBytes { all in
-      func part(_ index: Int) -> UnsafeRawBufferPointer {
-        UnsafeRawBufferPointer(rebasing: all[(index == 0 ? 0 : ends[index - 1])..<ends[index]])
-      }
-      encode(
-        topic: part(0), type: part(1), contentType: part(2), key: part(3), properties: part(4), payload: part(5),
-        into: &buffer)
-    }
+    let (topic, type, contentType, key) = (Bytes(topic), Bytes(type), Bytes(contentType), Bytes(key))
+    let (properties, payload) = (Bytes(properties), Bytes(payload))
+    encode(
+      topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, key: key.bytes,
+      properties: properties.bytes, payload: payload.bytes, into: &buffer)
   }
 }
 

@@ -97,6 +97,9 @@ public import Core
   @inlinable @inline(__always) public mutating func member(_ name: StaticString?, text: UnsafeRawBufferPointer) {
     value(name) { $0.append(jsonString: text) }
   }
+  @inlinable @inline(__always) public mutating func member(_ name: StaticString?, text: RawSpan) {
+    text.withUnsafeBytes { member(name, text: $0) }
+  }
 
   /// Writes a value that is JSON already. An empty one is left out.
   public mutating func member(_ name: StaticString?, json: Bytes) {

@@ -91,9 +91,9 @@ public struct MessageProperties: Sendable {
   }
 
   /// Passes the values with this name in their order, and copies nothing.
-  public static func forEachValue(named wanted: StaticString, in record: RecordView, _ body: (RawSpan) -> Void) {
-    guard areIn(record) else { return }
-    let field = record.properties
+  public static func forEachValue(named wanted: StaticString, in record: RecordSpan, _ body: (RawSpan) -> Void) {
+    guard areIn(record.view) else { return }
+    let field = record.view.properties
     visit(field) { identifier, name, value in
       guard identifier == .pair, wanted.withUTF8Buffer({ field[name].elementsEqual($0) }) else { return }
       body(field.bytes.extracting(value))
@@ -101,9 +101,9 @@ public struct MessageProperties: Sendable {
   }
 
   /// The properties as they appear in a PUBLISH packet; empty if there are none.
-  public static func inMQTTFormat(_ record: RecordView) -> UnsafeRawBufferPointer {
-    guard areIn(record) else { return UnsafeRawBufferPointer(start: nil, count: 0) }
-    return UnsafeRawBufferPointer(rebasing: record.properties[headerSize..<end(of: record.properties)])
+  @_lifetime(copy record)
+  public static func inMQTTFormat(_ record: RecordSpan) -> RawSpan {
+    record.properties.extracting(areIn(record.view) ? headerSize..<end(of: record.view.properties) : 0..<0)
   }
 
   /// The lease of a record, alone or after its properties.

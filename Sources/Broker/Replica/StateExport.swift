@@ -70,12 +70,7 @@ extension ReadReply.Page {
   /// A page with one record, which only carries bytes for a backup.
   init(carrying payload: Bytes, at offset: Offset) {
     var record = ByteBuffer()
-    let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
-    payload.withUnsafeBytes {
-      RecordDraft().encode(
-        topic: nothing, type: nothing, contentType: nothing, key: nothing, properties: nothing, payload: $0,
-        into: &record)
-    }
+    RecordDraft().encode(topic: RawSpan(), payload: payload.bytes, into: &record)
     let stamp = RecordStamp(offset: Offset(1), previous: .zero, time: WallTime(milliseconds: 0), term: 0)
     record.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped) }
     self.init(pieces: [record.freeze()], upTo: offset, committed: offset)

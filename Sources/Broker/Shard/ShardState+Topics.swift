@@ -37,14 +37,9 @@ extension ShardState {
   /// `applied` at the end. A topic that changes between two pages can appear twice, but it cannot be missed.
   public func names(of search: TopicSearch) -> (records: Bytes, upTo: Offset) {
     var records = ByteBuffer()
-    let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
     for item in search.page.items {
       let position = records.count
-      item.bytes.withUnsafeBytes {
-        RecordDraft().encode(
-          topic: $0, type: nothing, contentType: nothing, key: nothing, properties: nothing, payload: nothing,
-          into: &records)
-      }
+      item.bytes.withUnsafeBytes { RecordDraft().encode(topic: $0.bytes, payload: RawSpan(), into: &records) }
       let stamp = RecordStamp(offset: Offset(item.rank), previous: .zero, time: time, term: 0)
       records.withUnsafeMutableBytes { stamp.stamp($0.baseAddress.unsafelyUnwrapped + position) }
     }

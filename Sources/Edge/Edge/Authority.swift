@@ -24,10 +24,12 @@ final class Authority: NodeAuthority {
   }
 
   func publish(encoded record: RawSpan, isFromServer: Bool, _ ticket: Ticket) {
-    precondition(RecordView.draftLength(record.buffer) == record.byteCount, "this is not one record")
-    assert(
-      !RecordView(trusting: record.buffer.baseAddress!).key.isEmpty, "without a key, a retry would be stored again")
-    edge.publishing.enqueue(encoded: record.buffer, isFromServer: isFromServer, ticket)
+    record.withUnsafeBytes { record in
+      precondition(RecordView.draftLength(record) == record.count, "this is not one record")
+      assert(
+        !RecordView(trusting: record.baseAddress!).key.isEmpty, "without a key, a retry would be stored again")
+      edge.publishing.enqueue(encoded: record, isFromServer: isFromServer, ticket)
+    }
   }
 
   func publish(marker: inout NewMessage, for client: Client, requiring permission: Permissions.Action) throws(Problem) {

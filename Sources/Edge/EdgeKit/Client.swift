@@ -248,7 +248,7 @@ extension ClientCommands {
   public func accessProblem(_ detail: String) -> Problem { accessProblem(detail, topic: Bytes()) }
 
   public func allows(_ action: Permissions.Action, _ text: RawSpan) -> Bool {
-    access.permissions.allows(action, text.buffer) || holdsGrant(action, text)
+    text.withUnsafeBytes { access.permissions.allows(action, $0) } || holdsGrant(action, text)
   }
   public func allows(_ action: Permissions.Action, _ text: Bytes) -> Bool {
     allows(action, text.bytes)
@@ -294,7 +294,7 @@ extension ClientCommands {
 
   /// Throws unless the client may publish to this topic, or manage it.
   public func requireAccess(toTopic topic: RawSpan, for action: Permissions.Action = .publish) throws(Problem) {
-    if Topic.isSystem(topic.buffer) {
+    if topic.withUnsafeBytes(Topic.isSystem) {
       let problem = Problem(
         .forbidden, "Topics that begin with '$' are reserved for the system. Publish to another topic.")
       throw recorded(problem, topic: Bytes(copying: topic))

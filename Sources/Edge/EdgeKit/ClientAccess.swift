@@ -50,7 +50,7 @@ public final class ClientAccess {
 
   /// The name with which a message on this topic is stamped; empty if it gets none.
   @inline(__always) public func sender(on topic: RawSpan) -> Bytes {
-    guard let publicName, permissions.stamps(topic.buffer) else { return Bytes() }
+    guard let publicName, topic.withUnsafeBytes({ permissions.stamps($0) }) else { return Bytes() }
     return publicName
   }
 

@@ -53,12 +53,12 @@ public protocol EventEncoder: AnyObject {
   /// Appends the part of a message that is the same for all subscribers. A current value and an unstored message have
   /// no head.
   func appendMessage(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer)
+    _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer)
   /// Appends what precedes a message of `length` bytes.
   func appendHead(cursor: RawSpan, before length: Int, into buffer: inout ByteBuffer)
   /// Appends head and message in one step, if the length is known in advance. Returns the length of the message, or nil
   /// if nothing was appended.
-  func appendSimple(_ record: RecordView, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int?
+  func appendSimple(_ record: RecordSpan, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int?
   /// `positions` is the subscribers' cursor, if they should be told it.
   func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer)
   /// `positions` is where the stream continues. If nothing is appended, the client is disconnected.
@@ -71,7 +71,7 @@ extension EventEncoder {
   public var hasHeartbeats: Bool { false }
 
   public func appendHead(cursor: RawSpan, before length: Int, into buffer: inout ByteBuffer) {}
-  public func appendSimple(_ record: RecordView, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int? { nil }
+  public func appendSimple(_ record: RecordSpan, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int? { nil }
   public func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer) {}
 
   public func appendGap(_ gap: SubscriptionGap, _ positions: [Position], into buffer: inout ByteBuffer) {}
@@ -92,7 +92,7 @@ public enum EventKind {
   }
 }
 
-extension RecordView {
+extension RecordSpan {
   /// Whether JSON can carry the payload only in base64.
   public var hasBinaryPayload: Bool { !flags.contains(.json) && !flags.contains(.text) && !payload.isEmpty }
 

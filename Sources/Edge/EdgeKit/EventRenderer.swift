@@ -87,13 +87,13 @@ public final class EventRenderer {
   // MARK: Events
 
   /// Appends an event as an object, on one line.
-  public func appendEvent(_ kind: EventKind, _ record: RecordView, _ shard: ShardID, into buffer: inout ByteBuffer) {
+  public func appendEvent(_ kind: EventKind, _ record: RecordSpan, _ shard: ShardID, into buffer: inout ByteBuffer) {
     buffer.appendObject { addEvent(kind, record, shard, to: &$0) }
   }
 
   /// Adds the members of an event. Without `withData`, the caller sends the payload in another way.
   public func addEvent(
-    _ kind: EventKind, _ record: RecordView, _ shard: ShardID, withData: Bool = true, to json: inout JSONBuilder
+    _ kind: EventKind, _ record: RecordSpan, _ shard: ShardID, withData: Bool = true, to json: inout JSONBuilder
   ) {
     let flags = record.flags
     let payload = record.payload
@@ -101,8 +101,8 @@ public final class EventRenderer {
     addPosition(shard, record.offset, record.time, to: &json)
     if flags.contains(.sender) { json.member("sender", text: record.sender) }
     // The event that follows a closing message does not repeat its properties.
-    if MessageProperties.areIn(record), kind != .closed || flags.contains(.noMessage) {
-      json.members(ofPropertiesIn: record)
+    if MessageProperties.areIn(record.view), kind != .closed || flags.contains(.noMessage) {
+      json.members(ofPropertiesIn: record.view)
     }
     if let type = kind.reservedType { return json.plainText("type") { $0.append(type) } }
     if !record.type.isEmpty { json.member("type", text: record.type) }
@@ -110,7 +110,7 @@ public final class EventRenderer {
     if kind == .currentValue { json.member("retained", true) }
     guard withData else { return }
     if flags.contains(.json) {
-      json.value("data") { $0.append(compacting: payload.bytes) }
+      json.value("data") { $0.append(compacting: payload) }
     } else if record.hasBinaryPayload {
       json.plainText("data_base64") { Base64.append(encoded: payload, into: &$0) }
     } else {
@@ -124,7 +124,7 @@ public final class EventRenderer {
     into buffer: inout ByteBuffer
   ) {
     buffer.appendObject { json in
-      json.member("topic", text: topic.buffer)
+      json.member("topic", text: topic)
       guard offset > .zero else { return addPosition(shard, offset, time, to: &json) }
       var position = 0..<0
       json.plainText("cursor") { text in

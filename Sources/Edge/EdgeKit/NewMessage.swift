@@ -45,9 +45,12 @@ public struct NewMessage: ~Copyable, ~Escapable {
       return false
     }
     if !type.isEmpty, EventType.isReserved(type) { return false }
-    let properties = properties.buffer
-    guard properties.first == TopicChange.layout else { return true }
-    return [.other, .part].contains(properties.dropFirst().first.flatMap(TopicChange.Effect.init))
+    guard hasTopicChange else { return true }
+    return properties.byteCount > 1 && [.other, .part].contains(TopicChange.Effect(rawValue: properties.byte(at: 1)))
+  }
+
+  @inline(__always) private var hasTopicChange: Bool {
+    !properties.isEmpty && properties.byte(at: 0) == TopicChange.layout
   }
 
   /// What the message asks for that only a stored one can do, as the subject of a sentence; nil if there is nothing.
@@ -57,15 +60,14 @@ public struct NewMessage: ~Copyable, ~Escapable {
     if draft.flags.contains(.close) { return "Closing a topic" }
     if draft.lease != nil { return "A lease" }
     if expectedHead != nil { return "A condition (If-Match)" }
-    let isPlain = !draft.flags.contains(.noMessage) && properties.buffer.first != TopicChange.layout
+    let isPlain = !draft.flags.contains(.noMessage) && !hasTopicChange
     return isPlain && endsRequest && !continuesRequest ? nil : "A durable stream"
   }
 
   @inlinable @inline(always) public func encode(key: RawSpan, into buffer: inout ByteBuffer) {
     draft.encode(
-      topic: topic.buffer, type: type.buffer, contentType: contentType.buffer, key: key.buffer,
-      properties: properties.buffer, payload: payload.buffer,
-      into: &buffer)
+      topic: topic, type: type, contentType: contentType, key: key,
+      properties: properties, payload: payload, into: &buffer)
   }
 }
 
@@ -92,7 +94,7 @@ extension RecordFlags {
   /// JSON and server-sent events need up to seven bytes for a control character, in each copy that a node makes. So a
   /// large payload of them is sent as base64.
   private static func isMostlyControlCharacters(_ payload: RawSpan) -> Bool {
-    payload.byteCount > 1 << 20 && payload.buffer.count { $0 < 0x20 } > payload.byteCount / 2
+    payload.byteCount > 1 << 20 && payload.withUnsafeBytes { $0.count { $0 < 0x20 } } > payload.byteCount / 2
   }
 }
 
@@ -110,10 +112,14 @@ public enum EventType {
 
   /// Whether the type is that of an empty message which the node writes. A client that copies a topic publishes it again.
   public static func isAnnouncement(_ type: RawSpan) -> Bool {
-    [interrupted, removed, reverted].contains { name in name.withUTF8Buffer { type.buffer.elementsEqual($0) } }
+    type.withUnsafeBytes { type in
+      [interrupted, removed, reverted].contains { name in name.withUTF8Buffer { type.elementsEqual($0) } }
+    }
   }
 
-  package static func isReserved(_ type: RawSpan) -> Bool { reserved.withUTF8Buffer { type.buffer.starts(with: $0) } }
+  package static func isReserved(_ type: RawSpan) -> Bool {
+    type.withUnsafeBytes { type in reserved.withUTF8Buffer { type.starts(with: $0) } }
+  }
 
   /// Returns what is wrong with an event type, or nil. It must be a single line, because server-sent events send it as
   /// one.
@@ -124,10 +130,7 @@ public enum EventType {
     return isReserved(type) ? "Event types that begin with 'tidings.' are reserved." : nil
   }
 
-  public static func isOneLine(_ text: RawSpan) -> Bool { text.buffer.allSatisfy { $0 >= 0x20 && $0 != 0x7f } }
-}
-
-extension RawSpan {
-  /// For passing a span to a function of `Core`. The result must not outlive the span.
-  @inlinable @inline(__always) package var buffer: UnsafeRawBufferPointer { withUnsafeBytes { $0 } }
+  public static func isOneLine(_ text: RawSpan) -> Bool {
+    text.withUnsafeBytes { $0.allSatisfy { $0 >= 0x20 && $0 != 0x7f } }
+  }
 }

@@ -9,7 +9,7 @@ final class PollEventEncoder: EventEncoder {
   init(_ renderer: EventRenderer) { self.renderer = renderer }
 
   func appendMessage(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+    _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
   ) {
     record.forEachEvent(isCurrent: isCurrent) { kind in
       renderer.appendEvent(kind, record, shard, into: &buffer)

@@ -176,7 +176,7 @@ final class TopicReads {
         rendered += 1
         record.withUnsafeBytes { bytes in
           let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
-          encoder.appendMessage(view, shard, at: edge.time(of: view, shard), isCurrent: false, into: &events)
+          encoder.appendMessage(view.span, shard, at: edge.time(of: view, shard), isCurrent: false, into: &events)
           newest = newest ?? view.offset
           before = view.previous > .zero ? view.offset : nil
         }

@@ -165,7 +165,7 @@ private final class WorkerRequest: RequestProtocol {
     // The response follows in the next turn, with all that has arrived until then.
     case .message(let record, let shard):
       if events.count == 0 { client.setTimer(after: .zero) }
-      workers.poll.appendMessage(record, shard, at: client.context.wallTime, isCurrent: false, into: &events)
+      workers.poll.appendMessage(record.span, shard, at: client.context.wallTime, isCurrent: false, into: &events)
       client.reserve(events.count, in: &memory)
       worker.isPaused = events.count >= RequestLimits.bytesPerResponse
     case .gap(let gap):
@@ -230,7 +230,7 @@ private final class WorkerStream: ClientProtocol {
     switch event {
     case .message(let record, let shard):
       client.write(asChunk: stream.isChunked) {
-        encoder.appendMessage(record, shard, at: client.context.wallTime, isCurrent: false, into: &$0)
+        encoder.appendMessage(record.span, shard, at: client.context.wallTime, isCurrent: false, into: &$0)
       }
     case .gap(let gap): stream.handle(.notice(Notice("gap") { $0.members(of: gap) }), client)
     case .started, .refused: break

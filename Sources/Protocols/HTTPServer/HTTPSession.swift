@@ -76,11 +76,11 @@ final class HTTPSession {
 
   /// The head of the current request. It is valid until the next one is decoded.
   var headSpan: RawSpan {
-    @_lifetime(immortal) get {
+    @_lifetime(borrow self) get {
       // This object owns the memory, and overwrites it only when the next head arrives, after all users of this span
       // have returned. The compiler cannot verify that through a class.
       let span = unsafe RawSpan(_unsafeStart: headBytes.readPointer, byteCount: headBytes.count)
-      return unsafe _overrideLifetime(span, copying: ())
+      return unsafe _overrideLifetime(span, borrowing: self)
     }
   }
 

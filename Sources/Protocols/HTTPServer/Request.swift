@@ -33,7 +33,13 @@ public final class Request {
 
   /// The head is valid until the response, or for a route that `isPipelined` until it returns.
   public var head: HTTPRequestHead { session.head }
-  public var headSpan: RawSpan { @_lifetime(immortal) get { session.headSpan } }
+  public var headSpan: RawSpan {
+    @_lifetime(borrow self) get {
+      // The request keeps its session alive.
+      let session = session
+      return unsafe _overrideLifetime(session.headSpan, borrowing: self)
+    }
+  }
 
   public func field(_ name: HTTPFieldName) -> String? { session.head.first(name).map { headSpan.text($0) } }
 

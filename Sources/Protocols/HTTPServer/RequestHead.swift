@@ -8,7 +8,7 @@ public struct RequestHead {
   public let client: Client
 
   public var head: HTTPRequestHead { session.head }
-  public var headSpan: RawSpan { @_lifetime(immortal) get { session.headSpan } }
+  public var headSpan: RawSpan { @_lifetime(borrow self) get { session.headSpan } }
 
   public func field(_ name: HTTPFieldName) -> String? { session.head.first(name).map { headSpan.text($0) } }
 

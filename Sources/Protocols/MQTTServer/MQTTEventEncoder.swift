@@ -20,7 +20,7 @@ final class MQTTEventEncoder: EventEncoder {
   }
 
   func appendMessage(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+    _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
   ) {
     if isFramed {
       packet.removeAll()
@@ -32,29 +32,29 @@ final class MQTTEventEncoder: EventEncoder {
   }
 
   @discardableResult
-  func appendPacket(_ record: RecordView, wall: WallTime, position: Bytes? = nil, into buffer: inout ByteBuffer)
+  func appendPacket(_ record: RecordSpan, wall: WallTime, position: Bytes? = nil, into buffer: inout ByteBuffer)
     -> MQTTPublishRendering
   {
     properties.removeAll()
     if version == .v5 { appendProperties(record, wall, position) }
     return properties.withUnsafeBytes { properties in
       MQTTPublishRendering.append(
-        version, topic: record.topic.bytes, properties: properties.bytes, payload: record.payload.bytes, into: &buffer)
+        version, topic: record.topic, properties: properties.bytes, payload: record.payload, into: &buffer)
     }
   }
 
   /// Appends the publisher's properties, and those that have their own fields in a record.
-  private func appendProperties(_ record: RecordView, _ wall: WallTime, _ position: Bytes?) {
+  private func appendProperties(_ record: RecordSpan, _ wall: WallTime, _ position: Bytes?) {
     var own = MQTTProperties()
-    if !record.contentType.isEmpty { own.contentType = Bytes(copying: record.contentType.bytes) }
+    if !record.contentType.isEmpty { own.contentType = Bytes(copying: record.contentType) }
     if record.timeToLiveMilliseconds > 0 {
       let left = record.time.milliseconds + Int64(record.timeToLiveMilliseconds) - wall.milliseconds
       own.messageExpiry = UInt32(clamping: max(0, (left + 999) / 1000))
     }
-    if record.flags.contains(.clear), MQTTRecordProperties.isForeign(record) {
+    if record.flags.contains(.clear), record.withUnsafeView(MQTTRecordProperties.isForeign) {
       own.appendUserProperty(Bytes(static: MQTTRecordProperties.typeName), Bytes(static: EventType.cleared))
     } else if !record.type.isEmpty {
-      own.appendUserProperty(Bytes(static: MQTTRecordProperties.typeName), Bytes(copying: record.type.bytes))
+      own.appendUserProperty(Bytes(static: MQTTRecordProperties.typeName), Bytes(copying: record.type))
     }
     if record.flags.contains(.close) {
       own.appendUserProperty(Bytes(static: MQTTRecordProperties.closeName), Bytes("true"))

@@ -14,7 +14,7 @@ extension MQTTService {
     let wall = edge.time(of: record, shard)
     if let known = rendered[slot].source, known == (shard, record.offset, wall.milliseconds) { return }
     rendered[slot].bytes.removeAll()
-    rendered[slot].rendering = rendered[slot].encoder.appendPacket(record, wall: wall, into: &rendered[slot].bytes)
+    rendered[slot].rendering = rendered[slot].encoder.appendPacket(record.span, wall: wall, into: &rendered[slot].bytes)
     // All unstored messages have the same offset.
     rendered[slot].source = record.isUnstored ? nil : (shard, record.offset, wall.milliseconds)
   }

@@ -20,7 +20,7 @@ extension MQTTService {
     let rendered = rendered[2]
     rendered.bytes.removeAll()
     rendered.rendering = rendered.encoder.appendPacket(
-      record, wall: edge.time(of: record, shard), position: position, into: &rendered.bytes)
+      record.span, wall: edge.time(of: record, shard), position: position, into: &rendered.bytes)
   }
 }
 

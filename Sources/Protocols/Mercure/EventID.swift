@@ -54,7 +54,7 @@ enum EventID {
 extension RecordView {
   func has(id: Bytes) -> Bool {
     var isFound = false
-    MessageProperties.forEachValue(named: Update.Property.id, in: self) {
+    MessageProperties.forEachValue(named: Update.Property.id, in: span) {
       if $0.isSame(as: id.bytes) { isFound = true }
     }
     return isFound

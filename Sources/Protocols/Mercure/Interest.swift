@@ -121,7 +121,7 @@ extension RecordView {
   {
     var found: Int?
     var index = 0
-    MessageProperties.forEachValue(named: Update.Property.topic, in: self) { topic in
+    MessageProperties.forEachValue(named: Update.Property.topic, in: span) { topic in
       if found == nil, range.contains(index), condition(topic) { found = index }
       index += 1
     }

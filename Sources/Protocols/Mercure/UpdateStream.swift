@@ -74,24 +74,26 @@ private final class UpdateEncoder: EventEncoder {
   }
 
   func appendMessage(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+    _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
   ) {
     buffer.append(asChunk: isChunked) { buffer in
       // Other protocols can publish any properties, so a line break in one must not become a field.
       let type = record.type
-      if !type.isEmpty, EventType.isOneLine(type.bytes) { buffer.append(line: "event: ", type.bytes) }
+      if !type.isEmpty, EventType.isOneLine(type) { buffer.append(line: "event: ", type) }
       MessageProperties.forEachValue(named: Update.Property.retry, in: record) {
         if Update.isDelay($0) { buffer.append(line: "retry: ", $0) }
       }
       if !record.isUnstored { appendID(of: record, shard, into: &buffer) }
-      if record.flags.contains(.text) { return SSEEncoder.append(data: record.payload, into: &buffer) }
+      if record.flags.contains(.text) {
+        return record.payload.withUnsafeBytes { SSEEncoder.append(data: $0, into: &buffer) }
+      }
       buffer.append("data: ")
       Base64.append(encoded: record.payload, into: &buffer)
       buffer.append("\n\n")
     }
   }
 
-  private func appendID(of record: RecordView, _ shard: ShardID, into buffer: inout ByteBuffer) {
+  private func appendID(of record: RecordSpan, _ shard: ShardID, into buffer: inout ByteBuffer) {
     let start = buffer.count
     MessageProperties.forEachValue(named: Update.Property.id, in: record) {
       if EventID.isOfPublisher($0) { buffer.append(line: "id: ", $0) }

@@ -8,16 +8,18 @@ final class PusherEventEncoder: EventEncoder {
   let endsWithTopics = false
 
   func appendMessage(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+    _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
   ) { append(record, into: &buffer) }
 
-  func append(_ record: RecordView, into buffer: inout ByteBuffer) {
-    guard record.flags.isDisjoint(with: [.noMessage, .clear]), !record.isForged else { return }
-    let sender = record.pusherSender
+  func append(_ record: RecordSpan, into buffer: inout ByteBuffer) {
+    guard record.flags.isDisjoint(with: [.noMessage, .clear]), !record.withUnsafeView(\.isForged) else { return }
+    let sender = record.withUnsafeView(\.pusherSender)
     WebSocketEncoder.append(.text, sizeHint: record.length, into: &buffer) { buffer in
       buffer.appendObject { json in
         if record.type.isEmpty { json.member("event", "message") } else { json.member("event", text: record.type) }
-        json.plainText("channel") { Channel.appendName(ofTopic: record.topic, into: &$0) }
+        json.plainText("channel") { text in
+          record.topic.withUnsafeBytes { Channel.appendName(ofTopic: $0, into: &text) }
+        }
         if sender != nil, record.flags.contains(.json) {
           json.value("data") { $0.append(record.payload) }
         } else if record.flags.contains(.text) {

@@ -100,23 +100,25 @@ final class RedisMessageEncoder: EventEncoder {
   }
 
   func appendMessage(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+    _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
   ) {
     if record.hasMessage { append(record, into: &buffer) }
   }
 
-  func append(_ record: RecordView, into buffer: inout ByteBuffer) {
-    let isSharded = ChannelName.isSharded(record.topic)
-    ChannelName.withName(of: record.topic, sharded: isSharded) { channel in
-      buffer.append(UInt8(ascii: version == .two ? "*" : ">"))
-      if isSharded { buffer.append("3\r\n$8\r\nsmessage\r\n") } else { buffer.append("3\r\n$7\r\nmessage\r\n") }
-      buffer.append(string: prefix.channel(of: channel))
-      buffer.append(string: record.payload)
+  func append(_ record: RecordSpan, into buffer: inout ByteBuffer) {
+    record.topic.withUnsafeBytes { topic in
+      let isSharded = ChannelName.isSharded(topic)
+      ChannelName.withName(of: topic, sharded: isSharded) { channel in
+        buffer.append(UInt8(ascii: version == .two ? "*" : ">"))
+        if isSharded { buffer.append("3\r\n$8\r\nsmessage\r\n") } else { buffer.append("3\r\n$7\r\nmessage\r\n") }
+        buffer.append(string: prefix.channel(of: channel))
+        record.payload.withUnsafeBytes { buffer.append(string: $0) }
+      }
     }
   }
 }
 
-extension RecordView {
+extension RecordSpan {
   /// False if the record only closes its topic, or removes the current value.
   var hasMessage: Bool { flags.isDisjoint(with: [.noMessage, .clear]) }
 }

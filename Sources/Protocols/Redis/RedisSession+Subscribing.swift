@@ -247,9 +247,9 @@ extension RedisSession: Subscriber {
   /// Writes the message once for its channel, and once for each pattern that matches.
   func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool {
     guard !hasEnded, !subscriptions.receivesPatterns || mayMatch(client) else { return false }
-    guard record.hasMessage else { return true }
+    guard record.span.hasMessage else { return true }
     if subscriptions.receives(record.topic) {
-      client.write { redis.stream(version).encoder.append(record, into: &$0) }
+      client.write { redis.stream(version).encoder.append(record.span, into: &$0) }
       client.countDelivery(of: record)
     }
     if subscriptions.receivesPatterns {

@@ -20,13 +20,13 @@ final class WebSocketEventEncoder: EventEncoder {
   }
 
   func appendMessage(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+    _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
   ) {
     appendEvents(of: record, shard, isCurrent: isCurrent, id: nil, into: &buffer)
   }
 
   /// `id` names the subscription, as JSON. A binary frame has the event on its first line, and then the payload.
-  func appendEvents(of record: RecordView, _ shard: ShardID, isCurrent: Bool, id: Bytes?, into buffer: inout ByteBuffer)
+  func appendEvents(of record: RecordSpan, _ shard: ShardID, isCurrent: Bool, id: Bytes?, into buffer: inout ByteBuffer)
   {
     record.forEachEvent(isCurrent: isCurrent) { kind in
       let isBinary = sendsBinary && kind.reservedType == nil && record.hasBinaryPayload

@@ -48,7 +48,7 @@ extension WebSocketSession {
       removeWorkers { other, _ in other == id }
       sendError(client, OperationError(problem), id: id)
     case .message(let record, let shard):
-      client.write { formats.plainEncoder.appendEvents(of: record, shard, isCurrent: false, id: id, into: &$0) }
+      client.write { formats.plainEncoder.appendEvents(of: record.span, shard, isCurrent: false, id: id, into: &$0) }
     case .gap(let gap): send("gap", id: id, client) { $0.members(of: gap) }
     }
   }

@@ -34,4 +34,31 @@ struct LifetimeTests {
   func references() {
     #expect(Self.namesOfFiles(with: "unowned(unsafe)") == Self.uncheckedReferences.keys.sorted())
   }
+
+  @Test("Only the owners of memory tell the compiler how long a span lives, and none says for ever")
+  func spans() {
+    let owners = ["ByteBuffer.swift", "Bytes.swift", "HTTPSession.swift", "RecordSpan.swift", "Request.swift"]
+    #expect(Self.namesOfFiles(with: "_overrideLifetime") == owners)
+    #expect(Self.namesOfFiles(with: "immortal") == [])
+  }
+
+  @Test("No closure returns or assigns the pointer that it is lent")
+  func pointers() {
+    for file in Self.sources {
+      for (number, code) in file.codeLines where Self.leaksPointer(code) {
+        Issue.record("\(file.path):\(number) lets a pointer leave its closure. Use it inside, or pass a span.")
+      }
+    }
+    for body in ["$0", "$0.baseAddress!", "kept = $0", "RecordView(trusting: $0.baseAddress!)"] {
+      #expect(Self.leaksPointer("bytes.withUnsafeBytes { \(body) }"))
+    }
+    #expect(!Self.leaksPointer("bytes.withUnsafeBytes { RecordView(trusting: $0.baseAddress!).offset }"))
+  }
+
+  private static func leaksPointer(_ code: String) -> Bool {
+    guard strstr(code, "withU") != nil else { return false }
+    let lender = #"with(Unsafe\w*(Bytes|Pointer|View)|UTF8\w*)"#
+    let pointer = #"\$0(\.baseAddress(!|\.unsafelyUnwrapped)?)?|(Unsafe\w+|RecordView|RecordSequence)\([^()]*\)"#
+    return code.range(of: #"\#(lender)[ (]\{ ([\w.]+ = )?(\#(pointer)) \}"#, options: .regularExpression) != nil
+  }
 }

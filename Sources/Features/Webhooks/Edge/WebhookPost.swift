@@ -49,10 +49,10 @@ extension WebhookPost {
     func body(of kind: EventKind) -> Bytes? {
       if let format { return kind == .message ? format.body(of: record) : nil }
       var body = ByteBuffer(capacity: record.length + 128)
-      edge.renderer.appendEvent(kind, record, position.shard, into: &body)
+      edge.renderer.appendEvent(kind, record.span, position.shard, into: &body)
       return body.freeze()
     }
-    record.forEachEvent(isCurrent: false) { kind in
+    record.span.forEachEvent(isCurrent: false) { kind in
       guard let body = body(of: kind) else { return }
       let id = "\(kind == .closed ? "end" : "msg")_\(cursor.cluster)_\(position.shard.value)_\(record.offset.value)"
       let message = (topic, position, Place(offset: record.offset, isEnd: kind == .closed), record.time)

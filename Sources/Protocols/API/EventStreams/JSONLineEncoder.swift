@@ -16,7 +16,7 @@ final class JSONLineEncoder: EventEncoder {
   }
 
   func appendMessage(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+    _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
   ) {
     buffer.append(asChunk: isChunked) { buffer in
       record.forEachEvent(isCurrent: isCurrent) { kind in

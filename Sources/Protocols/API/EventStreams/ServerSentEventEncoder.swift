@@ -37,7 +37,7 @@ final class ServerSentEventEncoder: EventEncoder {
   }
 
   func appendMessage(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+    _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
   ) {
     let hasHead = !isCurrent && !record.isUnstored
     buffer.append(asChunk: isChunked && !hasHead) { buffer in
@@ -47,16 +47,18 @@ final class ServerSentEventEncoder: EventEncoder {
   }
 
   /// One line of text without an event type.
-  func appendSimple(_ record: RecordView, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int? {
+  func appendSimple(_ record: RecordSpan, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int? {
     let payload = record.payload
     guard !isJSON, record.flags.subtracting([.json, .retain]) == .text, record.type.isEmpty,
-      SSEEncoder.isOneLine(payload)
+      payload.withUnsafeBytes({ SSEEncoder.isOneLine($0) })
     else { return nil }
-    let length = "data: \n\n".utf8.count + payload.count + HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
+    let length = "data: \n\n".utf8.count + payload.byteCount + HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
     appendHead(cursor: cursor, before: length, into: &buffer)
     let start = buffer.reserve(length)
     Self.store("data: ", at: start)
-    UnsafeMutableRawBufferPointer(start: start + "data: ".utf8.count, count: payload.count).copyMemory(from: payload)
+    payload.withUnsafeBytes {
+      UnsafeMutableRawBufferPointer(start: start + "data: ".utf8.count, count: $0.count).copyMemory(from: $0)
+    }
     Self.store("\n\n\r\n", at: start + (length - 4))
     let used = isChunked ? length : length - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
     buffer.advance(used)
@@ -67,15 +69,13 @@ final class ServerSentEventEncoder: EventEncoder {
     target.copyMemory(from: text.utf8Start, byteCount: text.utf8CodeUnitCount)
   }
 
-  private func appendEvent(_ kind: EventKind, _ record: RecordView, _ shard: ShardID, into buffer: inout ByteBuffer) {
-    let type =
-      kind.reservedType.map { UnsafeRawBufferPointer(start: $0.utf8Start, count: $0.utf8CodeUnitCount) } ?? record.type
-    if !type.isEmpty, EventType.isOneLine(type.bytes) {
+  private func appendEvent(_ kind: EventKind, _ record: RecordSpan, _ shard: ShardID, into buffer: inout ByteBuffer) {
+    if kind.reservedType != nil || (!record.type.isEmpty && EventType.isOneLine(record.type)) {
       buffer.append("event: ")
-      buffer.append(type)
+      if let type = kind.reservedType { buffer.append(type) } else { buffer.append(record.type) }
       buffer.append(UInt8(ascii: "\n"))
     }
-    if !isJSON, !record.sender.isEmpty, EventType.isOneLine(record.sender.bytes) {
+    if !isJSON, !record.sender.isEmpty, EventType.isOneLine(record.sender) {
       buffer.append("sender: ")
       buffer.append(record.sender)
       buffer.append(UInt8(ascii: "\n"))
@@ -85,9 +85,9 @@ final class ServerSentEventEncoder: EventEncoder {
       renderer.appendEvent(kind, record, shard, into: &buffer)
       buffer.append("\n\n")
     } else if kind == .closed {
-      SSEEncoder.append(data: record.topic, into: &buffer)
+      record.topic.withUnsafeBytes { SSEEncoder.append(data: $0, into: &buffer) }
     } else if record.flags.contains(.text) || record.payload.isEmpty {
-      SSEEncoder.append(data: record.payload, into: &buffer)
+      record.payload.withUnsafeBytes { SSEEncoder.append(data: $0, into: &buffer) }
     } else {
       buffer.append("data: ")
       Base64.append(encoded: record.payload, into: &buffer)

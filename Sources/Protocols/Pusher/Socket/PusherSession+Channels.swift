@@ -217,7 +217,7 @@ extension PusherSession: Subscriber {
     cached.withUnsafeBytes { records in
       // A newer one arrives with the subscription.
       for record in RecordSequence(trusting: records) where record.offset <= start {
-        client.write { service.encoder.append(record, into: &$0) }
+        client.write { service.encoder.append(record.span, into: &$0) }
         client.countDelivery(of: record)
       }
     }

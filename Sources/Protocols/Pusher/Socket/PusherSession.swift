@@ -170,7 +170,7 @@ final class PusherSession: ClientProtocol {
 
   func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool {
     guard !socket.isExcluded(from: record) else { return true }
-    client.write { service.encoder.append(record, into: &$0) }
+    client.write { service.encoder.append(record.span, into: &$0) }
     client.countDelivery(of: record)
     return true
   }

@@ -26,7 +26,8 @@ struct MessagePropertiesTests {
   func layout(lease: Lease?) {
     let expected: [UInt8] = [8, 0, 1, 114, 9, 0, 5, 3, 1, 0, 0, 0, 38, 0, 1, 97, 0, 1, 49, 38, 0, 1, 97, 0, 0]
     withRecord(example.encoded.array, lease: lease) { record in
-      #expect(Array(MessageProperties.inMQTTFormat(record)) == expected)
+      let inPacket = Bytes(copying: MessageProperties.inMQTTFormat(record.span))
+      #expect(inPacket.array == expected)
       #expect(MessageProperties(record).encoded == example.encoded)
       #expect(MessageProperties.lease(in: record) == lease)
     }

@@ -25,10 +25,10 @@ struct LinePlugin: Plugin {
 /// Each message is encoded once for all subscribers.
 final class LineEncoder: EventEncoder {
   func appendMessage(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+    _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
   ) {
     guard !record.flags.contains(.noMessage) else { return }
-    let text = "MSG \(String(decoding: record.topic, as: UTF8.self)) \(String(decoding: record.payload, as: UTF8.self))"
+    let text = "MSG \(record.topic.text) \(record.payload.text)"
     buffer.append(text: text.split(whereSeparator: \.isNewline).joined(separator: " ") + "\n")
   }
 }

@@ -20,17 +20,10 @@ struct RouterFixture: ~Copyable {
 
   mutating func publish(_ number: Int, key: String? = nil, wantsAnswer: Bool = true) {
     let batch = PublishBatch()
-    let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
     let topic = Bytes("t")
     let payload = Bytes("\(number)")
     let encode = { (key: UnsafeRawBufferPointer) in
-      topic.withUnsafeBytes { topic in
-        payload.withUnsafeBytes {
-          RecordDraft().encode(
-            topic: topic, type: nothing, contentType: nothing, key: key, properties: nothing, payload: $0,
-            into: &batch.records)
-        }
-      }
+      RecordDraft().encode(topic: topic.bytes, key: key.bytes, payload: payload.bytes, into: &batch.records)
     }
     if let key { Bytes(key).withUnsafeBytes(encode) } else { keys.withNext(encode) }
     let ticket = Ticket(wantsAnswer ? UInt64(number) : 0)

@@ -440,7 +440,7 @@ struct FanoutCounters {
 /// For clients that are served individually.
 private final class NoEventEncoder: EventEncoder {
   func appendMessage(
-    _ record: RecordView, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
+    _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
   ) {
     preconditionFailure("individually served clients have no shared stream")
   }

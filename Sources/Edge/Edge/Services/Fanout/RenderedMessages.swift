@@ -60,7 +60,7 @@ final class RenderedMessages {
     if let last, last.number == number { return audience.stream.append(last.body, arena: &arena) }
     count += 1
     text.removeAll()
-    encoder.appendMessage(record, shard, at: record.time, isCurrent: false, into: &text)
+    encoder.appendMessage(record.span, shard, at: record.time, isCurrent: false, into: &text)
     let piece = text.withUnsafeBytes { arena.store($0) }
     last = (number, piece, piece)
     audience.stream.append(piece, arena: &arena)
@@ -71,13 +71,13 @@ final class RenderedMessages {
     _ record: RecordView, _ shard: ShardID, at time: WallTime, cursor: UnsafeRawBufferPointer?,
     to output: inout ByteBuffer
   ) -> Int {
-    if let cursor, let length = encoder.appendSimple(record, cursor: cursor.bytes, into: &output) { return length }
+    if let cursor, let length = encoder.appendSimple(record.span, cursor: cursor.bytes, into: &output) { return length }
     // The head depends on the length of the message. It is nearly always as long as the previous head, so the message
     // need not move.
     let gap = output.count..<output.count + head.count
     _ = output.reserve(gap.count)
     output.advance(gap.count)
-    encoder.appendMessage(record, shard, at: time, isCurrent: false, into: &output)
+    encoder.appendMessage(record.span, shard, at: time, isCurrent: false, into: &output)
     let length = output.count - gap.upperBound
     guard let cursor else { return length }
     head.removeAll()

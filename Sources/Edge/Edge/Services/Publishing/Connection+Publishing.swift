@@ -27,11 +27,11 @@ extension Connection {
   /// Checks everything but the user's limits, and sets the sender.
   @inline(__always) func check(_ message: inout NewMessage, requiring permission: Permissions.Action) throws(Problem) {
     let topic = message.topic
-    if let error = Topic.validationError(topic.buffer) {
+    if let error = topic.withUnsafeBytes({ Topic.validationError($0) }) {
       throw refused(message, Problem(.badRequest, "Invalid topic: \(error.description)."))
     }
     // Most messages need no more than the rules.
-    if Topic.isSystem(topic.buffer) || !access.permissions.allows(permission, topic.buffer) {
+    if topic.withUnsafeBytes({ Topic.isSystem($0) || !access.permissions.allows(permission, $0) }) {
       do { try requireAccess(toTopic: topic, for: permission) } catch { throw refused(message, error) }
     }
     message.draft.flags.remove(.sender)
@@ -57,7 +57,9 @@ extension Connection {
     if let admitted = edge.publishing.admitted, admitted.connection == key, admitted.messages > 0 {
       edge.publishing.admitted?.messages -= 1
     } else {
-      let isStored = !message.draft.flags.contains(.unstored) && !edge.clusterSettings.isUnstored(message.topic.buffer)
+      let isStored =
+        !message.draft.flags.contains(.unstored)
+        && !message.topic.withUnsafeBytes { edge.clusterSettings.isUnstored($0) }
       do {
         if !waits { try checkRateLimit() }
         if isStored { try checkWriteLimit() }
@@ -84,7 +86,7 @@ extension Connection {
   /// Returns whether the rule `--unstored` applies.
   @inline(never) private func examine(_ message: inout NewMessage) -> Bool {
     edge.observer?.published(self, message)
-    return edge.clusterSettings.isUnstored(message.topic.buffer)
+    return message.topic.withUnsafeBytes { edge.clusterSettings.isUnstored($0) }
   }
 
   @inline(never) private func publishUnstored(_ message: inout NewMessage, _ ticket: Ticket) throws(Problem) {

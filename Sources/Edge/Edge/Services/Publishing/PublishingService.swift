@@ -103,10 +103,11 @@ final class PublishingService {
     _ message: inout NewMessage, hasOwner: Bool, owner: @autoclosure () -> Owner, isServer: @autoclosure () -> Bool,
     _ ticket: Ticket
   ) {
-    let shard = shardMap.shard(of: message.topic.buffer)
+    let shard = message.topic.withUnsafeBytes { shardMap.shard(of: $0) }
     let isOwned = hasOwner || !message.key.isEmpty
     if !message.key.isEmpty {
-      (message.owner ?? owner()).qualify(message.key.buffer, into: &ownedKey)
+      let owner = message.owner ?? owner()
+      message.key.withUnsafeBytes { owner.qualify($0, into: &ownedKey) }
     } else if isOwned {
       let owner = message.owner ?? owner()
       edgeKey.withNext { owner.qualify($0, into: &ownedKey) }

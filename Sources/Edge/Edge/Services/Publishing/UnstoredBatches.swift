@@ -28,7 +28,7 @@ struct UnstoredBatches {
 
   mutating func append(_ message: borrowing NewMessage, _ ticket: Ticket, at time: WallTime) {
     let length = message.lengthWithoutKey + EdgeKey.length
-    let batch = batch(for: shardMap.shard(of: message.topic.buffer), adding: length)
+    let batch = batch(for: message.topic.withUnsafeBytes { shardMap.shard(of: $0) }, adding: length)
     let start = batch.records.count
     key.withNext { message.encode(key: $0.bytes, into: &batch.records) }
     batch.records.store(littleEndian: time.milliseconds, at: start + RecordLayout.time)

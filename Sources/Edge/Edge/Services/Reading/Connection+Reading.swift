@@ -195,7 +195,7 @@ extension Connection: ReaderClient {
       guard format.includes(record) else { continue }
       count += 1
       guard rendered.carriesCursor else {
-        encoder.appendMessage(record, shard, at: time, isCurrent: false, into: &output.own)
+        encoder.appendMessage(record.span, shard, at: time, isCurrent: false, into: &output.own)
         continue
       }
       let cursor = renderer.cursor(shards: shardCursors.count) {
@@ -232,7 +232,7 @@ extension Connection: ReaderClient {
     beginOutput(of: reader)
     let encoder = edge.fanout[format].encoder
     let time = edge.time(of: record, shard)
-    write { encoder.appendMessage(record, shard, at: time, isCurrent: true, into: &$0) }
+    write { encoder.appendMessage(record.span, shard, at: time, isCurrent: true, into: &$0) }
     observeDelivery(of: record)
     return true
   }

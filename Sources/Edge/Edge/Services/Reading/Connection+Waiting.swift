@@ -134,7 +134,7 @@ extension Connection {
   private func append(unstored record: RecordView, _ shard: ShardID, as format: EventFormat) {
     guard format.includes(record) else { return }
     let rendered = edge.fanout[format]
-    write { rendered.encoder.appendMessage(record, shard, at: record.time, isCurrent: false, into: &$0) }
+    write { rendered.encoder.appendMessage(record.span, shard, at: record.time, isCurrent: false, into: &$0) }
     rendered.transport.deliveries += 1
     observeDelivery(of: record)
   }

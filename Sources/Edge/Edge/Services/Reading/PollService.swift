@@ -102,7 +102,7 @@ final class PollService: EdgeService {
   func append(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, to poll: Poll, _ connection: Connection) {
     let result = poll.result
     fanout[poll.format].encoder.appendMessage(
-      record, shard, at: edge.time(of: record, shard), isCurrent: isCurrent, into: &result.events)
+      record.span, shard, at: edge.time(of: record, shard), isCurrent: isCurrent, into: &result.events)
     result.count += 1
     if !isCurrent { connection.transport.deliveries += 1 }
   }

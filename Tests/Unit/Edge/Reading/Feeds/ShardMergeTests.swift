@@ -7,12 +7,8 @@ import Testing
 /// A record with a time and with the key of an edge or of its publisher.
 private func record(_ offset: UInt64, time: Int64, key: [UInt8] = []) -> Bytes {
   var buffer = ByteBuffer()
-  let nothing = UnsafeRawBufferPointer(start: nil, count: 0)
-  key.withUnsafeBytes {
-    RecordDraft().encode(
-      topic: nothing, type: nothing, contentType: nothing, key: $0, properties: nothing, payload: nothing, into: &buffer
-    )
-  }
+  let key = Bytes(key)
+  RecordDraft().encode(topic: RawSpan(), key: key.bytes, payload: RawSpan(), into: &buffer)
   buffer.withUnsafeMutableBytes {
     RecordStamp(offset: Offset(offset), previous: .zero, time: WallTime(milliseconds: time), term: 1).stamp(
       $0.baseAddress.unsafelyUnwrapped)

@@ -1,0 +1,37 @@
+/// A record that is lent for one call. It is to `RecordView` what a span is to a pointer.
+///
+/// A record lies in a batch that is freed after its delivery. An encoder that kept the last topic, to compare the next
+/// one with it, would read freed memory. The compiler refuses to store this type or any of its parts.
+public struct RecordSpan: ~Escapable {
+  @usableFromInline package let view: RecordView
+
+  @_lifetime(borrow view)
+  @inlinable @inline(__always) init(_ view: borrowing RecordView) { self.view = copy view }
+
+  @inlinable public var length: Int { view.length }
+  @inlinable public var flags: RecordFlags { view.flags }
+  @inlinable public var offset: Offset { view.offset }
+  @inlinable public var time: WallTime { view.time }
+  @inlinable public var timeToLiveMilliseconds: UInt32 { view.timeToLiveMilliseconds }
+  @inlinable public var isUnstored: Bool { view.isUnstored }
+
+  @inlinable @inline(__always) public var topic: RawSpan { @_lifetime(copy self) get { lend(view.topic) } }
+  @inlinable @inline(__always) public var type: RawSpan { @_lifetime(copy self) get { lend(view.type) } }
+  @inlinable @inline(__always) public var contentType: RawSpan { @_lifetime(copy self) get { lend(view.contentType) } }
+  @inlinable @inline(__always) public var properties: RawSpan { @_lifetime(copy self) get { lend(view.properties) } }
+  @inlinable @inline(__always) public var sender: RawSpan { @_lifetime(copy self) get { lend(view.sender) } }
+  @inlinable @inline(__always) public var payload: RawSpan { @_lifetime(copy self) get { lend(view.payload) } }
+
+  /// The view and its parts must not leave `body`.
+  @inlinable @inline(__always) public func withUnsafeView<Value>(_ body: (RecordView) -> Value) -> Value { body(view) }
+
+  @_lifetime(copy self)
+  @inlinable @inline(__always) func lend(_ part: UnsafeRawBufferPointer) -> RawSpan {
+    let span = unsafe RawSpan(_unsafeBytes: part)
+    return unsafe _overrideLifetime(span, copying: self)
+  }
+}
+
+extension RecordView {
+  @inlinable @inline(__always) public var span: RecordSpan { @_lifetime(borrow self) get { RecordSpan(self) } }
+}
