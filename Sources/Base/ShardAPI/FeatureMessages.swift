@@ -65,9 +65,9 @@ public enum FeatureEffect: Sendable {
   case reads
   /// The request is charged, and refused if the limit is used up.
   case writes
-  /// An acknowledgement or a deletion. It is never refused, so that a user can always receive and clean up. It is
-  /// charged only to the first half of the limit, because a user cannot avoid it, and could otherwise never publish
-  /// again.
+  /// An acknowledgement or a deletion. It is never refused, so that a user can always receive and clean up. It can use
+  /// up only half of the limit. Otherwise a worker that must acknowledge a flood of other users' messages would have
+  /// nothing left to publish its results.
   case releases
 }
 

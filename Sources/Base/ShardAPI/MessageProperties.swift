@@ -6,8 +6,9 @@ public import Core
 /// A record stores them as MQTT 5.0 encodes them, whatever the publisher's protocol. So MQTT subscribers get these
 /// bytes as they are.
 ///
-/// MQTT's are the most general: ordered, repeatable, with any name. In JSON they have a field of their own, or they
-/// could pose as `sender`.
+/// That encoding can hold the properties of every other protocol: it keeps their order, and allows any name, also
+/// twice. In JSON they are nested in a field of their own. Otherwise a publisher could forge the verified field
+/// `sender` with a property of that name.
 ///
 /// ```
 ///  0  u8  1: this layout

@@ -1,6 +1,9 @@
 internal import Core
 
-/// Whose turn a request uses: a user, or the machine of a client without one.
+/// Who is charged for the time that a request takes: its user, or its machine if the client has not signed in.
+///
+/// Edges and shards serve waiting requests payer by payer. So a user that sends a thousand reads delays its own, and
+/// another user's read does not wait for all of them.
 ///
 /// It is a hash of the name, and the same on all nodes. Two payers with the same hash only share their turns.
 public struct Payer: Hashable, Sendable {
@@ -19,8 +22,11 @@ public struct Payer: Hashable, Sendable {
   /// Whether the request may use what a `Quota` keeps for servers.
   public var isServer: Bool { value & Self.serverBit != 0 }
 
-  /// Whether a payer that holds `own` of the `used` places in a queue may take another one. A queue empties by itself, so
-  /// one payer can fill it up to `limit`, as an application can. That is three quarters of its `Quota`.
+  /// Whether a payer that holds `own` of the `used` places in a queue may take another one.
+  ///
+  /// Unlike a table, a queue empties by itself, so one payer's burst may fill it up to `limit`. Other payers must not
+  /// be refused meanwhile. So there are a quarter more places, for those that hold at most an eighth of `limit`. This
+  /// is the rule of `Quota`, with `limit` as three quarters of the capacity.
   public static func hasRoom(used: Int, own: @autoclosure () -> Int, limit: Int) -> Bool {
     used < limit || Quota.allows(own() + 1, total: used + 1, of: limit + limit / 3, for: .application, least: limit / 8)
   }

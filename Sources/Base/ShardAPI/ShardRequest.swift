@@ -150,7 +150,8 @@ public struct ReadRequest: Sendable {
   public var filters: [Filter]
   public var start: ReadStart
   public var maximumBytes: Int
-  /// What the entries up to this offset have deleted is no gap; see `Cursor.known`.
+  /// Where the log ended when the reader began. Messages that were already gone then are not reported as a gap; see
+  /// `Cursor.known`.
   public var known: Offset
   /// A `lossAhead` of an earlier page; see `Cursor.due`.
   public var due: Offset

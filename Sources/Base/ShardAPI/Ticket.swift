@@ -27,7 +27,8 @@ public struct Ticket: Hashable, Sendable {
     /// The service of a feature.
     public static func feature(_ tag: FeatureTag) -> Owner { Owner(rawValue: firstConnection - 1 - UInt32(tag.value)) }
 
-    /// The connection in this slot. Memory ends long before the slots do.
+    /// The connection in this slot. The sum cannot overflow, because no event loop has the memory for four billion
+    /// connections.
     @inlinable public static func connection(_ slot: UInt32) -> Owner { Owner(rawValue: firstConnection + slot) }
 
     /// Nil if the owner is not a connection.

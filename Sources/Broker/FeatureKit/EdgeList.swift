@@ -45,7 +45,8 @@ package struct EdgeList: FeatureTable {
     return .success(())
   }
 
-  /// Both halves wait for the edges before they settle.
+  /// Both halves keep the whole list. Any edge may hold something of the child's topics, so the child's first leader
+  /// must also hear from all of them before it declares anything gone.
   package func keep(_ half: ShardHalf) {}
 
   package func snapshot() -> (count: Int, item: (Int) -> Entry) { (entries.count, { entries[$0] }) }

@@ -25,7 +25,7 @@ public protocol FeatureTable: SendableMetatype {
   /// Sets what later commands may make the table hold. It removes nothing. A table that clients cannot enlarge needs no
   /// limit.
   mutating func limit(to memory: ShardMemory)
-  /// What counts for that limit. The other shards get less by so much.
+  /// The bytes that count for that limit. They are also part of the estimated size of the shard's state.
   var memory: Int { get }
 
   /// The shard has split, and both halves have a copy of the table. Removes what belongs to the other one.

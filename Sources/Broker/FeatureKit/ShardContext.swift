@@ -40,8 +40,10 @@ public struct ShardContext<Table: FeatureTable> {
   public func observeTurns(_ isOn: Bool) { host.observeTurns(isOn, for: feature) }
 
   /// Runs a loop over a table in steps that take turns with the reads of clients. A step handles at most the given
-  /// number of rows, and returns whether more remain. The first one runs at once. Nothing ends a job but its step, so
-  /// that must return false for a table which the feature has emptied meanwhile.
+  /// number of rows, and returns whether more remain. The first one runs at once.
+  ///
+  /// A job cannot be cancelled. If the feature empties its table between two steps, for example because the leader has
+  /// stepped down, the next step still runs, and must return false.
   public func runJob(_ step: @escaping (_ rows: Int) -> Bool) { host.runJob(step) }
 
   // MARK: Edges

@@ -5,14 +5,15 @@ public import ShardAPI
 /// they may be appended.
 ///
 /// It sees each record with a `TopicChange`, except parts. While it has rows, it also sees all other messages. A shard
-/// has at most one such table, because the details of a change do not say whose they are.
+/// has at most one such table, because a `TopicChange` has no `FeatureTag` by which to choose between several.
 public protocol TopicTable: FeatureTable {
   associatedtype Row
 
   var rows: PagedTable<Row> { get }
   /// The number of rows.
   var count: Int { get }
-  /// The memory of the rows beyond their usual size, which their topics pay for. Its limit is `ShardMemory.Part.rows`.
+  /// The memory by which rows have outgrown their usual size. The usual size is already charged with each topic. Its
+  /// limit is `ShardMemory.Part.rows`.
   var memory: Int { get }
 
   /// Decides at the leader about a record that would be appended at `offset`. Only a change can be refused. Returns the

@@ -38,7 +38,8 @@ extension JournalLog {
       reservedBytes: Self.rounded(min(settings.firstReserveBytes, growthBytes)))
   }
 
-  /// Until a segment is truncated, its last writes can be in the group log, which knows only this journal.
+  /// Whether a segment may not be ready for sharing. Until closing has truncated it, its last writes may be only in the
+  /// group log. After a crash, that replays them into this journal's directory, and knows nothing of the child's.
   private var isClosingSegment: Bool {
     for index in 0..<pendingBatches.count {
       switch pendingBatches[index].purpose {

@@ -14,7 +14,8 @@ extension JournalLog {
     case .replacement: finishReplacement(into: &output)
     case .hardState(let state):
       hasHardState = true
-      // Only the mark can show that an older copy of this file was put back.
+      // An older copy of this file would have a valid checksum, and let the replica vote twice in one term. The mark
+      // repeats the promise, so that opening notices such a copy.
       if promise != state.promise { markIsStale = true }
       promise = state.promise
       output.facts.append(.hardStateSaved(state))

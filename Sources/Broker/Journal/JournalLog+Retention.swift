@@ -9,9 +9,11 @@ public struct SegmentSummary: Sendable {
 }
 
 extension JournalLog {
-  /// Removes the whole segments before `keepFrom`, except for those after the older one of the two stored snapshots.
+  /// Removes the whole segments before `keepFrom`. Entries after the older of the two snapshots stay: if the newer one
+  /// is damaged, the state is built again from the older one and these entries.
   public mutating func trim(before keepFrom: Offset, into output: inout JournalOutput) {
-    // The next call removes them.
+    // Trimming writes the mark and deletes files, so it must not overlap with another mark or a new version of a
+    // segment. The owner calls it regularly.
     guard failure == nil, damage == nil, marksInFlight == 0, replacement == nil else { return }
     let count = segmentCount(before: min(keepFrom, (snapshots.first?.offset ?? .zero).next))
     guard count > 0 else { return }
@@ -46,7 +48,8 @@ extension JournalLog {
     heldWrites.isEmpty && spaceRequest == nil && deniedSpace == nil && durable.next == next
   }
 
-  /// The start of the log must be a file that exists.
+  /// The number of closed segments before `limit`. One whose successor has no file yet does not count: after its
+  /// removal, the mark would name a missing file as the start of the log, and a crash would look like damage.
   private func segmentCount(before limit: Offset) -> Int {
     segments.indices.dropLast().prefix { segments[$0].last < limit && segments[$0 + 1].isCreated }.count
   }

@@ -22,8 +22,9 @@ extension JournalLog {
     let stored = StoredSnapshot(snapshot)
     snapshotInFlight = stored
     fillTarget = snapshot.offset
-    // Without the mark, the snapshot would prove that entries are missing. It goes into both slots, in case one is
-    // damaged later. The truncation changes nothing, but waits for the marks before it.
+    // After a crash, a snapshot beyond the end of the log would look as if durable entries were lost. So a mark first
+    // records that the log is still being filled. It goes into both slots, in case one is damaged later. The truncation
+    // changes nothing, but waits for the marks before it.
     let barrier = [DiskOperation.truncate(.mark, to: DurableMark.fileSize)]
     var operations = barrier + nextMark()
     operations += barrier + nextMark()

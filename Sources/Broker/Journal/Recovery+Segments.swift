@@ -64,7 +64,10 @@ extension Recovery {
     return true
   }
 
-  /// Call this before the segment is added. It forgets the segments that this one has absorbed, if a crash has left them.
+  /// Whether the next file begins where this segment ends. Call this before the segment is added.
+  ///
+  /// Erasing can merge several segments into a new version of the first one. A crash can leave the files of the others
+  /// behind, so these are skipped here.
   private mutating func isFollowedByItsSuccessor(_ segment: Segment) -> Bool {
     let number = segments.count + 1
     if segment.version > 0, let successor = segmentOffsets[number...].firstIndex(of: segment.last.next) {

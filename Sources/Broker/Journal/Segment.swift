@@ -81,7 +81,7 @@ struct Segment: Sendable {
   }
 
   /// Removes the entries from `cut` on, which begin at `position`. `latestTime` can then be the time of a removed
-  /// entry, and `sizes` lacks the entries after the last index point, so that retention keeps a little more.
+  /// entry, and `sizes` lacks the entries after the last index point.
   mutating func dropEntries(from cut: Offset, at position: Int) {
     // The value before the first removed index point is more accurate than the one for the whole segment.
     if let point = points.first(where: { $0.offset >= cut }) { latestTime = point.latestBefore }

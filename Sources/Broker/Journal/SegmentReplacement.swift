@@ -126,7 +126,8 @@ extension JournalLog {
     }
     let old = Array(segments[number...].prefix { $0.first <= new.last })
     segments.replaceSubrange(number..<number + old.count, with: [new])
-    // Pending writes name their segments by number, and those are all later ones.
+    // Merging moves the later segments forward in the array. Pending writes refer to them as `removedSegments` plus
+    // their index, so that sum must stay the same.
     removedSegments += old.count - 1
     output.facts.append(.erased(bytes: old.reduce(0) { $0 + $1.end } - new.end))
     emit(.cleanup, old.flatMap { [.delete($0.file), .delete($0.indexFile)] }, into: &output)

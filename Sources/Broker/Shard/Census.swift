@@ -11,8 +11,8 @@ public struct Census: Sendable {
     var range: ClosedRange<Offset>
     var tally = Tally()
 
-    /// The stretches cover the whole range. A read does not show records without a message, such as the creation of a
-    /// stream, and these must not expire early.
+    /// Where the next stretch must begin, so that no offset is left out. A read does not show records without a
+    /// message, such as the creation of a stream. If one lay before the first stretch, it would count as expired.
     fileprivate var next: Offset { max(range.lowerBound, max(tally.start, tally.stretches.last?.last ?? .zero).next) }
   }
 

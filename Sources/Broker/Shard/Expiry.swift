@@ -34,7 +34,7 @@ public struct Expiry: Equatable, Sendable {
     var deletedBytes = 0
     /// Whether the tally has messages that were deleted, or `isHalved`.
     var isEstimate = false
-    /// Whether it is a guess after a split.
+    /// Whether a split has halved the tally, and the messages were not counted since.
     var isHalved = false
     /// See `Loss`.
     var lastLost = Offset.zero
@@ -103,8 +103,11 @@ public struct Expiry: Equatable, Sendable {
     accounts[index].cause = max(accounts[index].cause, offset)
   }
 
-  /// Deleted messages must not displace others for long. Counting costs a read of the log, so it waits until they are an
-  /// eighth of a size that matters. Without `bytes`, it is one message of average size.
+  /// Notes that a client has deleted a topic, or without `bytes` one message, which counts with the average size.
+  ///
+  /// The tally does not know in which stretches these bytes are, so they go on counting. If they were half of a rule's
+  /// size, the other topics would keep only half of their history. A `Census` corrects that, but it reads the log, so
+  /// it is only asked for when an eighth of the size is deleted.
   mutating func noteDeleted(bytes: UInt64?, of topic: UnsafeRawBufferPointer, at offset: Offset) {
     let index = rules.index(of: topic)
     let held = accounts[index].tally.bytes
@@ -143,6 +146,8 @@ public struct Expiry: Equatable, Sendable {
     }
   }
 
+  /// Whether a lowered limit needs a new count. Stretches that were made for a year span up to eleven days, so they
+  /// cannot keep just one hour. And a tally that includes deleted messages would let too many others expire.
   private func isTooCoarse(
     _ account: Account, for rule: RetentionRules.Rule, after old: RetentionRules.Rule, _ time: WallTime
   ) -> Bool {
@@ -206,7 +211,8 @@ public struct Expiry: Equatable, Sendable {
     }
   }
 
-  /// A census that a later change has overtaken has no effect.
+  /// Completes the tallies with the leader's count. The rules can have changed again while it was reading, so a part is
+  /// ignored unless its rule still waits for exactly that range.
   public mutating func apply(_ census: Census, at offset: Offset) {
     for part in census.parts where part.rule < accounts.count && accounts[part.rule].uncounted == part.range {
       accounts[part.rule].uncounted = nil
@@ -217,8 +223,9 @@ public struct Expiry: Equatable, Sendable {
     }
   }
 
-  /// Nothing is read, and nothing expires because of the split: the halves get half of the bytes and half of the size.
-  /// Each counts its messages later, when its log no longer has those of the other half.
+  /// Adjusts the tallies to a split. It halves the size of each rule whose topics it divides. If the tally stayed
+  /// whole, half of the messages would expire at once, so it is halved too. Each counts its messages later, when its
+  /// log no longer has those of the other half.
   mutating func keep(_ half: ShardHalf, after test: ShardMap.Test) {
     for (index, rule) in rules.all.enumerated() {
       if rule.topics.isDivided(by: test) {
@@ -236,7 +243,8 @@ public struct Expiry: Equatable, Sendable {
 
   // MARK: Questions
 
-  /// The records of the topic up to this offset have expired, as far as its head does not say so.
+  /// The records of the topic up to this offset have expired. An earlier rule may have let more expire, which only the
+  /// topic's head remembers; `ShardState.floor(of:)` combines both.
   public func start(of topic: UnsafeRawBufferPointer) -> Offset {
     max(accounts[rules.index(of: topic)].tally.start, isChanging ? formerStart(of: topic) : .zero)
   }

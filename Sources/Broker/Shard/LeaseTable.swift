@@ -2,8 +2,10 @@ public import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// The topics whose producers have a lease. A lease that begins before its topic costs as much as the topic, which its
-/// end will create.
+/// The topics whose producers have a lease.
+///
+/// A producer can take a lease before its first message. When the lease runs out, the leader closes the topic, which
+/// creates it, also in a full shard. So the producer pays for the topic's memory in advance.
 ///
 /// Leases are in the log, because the producer's node and the leader can fail together. They are not a feature, because
 /// each message would then cost a call through the `TopicTable` whenever any producer of the shard has a lease.
@@ -21,7 +23,8 @@ struct LeaseTable {
   /// Call this before the record is applied to the topics.
   @inline(__always) mutating func apply(_ record: RecordView, _ topics: inout TopicHeads) {
     if record.flags.contains(.close) {
-      // The leader closes the topic of a producer that has gone, and must not pay for it.
+      // If the leader closes the topic of a producer that has gone, the record has no owner. The topic must count for
+      // the producer's quota all the same.
       remove(record.topic, &topics)?.withUnsafeBytes { _ = topics.insertTopic(of: record, creator: $0) }
     } else if let lease = MessageProperties.lease(in: record) {
       let payer = record.isSilent && topics.newest(record.topic) == .zero ? Bytes(copying: record.owner) : nil
@@ -62,8 +65,10 @@ extension ShardState {
 
   @inline(__always) public var leaseCount: Int { leases.table.count }
 
-  /// Of the leases at these indices, the topics that had neither a message nor a renewal for the time of their lease. Producers could reach
-  /// the shard for the last `reachable`, so longer leases have not run out.
+  /// Of the leases at these indices, the topics that had neither a message nor a renewal for the time of their lease.
+  ///
+  /// A producer cannot renew during an election. So a lease runs out only if the shard has been `reachable` for all of
+  /// its time.
   public func expiredLeases(in indices: Range<Int>, at time: WallTime, reachable: TimeSpan) -> [Bytes] {
     var found: [Bytes] = []
     for index in indices {

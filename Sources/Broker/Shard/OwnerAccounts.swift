@@ -8,8 +8,9 @@ internal import FeatureKit
 struct OwnerAccounts {
   typealias Number = UInt32
 
-  /// Pays for what a shard remembers of a deleted topic or of the beginning of a stream, until retention has passed the
-  /// offset.
+  /// A charge for what a shard remembers of a deleted topic, a removed message or the beginning of a stream. Without
+  /// it, a client could fill the memory by creating and deleting topics, and never use its quota. It is released when
+  /// retention has passed the offset.
   struct Deposit {
     let account: Number
     let bytes: UInt32

@@ -56,7 +56,8 @@ public struct PublishGate {
   private var keyName: [UInt8] = []
 
   public var memory: ShardMemory
-  /// Those of the settings. They limit each owner already while their entry is on its way.
+  /// The retention rules of the newest settings. The state gets them only when their entry is committed, but a limit
+  /// for each owner applies here at once.
   public var rules: RetentionRules
 
   public init(memory: ShardMemory = .largest, rules: RetentionRules = RetentionRules()) {
@@ -95,7 +96,7 @@ public struct PublishGate {
         newer.values.add(growth, for: record.owner)
         newer.last = offset
         note(key, at: offset, time)
-        // A deletion tells the edges up to where their caches can have the topic's messages.
+        // Edges may have the deleted messages in their caches. `previous` tells them the offset of the newest one.
         return .accept(previous: TopicChange(record)?.effect == .delete ? head : .zero)
       }
     } else if parts > 0 {
@@ -191,8 +192,8 @@ public struct PublishGate {
     return hasRoom(for: growth, of: record, standing, over: &state) ? growth : nil
   }
 
-  /// Whether a record only renews or ends a lease or a stream that has begun before the first message. These were paid
-  /// for then.
+  /// Whether a record only renews or ends a lease or a stream whose topic has no message yet. The topic looks new, but
+  /// its memory was charged when the lease or the stream began. So a full shard must not refuse this record.
   private mutating func isAnnounced(_ record: RecordView, over state: inout ShardState) -> Bool {
     let hasLease = state.leases.table.index(of: record.topic) != nil
     return record.isSilent
@@ -221,6 +222,8 @@ public struct PublishGate {
     return rule.bytesPerOwner.map { (OwnedBytes.account(of: record.owner, under: rule), $0) }
   }
 
+  /// Whether the record must be refused because its owner has reached its limit of bytes in the log.
+  ///
   /// The size of the record does not matter. Otherwise a large message could be refused, and a smaller one after it be
   /// stored.
   ///

@@ -51,8 +51,9 @@ struct RecentKeys {
       remove(at: index)
     }
     let amount = Quota.Amount(count: 1, bytes: name.count)
-    // The share shrinks when others fill the table. The owner then replaces its keys, but does not lose more of them.
-    // Expired keys that still fill it must not cost anybody a valid one.
+    // When others fill the table, an owner's share can drop far below what it has. Enforcing that at once would turn
+    // its retries into duplicates, so it gives up only as much as the new key needs. While expired keys wait for their
+    // removal, the table only seems full, and the owner gives up nothing.
     var freed = 0
     while !hasExpiredKeys, freed < name.count, let own = byOwner[Self.owner(of: name)],
       !quota.isWithinShare(amount, of: own.owner)

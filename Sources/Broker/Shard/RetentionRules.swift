@@ -22,16 +22,20 @@ public struct RetentionRules: Equatable, Sendable {
     var bytesPerOwner: Int?
   }
 
-  /// Of the settings. A leader with older ones must not undo them.
+  /// The version of the settings that these rules come from. A new leader may not have heard of the last change yet,
+  /// and must not bring back the rules before it.
   public private(set) var version: UInt64 = 0
   /// The last one is for all other topics.
   private(set) var all = [Rule()]
 
-  /// They keep everything.
+  /// Creates rules that keep everything.
   public init() {}
 
-  /// Each split in the history of the shard has halved the sizes, unless one side got all topics of the rule. So the
-  /// shards need not know what the others hold.
+  /// Computes a shard's part of the rules.
+  ///
+  /// A size in the settings is for the whole cluster, but a shard does not know what the others hold. So each split
+  /// halves it, unless one side gets all topics of the rule. If a shard with 8 GiB splits, and one half splits again,
+  /// the three have 4, 2 and 2 GiB.
   public init(_ settings: ClusterSettings, for shard: ShardID, in map: ShardMap) {
     version = settings.version
     all = (settings.rules.map(Optional.some) + [nil]).enumerated().map { index, rule in

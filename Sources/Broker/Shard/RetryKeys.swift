@@ -173,8 +173,8 @@ struct RetryKeys {
     newest = (nextEdge, next, isAboveSources((nextEdge, next.number)))
   }
 
-  /// Each start of an edge adds one source. This is when those are removed that have sent nothing for too long to retry
-  /// it.
+  /// Forgets the edges whose last message is too old for a retry. An edge has a new number after each restart, so the
+  /// list would otherwise grow for ever. It is enough to do this when a source is added or runs empty.
   private mutating func removeIdleEdges(at now: WallTime) {
     sources.removeAll { source in
       guard source.runs.isEmpty, let time = source.forgotten?.time else { return false }
@@ -203,7 +203,8 @@ struct RetryKeys {
     }
   }
 
-  /// Removes the keys up to `offset`, except for the two newest runs. So the memory of their edge is used again.
+  /// Removes the keys up to `offset`, except for the two newest runs. The gate calls this after each commit, and would
+  /// otherwise free the queue of a busy edge only to allocate it again.
   mutating func removeOlder(upTo offset: Offset) {
     let kept = Int(newest?.run.count ?? 0)
     removeOldest { remaining, use in remaining > kept && use.offset <= offset }

@@ -7,7 +7,8 @@ internal import FeatureKit
 /// rule. So a topic that was deleted, was forgotten or belongs to the other half of a split needs no further memory,
 /// although its records can stay on some disk for long.
 extension ShardState {
-  /// With more filters, a reader is taken to want the topics of every rule. Comparing them would take too long.
+  /// Comparing more filters than this with each rule would make the turn long. Such a reader is treated as if it read
+  /// all topics, so it can get a gap for messages that it did not want.
   private static var mostComparedFilters: Int { 1000 }
 
   /// The records of the topic up to this offset cannot be read.
@@ -58,11 +59,13 @@ extension ShardState {
     return max(offset, end)
   }
 
-  /// Where retention has deleted the last message that a filter can match, after `cursor` and oldest first. What the
-  /// entries up to `known` have caused is left out. Without a filter, the loss concerns all of them.
+  /// The losses that a reader at `cursor` has ahead of it, oldest first: for each rule and filter, the offset of the
+  /// newest expired message. A nil filter means all filters. Losses from before the reader began (`known`) are left
+  /// out.
   ///
-  /// A reader is told when it passes that offset. So it is told once, needs no memory for that, and is told before any
-  /// later message of these topics.
+  /// Expired messages lie between others that are kept for longer, so one loss can span many pages. To report it only
+  /// once, the reader gets its gap when it passes that offset. Its cursor then shows that it was told, and no later
+  /// message of these topics has been delivered yet.
   public func losses(after cursor: Offset, known: Offset, for filters: [Filter]) -> [(last: Offset, filter: Filter?)] {
     guard cursor < max(expiry.expiredUpTo, forgottenUpTo) else { return [] }
     var found: [(last: Offset, filter: Filter?)] = []

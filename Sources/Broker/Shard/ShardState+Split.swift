@@ -50,7 +50,8 @@ extension ShardState {
     child.abandonRequest(unlessContinuedBy: entry)
     child.nonMessages.append(entry.offset)
     child.become(split.child, of: split)
-    // These name no topic. The parent goes on paying for them, so that they count once.
+    // Deposits and the bytes of deleted topics have no topic by which to divide them. If both halves kept them, their
+    // owners would pay twice, so only the parent does.
     while child.topics.accounts.releaseOldestDeposit(ifBefore: entry.offset) {}
     child.topics.ownedBytes.release(OwnedBytes.deleted, before: entry.offset)
     child.settings = nil
@@ -72,7 +73,7 @@ extension ShardState {
     topics.keep(half)
     visibility.keep(half, upTo: offset)
     for index in tables.all.indices { tables[index].keep(half) }
-    // The rows have other indices now.
+    // The remaining rows have new indices, so the position of a sweep means nothing. Sweeps must start again.
     forgetting = forgetting.map { Sweep(part: .keys, offset: $0.offset) }
     hiding = nil
   }

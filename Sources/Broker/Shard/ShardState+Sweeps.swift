@@ -49,7 +49,8 @@ extension ShardState {
     if forgetting == nil { expiry.endChange() }
   }
 
-  /// Erasing begins when all names are gone, because the snapshots that it waits for must not have them.
+  /// Forgets the names of deleted topics, and then allows the replicas to erase their messages. Erasing waits for new
+  /// snapshots. If it began earlier, these would keep the names on the disk.
   mutating func eraseDeleted(upTo offset: Offset, bytes: UInt64, at time: WallTime) {
     let sweep = hiding ?? Sweep(part: .names, offset: min(offset, applied), bytes: bytes)
     hiding = advance(sweep, at: time)
@@ -90,7 +91,8 @@ extension ShardState {
     switch part {
     case .keys: return keys.publishers.removeOldest(ifExpiredAt: time) ? .removal : nil
     case .deposits:
-      // A deposit does not know its topic, and must not wait for the longest rule.
+      // A deposit does not know its topic, and so not its rule. If it waited for all rules, one that keeps messages for
+      // ever would never let it go. So it is released as soon as any rule has passed it.
       return topics.accounts.releaseOldestDeposit(ifBefore: max(offset, expiry.expiredUpTo.next)) ? .lookup : nil
     case .deleted: return forgetOldestDeletedTopic(ifBefore: offset) ? .removal : nil
     case .rows:
@@ -126,11 +128,12 @@ extension ShardState {
     let start = topics.withTopic(at: index, expiry.formerStart)
     guard start > topics.head(at: index).floor else { return }
     topics.setFloor(at: index, to: start)
-    // The floor no longer shows when the topic began.
+    // `lastLost` would take the raised floor for the beginning of the topic, and report no gap before it.
     forgottenUpTo = max(forgottenUpTo, start)
   }
 
-  /// Readers that have not come so far are then told that messages of the topic's rule have expired.
+  /// Forgets where the oldest deleted topic ended. A reader with an older cursor must still learn that it has missed
+  /// something, so the loss is now reported as expired messages of the topic's rule.
   mutating func forgetOldestDeletedTopic(ifBefore first: Offset) -> Bool {
     guard let oldest = visibility.deletedTopics.removeOldest(ifBefore: first) else { return false }
     let rule = oldest.disguisedName.withUnsafeBytes { name in

@@ -96,7 +96,8 @@ public struct ShardState {
     keys.apply(record, name: &keyName)
   }
 
-  /// A change is kept like a message without a size, so that a stream without messages expires too.
+  /// Counts a record for its retention rule and its owner. A record that only changes a topic counts with the size 0.
+  /// Otherwise a stream that was created and never written would have no age, and could not expire.
   @inline(__always) mutating func count(_ record: RecordView, parts: IncompleteRequests.Parts?, isKept: Bool) {
     let rule = expiry.rules.index(of: record.topic)
     if isKept { expiry.add(record, parts: parts, toRule: rule) }
@@ -125,7 +126,8 @@ public struct ShardState {
       effect == .begin && (head?.newest ?? .zero) == .zero
       ? Offset((parts?.offsets.lowerBound ?? offset).value - 1) : .zero
     let start = visibility.raiseStart(of: record.topic, to: effect == .delete ? offset : beginning)
-    // The leader deletes only streams that have reached their life span, and its records have no key. That is no gap.
+    // Readers get a gap if a client deletes messages, but not if a stream reaches the end of its life span. The leader
+    // writes the second kind of deletion itself, so it has no key.
     let isLoss = effect == .delete && head != nil && !record.key.isEmpty
     if isLoss, let head {
       visibility.deletedTopics.add(
@@ -186,7 +188,8 @@ public struct ShardState {
       use(new)
       return .success(())
     case .useRules(let rules):
-      // A sweep that has begun lacks the former starts in the topics that it has passed.
+      // A sweep must write into every topic what the old rules have let expire. One that is under way has passed some
+      // topics without doing so, and must start again.
       let wasChanging = expiry.isChanging
       expiry.use(rules, after: applied, at: time)
       if expiry.isChanging, !wasChanging { forgetting = nil }

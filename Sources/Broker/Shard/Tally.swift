@@ -1,9 +1,13 @@
 public import Core
 
-/// The messages that a shard keeps for one rule. They are counted in stretches, which expire as a whole.
+/// The size and age of the messages that a shard keeps under one retention rule.
 ///
-/// A stretch ends when it has a thirty-second of the bytes or of the time of all stretches. So there are only some
-/// hundred of them, and they are fine enough for any limit that they have grown up to.
+/// The state must decide what expires without reading the disk, and cannot hold an entry for each message. So it adds
+/// up consecutive messages in stretches, and a stretch expires as a whole.
+///
+/// A stretch ends when it has a thirty-second of the bytes or of the time of all stretches. With 1 GiB of messages, a
+/// new one has 32 MiB. So some hundred stretches are enough, and a limit is exceeded by about 3%. If the limit is
+/// lowered to 10 MiB, they are too coarse, and a `Census` counts the messages again.
 public struct Tally: Equatable, Sendable {
   struct Stretch: Equatable {
     var first: Offset
@@ -26,7 +30,7 @@ public struct Tally: Equatable, Sendable {
   private(set) var start = Offset.zero
   /// The last of them that was a message.
   private(set) var lastExpired = Offset.zero
-  /// Only for a count that is in progress.
+  /// How many messages have expired, for the preview of a change. Snapshots leave it out.
   public private(set) var expiredMessages: UInt64 = 0
 
   public init() {}
@@ -44,7 +48,8 @@ public struct Tally: Equatable, Sendable {
       || time.milliseconds &- stretch.firstTime.milliseconds >= max(Self.smallestStretch.milliseconds, span)
   }
 
-  /// Whether the newer stretches fill the size by themselves. So a rule keeps at least its size.
+  /// Whether the oldest stretch must expire. It goes only when the others fill `size` without it, so that a rule never
+  /// keeps less than the operator has asked for.
   @inline(__always) func exceeds(_ size: Int) -> Bool { bytes >= size && bytes - stretches[0].bytes >= size }
 
   /// When the oldest stretch reaches this age; nil if never.
@@ -89,7 +94,8 @@ public struct Tally: Equatable, Sendable {
     lastExpired = max(lastExpired, earlier.lastExpired)
   }
 
-  /// The other half of a split is taken to have as much as this one.
+  /// Guesses what remains after a split. A stretch does not know its topics, so only a read of the log could tell which
+  /// messages went to the other shard. Until that `Census`, each side assumes that it has half.
   mutating func halve() {
     for index in stretches.indices {
       stretches[index].bytes /= 2
@@ -125,7 +131,8 @@ extension Tally.Stretch {
 
 extension Tally: Coded {
   public static let blanks = [Tally()]
-  /// Stretches grow with their number, so even the largest offsets and times need far fewer.
+  /// A bound for decoding. Each stretch adds a thirty-second to the total, so their number grows only logarithmically,
+  /// and stays far below this.
   private static let maximumStretches = 1 << 14
 
   public func coded(by c: Coder) -> Self {

@@ -318,7 +318,8 @@ extension Filter {
 }
 
 extension TopicHeads {
-  /// A question that has a cheaper way out gives up after this much work.
+  /// The two searches below run within one turn, and their callers can do without an answer. So they give up after this
+  /// much work, instead of stalling the event loop of a shard with millions of topics.
   private static let stepsPerGuess = 1 << 17
 
   /// Whether the filters match every topic. Also false if that is too much work to find out.

@@ -70,8 +70,11 @@ extension NodeView {
   public static let slowSync = TimeSpan.milliseconds(50)
   private static let slowFactor: Int64 = 8
 
-  /// Shards do not follow a node that misses most brokers. They would all end up on the few that it reaches. But
-  /// unsteady paths are better than none, so they do not keep the shards on a broker to which the node has no link.
+  /// Whether this node's trouble in reaching `broker` counts against that broker.
+  ///
+  /// A node that misses most brokers probably has a bad network itself. If it counted, all shards would move to the few
+  /// brokers that it reaches. For a broker to which it has no link at all, only missing links are counted: the node is
+  /// better off with a leader on an unsteady path than with one that it cannot reach.
   fileprivate func blames(_ broker: NodeID, brokers: Int) -> Bool {
     if unreachable.contains(broker) { return 2 * unreachable.count <= brokers }
     return unsteady.contains(broker) && 2 * (unreachable.count + unsteady.count) <= brokers
@@ -103,7 +106,9 @@ public struct FitnessJudge: Sendable {
   static let firstPenalty = TimeSpan.seconds(10)
   static let longestPenalty = TimeSpan.seconds(640)
 
-  /// After this time with a handicap that keeps clients from being served, the penalties of the others no longer count.
+  /// A broker that has recovered still reports its old handicap as a penalty. If the leader's disk fails meanwhile, it
+  /// may find no fitter broker, although one works. So after this time with a bad disk or with nodes that cannot reach
+  /// it, it compares itself with the present state of the others.
   static let longestSuffering = TimeSpan.seconds(4)
   /// A broker that still leads after it has suffered for this time has found no successor.
   static let longestHandOver = TimeSpan(nanoseconds: longestSuffering.nanoseconds + 2 * confirmationTime.nanoseconds)
@@ -114,8 +119,8 @@ public struct FitnessJudge: Sendable {
   public private(set) var fitterBrokers: [[NodeID]] = []
   /// When the next `update` can confirm a hand-over.
   public private(set) var confirmsAt: Instant?
-  /// False while nodes cannot reach the broker and it may be about to hand over. Its shards then excuse the silence of
-  /// edges.
+  /// False while nodes cannot reach the broker and it may be about to hand over. Its shards then do not count silent
+  /// edges as lost: their clients are still there, and the next leader will hear them.
   public private(set) var isReachable = true
   private var suffersSince: Instant?
   private var held: (handicap: Handicap, until: Instant)?

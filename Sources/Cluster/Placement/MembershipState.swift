@@ -42,8 +42,8 @@ public struct MembershipState: Sendable, Hashable {
     }
   }
 
-  /// This is decided here, and not by the node that gets the command, so that two commands at the same time cannot
-  /// count on each other's broker.
+  /// Checks that enough brokers stay. If two operators remove the last two brokers through different nodes, each node
+  /// sees one that stays. So the check is part of the conditional write, where the second command sees the first.
   private func checkCanLeave(_ node: NodeID, successors: [NodeID], replicas: Int?) throws(MembershipError) {
     let staying = successors.filter { !leaving.contains($0) && !removed.contains($0) }
     guard !staying.isEmpty else { throw .isLastBroker(node) }

@@ -115,7 +115,8 @@ public struct MembershipStore: Sendable {
   /// Completes commands that change nothing, up to the first one that needs a write.
   private mutating func processPending() -> (want: Request?, answers: [(tag: UInt64, answer: CommandResult)]) {
     var answers: [(tag: UInt64, answer: CommandResult)] = []
-    // A read that began before a command can lack the operator's previous command to another node.
+    // An operator drains a broker through another node, and resumes it through this one. A read from before the drain
+    // would show nothing to resume. So a command waits for a read that began after it.
     while let first = pending.first, first.submittedAt <= requestedAt {
       var changed = state
       do throws(MembershipError) {

@@ -80,7 +80,8 @@ public struct PlacementController: Sendable {
   private func judge(_ shards: [ShardStatus], brokers: [BrokerObservation], reports: [ReplicaView]) -> [ShardStatus] {
     let disks = Dictionary(brokers.filter(\.isAlive).map { ($0.id, $0.fitness.disk) }) { first, _ in first }
     let replicas = Dictionary(grouping: reports, by: \.shard)
-    // Such a broker would pass on each leadership that it gets.
+    // A broker with a larger handicap than another hands its shards over. If balancing gave them back, they would move
+    // back and forth, and publishers would wait each time.
     let least = brokers.filter(\.works).map(\.fitness.handicap).min() ?? Handicap()
     let handicapped = Set(brokers.filter { $0.fitness.handicap > least }.map(\.id))
     return shards.sorted { $0.shard < $1.shard }.map { reported in
@@ -90,7 +91,8 @@ public struct PlacementController: Sendable {
     }
   }
 
-  /// A replica that is only behind or damaged is on its way back, and a new copy would take longer.
+  /// Finds the voters that have been failed, full or silent for `replaceAfter`, so that they are replaced. A replica
+  /// that is only behind or damaged is on its way back, and a new copy would take longer.
   private mutating func findLostVoters(in shards: inout [ShardStatus], at now: Instant) {
     let before = exchange(&stoppedSince, with: [:])
     for index in shards.indices {

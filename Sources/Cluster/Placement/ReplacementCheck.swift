@@ -27,8 +27,8 @@ public struct ReplacementCheck: Sendable {
 
   /// Whether a running broker is the successor of a stopped one that has the same name.
   ///
-  /// The name alone does not decide: brokers on one machine have the same name by default. Those have run at the same
-  /// time.
+  /// The name alone does not decide: brokers on one machine have the same name by default. Such neighbours have run at
+  /// the same time, while a successor starts after its predecessor has stopped.
   public static func isSuccessor(runningSince: Instant, ofBrokerLastHeardAt lastHeard: Instant?) -> Bool {
     lastHeard.map { $0 - runningSince < reportDelay } ?? true
   }

@@ -32,7 +32,8 @@ public struct SafetyCheckQueue<Request> {
 
   public var isEmpty: Bool { waiting.isEmpty }
 
-  /// Anybody may ask, so a limit here would let anybody keep the operator out. Each request needs a connection instead.
+  /// Adds a request. The queue has no limit of its own, because any client may ask, and could fill it to block an
+  /// operator's upgrade. Each request holds a connection, and connections are limited.
   public mutating func add(_ request: Request, until deadline: Instant) {
     waiting.append(Waiting(request: request, deadline: deadline))
   }

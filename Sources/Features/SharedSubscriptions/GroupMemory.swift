@@ -22,16 +22,21 @@ struct GroupMemory {
     held[owner, default: 0] += bytes
   }
 
-  /// Whether the owner can have another page. An owner with less than a page can also use a reserve.
+  /// Whether the owner can have another page.
+  ///
+  /// The hanging workers of a few owners can fill the capacity, and would then stop the groups of everybody else. So an
+  /// owner that holds less than a page may read until the total is one and a half times the capacity.
   func hasRoom(for bytes: Int, of owner: Owner) -> Bool {
     let own = held[owner] ?? 0
-    // A few large messages fill that reserve, so small ones have another.
+    // A page has at least one message, however large, so a few of them can fill that reserve too. An owner that still
+    // has at most `pageBytes` afterwards may therefore read up to twice the capacity.
     if own + bytes <= GroupCoordinator.pageBytes, total < 2 * capacity { return true }
     guard own >= GroupCoordinator.pageBytes else { return total < capacity + capacity / 2 }
     return own < share(of: owner) && total < capacity
   }
 
-  /// From half of a limit on, the rest is for groups that have nothing.
+  /// Whether half of the capacity, or of the owner's share, is used. A group then reads only when it holds nothing, so
+  /// that busy groups do not read ahead into the room that others need for their first page.
   func isScarce(for owner: Owner) -> Bool { 2 * total >= capacity || 2 * (held[owner] ?? 0) >= share(of: owner) }
 
   private func share(of owner: Owner) -> Int {

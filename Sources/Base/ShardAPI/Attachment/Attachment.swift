@@ -63,7 +63,8 @@ public enum Attachment {
   /// The leader confirms the first two by pushing them back. A refusal ends the attachment.
   public enum Signal: FeatureValue, Equatable {
     case attach
-    /// The leader names the size of the pushes before it, and the edge returns that number at once.
+    /// The leader says how many bytes it has pushed, and the edge returns that number at once. So the leader knows how
+    /// much is still on its way, see `windowBytes`.
     case heartbeat(receivedBytes: UInt32)
     case reportBegins
     case reportEnds

@@ -1,10 +1,15 @@
 /// Divides a capacity, so that some clients cannot use up what the others need.
 ///
-/// Until three quarters are in use, a user can have a tenth, all anonymous clients together half, and an application
-/// all. Then only those with at most a thousandth get more, and the last sixteenth is for servers.
+/// Take a table with room for 16,000 rows:
 ///
-/// The static functions are this rule. A value applies it to a table. Each decision depends only on what the table
-/// contains, so all replicas agree, and a snapshot need not store the quota.
+/// - One user must not fill it, so a user can have a tenth: 1,600 rows. All anonymous clients together can have half.
+///   An application stands for many clients, and has no such limit.
+/// - Ten users could still fill it. So when three quarters are in use, an owner can grow only to a thousandth: 16 rows.
+///   Large owners keep what they have, and a newcomer still gets its first rows.
+/// - Hundreds of newcomers could fill the rest. So only the operator's servers can use the last sixteenth.
+///
+/// The static functions apply this rule to any number. An instance also counts what each owner has in one table. Each
+/// decision depends only on what the table contains, so all replicas agree, and a snapshot need not store the quota.
 public struct Quota: Sendable {
   /// A number of entries and their size. In a change, each can be negative.
   public struct Amount: Equatable, Sendable {
@@ -31,7 +36,8 @@ public struct Quota: Sendable {
   private let capacity: Amount
   /// What an entry takes in memory besides its bytes.
   private let entryBytes: Int
-  /// A third limit, on the bytes and the entries together. It can be lower than what the table contains.
+  /// A third limit, on the bytes and the entries together. A split can lower it below what the table contains. The
+  /// table then cannot grow.
   public var memory = MemoryLimit.unlimited
   public private(set) var total = Amount()
   /// For lookups only. It does not contain the implicit owner.
@@ -57,7 +63,8 @@ public struct Quota: Sendable {
     standing == .server ? 0 : capacity / 16
   }
 
-  /// Whether an owner can have `own` of `total`. No share is smaller than `least`.
+  /// Whether an owner can have `own` while all together have `total`. Both include what it wants to add. No share is
+  /// smaller than `least`.
   public static func allows(_ own: Int, total: Int, of capacity: Int, for standing: Standing, least: Int = 1) -> Bool {
     total <= capacity - reserve(of: capacity, against: standing)
       && own <= max(least, share(of: capacity, total: total, for: standing))

@@ -27,7 +27,8 @@ public struct ShardMemory: Equatable, Sendable {
     }
   }
 
-  /// A snapshot is encoded and sent as a whole, so no shard gets the parts of more than this.
+  /// The most memory that is divided for one shard, however large the broker is. A snapshot is encoded and sent as a
+  /// whole, so the state of a shard must stay bounded.
   private static let bytesPerShard = 4 << 30
   /// A split must leave each shard this much.
   public static let smallestShare = 4 << 20
@@ -36,7 +37,8 @@ public struct ShardMemory: Equatable, Sendable {
   /// Of all shards together.
   private let bytes: Int
   private let shards: Int
-  /// Only while the command of a server is applied, so it is not coded.
+  /// Lifts the shares of owners while the command of a server is applied. It is false between commands, so snapshots
+  /// need not store it.
   public var isForServer = false
 
   public init(bytes: Int, shards: Int = 1) {
@@ -73,7 +75,7 @@ public struct MemoryLimit: Equatable, Sendable {
   public static let unlimited = MemoryLimit(bytes: .max, whole: .max)
 
   public let bytes: Int
-  /// What the shard would have alone.
+  /// What `bytes` would be if the cluster had only one shard.
   fileprivate let whole: Int
   fileprivate(set) var isForServer = false
 

@@ -3,17 +3,21 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Limits the time that clients take in one turn, for their input, the answers to it, and their readers, and shares it
-/// between those who pay for it.
+/// Shares the time of an event loop between its clients.
 ///
-/// When the time is used up, connections wait in the line of their payer: their user, or their machine if they have not
-/// signed in. Payers take turns, so more connections do not get a payer more time.
-/// Addresses are free, so all machines together get only every second turn while users wait.
+/// One client can send enough requests to keep the loop busy for seconds, while timers and deliveries wait. So each
+/// turn has a limited time for input, for the answers to it, and for readers. When that is used up, connections wait
+/// for a later turn.
+///
+/// In a single queue, a user with a thousand connections would get a thousand times as much as a user with one. So each
+/// `Payer` has a queue, and the queues are served in rotation. A client that has not signed in pays as its machine. An
+/// attacker can have many addresses, so while users wait, all machines together get only every second place.
 ///
 /// While the shards cannot keep up with the publishes, the payers that publish much wait too. Otherwise they would fill
 /// the queues, and the shards would refuse the messages of everybody.
 struct InputTurns {
-  /// What a payer can publish during one congestion.
+  /// What a payer can publish while the shards are behind, before it must wait for them. A client that sends a few
+  /// messages during another one's flood stays below this.
   private static let bytesPerCongestion = 256 << 10
 
   private let host: any EdgeHost
@@ -38,7 +42,8 @@ struct InputTurns {
   func admits(_ connection: Connection) -> Bool {
     guard !connection.isWaitingForTurn, !isUsedUp else { return false }
     if hasCongestion, isHeldBack(connection.payer) { return false }
-    // The streams of an HTTP/2 connection use its turn.
+    // If the slice is already measuring, this is a stream of an HTTP/2 connection that has its turn now. It need not
+    // queue a second time.
     guard waitingCount > 0, !slice.isMeasuring else { return true }
     return (connection.isUser ? users.count(of: connection.payer) : machines.count(of: connection.payer)) == 0
   }

@@ -7,9 +7,11 @@ internal import Reading
 /// output that they do not accept.
 ///
 /// Each connection has an allowance, which most never exceed. What exceeds it counts against the budget of its user on
-/// this node. All clients without a user share one budget. More connections or more users must not get more than the
-/// node has: when all together hold half of `clientMemory`, the allowances shrink, and when they hold all of it, the
-/// budgets do, except those of servers.
+/// this node. All clients without a user share one budget.
+///
+/// Thousands of connections that each stay within their allowance could still fill the node, and so could many users
+/// within their budgets. Therefore, when all clients together hold half of `clientMemory`, the allowances shrink, and
+/// when they hold all of it, the budgets do, except those of servers.
 ///
 /// ```
 ///   filters   counted for as long as their audience exists     budget used up: further subscriptions are refused
@@ -20,7 +22,7 @@ final class MemoryBudgets: EdgeService {
   /// This is enough for a subscriber that catches up.
   private static let outputAllowance = 512 << 10
   private static let inputAllowance = EdgeReactor.inputPortion
-  /// A carried socket costs a client only a few bytes, so it gets less.
+  /// A stream of an HTTP/2 connection gets less, because a client can open another one by sending a few bytes.
   private static let streamFilterAllowance = 32 << 10
   private static let streamOutputAllowance = 4 << 10
   private static let streamInputAllowance = 4 << 10
@@ -118,7 +120,8 @@ final class MemoryBudgets: EdgeService {
     guard more > 0 else { return }
     let user = connection.access.meter
     var missing = change(.filters, of: user, by: 0) + more - budget(of: connection)
-    // Abandoned audiences are removed as soon as their memory is needed.
+    // An audience outlives its last member for a while. It is removed as soon as its memory is needed, so it must not
+    // keep a user that has just unsubscribed from subscribing again.
     if missing > 0 {
       for (index, charge) in filterCharges where charge.user === user && fanout.audiences[index]?.isEmpty == true {
         missing -= charge.bytes
@@ -190,8 +193,9 @@ final class MemoryBudgets: EdgeService {
     let output = connection.heldBytes + (withSharedOutput ? connection.partOfSharedOutput : 0)
     guard max(input, output) > Self.smallestAllowance else { return }
     let isCarried = connection.socket.isCarried
-    // Input that waits behind a complete message is at most one read, and a client that may do something cannot avoid
-    // it. It is part of the allowance, so it still counts for the node.
+    // One read can bring a complete message and the next ones, which wait until the first is handled. An honest client
+    // cannot avoid that, so its allowance grows by these bytes, unless it has no permission at all. They still count
+    // for the node's total.
     let unavoidable = connection.isStranger ? 0 : connection.unseenBytes
     let bytes =
       excess(input, over: unavoidable + (isCarried ? Self.streamInputAllowance : Self.inputAllowance))
@@ -219,8 +223,10 @@ final class MemoryBudgets: EdgeService {
       let charges = outputCharges.filter { $0.value.user === user && $0.value.bytes > 0 }.sorted {
         $0.value.number < $1.value.number
       }
-      // One connection remains, so that one response can be larger than the budget. Freeing more than necessary makes
-      // the search rare.
+      // One large message can exceed a small budget, and its subscriber must still get it. So the connection that was
+      // counted last stays. If it holds more than both the budget and the largest response, it is the cause, and only
+      // it is closed. Closing goes on until an eighth of the budget is free, or the next turn would sort all charges
+      // again.
       let isOneResponse = charges.last.map { $0.value.bytes <= max(budget, Self.largestResponse) } ?? false
       for (key, _) in isOneResponse ? charges.dropLast() : charges.suffix(1)
       where change(.output, of: user, by: 0) > budget / 8 * 7 {
@@ -253,7 +259,8 @@ extension Connection {
     return heldInput + edge.sockets.heldBytes(of: socket) + heldBytes + partOfSharedOutput + filters
   }
 
-  /// The clients that wait for the same bytes divide them.
+  /// This client's part of the output that it shares with others. If 100 clients have not accepted the same megabyte,
+  /// each counts 10 kB. A client that alone keeps it in memory counts all of it.
   fileprivate var partOfSharedOutput: Int {
     output.sharedSegments.reduce(0) { sum, segment in
       switch segment.owner {
