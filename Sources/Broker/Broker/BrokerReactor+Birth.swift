@@ -17,7 +17,7 @@ extension BrokerReactor {
 
   func beginBirth(from parent: HostedShard, at now: Instant) {
     // A loop that is still opening the held shards would open the child a second time.
-    guard !isNodeStarting, let birth = parent.replica.beginBirth(at: now) else { return }
+    guard !isNodeStarting, let birth = parent.replica.splits.beginBirth(at: now) else { return }
     var settings = settings
     settings.shardMap = birth.map
     settings.cluster = birth.settings
@@ -27,7 +27,7 @@ extension BrokerReactor {
         if try store.createFiles(for: birth, from: files) {
           let created = try store.addReplica(of: birth.child, settings, seed: seed, at: now)
           // Until the child's loop has it, a shard that was split from the child would not wait for its own birth.
-          store.share(created.shard.replica.birthProspect, of: created.shard)
+          store.share(created.shard.replica.splits.birthProspect, of: created.shard)
           postToSlot(birth.map.slot(of: birth.child), .born(created, campaigns: birth.campaigns))
         }
         postToSelf(.birthEnded(birth.child, parent: id, nil))
@@ -38,7 +38,7 @@ extension BrokerReactor {
   }
 
   func endBirth(of child: ShardID, from parent: ShardID, _ problem: BrokerError?, at now: Instant) {
-    shard(parent)?.replica.endBirth(hasFailed: problem != nil, at: now)
+    shard(parent)?.replica.splits.endBirth(hasFailed: problem != nil, at: now)
     if let problem { onReplicaChange(child, .failed("\(problem)")) }
   }
 
@@ -46,7 +46,7 @@ extension BrokerReactor {
     // The next start finds the replica.
     guard !isClosing else { return }
     use(created.shard.replica.settings.shardMap)
-    created.shard.replica.beginAfterBirth(campaigns: campaigns, at: now)
+    created.shard.replica.splits.beginAfterBirth(campaigns: campaigns, at: now)
     output = created.output
     register(created.shard)
     onReplicaChange(created.shard.id, .born)

@@ -58,13 +58,13 @@ extension BrokerReactor {
     case .dismiss(let node):
       let status = shard.replica.status
       guard status.isServing, !status.raft.membership.isJoint, !status.raft.membership.contains(node) else { return }
-      guard !shard.replica.isSplitting else { return }
+      guard !shard.replica.splits.isSplitting else { return }
       postOrder(node, id, .deleteReplica(term: status.raft.term, last: status.raft.last))
     case .deleteReplica(let term, let last):
       let status = shard.replica.status
       // No other replica has its diverged messages, so an operator must decide.
       if case .diverged = status.condition { return }
-      guard !shard.replica.isLogNeededForBirth, !shardsWaitingForFiles.contains(id) else { return }
+      guard !shard.replica.splits.isLogNeededForBirth, !shardsWaitingForFiles.contains(id) else { return }
       // If this replica knows of a newer term or entry, it may be a member again.
       guard !status.isServing, status.raft.term <= term, status.raft.term < term || status.raft.last <= last else {
         return

@@ -137,7 +137,7 @@ public final class BrokerReactor {
     shard.replica.learn(settings.shardMap)
     shard.replica.use(memoryBytes: memoryBytes)
     awaitedBirths[shard.id] = nil
-    store.share(shard.replica.birthProspect, of: shard)
+    store.share(shard.replica.splits.birthProspect, of: shard)
     hosted.append(shard)
     while shardsByNumber.count <= shard.id.index { shardsByNumber.append(nil) }
     shardsByNumber[shard.id.index] = shard
@@ -255,7 +255,7 @@ public final class BrokerReactor {
       shard.replica.endTurn(at: now, wall: wall, into: &output)
       collectOutput(of: shard)
       if !shard.reads.isEmpty { submitReads(of: shard) }
-      if shard.replica.hasUnbornChild { beginBirth(from: shard, at: now) }
+      if shard.replica.splits.hasUnbornChild { beginBirth(from: shard, at: now) }
       for work in shard.replica.removeBackgroundWork() { submit(work, of: shard.id) }
       let appended = shard.replica.appendedCount
       entries += Int(appended - exchange(&shard.submittedEntries, with: appended))
@@ -295,7 +295,7 @@ public final class BrokerReactor {
       shard.replica.fitterBrokers = fitterBrokers
       shard.countTick()
       shard.replica.tick(at: now, wall: wall, into: &output)
-      store.share(shard.replica.birthProspect, of: shard)
+      store.share(shard.replica.splits.birthProspect, of: shard)
       reopenIfDue(shard, at: now)
       if shard.replica.isErasing { erasing = shard.id }
       if !isEncoding, shard.replica.isEncodingSnapshot {

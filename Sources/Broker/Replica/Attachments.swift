@@ -69,21 +69,21 @@ extension ReplicaFeatureHost {
   // MARK: For features
 
   func contact(with identity: EdgeIdentity, for feature: FeatureTag) -> EdgeContact {
-    guard let edge = replica.attachments[identity] else {
+    guard let edge = features.attachments[identity] else {
       // An edge is missing in the list if the disk was full when it attached.
-      let grace = replica.features.graces.first { $0.tag == feature }?.grace ?? .zero
-      return listeningTime - replica.attachments.leadsSince < grace ? .absent : .lost
+      let grace = features.graces.first { $0.tag == feature }?.grace ?? .zero
+      return listeningTime - features.attachments.leadsSince < grace ? .absent : .lost
     }
     guard edge.address != nil else { return edge.lostFor.contains(feature) ? .lost : .absent }
     return edge.hasReported && edge.unconfirmedBytes < Attachment.windowBytes ? .ready : .busy
   }
 
   func isSettled(_ feature: FeatureTag) -> Bool {
-    replica.isServing && !replica.attachments.unsettled.contains(feature)
+    role.isServing && !features.attachments.unsettled.contains(feature)
   }
 
   func push(_ value: some FeatureValue, pieces: [Bytes], to identity: EdgeIdentity) {
-    guard let edge = replica.attachments[identity], let address = edge.address else { return }
+    guard let edge = features.attachments[identity], let address = edge.address else { return }
     send(.push(value, pieces: pieces, from: shard, stamp: edge.nextPush.advance()), to: address)
     let bytes = pieces.reduce(value.pushedBytes) { $0 + $1.count }
     edge.unconfirmedBytes += bytes
@@ -97,7 +97,7 @@ extension ReplicaFeatureHost {
 
   /// Returns whether the request is for a feature, and the next one of its attachment.
   func admit(_ request: FeatureRequest, _ stamp: Attachment.Stamp, from address: EdgeReactorID) -> Bool {
-    let known = replica.attachments[stamp.edge]
+    let known = features.attachments[stamp.edge]
     known?.missedAt = listeningTime + Attachment.heartbeatInterval
     // One that does not decode is refused like a request to an unknown feature.
     let signal = request.feature == .attachment ? try? request.message.decode(as: Attachment.Signal.self) : nil
@@ -127,11 +127,11 @@ extension ReplicaFeatureHost {
 
   private func attach(_ stamp: Attachment.Stamp, at address: EdgeReactorID) {
     // A leader that would refuse the requests must not make the edge report everything, again and again.
-    if let refusal = refusal(unless: .upToDate) ?? replica.consensusRefusal(), refusal.isRetryable {
+    if let refusal = refusal(unless: .upToDate) ?? role.consensusRefusal(), refusal.isRetryable {
       return send(.detached(stamp, refusal, from: shard), to: address)
     }
     let due = listeningTime + Attachment.heartbeatInterval
-    let edge = replica.attachments[stamp.edge] ?? replica.attachments.add(stamp.edge, missedAt: due)
+    let edge = features.attachments[stamp.edge] ?? features.attachments.add(stamp.edge, missedAt: due)
     edge.address = address
     edge.nextPush = stamp
     edge.nextRequest = stamp
@@ -142,7 +142,7 @@ extension ReplicaFeatureHost {
     edge.lostFor = []
     edge.lostBefore = []
     func confirm() {
-      guard replica.attachments[stamp.edge]?.nextPush.generation == stamp.generation else { return }
+      guard features.attachments[stamp.edge]?.nextPush.generation == stamp.generation else { return }
       push(Attachment.Signal.attach, pieces: [], to: stamp.edge)
     }
     if edge.listed == edge.entry, tables[EdgeList.self].entries.contains(edge.entry) { return confirm() }
@@ -162,10 +162,10 @@ extension ReplicaFeatureHost {
 
   func awaitEdges() {
     let now = listeningTime
-    replica.attachments.leadsSince = now
-    replica.attachments.unsettled = replica.features.graces.map(\.tag)
+    features.attachments.leadsSince = now
+    features.attachments.unsettled = features.graces.map(\.tag)
     for entry in tables[EdgeList.self].entries {
-      let edge = replica.attachments.add(entry.edge, missedAt: now)
+      let edge = features.attachments.add(entry.edge, missedAt: now)
       edge.isAwaited = true
       edge.lostBefore = entry.lostFor
       edge.listed = entry
@@ -175,7 +175,7 @@ extension ReplicaFeatureHost {
   }
 
   func detachAll(_ reason: ShardError) {
-    for edge in exchange(&replica.attachments, with: Attachments()).edges { detach(edge, reason) }
+    for edge in exchange(&features.attachments, with: Attachments()).edges { detach(edge, reason) }
   }
 
   private func detach(_ edge: AttachedEdge, _ reason: ShardError) {
@@ -183,7 +183,7 @@ extension ReplicaFeatureHost {
   }
 
   func linkClosed(_ address: EdgeReactorID) {
-    for edge in replica.attachments.edges where edge.address == address {
+    for edge in features.attachments.edges where edge.address == address {
       edge.address = nil
       edge.missedAt = min(edge.missedAt, listeningTime)
     }
@@ -191,16 +191,16 @@ extension ReplicaFeatureHost {
 
   func tickAttachments() {
     let now = listeningTime
-    for edge in replica.attachments.edges {
+    for edge in features.attachments.edges {
       if edge.listed != edge.entry, mayPropose { list(edge) }
       if now - edge.missedAt >= Attachment.timeout { detach(edge, .electing) }
       guard edge.address == nil else { continue }
-      for (tag, grace) in replica.features.graces where edge.isOverdue(for: tag, grace: grace, at: now) {
+      for (tag, grace) in features.graces where edge.isOverdue(for: tag, grace: grace, at: now) {
         edge.lostFor.append(tag)
         tell(tag, .lost(edge.identity))
       }
-      guard edge.lostFor.count == replica.features.graces.count else { continue }
-      replica.attachments.remove(edge)
+      guard edge.lostFor.count == features.graces.count else { continue }
+      features.attachments.remove(edge)
       // If this is refused, the next leader waits for the edge once more, and removes it.
       _ = propose(.value(EdgeList.Command.remove(edge.identity)), of: .attachment, for: .client, paidBy: .node) { _ in }
     }
@@ -208,21 +208,21 @@ extension ReplicaFeatureHost {
   }
 
   private func settle() {
-    guard !replica.attachments.unsettled.isEmpty else { return }
-    let overdue = listeningTime - (replica.attachments.leadsSince + Attachment.timeout)
-    for (tag, grace) in replica.features.graces where !isSettled(tag) {
-      let awaitsEdge = replica.attachments.edges.contains { $0.isAwaited && !$0.lostFor.contains(tag) }
+    guard !features.attachments.unsettled.isEmpty else { return }
+    let overdue = listeningTime - (features.attachments.leadsSince + Attachment.timeout)
+    for (tag, grace) in features.graces where !isSettled(tag) {
+      let awaitsEdge = features.attachments.edges.contains { $0.isAwaited && !$0.lostFor.contains(tag) }
       // An edge that never finishes its report must not stop the feature.
       guard !awaitsEdge || overdue >= grace else { continue }
-      replica.attachments.unsettled.removeAll { $0 == tag }
+      features.attachments.unsettled.removeAll { $0 == tag }
       tell(tag, .settled)
     }
   }
 
-  private func announce(_ event: EdgeEvent) { for (tag, _) in replica.features.graces { tell(tag, event) } }
+  private func announce(_ event: EdgeEvent) { for (tag, _) in features.graces { tell(tag, event) } }
 
   private func tell(_ feature: FeatureTag, _ event: EdgeEvent) {
-    replica.features.wakeAll()
-    replica.features[feature]?.receive(event, on: self)
+    features.wakeAll()
+    features[feature]?.receive(event, on: self)
   }
 }

@@ -15,7 +15,7 @@ internal import ShardAPI
 /// ```
 ///   node ── ProofRequest ─▶ leader ── prove ─▶ each voter writes its mark ── proven ─▶ majority ─▶ answer
 /// ```
-struct CommitProof {
+final class CommitProof {
   private struct Round {
     let number: UInt64
     var askedAt: Instant
@@ -25,6 +25,9 @@ struct CommitProof {
   /// Messages between replicas can be lost.
   private static var repeatInterval: TimeSpan { .seconds(1) }
 
+  private let store: ReplicaStore
+  private let role: ReplicaRole
+  private let features: FeatureSet
   /// When this replica last saw a commit, and its offset.
   private var last: (at: Instant, committed: Offset)?
   private var round: Round?
@@ -34,29 +37,62 @@ struct CommitProof {
   /// The round for which this replica writes its mark, as a follower or as the leader.
   private var owed: (leader: NodeID, term: Term, round: UInt64)?
 
+  init(_ role: ReplicaRole, _ features: FeatureSet) {
+    store = role.store
+    self.role = role
+    self.features = features
+  }
+
   /// A leader begins to serve when its first entry is committed, and a single replica when it has written its mark.
-  mutating func noteCommit(_ committed: Offset, at now: Instant) {
-    last = (now, committed)
+  func beginLeading() { noteCommit(store.committed) }
+
+  private func noteCommit(_ committed: Offset) {
+    last = (role.now, committed)
     round = nil
   }
 
-  mutating func add(_ requester: Requester) {
+  func handleRequest(from requester: Requester) {
     waiting.removeAll { $0.edge == requester.edge }
     waiting.append(requester)
+    answerRequests()
   }
 
-  var isWanted: Bool { !waiting.isEmpty }
-
-  mutating func removeWaiting() -> [Requester] { exchange(&waiting, with: []) }
-
-  mutating func observe(_ committed: Offset, at now: Instant) {
-    if let last, committed > last.committed { noteCommit(committed, at: now) }
+  func answerRequests() {
+    if let last, store.committed > last.committed { noteCommit(store.committed) }
+    guard !waiting.isEmpty else { return }
+    // A shard that is overloaded slows its publishers down, and commits all the more.
+    let refusal = role.appendRefusal.flatMap { $0 == .overloaded ? nil : $0 } ?? role.space.refusal(from: .low)
+    guard refusal != nil || isRecent else { return }
+    let result: Result<ProofRequest, ShardError> = refusal.map { .failure($0) } ?? .success(ProofRequest())
+    for requester in exchange(&waiting, with: []) {
+      let answer = FeatureAnswer(shard: store.shard, ticket: requester.ticket, result: result)
+      features.host.send(.answer(answer), to: requester.edge)
+    }
   }
 
-  func isRecent(within validity: TimeSpan, at now: Instant) -> Bool { last.map { now - $0.at < validity } ?? false }
+  private var isRecent: Bool {
+    last.map { role.now - $0.at < ProofRequest.validity(shards: store.map.count) } ?? false
+  }
+
+  func tick(into output: inout ReplicaOutput) {
+    if let (leader, term, round) = removeFulfilled(), role.isParticipating, store.log.isAccepting {
+      if leader == role.node {
+        noteProven(by: leader, term: term, round: round)
+      } else {
+        output.send(.proven(term: term, round: round), to: leader)
+      }
+    }
+    answerRequests()
+    // Entries that wait for their commit are the better test.
+    guard !waiting.isEmpty, store.queue.isEmpty, let round = roundToAsk(at: role.now) else { return }
+    owe(round: round, to: role.node, in: role.group.term)
+    for member in role.group.status.members where member.isVoter {
+      output.send(.prove(term: role.group.term, round: round), to: member.node)
+    }
+  }
 
   /// As the leader: returns the number of a round if the voters must be asked now.
-  mutating func roundToAsk(at now: Instant) -> UInt64? {
+  private func roundToAsk(at now: Instant) -> UInt64? {
     if let round, now - round.askedAt < Self.repeatInterval { return nil }
     if round == nil {
       roundCount += 1
@@ -66,66 +102,24 @@ struct CommitProof {
     return roundCount
   }
 
-  /// As the leader. A voter that lacks entries could not store the next one.
-  mutating func noteProven(by node: NodeID, in number: UInt64, of group: borrowing RaftGroup, at now: Instant) {
+  /// Counts a voter that has written its mark, unless it lacks entries: then it could not store the next one.
+  func noteProven(by node: NodeID, term: Term, round number: UInt64) {
+    guard role.isServing, term == role.group.term else { return }
     guard round?.number == number, round?.proven.contains(node) == false else { return }
-    let stored = node == group.node ? group.durable : group.status.members.first { $0.node == node }?.match
-    guard stored ?? .zero >= group.committed else { return }
+    let stored = node == role.node ? role.group.durable : role.group.status.members.first { $0.node == node }?.match
+    guard stored ?? .zero >= role.group.committed else { return }
     round?.proven.append(node)
     let proven = round?.proven ?? []
-    if group.membership.isQuorum(proven.contains) { noteCommit(last?.committed ?? .zero, at: now) }
+    if role.group.membership.isQuorum(proven.contains) { noteCommit(last?.committed ?? .zero) }
   }
 
   /// A repeated request does not begin again, because a slow disk would never finish.
-  mutating func owe(round: UInt64, to leader: NodeID, in term: Term, _ store: ReplicaStore) {
+  func owe(round: UInt64, to leader: NodeID, in term: Term) {
     if owed == nil { store.log.requestMark() }
     owed = (leader, term, round)
   }
 
-  mutating func removeFulfilled(_ store: ReplicaStore) -> (leader: NodeID, term: Term, round: UInt64)? {
+  private func removeFulfilled() -> (leader: NodeID, term: Term, round: UInt64)? {
     owed != nil && store.log.isMarkWritten ? owed.take() : nil
-  }
-}
-
-extension ShardReplica {
-  func handleProofRequest(from requester: Requester) {
-    proof.add(requester)
-    answerProofRequests()
-  }
-
-  func tickProof(into output: inout ReplicaOutput) {
-    if let (leader, term, round) = proof.removeFulfilled(store), isParticipating, store.log.isAccepting {
-      if leader == settings.node {
-        noteProven(by: leader, term: term, round: round)
-      } else {
-        output.send(.proven(term: term, round: round), to: leader)
-      }
-    }
-    answerProofRequests()
-    // Entries that wait for their commit are the better test.
-    guard proof.isWanted, store.queue.isEmpty, let round = proof.roundToAsk(at: clock) else { return }
-    proof.owe(round: round, to: settings.node, in: group.term, store)
-    for member in group.status.members where member.isVoter {
-      output.send(.prove(term: group.term, round: round), to: member.node)
-    }
-  }
-
-  func noteProven(by node: NodeID, term: Term, round: UInt64) {
-    if isServing, term == group.term { proof.noteProven(by: node, in: round, of: group, at: clock) }
-  }
-
-  func answerProofRequests() {
-    proof.observe(committed, at: clock)
-    guard proof.isWanted else { return }
-    // A shard that is overloaded slows its publishers down, and commits all the more.
-    let refusal = appendRefusal.flatMap { $0 == .overloaded ? nil : $0 } ?? space.refusal(from: .low)
-    guard refusal != nil || proof.isRecent(within: ProofRequest.validity(shards: store.map.count), at: clock) else {
-      return
-    }
-    let result: Result<ProofRequest, ShardError> = refusal.map { .failure($0) } ?? .success(ProofRequest())
-    for requester in proof.removeWaiting() {
-      let answer = FeatureAnswer(shard: settings.shard, ticket: requester.ticket, result: result)
-      featureHost.send(.answer(answer), to: requester.edge)
-    }
   }
 }

@@ -4,35 +4,82 @@ internal import Raft
 internal import Shard
 internal import ShardAPI
 
-/// The features of one replica, and what they have asked for. `ShardReplica.processEvents` carries that out, so a
+/// The features of one replica, and what they have asked for. `Replicator.processEvents` carries that out, so a
 /// feature is never called from within its own request for a read.
-struct FeatureSet {
-  let all: [(tag: FeatureTag, requirement: ShardRequirement, feature: any ShardFeature)]
+final class FeatureSet {
+  fileprivate let role: ReplicaRole
+  fileprivate let writer: LogWriter
+  fileprivate let reader: ReplicaReader
+  fileprivate let all: [(tag: FeatureTag, requirement: ShardRequirement, feature: any ShardFeature)]
   /// The features that remember edges.
   let graces: [(tag: FeatureTag, grace: TimeSpan)]
   /// The features that receive `turnEnded`.
-  var turnObservers: [FeatureTag] = []
+  fileprivate var turnObservers: [FeatureTag] = []
   /// For each feature, whether it receives the next tick.
-  var needsTick: [Bool]
+  fileprivate var needsTick: [Bool]
   /// Without an edge, a reply is for any edge of this node.
-  var replies: [(edge: EdgeReactorID?, reply: ShardReply)] = []
-  var reads = Queue<LogScan>()
+  fileprivate var replies: [(edge: EdgeReactorID?, reply: ShardReply)] = []
+  private var reads = Queue<LogScan>()
   /// The records that are appended at the end of maintenance.
-  var changes: PublishBatch?
-  /// The shard's time at the last event that had one.
-  var time: WallTime
+  fileprivate var changes: PublishBatch?
+  fileprivate var listeningClock: ListeningClock
+  var attachments = Attachments()
 
-  init(_ settings: ReplicaSettings, time: WallTime) {
-    all = settings.features.map { ($0.tag, $0.requirement, $0.init()) }
-    graces = settings.features.compactMap { feature in feature.grace.map { (feature.tag, $0) } }
+  init(_ role: ReplicaRole, _ writer: LogWriter, _ reader: ReplicaReader) {
+    self.role = role
+    self.writer = writer
+    self.reader = reader
+    all = role.settings.features.map { ($0.tag, $0.requirement, $0.init()) }
+    graces = role.settings.features.compactMap { feature in feature.grace.map { (feature.tag, $0) } }
     needsTick = all.map { _ in true }
-    self.time = time
+    listeningClock = ListeningClock(at: role.now)
     precondition(
       Set(all.map(\.tag) + [.keys, .attachment, SettingsRequest.feature, ProofRequest.feature]).count == all.count + 4,
       "two features have the same tag")
   }
 
-  mutating func wakeAll() { for index in needsTick.indices { needsTick[index] = true } }
+  var host: ReplicaFeatureHost { ReplicaFeatureHost(features: self) }
+  var observesTurns: Bool { !turnObservers.isEmpty }
+
+  func tickClock() { listeningClock.tick(at: role.now, isReachable: role.isReachable) }
+
+  func tick() {
+    host.tickAttachments()
+    for index in all.indices where needsTick[index] {
+      let needsNext = all[index].feature.tick(on: host)
+      needsTick[index] = needsNext
+    }
+  }
+
+  /// The edges get no `detached`, because the end of the epoch makes them attach again.
+  func stopForSplit() {
+    host.announce(.steppedDown(.split))
+    attachments = Attachments()
+    changes = nil
+  }
+
+  func removeChanges() -> PublishBatch? { changes.take() }
+
+  /// Reads the log at the end of the current event.
+  func read(_ scan: LogScan) { reads.append(scan) }
+
+  func beginReads(_ context: @autoclosure () -> ReadContext, into output: inout ReplicaOutput) {
+    while !reads.isEmpty { reader.read(reads.removeFirst(), context(), into: &output) }
+  }
+
+  func sendReplies(into output: inout ReplicaOutput) {
+    guard !replies.isEmpty else { return }
+    for (edge, reply) in replies {
+      if let edge {
+        output.replies.append(AddressedReply(edge: edge, reply: reply))
+      } else {
+        output.notices.append(reply)
+      }
+    }
+    replies.clear()
+  }
+
+  func wakeAll() { for index in needsTick.indices { needsTick[index] = true } }
 
   subscript(tag: FeatureTag) -> (any ShardFeature)? { all.first { $0.tag == tag }?.feature }
 }
@@ -40,115 +87,112 @@ struct FeatureSet {
 /// What features can do with a replica. The replica stores their closures, which contain this value, so it must not
 /// keep the replica alive.
 struct ReplicaFeatureHost: FeatureHost {
-  unowned let replica: ShardReplica
+  unowned let features: FeatureSet
 
-  var shard: ShardID { replica.settings.shard }
+  var role: ReplicaRole { features.role }
+  private var store: ReplicaStore { features.role.store }
+  private var writer: LogWriter { features.writer }
+
+  var shard: ShardID { store.shard }
   var moment: (now: Instant, time: WallTime, term: UInt64) {
-    (replica.clock, replica.features.time, replica.group.term)
+    (role.now, role.time, role.group.term)
   }
-  var listeningTime: Instant { replica.listeningClock.time(at: replica.clock) }
+  var listeningTime: Instant { features.listeningClock.time(at: role.now) }
   var log: (trimmed: Offset, expired: Offset, committed: Offset) {
-    let store = replica.store
-    return (
+    (
       max(store.beforeFirst, Offset(store.state.oldestNeeded.value - 1)), store.state.expiry.expiredUpTo,
       store.committed
     )
   }
-  var memory: ShardMemory { replica.memory }
-  var mayPropose: Bool { replica.appendRefusal == nil && !replica.commandBatch.isFull }
+  var memory: ShardMemory { writer.memory }
+  var mayPropose: Bool { role.appendRefusal == nil && !writer.isBatchFull }
 
   var tables: FeatureTables {
-    get { replica.state.tables }
-    nonmutating _modify { yield &replica.state.tables }
+    get { store.state.tables }
+    nonmutating _modify { yield &store.state.tables }
   }
 
   func topic(_ topic: Topic) -> (head: TopicHead, start: Offset) {
-    topic.bytes.withUnsafeBytes { replica.state.topic($0) }
+    topic.bytes.withUnsafeBytes { store.state.topic($0) }
   }
 
-  var topicCount: Int { replica.state.topics.count }
+  var topicCount: Int { store.state.topics.count }
 
-  func index(ofTopic name: Bytes) -> Int? { name.withUnsafeBytes { replica.state.topics.index(of: $0) } }
+  func index(ofTopic name: Bytes) -> Int? { name.withUnsafeBytes { store.state.topics.index(of: $0) } }
 
   func visitTopics(at indices: Range<Int>, _ visit: (UnsafeRawBufferPointer, TopicSummary) -> Void) {
-    let topics = replica.state.topics
-    let time = replica.features.time
+    let topics = store.state.topics
+    let time = role.time
     for index in indices { topics.withTopic(at: index) { visit($0, topics.summary(at: index, time)) } }
   }
 
   func newestOffsets(matching filters: [Filter], after offset: Offset, atMost most: Int) -> [Offset]? {
-    replica.state.topics.newest(matching: filters, after: offset, atMost: most)
+    store.state.topics.newest(matching: filters, after: offset, atMost: most)
   }
 
-  func isDeleted(_ record: RecordView) -> Bool { replica.store.state.isDeleted(record) }
+  func isDeleted(_ record: RecordView) -> Bool { store.state.isDeleted(record) }
 
-  func feature<Feature: ShardFeature>(_ type: Feature.Type) -> Feature? { replica.features[type.tag] as? Feature }
+  func feature<Feature: ShardFeature>(_ type: Feature.Type) -> Feature? { features[type.tag] as? Feature }
 
   func refusal(unless requirement: ShardRequirement) -> ShardError? {
     switch requirement {
-    case .leading: replica.isServing ? nil : replica.consensusRefusal() ?? .electing
-    case .upToDate: replica.knowsNewestOffset ? nil : replica.consensusRefusal() ?? .electing
-    case .appending: replica.appendRefusal
+    case .leading: role.isServing ? nil : role.consensusRefusal() ?? .electing
+    case .upToDate: role.knowsNewestOffset ? nil : role.consensusRefusal() ?? .electing
+    case .appending: role.appendRefusal
     }
   }
 
   func observeTurns(_ isOn: Bool, for feature: FeatureTag) {
-    guard isOn != replica.features.turnObservers.contains(feature) else { return }
+    guard isOn != features.turnObservers.contains(feature) else { return }
     if isOn {
-      replica.features.turnObservers.append(feature)
+      features.turnObservers.append(feature)
     } else {
-      replica.features.turnObservers.removeAll { $0 == feature }
+      features.turnObservers.removeAll { $0 == feature }
     }
   }
 
   func runJob(_ step: @escaping (_ rows: Int) -> Bool) {
-    replica.reader.runJob { [self] rows in
-      replica.features.wakeAll()
+    features.reader.runJob { [self] rows in
+      features.wakeAll()
       return step(rows)
     }
   }
 
-  func send(_ reply: ShardReply, to edge: EdgeReactorID?) { replica.features.replies.append((edge, reply)) }
+  func send(_ reply: ShardReply, to edge: EdgeReactorID?) { features.replies.append((edge, reply)) }
 
   func propose(
     _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, paidBy payer: Payer,
     then: @escaping CommandCompletion
   ) -> Proposal? {
-    replica.addCommand(.feature(feature, command, isForServer: payer.isServer), for: purpose, then: then)
+    writer.addCommand(.feature(feature, command, isForServer: payer.isServer), for: purpose, then: then)
   }
 
   func amend(
     _ proposal: Proposal, to command: FeatureMessage, of feature: FeatureTag, then: @escaping CommandCompletion
   ) -> Bool {
-    replica.commandBatch.amend(proposal, to: .feature(feature, command), then: then)
+    writer.amend(proposal, to: .feature(feature, command), then: then)
   }
 
   func append(change: Bytes, to topic: Bytes) {
-    let batch = replica.features.changes ?? PublishBatch()
+    let batch = features.changes ?? PublishBatch()
     let before = batch.records.count
     var draft = RecordDraft()
     draft.flags = .noMessage
     draft.encode(topic: topic.text, properties: change.withUnsafeBytes { Array($0) }, payload: [], into: &batch.records)
     batch.entries.append(PublishEntry(ticket: .none, length: batch.records.count - before, wantsAnswer: false))
-    replica.features.changes = batch
+    features.changes = batch
   }
 
-  func afterProposals(then: @escaping (ShardError?) -> Void) {
-    if replica.commandBatch.isEmpty {
-      replica.afterPendingAppends(then)
-    } else {
-      replica.commandBatch.barriers.append(then)
-    }
-  }
+  func afterProposals(then: @escaping (ShardError?) -> Void) { writer.afterProposals(then) }
 
   func read(
     _ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void
   ) {
     let request = ReadRequest(filters: filters, start: .after(offset), maximumBytes: maximumBytes)
     var scan = LogScan(
-      request, for: Requester(edge: EdgeReactorID(0), ticket: .none), position: offset, committed: replica.committed)
+      request, for: Requester(edge: EdgeReactorID(0), ticket: .none), position: offset, committed: store.committed)
     scan.completion = then
-    replica.features.reads.append(scan)
+    features.read(scan)
   }
 
   // MARK: From the replica to the features
@@ -158,9 +202,9 @@ struct ReplicaFeatureHost: FeatureHost {
     var requester = requester
     requester.identity = request.stamp?.edge
     var problem = ShardError.invalid("this broker does not have feature \(request.feature.value)")
-    if let index = replica.features.all.firstIndex(where: { $0.tag == request.feature }) {
-      let (_, requirement, feature) = replica.features.all[index]
-      replica.features.needsTick[index] = true
+    if let index = features.all.firstIndex(where: { $0.tag == request.feature }) {
+      let (_, requirement, feature) = features.all[index]
+      features.needsTick[index] = true
       if let refusal = refusal(unless: requirement) {
         problem = refusal
       } else {
@@ -182,35 +226,26 @@ struct ReplicaFeatureHost: FeatureHost {
     if let refusal = refusal(unless: .upToDate) { return reply(.failure(refusal)) }
     switch operation {
     case .list(let selection, let after, let limit):
-      reply(.success(replica.state.list(selection, after: after, limit: limit)))
+      reply(.success(store.state.list(selection, after: after, limit: limit)))
     case .remove(let selection):
-      replica.addCommand(.removeOwned(selection), for: .removal) { outcome in
+      writer.addCommand(.removeOwned(selection), for: .removal) { outcome in
         let result = outcome.map { $0 as! OwnedRemoval }
         reply(result.map { OwnedPage(removed: $0.count) })
         if case .success(let removed) = result, let removal = removed.ofFeature {
-          replica.features[selection.kind]?.receive(removal: removal, on: self)
+          features[selection.kind]?.receive(removal: removal, on: self)
         }
       }
     }
   }
 
   func announce(_ event: ShardEvent) {
-    if case .maintenance = event {} else { replica.features.wakeAll() }
-    for entry in replica.features.all { entry.feature.receive(event, on: self) }
+    if case .maintenance = event {} else { features.wakeAll() }
+    for entry in features.all { entry.feature.receive(event, on: self) }
   }
 
-  func tick() {
-    let replica = replica
-    for index in replica.features.all.indices where replica.features.needsTick[index] {
-      let feature = replica.features.all[index].feature
-      let needsTick = feature.tick(on: self)
-      replica.features.needsTick[index] = needsTick
-    }
-  }
-
-  func endTurn() { for tag in replica.features.turnObservers { replica.features[tag]?.receive(.turnEnded, on: self) } }
+  func endTurn() { for tag in features.turnObservers { features[tag]?.receive(.turnEnded, on: self) } }
 
   var gauges: [FeatureGauge: Int] {
-    replica.features.all.reduce(into: [:]) { $0.merge($1.feature.measure(on: self), uniquingKeysWith: +) }
+    features.all.reduce(into: [:]) { $0.merge($1.feature.measure(on: self), uniquingKeysWith: +) }
   }
 }

@@ -22,18 +22,12 @@ public struct MaintenanceAllowance: Sendable {
   }
 }
 
-/// The regular work on the log of one replica: snapshots, erasing, retention, the removal of topics, and the shutdown.
+/// The regular work on the log of one replica: snapshots, erasing, retention, and the shutdown.
 final class ReplicaMaintenance {
-  /// The minimum time between two passes over the topics for expired current values.
-  private static var expiryInterval: TimeSpan { .seconds(5) }
   /// How long a replica waits for an entry that allows a snapshot, or for the other heirs of a split.
   private static var patience: TimeSpan { .seconds(30) }
-  /// The time before a leader repeats a command that was lost.
-  private static var repetition: TimeSpan { .seconds(5) }
   /// A log has at least this many segments for its size, and for its longest age. So it frees its space in small steps.
   private static var segmentsPerLimit: Int { 8 }
-  /// A pass over the topics waits one second for this many of them.
-  private static var topicsPerSecond: Int { 2000 }
 
   private let settings: ReplicaSettings
   private let store: ReplicaStore
@@ -42,13 +36,8 @@ final class ReplicaMaintenance {
   var allowance = MaintenanceAllowance()
   /// The disk had no space for the term and vote. The next tick writes them again.
   var needsHardStateSave = false
-  var isClosing = false
-  /// As the leader: whether a command that visits whole tables is not applied yet.
-  var hasProposedSweep = false
   /// Whether the commands of clients must wait.
   private(set) var isOverwhelmed = false
-  /// As the leader: when it last asked for erasing.
-  private var requestedAt: Instant?
   private var hasClosed = false
   private var lastTrimAt: Instant
   private var lastCleaningAt: Instant
@@ -58,8 +47,6 @@ final class ReplicaMaintenance {
   /// Since when that has waited for an entry, and the newest one then.
   private var idle: (since: Instant, committed: Offset)?
   private var waitsForHeirsSince: Instant?
-  /// When the last pass over the topics began.
-  private var sweptAt = Instant.zero
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore, _ transfers: ReplicaTransfers, at now: Instant) {
     self.settings = settings
@@ -89,7 +76,7 @@ final class ReplicaMaintenance {
     }
     if !store.snapshots.isIdle { writeFinishedSnapshot(into: &output.disk) }
     if diskLevel != .ample { store.removeFallbackSnapshot(into: &output.disk) }
-    if isClosing {
+    if store.isClosing {
       continueClosing(group, at: now, into: &output)
       return false
     }
@@ -107,12 +94,12 @@ final class ReplicaMaintenance {
 
   /// A log that cannot grow needs its maintenance most, but a shutdown must not wait for it.
   private var mayChangeFiles: Bool {
-    (store.log.isAccepting || (store.log.isFull && !isClosing)) && !transfers.isInstalling && !store.isBackfilling
+    (store.log.isAccepting || (store.log.isFull && !store.isClosing)) && !transfers.isInstalling && !store.isBackfilling
   }
 
   /// Call this also when a read or a new segment is done. A flood is faster than one step in each tick.
   func continueErasing(at now: Instant, into output: inout ReplicaOutput) {
-    guard mayChangeFiles, !isClosing, store.births.isEmpty else { return }
+    guard mayChangeFiles, !store.isClosing, store.births.isEmpty else { return }
     let mayBegin = allowance.mayErase && !eraser.isErasing && !waitsForOtherHeirs(at: now)
     guard
       let plan = eraser.nextRead(mayBegin: mayBegin, isSpaceNeeded: diskLevel != .ample, at: now, into: &output.disk)
@@ -188,15 +175,6 @@ final class ReplicaMaintenance {
     store.queue.isEmpty && idle.map { $0.committed == store.committed && now - $0.since >= settings.trimEvery } == true
   }
 
-  /// As the leader.
-  func eraseCommand(isSpaceNeeded: Bool, at now: Instant, wall: WallTime) -> ShardCommand? {
-    guard requestedAt.map({ now - $0 >= Self.repetition }) ?? true,
-      let command = eraser.request(isSpaceNeeded: isSpaceNeeded, wall: wall)
-    else { return nil }
-    requestedAt = now
-    return command
-  }
-
   /// The log was replaced, or the state.
   func restart() {
     eraser = Eraser(store, settings)
@@ -204,6 +182,8 @@ final class ReplicaMaintenance {
   }
 
   private func beginSnapshot(_ group: borrowing RaftGroup, at now: Instant) {
+    precondition(store.births.isEmpty, "after a crash, a snapshot beyond the split would hide the unborn child")
+    precondition(!store.isBackfilling, "a snapshot must not be newer than its log")
     let outline = group.logMetadata(at: store.committed)
     let prepare = store.stateBytes > store.largestStateInTurn ? settings.prepareSnapshot : nil
     let snapshot = store.compute { [state = store.state, lastSize = store.log.snapshotBytes] in
@@ -218,19 +198,6 @@ final class ReplicaMaintenance {
     if let snapshot = store.snapshots.removeFinished(durable: store.log.durable) {
       store.log.writeSnapshot(snapshot, into: &output)
     }
-  }
-
-  /// As the leader: the command that removes expired current values and topics without messages, so that all replicas
-  /// remove the same ones.
-  func sweepCommand(at now: Instant, wall: WallTime) -> ShardCommand? {
-    guard !store.state.isForgetting, !hasProposedSweep else { return nil }
-    let pause = TimeSpan.seconds(store.state.topics.count / Self.topicsPerSecond)
-    let hasExpired = store.state.expiry.isChanging || (store.state.expiry.needsSweep && now - sweptAt >= pause)
-    guard hasExpired || (now - sweptAt >= Self.expiryInterval && store.state.findsExpiredValue(at: wall)) else {
-      return nil
-    }
-    sweptAt = now
-    return .forgetTopics(before: store.state.oldestNeeded)
   }
 
   private func continueClosing(_ group: borrowing RaftGroup, at now: Instant, into output: inout ReplicaOutput) {
@@ -248,7 +215,7 @@ final class ReplicaMaintenance {
 
   /// Reports the end of the shutdown, if one has begun.
   func finishClosing(into output: inout ReplicaOutput) {
-    guard isClosing, !hasClosed else { return }
+    guard store.isClosing, !hasClosed else { return }
     hasClosed = true
     output.facts.append(.closed)
   }

@@ -45,7 +45,7 @@ public enum ReplicaOpener {
       let store = ReplicaStore(
         settings, log: log, state: ShardState(tables: settings.emptyTables), tail: RecentTail(limit: 0), at: now)
       let replica = ShardReplica(settings, store, group: group, seed: seed, at: now)
-      replica.failure = "\(cause)"
+      replica.role.failure = "\(cause)"
       output.facts.append(.unreadable("\(cause)"))
       return replica
     }
@@ -105,22 +105,22 @@ public enum ReplicaOpener {
     output.commits += history.commits
     output.facts.append(.opened(verdict, first: store.log.first, committed: store.committed))
 
-    replica.learnMapOfLog(into: &output)
-    let isAlone = replica.isOnlyReplica || (!settings.isClustered && replica.group.membership.voters.isEmpty)
+    replica.splits.learnMapOfLog(into: &output)
+    let isAlone = replica.role.isOnlyReplica || (!settings.isClustered && replica.role.group.membership.voters.isEmpty)
     if let divergence = store.log.divergence {
-      replica.beginRepair(.diverged(divergence), isStored: true, into: &output)
+      replica.service.beginRepair(.diverged(divergence), isStored: true, into: &output)
     } else if let damage = history.damage, isAlone {
       // A single replica can lose its vote without consequences, but not its data.
-      replica.failure = damage
+      replica.role.failure = damage
       output.facts.append(.damaged(damage))
     } else if let damage = history.damage {
-      replica.beginRepair(.damaged(damage), into: &output)
+      replica.service.beginRepair(.damaged(damage), into: &output)
     } else if finding == .lost, verdict != .fresh, !isAlone {
-      replica.beginRepair(.damaged("the record of term and vote is missing or damaged"), into: &output)
+      replica.service.beginRepair(.damaged("the record of term and vote is missing or damaged"), into: &output)
     } else {
       // A single replica need not wait for messages from others.
-      if replica.isOnlyReplica { replica.group.tick(at: now, into: &replica.consensus) }
-      replica.processEvents(into: &output)
+      if replica.role.isOnlyReplica { replica.role.group.tick(at: now, into: &replica.role.consensus) }
+      replica.replicator.processEvents(into: &output)
     }
     return replica
   }

@@ -25,7 +25,9 @@ final class ReplicaStore {
   /// Uncommitted appends, oldest first.
   private(set) var queue = Queue<PendingAppend>()
   private(set) var pendingBytes = 0
-  private(set) var pendingSplits = 0
+  private var pendingSplits = 0
+  /// The orderly shutdown has begun.
+  var isClosing = false
   var counters = ReplicaCounters()
   /// What the owner has not taken yet.
   var backgroundWork: [any BackgroundWork] = []
@@ -59,6 +61,10 @@ final class ReplicaStore {
   var lastAppended: Offset { Offset(log.next.value - 1) }
   /// The state is newer than the log: the replica has received a snapshot, and the entries before it are in transit.
   var isBackfilling: Bool { lastAppended < state.applied }
+  /// Whether a split is in the queue. The leader appends nothing behind it, because it would store the child's topics.
+  var hasUnappliedSplit: Bool { pendingSplits > 0 }
+  /// Whether the state lacks committed entries, because it is being divided.
+  var isDividing: Bool { births.division != nil }
 
   /// Whether there are no other replicas. The memberships in a log that is being copied are history, and do not count.
   func isOnlyReplica(of group: borrowing RaftGroup) -> Bool { group.isOnlyVoter && !log.isBeingFilled }

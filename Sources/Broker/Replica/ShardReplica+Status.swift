@@ -1,7 +1,6 @@
 internal import Core
 public import FeatureKit
-internal import Journal
-internal import Placement
+public import Journal
 internal import Raft
 internal import Shard
 internal import ShardAPI
@@ -9,57 +8,38 @@ internal import ShardAPI
 extension ShardReplica {
   public var status: ReplicaStatus {
     ReplicaStatus(
-      shard: settings.shard, condition: condition, isServing: isServing, raft: group.status,
-      unfitMembers: unfitMembers, first: store.log.first, committed: committed,
+      shard: store.shard, condition: condition, isServing: role.isServing, raft: role.group.status,
+      unfitMembers: health.unfitMembers, first: store.log.first, committed: store.committed,
       bytes: store.log.retainedBytes,
-      pendingBytes: max(store.pendingBytes, store.log.undurableBytes), topics: state.topics.count,
-      retainedValues: state.topics.retainedCount, keys: state.keys.count, feeds: feeds.count,
-      waitingReads: reader.waitingCount,
-      counters: counters,
-      checkedAt: check.completedAt,
+      pendingBytes: max(store.pendingBytes, store.log.undurableBytes), topics: store.state.topics.count,
+      retainedValues: store.state.topics.retainedCount, keys: store.state.keys.count, feeds: service.feeds.count,
+      waitingReads: service.reader.waitingCount,
+      counters: store.counters,
+      checkedAt: health.check.completedAt,
       // A replica that has stopped reads nothing that could show the end of a failure.
-      readsFailingSince: mayCheck ? check.readsFailingSince : nil, displacement: displacement,
-      topicMemory: store.state.topicMemory, topicMemoryLimit: memory.topics, snapshotBytes: snapshotSizes.next)
-  }
-
-  /// This is the time of ten heartbeats.
-  private static var longestSilence: TimeSpan { .seconds(1) }
-  /// A member may lack this much of the log, and lack it for this long. The rest is in transit.
-  private static var largestLagBytes: Int { 16 << 20 }
-  private static var longestLag: TimeSpan { .seconds(5) }
-
-  /// What a leader knows against the members, see `Unfitness`.
-  var unfitMembers: [UnfitMember] {
-    let others = group.status.members.compactMap { member in unfitness(of: member).map { UnfitMember(member.node, $0) }
-    }
-    return others + (check.segmentDamage == nil ? [] : [UnfitMember(settings.node, .damaged)])
-  }
-
-  private func unfitness(of member: RaftStatus.Member) -> Unfitness? {
-    if clock - member.heardAt > Self.longestSilence { return .silent }
-    if space.fullMembers.contains(member.node) { return .full }
-    // A member that has confirmed nothing to this leader may be gone, however short the log is.
-    if member.match == .zero || member.lag >= Self.longestLag { return .behind }
-    let lacking = store.log.bytes(from: member.match.next) - store.log.bytes(from: committed.next)
-    if lacking > Self.largestLagBytes { return .behind }
-    return damagedMembers.contains(member.node) ? .damaged : nil
+      readsFailingSince: health.mayCheck ? health.check.readsFailingSince : nil, displacement: displacement,
+      topicMemory: store.state.topicMemory, topicMemoryLimit: service.writer.memory.topics,
+      snapshotBytes: snapshotSizes.next)
   }
 
   /// A displacement is reported for as long as the deleted messages were
   /// kept, and at least for an hour.
   private var displacement: ReplicaStatus.Displacement? {
     guard let (age, time) = store.state.expiry.displacement,
-      features.time.milliseconds - time.milliseconds < max(age, 3_600_000)
+      role.time.milliseconds - time.milliseconds < max(age, 3_600_000)
     else { return nil }
-    let largest = admission.writers.shares.first
+    let largest = service.writer.admission.writers.shares.first
     return ReplicaStatus.Displacement(ageMilliseconds: age, writer: largest?.name, percent: largest?.percent ?? 0)
   }
 
   /// Filters for the topics that have had most of the recent messages, while this replica led.
-  public var busiestPrefixes: [(name: String, percent: Int)] { admission.prefixes.shares }
+  public var busiestPrefixes: [(name: String, percent: Int)] { service.writer.admission.prefixes.shares }
+
+  /// The error that has stopped the journal. A replica that is opened from the same files may work.
+  public var diskFailure: DiskError? { if case .failed(let error) = store.log.admission { error } else { nil } }
 
   /// What the features report.
-  public var gauges: [FeatureGauge: Int] { featureHost.gauges }
+  public var gauges: [FeatureGauge: Int] { service.features.host.gauges }
 
   /// How many entries were appended since the log was opened.
   public var appendedCount: UInt64 { store.log.counters.entries }
@@ -75,10 +55,10 @@ extension ShardReplica {
   }
 
   private var condition: ReplicaStatus.Condition {
-    if let failure { return .failed(failure) }
-    if let condition = repair.condition { return condition }
+    if let failure = role.failure { return .failed(failure) }
+    if let condition = role.repair.condition { return condition }
     switch store.log.admission {
-    case .accepting: return space.disk.level == .ample ? check.damage.map { .damaged($0) } ?? .ok : .full
+    case .accepting: return role.space.disk.level == .ample ? health.check.damage.map { .damaged($0) } ?? .ok : .full
     case .full: return .full
     case .failed(let error): return .failed("\(error)")
     // Placement would take the copy for a failed one, and begin it again. On a slow disk it would never end.

@@ -1,13 +1,15 @@
-internal import Clocks
 public import Core
-internal import FeatureKit
 public import Journal
-internal import Raft
+public import Placement
+public import Raft
 public import Shard
 public import ShardAPI
 
-/// One replica of one shard. It connects the journal, consensus, the state and the feeds, and delays every reply until
-/// the data is committed.
+/// One replica of one shard. It connects the journal, consensus, the state and the feeds.
+///
+/// A subscriber's cursor is an offset in this log, and must mean the same message on every broker for ever. But a new
+/// leader can replace entries that are not committed. So an append has no visible effect: its replies wait in a queue,
+/// and the state, the reads and the feeds see it only after the commit.
 ///
 /// ```
 ///            publish ──▶ gate ──▶ journal ──▶ queue ─ ─ ─ committed? ─ ─▶ state ──▶ answers
@@ -15,323 +17,273 @@ public import ShardAPI
 ///                                                                          └──────▶ feeds ──▶ pushes
 /// ```
 ///
-/// Consensus decides what is committed. A single replica commits what its journal reports as durable. If it does not
-/// wait for the disk, it commits what was appended, at the end of the turn.
+/// The worst faults need a rare order of events, such as a power cut during a repair. So the replica does no I/O and
+/// reads no clock. Each event brings its time and fills a `ReplicaOutput`, and a test can repeat any order exactly.
 ///
-/// Invariant: no reply contains anything beyond `committed`.
+/// A single replica runs the same code, and commits what its journal reports as durable. If it does not wait for the
+/// disk, it commits what was appended, at the end of the turn.
 ///
-/// It is a class, because the compiler needs minutes to check the moves of a noncopyable struct of this size.
+/// This type only receives the events and decides the order of the work. Each of its parts knows only those that are
+/// declared before it. A part that causes work for a later one leaves it in an output, and `Replicator.processEvents`
+/// does it before the event ends.
 public final class ShardReplica {
-  public let settings: ReplicaSettings
-
   let store: ReplicaStore
-  var group: RaftGroup
-  /// What consensus has requested and is not done yet. Empty between calls.
-  var consensus = RaftOutput()
-  var spareConsensus: RaftOutput?
-  var admission: PublishAdmission
-  let answers: PendingAnswers
-  var feeds = FeedTable()
-  var epoch = EpochState()
-  var commandBatch = CommandBatch()
-  /// The limit in a command that is not applied yet.
-  var proposedMemory: ShardMemory?
-  /// Whether a command with settings is not applied yet.
-  var hasProposedSettings = false
-  var retention = RetentionWork()
-  var features: FeatureSet
-  var attachments = Attachments()
-  var leaseWatch = LeaseWatch()
-  let reader: ReplicaReader
+  let role: ReplicaRole
   let transfers: ReplicaTransfers
-  let maintenance: ReplicaMaintenance
-  let repair: ReplicaRepair
-  var memberRepairs = MemberRepairs()
-  var check: DiskCheck
-  var failedReads = FailedReads()
-  var damagedMembers = DamagedMembers()
-  var comparer: EntryComparer
-  var space = ShardSpace()
-  var handOver = HandOver()
-  var proof = CommitProof()
-  var failure: String?
-  /// This replica leads, and knows everything that is committed.
-  var isServing = false
-  /// The time of the current event.
-  var clock: Instant
-  var shardClock: ShardClock
-  /// Whether the node's time can be used, see `NodeClock.isUsable`. Until then, the replica does not become a leader,
-  /// because its entries would get a wrong time.
-  public var isTimeUsable = false
-  /// False while the node accepts no connections yet, or is about to hand over because edges cannot reach it. No edge
-  /// and no lease times out then.
-  public var isReachable = true
-  var listeningClock: ListeningClock
+  private let maintenance: ReplicaMaintenance
+  let service: ShardService
+  public let splits: SplitController
+  let health: HealthMonitor
+  let replicator: Replicator
+  private var failedReads = FailedReads()
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore, group: consuming RaftGroup, seed: UInt64, at now: Instant) {
-    let transfers = ReplicaTransfers(store)
-    self.settings = settings
     self.store = store
-    self.group = group
-    self.transfers = transfers
-    admission = PublishAdmission(time: store.state.time)
-    answers = PendingAnswers(settings.shard, store)
-    features = FeatureSet(settings, time: store.state.time)
-    reader = ReplicaReader(settings, store)
+    role = ReplicaRole(settings, store, group: group, seed: seed, at: now)
+    transfers = ReplicaTransfers(store)
     maintenance = ReplicaMaintenance(settings, store, transfers, at: now)
-    repair = ReplicaRepair(settings, store, seed: seed)
-    check = DiskCheck(settings, store, at: now)
-    comparer = EntryComparer(store)
-    clock = now
-    shardClock = ShardClock(at: now)
-    listeningClock = ListeningClock(at: now)
+    service = ShardService(role, maintenance)
+    splits = SplitController(role, service)
+    health = HealthMonitor(role, service, transfers)
+    replicator = Replicator(role, service, splits, health, transfers, maintenance)
   }
 
-  public internal(set) var state: ShardState {
-    _read { yield store.state }
-    _modify { yield &store.state }
-  }
-
-  public internal(set) var counters: ReplicaCounters {
-    _read { yield store.counters }
-    _modify { yield &store.counters }
-  }
-
+  public var settings: ReplicaSettings { _read { yield role.settings } }
+  public var state: ShardState { _read { yield store.state } }
+  public var counters: ReplicaCounters { store.counters }
   /// The newest offset that subscribers may see.
-  public var committed: Offset { state.applied }
+  public var committed: Offset { store.committed }
   public var first: Offset { store.log.first }
+
+  // MARK: What the owner keeps up to date
+
+  /// Whether the node's time can be used, see `NodeClock.isUsable`. Until then, the replica does not become a leader,
+  /// because its entries would get a wrong time.
+  public var isTimeUsable: Bool {
+    get { role.isTimeUsable }
+    set { role.isTimeUsable = newValue }
+  }
+
+  /// False while the node accepts no connections yet, or is about to hand over because edges cannot reach it. No edge
+  /// and no lease times out then.
+  public var isReachable: Bool {
+    get { role.isReachable }
+    set { role.isReachable = newValue }
+  }
+
+  /// The state of the broker's disk. The owner keeps it up to date.
+  public var diskSpace: DiskSpace {
+    get { role.space.disk }
+    set { role.space.disk = newValue }
+  }
+
+  /// The brokers that would be better leaders than this one, the best first. Those in one list are equally good. The
+  /// owner keeps it up to date.
+  public var fitterBrokers: [[NodeID]] {
+    get { health.fitterBrokers }
+    set { health.fitterBrokers = newValue }
+  }
+
+  /// Takes the shard's part of the memory of the smallest broker. A leader accepts only what every broker can load.
+  public func use(memoryBytes: Int) { service.writer.memory = ShardMemory(bytes: memoryBytes, shards: store.map.count) }
+
+  /// Uses these settings, unless it knows newer ones.
+  public func learn(_ new: ClusterSettings) { service.cluster.learn(new) }
+
+  /// Uses this map, unless it knows a newer one.
+  public func learn(_ map: ShardMap) { splits.learn(map) }
+
+  // MARK: Edges
 
   /// Handles a request from an edge.
   public func receive(_ request: ShardRequest, at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
-    clock = now
-    let wall = shardTime(of: wall)
-    guard isServing, request.epoch == epoch.current, epoch.held.isEmpty, !hasUnappliedSplit else {
-      return receiveAroundSplit(request, wall: wall, into: &output)
-    }
-    execute(request, wall: wall, into: &output)
-  }
-
-  func execute(_ request: ShardRequest, wall: WallTime, into output: inout ReplicaOutput) {
-    let requester = Requester(edge: request.edge, ticket: request.ticket, payer: request.payer)
-    switch request.operation {
-    case .publish(let batch):
-      publish(batch, from: request.edge, followsUnanswered: request.followsUnanswered, wall: wall, into: &output)
-    case .unstored(let records): return push(unstored: records, from: request.edge, into: &output)
-    case .read, .history: reader.receive(request, readContext, into: &output)
-    case .interest(let change): changeInterest(change, for: requester, into: &output)
-    case .feature(let feature) where feature.feature == SettingsRequest.feature:
-      handleSettings(feature, from: requester, into: &output)
-    case .feature(let feature) where feature.feature == ProofRequest.feature: handleProofRequest(from: requester)
-    case .feature(let feature): featureHost.handle(feature, from: requester)
-    // This replica has not even received the split. The router does not wait long.
-    case .awaitsEndOfEpoch: break
-    case .owned(let operation): featureHost.handle(operation, from: requester)
-    }
-    if commandBatch.isFull { appendCommands(wall: wall, into: &output) }
-    processEvents(into: &output)
+    role.advance(to: now, wall: wall)
+    service.receive(request, into: &output) { replicator.processEvents(into: &$0) }
   }
 
   /// Ends a turn. Call this when there are no more events for now. The collected commands are appended as one entry.
   public func endTurn(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
-    clock = now
-    let wall = shardTime(of: wall)
-    if !epoch.held.isEmpty { releaseHeldRequests(wall: wall, into: &output) }
-    appendCommands(wall: wall, into: &output)
-    processEvents(into: &output)
+    role.advance(to: now, wall: wall)
+    service.endTurn(into: &output) { replicator.processEvents(into: &$0) }
     // A split always waits. If a power cut undid it, the same shard could be born again at another offset.
-    if !store.cluster.waitsForDisk, isParticipating, !hasUnappliedSplit {
-      group.persisted(upTo: store.lastAppended, generation: group.generation, at: now, into: &consensus)
-      processEvents(into: &output)
+    if !store.cluster.waitsForDisk, role.isParticipating, !store.hasUnappliedSplit {
+      role.group.persisted(upTo: store.lastAppended, generation: role.group.generation, at: now, into: &role.consensus)
+      replicator.processEvents(into: &output)
     }
-    guard isServing, !features.turnObservers.isEmpty else { return }
-    featureHost.endTurn()
-    processEvents(into: &output)
+    guard role.isServing, service.features.observesTurns else { return }
+    service.features.host.endTurn()
+    replicator.processEvents(into: &output)
   }
 
   /// From now on, reads and jobs wait for `continueRead` when this slice is used up.
-  public func limitReads(to slice: TimeSlice) { reader.slice = slice }
+  public func limitReads(to slice: TimeSlice) { service.reader.slice = slice }
 
-  public var hasQueuedReads: Bool { !reader.queue.isEmpty }
+  public var hasQueuedReads: Bool { !service.reader.queue.isEmpty }
 
   /// Does the next part of one read or job that waits for its turn. Call this while the slice is measuring.
   public func continueRead(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
-    clock = now
-    _ = shardTime(of: wall)
-    reader.continueQueued(readContext, into: &output)
-    processEvents(into: &output)
+    role.advance(to: now, wall: wall)
+    service.reader.continueQueued(role.readContext, into: &output)
+    replicator.processEvents(into: &output)
   }
+
+  /// Removes an edge that is gone or cannot be reached. Nothing more is sent to it.
+  public func removeEdge(_ edge: EdgeReactorID) { service.removeEdge(edge) }
+
+  // MARK: Other replicas
+
+  /// Handles a message from another replica of this shard.
+  public func receive(_ message: ReplicaMessage, from node: NodeID, at now: Instant, into output: inout ReplicaOutput) {
+    role.now = now
+    replicator.receive(message, from: node, into: &output)
+  }
+
+  /// Replaces the members by `target`. Voters without the log must be learners first. The leader lets learners vote as
+  /// soon as they have the log.
+  public func changeMembership(
+    to target: Membership, at now: Instant, into output: inout ReplicaOutput
+  ) -> MembershipChangeResult {
+    role.now = now
+    guard role.isServing else { return .notLeader(role.group.leader) }
+    let verdict = role.group.changeMembership(to: target, at: now, into: &role.consensus)
+    replicator.processEvents(into: &output)
+    return verdict
+  }
+
+  /// Transfers the leadership to `target`, or to the voter with the most complete log.
+  public func transferLeadership(
+    to target: NodeID? = nil, at now: Instant, into output: inout ReplicaOutput
+  ) -> TransferResult {
+    role.now = now
+    guard role.isServing else { return .notLeader(role.group.leader) }
+    let verdict = role.group.transferLeadership(to: target, at: now, into: &role.consensus)
+    replicator.processEvents(into: &output)
+    return verdict
+  }
+
+  /// Performs a placement step as the leader of the shard. Refusals are not reported, because the placement controller
+  /// examines the shard again and makes a new plan.
+  public func perform(_ step: PlacementStep, at now: Instant, into output: inout ReplicaOutput) {
+    guard role.isServing, !role.group.membership.isJoint, !splits.isSplitting else { return }
+    if case .transferLeadership(_, let node) = step, node != role.node {
+      _ = transferLeadership(to: node, at: now, into: &output)
+    }
+    if let target = role.group.membership.after(step) { _ = changeMembership(to: target, at: now, into: &output) }
+  }
+
+  // MARK: The disk and other threads
 
   /// The disk has completed a batch, including the syncs.
   public func completed(_ ticket: JournalTicket, at now: Instant, into output: inout ReplicaOutput) {
-    clock = now
+    role.now = now
     store.log.completed(ticket, into: &output.disk)
-    processEvents(into: &output)
+    replicator.processEvents(into: &output)
   }
 
   /// The disk has failed to complete a batch.
   public func failed(_ ticket: JournalTicket, _ error: DiskError, at now: Instant, into output: inout ReplicaOutput) {
-    clock = now
+    role.now = now
     store.log.failed(ticket, error, into: &output.disk)
-    processEvents(into: &output)
+    replicator.processEvents(into: &output)
   }
+
+  /// Handles the result of a read from the disk.
+  public func readCompleted(
+    _ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>, at now: Instant, wall: WallTime,
+    into output: inout ReplicaOutput
+  ) {
+    role.advance(to: now, wall: wall)
+    guard var read = store.finishRead(ticket, result) else { return }
+    let wasForCheck = health.examine(&read, into: &output)
+    if !wasForCheck, !read.hasFailed || !failedReads.hold(read, at: now) { deliver(read, into: &output) }
+    replicator.processEvents(into: &output)
+  }
+
+  private func deliver(_ read: FinishedRead, into output: inout ReplicaOutput) {
+    guard let transfer = transfers.complete(read.ticket) else {
+      return service.reader.resume(after: read, role.readContext, into: &output)
+    }
+    if role.isParticipating { replicator.finish(transfer, with: read, into: &output) }
+  }
+
+  /// Whether a read for the check of the files is in progress.
+  public var isChecking: Bool { health.check.isReading }
+
+  /// Requests the next read for the check of the files, if one is due. Returns its size. The owner sets the pace, for
+  /// all its shards together.
+  public func continueCheck(at now: Instant, into output: inout ReplicaOutput) -> Int? {
+    health.mayCheck ? health.check.readNext(at: now, into: &output) : nil
+  }
+
+  /// Returns the work for other threads. Call this at the end of each turn.
+  public func removeBackgroundWork() -> [any BackgroundWork] { exchange(&store.backgroundWork, with: []) }
+
+  /// Continues with the result of work that has run. A snapshot waits for the next tick.
+  public func finish(_ work: any BackgroundWork, at now: Instant, into output: inout ReplicaOutput) {
+    role.now = now
+    work.markDone()
+    replicator.resumeAfterBackgroundWork(into: &output)
+    replicator.processEvents(into: &output)
+  }
+
+  // MARK: Regular work
 
   /// Handles the passage of time. Call this every 50 to 100 ms.
   public func tick(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
-    clock = now
-    let wall = shardTime(of: wall)
-    learnSettingsOfLog(into: &output)
-    listeningClock.tick(at: now, isReachable: isReachable)
+    role.advance(to: now, wall: wall)
+    service.cluster.learnSettingsOfLog(into: &output)
+    service.features.tickClock()
     store.log.tick(at: now, into: &output.disk)
-    if failure == nil {
-      group.wallTime = wall
-      group.erasedUpTo = state.deletions.erasable?.upperBound ?? .zero
-      group.mayLead = (isTimeUsable && !store.log.isBeingFilled) || isOnlyReplica
-      if isParticipating {
-        let unfit = handOver.fitterBrokers.isEmpty ? [] : unfitMembers
-        handOver.tick(&group, excluding: unfit, at: now, into: &consensus)
-      }
-      if repair.isActive {
-        repair.request(from: group.membership, at: now, into: &output)
-      } else {
-        group.tick(at: now, into: &consensus)
-      }
-      if isServing { memberRepairs.promoteLearners(in: &group, except: damagedMembers, at: now, &consensus) }
-    }
-    processEvents(into: &output)
-    feeds.pushProgress(settings.shard, upTo: committed, expired: store.state.expiry.expiredUpTo, into: &output)
-    reader.tick(at: now)
-    if !epoch.informed.isEmpty { epoch.informed = [] }
-    if isServing {
-      featureHost.tickAttachments()
-      if features.needsTick.contains(true) { featureHost.tick() }
-      appendCommands(wall: wall, into: &output)
-    }
-    tickLeases(wall: wall, into: &output)
-    tickSpace(into: &output)
-    tickProof(into: &output)
-    tickCheck(into: &output)
-    tickSplit(into: &output)
-    runMaintenance(wall: wall, into: &output)
-    processEvents(into: &output)
+    replicator.tick(into: &output)
+    replicator.processEvents(into: &output)
+    service.tick(into: &output)
+    health.tickSpace(into: &output)
+    service.proof.tick(into: &output)
+    for read in failedReads.removeDue(at: now) { deliver(read, into: &output) }
+    health.tickCheck(into: &output)
+    splits.tick(into: &output)
+    runMaintenance(into: &output)
+    replicator.processEvents(into: &output)
   }
 
-  /// The time in this shard, which decides when data expires. `wall` is the node's time. While it cannot be used, the
-  /// time comes from the shard's entries.
-  func shardTime(of wall: WallTime) -> WallTime {
-    shardClock.observe(max(state.time, group.lastTime), at: clock)
-    // Only a leader makes the node's time the shard's. That of a follower can go back, and no entry has ever had it.
-    var advanced = shardClock
-    features.time = advanced.read(at: clock, nodeTime: isTimeUsable || isOnlyReplica ? wall : nil)
-    if isServing { shardClock = advanced }
-    return features.time
+  private func runMaintenance(into output: inout ReplicaOutput) {
+    let wall = role.time
+    if role.failure == nil { role.repair.saveDivergenceIfDue(at: role.now, into: &output.disk) }
+    guard role.isParticipating else { return maintenance.finishClosing(into: &output) }
+    // Messages expire by a log entry. If a majority of the disks is too full for that entry, they would stay full for
+    // ever. The replica then deletes what the entry would let expire.
+    let isStuck = role.space.blocksCommits(store, role.group)
+    let hasTrimmed = maintenance.run(
+      &role.group, diskLevel: role.space.disk.level, at: role.now, wall: wall,
+      keepFrom: { [store] in isStuck ? store.oldestNeeded(at: wall) : store.state.oldestNeeded }, into: &output)
+    service.upkeep.run(hasTrimmed: hasTrimmed, into: &output)
   }
 
-  /// Removes an edge that is gone or cannot be reached. Nothing more is sent to it.
-  public func removeEdge(_ edge: EdgeReactorID) {
-    removeFeed(of: edge)
-    admission.order.remove(edge)
-    epoch.held.removeAll { $0.edge == edge }
-    leaseWatch.edgeLost(at: clock)
-    featureHost.linkClosed(edge)
+  /// Sets the work that the next ticks may begin.
+  public func allow(_ allowance: MaintenanceAllowance) { maintenance.allowance = allowance }
+
+  public var isErasing: Bool { role.isParticipating && maintenance.isErasing }
+
+  /// See `MaintenanceAllowance.firstUndivided`.
+  public var firstUndivided: Offset? {
+    role.isParticipating && !store.isBackfilling ? maintenance.eraser.firstUndivided : nil
   }
 
-  private func removeFeed(of edge: EdgeReactorID) {
-    let wasSweeping = feeds.needsSweep
-    feeds.remove(edge)
-    guard !wasSweeping, feeds.needsSweep else { return }
-    reader.runJob { [unowned self] rows in
-      feeds.sweep(rows: rows)
-      return feeds.needsSweep
-    }
+  public var isEncodingSnapshot: Bool { store.snapshots.isEncoding }
+
+  // MARK: The end
+
+  /// Starts the orderly shutdown. The replica accepts no more requests, waits for everything that was appended, and
+  /// writes a last snapshot. Keep calling `tick`. The fact `closed` reports the end.
+  public func close(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
+    guard !store.isClosing else { return }
+    endTurn(at: now, wall: wall, into: &output)
+    store.isClosing = true
+    role.advance(to: now, wall: wall)
+    runMaintenance(into: &output)
+    replicator.processEvents(into: &output)
   }
 
-  private func push(unstored records: Bytes, from edge: EdgeReactorID, into output: inout ReplicaOutput) {
-    let refusal = isServing || isOnlyReplica ? nil : readRefusal
-    if refusal == nil, !records.isEmpty {
-      return feeds.push(unstored: records, settings.shard, after: committed, into: &output)
-    }
-    discard(unstored: records)
-    let answer = refusal ?? (clock < feeds.completeAt || hasUnappliedSplit ? .electing : nil)
-    output.replies.append(AddressedReply(edge: edge, reply: .unstoredAnswer(settings.shard, answer)))
-  }
-
-  func discard(unstored records: Bytes) {
-    let count = records.withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } }
-    counters.unstoredDiscarded += UInt64(count)
-  }
-
-  private func changeInterest(_ change: InterestChange, for requester: Requester, into output: inout ReplicaOutput) {
-    guard isServing || isOnlyReplica, change.seen <= committed || knowsNewestOffset else {
-      output.replies.append(AddressedReply(edge: requester.edge, reply: .feedEnded(settings.shard, readRefusal)))
-      return
-    }
-    if change.restarts { removeFeed(of: requester.edge) }
-    feeds.change(change, of: requester.edge, committed: committed)
-    let closed = change.add.filter { state.topics.isClosed($0) }
-    let reply = InterestReply(shard: settings.shard, ticket: requester.ticket, liveFrom: committed, closed: closed)
-    output.replies.append(AddressedReply(edge: requester.edge, reply: .interest(reply)))
-  }
-
-  var featureHost: ReplicaFeatureHost { ReplicaFeatureHost(replica: self) }
-
-  /// Handles the events of the journal, of consensus and of the features, until there are no more.
-  func processEvents(into output: inout ReplicaOutput) {
-    while !output.disk.facts.isEmpty || !consensus.isEmpty {
-      if !output.disk.facts.isEmpty { processJournalFacts(into: &output) }
-      processConsensus(into: &output)
-    }
-    while !features.reads.isEmpty { reader.read(features.reads.removeFirst(), readContext, into: &output) }
-    sendFeatureReplies(into: &output)
-  }
-
-  func sendFeatureReplies(into output: inout ReplicaOutput) {
-    guard !features.replies.isEmpty else { return }
-    for (edge, reply) in features.replies {
-      if let edge {
-        output.replies.append(AddressedReply(edge: edge, reply: reply))
-      } else {
-        output.notices.append(reply)
-      }
-    }
-    features.replies.clear()
-  }
-
-  private func processJournalFacts(into output: inout ReplicaOutput) {
-    while !output.disk.facts.isEmpty {
-      switch output.disk.facts.removeFirst() {
-      case .durable(let offset):
-        if !repair.isActive { group.persisted(upTo: offset, generation: group.generation, at: clock, into: &consensus) }
-        group.readable(upTo: offset)
-        store.tail.shrink(durable: offset)
-      case .full, .spaceAvailable: space.announce(store, into: &output)
-      case .snapshotWritten(let offset) where transfers.isAdopting(offset): stateReplaced(into: &output)
-      case .snapshotFailed(let offset) where transfers.isAdopting(offset):
-        if let snapshot = transfers.endInstalling() { group.snapshotInstallFailed(snapshot.mark) }
-      case .snapshotWritten(let offset):
-        store.snapshots.written(offset)
-        check.snapshotWritten(into: &output)
-        if !repair.isActive { group.snapshotTaken(offset) }
-        counters.snapshots += 1
-        output.facts.append(.snapshotWritten(offset))
-      case .snapshotFailed(let offset):
-        store.snapshots.refused(at: clock)
-        output.facts.append(.snapshotRefused(offset))
-      case .trimmed(let first): output.facts.append(.trimmed(first: first))
-      case .erased(let bytes):
-        counters.erasedBytes += UInt64(max(0, bytes))
-        output.facts.append(.erased(bytes: bytes))
-        if isParticipating { maintenance.continueErasing(at: clock, into: &output) }
-      case .erasingFailed(let first): maintenance.eraser.retry(from: first, at: clock)
-      case .failed(let error): fail("\(error)", into: &output)
-      case .hardStateSaved(let state):
-        if !repair.isActive { group.hardStateSaved(state, at: clock, into: &consensus) }
-      case .hardStateFailed: maintenance.needsHardStateSave = true
-      case .divergenceFailed: repair.divergenceRefused(at: clock)
-      case .resetDone:
-        answers.refuseUncommitted(.unknownOutcome, into: &output)
-        stateReplaced(into: &output)
-      case .resetFailed: logRestartRefused(into: &output)
-      }
-    }
-  }
+  /// Call this before a new replica takes the place of this failed one, so that no edge goes on waiting for it.
+  public func retire(into output: inout ReplicaOutput) { service.retire(into: &output) }
 }

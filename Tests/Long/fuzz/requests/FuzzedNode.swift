@@ -139,7 +139,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   private func checkShards() {
     for shard in shards {
       let replica = shard.replica.take()!
-      let failure = replica.failure
+      let failure = replica.role.failure
       shard.replica = consume replica
       insist(failure == nil, "a shard has stopped: \(failure ?? "")")
     }

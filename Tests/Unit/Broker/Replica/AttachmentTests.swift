@@ -51,7 +51,7 @@ private final class Witness: ShardFeature {
       harness.tick()
       harness.settle()
     }
-    return exchange(&harness.replica.featureHost.feature(Witness.self)!.events, with: [])
+    return exchange(&harness.replica.service.features.host.feature(Witness.self)!.events, with: [])
   }
 
   @Test("A request after a missing one has no effect, and ends the attachment")

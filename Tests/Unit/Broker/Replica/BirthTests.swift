@@ -27,7 +27,7 @@ import Testing
   private func beginBirth(at member: Member, of parent: ReplicaGroupHarness) throws -> Birth {
     var birth: Birth?
     parent.run {
-      birth = member.replica!.beginBirth(at: parent.now)
+      birth = member.replica!.splits.beginBirth(at: parent.now)
       return birth != nil
     }
     return try #require(birth)
@@ -48,7 +48,7 @@ import Testing
       member.disk.files = parent.members[index].disk.files.filter { shared.contains($0.key) }
       try birth.log.complete(in: &member.disk, state: birth.makeSnapshot(), term: birth.term)
       try child.start(member)
-      member.replica!.beginAfterBirth(campaigns: birth.campaigns, at: child.now)
+      member.replica!.splits.beginAfterBirth(campaigns: birth.campaigns, at: child.now)
     }
     return child
   }
@@ -87,7 +87,7 @@ import Testing
     parent.stop(member, powerOff: true)
     try parent.start(member)
     #expect(try beginBirth(at: member, of: parent).map == first.map)
-    member.replica!.endBirth(hasFailed: false, at: parent.now)
+    member.replica!.splits.endBirth(hasFailed: false, at: parent.now)
     #expect(parent.run { member.facts.contains(.snapshotWritten(first.map.inherited(by: first.child))) })
   }
 
@@ -97,12 +97,12 @@ import Testing
     let replica = parent.members[0].replica!
     for _ in 0..<3 {
       _ = try beginBirth(at: parent.members[0], of: parent)
-      replica.endBirth(hasFailed: true, at: parent.now)
-      #expect(replica.isLogNeededForBirth)
+      replica.splits.endBirth(hasFailed: true, at: parent.now)
+      #expect(replica.splits.isLogNeededForBirth)
     }
     replica.learn(replica.store.map.completed())
-    #expect(replica.beginBirth(at: parent.now) == nil)
-    #expect(!replica.isLogNeededForBirth)
+    #expect(replica.splits.beginBirth(at: parent.now) == nil)
+    #expect(!replica.splits.isLogNeededForBirth)
   }
 
   @Test(
@@ -116,8 +116,8 @@ import Testing
     known = try beginBirth(at: parent.elect(), of: parent).map.completed()
     try parent.start(late)
     #expect(parent.run { parent.isLevel })
-    #expect(late.replica!.beginBirth(at: parent.now) == nil)
-    #expect(!late.replica!.hasUnbornChild)
+    #expect(late.replica!.splits.beginBirth(at: parent.now) == nil)
+    #expect(!late.replica!.splits.hasUnbornChild)
   }
 
   @Test("A split waits for the disk, even if messages do not")
@@ -125,7 +125,7 @@ import Testing
     let parent = try splitting(1) { $0.cluster.waitsForDisk = false }
     parent.members[0].isStalled = true
     parent.run(milliseconds: 500)
-    #expect(parent.members[0].replica!.hasUnappliedSplit)
+    #expect(parent.members[0].replica!.store.hasUnappliedSplit)
   }
 
   @Test("A replica that is still dividing applies nothing and does not serve, even if it is elected")
@@ -134,12 +134,12 @@ import Testing
     let old = try parent.elect()
     let others = parent.members.filter { $0 !== old }
     for member in others { member.isBusy = true }
-    #expect(parent.run { old.replica!.hasUnbornChild })
+    #expect(parent.run { old.replica!.splits.hasUnbornChild })
     parent.stop(old)
-    #expect(parent.run { others.contains { $0.replica!.group.isReadyToServe } })
+    #expect(parent.run { others.contains { $0.replica!.role.group.isReadyToServe } })
     parent.run(milliseconds: 500)
     #expect(parent.leader == nil)
-    #expect(others.allSatisfy { hasTopic($0) && $0.replica!.isLogNeededForBirth })
+    #expect(others.allSatisfy { hasTopic($0) && $0.replica!.splits.isLogNeededForBirth })
     for member in others { member.isBusy = false }
     parent.step()
     #expect(parent.isLevel && !others.contains(where: hasTopic))
@@ -152,7 +152,7 @@ import Testing
     let member = child.members[2]
     member.isBusy = true
     #expect(child.run { member.replica!.transfers.isInstalling })
-    member.replica!.fail("a test", into: &member.output)
+    member.replica!.service.fail("a test", into: &member.output)
     member.isBusy = false
     child.run(milliseconds: 100)
     #expect(member.committed == .zero && !member.replica!.transfers.isInstalling)
@@ -163,11 +163,11 @@ import Testing
     let parent = try splitting(3)
     let old = try parent.elect()
     parent.cut = [old.node]
-    #expect(parent.run { old.replica!.hasUnappliedSplit })
+    #expect(parent.run { old.replica!.store.hasUnappliedSplit })
     _ = try parent.publishUntilAccepted("c")
     parent.cut = []
     #expect(parent.run { parent.isLevel })
-    #expect(!old.replica!.hasUnappliedSplit && !old.replica!.hasUnbornChild)
+    #expect(!old.replica!.store.hasUnappliedSplit && !old.replica!.splits.hasUnbornChild)
   }
 
   @Test("A child without its snapshot is damaged, and does not replay the entries of its parent")

@@ -39,8 +39,8 @@ import Testing
     settings.plannedMap = try ShardMap(splits: map.splits + [.init(Harness.shard, by: .filter(Filter("other/#")))])
     harness.replica.learn(settings)
     run(seconds: 3)
-    try #require(harness.replica.hasUnbornChild)
-    harness.replica.endBirth(hasFailed: false, at: harness.now)
+    try #require(harness.replica.splits.hasUnbornChild)
+    harness.replica.splits.endBirth(hasFailed: false, at: harness.now)
     run(seconds: 60)
     let others = topics.count { $0.hasPrefix("other") }
     #expect(Seen.all(try harness.page(.earliest, ["#"]).pieces).count == topics.count - others)

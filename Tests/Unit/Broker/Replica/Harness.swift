@@ -242,7 +242,7 @@ extension Harness {
     var request = ShardRequest(
       edge: EdgeReactorID(edge), ticket: ticket(),
       .read(ReadRequest(filters: try filters.map { try Filter($0) }, start: start, maximumBytes: maximumBytes)))
-    request.epoch = replica.epoch.current
+    request.epoch = replica.service.epochs.current
     receive(request)
     return request.ticket
   }

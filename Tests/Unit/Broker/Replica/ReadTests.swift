@@ -71,7 +71,7 @@ import Testing
     while harness.replica.hasQueuedReads {
       harness.publish([Draft("t/0", "x")])
       harness.settle()
-      harness.replica.reader.continueQueued(harness.replica.readContext, into: &output)
+      harness.replica.service.reader.continueQueued(harness.replica.role.readContext, into: &output)
     }
     harness.replies += output.replies
     let page = try #require(harness.takeRead(ticket)).result.get()
@@ -90,7 +90,7 @@ import Testing
     harness.receive(request)
     var output = ReplicaOutput()
     for _ in 0..<20 {
-      harness.replica.reader.continueQueued(harness.replica.readContext, into: &output)
+      harness.replica.service.reader.continueQueued(harness.replica.role.readContext, into: &output)
     }
     harness.replies += output.replies
     #expect(Seen.all(try #require(harness.takeRead(request.ticket)).result.get().pieces).count == 500)
@@ -108,7 +108,7 @@ import Testing
       while !harness.reads.isEmpty { harness.read() }
       return ticket
     }
-    #expect((128..<256).contains(harness.replica.reader.queue.count))
+    #expect((128..<256).contains(harness.replica.service.reader.queue.count))
     #expect(tickets.contains { if case .failure(.overloaded)? = harness.takeRead($0)?.result { true } else { false } })
   }
 
@@ -123,7 +123,7 @@ import Testing
     try #require(harness.replica.hasQueuedReads)
     var output = ReplicaOutput()
     while harness.replica.hasQueuedReads {
-      harness.replica.reader.continueQueued(harness.replica.readContext, into: &output)
+      harness.replica.service.reader.continueQueued(harness.replica.role.readContext, into: &output)
     }
     harness.replies += output.replies
     #expect(Seen.all(try #require(harness.takeRead(ticket)).result.get().pieces).map(\.topic) == topics)

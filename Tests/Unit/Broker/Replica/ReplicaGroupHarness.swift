@@ -28,7 +28,7 @@ final class ReplicaGroupHarness {
 
     init(_ node: NodeID) { self.node = node }
     var isUp: Bool { query { _ in true } ?? false }
-    var isServing: Bool { query { $0.isServing } ?? false }
+    var isServing: Bool { query { $0.role.isServing } ?? false }
     var committed: Offset { query { $0.committed } ?? .zero }
     var lastAppended: Offset { query { $0.store.lastAppended } ?? .zero }
     var first: Offset { query { $0.first } ?? .zero }

@@ -114,7 +114,7 @@ struct RuleTests {
       harness.run(seconds: 1)
     }
     var count: UInt64?
-    harness.replica.preview(try harness.settings(["a": limits])) { count = try? $0?.get() }
+    harness.replica.service.retention.preview(try harness.settings(["a": limits])) { count = try? $0?.get() }
     harness.endTurn()
     harness.finishWork()
     try harness.use(["a": limits], after: 0)

@@ -32,7 +32,7 @@ final class TestEdges {
   }
 
   private func isAttached(_ edge: UInt32, to replica: ShardReplica) -> Bool {
-    replica.attachments[EdgeIdentity(UInt64(edge))]?.address != nil
+    replica.service.features.attachments[EdgeIdentity(UInt64(edge))]?.address != nil
   }
 }
 

@@ -48,7 +48,7 @@ import Testing
   @Test("The memory of the smallest broker limits the consumers, and the limit survives a restart")
   func memory() throws {
     let harness = try Harness()
-    harness.replica.memory = ShardMemory(bytes: 1 << 20)
+    harness.replica.service.writer.memory = ShardMemory(bytes: 1 << 20)
     for number in 0..<1000 { send(harness, .open(name: "n\(number)", filters: [try Filter("a/#")], cursor: cursor(1))) }
     harness.endTurn()
     harness.settle()

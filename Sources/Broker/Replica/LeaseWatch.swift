@@ -1,7 +1,4 @@
 internal import Core
-internal import Journal
-internal import Shard
-internal import ShardAPI
 
 /// Measures how long a leader has accepted messages without a break. Only this time counts against a lease: an
 /// election, a full disk, a paused process or an unreachable leader is not the producer's fault.
@@ -45,34 +42,5 @@ struct LeaseWatch {
     if let graceEndsAt, now < graceEndsAt { return nil }
     graceEndsAt = nil
     return now - first
-  }
-}
-
-extension ShardReplica {
-  /// Closes the topics whose producers have disappeared.
-  func tickLeases(wall: WallTime, into output: inout ReplicaOutput) {
-    guard isServing, isReachable, leaseWatch.isDue(at: clock), appendRefusal == nil, space.refusal(from: .low) == nil
-    else { return }
-    guard let reachable = leaseWatch.beginCheck(at: clock) else { return }
-    let part = leaseWatch.nextPart(of: store.state.leaseCount)
-    if !part.isEmpty { closeExpiredTopics(in: part, reachable: reachable, wall: wall, into: &output) }
-  }
-
-  /// The compiler copies the whole state for this, which a shard without leases must not pay for.
-  @inline(never) private func closeExpiredTopics(
-    in part: Range<Int>, reachable: TimeSpan, wall: WallTime, into output: inout ReplicaOutput
-  ) {
-    let expired = state.expiredLeases(in: part, at: wall, reachable: reachable)
-    guard !expired.isEmpty else { return }
-    let batch = PublishBatch()
-    var draft = RecordDraft()
-    draft.flags = [.text, .close]
-    for topic in expired {
-      if topic.withUnsafeBytes({ admission.gate.hasRecords(of: $0) }) { continue }
-      let before = batch.records.count
-      draft.encode(topic: topic.text, type: Lease.failedType, payload: [], into: &batch.records)
-      batch.entries.append(PublishEntry(ticket: .none, length: batch.records.count - before, wantsAnswer: false))
-    }
-    if !batch.entries.isEmpty { publish(batch, from: EdgeReactorID(0), wall: wall, into: &output) }
   }
 }

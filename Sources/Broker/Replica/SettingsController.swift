@@ -1,38 +1,56 @@
-public import Core
+internal import Core
 internal import FeatureKit
 internal import Journal
 internal import Raft
 internal import Shard
 internal import ShardAPI
 
-/// The settings of the cluster. The log of shard 0 decides each change. The leader of each shard acts on the newest ones
-/// that it knows.
-extension ShardReplica {
+/// Reads and changes the settings of the cluster. The log of shard 0 decides each change. The leader of each shard acts
+/// on the newest ones that it knows.
+final class SettingsController {
+  private let store: ReplicaStore
+  private let role: ReplicaRole
+  private let writer: LogWriter
+  private let features: FeatureSet
+  private let retention: RetentionController
+  /// Whether a command with settings is not applied yet.
+  private var hasProposedSettings = false
+
+  init(_ role: ReplicaRole, _ writer: LogWriter, _ features: FeatureSet, _ retention: RetentionController) {
+    store = role.store
+    self.role = role
+    self.writer = writer
+    self.features = features
+    self.retention = retention
+  }
+
   /// Uses these settings, unless it knows newer ones.
-  public func learn(_ new: ClusterSettings) {
+  func learn(_ new: ClusterSettings) {
     if new.version > store.cluster.version { store.cluster = new }
   }
 
   func learnSettingsOfLog(into output: inout ReplicaOutput) {
-    guard state.settings?.version ?? 0 > store.cluster.version, let stored = state.settings else { return }
+    guard store.state.settings?.version ?? 0 > store.cluster.version, let stored = store.state.settings else { return }
     learn(stored)
     output.facts.append(.settingsLearned(stored))
   }
 
-  /// A standalone node can get new settings from its options. Outdated ones would return from the log if it lost its own
-  /// copy.
-  func refreshSettingsInLog(wall: WallTime, into output: inout ReplicaOutput) {
-    guard state.settings != nil, state.settings != store.cluster, !hasProposedSettings, appendRefusal == nil else {
+  /// A standalone node can get new settings from its options. If it then lost its settings file, the old ones would
+  /// return from the log. So the log gets the new ones, too.
+  func refreshSettingsInLog(into output: inout ReplicaOutput) {
+    guard store.state.settings != nil, store.state.settings != store.cluster, !hasProposedSettings,
+      role.appendRefusal == nil
+    else {
       return
     }
     propose(store.cluster) { _ in }
-    appendCommands(wall: wall, into: &output)
+    writer.appendCommands(into: &output)
   }
 
   /// As the leader of shard 0: see `ClusterSettings.allowedShards`.
   func allowNextSplit() {
     let count = store.map.count
-    guard settings.shard == SettingsRequest.shard, store.cluster.allowedShards <= count, store.map.isComplete,
+    guard store.shard == SettingsRequest.shard, store.cluster.allowedShards <= count, store.map.isComplete,
       store.cluster.plannedMap.count > count, !hasProposedSettings
     else { return }
     var new = store.cluster
@@ -44,14 +62,14 @@ extension ShardReplica {
   private func propose(_ new: ClusterSettings, then: @escaping CommandCompletion) {
     hasProposedSettings = true
     // A lower retention is a way out of a full disk.
-    addCommand(.useSettings(new), for: .removal) { [unowned self] outcome in
+    writer.addCommand(.useSettings(new), for: .removal) { [unowned self] outcome in
       hasProposedSettings = false
       then(outcome)
     }
   }
 
-  func handleSettings(_ encoded: FeatureRequest, from requester: Requester, into output: inout ReplicaOutput) {
-    let host = featureHost
+  func handle(_ encoded: FeatureRequest, from requester: Requester, into output: inout ReplicaOutput) {
+    let host = features.host
     func reply(_ result: Result<SettingsAnswer, ShardError>) {
       host.send(.answer(FeatureAnswer(shard: host.shard, ticket: requester.ticket, result: result)), to: requester.edge)
     }
@@ -63,7 +81,7 @@ extension ShardReplica {
     learnSettingsOfLog(into: &output)
     switch request {
     case .preview(let new):
-      preview(new) { [store] count in
+      retention.preview(new) { [store] count in
         let result = count?.map(Optional.some) ?? .success(nil)
         reply(result.map { SettingsAnswer(settings: store.cluster, deletedMessages: $0) })
       }

@@ -5,27 +5,42 @@ internal import Raft
 internal import Shard
 internal import ShardAPI
 
-/// Committing. Appended entries have no visible effect before this.
-extension ShardReplica {
+/// Applies committed entries. Before this, an appended entry has no visible effect.
+final class Committer {
+  private let store: ReplicaStore
+  private let role: ReplicaRole
+  private let service: ShardService
+  private let splits: SplitController
+
+  init(_ role: ReplicaRole, _ service: ShardService, _ splits: SplitController) {
+    store = role.store
+    self.role = role
+    self.service = service
+    self.splits = splits
+  }
+
+  private var answers: PendingAnswers { service.writer.answers }
+  private var feeds: FeedService { service.feeds }
+
   /// Commits everything up to `offset`: applies it to the state, answers the waiting requests, and pushes to the feeds.
   func commit(upTo offset: Offset, into output: inout ReplicaOutput) {
     commitUntilSplit(upTo: offset, into: &output)
-    while hasUnappliedSplit, store.queue[0].isSplit, store.queue[0].last <= offset {
-      if !isDividing { beginDivision() }
+    while store.hasUnappliedSplit, store.queue[0].isSplit, store.queue[0].last <= offset {
+      if !store.isDividing { beginDivision() }
       guard store.births.division?.half.isDone != false else { return }
       let division = store.births.division.take()
       guard apply(store.dequeue(), resultingIn: division?.half.removeResult() ?? nil, into: &output) else { return }
-      if let child = division?.child { splitApplied(child, into: &output) }
+      if let child = division?.child { splits.splitApplied(child, into: &output) }
       commitUntilSplit(upTo: offset, into: &output)
     }
   }
 
-  /// It does nothing if a received snapshot already contains the split.
+  /// Begins to compute the parent's half of the state, unless a received snapshot already contains the split.
   private func beginDivision() {
-    guard let child = UnbornChild(of: state, at: store.queue[0]) else { return }
+    guard let child = UnbornChild(of: store.state, at: store.queue[0]) else { return }
     store.births.division = (child, store.compute { child.makeParentState() })
-    // The followers divide at the same time, and the child has no majority until they have.
-    group.announceCommit(into: &consensus)
+    // The child has no majority until the followers have divided, too. They should not wait for the next heartbeat.
+    role.group.announceCommit(into: &role.consensus)
   }
 
   private func commitUntilSplit(upTo offset: Offset, into output: inout ReplicaOutput) {
@@ -39,12 +54,10 @@ extension ShardReplica {
       answers.answer(appended.pendingReplies)
     }
     guard moved else { return }
-    admission.gate.discardApplied(upTo: committed)
-    answers.flush(into: &output)
-    if hasCommands { learnSettingsOfLog(into: &output) }
-    if hasCommands, isServing { featureHost.announce(.applied) }
-    feeds.push(
-      settings.shard, upTo: committed, expired: store.state.expiry.expiredUpTo, counting: &counters, into: &output)
+    service.writer.finishCommit(into: &output)
+    if hasCommands { service.cluster.learnSettingsOfLog(into: &output) }
+    if hasCommands, role.isServing { service.features.host.announce(.applied) }
+    feeds.pushOffered(into: &output)
   }
 
   /// Returns false if the state cannot apply an entry. Then nothing more is served from this shard.
@@ -52,22 +65,26 @@ extension ShardReplica {
     _ appended: PendingAppend, resultingIn computed: ShardState? = nil, into output: inout ReplicaOutput
   ) -> Bool {
     answers.outcomes.clear()
-    let before = committed
-    if let computed, before >= settings.inherited { state = computed }
-    // Inherited entries would result in the state of the parent.
-    let problem = before < settings.inherited ? .erased(before.next) : applyEntries(appended.bytes)
+    let before = store.committed
+    if let computed, before >= role.settings.inherited {
+      precondition(computed.applied == before.next, "entries were applied while the state was divided")
+      store.state = computed
+    }
+    // A child that replayed the entries from before its split would get its parent's state. It needs a snapshot, as if
+    // they were erased.
+    let problem = before < role.settings.inherited ? .erased(before.next) : applyEntries(appended.bytes)
     if let problem {
       if case .erased = problem {
         answers.refuse(appended.pendingReplies, .unknownOutcome)
-        beginRepair(.outdated("\(problem)"), into: &output)
+        service.beginRepair(.outdated("\(problem)"), into: &output)
         return false
       }
       answers.refuse(appended.pendingReplies, .journalFailed("\(problem)"))
-      fail("\(problem)", into: &output)
+      service.fail("\(problem)", into: &output)
       return false
     }
-    if settings.reportsCommits { output.commits.append(appended.bytes) }
-    store.keep(appended, newEntries: committed.value - before.value, hasCommands: !answers.outcomes.isEmpty)
+    if role.settings.reportsCommits { output.commits.append(appended.bytes) }
+    store.keep(appended, newEntries: store.committed.value - before.value, hasCommands: !answers.outcomes.isEmpty)
     return true
   }
 
@@ -77,7 +94,7 @@ extension ShardReplica {
     let problem: ShardStateError? = bytes.withUnsafeBytes { memory in
       var at = 0
       for entry in RecordSequence(trusting: memory) {
-        if entry.offset <= state.applied {
+        if entry.offset <= store.state.applied {
           // A received snapshot, or the computed state, already contains this entry.
           at += entry.length
           continue

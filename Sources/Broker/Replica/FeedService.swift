@@ -1,0 +1,92 @@
+internal import Core
+internal import FeatureKit
+internal import Shard
+internal import ShardAPI
+
+/// Opens and ends the feeds of the edges, and pushes messages to them.
+final class FeedService {
+  private let store: ReplicaStore
+  private let role: ReplicaRole
+  private let reader: ReplicaReader
+  private var table = FeedTable()
+
+  init(_ role: ReplicaRole, _ reader: ReplicaReader) {
+    store = role.store
+    self.role = role
+    self.reader = reader
+  }
+
+  var count: Int { table.count }
+  var isEmpty: Bool { table.isEmpty }
+
+  /// Gives the edges time to open their feeds at a new leader, see `FeedTable.completeAt`.
+  func awaitEdges() { table.completeAt = role.now + FeedTable.openingTime }
+
+  func changeInterest(_ change: InterestChange, for requester: Requester, into output: inout ReplicaOutput) {
+    guard role.isServing || role.isOnlyReplica, change.seen <= store.committed || role.knowsNewestOffset else {
+      output.replies.append(AddressedReply(edge: requester.edge, reply: .feedEnded(store.shard, role.readRefusal)))
+      return
+    }
+    if change.restarts { removeFeed(of: requester.edge) }
+    table.change(change, of: requester.edge, committed: store.committed)
+    let closed = change.add.filter { store.state.topics.isClosed($0) }
+    let reply = InterestReply(shard: store.shard, ticket: requester.ticket, liveFrom: store.committed, closed: closed)
+    output.replies.append(AddressedReply(edge: requester.edge, reply: .interest(reply)))
+  }
+
+  func removeFeed(of edge: EdgeReactorID) {
+    let wasSweeping = table.needsSweep
+    table.remove(edge)
+    guard !wasSweeping, table.needsSweep else { return }
+    reader.runJob { [unowned self] rows in
+      table.sweep(rows: rows)
+      return table.needsSweep
+    }
+  }
+
+  func endAll(into output: inout ReplicaOutput) {
+    for edge in table.removeAll() {
+      output.replies.append(AddressedReply(edge: edge, reply: .feedEnded(store.shard, role.readRefusal)))
+    }
+  }
+
+  /// Ends all feeds. Returns their edges, which the caller must inform.
+  func removeAll() -> [EdgeReactorID] { table.removeAll() }
+
+  // MARK: Committed messages
+
+  func beginBatch() { table.beginBatch() }
+
+  func offer(_ topic: UnsafeRawBufferPointer, at range: Range<Int>, of batch: Bytes) {
+    table.offer(topic, at: range, of: batch)
+  }
+
+  func endBatch(_ batch: Bytes) { table.endBatch(batch) }
+
+  func pushOffered(into output: inout ReplicaOutput) {
+    table.push(
+      store.shard, upTo: store.committed, expired: store.state.expiry.expiredUpTo, counting: &store.counters,
+      into: &output)
+  }
+
+  func pushProgress(into output: inout ReplicaOutput) {
+    table.pushProgress(store.shard, upTo: store.committed, expired: store.state.expiry.expiredUpTo, into: &output)
+  }
+
+  // MARK: Unstored messages
+
+  func push(unstored records: Bytes, from edge: EdgeReactorID, into output: inout ReplicaOutput) {
+    let refusal = role.isServing || role.isOnlyReplica ? nil : role.readRefusal
+    if refusal == nil, !records.isEmpty {
+      return table.push(unstored: records, store.shard, after: store.committed, into: &output)
+    }
+    discard(unstored: records)
+    let answer = refusal ?? (role.now < table.completeAt || store.hasUnappliedSplit ? .electing : nil)
+    output.replies.append(AddressedReply(edge: edge, reply: .unstoredAnswer(store.shard, answer)))
+  }
+
+  func discard(unstored records: Bytes) {
+    let count = records.withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } }
+    store.counters.unstoredDiscarded += UInt64(count)
+  }
+}

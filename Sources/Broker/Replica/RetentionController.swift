@@ -1,0 +1,170 @@
+internal import Core
+internal import FeatureKit
+internal import Journal
+internal import Shard
+internal import ShardAPI
+
+/// What a leader does for the retention: proposes rules and expiry, and counts the log for them. See `Expiry`.
+final class RetentionController {
+  /// A count of what other rules would delete, for an operator.
+  private final class Preview {
+    let rules: RetentionRules
+    var result: Result<UInt64, ShardError>?
+    var askedAt: Instant
+    /// Gets nil if the count is not done, so that the request does not time out.
+    var answer: ((Result<UInt64, ShardError>?) -> Void)?
+
+    init(_ rules: RetentionRules, at now: Instant) {
+      self.rules = rules
+      askedAt = now
+    }
+  }
+
+  private static let mostPreviews = 4
+  /// The longest wait for an answer, and the time for which a count continues without a question.
+  private static let previewPause = (answer: TimeSpan.seconds(1), question: TimeSpan.seconds(5))
+  private static var countedBytesPerPage: Int { 1 << 20 }
+
+  private let store: ReplicaStore
+  private let role: ReplicaRole
+  private let writer: LogWriter
+  private let reader: ReplicaReader
+  private let features: FeatureSet
+  private let maintenance: ReplicaMaintenance
+  /// Whether a command is not applied yet.
+  private var isProposing = false
+  private var isCounting = false
+  /// A count that has failed is not repeated before this time.
+  private var countsAt = Instant.zero
+  private var previews: [Preview] = []
+
+  init(
+    _ role: ReplicaRole, _ writer: LogWriter, _ reader: ReplicaReader, _ features: FeatureSet,
+    _ maintenance: ReplicaMaintenance
+  ) {
+    store = role.store
+    self.role = role
+    self.writer = writer
+    self.reader = reader
+    self.features = features
+    self.maintenance = maintenance
+  }
+
+  func tick(into output: inout ReplicaOutput) {
+    if !previews.isEmpty { tickPreviews() }
+    guard role.appendRefusal == nil else { return }
+    proposeDueCommand()
+    writer.appendCommands(into: &output)
+    guard !isCounting, !isProposing, role.now >= countsAt,
+      let census = Census(for: store.state.expiry)
+    else { return }
+    isCounting = true
+    count(census, while: { [store] in census.isAwaited(by: store.state.expiry) }) { [unowned self] result in
+      isCounting = false
+      guard case .success(let census) = result else { return countsAt = role.now + .seconds(1) }
+      propose(.count(census))
+    }
+  }
+
+  /// New rules come first, so nothing expires under rules that the leader knows to be outdated.
+  func proposeDueCommand() {
+    writer.use(store.rules)
+    guard !isProposing else { return }
+    let (wanted, current) = (store.rules, store.state.expiry.rules)
+    if wanted.version >= max(1, current.version), !wanted.hasSameLimits(as: current) {
+      // A command takes an offset, which users see as a hole between the positions of their messages. So a shard with
+      // only the default limits writes them into its log when the first message must expire.
+      let isNeeded = current.version > 0 || wanted.areSpecific || store.state.expiry.isDue(at: role.time, under: wanted)
+      if isNeeded, !store.state.expiry.isChanging { propose(.useRules(wanted)) }
+    } else if store.state.expiry.isDue(at: role.time, under: current) {
+      propose(.expire)
+    } else if store.state.expiry.hasGuesses, maintenance.eraser.firstUndivided == nil {
+      propose(.recount)
+    }
+  }
+
+  private func propose(_ command: ShardCommand) {
+    isProposing = true
+    writer.addCleanup(command) { [unowned self] _ in isProposing = false }
+  }
+
+  /// Reads the log page by page, in the turns of the node's own work.
+  private func count(
+    _ census: Census, after position: Offset? = nil, while isWanted: @escaping () -> Bool,
+    then: @escaping (Result<Census, ShardError>) -> Void
+  ) {
+    let start = position ?? Offset(census.range.lowerBound.value - 1)
+    guard role.isServing, isWanted() else { return then(.failure(.electing)) }
+    guard start < census.range.upperBound else { return then(.success(census.finished(at: role.time))) }
+    let request = ReadRequest(
+      filters: [], start: .after(start), maximumBytes: Self.countedBytesPerPage, known: Offset(.max))
+    var scan = LogScan(
+      request, for: Requester(edge: EdgeReactorID(0), ticket: .none, payer: .node), position: start,
+      committed: store.committed)
+    scan.filters = .everything
+    scan.includesExpired = true
+    scan.completion = { [unowned self] result in
+      guard case .success(let page) = result else { return then(result.map { _ in census }) }
+      var census = census
+      for piece in page.pieces {
+        piece.withUnsafeBytes { for record in RecordSequence(trusting: $0) { census.add(record, now: role.time) } }
+      }
+      reader.enqueue(for: .node) { [unowned self, census] _, _ in
+        count(census, after: page.upTo, while: isWanted, then: then)
+      }
+    }
+    features.read(scan)
+  }
+
+  // MARK: Previews
+
+  /// Counts the messages that these settings would delete now, in the way in which they would be deleted.
+  func preview(_ settings: ClusterSettings, then answer: @escaping (Result<UInt64, ShardError>?) -> Void) {
+    let rules = RetentionRules(settings, for: store.shard, in: store.map)
+    guard rules.mayKeepLess(than: store.rules) else { return answer(.success(0)) }
+    if let running = previews.first(where: { $0.rules == rules }) {
+      running.answer.take()?(nil)
+      (running.answer, running.askedAt) = (answer, role.now)
+      return
+    }
+    // The rules of the last change are not in force yet.
+    guard !store.state.expiry.isChanging else { return answer(.failure(.electing)) }
+    guard previews.count < Self.mostPreviews else { return answer(.failure(.overloaded)) }
+    var expiry = store.state.expiry
+    expiry.use(rules, after: store.committed, at: role.time)
+    guard let census = Census(for: expiry) else {
+      return answer(.success(expiry.expire(at: role.time, store.committed)))
+    }
+    let preview = Preview(rules, at: role.now)
+    preview.answer = answer
+    previews.append(preview)
+    count(census, while: { [unowned self] in previews.contains { $0 === preview } }) {
+      [unowned self] result in
+      preview.result = result.map { census in
+        expiry.apply(census, at: store.committed)
+        return census.expiredMessages + expiry.expire(at: role.time, store.committed)
+      }
+      tickPreviews()
+    }
+  }
+
+  private func tickPreviews() {
+    let (pause, now) = (Self.previewPause, role.now)
+    for preview in previews where preview.result != nil || now - preview.askedAt >= pause.answer {
+      guard let answer = preview.answer.take() else { continue }
+      answer(preview.result)
+      if preview.result != nil { previews.removeAll { $0 === preview } }
+    }
+    previews.removeAll { now - $0.askedAt >= pause.question }
+  }
+}
+
+extension ReplicaStore {
+  /// The oldest entry that would be needed after the commands that are due.
+  func oldestNeeded(at time: WallTime) -> Offset {
+    var expiry = state.expiry
+    expiry.use(rules, after: committed, at: time)
+    expiry.expire(at: time, committed)
+    return state.visibility.endsWithinRequest ? state.oldestNeeded : expiry.oldest ?? committed.next
+  }
+}
