@@ -24,6 +24,7 @@ final class Committer {
 
   /// Commits everything up to `offset`: applies it to the state, answers the waiting requests, and pushes to the feeds.
   func commit(upTo offset: Offset, into output: inout ReplicaOutput) {
+    precondition(offset <= role.group.committed, "subscribers would see entries that a new leader can replace")
     commitUntilSplit(upTo: offset, into: &output)
     while store.hasUnappliedSplit, store.queue[0].isSplit, store.queue[0].last <= offset {
       if !store.isDividing { beginDivision() }
@@ -37,6 +38,7 @@ final class Committer {
 
   /// Begins to compute the parent's half of the state, unless a received snapshot already contains the split.
   private func beginDivision() {
+    assert(store.queue[0].first == store.queue[0].last, "a split must be alone in its append")
     guard let child = UnbornChild(of: store.state, at: store.queue[0]) else { return }
     store.births.division = (child, store.compute { child.makeParentState() })
     // The child has no majority until the followers have divided, too. They should not wait for the next heartbeat.

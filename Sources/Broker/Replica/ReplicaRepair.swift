@@ -125,6 +125,7 @@ final class ReplicaRepair {
     if known.divergence == nil, term >= ownTerm, last < store.log.provenCommitted {
       return Divergence(offset: last.next, leader: leader, term: term)
     }
+    precondition(!store.births.isInProgress, "another thread is linking the files that would be deleted")
     incident?.isRestarting = true
     // The replica follows this leader, so its vote in this term belongs to the leader. If the replica has seen a later
     // term, it may have voted for any node in it. It then votes only for itself.
@@ -141,6 +142,7 @@ final class ReplicaRepair {
   /// Returns the consensus with which the replica joins the shard again, after its log was deleted.
   func rejoin(at now: Instant, into output: inout ReplicaOutput) -> RaftGroup {
     guard let hardState = restartState.take() else { preconditionFailure("the log was deleted without a request") }
+    precondition(store.committed == .zero && store.queue.isEmpty, "entries of the deleted log would stay in effect")
     incident = nil
     incarnation = 0
     output.facts.append(.rebuilding)

@@ -80,6 +80,7 @@ final class ReplicaStore {
     pendingBytes -= oldest.cost
     if oldest.isSplit { pendingSplits -= 1 }
     assert(!queue.isEmpty || pendingBytes == 0, "bytes that stay counted would block publishes for good")
+    assert(!queue.isEmpty || pendingSplits == 0, "a split that stays counted would block all appends for good")
     return oldest
   }
 
@@ -121,6 +122,7 @@ final class ReplicaStore {
 
   /// Removes entries that the new leader does not have. Returns the replies that have waited for them, newest first.
   func truncate(from cut: Offset, into output: inout JournalOutput) -> [PendingAppend.PendingReplies] {
+    precondition(cut > committed, "the state contains an entry that would be truncated")
     let droppedBytes = queuedBytes(from: cut, through: log.extent(holding: cut).offsets.upperBound)
     log.truncate(from: cut, droppedBytes: droppedBytes, into: &output)
     var waiting: [PendingAppend.PendingReplies] = []
@@ -136,6 +138,7 @@ final class ReplicaStore {
           first: item.first, last: Offset(cut.value - 1), bytes: kept, cost: item.cost, pendingReplies: .noReply))
       break
     }
+    assert(queue.last?.last ?? .zero < cut, "a truncated entry would be applied")
     return waiting
   }
 

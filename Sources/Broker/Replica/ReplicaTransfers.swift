@@ -101,6 +101,7 @@ final class ReplicaTransfers {
       isInstalling = false
       return group.snapshotInstallFailed(mark)
     }
+    precondition(state.applied == mark.state, "consensus and the state would continue at different offsets")
     installing = (mark, state)
     guard !mark.keepsLog else { return store.log.adopt(file, into: &output) }
     store.log.reset(

@@ -56,6 +56,7 @@ struct SnapshotScheduler: ~Copyable {
   }
 
   mutating func begin(_ snapshot: Computation<Snapshot>, of offset: Offset, at now: Instant) {
+    precondition(isIdle, "the result of one snapshot would be taken for that of another")
     isWanted = false
     next = (offset, snapshot)
     startedAt = now
