@@ -35,8 +35,9 @@ final class AttachedEdge {
     EdgeList.Entry(identity, lostFor: lostFor.count > lostBefore.count ? lostFor : lostBefore)
   }
 
-  /// A node that was stopped must not make each transfer of a rolling restart wait. But the earlier leader may have been
-  /// the only one that the edge could not reach, so it gets a moment.
+  /// Whether the feature should give the edge up. If an earlier leader has already lost it, it is probably stopped, and
+  /// each transfer of a rolling restart would wait the whole grace for it again. But that leader may have been the only
+  /// broker that the edge could not reach, so it gets a short grace.
   func isOverdue(for feature: FeatureTag, grace: TimeSpan, at now: Instant) -> Bool {
     !lostFor.contains(feature) && now - missedAt >= (lostBefore.contains(feature) ? Self.secondGrace : grace)
   }
@@ -146,7 +147,8 @@ extension ReplicaFeatureHost {
       push(Attachment.Signal.attach, pieces: [], to: stamp.edge)
     }
     if edge.listed == edge.entry, tables[EdgeList.self].entries.contains(edge.entry) { return confirm() }
-    // What this leader confirms to the edge, the next one must wait for. With a full disk, serving matters more.
+    // If this leader fails, the next one must wait for the edge before it declares its clients gone. So the edge is in
+    // the log before it is confirmed. If a full disk refuses that, it is confirmed anyway, so that it can serve.
     list(edge, then: confirm)
   }
 

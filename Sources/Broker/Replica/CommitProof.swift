@@ -60,7 +60,7 @@ final class CommitProof {
   func answerRequests() {
     if let last, store.committed > last.committed { noteCommit(store.committed) }
     guard !waiting.isEmpty else { return }
-    // A shard that is overloaded slows its publishers down, and commits all the more.
+    // An overloaded shard refuses some publishes because it is busy committing others. Publishing works there.
     let refusal = role.appendRefusal.flatMap { $0 == .overloaded ? nil : $0 } ?? role.space.refusal(from: .low)
     guard refusal != nil || isRecent else { return }
     let result: Result<ProofRequest, ShardError> = refusal.map { .failure($0) } ?? .success(ProofRequest())
@@ -83,7 +83,7 @@ final class CommitProof {
       }
     }
     answerRequests()
-    // Entries that wait for their commit are the better test.
+    // If entries wait, their commit is the proof. A round could succeed while they are stuck, and hide that.
     guard !waiting.isEmpty, store.queue.isEmpty, let round = roundToAsk(at: role.now) else { return }
     owe(round: round, to: role.node, in: role.group.term)
     for member in role.group.status.members where member.isVoter {

@@ -25,7 +25,8 @@ struct HandOver {
     group.campaignsLast = !fitterBrokers.isEmpty && fitterBrokers.joined().contains(where: group.membership.isVoter)
     guard group.campaignsLast, group.role == .leader else {
       openingSince = nil
-      // After a failed transfer, the same replica is elected again, and must not begin with the short delay.
+      // After a failed transfer, this replica campaigns and leads again. If that reset the patience, a successor with a
+      // slow disk would never get enough time.
       if group.role != .candidate { patience = Self.firstPatience }
       return
     }

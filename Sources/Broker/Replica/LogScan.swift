@@ -191,7 +191,8 @@ struct LogScan {
       examined += end
     }
     if runEnd > runStart { pieces.append(entries.slice(runStart..<runEnd)) }
-    // The next part can meet a newer state, which hides more than this one has.
+    // Messages can be deleted while the scan waits for the disk. The losses so far are settled now, so that the next
+    // part does not report a gap for messages that are already in the page.
     _ = passLosses(upTo: position, &expired, state)
     if bytes > bytesBefore, (bytes - bytesBefore) * LogScan.sparseDivisor < entries.count {
       pieces.replaceSubrange(piecesBefore..., with: [Bytes(joining: pieces[piecesBefore...])])

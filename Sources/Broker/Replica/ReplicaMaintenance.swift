@@ -92,7 +92,8 @@ final class ReplicaMaintenance {
     return isTrimming
   }
 
-  /// A log that cannot grow needs its maintenance most, but a shutdown must not wait for it.
+  /// Maintenance continues on a full disk, because only it can free space. During a shutdown it does not: the last
+  /// snapshot might never fit.
   private var mayChangeFiles: Bool {
     (store.log.isAccepting || (store.log.isFull && !store.isClosing)) && !transfers.isInstalling && !store.isBackfilling
   }
@@ -127,7 +128,8 @@ final class ReplicaMaintenance {
     store.log.trim(before: min(keepFrom, store.snapshots.lastOffset.next), into: &output)
 
     if awaitedSnapshot.map({ $0 <= store.snapshots.olderOffset }) == true { awaitedSnapshot = nil }
-    // Two snapshots must free at least the size of one.
+    // Expired segments can go only when both snapshots have passed them. With a large state, writing those early can
+    // cost far more than it frees. So they are hastened only if the segments are as large as one snapshot.
     let snapshotBytes =
       store.log.snapshotBytes > settings.smallestErasure && diskLevel == .ample ? store.log.snapshotBytes : 0
     let expired = store.log.closedSegments(before: keepFrom)
@@ -151,7 +153,8 @@ final class ReplicaMaintenance {
     awaitedSnapshot = store.committed
   }
 
-  /// A snapshot needs a new entry. If a leader writes none, the replica continues with one snapshot.
+  /// Brings both snapshots beyond the entries that wait to be removed. Two snapshots cannot have the same offset, so an
+  /// idle shard needs a new entry for the second. If no leader writes one, the replica gives up its older snapshot.
   private func hastenSnapshots(at now: Instant, into output: inout JournalOutput) {
     let awaited = max(eraser.awaitedSnapshot ?? .zero, awaitedSnapshot ?? .zero)
     guard awaited > store.snapshots.olderOffset, store.snapshots.isIdle else { return idle = nil }

@@ -34,8 +34,8 @@ public enum ReplicaOpener {
       return try recover(settings, journal: journal, disk: &disk, seed: seed, at: now, into: &output)
     } catch {
       guard case .disk(let cause) = error, cause.kind == .failed || cause.kind == .missing else { throw error }
-      // The node would go on as if the log and its first members were stored, and each later start would find them
-      // lost.
+      // If the log is just being created, the node must not start. It would go on as if the log and its first members
+      // were stored, and each later start would find them lost.
       guard !journal.allowsNewLog, !settings.isClustered || settings.members.voters != [settings.node] else {
         throw error
       }
@@ -97,7 +97,8 @@ public enum ReplicaOpener {
     let store = ReplicaStore(settings, log: log, state: history.state, tail: history.tail, at: now)
     for index in 0..<history.queue.count { store.enqueue(history.queue[index]) }
     store.births.children = history.children
-    // The last run may have copied entries.
+    // The last run may have copied entries from a leader that had erased the messages of a child. No file records that,
+    // so assume it.
     store.births.mapWhileCopying = store.map
     // The last run can have ended before it created the next segment.
     if history.endsWithSplit, history.damage == nil { store.log.endSegment(into: &output.disk) }

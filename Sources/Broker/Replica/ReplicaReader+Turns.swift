@@ -97,7 +97,8 @@ extension ReplicaReader {
     let cuts = store.log.counters.cuts
     enqueue(for: requester.payer) { [unowned self] context, output in
       if let index = searches.firstIndex(of: requester.payer) { searches.remove(at: index) }
-      // After a cut, the topics may be those of a snapshot, in another order.
+      // A snapshot from the leader may have replaced the state while the search waited. Its topics have other indices,
+      // so the search would skip some.
       guard context.canRead, cuts == store.log.counters.cuts, let search = waiting.take() else {
         return answer(requester, .failure(context.refusal), into: &output)
       }

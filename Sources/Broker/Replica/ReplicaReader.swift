@@ -76,7 +76,8 @@ final class ReplicaReader {
         isLast: store.state.topics.areClosed(request.filters))
       answer(requester, .success(page), into: &output)
     case .topics(let after):
-      // A list that lacks the newest topics would let their deletion seem complete.
+      // A client deletes topics by listing them first. If an outdated leader left out the newest ones, the client would
+      // believe that all are gone.
       if let doubt = context.doubt { return answer(requester, .failure(doubt), into: &output) }
       findNames(request, after: after, for: requester, context, into: &output)
     case .state(let offset, let position):

@@ -94,7 +94,8 @@ final class ReplicaTransfers {
   func installIfDecoded(in group: inout RaftGroup, isWanted: Bool, freeBytes: Int, into output: inout JournalOutput) {
     guard let (mark, result) = decoding, let decoded = result.removeResult() else { return }
     decoding = nil
-    // The leader sends it again.
+    // The journal can put a snapshot after its log only if no write is in progress. Otherwise the snapshot is dropped,
+    // and the leader sends it again.
     let isBusy =
       mark.keepsLog && (store.log.isWritingSnapshot || store.log.durable < store.lastAppended || !store.queue.isEmpty)
     guard isWanted, !isBusy, let (file, state) = decoded else {
@@ -112,8 +113,8 @@ final class ReplicaTransfers {
     installing.map { $0.mark.keepsLog && $0.mark.state == snapshot } ?? false
   }
 
-  /// Call this when the journal has emptied the log or adopted a snapshot, or has refused to. Returns the snapshot for which it was asked to,
-  /// if that was the reason.
+  /// Call this when the journal has emptied the log or adopted a snapshot, or has refused to. Returns the received
+  /// snapshot, or nil if the log was emptied for a repair.
   func endInstalling() -> (mark: SnapshotMark, state: ShardState)? {
     isInstalling = false
     return installing.take()

@@ -61,7 +61,7 @@ final class SettingsController {
 
   private func propose(_ new: ClusterSettings, then: @escaping CommandCompletion) {
     hasProposedSettings = true
-    // A lower retention is a way out of a full disk.
+    // An operator frees a full disk by lowering the retention, so a full disk must not refuse this command.
     writer.addCommand(.useSettings(new), for: .removal) { [unowned self] outcome in
       hasProposedSettings = false
       then(outcome)

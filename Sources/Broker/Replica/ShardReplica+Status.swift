@@ -22,8 +22,7 @@ extension ShardReplica {
       snapshotBytes: snapshotSizes.next)
   }
 
-  /// A displacement is reported for as long as the deleted messages were
-  /// kept, and at least for an hour.
+  /// A displacement is reported for as long as the deleted messages were kept, and at least for an hour.
   private var displacement: ReplicaStatus.Displacement? {
     guard let (age, time) = store.state.expiry.displacement,
       role.time.milliseconds - time.milliseconds < max(age, 3_600_000)
@@ -61,7 +60,8 @@ extension ShardReplica {
     case .accepting: return role.space.disk.level == .ample ? health.check.damage.map { .damaged($0) } ?? .ok : .full
     case .full: return .full
     case .failed(let error): return .failed("\(error)")
-    // Placement would take the copy for a failed one, and begin it again. On a slow disk it would never end.
+    // The journal counts as damaged while a snapshot replaces it. If that were reported, placement would begin the copy
+    // again, and on a slow disk it would never end.
     case .damaged(.unfinishedReset) where transfers.isInstalling: return .ok
     case .damaged(let damage): return .failed("\(damage)")
     }

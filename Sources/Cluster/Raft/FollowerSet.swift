@@ -105,7 +105,7 @@ struct FollowerSet: ~Copyable {
   /// take such a membership for the current one, and could elect itself. So it starts with a newer snapshot, which
   /// shows it that its log is incomplete.
   private func mayHaveVoted(_ node: NodeID, in log: borrowing RaftLog) -> Bool {
-    // After a restart, the memberships before the snapshot are unknown.
+    // A leader that has restarted does not know the memberships before its snapshot. Any of them may name the learner.
     !log.memberships.current.isVoter(node) && max(log.snapshot ?? .zero, log.memberships.endOfVote(of: node)) > .zero
   }
 
@@ -194,8 +194,8 @@ struct FollowerSet: ~Copyable {
         }
       }
     case .snapshot(let sending):
-      // If the log starts with its first entry, this does not show whether the snapshot is installed. The reply to the
-      // last chunk does.
+      // A follower that has reached the snapshot's base has installed it. But with a base of 0, or a log that it keeps,
+      // it was there before. Then only its `AppendReply` after the last chunk ends the transfer.
       if !sending.mark.keepsLog, sending.mark.base.offset > .zero, reply.received >= sending.mark.base.offset {
         progress[index].replicate(after: reply.received)
       }
@@ -220,7 +220,9 @@ struct FollowerSet: ~Copyable {
       let keepsLog = rejection.rejected >= log.base.offset
       return beginSnapshot(index, keepsLog: keepsLog, from: log, at: now, &counters, into: &output)
     }
-    // The follower has everything that it acknowledged, so this rejection was sent before the acknowledgement.
+    // The follower rejects an entry that it has acknowledged. Either the rejection is older than the acknowledgement,
+    // or its disk has lost the entry. Only the follower can tell, so the owner asks it. `match` stays, because commits
+    // may have counted it.
     guard rejection.rejected > progress[index].match else {
       output.facts.append(.acknowledgementContradicted(progress[index].node, acknowledged: progress[index].match))
       counters.refused += 1

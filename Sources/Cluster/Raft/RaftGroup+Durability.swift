@@ -52,9 +52,10 @@ extension RaftGroup {
   /// Reports that the term and vote are durable.
   public mutating func hardStateSaved(_ state: HardState, at now: Instant, into output: inout RaftOutput) {
     clock = now
-    // If a newer term or vote is being saved, pending promises depend on that one.
+    // The replica may have entered another term while the disk saved this one. Its promises then wait for that write.
     guard state == hardState, let since = savingSince.take() else { return }
-    // The election does not time out for the time that the disk has taken.
+    // After a slow sync, the deadline may have passed just when the vote can be sent. A new election would waste that
+    // vote, so the time of the sync does not count.
     if leader == nil { electionDeadline = electionDeadline + min(now - since, settings.maximumElectionTimeout) }
     voteIsDurable(into: &output)
     acknowledge(atOnce: hasPendingReply, into: &output)

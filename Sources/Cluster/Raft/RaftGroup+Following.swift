@@ -9,8 +9,8 @@ extension RaftGroup {
     if previous.offset >= log.base.offset, log.term(at: previous.offset) != previous.term {
       guard previous.offset > log.base.offset else { return dispute(at: previous.offset, node, into: &output) }
       guard previous.offset > received else { return reportContradiction(at: previous.offset, node, into: &output) }
-      // This also applies to committed entries: the leader goes back to where the logs agree, and the first entry after
-      // that shows exactly where they begin to differ.
+      // The logs differ here. Even if this entry is committed, it is too early for a dispute, which must name the first
+      // difference. After the rejection, the leader goes back to where the logs agree, and its next entry shows that.
       let hint = log.terms.newest(upTo: previous.offset, termAtMost: previous.term) ?? log.base.offset
       let position = LogPosition(offset: hint, term: log.term(at: hint) ?? log.base.term)
       let rejection = AppendRejection(term: term, rejected: previous.offset, hint: position)
@@ -21,14 +21,15 @@ extension RaftGroup {
     }
     let isNew = known < last
     if isNew {
-      // The entries stay in the cache. They may have arrived together with much larger ones of other shards.
+      // The entries may share a network buffer with much larger ones of other shards. Without a copy, the cache would
+      // keep that whole buffer alive.
       let entries = append.entries.entries(from: known.next).compacted
       let (first, firstTerm) = entries.withUnsafeBytes { memory in
         let entry = RecordView(trusting: memory.baseAddress!)
         return (entry.offset, entry.term)
       }
       guard first > log.last || first > log.provenCommitted else { return dispute(at: first, node, into: &output) }
-      // Entries that came from this same leader cannot conflict.
+      // A leader never changes its own log. If it replaces an entry that it has sent before, it is faulty.
       guard first > received, first <= log.last || firstTerm >= log.terms.lastTerm else {
         return reportContradiction(at: first, node, into: &output)
       }
@@ -49,7 +50,7 @@ extension RaftGroup {
   private mutating func requestState(cutting cut: Offset?, from node: NodeID, into output: inout RaftOutput) {
     if cut != nil { appendToLog(Bytes(), cut: cut, into: &output) }
     received = log.last
-    // Only committed entries are erased.
+    // The leader erases only committed entries, and the rest of this log comes before one of them.
     commit(upTo: log.last, into: &output)
     let rejection = AppendRejection(term: term, rejected: log.last, hint: log.end, needsState: true)
     output.send(.appendRejection(rejection), to: node)

@@ -40,7 +40,7 @@ extension RaftGroup {
     followers.progress = []
     uncommitted.removeAll()
     uncommittedBytes = 0
-    // The whole log now counts as that of this term.
+    // This replica was the leader of the term, so its log matches that leader's without a comparison.
     received = log.last
     acknowledged = .zero
     output.facts.append(.steppedDown(reason, term: term))
@@ -99,8 +99,8 @@ extension RaftGroup {
       self.transfer = nil
     }
     if hasForfeitedLease, transfer == nil, canCampaign {
-      // The target was asked to campaign, and may still do so in this term. In a new term, this replica can have a
-      // lease again.
+      // The transfer has timed out, but `timeoutNow` may still arrive, and the others would then vote despite the
+      // lease. This leader can never trust a lease in this term again. In a new term, that message is outdated.
       becomeFollower(in: term, reason: .transferFailed, into: &output)
       return campaign(.transfer, into: &output)
     }

@@ -50,7 +50,9 @@ extension RaftGroup {
   /// Handles a sender that acts as the leader of `term`. Returns true if it is the leader.
   mutating func acceptLeader(_ node: NodeID, term: Term, into output: inout RaftOutput) -> Bool {
     if term < self.term {
-      // Reply with the newer term. Otherwise a node that cannot be elected would stay isolated forever (§9.6).
+      // This replica has raised its term in an election that it lost, and the others still follow the old leader. It
+      // can neither follow that leader nor win a pre-vote, and would stay isolated. The newer term in this reply makes
+      // the leader step down (§9.6).
       counters.refused += 1
       let reply = HeartbeatReply(term: self.term, sentAt: .zero, received: .zero, durable: .zero)
       output.heartbeatReplies.append(AddressedHeartbeatReply(to: node, reply: reply))

@@ -32,7 +32,9 @@ extension RaftGroup {
     let base = chunk.mark.base
     let isNew = log.last == .zero && log.snapshot == nil
     if incomingSnapshot?.isInstalling != true, chunk.mark.keepsLog {
-      // Otherwise this replica no longer needs it, or does not know that its log is the beginning of the leader's.
+      // `requestState` has asked for this snapshot, and has left the whole log committed. But chunks can be late. If
+      // the replica has reached that state since, it needs none. If it has uncommitted entries, they may differ from
+      // the leader's, and must not stay below the new state.
       guard committed == log.last, max(log.last, log.snapshot ?? .zero) < chunk.mark.state else {
         incomingSnapshot = nil
         return acknowledge(atOnce: true, into: &output)

@@ -2,6 +2,17 @@ public import Core
 
 /// One replica of a Raft group, which agrees with the others on one log.
 ///
+/// An acknowledged message must survive the loss of any minority of brokers, and have the same offset on all of them.
+/// Raft gives both, and its log is the one that subscribers read. Three things here differ from the usual setting:
+///
+/// - The log is the data, and not only the way to a state. It can hold a year of messages, so this type knows only the
+///   terms and the newest entries, and asks its owner for older ones. A snapshot does not replace the entries before
+///   it: a new follower gets the state first, and then copies them.
+/// - Many groups share an event loop with clients. If one waited for a sync, all would miss their heartbeats. So
+///   nothing waits for the disk, and only the promises that depend on a write are held back.
+/// - Disks lose what they have confirmed, which Raft's proof excludes. If two of three replicas lose a committed entry
+///   and elect a leader, Raft would make the third delete the last copy. Here it refuses, see `Dispute`.
+///
 /// ```
 ///                    no leader heard                         majority would vote
 ///   ┌────────── follower ──────────────▶ pre-candidate ──────────────▶ candidate
@@ -54,8 +65,8 @@ public struct RaftGroup: ~Copyable {
   var hurriesUntil: Instant?
   /// The elections in which this replica has voted since it last knew a leader.
   var electionsWithoutLeader = 0
-  /// When the last message from a leader was received. Initially, this is the start of the replica, because it may have
-  /// forgotten a leader (§4.2.3).
+  /// When the last message from a leader was received. Initially, this is the start of the replica: just before a
+  /// restart, it may have answered a heartbeat, and that leader's lease relies on it not voting (§4.2.3).
   var leaderHeardAt: Instant
   /// The votes of the current election, as a candidate or pre-candidate.
   var tally = VoteTally()
@@ -94,8 +105,8 @@ public struct RaftGroup: ~Copyable {
       settings.minimumElectionTimeout < settings.maximumElectionTimeout
         && settings.heartbeatInterval < settings.minimumElectionTimeout)
     let terms = summary.terms
-    // Entries of a later term prove that term, in case of a crash between the two writes. A vote in that term cannot
-    // have counted, because it would have been durable before it was sent.
+    // A crash can come after the entries of a new term are written, and before the term is. The entries then prove the
+    // term. No vote is forgotten, because a vote is sent only when it is durable.
     let isNewer = terms.lastTerm > hardState.term
     // Read no property before all are set: release builds have released a property here that was not set yet.
     self.settings = settings
@@ -152,7 +163,8 @@ public struct RaftGroup: ~Copyable {
     if role == .leader {
       tickLeader(into: &output)
     } else if now >= electionDeadline + (campaignsLast ? settings.maximumElectionTimeout : .zero), isHardStateDurable {
-      // While the vote of one term is not saved, the next term would only put more work before it.
+      // If a sync takes longer than the election timeout, each new term would queue another sync behind the last one,
+      // and no vote would ever be durable in time. So no election begins while a vote is being saved.
       if canCampaign { campaign(.preVote, into: &output) } else { resetElectionTimer() }
     } else if let hurriesUntil, now < hurriesUntil, term == log.term(at: settings.inherited), canCampaign {
       campaign(.preVote, into: &output)
@@ -179,7 +191,8 @@ public struct RaftGroup: ~Copyable {
   mutating func resetElectionTimer() {
     let spread = settings.maximumElectionTimeout.nanoseconds - settings.minimumElectionTimeout.nanoseconds
     let extra = Int64(random.next() % UInt64(spread))
-    // Only votes wait for a disk. Heartbeats and pre-votes do not, so their timeouts stay short.
+    // On slow disks, the votes arrive after the candidate has given up, so the timeout grows with each failed election.
+    // Heartbeats and pre-votes wait for no disk. Their timeouts stay short, so a dead leader is noticed quickly.
     let isElecting = leader == nil && role != .preCandidate
     let doublings =
       isElecting
