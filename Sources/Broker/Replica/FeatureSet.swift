@@ -99,7 +99,8 @@ struct ReplicaFeatureHost: FeatureHost {
   }
   var listeningTime: Instant { features.listeningClock.time(at: role.now) }
   var log: (trimmed: Offset, expired: Offset, committed: Offset) {
-    (
+    let store = store
+    return (
       max(store.beforeFirst, Offset(store.state.oldestNeeded.value - 1)), store.state.expiry.expiredUpTo,
       store.committed
     )
