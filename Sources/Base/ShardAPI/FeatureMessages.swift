@@ -53,6 +53,8 @@ public protocol FeatureValue: Coded {
   var isBulk: Bool { get }
   /// What a request does to the log. By default it `writes`, so a feature that says nothing is limited.
   var effect: FeatureEffect { get }
+  /// Which clients may send a request. By default none may, so a feature that says nothing is closed.
+  var requiredAccess: RequiredAccess { get }
   /// About the size of a push that can be large; see `Attachment.windowBytes`.
   var pushedBytes: Int { get }
   /// Where a request continues if its shard is split. With nil, the default, its answer is `ShardError.split`.
@@ -74,6 +76,7 @@ public enum FeatureEffect: Sendable {
 extension FeatureValue {
   public var isBulk: Bool { false }
   public var effect: FeatureEffect { .writes }
+  public var requiredAccess: RequiredAccess { .node }
   public var pushedBytes: Int { 0 }
   public var home: RequestHome? { nil }
 }

@@ -15,6 +15,7 @@ public enum SettingsRequest: FeatureValue {
   public static let blanks: [Self] = [.read, .preview(.blank), .change(.blank)]
 
   public var home: RequestHome? { .sameShard }
+  public var requiredAccess: RequiredAccess { .admin }
 
   public func coded(by c: Coder) -> Self {
     switch self {

@@ -63,5 +63,10 @@ final class Authority: NodeAuthority {
     client.connection.send(.read(request), to: shard) { then($0.page) }
   }
 
+  func ask(_ shard: ShardID, _ request: some FeatureValue, for client: Client, then: @escaping (ShardReply) -> Void) {
+    precondition(request.effect == .reads, "a change needs the client's own permission")
+    client.connection.send(.feature(FeatureRequest(request, .forClient)), to: shard, then: then)
+  }
+
   func startClient(speaking session: any ClientProtocol) -> Client { edge.startClient(speaking: session) }
 }

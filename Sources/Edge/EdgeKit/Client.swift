@@ -213,8 +213,8 @@ public protocol ClientCommands: ClientState {
   func countDelivery(of record: RecordView)
 
   /// Sends a request to a shard. `then` gets the reply, unless the client has gone. Messages need the permission
-  /// `subscribe`, and what other clients own needs `admin`, also when the reply arrives. What a request to a feature
-  /// needs is for that feature's service to check. The user is charged, see `FeatureEffect`.
+  /// `subscribe`, and what other clients own needs `admin`, also when the reply arrives. A request to a feature
+  /// needs its `requiredAccess`. The user is charged, see `FeatureEffect`.
   func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<ShardReply, Problem>) -> Void)
   /// Reads any topic. It needs the permission `admin` instead of `subscribe`.
   func readAsAdministrator(
@@ -353,18 +353,6 @@ extension ClientCommands {
     read(request, from: select(context.shardMap)) { [unowned self] result in
       guard case .failure(let problem) = result, problem.cause == .split else { return then(result) }
       read(request, at: select, then: then)
-    }
-  }
-
-  /// Sends a request to a feature, whose service has checked the permissions.
-  public func ask<Answer: FeatureValue>(
-    _ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<Answer, ShardError>) -> Void
-  ) {
-    ask(shard, operation) { (result: Result<ShardReply, Problem>) in
-      switch result {
-      case .success(let reply): then(FeatureAnswer<Answer>(reply)?.result ?? .failure(.unknownOutcome))
-      case .failure(let problem): then(.failure(problem.cause ?? .unknownOutcome))
-      }
     }
   }
 }

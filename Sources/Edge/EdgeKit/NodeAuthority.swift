@@ -24,6 +24,8 @@ public protocol NodeAuthority: AnyObject {
   func read(
     _ request: ReadRequest, from shard: ShardID, for client: Client,
     then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
+  /// Asks a feature something that only reads, whatever its `requiredAccess`, at the client's cost.
+  func ask(_ shard: ShardID, _ request: some FeatureValue, for client: Client, then: @escaping (ShardReply) -> Void)
   /// Adds a client without a socket, to which no access rules and budgets apply. Its protocol must write nothing.
   func startClient(speaking session: any ClientProtocol) -> Client
 }

@@ -69,9 +69,21 @@ extension ConsumerOperation: FeatureValue {
     .delete(name: ""),
   ]
 
+  static let wording = RequiredAccess.Wording(
+    notUser: "Only users can be durable consumers.",
+    notOwner: "The consumers of other users require the permission 'admin'.")
+
   public var home: RequestHome? {
     switch self {
     case .show(let name), .open(let name, _, _), .acknowledge(let name, _, _), .delete(let name): .name(Bytes(name))
+    }
+  }
+
+  public var requiredAccess: RequiredAccess {
+    switch self {
+    case .open(let name, let filters, _): .owner(of: Bytes(name), reading: filters, Self.wording)
+    case .show(let name), .acknowledge(let name, _, _), .delete(let name):
+      .owner(of: Bytes(name), reading: [], Self.wording)
     }
   }
 

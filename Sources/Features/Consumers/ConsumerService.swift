@@ -28,19 +28,13 @@ public final class ConsumerService {
   /// A consumer is stored in the shard that its name selects, whatever topics it reads.
   fileprivate func shard(of name: String) -> ShardID { edge.shardMap.shard(storing: Bytes(name)) }
 
-  /// Sends a request about the consumer with this stored name. The caller has checked that the client may use it.
+  /// Sends a request about the consumer with this stored name. The edge checks its owner, but only the answer shows
+  /// its filters.
   public func request(
     _ operation: ConsumerOperation, named name: String, _ client: Client,
     then: @escaping (Result<Consumer, Problem>) -> Void
   ) {
-    client.ask(shard(of: name), .consumer(operation)) { (result: Result<Consumer, ShardError>) in
-      then(result.mapError(Problem.init(ofConsumer:)))
-    }
-  }
-
-  /// Throws if the client may not use consumers at all.
-  public func requireUser(_ client: Client) throws(Problem) {
-    try client.requireUser("Only users can be durable consumers.")
+    client.ask(shard(of: name), .consumer(operation), explaining: Problem.init(ofConsumer:), then: then)
   }
 
   public func isFromThisCluster(_ cursor: Cursor) -> Bool {
@@ -50,7 +44,8 @@ public final class ConsumerService {
 
   /// Finds the client's own consumer with this name, or creates it from the query.
   public func open(_ name: String, _ query: ReadQuery, _ client: Client, then: @escaping (Opened) -> Void) {
-    do { try requireUser(client) } catch { return then(.failure(error)) }
+    // The rules can make everybody an administrator, but only a user has consumers of its own.
+    do { try client.requireUser(ConsumerOperation.wording.notUser) } catch { return then(.failure(error)) }
     let name = client.owner.qualify(name)
     request(.show(name: name), named: name, client) { [self] result in
       switch result {

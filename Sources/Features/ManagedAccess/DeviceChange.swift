@@ -47,6 +47,8 @@ extension Device: ListedRow {
     "tidings_shard_devices", "Devices with a generated secret. Shard 0 stores all of them.")
   public static let isRestriction = false
 
+  public static func requiredAccess(for change: DeviceChange) -> RequiredAccess { .admin }
+
   public static func isUrgent(_ change: DeviceChange) -> Bool { if case .create = change { false } else { true } }
 
   /// The secrets are random, so a device that already has the secret of a change shows that the change was sent twice.

@@ -18,6 +18,7 @@ public protocol ListedRow: NamedRow, Coded {
   >
   /// Whether the change must be possible on a disk that is nearly full.
   static func isUrgent(_ change: Change) -> Bool
+  static func requiredAccess(for change: Change) -> RequiredAccess
 }
 
 public enum ListLimits {
@@ -63,6 +64,14 @@ public enum ListOperation<Row: ListedRow>: FeatureValue {
   public static var feature: FeatureTag { Row.feature }
   public static var blanks: [Self] {
     [.change(.blank), .page(after: Bytes(), search: Bytes(), limit: 0), .follow(.blank)]
+  }
+
+  public var requiredAccess: RequiredAccess {
+    switch self {
+    case .change(let change): Row.requiredAccess(for: change)
+    case .page: .admin
+    case .follow: .node
+    }
   }
 
   public var home: RequestHome? { .sameShard }

@@ -23,6 +23,10 @@ extension StoredRevocation: ListedRow {
     "tidings_shard_revocations", "Revoked users, tokens and topics. Shard 0 stores all of them.")
   public static let isRestriction = true
 
+  public static func requiredAccess(for change: RevocationChange) -> RequiredAccess {
+    if case .add(let new) = change, let topic = new.topic { .server(managing: topic) } else { .admin }
+  }
+
   public static func isUrgent(_ change: RevocationChange) -> Bool { true }
 
   public static func apply(_ change: RevocationChange, to table: inout ListTable<Self>, at time: WallTime) -> Result<

@@ -72,6 +72,8 @@ public struct Sighting: ListedRow {
       reason: c.shown(reason))
   }
 
+  public static func requiredAccess(for change: Change) -> RequiredAccess { .admin }
+
   public static func isUrgent(_ change: Change) -> Bool { if case .forget = change { true } else { false } }
 
   public static func apply(_ change: Change, to table: inout ListTable<Self>, at time: WallTime) -> Result<

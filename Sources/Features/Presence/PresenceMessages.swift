@@ -33,6 +33,17 @@ public enum PresenceOperation: FeatureValue {
     }
   }
 
+  public var requiredAccess: RequiredAccess {
+    switch self {
+    case .question(.members(let request)): .subscribe(request.filters)
+    case .question(.summarize(let topics)): .subscribe(topics.map { Filter($0) })
+    case .question(.totals): .subscribe([try! Filter("#")])
+    case .roster(.list(let filter)): .subscribe([filter])
+    case .roster(.start(let topic, _)): .subscribe([Filter(topic)])
+    case .report, .question(.count), .question(.page), .roster(.published), .roster(.diskFull): .node
+    }
+  }
+
   public func coded(by c: Coder) -> Self {
     switch self {
     case .report(let rows): c.kind(0, .report(c.list(rows, atMost: PresenceLimits.reportRows)))

@@ -26,12 +26,22 @@ extension ShardRequest.Operation {
   }
 }
 
+extension GroupName {
+  static let wording = RequiredAccess.Wording(
+    notUser: "Only users can be workers of a group.",
+    notOwner: "The groups of other users require the permission 'admin'.")
+
+  var requiredAccess: RequiredAccess { .owner(of: name, reading: [filter], Self.wording) }
+}
+
 public struct GroupRequest: FeatureValue {
   public static let feature = FeatureTag.sharedSubscriptions
   public static let blanks = [Self(group: .blank, operation: .blank)]
 
   public let group: GroupName
   public let operation: GroupOperation
+
+  public var requiredAccess: RequiredAccess { group.requiredAccess }
 
   public var effect: FeatureEffect {
     switch operation {

@@ -17,6 +17,7 @@ public struct StreamLookup: FeatureValue {
   public init(_ topic: Topic) { self.topic = topic }
 
   public var effect: FeatureEffect { .reads }
+  public var requiredAccess: RequiredAccess { .subscribe([Filter(topic)]) }
   public var home: RequestHome? { .topic(topic.bytes) }
 
   public func coded(by c: Coder) -> Self { Self(c.value(topic)) }

@@ -194,6 +194,8 @@ extension WebhookOperation: FeatureValue {
 
   public var home: RequestHome? { .sameShard }
 
+  public var requiredAccess: RequiredAccess { .admin }
+
   public func coded(by c: Coder) -> Self {
     switch self {
     case .list: c.kind(0, .list)

@@ -19,15 +19,9 @@ struct ConsumerRoutes {
   private func withConsumer(_ request: Request, of named: Owner?, then: @escaping (String) -> Void) throws(Problem) {
     let name = try request.nameAsText()
     let client = request.client
-    let owner = named ?? client.owner
-    let isAdministrator = !request.edge.isAccessEnforced || client.isAdministrator
-    if !isAdministrator { try consumers.requireUser(client) }
-    guard isAdministrator || owner == client.owner else {
-      throw client.accessProblem("The consumers of other users require the permission 'admin'.")
-    }
     guard ReadParameters.isConsumerName(name) else { throw Problem(ofConsumer: .noSuchConsumer) }
-    let stored = owner.qualify(name)
-    if isAdministrator { return then(stored) }
+    let stored = (named ?? client.owner).qualify(name)
+    if client.isAdministrator { return then(stored) }
     // A user can have tokens with different permissions. Only one that may read the consumer's topics may use it.
     send(.show(name: stored), stored, request) { consumer throws(Problem) in
       try client.requireAccess(to: consumer.filters)

@@ -4,7 +4,6 @@ internal import HTTPServer
 internal import JSON
 internal import Presence
 internal import Reading
-internal import Security
 internal import ShardAPI
 
 /// The parameters of `GET /v1/presence`.
@@ -87,23 +86,10 @@ enum PresenceQuery {
     var parameters = PresenceParameters()
     try request.parameters { parameters.apply($0, $1) }
     if let problem = parameters.problem { throw problem }
-    let client = request.client
-    for filter in parameters.filters where !client.allows(.subscribe, filter.bytes) {
-      throw client.accessProblem("You may not subscribe to '\(filter)' or see its members.", topic: filter.bytes)
-    }
-    request.edge.gather { map in
-      map.shards(of: parameters.filters)
-    } asking: { (shard, reply: @escaping (Result<PresenceAnswer, ShardError>) -> Void) in
-      let query = PresenceListRequest(
-        filters: request.edge.shardMap.filters(parameters.filters, in: shard), limit: parameters.limit,
-        after: parameters.after, wantsCountOnly: parameters.wantsCountOnly)
-      client.ask(shard, .presence(.members(query)), then: reply)
-    } then: { results in
+    let answered = request.onSuccess { (answers: [PresenceAnswer]) throws(Problem) in
       var all = PresenceList.blank
-      for (_, result) in results {
-        guard case .success(.members(let list)) = result else {
-          return request.respond(Problem(result.refusal ?? .unknownOutcome))
-        }
+      for answer in answers {
+        guard case .members(let list) = answer else { throw Problem(.unknownOutcome) }
         all.topics += list.topics
         all.count += list.count
         all.isTruncated = all.isTruncated || list.isTruncated
@@ -111,6 +97,13 @@ enum PresenceQuery {
       }
       respond(with: all, parameters, request)
     }
+    func question(for shard: ShardID) -> ShardRequest.Operation {
+      let query = PresenceListRequest(
+        filters: request.edge.shardMap.filters(parameters.filters, in: shard), limit: parameters.limit,
+        after: parameters.after, wantsCountOnly: parameters.wantsCountOnly)
+      return .presence(.members(query))
+    }
+    request.client.gather(from: { $0.shards(of: parameters.filters) }, asking: question, then: answered)
   }
 
   private static func respond(with list: PresenceList, _ parameters: PresenceParameters, _ request: Request) {

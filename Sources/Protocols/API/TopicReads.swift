@@ -28,9 +28,6 @@ final class TopicReads {
     if let problem = topic.withUnsafeBytes(Topic.validationError) {
       throw Problem(.badRequest, "Invalid topic: \(problem.description).")
     }
-    guard request.client.allows(.subscribe, topic) else {
-      throw request.client.accessProblem("You may not read this topic.", topic: topic)
-    }
     let answer = request.onSuccess { [self] (page: ReadReply.Page) throws(Problem) in
       let shard = request.edge.shard(of: topic)
       guard let value = page.pieces.first(where: { $0.count > 0 }) else {

@@ -3,6 +3,7 @@ internal import Core
 internal import EdgeKit
 internal import HTTPServer
 internal import JSON
+internal import ShardAPI
 
 /// The parameters of `GET /v1/access`, which explains whether a client may do something.
 private struct ExplainParameters {
@@ -39,7 +40,7 @@ enum AccessExplanation {
         json.member("admin", client.isAdministrator)
       })
     }
-    guard client.isAdministrator else { throw client.accessProblem("This requires the permission 'admin'.") }
+    try client.require(.admin)
     let asked: AccessPolicy.Request
     do throws(AccessRequestError) { asked = try AccessPolicy.Request(action, parameters.topic) } catch {
       throw Problem(.badRequest, "\(error)")

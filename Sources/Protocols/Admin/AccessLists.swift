@@ -68,11 +68,9 @@ enum AccessLists<Row: ListedRow> {
   static func ask(
     _ operation: ListOperation<Row>, _ request: Request, then: @escaping (ListAnswer<Row>) throws(Problem) -> Void
   ) {
-    let respond = request.onSuccess(then)
-    request.client.ask(ListLimits.shard, .feature(FeatureRequest(operation, .forClient))) {
-      (result: Result<ListAnswer<Row>, ShardError>) in
-      respond(result.mapError(problem))
-    }
+    request.client.ask(
+      ListLimits.shard, .feature(FeatureRequest(operation, .forClient)), explaining: problem,
+      then: request.onSuccess(then))
   }
 
   private static func problem(_ error: ShardError) -> Problem {

@@ -123,7 +123,7 @@ extension Request {
     more: (inout JSONBuilder) -> Void = { _ in }
   ) {
     // The rules may have changed while the shards were asked.
-    guard client.isAdministrator else { return respond(client.accessProblem("This requires the permission 'admin'.")) }
+    do { try client.require(.admin) } catch { return respond(error) }
     respond(json: { json in
       json.array("items") { json in for item in page.items { json.object { members(item, &$0) } } }
       more(&json)

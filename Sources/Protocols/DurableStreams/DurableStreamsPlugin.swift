@@ -48,9 +48,6 @@ final class StreamService {
       throw Problem(.badRequest, "Invalid name of a stream: \(problem.description).")
     }
     if head.method == .get || head.method == .head {
-      guard client.allows(.subscribe, topic) else {
-        throw client.accessProblem("You may not read this stream.", topic: topic)
-      }
       return head.method == .get ? request.get(StreamQuery(head.query, http.headSpan)) : request.describe()
     }
     // A record of a stream has its `TopicChange` in the place of properties.

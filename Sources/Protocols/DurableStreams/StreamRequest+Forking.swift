@@ -41,7 +41,7 @@ extension StreamRequest {
         contentType: headers.contentType.isEmpty ? properties.contentType : headers.contentType,
         timeToLive: hasLifeSpan ? headers.timeToLive : properties.timeToLive,
         expiresAt: hasLifeSpan ? headers.expiresAt : properties.expiresAt, origin: origin)
-      findStatus(of: topic) { [unowned self] known in
+      findStatusAsNode(of: topic) { [unowned self] known in
         guard let known, let existing = known.properties else {
           return create(
             wanted, as: ForkCopy(of: status, origin, for: owner, service.forkMemory), headers, body, url: url)
@@ -113,7 +113,7 @@ extension StreamRequest {
   ) {
     guard index < min(candidates.count, StreamRequest.examinedForks) else { return then(false) }
     let (source, fork) = candidates[index]
-    findStatus(of: fork) { [unowned self] status in
+    findStatusAsNode(of: fork) { [unowned self] status in
       if status?.properties?.origin?.source == source { return then(true) }
       let more: [(source: Bytes, fork: Bytes)] = (status?.forks ?? []).map { (fork, $0) }
       findFork(among: Array((candidates + more).prefix(StreamRequest.examinedForks)), from: index + 1, then: then)

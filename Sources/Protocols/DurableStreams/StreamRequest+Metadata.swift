@@ -52,7 +52,7 @@ extension StreamRequest {
   /// `DELETE`: deletes the data immediately. The name stays reserved while the stream has forks, unless the request is
   /// forced.
   func delete(isForced: Bool) {
-    findStatus(of: topic) { [unowned self] status in
+    findStatusAsNode(of: topic) { [unowned self] status in
       guard let status else { return respond(Problem(StreamRefusal.notFound)) }
       // Before the write, because a client that disconnects never sees the outcome.
       client.recordCommand("delete topic \(topic.text)")

@@ -33,7 +33,7 @@ extension StreamRequest {
     if let problem = problem(of: request) { return respond(problem) }
     write(request, to: topic) { [unowned self] outcome in
       // Only the stream's shard knows how the stream began, which is a part of its offsets.
-      findStatus(of: topic) { [unowned self] status in finishAppend(headers, isClosingOnly, outcome, status) }
+      findStatusAsNode(of: topic) { [unowned self] status in finishAppend(headers, isClosingOnly, outcome, status) }
     }
   }
 
@@ -122,7 +122,7 @@ extension StreamRequest {
       case .refused(StreamRefusal.alreadyExists(isSame: true).error): confirm()
       case .refused(StreamRefusal.expired.error): purge(before: request, then: then)
       case .refused(StreamRefusal.deletedWithForks.error):
-        findStatus(of: topic) { [unowned self] status in
+        findStatusAsNode(of: topic) { [unowned self] status in
           findFork(of: topic, status) { [unowned self] exists in
             guard exists else { return purge(before: request, then: then) }
             respond(Problem(.conflict, Problem(StreamRefusal.deletedWithForks).detail))
@@ -153,7 +153,7 @@ extension StreamRequest {
 
   /// The stream exists already, as the request describes it.
   private func confirm() {
-    findStatus(of: topic) { [unowned self] status in
+    findStatusAsNode(of: topic) { [unowned self] status in
       guard let status, !status.isDeleted else {
         return respond(Problem(.unavailable, "This stream has just expired or been deleted. Send the request again."))
       }

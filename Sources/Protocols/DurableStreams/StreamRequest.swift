@@ -48,17 +48,19 @@ final class StreamRequest {
     }
   }
 
-  /// Requests the status of a stream; nil means that it does not exist. Only that of this stream is shown to the
-  /// client.
+  /// Requests the status of a stream; nil means that it does not exist. The client must be allowed to read it.
   func findStatus(of topic: Bytes, then: @escaping (StreamStatus?) -> Void) {
+    let lookup = FeatureRequest(StreamLookup(Topic(trusting: topic)), .forClient)
+    client.ask(edge.shard(of: topic), .feature(lookup), then: waiting { (answer: StreamAnswer) in then(answer.status) })
+  }
+
+  /// The same without that permission: a writer is told where its stream ends, and a deleted stream keeps its name while
+  /// the fork of any user exists. Never show the client the status of another stream than this one.
+  func findStatusAsNode(of topic: Bytes, then: @escaping (StreamStatus?) -> Void) {
     let answer = waiting(then)
-    client.ask(
-      edge.shard(of: topic), .feature(FeatureRequest(StreamLookup(Topic(trusting: topic)), .forClient))
-    ) { (result: Result<ShardReply, Problem>) in
+    service.authority.ask(edge.shard(of: topic), StreamLookup(Topic(trusting: topic)), for: client) {
       answer(
-        result.flatMap {
-          (FeatureAnswer<StreamAnswer>($0)?.result ?? .failure(.unknownOutcome)).map(\.status).mapError { Problem($0) }
-        })
+        (FeatureAnswer<StreamAnswer>($0)?.result ?? .failure(.unknownOutcome)).map(\.status).mapError { Problem($0) })
     }
   }
 

@@ -43,6 +43,13 @@ extension SessionOperation: FeatureValue {
     }
   }
 
+  public var requiredAccess: RequiredAccess {
+    switch self {
+    case .search, .find: .admin
+    case .change, .unused, .claim: .node
+    }
+  }
+
   public var effect: FeatureEffect {
     switch self {
     case .change(.open(let opening)): opening.will == nil && opening.expiry == 0 ? .releases : .writes

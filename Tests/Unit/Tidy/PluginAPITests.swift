@@ -7,7 +7,8 @@ struct PluginAPITests {
   static let actingAsNode = [
     "APIPlugin.swift": "finds and hides a message that is to be removed",
     "ClientEvents.swift": "publishes connects and disconnects",
-    "DurableStreamsPlugin.swift": "deletes and renews streams whatever the user's limits",
+    "DurableStreamsPlugin.swift":
+      "deletes and renews streams whatever the user's limits, and looks them up for writers",
     "FailureService.swift": "copies the messages that webhooks and groups give up",
     "HTTPService.swift": "renews, closes or interrupts the topic of a body that is being published",
     "MQTTPlugin.swift": "publishes wills, keeps the owner of a session, and finds messages to send again",
@@ -24,6 +25,31 @@ struct PluginAPITests {
         && file.codeLines.contains { $0.code.hasWord("actAsNode") }
     }
     #expect(callers.map { URL(filePath: $0.path).lastPathComponent }.sorted() == Self.actingAsNode.keys.sorted())
+  }
+
+  /// The files that send requests to features without a client, so that `requiredAccess` does not apply, and what protects
+  /// these requests instead.
+  static let askingAsService = [
+    "ConsumerService.swift": "stores the cursor of a subscription that the edge has checked",
+    "GroupService.swift": "speaks for all members of a group, each of which was checked when it joined",
+    "HoldingReporter.swift": "reports the rows of all clients, each of which was checked when it entered",
+    "Inspector.swift": "measures for the metrics, and for routes that need 'admin'",
+    "Listings.swift": "its callers leave out the rows that their client may not see",
+    "MQTTSessionService.swift": "names only sessions of the client's own user, also after the client has gone",
+    "ManagedAccessPlugin.swift": "copies the lists for the node",
+    "RosterPublisher.swift": "confirms announcements of the node",
+    "SightingReporter.swift": "reports what the node has seen",
+    "SubscriberCountService.swift": "joins the questions of many clients, each of which it has checked",
+    "WebhookService.swift": "saves the progress of webhooks",
+  ]
+
+  @Test("Only the listed services ask features without a client")
+  func services() {
+    let callers = SourceTree.here.files.filter { file in
+      file.path.hasPrefix("Sources/") && !file.path.hasPrefix("Sources/Edge/")
+        && file.codeLines.contains { $0.code.contains("edge.ask(") || $0.code.contains("context.ask(") }
+    }
+    #expect(callers.map { URL(filePath: $0.path).lastPathComponent }.sorted() == Self.askingAsService.keys.sorted())
   }
 
   @Test("No public declaration of EdgeKit has an unsafe type")

@@ -19,6 +19,9 @@ extension Connection {
       do { try checkWriteLimit() } catch { return then(.failure(recorded(error))) }
     }
     send(operation, to: shard) { [unowned self] reply in
+      // Like a publish, a request to a feature has had its effect by now. An administrator who has revoked its own
+      // tokens must not be told that this was refused.
+      if case .feature = operation { return then(.success(reply)) }
       // The rules may have changed meanwhile.
       do throws(Problem) { try requireAccess(for: operation) } catch { return then(.failure(error)) }
       then(.success(reply))
@@ -28,9 +31,9 @@ extension Connection {
   func readAsAdministrator(
     _ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void
   ) {
-    do { try requireAdministrator() } catch { return then(.failure(error)) }
+    do { try require(.admin) } catch { return then(.failure(error)) }
     send(.read(request), to: shard) { [unowned self] reply in
-      do throws(Problem) { try requireAdministrator() } catch { return then(.failure(error)) }
+      do throws(Problem) { try require(.admin) } catch { return then(.failure(error)) }
       then(reply.page)
     }
   }
@@ -49,15 +52,11 @@ extension Connection {
     switch operation {
     case .read(let request): try requireAccess(to: request.filters)
     case .history(let request): try requireAccess(to: [Filter(request.topic)])
-    case .owned: try requireAdministrator()
-    case .feature: break
+    case .owned: try require(.admin)
+    case .feature: try require(operation.featureValue?.requiredAccess ?? .node)
     case .publish, .unstored, .interest, .awaitsEndOfEpoch:
       throw Problem(.internalError, "A protocol must use 'publish' or 'subscribe' for this.")
     }
-  }
-
-  private func requireAdministrator() throws(Problem) {
-    guard isAdministrator else { throw accessProblem("This requires the permission 'admin'.") }
   }
 
   /// Returns false if the connection has no question with this number.

@@ -204,12 +204,13 @@ public final class SubscriberCountService {
   /// to every channel.
   public func countTotals(_ client: Client, then: @escaping (SubscriptionTotals?) -> Void) {
     guard client.allows(.subscribe, Bytes("#")) else { return results.append { if !client.isClosed { then(nil) } } }
-    edge.gather(from: \.all) { (shard, reply: @escaping (Result<PresenceAnswer, ShardError>) -> Void) in
-      client.ask(shard, .presence(.totals), then: reply)
-    } then: { results in
+    client.gather(from: \.all) { _ in
+      .presence(.totals)
+    } then: { (result: Result<[PresenceAnswer], Problem>) in
+      guard case .success(let answers) = result else { return then(nil) }
       var totals = SubscriptionTotals()
-      for (_, result) in results {
-        guard case .success(.counts(let counts)) = result, counts.count == 3 else { return then(nil) }
+      for answer in answers {
+        guard case .counts(let counts) = answer, counts.count == 3 else { return then(nil) }
         totals.channels += counts[0]
         totals.shardChannels += counts[1]
         // Every shard has all of them.

@@ -68,31 +68,35 @@ public final class RosterService {
   /// counts subscribers. A new leader answers this before it has heard from all edges, because the subscriber is told of
   /// the changes that follow.
   public func start(
-    in topic: Topic, as member: Bytes?, _ client: Client, then: @escaping (Result<Roster, Problem>) -> Void
+    in topic: Topic, as member: Bytes?, _ client: Client, while isWanted: @escaping () -> Bool,
+    then: @escaping (Result<Roster, Problem>) -> Void
   ) {
-    askForList(Filter(topic), .start(topic, member: member ?? Bytes()), client, then)
+    askForList(Filter(topic), .start(topic, member: member ?? Bytes()), client, while: isWanted, then)
   }
 
   /// The list contains what this event loop has entered before.
   public func list(_ filter: Filter, _ client: Client, then: @escaping (Result<Roster, Problem>) -> Void) {
-    askForList(filter, .list(filter), client, then)
+    askForList(filter, .list(filter), client, while: { true }, then)
   }
 
   private func askForList(
-    _ filter: Filter, _ operation: RosterOperation, _ client: Client,
+    _ filter: Filter, _ operation: RosterOperation, _ client: Client, while isWanted: @escaping () -> Bool,
     _ then: @escaping (Result<Roster, Problem>) -> Void
   ) {
     confirm(filter, until: edge.now + Self.patience, client) { [self] problem in
       if let problem { return then(.failure(problem)) }
+      // A page that unsubscribes at once has dropped its grant. Asking now would record a refusal that it has not earned.
+      guard isWanted() else { return then(.failure(Problem(.gone, "The subscription has ended."))) }
       let shards = edge.shardMap.shards(of: filter)
       guard shards.count == 1 else { return then(.failure(Problem(.conflict, "These topics are in several shards."))) }
       client.ask(shards[0], .presence(.roster(operation), .forClient)) {
-        [self] (result: Result<PresenceAnswer, ShardError>) in
+        [self] (result: Result<PresenceAnswer, Problem>) in
         switch result {
         case .success(.roster(let roster)): then(.success(roster))
-        case .failure(.split): askForList(filter, operation, client, then)
-        default:
-          then(.failure(result.refusal == .rosterTooLarge ? Self.tooLarge : Problem(result.refusal ?? .unknownOutcome)))
+        case .success: then(.failure(Problem(.unknownOutcome)))
+        case .failure(let problem) where problem.cause == .split:
+          askForList(filter, operation, client, while: isWanted, then)
+        case .failure(let problem): then(.failure(problem.cause == .rosterTooLarge ? Self.tooLarge : problem))
         }
       }
     }
@@ -102,19 +106,20 @@ public final class RosterService {
   public func summarize(
     _ topics: [Topic], _ client: Client, then: @escaping (Result<[HoldingSummary], Problem>) -> Void
   ) {
-    edge.gather { map in
+    client.gather { map in
       Set(topics.map { map.shard(of: $0.bytes) }).sorted()
-    } asking: { (shard, reply: @escaping (Result<PresenceAnswer, ShardError>) -> Void) in
-      client.ask(shard, .presence(.question(.summarize(topics)), .forClient), then: reply)
-    } then: { results in
-      var summaries: [HoldingSummary] = []
-      for (_, result) in results {
-        guard case .success(.page(let found, _)) = result else {
-          return then(.failure(Problem(result.refusal ?? .unknownOutcome)))
-        }
-        summaries += found
-      }
-      then(.success(summaries))
+    } asking: { _ in
+      .presence(.question(.summarize(topics)), .forClient)
+    } then: { (result: Result<[PresenceAnswer], Problem>) in
+      then(
+        result.flatMap { answers in
+          var summaries: [HoldingSummary] = []
+          for answer in answers {
+            guard case .page(let found, _) = answer else { return .failure(Problem(.unknownOutcome)) }
+            summaries += found
+          }
+          return .success(summaries)
+        })
     }
   }
 

@@ -159,13 +159,15 @@ extension GroupService {
         "A group name must have 1 to \(GroupLimits.chosenNameBytes) bytes, without control characters, '/', '+' and '#'."
       )
     }
-    if let owner, client.isAdministrator { return GroupName(name: owner.qualify(Bytes(chosen)), filter: filter) }
-    guard owner == nil || owner == client.owner else {
-      throw client.accessProblem("The groups of other users require the permission 'admin'.")
+    let name = GroupName(name: (owner ?? client.owner).qualify(Bytes(chosen)), filter: filter)
+    if owner == nil {
+      // A worker receives messages, so being an administrator is not enough.
+      try client.requireUser(GroupName.wording.notUser)
+      try client.requireAccess(to: [filter])
+    } else {
+      try client.require(name.requiredAccess)
     }
-    try client.requireUser("Only users can be workers of a group.")
-    try client.requireAccess(to: [filter])
-    return GroupName(name: client.owner.qualify(Bytes(chosen)), filter: filter)
+    return name
   }
 
   /// Acknowledges messages, whichever member has them. `then` is called when that is stored, unless the client has
@@ -224,13 +226,14 @@ extension GroupService {
     about name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void,
     operation: @escaping (ShardID, ShardMap) -> GroupOperation?
   ) {
-    edge.gather { map in
+    client.gather { map in
       map.shards(of: name.filter)
-    } asking: { [self] (shard, reply: @escaping (Result<GroupAnswer, ShardError>) -> Void) in
-      guard let operation = operation(shard, edge.shardMap) else { return reply(.success(GroupAnswer())) }
-      client.ask(shard, .group(name, operation, routing: .forClient), then: reply)
-    } then: { results in
-      then(results.compactMap(\.result.refusal).first.map { .failure(Problem(ofGroup: $0)) } ?? .success(()))
+    } asking: { [self] shard in
+      operation(shard, edge.shardMap).map { .group(name, $0, routing: .forClient) }
+    } explaining: { error in
+      Problem(ofGroup: error)
+    } then: { (answers: Result<[GroupAnswer], Problem>) in
+      then(answers.map { _ in })
     }
   }
 

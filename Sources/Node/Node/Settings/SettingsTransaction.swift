@@ -97,10 +97,11 @@ final class SettingsTransaction {
     _ question: SettingsRequest, of shard: ShardID, then: @escaping (SettingsAnswer) throws(Problem) -> Void
   ) {
     let proceed = request.onSuccess(then)
-    request.client.ask(shard, .feature(FeatureRequest(question, .forClient))) {
-      [self] (result: Result<SettingsAnswer, ShardError>) in
+    let explain = { Self.problem($0, of: question, shard) }
+    request.client.ask(shard, .feature(FeatureRequest(question, .forClient)), explaining: explain) {
+      [self] (result: Result<SettingsAnswer, Problem>) in
       if case .success(let answer) = result { plan.learn(answer.settings) }
-      proceed(result.mapError { Self.problem($0, of: question, shard) })
+      proceed(result)
     }
   }
 

@@ -119,7 +119,7 @@ final class DevicePage {
   private func describeNextSession(of subject: Subject) {
     guard let name = subject.sessions.popLast() else { return respond(subject) }
     let shard = request.edge.shardMap.shard(storing: name)
-    request.client.ask(shard, .sessionQuery(.find(name))) { [self] (result: Result<SessionAnswer, ShardError>) in
+    request.client.ask(shard, .sessionQuery(.find(name))) { [self] (result: Result<SessionAnswer, Problem>) in
       if case .failure = result { missing.insert("shard \(shard.index)") }
       guard case .success(.found(let sessions, _)) = result, let session = sessions.first else {
         return describeNextSession(of: subject)

@@ -82,7 +82,7 @@ final class DeviceScan {
   }
 
   private func findSessions(_ search: SessionSearch, in shard: ShardID) {
-    request.client.ask(shard, .sessionQuery(.search(search))) { [self] (result: Result<SessionAnswer, ShardError>) in
+    request.client.ask(shard, .sessionQuery(.search(search))) { [self] (result: Result<SessionAnswer, Problem>) in
       guard case .success(.found(let sessions, let remaining)) = result else {
         missing.insert("shard \(shard.index)")
         return sourceFinished()
@@ -111,7 +111,7 @@ final class DeviceScan {
   ) {
     let page = ListOperation<Row>.page(after: name, search: search, limit: ListLimits.rowsPerMessage)
     request.client.ask(ListLimits.shard, .feature(FeatureRequest(page, .forClient))) {
-      [self] (result: Result<ListAnswer<Row>, ShardError>) in
+      [self] (result: Result<ListAnswer<Row>, Problem>) in
       if case .success(.page(let rows, let next, _)) = result { return then(rows, next) }
       missing.insert("shard \(ListLimits.shard.index)")
       finish(missing.sorted())

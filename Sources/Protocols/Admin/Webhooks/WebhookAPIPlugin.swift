@@ -167,8 +167,9 @@ extension Request {
 
   fileprivate func ask(_ operation: WebhookOperation, then: @escaping ([Webhook]) throws(Problem) -> Void) {
     let answered = onSuccess(then)
-    client.ask(Webhook.shard, .webhook(operation)) { (result: Result<WebhookAnswer, ShardError>) in
-      answered(result.map(\.webhooks).mapError(Problem.init(ofWebhook:)))
+    client.ask(Webhook.shard, .webhook(operation), explaining: Problem.init(ofWebhook:)) {
+      (result: Result<WebhookAnswer, Problem>) in
+      answered(result.map(\.webhooks))
     }
   }
 

@@ -91,7 +91,9 @@ extension PusherSession: Subscriber {
         try startReading(subscription, roster, cached: Bytes(), client)
       }
     }
-    service.rosters.start(in: subscription.topic, as: member?.name(in: applicationName), client, then: listed)
+    let isWanted = { [self] in channels[channel] === subscription }
+    service.rosters.start(
+      in: subscription.topic, as: member?.name(in: applicationName), client, while: isWanted, then: listed)
   }
 
   /// Few applications sign their users in. Without this, anybody with the key could use up the share of all their clients.

@@ -10,6 +10,7 @@ struct Increment: FeatureValue {
 
   var name: Bytes
   var home: RequestHome? { .name(name) }
+  var requiredAccess: RequiredAccess { .admin }
 
   func coded(by c: Coder) -> Self { Self(name: c.bytes(name, atMost: Self.maximumNameLength)) }
 }

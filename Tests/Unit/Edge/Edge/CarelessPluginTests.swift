@@ -22,12 +22,15 @@ private final class CarelessProtocol: ClientProtocol {
     let input = Bytes(copying: input.bytes).array
     line += input
     guard line.last == UInt8(ascii: "\n") else { return input.count }
+    // Only users have consumers.
+    try! client.signIn(as: "ann")
     for byte in exchange(&line, with: []) {
       if byte == UInt8(ascii: "p") { _ = try? client.publish(Self.payload, to: Bytes("a")) }
       guard byte == UInt8(ascii: "c") else { continue }
       let command = ConsumerOperation.open(
-        name: "c\(commands)", filters: [try! Filter("a")], cursor: Cursor(cluster: EdgeHarness.cluster, positions: []))
-      client.ask(ShardID(0), .consumer(command)) { (_: Result<Consumer, ShardError>) in }
+        name: client.owner.qualify("c\(commands)"), filters: [try! Filter("a")],
+        cursor: Cursor(cluster: EdgeHarness.cluster, positions: []))
+      client.ask(ShardID(0), .consumer(command)) { (_: Result<Consumer, Problem>) in }
       commands += 1
     }
     return input.count
@@ -65,7 +68,9 @@ struct CarelessPluginTests {
   }
 
   private var storedBytes: Int { harness.shards[0].log.reduce(0) { $0 + $1.count } }
-  private var storedCommands: Int { (0..<2000).count { harness.shards[0].cursor(ofConsumer: "c\($0)") != nil } }
+  private var storedCommands: Int {
+    (0..<2000).count { harness.shards[0].cursor(ofConsumer: "user:ann\0c\($0)") != nil }
+  }
 
   @Test("Its messages end at the limit, over all connections, and continue as the limit returns")
   func messages() throws {

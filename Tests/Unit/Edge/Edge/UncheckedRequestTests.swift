@@ -1,8 +1,11 @@
 import Access
+import Consumers
 import Core
 import EdgeKit
 import ShardAPI
+import Streams
 import Testing
+import Webhooks
 
 @testable import Edge
 
@@ -41,6 +44,14 @@ private struct TrustingPlugin: Plugin {
   }
 }
 
+/// A request whose feature has forgotten to say who may send it.
+private struct SilentRequest: FeatureValue {
+  static let feature = FeatureTag(200)
+  static let blanks = [SilentRequest()]
+
+  func coded(by c: Coder) -> Self { self }
+}
+
 private struct TrustingNode {
   let harness: EdgeHarness
   let session: TrustingProtocol
@@ -72,6 +83,16 @@ private struct TrustingNode {
     client.send("x")
     harness.settle()
     return session.problem.take()?.kind
+  }
+
+  /// Returns why the edge did not send the request.
+  func ask(_ request: some FeatureValue, as user: String? = nil) -> Problem.Kind? {
+    run { [session] client in
+      if let user { try client.signIn(as: user) }
+      client.ask(ShardID(0), .feature(FeatureRequest(request, .forClient))) { (result: Result<ShardReply, Problem>) in
+        if case .failure(let problem) = result { session.problem = problem }
+      }
+    }
   }
 
   /// The numbers are sizes.
@@ -178,6 +199,29 @@ struct UncheckedRequestTests {
       client.ask(ShardID(0), .publish(PublishBatch()), then: note)
     }
     #expect(refusals == [.unauthorized, .unauthorized, .internalError])
+  }
+
+  @Test("Not even an administrator can send a request that does not say who may")
+  func silentRequest() throws {
+    #expect(try TrustingNode("user ann admin").ask(SilentRequest(), as: "ann") == .internalError)
+  }
+
+  @Test("A request to a feature needs the access that it declares")
+  func requiredAccess() throws {
+    let node = try TrustingNode("anyone subscribe a")
+    func open(_ user: String, _ filter: String) throws -> ConsumerOperation {
+      .open(
+        name: "user:\(user)\0c", filters: [try Filter(filter)],
+        cursor: Cursor(cluster: EdgeHarness.cluster, positions: []))
+    }
+    #expect(node.ask(WebhookOperation.list) == .unauthorized)
+    #expect(node.ask(StreamLookup(try Topic("b"))) == .unauthorized)
+    #expect(node.ask(try open("ann", "a")) == .unauthorized)
+    #expect(node.ask(try open("bob", "a"), as: "ann") == .forbidden)
+    #expect(node.ask(try open("ann", "b")) == .forbidden)
+    #expect(node.harness.shards[0].cursor(ofConsumer: "user:ann\0c") == nil)
+    #expect(node.ask(try open("ann", "a")) == nil)
+    #expect(node.harness.shards[0].cursor(ofConsumer: "user:ann\0c") != nil)
   }
 
   @Test(

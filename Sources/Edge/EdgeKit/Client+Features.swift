@@ -1,0 +1,61 @@
+public import Core
+internal import Security
+public import ShardAPI
+
+/// Requests of a client to features.
+extension ClientCommands {
+  /// `ask` checks this itself. Call it only to refuse a client before other work for its request begins.
+  public func require(_ required: RequiredAccess) throws(Problem) {
+    switch required {
+    case .node:
+      throw Problem(.internalError, "No client may send this request. Its feature must declare 'requiredAccess'.")
+    case .admin:
+      guard isAdministrator else { throw accessProblem("This requires the permission 'admin'.") }
+    case .subscribe(let filters): try requireAccess(to: filters)
+    case .server(let topic):
+      guard isServer, allows(.manage, topic) else {
+        throw accessProblem("This requires the permissions 'server' and 'manage'.", topic: topic)
+      }
+    case .owner(let name, let filters, let wording):
+      if isAdministrator { return }
+      try requireUser(wording.notUser)
+      guard Owner(of: name) == owner else { throw accessProblem(wording.notOwner) }
+      try requireAccess(to: filters)
+    }
+  }
+
+  /// Sends a request to a feature. `explain` puts an error of the shard into the words of the feature.
+  public func ask<Answer: FeatureValue>(
+    _ shard: ShardID, _ operation: ShardRequest.Operation,
+    explaining explain: @escaping (ShardError) -> Problem = { Problem($0) },
+    then: @escaping (Result<Answer, Problem>) -> Void
+  ) {
+    ask(shard, operation) { (result: Result<ShardReply, Problem>) in
+      switch result {
+      case .success(let reply):
+        then((FeatureAnswer<Answer>(reply)?.result ?? .failure(.unknownOutcome)).mapError(explain))
+      case .failure(let problem): then(.failure(problem.cause.map(explain) ?? problem))
+      }
+    }
+  }
+
+  /// Asks each selected shard for which there is an operation, see `EdgeCommands.gather`. It fails if one of them fails.
+  public func gather<Answer: FeatureValue>(
+    from select: @escaping (ShardMap) -> [ShardID], asking operation: @escaping (ShardID) -> ShardRequest.Operation?,
+    explaining explain: @escaping (ShardError) -> Problem = { Problem($0) },
+    then: @escaping (Result<[Answer], Problem>) -> Void
+  ) {
+    // Asking ends at the first refusal, so that the operator sees one and not one for each shard.
+    var refusal: Problem?
+    context.gather(from: select) { [self] (shard, reply: @escaping (Result<Answer?, ShardError>) -> Void) in
+      guard refusal == nil, let operation = operation(shard) else { return reply(.success(nil)) }
+      ask(shard, operation) { (result: Result<Answer, Problem>) in
+        if case .failure(let problem) = result, problem.cause == nil { refusal = problem }
+        reply(result.map(Optional.some).mapError { $0.cause ?? .unknownOutcome })
+      }
+    } then: { results in
+      if let error = results.compactMap(\.result.refusal).first { return then(.failure(refusal ?? explain(error))) }
+      then(.success(results.compactMap { try? $0.result.get() }))
+    }
+  }
+}
