@@ -50,8 +50,6 @@ public final class EdgeReactor: EdgeState {
   /// Connections to write to at the end of this turn.
   var connectionsToWrite: [Connection] = []
   var turns: InputTurns
-  /// Up to where the protocol that is receiving has released its input.
-  var releasedOffset = 0
   /// Connections whose sockets are full, or were full a second ago.
   var blockedConnections: [SlotKey] = []
   /// While draining: when to disconnect each client.
@@ -93,6 +91,13 @@ public final class EdgeReactor: EdgeState {
     reading = ReadingService(self)
     polls = PollService(self)
     storedCursors = StoredCursorService(self)
+    signIns = access
+    renewals = access.renewals
+    grants = access.grants
+    polling = polls
+    publishers = fanout
+    socketFacts = sockets
+    administration = Administration()
     registry = Registry(self, Authority(self))
     for plugin in plugins { plugin.install(in: registry) }
     if registry.providesStoredAccess { access.control?.policy.stored = .unknown }
@@ -168,7 +173,7 @@ public final class EdgeReactor: EdgeState {
 
   /// A client has sent a new token for an event stream, which may belong to another event loop.
   public func replaceToken(ofStream number: UInt64, by token: Bytes) {
-    access.replaceToken(ofStream: number, by: token)
+    access.renewals.replaceToken(ofStream: number, by: token)
   }
 
   // MARK: Events
@@ -193,9 +198,11 @@ public final class EdgeReactor: EdgeState {
       connection.timer = .none
       // Polls that have begun together also end together.
       if connection.waitingPoll != nil, turns.isUsedUp {
-        return connection.runInTurn { [unowned connection] in connection.finishPoll() }
+        return connection.runInTurn { [unowned connection] in connection.edge.polls.finishWaiting(connection) }
       }
-      measured { if connection.waitingPoll == nil { connection.notify(.timer) } else { connection.finishPoll() } }
+      measured {
+        if connection.waitingPoll == nil { connection.notify(.timer) } else { polls.finishWaiting(connection) }
+      }
     case Self.maintenanceTimer: runMaintenance()
     case Self.drainTimer: disconnectDue()
     case Registry.timerKind: measured(registry.timers[Int(token.slot.index)])

@@ -1,4 +1,4 @@
-public import Access
+internal import Access
 public import Core
 public import Reading
 public import Security
@@ -6,6 +6,9 @@ public import ShardAPI
 
 /// A connected client, as its protocol sees it. The commands check permissions, limits and budgets themselves, so a protocol
 /// cannot forget them. A command that is refused throws a `Problem`.
+///
+/// What involves state that clients share, such as known credentials, is a command of the service that owns this state.
+/// `EdgeState` lists these services.
 public typealias Client = any ClientCommands
 
 /// The part of a client that is read without a call. Small properties stand together, so that the object needs no
@@ -68,6 +71,10 @@ open class ClientState {
     }
   }
 
+  /// Within `receive`: the protocol keeps nothing that precedes this offset of its input, usually the end of a message.
+  /// A negative offset lies in earlier input.
+  public final func releaseInput(upTo offset: Int) { loop.releasedOffset = offset }
+
   @usableFromInline final func emptyOutput() -> UnsafeMutablePointer<OutputQueue> { loop.outputs.empty }
   @usableFromInline @inline(never) final func borrowOutput() -> UnsafeMutablePointer<OutputQueue> {
     loop.outputs.lend(to: self)
@@ -103,9 +110,6 @@ public protocol ClientCommands: ClientState {
   var isWaitingForTurn: Bool { get }
   /// The input that `receive` has not consumed.
   var undecodedBytes: Int { get }
-  /// Within `receive`: the protocol keeps nothing that precedes this offset of its input, usually the end of a message.
-  /// A negative offset lies in earlier input.
-  func releaseInput(upTo offset: Int)
   /// See `reserve(_:in:)`.
   func makeReservation(of bytes: Int) -> Reservation
 
@@ -115,57 +119,20 @@ public protocol ClientCommands: ClientState {
 
   /// From now on, the client speaks another protocol.
   func speak(_ session: any ClientProtocol)
-  /// The protocol that the client has chosen in its TLS handshake (ALPN).
-  var applicationProtocol: String? { get }
-  /// Whether this is a `CarriedSocket`.
-  var isCarried: Bool { get }
 
+  /// Call this when the client is accepted, and stays for more than one request. Only then is it listed, and causes
+  /// events. Further calls do nothing.
+  func markConnected()
+  /// Says why the connection is about to end. The first reason counts.
+  func noteDisconnect(_ reason: DisconnectReason)
   /// Closes the connection after its output has been sent. No more input is read.
   func closeWhenSent()
   func close()
   /// Closes a connection from the reserve as if the listener had refused it.
   func refuse(as listener: ListenerProtocol)
 
-  // MARK: Access
-
-  var isEncrypted: Bool { get }
-  /// How the client has identified itself when it connected, for example with a certificate.
-  var socketCredentials: Credentials? { get }
-
-  /// Finds out who the client is. If the result is nil, the event `signedIn` follows.
-  func signIn(with credentials: Credentials) -> SignInResult?
-  /// Uses the result for all further requests.
-  func use(_ access: ClientAccess) throws(Problem)
-  func signOut()
-  /// Continues with new credentials of the same user.
-  func renew(with result: SignInResult) throws(Problem)
-  /// Ends what the client may no longer receive. Call it when a client with subscriptions has been told about its new
-  /// access.
-  func enforceAccess()
-  /// Verifies the proof of a `TopicGrant`. The client holds the grant until it expires or is revoked, or the client
-  /// becomes another user. Another grant for the same topic replaces it. Without access control, the result is nil.
-  @discardableResult func present(grant token: Bytes) throws(Problem) -> TopicGrant?
-  /// Holds a grant that comes from an `ApplicationProof`, in the same way.
-  func hold(_ grant: TopicGrant) throws(Problem)
-  /// Call this only when the client no longer uses the topic.
-  func dropGrant(for topic: Topic)
-  /// Whether a `TopicGrant` of the client allows this. `allows` asks the rules and the token too.
-  func holdsGrant(_ action: Permissions.Action, _ topic: RawSpan) -> Bool
-  /// For a protocol in which each request brings its own grants.
-  func dropGrants()
-  /// Whether `signIn` would immediately give the same result for the same credentials.
-  var isAccessCurrent: Bool { get }
-
-  /// For a client that cannot send: returns the secret number with which another one can pass on a new token, see
-  /// `NodeControl.replaceToken`.
-  func expectToken() -> UInt64
-  /// That token was refused. Another one can follow.
-  func discardToken()
-
   /// Records that the client may not make a request, and returns the problem for it.
   func accessProblem(_ detail: String, topic: Bytes) -> Problem
-  /// Records what an administrator has done.
-  func recordCommand(_ command: String)
 
   // MARK: Publishing
 
@@ -176,11 +143,6 @@ public protocol ClientCommands: ClientState {
   /// This covers `RequestLimits.admittedMessages`. Each is charged, and passes all other checks. `body` can leave the
   /// rest to `runInTurn`; `writes` can refuse that rest if a later request of the user was admitted.
   func admitRequest(topic: Bytes, _ body: () throws(Problem) -> Void) throws(Problem)
-  /// Throws if the user's limit `messages` admits no new request now. `publish` checks this itself. The problem is not
-  /// recorded yet.
-  func checkRateLimit() throws(Problem)
-  /// The same for the limit `writes`, which `ask` checks too.
-  func checkWriteLimit() throws(Problem)
 
   // MARK: Reading
 
@@ -188,10 +150,6 @@ public protocol ClientCommands: ClientState {
   var subscriptions: any SubscriptionCommands { get }
   /// Starts the only subscription of a client.
   func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) throws(Problem)
-  /// Collects the available messages for one response.
-  func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) throws(Problem)
-  /// Completes a poll that waits for its first message now.
-  func finishPoll()
   /// Finds out where a query starts, and delivers nothing. Subscriptions continue meanwhile.
   func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, Problem>) -> Void)
   /// Throws unless the budgets cover a subscription to these filters alone.
@@ -205,10 +163,6 @@ public protocol ClientCommands: ClientState {
   /// What a client outside of a shared stream has been sent. With `onlyKnown`, subscriptions that do not know their
   /// start yet are left out.
   func positions(onlyKnown: Bool) -> [Position]
-  /// With `deliversItself`: messages with this `RecordDraft.publisher` always come to `deliver`, so that the protocol can
-  /// keep them from their sender while it shares a stream. Returns false if the number is in use. Release it at the end.
-  func claim(publisher: UInt32) -> Bool
-  func release(publisher: UInt32)
   /// Counts a message that the protocol has delivered itself.
   func countDelivery(of record: RecordView)
 
@@ -219,22 +173,6 @@ public protocol ClientCommands: ClientState {
   /// Reads any topic. It needs the permission `admin` instead of `subscribe`.
   func readAsAdministrator(
     _ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
-
-  // MARK: What administrators see and do
-
-  /// Call this when the client is accepted, and stays for more than one request. Only then is it listed, and causes
-  /// events. Further calls do nothing.
-  func markConnected()
-  /// Says why the connection is about to end. The first reason counts.
-  func noteDisconnect(_ reason: DisconnectReason)
-  /// Ends the connection for an administrator. The protocol gets the event `accessEnded`, to tell the client.
-  func disconnect()
-
-  /// The number of the client's filters, and some of them.
-  func subscribedFilters(atMost limit: Int) -> (count: Int, filters: [Filter])
-  func isSubscribed(to topic: Topic) -> Bool
-  /// How many log entries of its shards the client has not reached, and how many bytes wait for it in the node.
-  var lag: (entries: Int, bytes: Int) { get }
 }
 
 /// Shorter forms.
@@ -248,33 +186,14 @@ extension ClientCommands {
   public func accessProblem(_ detail: String) -> Problem { accessProblem(detail, topic: Bytes()) }
 
   public func allows(_ action: Permissions.Action, _ text: RawSpan) -> Bool {
-    text.withUnsafeBytes { access.permissions.allows(action, $0) } || holdsGrant(action, text)
+    text.withUnsafeBytes { access.permissions.allows(action, $0) } || loop.grants.allow(action, text, for: self)
   }
   public func allows(_ action: Permissions.Action, _ text: Bytes) -> Bool {
     allows(action, text.bytes)
   }
   public var isAdministrator: Bool { access.permissions.allows(.admin) }
 
-  /// Presents the grants of one request. Throws the first problem; the other grants count nevertheless, unless many
-  /// are refused.
-  public func present(grants tokens: [Bytes]) throws(Problem) {
-    guard tokens.count <= RequestLimits.filters else {
-      throw Problem(.badRequest, "A request can have at most \(RequestLimits.filters) grants.")
-    }
-    var problems: [Problem] = []
-    for token in tokens where problems.count < RequestLimits.refusedGrants {
-      do { try present(grant: token) } catch { problems.append(error) }
-    }
-    if let problem = problems.first { throw problem }
-  }
-
-  /// The same for a header or a property, in which commas separate the grants.
-  public func present(grantList list: Bytes) throws(Problem) {
-    let tokens = list.array.split(maxSplits: RequestLimits.filters) {
-      $0 == UInt8(ascii: ",") || $0 == UInt8(ascii: " ")
-    }
-    try present(grants: tokens.map { Bytes(Array($0)) })
-  }
+  public func recordCommand(_ command: String) { loop.administration.record(command, by: self) }
 
   /// The owner of what the client creates now.
   public var owner: Owner { context.isAccessEnforced ? access.owner : .implicit }
@@ -310,6 +229,12 @@ extension ClientCommands {
   public func admitRequest(_ body: () throws(Problem) -> Void) throws(Problem) {
     try admitRequest(topic: Bytes(), body)
   }
+
+  /// Throws if the user's limit `messages` admits no new request now. `publish` checks this itself. The problem is not
+  /// recorded yet.
+  public func checkRateLimit() throws(Problem) { try access.checkRateLimit(at: context.now) }
+  /// The same for the limit `writes`, which `ask` checks too.
+  public func checkWriteLimit() throws(Problem) { try access.checkWriteLimit(at: context.now) }
 
   /// Throws if the user's limits admit no request to publish.
   public func checkLimits(topic: Bytes) throws(Problem) {

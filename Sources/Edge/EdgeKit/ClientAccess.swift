@@ -86,6 +86,31 @@ public final class ClientAccess {
     limits.writes.flatMap { rate in meter.update { $0.writes.wait(for: rate, at: now) } } != nil
   }
 
+  package func checkRateLimit(at now: @autoclosure () -> Instant) throws(Problem) {
+    guard let rate = limits.messages,
+      let seconds = meter.update({ $0.messages.wait(for: rate, at: now()) })
+    else { return }
+    throw problem("may publish \(rate.amount) messages per second.", wait: seconds, cause: nil)
+  }
+
+  package func checkWriteLimit(at now: @autoclosure () -> Instant) throws(Problem) {
+    guard let rate = limits.writes,
+      let seconds = meter.update({ $0.writes.wait(for: rate, at: now()) })
+    else { return }
+    throw problem(
+      "have used up the limit '\(UserLimit.writes(rate))'. The operator can raise it in the access rules, or give you the permission 'server'.",
+      wait: seconds, cause: .writeLimit)
+  }
+
+  private func problem(_ text: String, wait seconds: Int, cause: ShardError?) -> Problem {
+    let subject = identity.isSignedIn ? "You" : "All clients that have not signed in together"
+    var problem = Problem(
+      .tooManyRequests, "\(subject) \(text) Try again in \(seconds > 1 ? "\(seconds) seconds" : "a second").",
+      cause: cause)
+    problem.retryAfterSeconds = seconds
+    return problem
+  }
+
   /// Charges the user's limits, also into debt. The commands of a `Client` do this themselves.
   public func charge(messages: Int, bytes: Int, at now: Instant) {
     let limits = limits

@@ -1,3 +1,18 @@
+public import Core
+
+/// What administrators see of other clients, and do to them.
+public protocol AdministrationCommands {
+  /// The number of the client's filters, and some of them.
+  func filters(of client: Client, atMost limit: Int) -> (count: Int, filters: [Filter])
+  func isSubscribed(_ client: Client, to topic: Topic) -> Bool
+  /// How many log entries of its shards the client has not reached, and how many bytes wait for it in the node.
+  func lag(of client: Client) -> (entries: Int, bytes: Int)
+  /// Ends the connection. The protocol gets the event `accessEnded`, to tell the client.
+  func disconnect(_ client: Client)
+  /// Records what an administrator has done.
+  func record(_ command: String, by administrator: Client)
+}
+
 /// What happens to a client that is marked as connected.
 public enum ClientChange {
   case connected

@@ -33,6 +33,17 @@ open class EdgeState {
   public let refusals = RefusalLog()
   public private(set) final var observer: (any ClientObserver)?
   package final var outputs = OutputPool()
+  /// Up to where the protocol that is receiving has released its input.
+  package final var releasedOffset = 0
+
+  // The services that act for a client. They refer to the edge, so it sets them last, but before it installs plug-ins.
+  public package(set) final var signIns: (any SignInCommands)!
+  public package(set) final var renewals: (any RenewalCommands)!
+  public package(set) final var grants: (any GrantCommands)!
+  public package(set) final var polling: (any PollCommands)!
+  public package(set) final var publishers: (any PublisherCommands)!
+  public package(set) final var socketFacts: (any SocketFacts)!
+  public package(set) final var administration: (any AdministrationCommands)!
 
   package init(id: EdgeReactorID, settings: EdgeSettings, node: any NodeControl, jobs: Jobs) {
     self.id = id

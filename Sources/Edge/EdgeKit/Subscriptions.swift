@@ -1,6 +1,6 @@
 public import Core
 public import Reading
-internal import ShardAPI
+public import ShardAPI
 
 public typealias SubscriptionCursor = LogReader.SubscriptionCursor
 
@@ -113,7 +113,23 @@ public enum CompactCursors {
   }
 }
 
+/// Lets a protocol that `deliversItself` keep messages from their sender, although the sender shares a stream.
+public protocol PublisherCommands: AnyObject {
+  /// Messages with this `RecordDraft.publisher` always come to the client's `deliver`. Returns false if the number is in
+  /// use. Release it when the client ends.
+  func claim(_ number: UInt32, for client: Client) -> Bool
+  func release(_ number: UInt32)
+}
+
 // MARK: Polls
+
+public protocol PollCommands: AnyObject {
+  /// Collects the available messages for one response.
+  func start(_ request: PollRequest, for client: Client, then: @escaping (Result<PollResult, ShardError>) -> Void)
+    throws(Problem)
+  /// Completes a poll that waits for its first message now.
+  func finishWaiting(_ client: Client)
+}
 
 public struct PollRequest {
   public let query: ReadQuery

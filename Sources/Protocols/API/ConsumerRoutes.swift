@@ -104,7 +104,7 @@ struct ConsumerRoutes {
     guard consumers.isFromThisCluster(cursor) else {
       throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was acknowledged.")
     }
-    try request.client.present(grants: grants)
+    try request.edge.grants.present(grants, for: request.client)
     try withConsumer(request) { [reset] stored in
       send(.acknowledge(name: stored, cursor: cursor, reset: reset), stored, request) { consumer in
         request.respond(json: { $0.members(of: consumer) })

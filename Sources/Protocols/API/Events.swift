@@ -45,7 +45,7 @@ final class Events {
     try request.parameters { parameters.apply($0, $1) }
     let body = request.body
     if method == .post || method == .query, let problem = parameters.parseBody(body.bytes) { throw problem }
-    try client.present(grants: parameters.grants)
+    try client.context.grants.present(parameters.grants, for: client)
     let worker = try parameters.workerOptions()
     if let problem = parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime) {
       throw problem

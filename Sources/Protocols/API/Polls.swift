@@ -35,9 +35,9 @@ final class Polls {
       request, self, advancing: cursor, waits: wait > .zero,
       sharedFilters: Self.isShareable(parameters, request) ? query.filters : nil)
     poll.seen = query.start.seen
-    try client.poll(
+    try client.context.polling.start(
       PollRequest(query, as: format.skipping(query.start.seen), limit: parameters.limit, wait: wait),
-      then: { poll.finish($0) })
+      for: client, then: { poll.finish($0) })
     if poll.waits { client.speak(poll) }
     presence.apply(parameters.presence, client)
   }
@@ -167,7 +167,7 @@ private final class PendingPoll: RequestProtocol {
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
-    case .drain, .accessEnded, .silent: client.finishPoll()
+    case .drain, .accessEnded, .silent: client.context.polling.finishWaiting(client)
     default: handleWhileWaiting(event, client)
     }
   }

@@ -103,7 +103,7 @@ final class TopicReads {
   func listTopics(_ request: Request) throws(Problem) {
     var parameters = ReadParameters()
     try request.parameters { parameters.apply($0, $1) }
-    try request.client.present(grants: parameters.grants)
+    try request.edge.grants.present(parameters.grants, for: request.client)
     if let problem = parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime) { throw problem }
     try request.client.requireAccess(to: parameters.filters)
     let cluster = request.edge.settings.cluster
@@ -149,7 +149,7 @@ final class TopicReads {
     let edge = request.edge
     var parameters = ReadParameters()
     try request.parameters { parameters.apply($0, $1) }
-    try request.client.present(grants: parameters.grants)
+    try request.edge.grants.present(parameters.grants, for: request.client)
     guard parameters.presence.isEmpty else { throw Problem(.badRequest, ReadParameters.presenceElsewhere) }
     guard parameters.filters.count == 1, let filter = parameters.filters.first,
       !filter.hasWildcard

@@ -75,7 +75,7 @@ final class StreamService {
       throw client.accessProblem("You may not read the stream that you want to fork.", topic: source)
     }
     // The address of the stream, as the client knows it.
-    let scheme = http.field(.xForwardedProto) ?? (client.isEncrypted ? "https" : "http")
+    let scheme = http.field(.xForwardedProto) ?? (client.context.socketFacts.isEncrypted(client) ? "https" : "http")
     request.create(
       headers, http.body,
       url: "\(scheme)://\(head.authority.map { http.headSpan.text($0) } ?? "localhost")\(http.headSpan.text(head.path))"

@@ -11,22 +11,25 @@ extension HTTPSession {
   func signIn(_ client: Client) {
     signInProblem = nil
     // An earlier request that waits for its shard is checked again afterwards.
-    if pendingResponses.isEmpty { client.dropGrants() }
+    if pendingResponses.isEmpty { edge.grants.dropAll(of: client) }
     guard edge.isAccessEnforced, !route.traits.contains(.isPublic) else { return }
     switch credentials(client) {
     case .success(let sent):
-      guard let found = sent ?? (route.authenticator != nil || isForeignPage ? nil : client.socketCredentials) else {
-        client.signOut()
+      guard
+        let found = sent
+          ?? (route.authenticator != nil || isForeignPage ? nil : edge.socketFacts.credentials(of: client))
+      else {
+        edge.signIns.signOut(client)
         return
       }
-      guard let result = client.signIn(with: found) else {
+      guard let result = edge.signIns.signIn(client, with: found) else {
         isSigningIn = true
         return
       }
       use(result, client)
     case .failure(let problem):
       signInProblem = problem
-      client.signOut()
+      edge.signIns.signOut(client)
     }
   }
 
@@ -34,23 +37,23 @@ extension HTTPSession {
     switch result {
     case .accepted(let access):
       do {
-        try client.use(access)
+        try edge.signIns.use(access, for: client)
         try presentGrants(client)
         signInProblem = nil
       } catch { signInProblem = error }
     // Browsers keep sending a cookie that is no longer valid. What everybody may read must remain available.
     case .refused where route.authenticator == nil && head.first(.authorization) == nil && head.first(.cookie) != nil:
-      client.signOut()
+      edge.signIns.signOut(client)
     case .refused(let reason): signInProblem = Problem(.unauthorized, reason).asRecorded
     case .unavailable(let reason): signInProblem = Problem(.unavailable, reason).asRecorded
     }
-    if signInProblem != nil { client.signOut() }
+    if signInProblem != nil { edge.signIns.signOut(client) }
   }
 
   private func presentGrants(_ client: Client) throws(Problem) {
     let span = headSpan
     guard let field = head.fields.first(named: "tidings-grant", in: span) else { return }
-    try client.present(grantList: Bytes(copying: span.extracting(field)))
+    try edge.grants.present(list: Bytes(copying: span.extracting(field)), for: client)
   }
 
   /// The password was checked. The request continues where it was interrupted.
@@ -118,7 +121,7 @@ extension HTTPSession {
 
   /// Whether the request is known to have come over HTTPS, which a proxy may have decrypted.
   func usesHTTPS(_ client: Client) -> Bool {
-    if client.isEncrypted { return true }
+    if edge.socketFacts.isEncrypted(client) { return true }
     return [head.first(.origin), head.first(.xForwardedProto)].contains { field in
       field.map { headSpan.text($0).utf8.starts(with: "https".utf8) } ?? false
     }
@@ -131,7 +134,7 @@ extension HTTPSession {
       hosts.allows(UnsafeRawBufferPointer(rebasing: $0[name]), isFromBrowser: { isFromBrowser })
     }
     // With TLS, the browser has checked the name against the certificate.
-    if isAllowed || client.isEncrypted || route.traits.contains(.acceptsAnyHost) { return }
+    if isAllowed || edge.socketFacts.isEncrypted(client) || route.traits.contains(.acceptsAnyHost) { return }
     throw Problem(
       .forbidden, "This node does not answer to the name in the header Host. To allow the name, add it to --hosts.")
   }

@@ -50,8 +50,9 @@ extension HTTPSession: ClientProtocol {
     if !hasReceivedInput, input.byteCount >= 4 {
       hasReceivedInput = true
       let isHTTP2 =
-        client.applicationProtocol.map { $0 == "h2" } ?? input.withUnsafeBytes { $0.starts(with: "PRI ".utf8) }
-      if isHTTP2, !client.isCarried { return startHTTP2(&input, client) }
+        edge.socketFacts.applicationProtocol(of: client).map { $0 == "h2" }
+        ?? input.withUnsafeBytes { $0.starts(with: "PRI ".utf8) }
+      if isHTTP2, !edge.socketFacts.isCarried(client) { return startHTTP2(&input, client) }
     }
     return decode(input.bytes, client)
   }

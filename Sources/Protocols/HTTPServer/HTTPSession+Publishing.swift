@@ -78,7 +78,7 @@ extension HTTPSession {
   func publishRepeated(_ input: RawSpan, _ client: Client) -> Int {
     let edge = edge
     guard let last = lastPublish, !edge.isDraining, wasAccessEnforced == edge.isAccessEnforced,
-      !wasAccessEnforced || client.isAccessCurrent
+      !wasAccessEnforced || edge.signIns.isCurrent(client.access)
     else { return 0 }
     let pattern = last.pattern
     let headers = last.headers

@@ -27,7 +27,7 @@ extension MQTTSession {
       return mqtt.sessions.openSession(self, connect, client)
     }
     pending.signIn = .connect(connect)
-    if let result = client.signIn(with: credentials) {
+    if let result = edge.signIns.signIn(client, with: credentials) {
       signedIn(result, client)
     }
   }
@@ -36,7 +36,7 @@ extension MQTTSession {
     if let token = connect.properties.authenticationData { return .token(token) }
     if let password = connect.password { return .password(user: connect.userName?.text ?? "", password: password) }
     // The request that opened a WebSocket has used the certificate already, if its page may do that.
-    return framing == nil ? client.socketCredentials : nil
+    return framing == nil ? edge.socketFacts.credentials(of: client) : nil
   }
 
   /// Presents the grants in the user properties of CONNECT or SUBSCRIBE. One that is refused costs only the
@@ -44,12 +44,14 @@ extension MQTTSession {
   func presentGrants(in properties: MQTTProperties, _ client: Client) -> Problem? {
     let lists = properties.userProperties(named: "tidings-grant")
     guard !lists.isEmpty else { return nil }
-    do { try client.present(grantList: Bytes(joining: lists.flatMap { [$0, Bytes(",")] })) } catch { return error }
+    do { try edge.grants.present(list: Bytes(joining: lists.flatMap { [$0, Bytes(",")] }), for: client) } catch {
+      return error
+    }
     return nil
   }
 
   func presentGrants(published request: MQTTPublishRequest, _ client: Client) {
-    do { try client.present(grantList: request.payload) } catch {
+    do { try edge.grants.present(list: request.payload, for: client) } catch {
       let reason: MQTTReasonCode = error.kind == .tooManyRequests ? .quotaExceeded : .notAuthorized
       return completePublish(request.ticket, .refused(reason, error.detail), client)
     }
@@ -62,7 +64,7 @@ extension MQTTSession {
       return answer(packet, .unavailable("Wait for the answer to the previous token."), client)
     }
     pending.signIn = packet
-    if let result = client.signIn(with: .token(token)) { signedIn(result, client) }
+    if let result = edge.signIns.signIn(client, with: .token(token)) { signedIn(result, client) }
   }
 
   func signedIn(_ result: SignInResult, _ client: Client) {
@@ -73,7 +75,7 @@ extension MQTTSession {
     if case .connect(let connect) = packet { return answer(connect, result, client) }
     guard client.isMQTT else { return }
     var refusal: String?
-    do { try client.renew(with: result) } catch { refusal = error.detail }
+    do { try edge.signIns.renew(client, with: result) } catch { refusal = error.detail }
     if case .publish(let ticket) = packet {
       completePublish(ticket, refusal.map { .refused(.notAuthorized, $0) } ?? .accepted, client)
     } else if let refusal {
@@ -82,13 +84,13 @@ extension MQTTSession {
     } else {
       withChannel(client) { $0.reauthenticated(into: &$1) }
     }
-    if client.isMQTT { client.enforceAccess() }
+    if client.isMQTT { edge.signIns.enforceAccess(of: client) }
   }
 
   private func answer(_ connect: MQTTConnect, _ result: SignInResult, _ client: Client) {
     switch result {
     case .accepted(let access):
-      do { try client.use(access) } catch {
+      do { try edge.signIns.use(access, for: client) } catch {
         return mqtt.sessions.rejectConnect(self, client, .quotaExceeded, error.detail)
       }
       mqtt.sessions.openSession(self, connect, client)

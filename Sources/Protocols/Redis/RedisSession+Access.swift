@@ -39,7 +39,7 @@ extension RedisSession {
         edge.isDraining ? "This node is draining. Connect to another node." : "This node is not part of a cluster yet."
       client.recordRefusal(.unavailable, reason)
       end(with: RedisError(code: "LOADING", reason), client)
-    } else if edge.isAccessEnforced, let certificate = client.socketCredentials {
+    } else if edge.isAccessEnforced, let certificate = edge.socketFacts.credentials(of: client) {
       check(certificate, for: .certificate, client)
     } else if !client.isStranger {
       client.markConnected()
@@ -54,7 +54,7 @@ extension RedisSession {
 
   /// GRANT is no command of Redis. It presents the grant for the topic of one channel.
   func grant(_ request: RedisRequest, _ client: Client) throws(RedisError) {
-    do { try client.present(grant: Bytes(copying: request[1])) } catch let problem {
+    do { try redis.edge.grants.present(Bytes(copying: request[1]), for: client) } catch let problem {
       throw RedisError(code: problem.kind == .forbidden ? "NOPERM" : "ERR", problem.detail)
     }
     signIn.usesGrants = true
@@ -120,14 +120,19 @@ extension RedisSession {
 
   private func check(_ credentials: Credentials, for request: RedisSignIn.Request, _ client: Client) {
     signIn.request = request
-    if let result = client.signIn(with: credentials) { signedIn(result, client) } else { pause = .answer }
+    if let result = redis.edge.signIns.signIn(client, with: credentials) {
+      signedIn(result, client)
+    } else {
+      pause = .answer
+    }
   }
 
   func signedIn(_ result: SignInResult, _ client: Client) {
     guard let request = signIn.request.take() else { return }
     var refusal: RedisError?
     switch result {
-    case .accepted(let access): do { try client.use(access) } catch { refusal = RedisError(error.detail) }
+    case .accepted(let access):
+      do { try redis.edge.signIns.use(access, for: client) } catch { refusal = RedisError(error.detail) }
     case .refused: refusal = RedisError(code: "WRONGPASS", "invalid username-password pair or user is disabled.")
     case .unavailable(let reason): refusal = RedisError(reason)
     }
@@ -140,6 +145,6 @@ extension RedisSession {
     }
     if refusal == nil { client.markConnected() }
     // The client may have become another user.
-    if !hasEnded, !subscriptions.isEmpty { client.enforceAccess() }
+    if !hasEnded, !subscriptions.isEmpty { redis.edge.signIns.enforceAccess(of: client) }
   }
 }

@@ -76,7 +76,7 @@ extension RedisSession {
     version = .two
     name = nil
     replyMode = .on
-    client.signOut()
+    redis.edge.signIns.signOut(client)
     signIn = RedisSignIn()
     client.write { $0.append("+RESET\r\n") }
     return true

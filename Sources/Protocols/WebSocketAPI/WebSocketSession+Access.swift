@@ -28,7 +28,7 @@ extension WebSocketSession {
       )
     }
     do throws(Problem) {
-      let grant = try client.present(grant: Bytes(token))
+      let grant = try edge.grants.present(Bytes(token), for: client)
       send("granted", id: id, reference: reference, client) { json in
         guard let grant else { return }
         json.member("topic", text: grant.topic)
@@ -46,7 +46,7 @@ extension WebSocketSession {
     }
     isSigningIn = true
     pending.signInReference = reference
-    if let result = client.signIn(with: .token(Bytes(token))) { finishSignIn(result, client) }
+    if let result = edge.signIns.signIn(client, with: .token(Bytes(token))) { finishSignIn(result, client) }
   }
 
   /// The operator's application has answered.
@@ -63,13 +63,13 @@ extension WebSocketSession {
     pending.signInReference = nil
     switch result {
     case .accepted(let access):
-      do { try client.use(access) } catch {
+      do { try edge.signIns.use(access, for: client) } catch {
         return sendError(
           client, OperationError(code: "too-many-connections", detail: error.detail, refusal: nil), reference: reference
         )
       }
       confirmSignIn(reference, client)
-      client.enforceAccess()
+      edge.signIns.enforceAccess(of: client)
     case .refused(let reason):
       sendError(client, OperationError(code: "unauthorized", detail: reason, refusal: nil), reference: reference)
     case .unavailable(let reason):

@@ -85,11 +85,8 @@ extension Connection: ClientCommands {
 
   func scheduleWrite() { edge.scheduleWrite(self) }
   func countMemory() { edge.memory.count(self) }
-  func releaseInput(upTo offset: Int) { edge.releasedOffset = offset }
   func setTimer(after span: TimeSpan) { edge.setTimer(self, after: span) }
   func clearTimer() { edge.clearTimer(self) }
-  var applicationProtocol: String? { edge.sockets.applicationProtocol(of: socket) }
-  var isCarried: Bool { socket.isCarried }
   func closeWhenSent() { edge.closeWhenSent(self) }
   func close() { edge.close(self) }
 

@@ -10,10 +10,6 @@ final class EdgeSockets {
 
   init(_ host: any SocketHost) { self.host = host }
 
-  func applicationProtocol(of socket: ClientSocket) -> String? {
-    socket.isCarried ? nil : host.applicationProtocol(of: socket)
-  }
-
   func add(_ socket: any CarriedSocket, within carrier: Connection) -> ClientSocket {
     ClientSocket(-1 - Int32(carried.insert((socket, carrier)).index))
   }
@@ -31,9 +27,6 @@ final class EdgeSockets {
     guard socket.isCarried else { return socket }
     return carrier(of: socket).flatMap { $0.isClosed ? nil : $0.socket }
   }
-
-  func credentials(of socket: ClientSocket) -> Credentials? { outer(socket).flatMap(host.credentials) }
-  func isEncrypted(_ socket: ClientSocket) -> Bool { outer(socket).map(host.isEncrypted) ?? false }
 
   func heldBytes(of socket: ClientSocket) -> Int { socket.isCarried ? 0 : host.heldBytes(of: socket) }
 
@@ -89,6 +82,16 @@ final class EdgeSockets {
   func close(_ socket: ClientSocket, discardsOutput: Bool) {
     guard socket.isCarried else { return host.close(socket, discardsOutput: discardsOutput) }
     key(of: socket).flatMap { carried.remove($0) }?.socket.close()
+  }
+}
+
+extension EdgeSockets: SocketFacts {
+  func isEncrypted(_ client: Client) -> Bool { outer(client.connection.socket).map(host.isEncrypted) ?? false }
+  func credentials(of client: Client) -> Credentials? { outer(client.connection.socket).flatMap(host.credentials) }
+  func isCarried(_ client: Client) -> Bool { client.connection.socket.isCarried }
+
+  func applicationProtocol(of client: Client) -> String? {
+    isCarried(client) ? nil : host.applicationProtocol(of: client.connection.socket)
   }
 }
 

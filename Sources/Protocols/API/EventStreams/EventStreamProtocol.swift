@@ -58,8 +58,9 @@ public final class EventStreamProtocol: ClientProtocol {
       if client.output.isEmpty { client.write(asChunk: isChunked) { $0.append(":\n") } }
       client.setTimer(after: client.context.settings.heartbeat)
     case .notice(let notice): send(notice, client)
-    case .signedIn(.refused): client.discardToken()
-    case .accessExpires(let time): send(.expires(at: time, stream: client.expectToken()), client)
+    case .signedIn(.refused): client.context.renewals.discardToken(of: client)
+    case .accessExpires(let time):
+      send(.expires(at: time, stream: client.context.renewals.expectToken(for: client)), client)
     case .silent where !client.context.isDraining:
       if !isLines {
         client.write(asChunk: isChunked) { SSEEncoder.append(retryMilliseconds: Self.renewalMilliseconds, into: &$0) }

@@ -64,8 +64,9 @@ final class ClientDirectory {
     var answer = DescribeClients.Answer(loop: loop, objects: [])
     var bytes = 0
     for client in question.clients.ids.compactMap(client) {
-      let (count, filters) = client.subscribedFilters(atMost: bytes < Self.bytesWithFilters ? question.filters : 0)
-      let lag = client.lag
+      let (count, filters) = edge.administration.filters(
+        of: client, atMost: bytes < Self.bytesWithFilters ? question.filters : 0)
+      let lag = edge.administration.lag(of: client)
       let object = Bytes.object { json in
         identify(client, in: &json)
         if !client.owner.isImplicit { json.member("owner", client.owner.description) }
@@ -99,7 +100,7 @@ final class ClientDirectory {
     var answer = DisconnectClients.Answer(count: 0)
     func disconnectIfSelected(_ client: Client) -> Bool {
       guard question.selection.contains(client) else { return true }
-      client.disconnect()
+      edge.administration.disconnect(client)
       answer.count += 1
       return true
     }

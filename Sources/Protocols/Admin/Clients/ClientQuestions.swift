@@ -55,8 +55,8 @@ struct ClientSelection: Coded {
     if let clientID, client.name != clientID { return false }
     if let name, client.name != name, Bytes(client.access.identity.user ?? "") != name { return false }
     if let transport, Bytes(client.session.profile.transport.name) != transport { return false }
-    if let isBehind, (client.lag != (0, 0)) != isBehind { return false }
-    if let topic, !client.isSubscribed(to: topic) { return false }
+    if let isBehind, (client.context.administration.lag(of: client) != (0, 0)) != isBehind { return false }
+    if let topic, !client.context.administration.isSubscribed(client, to: topic) { return false }
     if let managed, client.isServer || !client.uses(topicsOf: managed) { return false }
     return search.isEmpty || isFound(in: client.name) || isFound(in: Bytes(client.access.identity.user ?? ""))
       || isFound(in: Bytes(client.address.text ?? ""))
@@ -87,7 +87,8 @@ extension ClientCommands {
   fileprivate func uses(topicsOf filters: [Bytes]) -> Bool {
     if filters.contains(Bytes("#")) { return true }
     let used =
-      subscribedFilters(atMost: RequestLimits.filters).filters.map(\.bytes) + access.permissions.filters(for: .publish)
+      context.administration.filters(of: self, atMost: RequestLimits.filters).filters.map(\.bytes)
+      + access.permissions.filters(for: .publish)
     return filters.contains { filter in
       filter.withUnsafeBytes { wide in used.contains { $0.withUnsafeBytes { FilterCover.covers(wide, $0) } } }
     }

@@ -161,7 +161,7 @@ extension MQTTSessionService {
   func openSession(_ session: MQTTSession, _ connect: MQTTConnect, _ client: Client) {
     // A grant ends with the connection, so it must not allow a will. The request that opened a WebSocket may have
     // brought some.
-    client.dropGrants()
+    edge.grants.dropAll(of: client)
     if let will = connect.will, let (reason, text) = mqtt.refusal(of: will, client) {
       mqtt.countRefusedMessage(reason, "Will message: \(text)", topic: will.topic, client)
       if session.channel.version != .v5 {

@@ -73,7 +73,7 @@ extension PusherSession: Subscriber {
     channels.add(subscription)
     if let member { addMembership(of: member.id, client) }
     do throws(Problem) {
-      if let grant = subscription.grant { try client.hold(grant) }
+      if let grant = subscription.grant { try edge.grants.hold(grant, for: client) }
       try client.requireAccess(to: [Filter(subscription.topic)])
       for entry in Announcements.entries(for: channel, of: member, in: application) {
         try service.rosters.enter(entry, client)
@@ -242,7 +242,7 @@ extension PusherSession: Subscriber {
   func unsubscribe(from channel: Channel, _ client: Client) {
     guard let subscription = channels.remove(channel) else { return }
     if subscription.isReading { client.subscriptions.unsubscribe(from: [Filter(subscription.topic)]) }
-    client.dropGrant(for: subscription.topic)
+    edge.grants.drop(subscription.topic, of: client)
     leaveRosters(of: subscription, client)
   }
 

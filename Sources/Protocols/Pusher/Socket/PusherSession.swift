@@ -35,7 +35,7 @@ final class PusherSession: ClientProtocol {
     var socket: SocketID
     repeat {
       socket = SocketID(random: service.edge.randomNumber())
-    } while !client.claim(publisher: socket.number)
+    } while !service.edge.publishers.claim(socket.number, for: client)
     self.socket = socket
   }
 
@@ -140,15 +140,15 @@ final class PusherSession: ClientProtocol {
     _ subject: ApplicationProof.Subject, by proof: ApplicationProof, _ application: PusherApplication, _ client: Client
   ) throws(Problem) {
     let before = client.access.identity
-    switch client.signIn(with: application.clientCredentials(proof, of: subject)) {
-    case .accepted(let access): try client.use(access)
+    switch edge.signIns.signIn(client, with: application.clientCredentials(proof, of: subject)) {
+    case .accepted(let access): try edge.signIns.use(access, for: client)
     case .refused(let reason): throw Problem(.unauthorized, reason).asRecorded
     case .unavailable, nil: return client.close(with: .reconnectLater, "The node cannot check users at the moment.")
     }
     guard !client.access.identity.isSameUser(as: before) else { return }
     // A connection loses its grants when its user changes, but these were signed for the connection.
     do throws(Problem) {
-      for grant in channels.grants { try client.hold(grant) }
+      for grant in channels.grants { try edge.grants.hold(grant, for: client) }
     } catch { client.close(with: .reconnectLater, error.detail) }
   }
 
@@ -196,7 +196,7 @@ final class PusherSession: ClientProtocol {
     case .drain: client.close(with: .reconnect, "This node is draining. Connect again.")
     case .ended:
       leaveAllChannels(client)
-      client.release(publisher: socket.number)
+      edge.publishers.release(socket.number)
       for case let id? in [signedIn?.user.id, firstMemberID] { service.remove(client, of: id, in: applicationName) }
       service.countConnections(-1, of: applicationName)
     default: client.handleByDefault(event)

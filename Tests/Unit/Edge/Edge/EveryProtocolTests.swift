@@ -159,8 +159,10 @@ private struct Speaker {
     let token = try Self.token()
     let payload = String(repeating: "x", count: 100)
     let connection = try #require(harness.edge.connections[slot: 0])
-    guard case .accepted(let access) = connection.signIn(with: .token(Bytes(token))) else { throw UnknownTransport() }
-    try connection.use(access)
+    guard case .accepted(let access) = connection.edge.signIns.signIn(connection, with: .token(Bytes(token))) else {
+      throw UnknownTransport()
+    }
+    try connection.edge.signIns.use(access, for: connection)
     for _ in 0..<count {
       switch transport {
       case "http": client.send(post("/v1/topics/\(topic)", payload, "Authorization: Bearer \(token)"))

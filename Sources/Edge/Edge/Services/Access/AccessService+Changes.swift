@@ -20,7 +20,7 @@ extension AccessService {
     edge.isAccessEnforced = new.control != nil
     control?.policy.stored = stored
     guard exchange(&rulesVersion, with: new.version).ofFiles != new.version.ofFiles else { return }
-    knownGrants.removeAll()
+    grants.filesChanged()
     updateEverybody()
   }
 
@@ -68,7 +68,7 @@ extension AccessService {
     guard !connection.isClosed, !connection.traits.contains(.isOfNode) else { return }
     if connection.access.digest != nil { applyRules(to: connection.access) } else { connection.setAccess(everybody) }
     let user = connection.access.identity.user
-    let hasLostGrants = connection.dropRevokedGrants(afterChangeOfFiles: afterChangeOfFiles)
+    let hasLostGrants = grants.dropRevoked(of: connection, afterChangeOfFiles: afterChangeOfFiles)
     // Removals from rooms are frequent. They must not cost a look at each subscription of all other users.
     guard afterChangeOfFiles || hasLostGrants || connection.access.isWithdrawn || connection.access.identity.isDevice
     else { return }
@@ -161,7 +161,7 @@ extension AccessService {
 
   /// Warns the client or ends its access, and requests a visit for the time at which the next of these is due.
   func checkExpiry(of connection: Connection) {
-    if !connection.isClosed, connection.dropExpiredGrants() { enforce(on: connection, hasLostGrants: true) }
+    if !connection.isClosed, grants.dropExpired(of: connection) { enforce(on: connection, hasLostGrants: true) }
     guard isEnforced, let end = connection.access.identity.expiresAt else { return }
     guard end > host.wallTime else {
       // The client's will still needs the permission that it had.

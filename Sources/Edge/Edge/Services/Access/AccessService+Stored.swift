@@ -39,7 +39,7 @@ extension AccessService {
     for early in exchange(&earlySignIns, with: []) {
       guard let connection = connections[early.connection], !connection.isClosed else { continue }
       if !lacksLists(for: early.credentials, of: connection) {
-        if let result = signIn(connection, with: early.credentials) { connection.finishSignIn(result) }
+        if let result = authenticate(connection, with: early.credentials) { connection.finishSignIn(result) }
       } else if early.until <= now {
         connection.finishSignIn(unavailable(Self.listsAreMissing, connection))
       } else {

@@ -11,9 +11,11 @@ internal import Security
 ///                                                        └─ password, or only the application knows them
 ///                                                              └─▶ a thread of the node ─▶ credentialsChecked ─▶ ClientEvent.signedIn
 /// ```
-final class AccessService: EdgeService {
+final class AccessService: EdgeService, SignInCommands {
   unowned(unsafe) let edge: EdgeReactor
   let shared: SharedAccess
+  let grants: GrantService
+  let renewals: RenewalService
   /// The `changeCount` of `shared` when `control` was copied from it.
   var copiedChanges = 0
   var control: AccessControl?
@@ -21,9 +23,6 @@ final class AccessService: EdgeService {
   let everybody: ClientAccess
   /// Credentials that were accepted before. Without this, each request would need another check.
   var known: [CredentialDigest: ClientAccess] = [:]
-  /// The same for grants, by their user and their proof. A long-poll presents all of its grants again for each
-  /// response.
-  var knownGrants = KnownGrants()
   /// The keys of `known` in the order in which they are examined, and about the memory of each. It can have keys that were
   /// removed.
   private var knownOrder = Queue<(digest: CredentialDigest, bytes: Int)>()
@@ -51,9 +50,6 @@ final class AccessService: EdgeService {
   var nextReportAt = Instant.zero
   /// When the application is asked again. An element no longer counts if its `ClientAccess` has another time.
   private var questionsToRepeat = PriorityQueue<RepeatedQuestion>()
-  /// Event streams that were told that their token expires, by their number, and the new token if it has not been
-  /// checked yet.
-  private var renewals: [UInt64: (connection: SlotKey, token: Bytes?)] = [:]
   /// Clients that publish more than they may. Their input waits.
   var throttled: [SlotKey] = []
 
@@ -69,6 +65,8 @@ final class AccessService: EdgeService {
     var key = ByteBuffer(capacity: 32)
     for _ in 0..<4 { key.append(littleEndian: edge.randomNumber()) }
     digestKey = key.freeze()
+    grants = GrantService(edge, digestKey: digestKey)
+    renewals = RenewalService(edge, digestKey: digestKey)
     shared = edge.settings.access
     everybody = ClientAccess(.anonymous, .everything, meter: shared.meters.anonymous)
     control = shared.state.control
@@ -84,8 +82,14 @@ final class AccessService: EdgeService {
 
   // MARK: Signing in
 
+  func signIn(_ client: Client, with credentials: Credentials) -> SignInResult? {
+    let result = authenticate(client.connection, with: credentials)
+    if result == nil { client.connection.awaitCredentialCheck() }
+    return result
+  }
+
   /// Finds out who the client is. If the result is nil, the client's protocol receives it later in `signedIn`.
-  func signIn(_ connection: Connection, with sent: Credentials) -> SignInResult? {
+  func authenticate(_ connection: Connection, with sent: Credentials) -> SignInResult? {
     let credentials = control?.recognize(sent) ?? sent
     if lacksLists(for: credentials, of: connection) { return awaitLists(connection, credentials) }
     guard case .password(let user, let password) = credentials, !credentials.isDeviceSecret,
@@ -102,7 +106,7 @@ final class AccessService: EdgeService {
       WaitingPassword(connection: connection.key, credentials: credentials, attempt: attempt), gate, connection)
   }
 
-  /// Continues `signIn` with credentials that may be looked at now.
+  /// Continues `authenticate` with credentials that may be looked at now.
   func identify(_ connection: Connection, by credentials: Credentials, _ password: AdmittedPassword?) -> SignInResult? {
     guard let control else { return .accepted(everybody) }
     let digest = CredentialDigest(credentials, key: digestKey)
@@ -129,17 +133,6 @@ final class AccessService: EdgeService {
     return nil
   }
 
-  func grant(from token: Bytes, for user: String, by control: AccessControl) throws(TokenError) -> TopicGrant {
-    let digest = CredentialDigest(.password(user: user, password: token), key: digestKey)
-    if let grant = knownGrants[digest], grant.expiresAt > host.wallTime, control.accepts(grant, of: user) {
-      return grant
-    }
-    let grant = try control.grant(from: token, for: user, at: host.wallTime)
-    knownGrants.add(grant, as: digest, within: settings.credentialCacheBytes)
-    return grant
-  }
-
-  /// Whether `signIn` would immediately give the same result for the same credentials.
   func isCurrent(_ access: ClientAccess) -> Bool {
     access.digest.map { knownAccess($0) === access } == true && !access.isExpired(at: host.wallTime)
   }
@@ -191,7 +184,7 @@ final class AccessService: EdgeService {
   /// Runs once a second, and when memory is scarce.
   func trimCaches() {
     forgetUnused(examining: Self.examinedCredentials.perSecond)
-    if edge.pressure.isHigh { knownGrants.removeAll() } else { knownGrants.removeExpired(at: host.wallTime) }
+    grants.trimCache()
   }
 
   /// Handles the result of `NodeServices.check`.
@@ -250,8 +243,15 @@ final class AccessService: EdgeService {
     entry.connections.compactMap { connections[$0] }.filter { !$0.isClosed }
   }
 
-  /// Uses the result for all further requests of the connection.
-  func apply(_ access: ClientAccess, to connection: Connection) throws(Problem) {
+  func use(_ access: ClientAccess, for client: Client) throws(Problem) {
+    try apply(access, to: client.connection)
+    if access.identity.isDevice { edge.registry.deviceSignedIn?(client) }
+  }
+
+  func signOut(_ client: Client) { if client.access !== everybody { client.connection.setAccess(everybody) } }
+  func enforceAccess(of client: Client) { enforce(on: client.connection) }
+
+  private func apply(_ access: ClientAccess, to connection: Connection) throws(Problem) {
     // Usually, all requests of a connection come from the same user.
     guard connection.access !== access else { return }
     if access.digest != nil {
@@ -291,49 +291,14 @@ final class AccessService: EdgeService {
     return problem.asRecorded
   }
 
-  /// Continues a connection with new credentials of the same user. Call `enforce` afterwards.
-  func renew(_ connection: Connection, with result: SignInResult) throws(Problem) {
+  func renew(_ client: Client, with result: SignInResult) throws(Problem) {
+    let connection = client.connection
     switch result {
     case .accepted(let access):
       if access.identity.isSameUser(as: connection.access.identity) { return try apply(access, to: connection) }
       throw connection.recorded(Problem(.unauthorized, "The token belongs to another user."))
     case .refused(let reason): throw Problem(.unauthorized, reason).asRecorded
     case .unavailable(let reason): throw Problem(.unavailable, reason).asRecorded
-    }
-  }
-
-  /// Returns the secret number with which another request can replace the token of an event stream. The old token
-  /// cannot identify the stream: if it was stolen, the stream of the thief would continue too.
-  func expectToken(for connection: Connection) -> UInt64 {
-    let number = streamNumber(of: connection)
-    renewals[number] = (connection.key, nil)
-    return number
-  }
-
-  private func streamNumber(of connection: Connection) -> UInt64 {
-    CredentialDigest(.token(Bytes("stream \(connection.key.index) \(connection.key.generation)")), key: digestKey)
-      .number
-  }
-
-  /// The new token of an event stream was refused. The client can send another one.
-  func discardToken(of connection: Connection) { renewals[streamNumber(of: connection)]?.token = nil }
-
-  func replaceToken(ofStream number: UInt64, by token: Bytes) { renewals[number]?.token = token }
-
-  /// Runs once a second. A token is tried until the operator's application has answered. A refused token changes
-  /// nothing.
-  func renewStreams() {
-    for (number, renewal) in renewals {
-      guard let connection = connections[renewal.connection], !connection.isClosed else {
-        renewals[number] = nil
-        continue
-      }
-      guard let token = renewal.token, let result = signIn(connection, with: .token(token)) else { continue }
-      renewals[number]?.token = nil
-      // A refusal is recorded, and the stream waits for another token.
-      do { try renew(connection, with: result) } catch { continue }
-      renewals[number] = nil
-      enforce(on: connection)
     }
   }
 
@@ -354,7 +319,7 @@ final class AccessService: EdgeService {
     startChecks()
     resumeThrottled()
     reportRefusals()
-    renewStreams()
+    renewals.renewStreams()
   }
 
   private func scheduleQuestion(about credentials: Credentials, _ digest: CredentialDigest, after span: TimeSpan) {

@@ -6,28 +6,6 @@ internal import Security
 internal import ShardAPI
 
 extension Connection {
-  var isEncrypted: Bool { edge.sockets.isEncrypted(socket) }
-  var socketCredentials: Credentials? { edge.sockets.credentials(of: socket) }
-  var isAccessCurrent: Bool { edge.access.isCurrent(access) }
-
-  func signIn(with credentials: Credentials) -> SignInResult? {
-    let result = edge.access.signIn(self, with: credentials)
-    if result == nil { awaitCredentialCheck() }
-    return result
-  }
-
-  func use(_ access: ClientAccess) throws(Problem) {
-    try edge.access.apply(access, to: self)
-    if access.identity.isDevice { edge.registry.deviceSignedIn?(self) }
-  }
-
-  func signOut() { if access !== edge.access.everybody { setAccess(edge.access.everybody) } }
-  func renew(with result: SignInResult) throws(Problem) { try edge.access.renew(self, with: result) }
-  func enforceAccess() { edge.access.enforce(on: self) }
-  func expectToken() -> UInt64 { edge.access.expectToken(for: self) }
-  func discardToken() { edge.access.discardToken(of: self) }
-  func recordCommand(_ command: String) { edge.access.record(.command, user: access.identity.user, command) }
-
   /// A client that has not signed in can do so and try again.
   func accessProblem(_ detail: String, topic: Bytes) -> Problem {
     edge.access.requestRefused(detail, topic: topic, self)
@@ -40,7 +18,7 @@ extension Connection {
   /// `AccessService.apply` counts the connection for its new user.
   func setAccess(_ new: ClientAccess) {
     let old = exchange(&access, with: new)
-    if grants != nil, !new.identity.isSameUser(as: old.identity) { dropGrants() }
+    if grants != nil, !new.identity.isSameUser(as: old.identity) { edge.access.grants.dropAll(of: self) }
     if old.digest != nil {
       old.meter.update { $0.disconnect() }
       old.connections.remove(key)

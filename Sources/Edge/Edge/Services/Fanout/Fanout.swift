@@ -25,8 +25,8 @@ final class Fanout {
   private var clocks: [ShardClock]
   var isNodeTimeUsable = true
   var observer: (any ClientObserver)?
-  /// See `ClientCommands.claim(publisher:)`.
-  var publishers: [UInt32: Connection] = [:]
+  /// See `PublisherCommands`.
+  private var publishers: [UInt32: Connection] = [:]
   var audiences: [Audience?] = []
   var vacantAudiences: [Int] = []
   /// The abandoned audiences whose filters are still being removed. No other audience may get their index.
@@ -444,4 +444,14 @@ private final class NoEventEncoder: EventEncoder {
   ) {
     preconditionFailure("individually served clients have no shared stream")
   }
+}
+
+extension Fanout: PublisherCommands {
+  func claim(_ number: UInt32, for client: Client) -> Bool {
+    guard publishers[number] == nil else { return false }
+    publishers[number] = client.connection
+    return true
+  }
+
+  func release(_ number: UInt32) { publishers[number] = nil }
 }

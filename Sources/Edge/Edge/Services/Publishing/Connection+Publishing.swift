@@ -61,8 +61,8 @@ extension Connection {
         !message.draft.flags.contains(.unstored)
         && !message.topic.withUnsafeBytes { edge.clusterSettings.isUnstored($0) }
       do {
-        if !waits { try checkRateLimit() }
-        if isStored { try checkWriteLimit() }
+        if !waits { try access.checkRateLimit(at: edge.now) }
+        if isStored { try access.checkWriteLimit(at: edge.now) }
       } catch { throw refused(message, error) }
     }
     try enqueueAndCharge(&message, messages: 1)
@@ -94,33 +94,6 @@ extension Connection {
     message.draft.flags.insert(.unstored)
     edge.publishing.unstored.append(message, ticket, at: edge.wallTime)
     edge.counters.unstored += 1
-  }
-
-  // MARK: Limits
-
-  func checkRateLimit() throws(Problem) {
-    guard let rate = access.limits.messages,
-      let seconds = access.meter.update({ $0.messages.wait(for: rate, at: edge.now) })
-    else { return }
-    throw problem("may publish \(rate.amount) messages per second.", wait: seconds, cause: nil)
-  }
-
-  func checkWriteLimit() throws(Problem) {
-    guard let rate = access.limits.writes,
-      let seconds = access.meter.update({ $0.writes.wait(for: rate, at: edge.now) })
-    else { return }
-    throw problem(
-      "have used up the limit '\(UserLimit.writes(rate))'. The operator can raise it in the access rules, or give you the permission 'server'.",
-      wait: seconds, cause: .writeLimit)
-  }
-
-  private func problem(_ text: String, wait seconds: Int, cause: ShardError?) -> Problem {
-    let subject = access.identity.isSignedIn ? "You" : "All clients that have not signed in together"
-    var problem = Problem(
-      .tooManyRequests, "\(subject) \(text) Try again in \(seconds > 1 ? "\(seconds) seconds" : "a second").",
-      cause: cause)
-    problem.retryAfterSeconds = seconds
-    return problem
   }
 
   func throttleIfNeeded() {

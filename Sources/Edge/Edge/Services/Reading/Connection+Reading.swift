@@ -25,20 +25,6 @@ extension Connection {
     edge.reading.start(reader, on: self, format: format)
   }
 
-  func poll(_ request: PollRequest, then: @escaping (Result<PollResult, ShardError>) -> Void) throws(Problem) {
-    try requireAccess(to: request.query.filters)
-    try checkBudget(for: request.query.filters)
-    try edge.check(request.query.start)
-    let poll = Poll(request, at: edge.now, then: then)
-    if poll.waits { try checkShapes(of: request.query.filters) }
-    wantsNewest = request.query.wantsNewest
-    edge.reading.start(
-      Reader(goal: .poll(poll), cursors: [edge.makeCursor(for: request.query)]), on: self,
-      format: poll.waits ? poll.format : nil)
-  }
-
-  func finishPoll() { edge.polls.finishWaiting(self) }
-
   func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, Problem>) -> Void) {
     do { try edge.check(query.start) } catch { return then(.failure(error)) }
     let shardCount = edge.shardMap.count
@@ -70,7 +56,7 @@ extension Connection {
     do { try edge.memory.check(filters: FilterLoad(filters), self) } catch { throw recordLimit(error, filters.first) }
   }
 
-  private func checkShapes(of filters: [Filter]) throws(Problem) {
+  func checkShapes(of filters: [Filter]) throws(Problem) {
     do { try edge.reading.check(shapes: FilterLoad(filters), self) } catch { throw recordLimit(error, filters.first) }
   }
 
@@ -108,14 +94,6 @@ extension Connection {
     }
     return least.keys.sorted().compactMap { shard in least[shard].map { Position(shard, $0) } }
   }
-
-  func claim(publisher: UInt32) -> Bool {
-    guard edge.fanout.publishers[publisher] == nil else { return false }
-    edge.fanout.publishers[publisher] = self
-    return true
-  }
-
-  func release(publisher: UInt32) { edge.fanout.publishers[publisher] = nil }
 
   /// Lets the protocol decide about the next message. The client joins again when it has caught up.
   func leaveStream() {

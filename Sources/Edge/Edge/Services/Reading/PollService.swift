@@ -78,7 +78,7 @@ private final class StreamExcerpt {
 
 /// Completes polls. Those that find no message wait in their audience, and the next turn that brings one completes them
 /// all.
-final class PollService: EdgeService {
+final class PollService: EdgeService, PollCommands {
   private static let fewWaiters = 4
 
   unowned let edge: EdgeReactor
@@ -86,6 +86,21 @@ final class PollService: EdgeService {
   init(_ edge: EdgeReactor) { self.edge = edge }
 
   // MARK: Reading
+
+  func start(_ request: PollRequest, for client: Client, then: @escaping (Result<PollResult, ShardError>) -> Void)
+    throws(Problem)
+  {
+    let connection = client.connection
+    try connection.requireAccess(to: request.query.filters)
+    try connection.checkBudget(for: request.query.filters)
+    try edge.check(request.query.start)
+    let poll = Poll(request, at: edge.now, then: then)
+    if poll.waits { try connection.checkShapes(of: request.query.filters) }
+    connection.wantsNewest = request.query.wantsNewest
+    edge.reading.start(
+      Reader(goal: .poll(poll), cursors: [edge.makeCursor(for: request.query)]), on: connection,
+      format: poll.waits ? poll.format : nil)
+  }
 
   /// Returns false if the result is full. Current values are limited only by their size.
   func add(
@@ -144,7 +159,8 @@ final class PollService: EdgeService {
   }
 
   /// The poll waits no longer.
-  func finishWaiting(_ connection: Connection) {
+  func finishWaiting(_ client: Client) {
+    let connection = client.connection
     // If a message has arrived in this turn, the result at the end of the turn contains it.
     guard connection.waitingPoll?.audience?.hasMessages(for: connection.key) == false,
       let reader = stopWaiting(connection), let poll = reader.poll

@@ -40,7 +40,7 @@ extension ReadingService {
     unpark(audience)
     for key in audience.members.map(\.connection) { if let connection = connections[key] { fallBehind(connection) } }
     for key in audience.waiters.map(\.connection) {
-      if let connection = connections[key] { connection.finishPoll() }
+      if let connection = connections[key] { edge.polls.finishWaiting(connection) }
     }
   }
 }

@@ -13,7 +13,9 @@ extension ReadingService {
     for case let audience? in fanout.audiences where audience.shardIndices[parent.index] >= 0 {
       unpark(audience)
       detachWithUnstored(from: audience)
-      for key in audience.waiters.map(\.connection) { connections[key]?.finishPoll() }
+      for key in audience.waiters.map(\.connection) {
+        if let connection = connections[key] { edge.polls.finishWaiting(connection) }
+      }
       audience.stream.trim(to: audience.stream.end, arena: &fanout[audience.format].arena)
     }
   }

@@ -1,0 +1,62 @@
+internal import Access
+internal import Core
+internal import EdgeKit
+internal import Reading
+internal import ShardAPI
+
+/// Computes its answers when an administrator asks, so that clients need no memory for them.
+struct Administration: AdministrationCommands {
+  func record(_ command: String, by administrator: Client) {
+    administrator.connection.edge.access.record(.command, user: administrator.access.identity.user, command)
+  }
+
+  func disconnect(_ client: Client) {
+    let connection = client.connection
+    connection.endAccess(.disconnected)
+    if connection.acceptsProtocol { connection.closeWhenSent() }
+  }
+
+  private func streamFilters(of connection: Connection) -> [Filter] {
+    connection.audience?.filters ?? connection.reader?.filters ?? connection.status.filter.map { [$0] } ?? []
+  }
+
+  func filters(of client: Client, atMost limit: Int) -> (count: Int, filters: [Filter]) {
+    let connection = client.connection
+    // An own audience can have very many filters, which must not be copied.
+    if let own = connection.ownAudience?.own {
+      let others = connection.subscriber?.otherFilters ?? []
+      return (
+        own.all.count + others.count,
+        Array((own.all.prefix(limit).sorted { $0.bytes.precedes($1.bytes) } + others).prefix(limit))
+      )
+    }
+    let filters = connection.subscriptionSet?.filters.distinct ?? streamFilters(of: connection)
+    return (filters.count, Array(filters.prefix(limit)))
+  }
+
+  func isSubscribed(_ client: Client, to topic: Topic) -> Bool {
+    let connection = client.connection
+    return topic.bytes.withUnsafeBytes { topic in
+      guard let subscriptionSet = connection.subscriptionSet else {
+        return streamFilters(of: connection).contains { $0.matches(topic) }
+      }
+      // A reader uses the index of a client with many subscriptions.
+      return LogReader(cursors: subscriptionSet.cursors).interest(in: topic) != .nothing
+        || subscriptionSet.subscriber.otherFilters.contains { $0.matches(topic) }
+    }
+  }
+
+  func lag(of client: Client) -> (entries: Int, bytes: Int) {
+    let connection = client.connection
+    let unsent = connection.output.pendingBytes
+    if let audience = connection.audience {
+      return (0, unsent + Int(clamping: audience.stream.end - audience.members[connection.memberIndex].position))
+    }
+    guard let reader = connection.reader, !reader.isParked else { return (0, unsent) }
+    let entries = connection.positions(onlyKnown: true).reduce(0) { sum, position in
+      let end = max(connection.feeds[position.shard].upTo, position.offset)
+      return sum + Int(UInt32(clamping: end.value - position.offset.value))
+    }
+    return (entries, unsent + reader.heldBytes)
+  }
+}

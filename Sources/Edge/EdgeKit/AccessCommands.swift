@@ -1,0 +1,66 @@
+public import Access
+public import Core
+public import Security
+internal import ShardAPI
+
+/// Turns credentials into a `ClientAccess`, and remembers them for all clients of the event loop.
+public protocol SignInCommands: AnyObject {
+  /// Finds out who the client is. If the result is nil, the event `signedIn` follows.
+  func signIn(_ client: Client, with credentials: Credentials) -> SignInResult?
+  /// Uses the result for all further requests.
+  func use(_ access: ClientAccess, for client: Client) throws(Problem)
+  func signOut(_ client: Client)
+  /// Continues with new credentials of the same user.
+  func renew(_ client: Client, with result: SignInResult) throws(Problem)
+  /// Ends what the client may no longer receive. Call it when a client with subscriptions has been told about its new
+  /// access.
+  func enforceAccess(of client: Client)
+  /// Whether `signIn` would immediately give the same result for the same credentials.
+  func isCurrent(_ access: ClientAccess) -> Bool
+}
+
+/// New tokens for clients that cannot send, such as event streams.
+public protocol RenewalCommands: AnyObject {
+  /// Returns the secret number with which another client can pass on a new token, see `NodeControl.replaceToken`.
+  func expectToken(for client: Client) -> UInt64
+  /// That token was refused. Another one can follow.
+  func discardToken(of client: Client)
+}
+
+/// Grants for single topics. A protocol only passes on the proofs, and all commands of the client then honour them.
+public protocol GrantCommands: AnyObject {
+  /// Verifies the proof of a `TopicGrant`. The client holds the grant until it expires or is revoked, or the client
+  /// becomes another user. Another grant for the same topic replaces it. Without access control, the result is nil.
+  @discardableResult func present(_ token: Bytes, for client: Client) throws(Problem) -> TopicGrant?
+  /// Holds a grant that comes from an `ApplicationProof`, in the same way.
+  func hold(_ grant: TopicGrant, for client: Client) throws(Problem)
+  /// Call this only when the client no longer uses the topic.
+  func drop(_ topic: Topic, of client: Client)
+  /// For a protocol in which each request brings its own grants.
+  func dropAll(of client: Client)
+  /// Whether the grants alone allow this. `Client.allows` asks the rules and the token too.
+  func allow(_ action: Permissions.Action, _ topic: RawSpan, for client: Client) -> Bool
+}
+
+extension GrantCommands {
+  /// Presents the grants of one request. Throws the first problem; the other grants count nevertheless, unless many
+  /// are refused.
+  public func present(_ tokens: [Bytes], for client: Client) throws(Problem) {
+    guard tokens.count <= RequestLimits.filters else {
+      throw Problem(.badRequest, "A request can have at most \(RequestLimits.filters) grants.")
+    }
+    var problems: [Problem] = []
+    for token in tokens where problems.count < RequestLimits.refusedGrants {
+      do { try present(token, for: client) } catch { problems.append(error) }
+    }
+    if let problem = problems.first { throw problem }
+  }
+
+  /// The same for a header or a property, in which commas separate the grants.
+  public func present(list: Bytes, for client: Client) throws(Problem) {
+    let tokens = list.array.split(maxSplits: RequestLimits.filters) {
+      $0 == UInt8(ascii: ",") || $0 == UInt8(ascii: " ")
+    }
+    try present(tokens.map { Bytes(Array($0)) }, for: client)
+  }
+}
