@@ -25,7 +25,7 @@ public struct TimerID: Hashable, Sendable {
 ///
 /// A tick is 2^20 ns, a little more than a millisecond. The level of a timer is the highest six-bit digit in which its
 /// tick differs from the current one. Timers on lower levels are therefore due earlier, and within a level, the lowest
-/// occupied slot is due first. Eight levels cover every `Instant`, so deadlines never wrap and are never truncated.
+/// occupied slot is due first. Eight levels cover every `RunningInstant`, so deadlines never wrap and are never truncated.
 ///
 ///     level 2   . . . [digit 2 of the tick] . .      moves down when the wheel reaches its first tick
 ///     level 1   . [digit 1] . . . . .
@@ -62,19 +62,19 @@ public struct TimerWheel: ~Copyable {
   private var occupied = [UInt64](repeating: 0, count: TimerWheel.levels)
   private var current: UInt64
   /// The most recent time that was passed to `advance`. It is within the current tick.
-  private var latest: Instant
+  private var latest: RunningInstant
 
   /// The number of timers that are scheduled or due.
   public private(set) var count = 0
 
-  public init(now: Instant, capacity: Int = 0) {
+  public init(now: RunningInstant, capacity: Int = 0) {
     current = TimerWheel.tick(before: now)
     latest = now
     entries.reserveCapacity(capacity)
   }
 
   /// Schedules a timer. If its deadline has passed, it is due at the next `advance`.
-  public mutating func schedule(_ key: TimerKey, at deadline: Instant) -> TimerID {
+  public mutating func schedule(_ key: TimerKey, at deadline: RunningInstant) -> TimerID {
     let index: UInt32
     if firstUnused != TimerWheel.noEntry {
       index = firstUnused
@@ -103,14 +103,14 @@ public struct TimerWheel: ~Copyable {
 
   /// When to call `advance` next. It is never later than the tick of the earliest deadline. It is earlier if timers
   /// have to move to a lower level first.
-  public var nextDeadline: Instant? {
+  public var nextDeadline: RunningInstant? {
     if heads[TimerWheel.dueList] != TimerWheel.noEntry { return TimerWheel.instant(current) }
     guard let first = firstOccupied() else { return nil }
     return TimerWheel.instant(first.tick)
   }
 
   /// Makes all timers with a deadline up to `now` due.
-  public mutating func advance(to now: Instant) {
+  public mutating func advance(to now: RunningInstant) {
     let target = TimerWheel.tick(before: now)
     guard now >= latest else { return }
     latest = now
@@ -139,7 +139,7 @@ public struct TimerWheel: ~Copyable {
 
   /// Appends the keys of all timers with a deadline up to `now`, ordered by tick and then by the order in which they
   /// were scheduled.
-  public mutating func advance(to now: Instant, expired: inout [TimerKey]) {
+  public mutating func advance(to now: RunningInstant, expired: inout [TimerKey]) {
     advance(to: now)
     while let key = popDue() { expired.append(key) }
   }
@@ -147,21 +147,21 @@ public struct TimerWheel: ~Copyable {
   // MARK: Ticks
 
   /// Returns the last tick that has begun at `instant`.
-  private static func tick(before instant: Instant) -> UInt64 {
+  private static func tick(before instant: RunningInstant) -> UInt64 {
     UInt64(max(instant.nanoseconds, 0)) >> tickBits
   }
 
   /// Returns the first tick that does not begin before `instant`.
-  private static func tick(after instant: Instant) -> UInt64 {
+  private static func tick(after instant: RunningInstant) -> UInt64 {
     (UInt64(max(instant.nanoseconds, 0)) + (1 << tickBits - 1)) >> tickBits
   }
 
-  private func tick(for deadline: Instant) -> UInt64 {
+  private func tick(for deadline: RunningInstant) -> UInt64 {
     deadline <= latest ? current : TimerWheel.tick(after: deadline)
   }
 
-  private static func instant(_ tick: UInt64) -> Instant {
-    Instant(nanoseconds: Int64(clamping: tick << tickBits))
+  private static func instant(_ tick: UInt64) -> RunningInstant {
+    RunningInstant(nanoseconds: Int64(clamping: tick << tickBits))
   }
 
   // MARK: Lists

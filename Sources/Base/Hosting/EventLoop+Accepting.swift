@@ -24,10 +24,10 @@ extension EventLoop {
     let outcome = acceptor.accept(now: now, handle)
     counters.accepted += acceptor.accepted - accepted
     counters.rejected += acceptor.rejected - refused
-    if let resumption = acceptor.pausedUntil {
+    if acceptor.pausedUntil != nil {
       counters.acceptPauses += 1
       unwatch(acceptor.source.descriptor)
-      _ = schedule(resumeKey, at: resumption)
+      _ = schedule(resumeKey, at: runningTime + Acceptor.pauseDuration)
     }
     return outcome
   }

@@ -11,6 +11,9 @@ public final class EventLoop<Application: EventLoopApplication> {
   public let mailbox: Mailbox<Application.MailboxMessage>
   /// The monotonic time, read once per turn.
   public private(set) var now: Instant
+  /// The same without the pauses of this loop. See `RunningClock`.
+  public var runningTime: RunningInstant { runningClock.now }
+  public var pausedTime: TimeSpan { runningClock.pausedTime }
   /// The current date and time: the monotonic time plus `timeOffset`. It does not jump when the system clock is
   /// changed.
   public private(set) var wallTime: WallTime
@@ -23,6 +26,7 @@ public final class EventLoop<Application: EventLoopApplication> {
   @usableFromInline var skipsNextSleep = false
   @usableFromInline var isStopping = false
   private let machine: any Machine
+  private var runningClock: RunningClock
   /// When the loop last woke up or went to sleep.
   private var changedAt: Instant
   private var turnTimer = TurnTimer()
@@ -39,7 +43,8 @@ public final class EventLoop<Application: EventLoopApplication> {
     changedAt = now
     wallTime = machine.systemTime()
     timeOffset = wallTime.milliseconds - now.nanoseconds / 1_000_000
-    timers = TimerWheel(now: now)
+    runningClock = RunningClock(at: now)
+    timers = TimerWheel(now: runningClock.now)
   }
 
   /// Starts the application, and returns the step for the loop's thread. That runs one turn at a time, until `stop` is
@@ -78,9 +83,10 @@ public final class EventLoop<Application: EventLoopApplication> {
   /// How long the turns have taken, in milliseconds.
   public var turnTimes: LatencyHistogram { turnTimer.histogram }
 
-  /// Updates `now` and `wallTime`. Use it within a long turn.
+  /// Updates `now`, `runningTime` and `wallTime`. Use it within a long turn.
   public func refreshClock() {
     now = machine.monotonicTime()
+    runningClock.advance(to: now)
     wallTime = WallTime(milliseconds: now.nanoseconds / 1_000_000 &+ timeOffset)
   }
 
@@ -104,7 +110,7 @@ public final class EventLoop<Application: EventLoopApplication> {
   // MARK: Timers
 
   /// Schedules a timer. If its deadline has passed, it expires in the next turn.
-  public func schedule(_ key: TimerKey, at deadline: Instant) -> TimerID { timers.schedule(key, at: deadline) }
+  public func schedule(_ key: TimerKey, at deadline: RunningInstant) -> TimerID { timers.schedule(key, at: deadline) }
 
   /// Cancels a timer. Returns false if it has already expired or been cancelled.
   @discardableResult
@@ -139,7 +145,7 @@ public final class EventLoop<Application: EventLoopApplication> {
     refreshClock()
     counters.idleTime.nanoseconds += (now - exchange(&changedAt, with: now)).nanoseconds
     turnTimer.beginTurn(at: now, machine)
-    timers.advance(to: now)
+    timers.advance(to: runningTime)
   }
 
   @usableFromInline
@@ -148,9 +154,10 @@ public final class EventLoop<Application: EventLoopApplication> {
     let duration = began - exchange(&changedAt, with: began)
     counters.busyTime.nanoseconds += duration.nanoseconds
     if let long = turnTimer.endTurn(of: duration, at: began, machine) { onLongTurn(long) }
-    let remaining = exchange(&skipsNextSleep, with: false) ? .zero : timers.nextDeadline.map { $0 - began }
+    let running = runningTime + (began - now)
+    let remaining = exchange(&skipsNextSleep, with: false) ? .zero : timers.nextDeadline.map { $0 - running }
     guard remaining.map({ $0 > .zero }) ?? true, mailbox.beginSleep() else { return .atMost(.zero) }
-    return remaining.map { .atMost($0) } ?? .untilWoken
+    return remaining.map { .atMost(min($0, RunningClock.longestSleep)) } ?? .untilWoken
   }
 
   @usableFromInline

@@ -5,11 +5,11 @@ public import Core
 ///
 /// Not for the delivery path, because these calls are dynamic.
 public protocol LoopControl: AnyObject {
-  var now: Instant { get }
+  var runningTime: RunningInstant { get }
   var wallTime: WallTime { get }
   func watch(_ descriptor: FileDescriptor, _ token: PollToken, _ interest: Interest) throws(SystemError)
   func unwatch(_ descriptor: FileDescriptor)
-  func schedule(_ key: TimerKey, at deadline: Instant) -> TimerID
+  func schedule(_ key: TimerKey, at deadline: RunningInstant) -> TimerID
   @discardableResult func cancel(_ timer: TimerID) -> Bool
   func requestImmediateTurn()
 }

@@ -60,7 +60,7 @@ public final class BrokerReactor {
   private var isReachable = true
   private var fitterBrokers: [[NodeID]] = []
   private var memoryBytes: Int
-  private static let tickMilliseconds = 50
+  private var tickedAt: RunningInstant?
   /// Called on this reactor's thread when a replica is created or deleted while the node runs.
   public var onReplicaChange: (ShardID, ReplicaChange) -> Void = { _, _ in }
   /// Replicas whose files are being created, opened again or deleted.
@@ -193,7 +193,7 @@ public final class BrokerReactor {
     case .readCompleted(let id, let directory, let ticket, let result):
       guard let shard = shard(id), shard.directory === directory else { return }
       shard.readsInProgress -= 1
-      shard.ticksWithoutRead = 0
+      shard.readWait = .zero
       shard.replica.readCompleted(ticket, result, at: now, wall: wall, into: &output)
       collectOutput(of: shard)
     }
@@ -219,7 +219,7 @@ public final class BrokerReactor {
     for result in results {
       guard let shard = shardsByNumber[result.journal] else { continue }
       shard.batchesInProgress -= 1
-      shard.ticksWithoutWrite = 0
+      shard.writeWait = .zero
       if let error = result.error {
         shard.replica.failed(result.ticket, error, at: now, into: &output)
       } else {
@@ -271,7 +271,8 @@ public final class BrokerReactor {
   }
 
   /// Call this every 50 ms. `finishTurn` must follow in the same turn.
-  public func tick(at now: Instant, wall: WallTime) {
+  public func tick(at now: Instant, running: RunningInstant, wall: WallTime) {
+    let elapsed = running - (exchange(&tickedAt, with: running) ?? running)
     var erasing = hosted.first { $0.replica.isErasing }?.id
     var isEncoding = hosted.contains { $0.replica.isEncodingSnapshot }
     trimTurn = (trimTurn + 1) % Self.ticksPerTrim
@@ -293,7 +294,8 @@ public final class BrokerReactor {
       shard.replica.isTimeUsable = isTimeUsable
       shard.replica.isReachable = isReachable && !isNodeStarting
       shard.replica.fitterBrokers = fitterBrokers
-      shard.countTick()
+      shard.countDiskWait(elapsed)
+      shard.replica.listen(for: elapsed)
       shard.replica.tick(at: now, wall: wall, into: &output)
       store.share(shard.replica.splits.birthProspect, of: shard)
       reopenIfDue(shard, at: now)
@@ -332,7 +334,7 @@ public final class BrokerReactor {
   public func statuses(withGauges: Bool = false) -> [ReplicaStatus] {
     hosted.map { shard in
       var status = shard.replica.status
-      status.diskWait = .milliseconds(max(shard.ticksWithoutWrite, shard.ticksWithoutRead) * Self.tickMilliseconds)
+      status.diskWait = max(shard.writeWait, shard.readWait)
       if withGauges { status.gauges = shard.replica.gauges }
       return status
     }

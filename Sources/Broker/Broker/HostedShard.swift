@@ -26,10 +26,9 @@ final class HostedShard {
   /// The number of batches that the journal thread has not completed yet.
   var batchesInProgress = 0
   var readsInProgress = 0
-  /// The ticks since the disk last completed a pending write, and a pending read. Unlike a clock, they stop while the
-  /// process is paused.
-  var ticksWithoutWrite = 0
-  var ticksWithoutRead = 0
+  /// The running time since the disk last completed a pending write, and a pending read.
+  var writeWait = TimeSpan.zero
+  var readWait = TimeSpan.zero
   /// The replica's `appendedCount` when batches were last submitted.
   var submittedEntries: UInt64 = 0
   var isDirty = false
@@ -88,8 +87,8 @@ final class HostedShard {
     self.init(id: id, replica: replica, directory: directory)
   }
 
-  func countTick() {
-    if batchesInProgress > 0 { ticksWithoutWrite += 1 }
-    if readsInProgress > 0 { ticksWithoutRead += 1 }
+  func countDiskWait(_ elapsed: TimeSpan) {
+    if batchesInProgress > 0 { writeWait.nanoseconds += elapsed.nanoseconds }
+    if readsInProgress > 0 { readWait.nanoseconds += elapsed.nanoseconds }
   }
 }

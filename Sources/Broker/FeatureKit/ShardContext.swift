@@ -10,8 +10,8 @@ public struct ShardContext<Table: FeatureTable> {
   public var id: ShardID { host.shard }
   public var now: Instant { host.moment.now }
   /// The clock for the silence of edges. It stops while the leader cannot hear them: it is paused, it starts, or it is
-  /// about to hand over because they cannot reach it. Do not compare it with `now`.
-  public var listeningTime: Instant { host.listeningTime }
+  /// about to hand over because they cannot reach it.
+  public var listeningTime: RunningInstant { host.listeningTime }
   public var time: WallTime { host.moment.time }
   public var term: UInt64 { host.moment.term }
   /// The offsets between which the log has committed entries. Messages up to `expired` may be gone.
@@ -157,7 +157,7 @@ public struct LogPage {
 package protocol FeatureHost: ShardContents {
   var shard: ShardID { get }
   var moment: (now: Instant, time: WallTime, term: UInt64) { get }
-  var listeningTime: Instant { get }
+  var listeningTime: RunningInstant { get }
   var log: (trimmed: Offset, expired: Offset, committed: Offset) { get }
   var tables: FeatureTables { get nonmutating set }
   var memory: ShardMemory { get }

@@ -2,7 +2,7 @@ internal import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// What a leader knows about one edge. All times are those of the `ListeningClock`.
+/// What a leader knows about one edge. All times are by `ShardContext.listeningTime`.
 final class AttachedEdge {
   private static let secondGrace = TimeSpan.milliseconds(400)
 
@@ -15,7 +15,7 @@ final class AttachedEdge {
   var unaskedBytes = 0
   var hasReported = false
   /// When its next heartbeat is due, or when its link has closed. The grace of each feature counts from here.
-  var missedAt: Instant
+  var missedAt: RunningInstant
   var lostFor: [FeatureTag] = []
   /// It was attached to an earlier leader, and has not reported to this one.
   var isAwaited = false
@@ -24,7 +24,7 @@ final class AttachedEdge {
   /// What is in the `EdgeList`, or on its way there.
   var listed: EdgeList.Entry?
 
-  init(_ identity: EdgeIdentity, missedAt: Instant) {
+  init(_ identity: EdgeIdentity, missedAt: RunningInstant) {
     nextRequest = Attachment.Stamp(edge: identity)
     nextPush = nextRequest
     self.missedAt = missedAt
@@ -38,14 +38,14 @@ final class AttachedEdge {
   /// Whether the feature should give the edge up. If an earlier leader has already lost it, it is probably stopped, and
   /// each transfer of a rolling restart would wait the whole grace for it again. But that leader may have been the only
   /// broker that the edge could not reach, so it gets a short grace.
-  func isOverdue(for feature: FeatureTag, grace: TimeSpan, at now: Instant) -> Bool {
+  func isOverdue(for feature: FeatureTag, grace: TimeSpan, at now: RunningInstant) -> Bool {
     !lostFor.contains(feature) && now - missedAt >= (lostBefore.contains(feature) ? Self.secondGrace : grace)
   }
 }
 
 /// The leader's ends of all attachments; see `Attachment`.
 struct Attachments {
-  var leadsSince = Instant.zero
+  var leadsSince = RunningInstant.zero
   /// The features that still wait for edges.
   var unsettled: [FeatureTag] = []
   private(set) var edges: [AttachedEdge] = []
@@ -53,7 +53,7 @@ struct Attachments {
 
   subscript(identity: EdgeIdentity) -> AttachedEdge? { byIdentity[identity] }
 
-  mutating func add(_ identity: EdgeIdentity, missedAt: Instant) -> AttachedEdge {
+  mutating func add(_ identity: EdgeIdentity, missedAt: RunningInstant) -> AttachedEdge {
     let edge = AttachedEdge(identity, missedAt: missedAt)
     edges.append(edge)
     byIdentity[identity] = edge

@@ -22,7 +22,7 @@ final class FeatureSet {
   private var reads = Queue<LogScan>()
   /// The records that are appended at the end of maintenance.
   fileprivate var changes: PublishBatch?
-  fileprivate var listeningClock: ListeningClock
+  fileprivate var listeningTime = RunningInstant.zero
   var attachments = Attachments()
 
   init(_ role: ReplicaRole, _ writer: LogWriter, _ reader: ReplicaReader) {
@@ -32,7 +32,6 @@ final class FeatureSet {
     all = role.settings.features.map { ($0.tag, $0.requirement, $0.init()) }
     graces = role.settings.features.compactMap { feature in feature.grace.map { (feature.tag, $0) } }
     needsTick = all.map { _ in true }
-    listeningClock = ListeningClock(at: role.now)
     precondition(
       Set(all.map(\.tag) + [.keys, .attachment, SettingsRequest.feature, ProofRequest.feature]).count == all.count + 4,
       "two features have the same tag")
@@ -41,7 +40,7 @@ final class FeatureSet {
   var host: ReplicaFeatureHost { ReplicaFeatureHost(features: self) }
   var observesTurns: Bool { !turnObservers.isEmpty }
 
-  func tickClock() { listeningClock.tick(at: role.now, isReachable: role.isReachable) }
+  func listen(for elapsed: TimeSpan) { if role.isReachable { listeningTime = listeningTime + elapsed } }
 
   func tick() {
     host.tickAttachments()
@@ -97,7 +96,7 @@ struct ReplicaFeatureHost: FeatureHost {
   var moment: (now: Instant, time: WallTime, term: UInt64) {
     (role.now, role.time, role.group.term)
   }
-  var listeningTime: Instant { features.listeningClock.time(at: role.now) }
+  var listeningTime: RunningInstant { features.listeningTime }
   var log: (trimmed: Offset, expired: Offset, committed: Offset) {
     let store = store
     return (

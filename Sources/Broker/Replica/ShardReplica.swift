@@ -228,11 +228,13 @@ public final class ShardReplica {
 
   // MARK: Regular work
 
+  /// Call this before `tick`, with the running time since the last one. See `ShardContext.listeningTime`.
+  public func listen(for elapsed: TimeSpan) { service.features.listen(for: elapsed) }
+
   /// Handles the passage of time. Call this every 50 to 100 ms.
   public func tick(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     role.advance(to: now, wall: wall)
     service.cluster.learnSettingsOfLog(into: &output)
-    service.features.tickClock()
     store.log.tick(at: now, into: &output.disk)
     replicator.tick(into: &output)
     replicator.processEvents(into: &output)

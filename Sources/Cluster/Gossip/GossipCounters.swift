@@ -9,8 +9,6 @@ public struct GossipCounters: Sendable, Equatable {
   public var streamAcks = 0
   /// How often this node had to refute a claim that it is suspect or dead.
   public var refutations = 0
-  /// How often this node noticed that its process had been paused past its own deadlines.
-  public var pausesDetected = 0
   public var exchanges = 0
   /// Members that were ignored because the member table is full.
   public var membersRefused = 0

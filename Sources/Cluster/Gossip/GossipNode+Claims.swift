@@ -4,7 +4,7 @@ internal import Core
 // member itself raises its incarnation.
 
 extension GossipNode {
-  mutating func apply(_ claim: Claim, profile: Bytes, at now: Instant, into output: inout GossipOutput) {
+  mutating func apply(_ claim: Claim, profile: Bytes, at now: RunningInstant, into output: inout GossipOutput) {
     guard claim.subject != id else { return applyToSelf(claim, profile: profile, into: &output) }
     switch claim.status {
     case .alive: applyAlive(claim, profile: profile, at: now, into: &output)
@@ -48,7 +48,9 @@ extension GossipNode {
 
   var ownClaim: Claim { Claim(status: .alive, subject: id, incarnation: incarnation, address: address) }
 
-  private mutating func applyAlive(_ claim: Claim, profile: Bytes, at now: Instant, into output: inout GossipOutput) {
+  private mutating func applyAlive(
+    _ claim: Claim, profile: Bytes, at now: RunningInstant, into output: inout GossipOutput
+  ) {
     let index = table.index(of: claim.subject)
     if let index, table[index].member.incarnation >= claim.incarnation { return }
     let memberProfile: MemberProfile
@@ -87,7 +89,8 @@ extension GossipNode {
   }
 
   private mutating func addMember(
-    _ claim: Claim, _ profile: Bytes, _ memberProfile: MemberProfile, at now: Instant, into output: inout GossipOutput
+    _ claim: Claim, _ profile: Bytes, _ memberProfile: MemberProfile, at now: RunningInstant,
+    into output: inout GossipOutput
   ) {
     if table.count >= GossipLimits.members, !evictOldestMember(into: &output) {
       counters.membersRefused += 1
@@ -102,7 +105,7 @@ extension GossipNode {
     output.events.append(.joined(member))
   }
 
-  private mutating func applySuspect(_ claim: Claim, at now: Instant, into output: inout GossipOutput) {
+  private mutating func applySuspect(_ claim: Claim, at now: RunningInstant, into output: inout GossipOutput) {
     guard let index = table.index(of: claim.subject) else { return }
     let member = table[index].member
     guard member.status.isLive, claim.incarnation >= member.incarnation else { return }
@@ -127,7 +130,7 @@ extension GossipNode {
     output.events.append(.suspected(member.id, by: claim.reporter))
   }
 
-  private mutating func applyDeadOrLeft(_ claim: Claim, at now: Instant, into output: inout GossipOutput) {
+  private mutating func applyDeadOrLeft(_ claim: Claim, at now: RunningInstant, into output: inout GossipOutput) {
     // A dead member that was never known needs no entry.
     guard let index = table.index(of: claim.subject) else { return }
     let member = table[index].member

@@ -2,13 +2,13 @@ public import Core
 
 /// The progress of announcing that this node leaves.
 struct LeaveAnnouncement: Sendable {
-  var nextSendAt: Instant
+  var nextSendAt: RunningInstant
   var isComplete = false
 }
 
 extension GossipNode {
   /// Announces that this node leaves, so that the others do not probe it. Continue to call `tick` until `hasLeft`.
-  public mutating func leave(at now: Instant, into output: inout GossipOutput) {
+  public mutating func leave(at now: RunningInstant, into output: inout GossipOutput) {
     guard leaveAnnouncement == nil else { return }
     leaveAnnouncement = LeaveAnnouncement(nextSendAt: now)
     probe = nil
@@ -22,7 +22,7 @@ extension GossipNode {
   /// Whether the announcement was sent often enough to reach all members.
   public var hasLeft: Bool { leaveAnnouncement?.isComplete ?? false }
 
-  mutating func announceLeave(at now: Instant, into output: inout GossipOutput) {
+  mutating func announceLeave(at now: RunningInstant, into output: inout GossipOutput) {
     guard let current = leaveAnnouncement, !current.isComplete, now >= current.nextSendAt else { return }
     for index in pickLiveMembers(settings.indirectProbes) where queue.hasUpdate(about: id) {
       let bytes = packet(nil, about: nil)

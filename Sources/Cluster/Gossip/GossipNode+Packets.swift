@@ -3,9 +3,8 @@ public import Core
 extension GossipNode {
   /// Handles a datagram that was decrypted and authenticated. An invalid one is counted and has no other effect.
   public mutating func receive(
-    packet: RawSpan, from sender: GossipAddress, at now: Instant, into output: inout GossipOutput
+    packet: RawSpan, from sender: GossipAddress, at now: RunningInstant, into output: inout GossipOutput
   ) {
-    compensateForPause(at: now)
     counters.packetsReceived += 1
     do throws(GossipError) {
       let header = try decodeFrame(packet, limit: GossipLimits.plainPacket)

@@ -5,15 +5,15 @@ struct Probe: Sendable {
   let target: NodeID
   let sequence: UInt32
   /// When to send indirect probes.
-  var indirectProbesAt: Instant
+  var indirectProbesAt: RunningInstant
   var hasSentIndirectProbes = false
   /// When the probe ends. A target that has not answered by then becomes suspect.
-  var endsAt: Instant
+  var endsAt: RunningInstant
   var isAnswered = false
   var nacksExpected = 0
   var nacks: [NodeID] = []
 
-  var nextActionAt: Instant { isAnswered || hasSentIndirectProbes ? endsAt : indirectProbesAt }
+  var nextActionAt: RunningInstant { isAnswered || hasSentIndirectProbes ? endsAt : indirectProbesAt }
 }
 
 /// A ping that this node sends on behalf of another member.
@@ -23,17 +23,17 @@ struct PingRelay: Sendable {
   let requesterSequence: UInt32
   let target: NodeID
   /// When to send a `nack` to the requester; nil after it was sent.
-  var nackAt: Instant?
-  let endsAt: Instant
+  var nackAt: RunningInstant?
+  let endsAt: RunningInstant
 
-  var nextActionAt: Instant { nackAt ?? endsAt }
+  var nextActionAt: RunningInstant { nackAt ?? endsAt }
 }
 
 extension GossipNode {
   /// A helper sends its `nack` after this many tenths of the ping timeout, so that it arrives before the probe ends.
   private static let nackDelayTenths = 8
 
-  mutating func tickProbe(at now: Instant, into output: inout GossipOutput) {
+  mutating func tickProbe(at now: RunningInstant, into output: inout GossipOutput) {
     if let current = probe {
       if now >= current.endsAt {
         finishProbe(current, at: now, into: &output)
@@ -44,7 +44,7 @@ extension GossipNode {
     if probe == nil, now >= nextProbeAt { beginProbe(at: now, into: &output) }
   }
 
-  private mutating func beginProbe(at now: Instant, into output: inout GossipOutput) {
+  private mutating func beginProbe(at now: RunningInstant, into output: inout GossipOutput) {
     guard let target = nextProbeTarget(), let entry = table[target] else {
       nextProbeAt = now + settings.period
       return
@@ -80,7 +80,7 @@ extension GossipNode {
     if position < probePosition { probePosition += 1 }
   }
 
-  private mutating func sendIndirectProbes(at now: Instant, into output: inout GossipOutput) {
+  private mutating func sendIndirectProbes(at now: RunningInstant, into output: inout GossipOutput) {
     guard var current = probe, let target = table[current.target]?.member else { return }
     current.hasSentIndirectProbes = true
     let helpers = pickLiveMembers(settings.indirectProbes, except: current.target)
@@ -93,7 +93,7 @@ extension GossipNode {
     pingOverStream(target, sequence: current.sequence, until: current.endsAt, into: &output)
   }
 
-  private mutating func finishProbe(_ finished: Probe, at now: Instant, into output: inout GossipOutput) {
+  private mutating func finishProbe(_ finished: Probe, at now: RunningInstant, into output: inout GossipOutput) {
     probe = nil
     // A probe that ends a little late does not delay the following ones. After a long delay the schedule starts again.
     nextProbeAt = now - finished.endsAt > settings.period ? now : finished.endsAt
@@ -107,7 +107,7 @@ extension GossipNode {
   }
 
   mutating func receiveAck(
-    _ sequence: UInt32, overStream byStream: Bool, at now: Instant, into output: inout GossipOutput
+    _ sequence: UInt32, overStream byStream: Bool, at now: RunningInstant, into output: inout GossipOutput
   ) {
     if var current = probe, current.sequence == sequence {
       guard !current.isAnswered else { return }
@@ -131,7 +131,7 @@ extension GossipNode {
 
   mutating func relayPing(
     _ requesterSequence: UInt32, to target: NodeID, _ address: GossipAddress, for requester: GossipAddress,
-    at now: Instant, into output: inout GossipOutput
+    at now: RunningInstant, into output: inout GossipOutput
   ) {
     guard relays.count < GossipLimits.relays else {
       counters.relaysRefused += 1
@@ -146,7 +146,7 @@ extension GossipNode {
     send(.ping(sequence: sequence, target: target), to: address, about: target, into: &output)
   }
 
-  mutating func tickRelays(at now: Instant, into output: inout GossipOutput) {
+  mutating func tickRelays(at now: RunningInstant, into output: inout GossipOutput) {
     guard !relays.isEmpty else { return }
     for index in relays.indices {
       guard let nackAt = relays[index].nackAt, now >= nackAt else { continue }

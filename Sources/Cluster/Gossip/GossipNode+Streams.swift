@@ -10,13 +10,13 @@ struct OpenStream: Sendable {
   let token: UInt32
   let purpose: Purpose
   let to: GossipAddress
-  var deadline: Instant
+  var deadline: RunningInstant
 }
 
 extension GossipNode {
   /// Exchanges states with the given seeds. It skips addresses of members that are alive: only unknown addresses can
   /// lead to a separate part of the cluster.
-  public mutating func join(_ seeds: [GossipAddress], at now: Instant, into output: inout GossipOutput) {
+  public mutating func join(_ seeds: [GossipAddress], at now: RunningInstant, into output: inout GossipOutput) {
     guard leaveAnnouncement == nil else { return }
     for seed in seeds.prefix(GossipLimits.seeds) where seed != address {
       let isKnown = table.entries.contains { $0.member.status.isLive && $0.member.address == seed }
@@ -26,9 +26,8 @@ extension GossipNode {
 
   /// Handles a request that another node sent over a new stream. The answer is in `output.streamReply`.
   public mutating func receive(
-    request: RawSpan, from sender: GossipAddress, at now: Instant, into output: inout GossipOutput
+    request: RawSpan, from sender: GossipAddress, at now: RunningInstant, into output: inout GossipOutput
   ) {
-    compensateForPause(at: now)
     do throws(GossipError) {
       let header = try decodeFrame(request, limit: GossipLimits.state)
       switch header.form {
@@ -49,9 +48,8 @@ extension GossipNode {
 
   /// Handles the answer on a stream that this node requested.
   public mutating func receive(
-    reply: RawSpan, of token: UInt32, at now: Instant, into output: inout GossipOutput
+    reply: RawSpan, of token: UInt32, at now: RunningInstant, into output: inout GossipOutput
   ) {
-    compensateForPause(at: now)
     guard let index = streams.firstIndex(where: { $0.token == token }) else { return }
     let stream = streams.remove(at: index)
     do throws(GossipError) {
@@ -86,13 +84,13 @@ extension GossipNode {
     streams.removeAll { $0.token == token }
   }
 
-  mutating func removeExpiredStreams(at now: Instant) {
+  mutating func removeExpiredStreams(at now: RunningInstant) {
     if !streams.isEmpty { streams.removeAll { now >= $0.deadline } }
   }
 
   /// Once per period, exchanges states with one live member and, if there is one, with one dead member. After a
   /// partition, each half considers the other dead, so one side has to contact the other.
-  mutating func tickStateExchange(at now: Instant, into output: inout GossipOutput) {
+  mutating func tickStateExchange(at now: RunningInstant, into output: inout GossipOutput) {
     guard now >= nextExchangeAt else { return }
     nextExchangeAt = now + settings.exchangePeriod
     if let partner = pickLiveMembers(1).first { sendState(to: table[partner].member.address, at: now, into: &output) }
@@ -108,18 +106,18 @@ extension GossipNode {
   /// restarted at new addresses know none of them.
   var isIsolated: Bool { (profile.role.ownsShards ? table.liveCount : table.liveBrokerCount) == 0 }
 
-  mutating func tickSeeds(at now: Instant, into output: inout GossipOutput) {
+  mutating func tickSeeds(at now: RunningInstant, into output: inout GossipOutput) {
     guard isIsolated, now >= nextSeedsAt else { return }
     nextSeedsAt = now + settings.seedPeriod
     output.needsSeeds = true
   }
 
-  private mutating func sendState(to address: GossipAddress, at now: Instant, into output: inout GossipOutput) {
+  private mutating func sendState(to address: GossipAddress, at now: RunningInstant, into output: inout GossipOutput) {
     openStream(.exchange, to: address, encodeState(), until: now + settings.exchangeTimeout, into: &output)
   }
 
   mutating func pingOverStream(
-    _ target: Member, sequence: UInt32, until deadline: Instant, into output: inout GossipOutput
+    _ target: Member, sequence: UInt32, until deadline: RunningInstant, into output: inout GossipOutput
   ) {
     var buffer = ByteBuffer(capacity: 64)
     GossipFrame.begin(FrameHeader(form: .packet, cluster: cluster, sender: id), into: &buffer)
@@ -129,7 +127,7 @@ extension GossipNode {
   }
 
   private mutating func openStream(
-    _ purpose: OpenStream.Purpose, to address: GossipAddress, _ bytes: Bytes, until deadline: Instant,
+    _ purpose: OpenStream.Purpose, to address: GossipAddress, _ bytes: Bytes, until deadline: RunningInstant,
     into output: inout GossipOutput
   ) {
     guard streams.count < GossipLimits.streams else { return }
@@ -172,7 +170,7 @@ extension GossipNode {
   /// Merges the state of another node. Members that are dead there become suspects here, so that they have time to
   /// refute.
   private mutating func mergeState(
-    _ state: RawSpan, at now: Instant, into output: inout GossipOutput
+    _ state: RawSpan, at now: RunningInstant, into output: inout GossipOutput
   ) throws(GossipError) {
     for message in messages {
       guard case .claim = message else { throw .unexpected }

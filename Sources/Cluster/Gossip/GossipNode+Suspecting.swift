@@ -2,15 +2,15 @@ internal import Core
 
 extension GossipNode {
   /// The earliest time at which a suspect is declared dead.
-  var earliestSuspicionDeadline: Instant {
-    var earliest = Instant(nanoseconds: .max)
+  var earliestSuspicionDeadline: RunningInstant {
+    var earliest = RunningInstant(nanoseconds: .max)
     for entry in table.entries {
       if let suspicion = entry.suspicion { earliest = min(earliest, suspicion.deadline) }
     }
     return earliest
   }
 
-  mutating func declareDeadMembers(at now: Instant, into output: inout GossipOutput) {
+  mutating func declareDeadMembers(at now: RunningInstant, into output: inout GossipOutput) {
     guard table.suspectCount > 0 else { return }
     for entry in table.entries {
       guard let suspicion = entry.suspicion, now >= suspicion.deadline else { continue }
@@ -20,35 +20,8 @@ extension GossipNode {
     }
   }
 
-  /// Detects that this process was paused, and moves all deadlines by the length of the pause. The answers of other
-  /// members may still be unread in its own sockets, so none of them is suspected for that time. Its health score gets
-  /// worse.
-  mutating func compensateForPause(at now: Instant) {
-    guard settings.compensatesForPauses, leaveAnnouncement == nil else { return }
-    let slept = now - nextTick
-    guard slept > TimeSpan(nanoseconds: settings.period.nanoseconds / 2) else { return }
-    counters.pausesDetected += 1
-    health.pauseDetected()
-    // No deadline may stay in the past, or the same pause would be detected twice.
-    if var current = probe {
-      current.indirectProbesAt = current.indirectProbesAt + slept
-      current.endsAt = current.endsAt + slept
-      probe = current
-    }
-    nextProbeAt = max(nextProbeAt, now)
-    nextExchangeAt = max(nextExchangeAt, now)
-    nextSeedsAt = max(nextSeedsAt, now)
-    nextCleanupAt = max(nextCleanupAt, now)
-    relays.removeAll(keepingCapacity: true)
-    for index in streams.indices { streams[index].deadline = streams[index].deadline + slept }
-    guard table.suspectCount > 0 else { return }
-    for index in table.entries.indices where table[index].suspicion != nil {
-      table.change(index) { $0.suspicion?.extend(by: slept) }
-    }
-  }
-
   /// Removes members that have been dead or gone for longer than the retention.
-  mutating func removeExpiredMembers(at now: Instant, into output: inout GossipOutput) {
+  mutating func removeExpiredMembers(at now: RunningInstant, into output: inout GossipOutput) {
     guard now >= nextCleanupAt else { return }
     nextCleanupAt = now + settings.exchangePeriod
     for index in table.entries.indices.reversed() {

@@ -3,7 +3,8 @@ public import Core
 /// One node of the gossip protocol, which detects the members of a cluster and their failures: SWIM with Lifeguard. The
 /// README lists the terms and the differences from the papers.
 ///
-/// Use it from one reactor. Call `tick` when `nextTick` is reached; a late call does no harm.
+/// Use it from one reactor. Call `tick` when `nextTick` is reached. Its time stops during a pause, so it
+/// suspects no member whose answer waits in this node's own socket.
 public struct GossipNode: Sendable {
   public let id: NodeID
   public let settings: GossipSettings
@@ -27,13 +28,13 @@ public struct GossipNode: Sendable {
   var probe: Probe?
   var relays: [PingRelay] = []
   var nextSequence: UInt32
-  var nextProbeAt: Instant
+  var nextProbeAt: RunningInstant
 
   // Streams and state exchanges.
   var streams: [OpenStream] = []
-  var nextExchangeAt: Instant
-  var nextSeedsAt: Instant
-  var nextCleanupAt: Instant
+  var nextExchangeAt: RunningInstant
+  var nextSeedsAt: RunningInstant
+  var nextCleanupAt: RunningInstant
 
   /// The decoded messages of the last frame. The array is kept to avoid an allocation per packet.
   var messages: [GossipMessage] = []
@@ -42,7 +43,7 @@ public struct GossipNode: Sendable {
   /// the node raises its own above it.
   public init(
     id: NodeID, address: GossipAddress, profile: MemberProfile, incarnation: UInt64 = 1,
-    settings: GossipSettings = GossipSettings(), seed: UInt64, at now: Instant
+    settings: GossipSettings = GossipSettings(), seed: UInt64, at now: RunningInstant
   ) {
     self.id = id
     self.address = address
@@ -69,7 +70,7 @@ public struct GossipNode: Sendable {
   public var liveCount: Int { table.liveCount }
 
   /// When `tick` must be called next.
-  public var nextTick: Instant {
+  public var nextTick: RunningInstant {
     var next = nextCleanupAt
     if let leaveAnnouncement {
       if !leaveAnnouncement.isComplete { next = min(next, leaveAnnouncement.nextSendAt) }
@@ -84,8 +85,7 @@ public struct GossipNode: Sendable {
   }
 
   /// Does all work that is due at `now`.
-  public mutating func tick(at now: Instant, into output: inout GossipOutput) {
-    compensateForPause(at: now)
+  public mutating func tick(at now: RunningInstant, into output: inout GossipOutput) {
     tickRelays(at: now, into: &output)
     removeExpiredStreams(at: now)
     if leaveAnnouncement == nil {

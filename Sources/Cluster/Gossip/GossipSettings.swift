@@ -29,8 +29,6 @@ public struct GossipSettings: Sendable {
   /// Turns on Lifeguard. Without it the protocol is plain SWIM: fixed suspicion time, no local health score, no nacks,
   /// and suspects are not told directly.
   public var usesLifeguard = true
-  /// Whether a pause of this process extends all its deadlines, so that no other member is suspected because of it.
-  public var compensatesForPauses = true
 
   public init() {}
 }

@@ -20,8 +20,6 @@ struct LocalHealth: Sendable {
   /// Records that other members considered this node dead.
   mutating func refuted() { change(by: 1) }
 
-  mutating func pauseDetected() { change(by: 1) }
-
   /// The factor for all timeouts.
   var multiplier: Int { score + 1 }
 

@@ -9,7 +9,7 @@ public struct Member: Hashable, Sendable {
   public internal(set) var address: GossipAddress
   public internal(set) var profile: MemberProfile
   /// When this node last changed the member's status.
-  public internal(set) var statusChangedAt: Instant
+  var statusChangedAt: RunningInstant
 }
 
 /// A member, with data that only the gossip protocol uses.

@@ -3,18 +3,16 @@ internal import Core
 /// The suspicion that a member has failed. The member is declared dead at `deadline` unless it refutes the suspicion.
 /// Each confirmation by another member brings the deadline closer (SWIM with Lifeguard).
 struct Suspicion: Sendable {
-  let since: Instant
+  let since: RunningInstant
   /// The members that have reported the suspicion. All but the first are confirmations.
   private(set) var reporters: [NodeID]
   private let minimumTimeout: Double
   private let maximumTimeout: Double
   /// With this many confirmations, the timeout is at its minimum.
   private let wantedConfirmations: Int
-  /// The time during which this process was paused. It extends the deadline.
-  private(set) var pausedTime = TimeSpan.zero
 
   /// Starts a suspicion. `members` is the number of live members, including this node and the suspect.
-  init(since: Instant, reporter: NodeID, members: Int, settings: GossipSettings) {
+  init(since: RunningInstant, reporter: NodeID, members: Int, settings: GossipSettings) {
     self.since = since
     reporters = [reporter]
     let scale = max(1, Logarithm.base10(Double(max(members, 1))))
@@ -25,7 +23,7 @@ struct Suspicion: Sendable {
       wantedConfirmations > 0 ? minimumTimeout * Double(settings.suspicionMaximumMultiplier) : minimumTimeout
   }
 
-  var deadline: Instant { since + timeout + pausedTime }
+  var deadline: RunningInstant { since + timeout }
 
   /// Lifeguard's equation for c of k wanted confirmations: max(min, max − (max − min) · log(c + 1) / log(k + 1)).
   private var timeout: TimeSpan {
@@ -41,9 +39,5 @@ struct Suspicion: Sendable {
     guard reporters.count <= wantedConfirmations, !reporters.contains(reporter) else { return false }
     reporters.append(reporter)
     return true
-  }
-
-  mutating func extend(by span: TimeSpan) {
-    pausedTime = TimeSpan(nanoseconds: pausedTime.nanoseconds + span.nanoseconds)
   }
 }

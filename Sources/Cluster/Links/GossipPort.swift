@@ -53,10 +53,10 @@ public final class GossipPort {
   /// Larger than any packet, so that a packet that is too long is detected.
   private let datagram = UnsafeMutableRawBufferPointer.allocate(byteCount: 2048, alignment: 16)
   private var timer = TimerID.none
-  private var timerAt: Instant?
+  private var timerAt: RunningInstant?
   private var onLeft: (() -> Void)?
   private var isClosed = false
-  private var nextMeetingAt = Instant.zero
+  private var nextMeetingAt = RunningInstant.zero
   /// A node can send from another address than the one that it advertises, and then looks unknown with every packet.
   private static let meetingInterval = TimeSpan.seconds(2)
   /// The first half of each request's ticket. The node recognizes its own requests by it if they reach the node itself.
@@ -165,10 +165,11 @@ public final class GossipPort {
   /// Exchanges states with the sender of a packet if no live member has its address. Otherwise a node that has missed
   /// the few rumours about a new or returning member would learn of it only with its next regular exchange.
   private func meetIfUnknown(_ sender: GossipAddress) {
-    guard loop.now >= nextMeetingAt, !members.contains(where: { $0.status.isLive && $0.address == sender }) else {
+    guard loop.runningTime >= nextMeetingAt, !members.contains(where: { $0.status.isLive && $0.address == sender })
+    else {
       return
     }
-    nextMeetingAt = loop.now + Self.meetingInterval
+    nextMeetingAt = loop.runningTime + Self.meetingInterval
     withNode { node, now, output in node.join([sender], at: now, into: &output) }
   }
 
@@ -201,12 +202,12 @@ public final class GossipPort {
   // MARK: Output of the gossip node
 
   /// Changes the gossip node and then carries out its output. The host may call this again in the meantime.
-  private func withNode(isJoin: Bool = false, _ body: (inout GossipNode, Instant, inout GossipOutput) -> Void) {
+  private func withNode(isJoin: Bool = false, _ body: (inout GossipNode, RunningInstant, inout GossipOutput) -> Void) {
     guard !isClosed else { return }
     var wanted = GossipOutput()
     swap(&wanted, &output)
     wanted.removeAll()
-    body(&node, loop.now, &wanted)
+    body(&node, loop.runningTime, &wanted)
     applyOutput(wanted, isJoin: isJoin)
     swap(&wanted, &output)
   }
@@ -255,7 +256,7 @@ public final class GossipPort {
   private func report(
     _ kind: LinkIssue.Kind, _ address: SocketAddress, _ member: NodeID?, _ text: @autoclosure () -> String
   ) {
-    guard throttle.shouldReport(kind, address, at: loop.now) else { return }
+    guard throttle.shouldReport(kind, address, at: loop.runningTime) else { return }
     host.reportIssue(LinkIssue(kind: kind, address: address, node: member, text: text()))
   }
 }

@@ -60,12 +60,12 @@ final class LinkConnection {
   var peerHasFinished = false
 
   var timer = TimerID.none
-  var lastReceivedAt: Instant
-  var linkedSince: Instant?
+  var lastReceivedAt: RunningInstant
+  var linkedSince: RunningInstant?
   var roundTrip: TimeSpan?
-  var lastPongAt: Instant?
+  var lastPongAt: RunningInstant?
 
-  init(key: SlotKey, stream: any LinkStream, purpose: Purpose, address: SocketAddress, now: Instant) {
+  init(key: SlotKey, stream: any LinkStream, purpose: Purpose, address: SocketAddress, now: RunningInstant) {
     self.key = key
     self.stream = stream
     self.purpose = purpose

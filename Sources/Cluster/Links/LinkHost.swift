@@ -51,7 +51,7 @@ public struct LinkStatus: Sendable {
   /// The number of bytes that wait to be sent.
   public let queuedBytes: Int
   /// When the link was opened.
-  public let linkedSince: Instant?
+  public let linkedSince: RunningInstant?
   /// The number of failed attempts since the last stable link.
   public let failures: Int
   /// The last problem; nil while linked.

@@ -54,11 +54,11 @@ struct IssueThrottle: Sendable {
   }
 
   private let period: TimeSpan
-  private var lastReported: [Key: Instant] = [:]
+  private var lastReported: [Key: RunningInstant] = [:]
 
   init(period: TimeSpan) { self.period = period }
 
-  mutating func shouldReport(_ kind: LinkIssue.Kind, _ address: SocketAddress?, at now: Instant) -> Bool {
+  mutating func shouldReport(_ kind: LinkIssue.Kind, _ address: SocketAddress?, at now: RunningInstant) -> Bool {
     let key = Key(kind: kind, address: address)
     if let last = lastReported[key], now - last < period { return false }
     if lastReported.count >= LinkBounds.rememberedIssues {

@@ -112,7 +112,7 @@ extension LinkPort {
       }
     case .pong(let stamp):
       connection.lastPongAt = now
-      let span = now - Instant(nanoseconds: Int64(bitPattern: stamp))
+      let span = now - RunningInstant(nanoseconds: Int64(bitPattern: stamp))
       if span >= .zero, span <= settings.silenceLimit { connection.roundTrip = span }
     case .disconnect(let disconnect): handlePeerDisconnect(disconnect, on: connection)
     case .hello, .gossipRequest, .gossipReply: handleInvalidData(connection, .contradiction)

@@ -61,7 +61,7 @@ public final class LinkPort {
     generator = SeededGenerator(seed: seed)
   }
 
-  var now: Instant { loop.now }
+  var now: RunningInstant { loop.runningTime }
 
   /// What this node sends about itself on new links.
   public var own: NodeHello {
@@ -192,7 +192,9 @@ public final class LinkPort {
   public func isLinked(to node: NodeID) -> Bool { link(to: node) != nil }
 
   /// When the node last answered a ping on its open link. Unlike other input, that proves that both directions work.
-  public func lastPong(from node: NodeID) -> Instant? { link(to: node).flatMap { connections[$0.key]?.lastPongAt } }
+  public func lastPong(from node: NodeID) -> RunningInstant? {
+    link(to: node).flatMap { connections[$0.key]?.lastPongAt }
+  }
 
   /// Adds the message to the end of its lane.
   @discardableResult

@@ -12,15 +12,16 @@ public struct PathWatch: Sendable {
   /// If a path fails again within this time, it stays unsteady until it has worked for this time.
   static let probation = TimeSpan.seconds(20)
 
-  /// The sum of all ticks. Unlike a clock, it stops while this node is paused, which must not be blamed on the path.
-  private var now = Instant.zero
-  private var lastAnswer: Instant?
-  private var silentSince = Instant.zero
-  private var probationEndsAt = Instant.zero
+  private var now: RunningInstant
+  private var silentSince: RunningInstant
+  private var probationEndsAt = RunningInstant.zero
   private var hasFailedAgain = false
-  private var lossyUntil = Instant.zero
+  private var lossyUntil = RunningInstant.zero
 
-  public init() {}
+  public init(at now: RunningInstant) {
+    self.now = now
+    silentSince = now
+  }
 
   public var isUnsteady: Bool { isFailing || (hasFailedAgain && now < probationEndsAt) }
 
@@ -30,11 +31,10 @@ public struct PathWatch: Sendable {
   private var isFailing: Bool { now - silentSince >= Self.longestSilence }
 
   /// `answeredAt` is nil without a link.
-  public mutating func tick(_ period: TimeSpan, answeredAt: Instant?) {
+  public mutating func tick(at time: RunningInstant, answeredAt: RunningInstant?) {
     let wasFailing = isFailing
-    now = now + period
-    if answeredAt != nil, answeredAt != lastAnswer { silentSince = now }
-    lastAnswer = answeredAt
+    now = time
+    if let answeredAt { silentSince = max(silentSince, answeredAt) }
     if isFailing, !wasFailing { hasFailedAgain = now < probationEndsAt }
     if isFailing { probationEndsAt = now + Self.probation }
     if answeredAt != nil, now - silentSince >= Self.longestDelay { lossyUntil = now + Self.probation }

@@ -10,7 +10,7 @@ public struct PauseWatch: Sendable {
   static let probation = TimeSpan.seconds(20)
   static let toleratedPauses = 2
 
-  private var lastTick: Instant?
+  private var lastPausedTime: TimeSpan?
   private var probationEndsAt = Instant.zero
   private var pauses = 0
 
@@ -18,14 +18,16 @@ public struct PauseWatch: Sendable {
 
   public var keepsPausing: Bool { pauses > Self.toleratedPauses }
 
-  /// Call this far more often than `shortestPause`.
-  public mutating func tick(at now: Instant) {
-    if now - (lastTick ?? now) >= Self.shortestPause {
+  /// Call this far more often than `shortestPause`, with `RunningClock.pausedTime`.
+  public mutating func tick(at now: Instant, pausedTime: TimeSpan) {
+    let stopped = pausedTime.nanoseconds - (lastPausedTime ?? pausedTime).nanoseconds
+    // The clock has counted the first step of the pause.
+    if stopped + RunningClock.longestStep.nanoseconds >= Self.shortestPause.nanoseconds {
       pauses += 1
       probationEndsAt = now + Self.probation
     } else if now >= probationEndsAt {
       pauses = 0
     }
-    lastTick = now
+    lastPausedTime = pausedTime
   }
 }

@@ -9,10 +9,11 @@ public protocol EdgeHost: AnyObject {
   /// The monotonic time and the time of day of the current turn.
   var instant: Instant { get }
   var wallTime: WallTime { get }
+  var runningTime: RunningInstant { get }
   /// The monotonic time at this moment, to measure work within a turn.
   func readClock() -> Instant
 
-  func schedule(_ timer: TimerKey, at deadline: Instant) -> TimerID
+  func schedule(_ timer: TimerKey, at deadline: RunningInstant) -> TimerID
   func cancel(_ timer: TimerID)
   /// Requests another turn without sleeping.
   func requestImmediateTurn()
@@ -34,7 +35,7 @@ public protocol EdgeHost: AnyObject {
 extension EdgeHost {
   /// Uses a timer that the edge ignores.
   public func requestTurn(at deadline: Instant) {
-    _ = schedule(TimerKey(PollToken(kind: EdgeReactor.turnTimer).rawValue), at: deadline)
+    _ = schedule(TimerKey(PollToken(kind: EdgeReactor.turnTimer).rawValue), at: runningTime + (deadline - instant))
   }
 }
 

@@ -15,10 +15,10 @@ extension EdgeReactor {
     let busy = clients.filter { !$0.status.isIdle }
     for (index, connection) in busy.enumerated() {
       let delay = TimeSpan(nanoseconds: window.nanoseconds / Int64(busy.count) * Int64(index))
-      scheduledDisconnects.append((now + delay, connection.key))
+      scheduledDisconnects.append((runningTime + delay, connection.key))
     }
     for connection in clients where connection.status.isIdle {
-      scheduledDisconnects.append((now + min(window, Self.idleDrainDelay), connection.key))
+      scheduledDisconnects.append((runningTime + min(window, Self.idleDrainDelay), connection.key))
     }
     scheduledDisconnects.sort { $0.0 < $1.0 }
     disconnectDue()
@@ -32,7 +32,7 @@ extension EdgeReactor {
 
   /// Disconnects the clients whose time has come.
   func disconnectDue() {
-    let now = now
+    let now = runningTime
     let due = scheduledDisconnects.prefix { $0.0 <= now }
     scheduledDisconnects.removeFirst(due.count)
     jobs.forEach(due.map(\.1)) { [unowned self] key in

@@ -5,11 +5,8 @@ internal import EdgeKit
 /// What the edge does once a second.
 extension EdgeReactor {
   static let maintenanceInterval = TimeSpan.seconds(1)
-  /// A longer time without maintenance was a pause of the process.
-  static let shortestPause = TimeSpan.seconds(2)
 
   func scheduleMaintenance() {
-    lastMaintenanceAt = now
     schedule(TimerKey(PollToken(kind: Self.maintenanceTimer).rawValue), after: Self.maintenanceInterval)
   }
 

@@ -53,14 +53,13 @@ public final class EdgeReactor: EdgeState {
   /// Connections whose sockets are full, or were full a second ago.
   var blockedConnections: [SlotKey] = []
   /// While draining: when to disconnect each client.
-  var scheduledDisconnects: [(Instant, SlotKey)] = []
+  var scheduledDisconnects: [(RunningInstant, SlotKey)] = []
 
   /// Whether a shard was asked after `flushRequests`. The node passes such a request on only in the next turn.
   var hasLateRequests = false
   /// The last time that was passed to `requestTurn`.
   private var requestedTurn = Instant.zero
   var visits = VisitSchedule()
-  var lastMaintenanceAt = Instant.zero
   /// What the last visits have found.
   var lastGauges = ClientGauges()
   let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
@@ -190,7 +189,6 @@ public final class EdgeReactor: EdgeState {
   }
 
   public func timerFired(_ timer: TimerKey) {
-    if now - lastMaintenanceAt > Self.shortestPause { resumedAt = now }
     let token = PollToken(rawValue: timer.rawValue)
     switch token.kind {
     case Self.connectionTimer:
@@ -367,12 +365,13 @@ public final class EdgeReactor: EdgeState {
 
 extension EdgeReactor: EdgeCommands {
   public var now: Instant { host.instant }
+  public var runningTime: RunningInstant { host.runningTime }
   public var wallTime: WallTime { host.wallTime }
   public func time(of record: RecordView, _ shard: ShardID) -> WallTime {
     // The time of an unstored message comes from an edge, and must not move the clock of its shard.
     record.isUnstored ? record.time : fanout.time(of: record, shard, now: now, wallTime: host.wallTime)
   }
-  public func schedule(_ timer: TimerKey, after span: TimeSpan) { _ = host.schedule(timer, at: now + span) }
+  public func schedule(_ timer: TimerKey, after span: TimeSpan) { _ = host.schedule(timer, at: runningTime + span) }
   public func requestImmediateTurn() { host.requestImmediateTurn() }
   public func randomNumber() -> UInt64 { host.randomNumber() }
 

@@ -74,7 +74,7 @@ public struct ClientStatus {
   public var filter: Filter?
   public var terms: ClientTerms?
   /// When the client has last shown that it is there. It stays zero for a client that cannot send.
-  public var lastInput = Instant.zero
+  public var lastInput = RunningInstant.zero
 
   public init(isIdle: Bool = false, needs: AccessNeed? = nil, name: Bytes = Bytes()) {
     self.isIdle = isIdle

@@ -28,8 +28,6 @@ open class EdgeState {
   /// Whether clients are restricted at all.
   public package(set) final var isAccessEnforced: Bool
   public package(set) final var isDraining = false
-  /// When the process last continued after a pause.
-  package final var resumedAt: Instant?
   public let refusals = RefusalLog()
   public private(set) final var observer: (any ClientObserver)?
   package final var outputs = OutputPool()
@@ -63,6 +61,8 @@ public protocol EdgeClock: AnyObject {
   /// The monotonic time and the time of day of the current turn.
   var now: Instant { get }
   var wallTime: WallTime { get }
+  /// The time without the pauses of the node. Timers run by it. Measure a client's silence with it.
+  var runningTime: RunningInstant { get }
   /// The current time by the clock of the record's shard. It decides whether the record has expired.
   func time(of record: RecordView, _ shard: ShardID) -> WallTime
   /// The key is from `Registry.addTimer`.
@@ -105,10 +105,6 @@ public protocol EdgeCommands: EdgeState, EdgeClock {
 }
 
 extension EdgeCommands {
-  /// After a pause of the process, timers fire before the waiting input is read. Ask this before you take a client's
-  /// silence for its end.
-  public func wasPaused(within span: TimeSpan) -> Bool { resumedAt.map { now - $0 < span } ?? false }
-
   /// Returns a number in `0 ..< bound`.
   public func randomNumber(below bound: Int) -> Int { Int((randomNumber() >> 11) % UInt64(bound)) }
 

@@ -45,7 +45,7 @@ extension HTTPSession: ClientProtocol {
   }
 
   func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
-    lastInput = edge.now
+    lastInput = edge.runningTime
     decoder.limitNextBody(to: edge.clusterSettings.maximumMessage)
     if !hasReceivedInput, input.byteCount >= 4 {
       hasReceivedInput = true
@@ -127,7 +127,7 @@ extension HTTPSession: ClientProtocol {
   /// Starts the timeout of a request that has not arrived completely.
   private func startRequestTimer(_ client: Client) {
     if unfinishedSince == nil {
-      unfinishedSince = edge.now
+      unfinishedSince = edge.runningTime
       client.setTimer(after: bodyStarted == nil ? http.settings.headTimeout : http.settings.bodyPauseTimeout)
     }
   }
@@ -162,14 +162,14 @@ extension HTTPSession: ClientProtocol {
     }
     let isUnfinished = (bodyStarted != nil || client.undecodedBytes > 0) && !isInputPaused(client)
     if isUnfinished {
-      let since = bodyStarted ?? unfinishedSince ?? edge.now
-      let hasStopped = edge.now - lastInput >= http.settings.bodyPauseTimeout
+      let since = bodyStarted ?? unfinishedSince ?? edge.runningTime
+      let hasStopped = edge.runningTime - lastInput >= http.settings.bodyPauseTimeout
       let allowed = bodyStarted == nil ? http.settings.headTimeout : http.settings.bodyTimeout
-      if edge.now - since >= allowed || hasStopped { return timeOut(client) }
+      if edge.runningTime - since >= allowed || hasStopped { return timeOut(client) }
       return client.setTimer(after: TimeSpan.seconds(1))
     }
     unfinishedSince = nil
-    let idle = edge.now - lastInput
+    let idle = edge.runningTime - lastInput
     if pendingResponses.isEmpty, deferredRequest == nil, client.output.isEmpty, idle >= http.settings.idleTimeout {
       client.close()
     } else {

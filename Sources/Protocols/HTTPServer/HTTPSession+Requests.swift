@@ -113,7 +113,7 @@ extension HTTPSession {
     if client.isFromReserve, !route.traits.contains(.isHealthCheck) { return client.refuse(as: .http) }
     wasAccessEnforced = edge.isAccessEnforced
     if wasAccessEnforced { signIn(client) }
-    if head.hasBody { bodyStarted = edge.now }
+    if head.hasBody { bodyStarted = edge.runningTime }
     mustSendContinue = head.expectsContinue
     if pendingResponses.isEmpty { sendContinueIfDue(client) }
   }

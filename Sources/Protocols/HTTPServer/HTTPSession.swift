@@ -29,12 +29,12 @@ final class HTTPSession {
   var signInProblem: Problem?
   /// Whether the request waits until its sender's password has been checked.
   var isSigningIn = false
-  var bodyStarted: Instant?
+  var bodyStarted: RunningInstant?
   /// The client waits for `100 Continue`, which must follow the earlier responses.
   var mustSendContinue = false
   /// Since when an incomplete request has been waiting for more input.
-  var unfinishedSince: Instant?
-  var lastInput: Instant
+  var unfinishedSince: RunningInstant?
+  var lastInput: RunningInstant
 
   /// Requests without a response yet, in order.
   var pendingResponses = Queue<PendingResponse>()
@@ -69,7 +69,7 @@ final class HTTPSession {
   init(_ http: HTTPService) {
     self.http = http
     edge = http.edge
-    lastInput = http.edge.now
+    lastInput = http.edge.runningTime
     route = http.router.publish
     decoder = HTTPRequestDecoder()
   }

@@ -80,7 +80,7 @@ extension MQTTSession {
       completePublish(ticket, refusal.map { .refused(.notAuthorized, $0) } ?? .accepted, client)
     } else if let refusal {
       // [MQTT-4.12.1-2].
-      withChannel(client) { $0.end(.notAuthorized, refusal, at: edge.now, into: &$1) }
+      withChannel(client) { $0.end(.notAuthorized, refusal, at: edge.runningTime, into: &$1) }
     } else {
       withChannel(client) { $0.reauthenticated(into: &$1) }
     }
@@ -140,7 +140,8 @@ extension MQTTSession {
 
   func accessEnded(_ end: AccessEnd, _ client: Client) {
     withChannel(client) {
-      $0.end(end == .disconnected ? .administrativeAction : .notAuthorized, end.explanation, at: edge.now, into: &$1)
+      $0.end(
+        end == .disconnected ? .administrativeAction : .notAuthorized, end.explanation, at: edge.runningTime, into: &$1)
     }
   }
 }

@@ -89,7 +89,7 @@ extension MQTTSession: ClientProtocol {
 
   func drain(_ client: Client) {
     withChannel(client) {
-      $0.end(.serverShuttingDown, "This node is draining. Connect to another node.", at: edge.now, into: &$1)
+      $0.end(.serverShuttingDown, "This node is draining. Connect to another node.", at: edge.runningTime, into: &$1)
     }
   }
 
@@ -98,7 +98,7 @@ extension MQTTSession: ClientProtocol {
     if client.connectedAt != nil { mqtt.clients.change(by: -1) }
     mqtt.traffic.bytesReceived += client.undecodedBytes
     if let sessionName, mqtt.sessions.clients[sessionName] == client.key { mqtt.sessions.clients[sessionName] = nil }
-    channel.connectionLost(at: edge.now, into: &mqtt.output)
+    channel.connectionLost(at: edge.runningTime, into: &mqtt.output)
     let last = mqtt.output.actions
     mqtt.output.removeAll()
     for action in last { perform(action, client) }
@@ -108,15 +108,15 @@ extension MQTTSession: ClientProtocol {
   }
 
   func timerFired(_ client: Client) {
-    if let end = pending.closesAt, edge.now >= end { return closeMQTT(client) }
+    if let end = pending.closesAt, edge.runningTime >= end { return closeMQTT(client) }
     // The client cannot prove that it is alive while its input waits.
-    if client.isThrottled || client.isWaitingForTurn || edge.wasPaused(within: .seconds(2)) {
+    if client.isThrottled || client.isWaitingForTurn {
       return client.setTimer(after: .seconds(1))
     }
-    withChannel(client) { $0.tick(at: edge.now, into: &$1) }
+    withChannel(client) { $0.tick(at: edge.runningTime, into: &$1) }
     guard client.isMQTT else { return }
     releaseIdleMemory()
-    if let due = pending.readRetryAt, edge.now >= due {
+    if let due = pending.readRetryAt, edge.runningTime >= due {
       pending.readRetryAt = nil
       mqtt.redelivery.continueRedelivery(self, client)
       client.continueReading()
@@ -127,7 +127,7 @@ extension MQTTSession: ClientProtocol {
   func scheduleMQTTTimer(_ client: Client) {
     let deadlines = [channel.deadline, pending.readRetryAt, pending.closesAt].compactMap(\.self)
     guard let deadline = deadlines.min() else { return client.setTimer(after: mqtt.settings.idleCheckInterval) }
-    client.setTimer(after: max(deadline - edge.now, .milliseconds(1)))
+    client.setTimer(after: max(deadline - edge.runningTime, .milliseconds(1)))
   }
 }
 
@@ -181,7 +181,7 @@ extension MQTTSession {
 
   private func processPart(_ bytes: RawSpan, _ client: Client) -> Int {
     channel.raisePacketLimit(to: mqtt.settings.channel.maximumPacketSize)
-    return withChannel(client) { channel, output in channel.receive(bytes, at: edge.now, into: &output) }
+    return withChannel(client) { channel, output in channel.receive(bytes, at: edge.runningTime, into: &output) }
   }
 
   /// Runs `body` with the connection's channel, sends its output, and performs its actions.
@@ -280,7 +280,7 @@ extension MQTTSession {
       let text =
         edge.isDraining ? "This node is draining. Connect to another node." : "This node is not part of a cluster yet."
       client.recordRefusal(.unavailable, text)
-      return withChannel(client) { $0.refuse(.serverUnavailable, text, at: edge.now, into: &$1) }
+      return withChannel(client) { $0.refuse(.serverUnavailable, text, at: edge.runningTime, into: &$1) }
     }
     signIn(connect, client)
   }
@@ -295,7 +295,7 @@ extension MQTTSession {
     guard channel.hasReceivedDisconnect, channel.sessionExpiry > 0, !pending.subscribes.isEmpty, client.isMQTT else {
       return closeMQTT(client)
     }
-    pending.closesAt = edge.now + Self.longestClosing
+    pending.closesAt = edge.runningTime + Self.longestClosing
     scheduleMQTTTimer(client)
   }
 

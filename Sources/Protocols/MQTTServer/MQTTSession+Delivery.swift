@@ -115,10 +115,10 @@ extension MQTTSession {
   func retryRead(_ client: Client, _ refusal: ShardError) {
     if refusal.isPermanent {
       return withChannel(client) {
-        $0.end(.unspecifiedError, "A subscribed topic cannot be read.", at: edge.now, into: &$1)
+        $0.end(.unspecifiedError, "A subscribed topic cannot be read.", at: edge.runningTime, into: &$1)
       }
     }
-    pending.readRetryAt = edge.now + mqtt.settings.readRetryDelay
+    pending.readRetryAt = edge.runningTime + mqtt.settings.readRetryDelay
     scheduleMQTTTimer(client)
   }
 

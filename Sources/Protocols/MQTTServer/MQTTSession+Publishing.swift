@@ -168,7 +168,7 @@ extension MQTTSession {
     // After a refusal, the client would use the packet identifier for another message, which would count as a
     // duplicate.
     if persistence?.isRepeated(request) == true {
-      return withChannel(client) { $0.end(.quotaExceeded, problem.detail, at: edge.now, into: &$1) }
+      return withChannel(client) { $0.end(.quotaExceeded, problem.detail, at: edge.runningTime, into: &$1) }
     }
     completePublish(request.ticket, MQTTPublishOutcome(problem), client)
   }
@@ -247,7 +247,7 @@ extension MQTTSession {
       return completePublish(ticket, MQTTPublishOutcome(problem), client)
     }
     // The message is not acknowledged, so the client sends it again over its next connection.
-    withChannel(client) { $0.end(MQTTReasonCode(problem), problem.detail, at: edge.now, into: &$1) }
+    withChannel(client) { $0.end(MQTTReasonCode(problem), problem.detail, at: edge.runningTime, into: &$1) }
   }
 
   /// Returns whether the client may be told the refusal, after which it uses the identifier for another message.
@@ -301,7 +301,8 @@ extension MQTTSession {
     let pending = publishes.pending.remove(at: index)
     if case .refused(let refusal) = outcome, !releaseNumber(pending.packetIdentifier, refused: refusal, client) {
       return withChannel(client) {
-        $0.end(.serverBusy, "It is unknown whether a message was stored. Send it again.", at: edge.now, into: &$1)
+        $0.end(
+          .serverBusy, "It is unknown whether a message was stored. Send it again.", at: edge.runningTime, into: &$1)
       }
     }
     completePublish(pending.ticket, MQTTPublishOutcome(outcome), client)
@@ -309,7 +310,7 @@ extension MQTTSession {
 
   func completePublish(_ ticket: MQTTTicket, _ outcome: MQTTPublishOutcome, _ client: Client) {
     let wasPaused = channel.isPaused
-    withChannel(client) { $0.published(ticket, outcome, at: edge.now, into: &$1) }
+    withChannel(client) { $0.published(ticket, outcome, at: edge.runningTime, into: &$1) }
     guard wasPaused, client.isMQTT, !channel.isPaused else { return }
     // While the channel was paused it had no deadline.
     scheduleMQTTTimer(client)

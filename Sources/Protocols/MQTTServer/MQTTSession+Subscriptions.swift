@@ -40,14 +40,16 @@ extension MQTTSession: Subscriber {
       client.recordRefusal(.invalid, text.description, topic: request.subscriptions.first?.filter ?? Bytes())
       // The request is rejected before anything changes, so existing subscriptions continue.
       let codes = request.subscriptions.map { _ in MQTTReasonCode.implementationSpecificError }
-      return withChannel(client) { $0.subscribed(request.ticket, codes, text.description, at: edge.now, into: &$1) }
+      return withChannel(client) {
+        $0.subscribed(request.ticket, codes, text.description, at: edge.runningTime, into: &$1)
+      }
     }
     let isStored =
       persistence?.isDurable == true || request.subscriptions.contains { MQTTSharedFilter.isShared($0.filter) }
     do { if isStored { try client.checkWriteLimit() } } catch {
       client.recorded(error)
       let codes = request.subscriptions.map { _ in MQTTReasonCode.quotaExceeded }
-      return withChannel(client) { $0.subscribed(request.ticket, codes, error.detail, at: edge.now, into: &$1) }
+      return withChannel(client) { $0.subscribed(request.ticket, codes, error.detail, at: edge.runningTime, into: &$1) }
     }
     let grantProblem = presentGrants(in: request.properties, client)
     var codes: [MQTTReasonCode] = []
@@ -95,7 +97,9 @@ extension MQTTSession: Subscriber {
     guard !accepted.isEmpty || !groups.isEmpty else {
       confirm(request.subscriptions.map(\.filter))
       if sysFilters != nil { mqtt.sessions.subscriptionsChanged(self, client) }
-      return withChannel(client) { $0.subscribed(request.ticket, codes, grantProblem?.detail, at: edge.now, into: &$1) }
+      return withChannel(client) {
+        $0.subscribed(request.ticket, codes, grantProblem?.detail, at: edge.runningTime, into: &$1)
+      }
     }
     let name = nextSubscribeName()
     var waiting = MQTTSession.PendingSubscribe(name: name, ticket: request.ticket, codes: codes)
@@ -122,7 +126,7 @@ extension MQTTSession: Subscriber {
 
   func unsubscribe(_ request: MQTTUnsubscribeRequest, _ client: Client) {
     let codes = removeSubscriptions(request.filters, endsGroups: true, client)
-    if client.isMQTT { withChannel(client) { $0.unsubscribed(request.ticket, codes, at: edge.now, into: &$1) } }
+    if client.isMQTT { withChannel(client) { $0.unsubscribed(request.ticket, codes, at: edge.runningTime, into: &$1) } }
   }
 
   /// Returns the reason code for each filter.
@@ -170,14 +174,14 @@ extension MQTTSession: Subscriber {
       pending.subscribes.removeFirst()
       confirm(first.filters)
       mqtt.sessions.subscriptionsChanged(self, client)
-      withChannel(client) { $0.subscribed(first.ticket, first.finalCodes, at: edge.now, into: &$1) }
+      withChannel(client) { $0.subscribed(first.ticket, first.finalCodes, at: edge.runningTime, into: &$1) }
       if !client.isMQTT { return }
       mqtt.groups.resumeSharedDelivery(self)
       releaseIdleMemory()
     }
     guard pending.closesAt != nil else { return }
     // The reader first delivers the current values that it holds, in this turn.
-    pending.closesAt = edge.now + .milliseconds(1)
+    pending.closesAt = edge.runningTime + .milliseconds(1)
     scheduleMQTTTimer(client)
   }
 
@@ -205,7 +209,9 @@ extension MQTTSession: Subscriber {
     case .failed(let error): retryRead(client, error)
     case .overBudget:
       withChannel(client) {
-        $0.end(.quotaExceeded, "The filters of your connections have used up --user-memory.", at: edge.now, into: &$1)
+        $0.end(
+          .quotaExceeded, "The filters of your connections have used up --user-memory.", at: edge.runningTime, into: &$1
+        )
       }
     }
   }

@@ -97,7 +97,7 @@ final class MQTTSession {
     var signIn: PendingSignIn?
     var subscribes: [PendingSubscribe] = []
     /// When to repeat a failed read.
-    var readRetryAt: Instant?
+    var readRetryAt: RunningInstant?
     /// Current values that wait for the receive window.
     var backlog = MQTTBacklog()
     /// Messages that were acknowledged but not published since the last report, and the earliest time of the next
@@ -108,7 +108,7 @@ final class MQTTSession {
     /// Set if the connection ended without DISCONNECT.
     var will = SessionClosing.WillAction.discard
     /// Set while the end of the connection waits for the start of the subscriptions that preceded DISCONNECT.
-    var closesAt: Instant?
+    var closesAt: RunningInstant?
 
     var isUnused: Bool {
       signIn == nil && subscribes.isEmpty && readRetryAt == nil && backlog.isEmpty && dropped == nil && lingering == 0
@@ -140,7 +140,7 @@ final class MQTTSession {
 
   init(_ mqtt: MQTTService, framing: MQTTFraming? = nil) {
     self.mqtt = mqtt
-    channel = MQTTChannel(sharing: mqtt.channelSettings, at: mqtt.edge.now)
+    channel = MQTTChannel(sharing: mqtt.channelSettings, at: mqtt.edge.runningTime)
     publisher = UInt32(truncatingIfNeeded: mqtt.edge.randomNumber()) | 1
     self.framing = framing
   }

@@ -39,7 +39,7 @@ struct SessionOwnership {
     var opening: SessionOpening
     var requester: Requester
     /// By `ShardContext.listeningTime`.
-    var since: Instant
+    var since: RunningInstant
   }
 
   private(set) var takeovers: [Takeover] = []
@@ -49,7 +49,7 @@ struct SessionOwnership {
   /// Nothing is proposed again until the changes of the last search are applied.
   var isProposing = false
 
-  mutating func addTakeover(_ opening: SessionOpening, _ requester: Requester, at now: Instant) {
+  mutating func addTakeover(_ opening: SessionOpening, _ requester: Requester, at now: RunningInstant) {
     // The request is repeated in each new attachment. A second copy could open the session again after its end.
     if let index = takeovers.firstIndex(where: { $0.opening.nonce == opening.nonce }) {
       takeovers[index].requester = requester

@@ -66,7 +66,7 @@ extension WebSocketSession: ClientProtocol {
   }
 
   private func decode(inPlace bytes: UnsafeMutableRawBufferPointer, _ client: Client) -> Int {
-    lastInput = edge.now
+    lastInput = edge.runningTime
     let input = self.input ?? beginInput()
     defer { endInput(input) }
     var offset = 0
@@ -94,7 +94,7 @@ extension WebSocketSession: ClientProtocol {
   func status(of client: Client) -> ClientStatus {
     var status = ClientStatus()
     // While the node lets the input wait, silence means nothing. The write timeout ends a client that receives nothing.
-    status.lastInput = isInputPaused(client) || client.isWaitingForTurn ? edge.now : lastInput
+    status.lastInput = isInputPaused(client) || client.isWaitingForTurn ? edge.runningTime : lastInput
     return status
   }
 
@@ -113,7 +113,7 @@ extension WebSocketSession: ClientProtocol {
 
   /// Sends a ping if the connection is idle and has no subscriptions. For subscribers, their shared stream does this.
   func timerFired(_ client: Client) {
-    if client.output.isEmpty, edge.now - lastInput >= edge.settings.heartbeat { sendPing(client) }
+    if client.output.isEmpty, edge.runningTime - lastInput >= edge.settings.heartbeat { sendPing(client) }
     client.setTimer(after: edge.settings.heartbeat)
   }
 

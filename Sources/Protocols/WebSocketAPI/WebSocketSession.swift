@@ -59,7 +59,7 @@ final class WebSocketSession {
 
   /// Nil between messages, so that an idle client needs no memory for it.
   var input: Input?
-  var lastInput: Instant
+  var lastInput: RunningInstant
   private let allowsCompression: Bool
   let isCompressed: Bool
   let isEcho: Bool
@@ -78,7 +78,7 @@ final class WebSocketSession {
 
   init(_ service: WebSocketService, _ compression: DeflateAgreement?, isEcho: Bool, wantsBinary: Bool = false) {
     self.service = service
-    lastInput = service.edge.now
+    lastInput = service.edge.runningTime
     // Each message is compressed once for all connections, with a window of 15 bits. A client with a smaller window
     // could not decompress it, and receives uncompressed frames.
     allowsCompression = compression != nil

@@ -72,7 +72,7 @@ final class LinuxClientSockets: ClientSockets {
   }
 
   func close(_ socket: FileDescriptor, discardsOutput: Bool) {
-    if let secureSockets, !secureSockets.close(socket, discardsOutput: discardsOutput, at: loop.now) { return }
+    if let secureSockets, !secureSockets.close(socket, discardsOutput: discardsOutput, at: loop.runningTime) { return }
     if discardsOutput { socket.resetOnClose() }
     closeNow(socket)
   }
@@ -110,6 +110,6 @@ extension LinuxClientSockets: ClientEncryption {
 
   func closeExpired() {
     guard let secureSockets, secureSockets.hasWaiting else { return }
-    for socket in secureSockets.removeExpired(at: loop.now) { closeNow(socket) }
+    for socket in secureSockets.removeExpired(at: loop.runningTime) { closeNow(socket) }
   }
 }

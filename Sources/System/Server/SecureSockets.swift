@@ -31,7 +31,7 @@ final class SecureSockets {
     /// Whether the sending direction closes when `unsent` is empty.
     var isFinished = false
     /// Set when the edge has closed the connection while `unsent` was not empty.
-    var closesAt: Instant?
+    var closesAt: RunningInstant?
     var hasBegunHandshake = false
     /// Whether the node has answered the client's hello.
     var hasAnswered = false
@@ -256,7 +256,7 @@ final class SecureSockets {
   }
 
   /// The edge has closed the connection. Returns false if the socket must stay open until its last bytes are sent.
-  func close(_ socket: FileDescriptor, discardsOutput: Bool, at now: Instant) -> Bool {
+  func close(_ socket: FileDescriptor, discardsOutput: Bool, at now: RunningInstant) -> Bool {
     guard let session = session(of: socket) else { return true }
     if !discardsOutput, !session.hasFailed {
       if !session.isFinished { finishSending(socket) }
@@ -281,7 +281,7 @@ final class SecureSockets {
   }
 
   /// Closed connections whose clients have not received the last bytes in time.
-  func removeExpired(at now: Instant) -> [FileDescriptor] {
+  func removeExpired(at now: RunningInstant) -> [FileDescriptor] {
     waiting.values.filter { session(of: $0)?.closesAt.map { $0 <= now } ?? false }.map(remove)
   }
 }

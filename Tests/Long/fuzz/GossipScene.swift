@@ -5,7 +5,7 @@ import Gossip
 struct GossipScene {
   static let here = GossipAddress(high: 0, low: 0x0100_007f_ffff_0000, port: 7400)
   static let there = GossipAddress(high: 0, low: 0x0200_007f_ffff_0000, port: 7400)
-  static let start = Instant(nanoseconds: 1_000_000_000)
+  static let start = RunningInstant(nanoseconds: 1_000_000_000)
   static let known = GossipScene()
 
   /// The node that receives the inputs.

@@ -3,7 +3,7 @@ internal import EdgeKit
 
 /// The time that a stranger has to sign in.
 struct SignInDeadline {
-  let at: Instant
+  let at: RunningInstant
   /// Its credentials came in time, and the node has not answered yet.
   var isChecking = false
   /// It has had a turn after its time ended.
@@ -36,14 +36,19 @@ extension Connection {
   }
 
   private func startSignInTime() {
-    let end = edge.now + RequestLimits.signInTime
+    let end = edge.runningTime + RequestLimits.signInTime
     signInDeadline = SignInDeadline(at: end)
-    edge.visits.request(Int(key.index), at: end)
+    requestVisit(at: end)
+  }
+
+  /// Visits follow the monotonic clock, by which credentials expire. After a pause, this one is early and is repeated.
+  private func requestVisit(at time: RunningInstant) {
+    edge.visits.request(Int(key.index), at: edge.now + (time - edge.runningTime))
   }
 
   /// Late credentials gain no time. Otherwise a client could stay by sending one wrong password after the other.
   func awaitCredentialCheck() {
-    if let deadline = signInDeadline, edge.now < deadline.at { signInDeadline?.isChecking = true }
+    if let deadline = signInDeadline, edge.runningTime < deadline.at { signInDeadline?.isChecking = true }
   }
 
   func finishSignIn(_ result: SignInResult) {
@@ -53,15 +58,15 @@ extension Connection {
 
   /// Call this when the client has waited for a turn, and gets it.
   func countTurnForSignIn() {
-    if let deadline = signInDeadline, deadline.at <= edge.now { signInDeadline?.hadLastTurn = true }
+    if let deadline = signInDeadline, deadline.at <= edge.runningTime { signInDeadline?.hadLastTurn = true }
   }
 
   func checkSignInTime() {
     guard let deadline = signInDeadline, isStranger, acceptsProtocol else { return }
     // The credentials can be in input that a busy node has not read yet.
     let isNodeLate = deadline.isChecking || (isWaitingForTurn && !deadline.hadLastTurn)
-    guard deadline.at <= edge.now, !isNodeLate, !edge.wasPaused(within: EdgeReactor.shortestPause) else {
-      return edge.visits.request(Int(key.index), at: deadline.at)
+    guard deadline.at <= edge.runningTime, !isNodeLate else {
+      return requestVisit(at: deadline.at)
     }
     if status.needsNoPermission { return startSignInTime() }
     notify(.signInExpired)

@@ -6,7 +6,7 @@ internal import ShardAPI
 /// What a connection needs only while it is busy, and what only few connections need.
 final class ConnectionExtras {
   /// When a client last read something, and how many sent bytes it had not yet received at the last check.
-  typealias Progress = (at: Instant, unacknowledgedBytes: Int)
+  typealias Progress = (at: RunningInstant, unacknowledgedBytes: Int)
 
   /// Received bytes that cannot be decoded yet.
   var input = ByteBuffer()

@@ -202,7 +202,7 @@ extension EdgeReactor {
   func setTimer(_ connection: Connection, after span: TimeSpan) {
     if connection.timer != .none { host.cancel(connection.timer) }
     connection.timer = host.schedule(
-      TimerKey(PollToken(kind: Self.connectionTimer, connection.key).rawValue), at: now + span)
+      TimerKey(PollToken(kind: Self.connectionTimer, connection.key).rawValue), at: runningTime + span)
   }
 
   func clearTimer(_ connection: Connection) {

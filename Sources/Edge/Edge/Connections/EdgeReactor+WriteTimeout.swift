@@ -11,7 +11,7 @@ extension EdgeReactor {
     connection.isBlocked = true
     connection.requestVisit()
     if connection.progress == nil { blockedConnections.append(connection.key) }
-    connection.progress = (now, connection.progress?.unacknowledgedBytes ?? 0)
+    connection.progress = (runningTime, connection.progress?.unacknowledgedBytes ?? 0)
     memory.count(connection)
   }
 
@@ -26,8 +26,8 @@ extension EdgeReactor {
     guard connection.isBlocked, let progress = connection.progress else { return connection.progress = nil }
     let unacknowledgedBytes = sockets.unacknowledgedBytes(of: connection.socket)
     if unacknowledgedBytes != progress.unacknowledgedBytes {
-      connection.progress = (now, unacknowledgedBytes)
-    } else if now - progress.at >= settings.writeTimeout {
+      connection.progress = (runningTime, unacknowledgedBytes)
+    } else if runningTime - progress.at >= settings.writeTimeout {
       counters.writeTimeouts += 1
       connection.noteDisconnect(.writeTimeout)
       return close(connection, discardsOutput: true)
@@ -40,6 +40,6 @@ extension EdgeReactor {
 
   /// Whether a client that is being disconnected still receives its queued output.
   func isMakingProgress(_ connection: Connection) -> Bool {
-    !connection.output.isEmpty && connection.progress.map { now - $0.at < settings.closeTimeout } ?? false
+    !connection.output.isEmpty && connection.progress.map { runningTime - $0.at < settings.closeTimeout } ?? false
   }
 }

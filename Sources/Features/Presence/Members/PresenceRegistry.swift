@@ -10,7 +10,7 @@ final class PresenceGroup {
   /// Set when the leader has had no room for it.
   fileprivate(set) var rejection: Rejection.Reason?
   /// Until then, one connection that has ended still counts.
-  fileprivate var lingersUntil: Instant?
+  fileprivate var lingersUntil: RunningInstant?
   fileprivate var hasDeadline = false
   /// The seats that the current round of visits has not reached. Nil between rounds.
   fileprivate var unvisited: Int?
@@ -46,7 +46,7 @@ final class Seat {
 /// The members and the watchers of one event loop. It reports them, and visits those for which there is news.
 final class PresenceRegistry {
   private struct Deadline: Comparable {
-    let time: Instant
+    let time: RunningInstant
     let group: PresenceGroup
 
     static func == (a: Deadline, b: Deadline) -> Bool { a.time == b.time }
@@ -55,15 +55,14 @@ final class PresenceRegistry {
 
   let reporter: HoldingReporter
   private(set) var groups = ByteKeyTable<PresenceGroup>()
-  /// A group is in one of them only once, however often its clients come and go.
-  private var memberDeadlines = PriorityQueue<Deadline>()
-  private var watchDeadlines = PriorityQueue<Deadline>()
+  /// A group is in it only once, however often its clients come and go.
+  private var deadlines = PriorityQueue<Deadline>()
   /// The groups with news. They take turns, so that a crowd does not delay a small room.
   private var rounds = Queue<PresenceGroup>()
 
   init(_ reporter: HoldingReporter) { self.reporter = reporter }
 
-  var isActive: Bool { !memberDeadlines.isEmpty || !watchDeadlines.isEmpty }
+  var isActive: Bool { !deadlines.isEmpty }
 
   // MARK: Seats
 
@@ -79,14 +78,14 @@ final class PresenceRegistry {
   }
 
   /// With `until`, the connection counts until then.
-  func leave(_ seat: Seat, until: Instant?) {
+  func leave(_ seat: Seat, until: RunningInstant?) {
     let group = seat.group
     group.seats.swapAt(seat.index, group.seats.count - 1)
     group.seats[seat.index].index = seat.index
     group.seats.removeLast()
     if let until {
       group.lingersUntil = until
-      if !exchange(&group.hasDeadline, with: true) { addDeadline(until, for: group) }
+      if !exchange(&group.hasDeadline, with: true) { deadlines.add(Deadline(time: until, group: group)) }
     }
     report(group)
   }
@@ -111,23 +110,12 @@ final class PresenceRegistry {
     reporter.set(group.holding.counting(0))
   }
 
-  private func addDeadline(_ time: Instant, for group: PresenceGroup) {
-    let deadline = Deadline(time: time, group: group)
-    if group.mirror == nil { memberDeadlines.add(deadline) } else { watchDeadlines.add(deadline) }
-  }
-
   /// Ends the next lingering connection that is due. Returns false if there is none.
-  func endLingering(at now: Instant, keepsMembers: Bool = false) -> Bool {
-    let first: Deadline
-    if let time = watchDeadlines.first?.time, time <= now {
-      first = watchDeadlines.removeFirst()
-    } else if !keepsMembers, let time = memberDeadlines.first?.time, time <= now {
-      first = memberDeadlines.removeFirst()
-    } else {
-      return false
-    }
+  func endLingering(at now: RunningInstant) -> Bool {
+    guard let time = deadlines.first?.time, time <= now else { return false }
+    let first = deadlines.removeFirst()
     if let until = first.group.lingersUntil, until > now {
-      addDeadline(until, for: first.group)
+      deadlines.add(Deadline(time: until, group: first.group))
     } else {
       first.group.hasDeadline = false
       first.group.lingersUntil = nil

@@ -18,8 +18,8 @@ public final class PresenceService: TopicHolder {
     /// Whether it is in `slowClients`.
     var isSlow = false
     /// When the node next checks that the client is still there, and when it last asked for a sign of life.
-    var nextCheck: Instant?
-    var probedAt: Instant?
+    var nextCheck: RunningInstant?
+    var probedAt: RunningInstant?
     private var memory: Reservation?
 
     func reserveMemory(for client: Client) {
@@ -36,7 +36,7 @@ public final class PresenceService: TopicHolder {
   /// Most clients are not in it.
   private var clients: [SlotKey: ConnectionPresence] = [:]
   /// The connections that have entered a topic, by `ConnectionPresence.nextCheck`.
-  private var checks = Queue<(time: Instant, client: SlotKey)>()
+  private var checks = Queue<(time: RunningInstant, client: SlotKey)>()
   /// Watchers that have missed notices, because they did not keep up.
   private var slowClients = Queue<SlotKey>()
   private var timer: TimerKey!
@@ -174,9 +174,9 @@ public final class PresenceService: TopicHolder {
     return true
   }
 
-  private func vacate(_ seat: Seat, keepingMemberUntil until: Instant?) {
+  private func vacate(_ seat: Seat, keepingMemberUntil until: RunningInstant?) {
     // A client that watches a topic again and again would otherwise make the leader send all its members each time.
-    registry.leave(seat, until: seat.group.mirror == nil ? until : edge.now + Self.timerInterval)
+    registry.leave(seat, until: seat.group.mirror == nil ? until : edge.runningTime + Self.timerInterval)
     scheduleTimer()
   }
 
@@ -186,7 +186,7 @@ public final class PresenceService: TopicHolder {
     guard let presence = clients[client.key] else { return }
     let forbidden = Set(forbiddenTopics(of: client))
     clients[client.key] = nil
-    var until = edge.now + PresenceLimits.grace
+    var until = edge.runningTime + PresenceLimits.grace
     // If this is the only edge, its clients cannot return before it has finished draining and has restarted. They get
     // as long as a silent client.
     if edge.isDraining { until = until + edge.settings.heartbeat + edge.settings.heartbeat }
@@ -198,7 +198,7 @@ public final class PresenceService: TopicHolder {
   // MARK: Clients that have gone silently
 
   private func scheduleCheck(of presence: ConnectionPresence, _ client: Client) {
-    let time = edge.now + edge.settings.heartbeat
+    let time = edge.runningTime + edge.settings.heartbeat
     presence.nextCheck = time
     checks.append((time, client.key))
     scheduleTimer()
@@ -208,7 +208,7 @@ public final class PresenceService: TopicHolder {
   /// sign of life, and the next one ends the connection if there was none. A client that cannot send shows that it is
   /// there by connecting again. Returns false if no check is due.
   private func runNextCheck() -> Bool {
-    guard let (time, key) = checks.first, time <= edge.now else { return false }
+    guard let (time, key) = checks.first, time <= edge.runningTime else { return false }
     checks.removeFirst()
     guard let presence = clients[key], presence.nextCheck == time, let client = edge.client(key) else { return true }
     presence.nextCheck = nil
@@ -217,7 +217,7 @@ public final class PresenceService: TopicHolder {
     if let probedAt, client.session.status(of: client).lastInput < probedAt {
       client.session.handle(.silent, client)
     } else {
-      presence.probedAt = edge.now
+      presence.probedAt = edge.runningTime
       scheduleCheck(of: presence, client)
       client.session.handle(.probe, client)
     }
@@ -307,9 +307,7 @@ public final class PresenceService: TopicHolder {
         catchUp(slowClients.removeFirst())
         return true
       }
-      // Watches end even then, because a node that is near its memory waits for that.
-      let wasPaused = edge.wasPaused(within: PresenceLimits.grace)
-      if (!wasPaused && runNextCheck()) || registry.endLingering(at: edge.now, keepsMembers: wasPaused) { return true }
+      if runNextCheck() || registry.endLingering(at: edge.runningTime) { return true }
       scheduleTimer()
       return false
     }

@@ -23,8 +23,9 @@ final class ClientHost: EdgeHost, SocketHost {
 
   var instant: Instant { loop.now }
   var wallTime: WallTime { loop.wallTime }
+  var runningTime: RunningInstant { loop.runningTime }
   func readClock() -> Instant { loop.readClock() }
-  func schedule(_ timer: TimerKey, at deadline: Instant) -> TimerID { loop.schedule(timer, at: deadline) }
+  func schedule(_ timer: TimerKey, at deadline: RunningInstant) -> TimerID { loop.schedule(timer, at: deadline) }
   func cancel(_ timer: TimerID) { loop.cancel(timer) }
   func requestImmediateTurn() { loop.requestImmediateTurn() }
   func requestTurn(at deadline: Instant) { loop.requestTurn(at: deadline) }

@@ -238,7 +238,7 @@ final class NodeReactor: EventLoopApplication {
     switch token.kind {
     case Self.brokerTimer:
       loop.beginWork("the maintenance of shards")
-      broker?.tick(at: loop.now, wall: loop.wallTime)
+      broker?.tick(at: loop.now, running: loop.runningTime, wall: loop.wallTime)
       loop.beginWork("routing, membership and the status")
       routing.tick(at: loop.now)
       clusterService?.tick()
@@ -284,7 +284,7 @@ final class NodeReactor: EventLoopApplication {
   }
 
   private func scheduleTick() {
-    _ = loop.schedule(TimerKey(PollToken(kind: Self.brokerTimer).rawValue), at: loop.now + Self.tickPeriod)
+    _ = loop.schedule(TimerKey(PollToken(kind: Self.brokerTimer).rawValue), at: loop.runningTime + Self.tickPeriod)
   }
 
   private func tickEverySecond() {

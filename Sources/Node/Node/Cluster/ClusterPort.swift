@@ -42,7 +42,7 @@ final class ClusterPort {
   private let network: any LinkNetwork
   private var acceptor: ListenerBox?
   /// Nil unless the resolver has work.
-  private var resolvingSince: Instant?
+  private var resolvingSince: RunningInstant?
   private var hasReportedResolver = false
   private static let resolverPatience = TimeSpan.seconds(3)
 
@@ -67,7 +67,7 @@ final class ClusterPort {
   func start(as profile: MemberProfile, host: any GossipHost) throws(SystemError) {
     let member = GossipNode(
       id: node.node, address: GossipAddress(plan.advertisedAddress), profile: profile, seed: node.seed ^ 0x60551,
-      at: loop.now)
+      at: loop.runningTime)
     gossip = GossipPort(
       node: member, secret: plan.secret, socket: plan.datagrams, links: links, loop: loop, host: host,
       random: { [machine = node.machine] in machine.randomBytes(32) })
@@ -140,7 +140,7 @@ final class ClusterPort {
   /// Each attempt resolves all names in `--join` again, and uses all addresses of a name. They arrive as a message.
   func resolveJoinAddresses() {
     guard !plan.join.isEmpty, resolvingSince == nil else { return }
-    resolvingSince = loop.now
+    resolvingSince = loop.runningTime
     plan.resolver.perform { [mailbox = loop.mailbox, machine = node.machine, endpoints = plan.join] in
       var found: [SocketAddress] = []
       var problems: [String] = []
@@ -157,8 +157,8 @@ final class ClusterPort {
 
   /// The resolver cannot be interrupted. If it hangs, a broker still finds the others where they were before.
   func tick() {
-    guard let since = resolvingSince, loop.now - since >= Self.resolverPatience else { return }
-    resolvingSince = loop.now
+    guard let since = resolvingSince, loop.runningTime - since >= Self.resolverPatience else { return }
+    resolvingSince = loop.runningTime
     if !exchange(&hasReportedResolver, with: true) {
       node.log.warning(
         "join",

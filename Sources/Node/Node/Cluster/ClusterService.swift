@@ -223,6 +223,7 @@ final class ClusterService: LinkHost, GossipHost {
   // MARK: Gossip
 
   func handleGossipEvent(_ fact: GossipEvent) {
+    peers.record(fact)
     plan.sharedState.statusChanged()
     switch fact {
     case .joined(let member), .updated(let member):

@@ -43,8 +43,8 @@ final class FitnessService {
   private var judge = FitnessJudge()
   private var pauses = PauseWatch()
   private var probeCount = 0
-  /// The ticks since the probe last ended a try. Unlike a clock, they stop while the process is paused.
-  private var ticksWithoutProbe: Int64 = 0
+  /// When the probe last ended a try.
+  private var probedAt: RunningInstant
   /// What the shards have found, although the probe may work.
   private var shardProblem: (disk: BrokerFitness.Disk, text: String)?
   private var isSlow = false
@@ -52,7 +52,10 @@ final class FitnessService {
   private var unservedSince: Instant?
   private var probationEnd = Instant.zero
 
-  init(_ peers: Peers) { self.peers = peers }
+  init(_ peers: Peers) {
+    self.peers = peers
+    probedAt = peers.runningTime
+  }
 
   private var plan: NodePlan { peers.plan }
   private var name: String { plan.configuration.name }
@@ -61,12 +64,13 @@ final class FitnessService {
 
   /// Runs every 50 ms.
   func tick() {
-    pauses.tick(at: peers.now)
+    pauses.tick(at: peers.now, pausedTime: peers.pausedTime)
     guard let findings = plan.store?.probe.findings else { return }
-    ticksWithoutProbe = exchange(&probeCount, with: findings.count) == findings.count ? ticksWithoutProbe + 1 : 0
-    if ticksWithoutProbe == 0 { record(findings) }
-    let wait = TimeSpan(
-      nanoseconds: ticksWithoutProbe * NodeReactor.tickPeriod.nanoseconds - DiskProbe.interval.nanoseconds)
+    if exchange(&probeCount, with: findings.count) != findings.count {
+      probedAt = peers.runningTime
+      record(findings)
+    }
+    let wait = peers.runningTime - (probedAt + DiskProbe.interval)
     if wait > hangLimit(atLeast: Self.probeLimit, sharers: 1) {
       setDisk(.hangs, "hangs: a write does not end")
     } else if let shardProblem, shardProblem.disk == .hangs || findings.failure == nil {

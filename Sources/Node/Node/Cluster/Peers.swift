@@ -23,6 +23,8 @@ final class Peers {
   /// How often this edge has requested the reports.
   private var statusRequests = 0
   private var paths: [(broker: NodeID, watch: PathWatch)] = []
+  /// By the monotonic clock, like the reports that they are compared with. Gossip has only the running time.
+  private var statusChanges: [NodeID: Instant] = [:]
 
   init(plan: NodePlan, loop: EventLoop<NodeReactor>, post: @escaping (ReactorMessage, Int) -> Void) {
     self.plan = plan
@@ -32,6 +34,8 @@ final class Peers {
   }
 
   var now: Instant { loop.now }
+  var runningTime: RunningInstant { loop.runningTime }
+  var pausedTime: TimeSpan { loop.pausedTime }
   /// All known members except this node.
   var members: [Member] { port?.gossip?.members ?? [] }
   private var cluster: ClusterPlan { plan.clusterPlan }
@@ -89,10 +93,21 @@ final class Peers {
     }
   }
 
+  func record(_ event: GossipEvent) {
+    switch event {
+    case .joined(let member): statusChanges[member.id] = now
+    case .suspected(let node, _), .recovered(let node), .died(let node), .left(let node): statusChanges[node] = now
+    case .removed(let node): statusChanges[node] = nil
+    case .updated, .selfSuspected: break
+    }
+  }
+
+  private func statusChange(of member: Member) -> Instant { statusChanges[member.id] ?? now }
+
   /// A broker has started or returned. Its absence says nothing about the path to it.
   func watchPath(to broker: NodeID) {
     forgetPath(to: broker)
-    paths.append((broker, PathWatch()))
+    paths.append((broker, PathWatch(at: runningTime)))
   }
 
   func forgetPath(to broker: NodeID) { paths.removeAll { $0.broker == broker } }
@@ -102,7 +117,7 @@ final class Peers {
     for index in paths.indices {
       let wasUnsteady = paths[index].watch.isUnsteady
       let answeredAt = port?.links.lastPong(from: paths[index].broker)
-      paths[index].watch.tick(NodeReactor.tickPeriod, answeredAt: answeredAt)
+      paths[index].watch.tick(at: runningTime, answeredAt: answeredAt)
       if paths[index].watch.isUnsteady != wasUnsteady { plan.sharedState.statusChanged() }
     }
   }
@@ -130,7 +145,7 @@ final class Peers {
   /// each start. It stays only long enough for an operator to notice.
   private func isListed(_ member: Member) -> Bool {
     let isOld =
-      now - member.statusChangedAt >= (member.status == .left ? Self.stoppedEdgeListing : Self.deadEdgeListing)
+      now - statusChange(of: member) >= (member.status == .left ? Self.stoppedEdgeListing : Self.deadEdgeListing)
     // Gossip remembers the edges of a whole day, and `isReplaced` searches all members.
     return (member.profile.role.ownsShards || status(of: member).isLive || !isOld) && !isReplaced(member)
       && !isPredecessor(member)
@@ -153,7 +168,7 @@ final class Peers {
   /// The status according to gossip, unless the member has reported since. While the network is cut in one direction,
   /// gossip can fail alone.
   private func status(of member: Member) -> MemberStatus {
-    member.status != .left && reports.isRecent(member.id, after: member.statusChangedAt, at: now)
+    member.status != .left && reports.isRecent(member.id, after: statusChange(of: member), at: now)
       ? .alive : member.status
   }
 
@@ -167,7 +182,7 @@ final class Peers {
 
   private func hasSuccessorByName(_ member: Member) -> Bool {
     guard member.profile.role.ownsShards, plan.hasCluster else { return false }
-    let running = members.filter(\.status.isLive).map { ($0.profile, $0.statusChangedAt) } + [(profile, plan.started)]
+    let running = members.filter(\.status.isLive).map { ($0.profile, statusChange(of: $0)) } + [(profile, plan.started)]
     return running.contains { other, since in
       other.role.ownsShards && other.cluster == plan.cluster && other.name == member.profile.name
         && ReplacementCheck.isSuccessor(runningSince: since, ofBrokerLastHeardAt: reports.lastHeard(from: member.id))

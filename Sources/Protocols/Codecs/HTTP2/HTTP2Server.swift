@@ -43,18 +43,18 @@ public final class HTTP2Server {
   /// Requests whose fields have not all arrived.
   private var requests: [Int32: HTTP2Request] = [:] { didSet { if requests.isEmpty { headBegan = nil } } }
   /// Since when a request's fields have been incomplete.
-  private(set) public var headBegan: Instant?
+  private(set) public var headBegan: RunningInstant?
   /// The number of the next stream, if the client omits none.
   private var nextStream: Int32 = 1
   /// Streams that the client has omitted last. It must not open them any more.
   private var omittedStreams: Range<Int32> = 0..<0
   /// Streams whose response is complete while their request is not, and since when.
-  private var answeredEarly: [(stream: Int32, at: Instant)] = []
+  private var answeredEarly: [(stream: Int32, at: RunningInstant)] = []
   private var isFinishing = false
   private var resets = 0
-  private var resetsCountedAt = Instant.zero
+  private var resetsCountedAt = RunningInstant.zero
   /// When the current input arrived.
-  private var time = Instant.zero
+  private var time = RunningInstant.zero
 
   public init(_ handler: any HTTP2StreamHandler, limits: Limits = Limits()) {
     self.handler = handler
@@ -86,7 +86,7 @@ public final class HTTP2Server {
   // MARK: Input and output
 
   /// Handles input.
-  public func receive(_ input: UnsafeRawBufferPointer, at now: Instant) {
+  public func receive(_ input: UnsafeRawBufferPointer, at now: RunningInstant) {
     time = now
     let result = nghttp2_session_mem_recv(session, input.baseAddress?.assumingMemoryBound(to: UInt8.self), input.count)
     if result < 0 { nghttp2_session_terminate_session(session, UInt32(NGHTTP2_PROTOCOL_ERROR.rawValue)) }
@@ -142,7 +142,7 @@ public final class HTTP2Server {
   /// regularly.
   ///
   /// They are not cancelled at once, because some clients, such as curl, then discard the response.
-  public func cancelRequests(answeredBefore time: Instant) {
+  public func cancelRequests(answeredBefore time: RunningInstant) {
     while let first = answeredEarly.first, first.at < time { cancel(answeredEarly.removeFirst().stream) }
   }
 
@@ -159,7 +159,7 @@ public final class HTTP2Server {
   /// Asks the client to send further requests over another connection. The current ones are completed.
   public func finish() {
     isFinishing = true
-    cancelRequests(answeredBefore: Instant(nanoseconds: .max))
+    cancelRequests(answeredBefore: RunningInstant(nanoseconds: .max))
     let last = nghttp2_session_get_last_proc_stream_id(session)
     nghttp2_submit_goaway(session, UInt8(NGHTTP2_FLAG_NONE.rawValue), last, UInt32(NGHTTP2_NO_ERROR.rawValue), nil, 0)
   }

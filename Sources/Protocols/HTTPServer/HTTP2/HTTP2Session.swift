@@ -24,7 +24,7 @@ final class HTTP2Session: ClientProtocol {
   /// The output that waits in all streams.
   var bytesInStreams = 0
   private var key: SlotKey?
-  private var lastInput: Instant
+  private var lastInput: RunningInstant
   /// Whether the timer is set to `watchInterval`.
   private var isWatching = false
   /// Whether the session is in the list of those with output.
@@ -35,7 +35,7 @@ final class HTTP2Session: ClientProtocol {
 
   init(_ http: HTTPService) {
     self.http = http
-    lastInput = http.edge.now
+    lastInput = http.edge.runningTime
     server = HTTP2Server(self)
   }
 
@@ -65,7 +65,7 @@ final class HTTP2Session: ClientProtocol {
   }
 
   func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
-    lastInput = edge.now
+    lastInput = edge.runningTime
     input.withUnsafeBytes { server.receive($0, at: lastInput) }
     passOnEvents()
     schedule()
@@ -76,7 +76,7 @@ final class HTTP2Session: ClientProtocol {
   func isInputPaused(_ client: Client) -> Bool { client.output.pendingBytes > HTTP2Session.maximumOutput }
 
   func timerFired(_ client: Client) {
-    let now = edge.now
+    let now = edge.runningTime
     if let began = server.headBegan, now - began >= http.settings.headTimeout { return client.close() }
     for stream in streams.values where stream.hasStalled(for: edge.settings.writeTimeout, at: now) {
       edge.counters.writeTimeouts += 1

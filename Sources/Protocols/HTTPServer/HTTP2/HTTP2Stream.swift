@@ -45,7 +45,7 @@ final class HTTP2Stream: CarriedSocket {
   private var takenBytes = 0
   /// The value of `takenBytes` when it had last changed at a check.
   private var checkedBytes = 0
-  private var checkedAt: Instant?
+  private var checkedAt: RunningInstant?
   /// Whether the edge waits until the stream accepts more.
   var isBlocked = false
   /// Whether the edge has closed its side.
@@ -209,7 +209,7 @@ final class HTTP2Stream: CarriedSocket {
   var unsentBytes: Int { pendingOutput }
 
   /// Whether the client has accepted nothing for `time`, although there is output. Call this regularly.
-  func hasStalled(for time: TimeSpan, at now: Instant) -> Bool {
+  func hasStalled(for time: TimeSpan, at now: RunningInstant) -> Bool {
     guard pendingOutput > 0, takenBytes == checkedBytes, let checkedAt else {
       checkedBytes = takenBytes
       checkedAt = now

@@ -43,7 +43,7 @@ extension MQTTSessionService {
       session.withChannel(client) {
         $0.end(
           .quotaExceeded, "There is no room to store this session. Use fewer subscriptions, or fewer sessions.",
-          at: edge.now, into: &$1)
+          at: edge.runningTime, into: &$1)
       }
     case .failure:
       // Output that depends on the save keeps waiting. If the client disconnects, its session resumes from the last

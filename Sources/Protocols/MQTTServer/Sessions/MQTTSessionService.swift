@@ -114,7 +114,7 @@ final class MQTTSessionService: AttachedService {
     }
     clients[name] = nil
     session.withChannel(client) {
-      $0.end(.sessionTakenOver, "Another connection uses this client identifier.", at: edge.now, into: &$1)
+      $0.end(.sessionTakenOver, "Another connection uses this client identifier.", at: edge.runningTime, into: &$1)
     }
     // The session must be closed first, so that the new connection receives its state.
     endSession(session, client)
@@ -224,7 +224,7 @@ extension MQTTSessionService {
   func acceptConnect(
     _ session: MQTTSession, _ acceptance: MQTTConnectAcceptance, _ client: Client, restore: () -> Void = {}
   ) {
-    session.withChannel(client) { $0.accept(acceptance, at: edge.now, into: &$1) }
+    session.withChannel(client) { $0.accept(acceptance, at: edge.runningTime, into: &$1) }
     guard client.isMQTT else { return }
     client.markConnected()
     mqtt.clients.change(by: 1)
@@ -236,7 +236,7 @@ extension MQTTSessionService {
 
   func rejectConnect(_ session: MQTTSession, _ client: Client, _ reason: MQTTReasonCode, _ text: String) {
     session.persistence = nil
-    session.withChannel(client) { $0.refuse(reason, text, at: edge.now, into: &$1) }
+    session.withChannel(client) { $0.refuse(reason, text, at: edge.runningTime, into: &$1) }
   }
 
   func resumeSession(

@@ -81,7 +81,7 @@ extension SharedSubscriptionService {
       // The client has not seen these messages, but later output depends on them. The session corrects this over the
       // next connection.
       return session.withChannel(client) {
-        $0.end(.serverBusy, "Another client received a shared message. Reconnect.", at: edge.now, into: &$1)
+        $0.end(.serverBusy, "Another client received a shared message. Reconnect.", at: edge.runningTime, into: &$1)
       }
     }
     session.sharedSubscriptions.pendingClaims -= 1

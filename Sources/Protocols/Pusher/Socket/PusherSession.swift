@@ -21,7 +21,7 @@ final class PusherSession: ClientProtocol {
   private(set) var isReadingDelayed = false
 
   private var receiver = WebSocketReceiver(role: .server)
-  private var lastInput: Instant
+  private var lastInput: RunningInstant
   /// See `PusherLimits.unanswered`.
   private var unanswered = 0
   private var isWaitingForAnswers = false
@@ -31,7 +31,7 @@ final class PusherSession: ClientProtocol {
   init(_ service: PusherService, _ application: PusherApplication, _ client: Client) {
     self.service = service
     applicationName = application.name
-    lastInput = service.edge.now
+    lastInput = service.edge.runningTime
     var socket: SocketID
     repeat {
       socket = SocketID(random: service.edge.randomNumber())
@@ -54,7 +54,7 @@ final class PusherSession: ClientProtocol {
   }
 
   func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
-    lastInput = edge.now
+    lastInput = edge.runningTime
     guard let application = client.application else {
       client.close(with: .unknownApplication, client.recorded(.unknownKey).detail)
       return input.byteCount
@@ -205,8 +205,8 @@ final class PusherSession: ClientProtocol {
 
   private func checkActivity(_ client: Client) {
     // While the node lets the input wait, silence means nothing.
-    if isInputPaused(client) || client.isWaitingForTurn { lastInput = edge.now }
-    let silence = edge.now - lastInput
+    if isInputPaused(client) || client.isWaitingForTurn { lastInput = edge.runningTime }
+    let silence = edge.runningTime - lastInput
     if silence >= .seconds(2 * PusherLimits.activitySeconds) {
       client.noteDisconnect(.keepAliveTimeout)
       client.close(with: .noPong, "The client has not answered a ping.")

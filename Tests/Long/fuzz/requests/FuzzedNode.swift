@@ -132,7 +132,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     edge.closeAll()
     edge = nil
     for socket in sockets { socket.isOpen = false }
-    timers = TimerWheel(now: instant)
+    timers = TimerWheel(now: runningTime)
     (events, replies, counts) = ([], [], [:])
   }
 
@@ -159,7 +159,10 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     let steps = min(seconds * 2, 12)
     for _ in 0..<steps {
       advance(milliseconds: seconds * 1000 / steps)
-      for shard in shards { shard.replica!.tick(at: instant, wall: wallTime, into: &shard.output) }
+      for shard in shards {
+        shard.replica!.listen(for: RunningClock.longestStep)
+        shard.replica!.tick(at: instant, wall: wallTime, into: &shard.output)
+      }
       settle()
     }
   }
@@ -174,7 +177,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     for _ in 0..<100_000 {
       needsTurn = false
       advance(milliseconds: 1)
-      timers.advance(to: instant)
+      timers.advance(to: runningTime)
       while let timer = timers.popDue() { edge.timerFired(timer) }
       for (token, event) in exchange(&events, with: []) { edge.socketReady(of: token.slot, event) }
       edge.flushRequests()
@@ -273,10 +276,11 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
 
   // MARK: EdgeHost and SocketHost
 
+  var runningTime: RunningInstant { RunningInstant(nanoseconds: instant.nanoseconds) }
   func readClock() -> Instant { instant }
   private subscript(id: ClientSocket) -> Socket { sockets[Int(id.rawValue)] }
 
-  func schedule(_ timer: TimerKey, at deadline: Instant) -> TimerID { timers.schedule(timer, at: deadline) }
+  func schedule(_ timer: TimerKey, at deadline: RunningInstant) -> TimerID { timers.schedule(timer, at: deadline) }
   func cancel(_ timer: TimerID) { timers.cancel(timer) }
   func requestImmediateTurn() { needsTurn = true }
   func requestTurn(at deadline: Instant) { needsTurn = true }

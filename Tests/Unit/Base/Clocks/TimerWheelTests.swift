@@ -18,13 +18,13 @@ struct TimerWheelTests {
     var timers: [TimerID: Timer] = [:]
     private var order = 0
 
-    mutating func set(_ id: TimerID, _ key: TimerKey, at deadline: Instant, now: Instant) {
+    mutating func set(_ id: TimerID, _ key: TimerKey, at deadline: RunningInstant, now: RunningInstant) {
       order += 1
       let tick = deadline <= now ? now.nanoseconds / Model.tick : (deadline.nanoseconds + Model.tick - 1) / Model.tick
       timers[id] = Timer(key: key, tick: tick, order: order)
     }
 
-    mutating func advance(to now: Instant) -> [TimerKey] {
+    mutating func advance(to now: RunningInstant) -> [TimerKey] {
       let due = timers.filter { $0.value.tick <= now.nanoseconds / Model.tick }
       for id in due.keys { timers[id] = nil }
       return due.values.sorted { ($0.tick, $0.order) < ($1.tick, $1.order) }.map(\.key)
@@ -37,7 +37,7 @@ struct TimerWheelTests {
     "The wheel returns the same timers in the same order as a simple model", arguments: [1, 20_260_101, 77] as [UInt64])
   func agreesWithModel(seed: UInt64) {
     var random = SeededGenerator(seed: seed)
-    var now = Instant(nanoseconds: Int64(random.below(1 << 50)))
+    var now = RunningInstant(nanoseconds: Int64(random.below(1 << 50)))
     var wheel = TimerWheel(now: now)
     var model = Model()
     var ids: [TimerID] = []
@@ -89,9 +89,9 @@ struct TimerWheelTests {
   @Test("Advancing only at nextDeadline expires all timers, never early and at most one tick late")
   func deadlinesAreEnough() {
     var random = SeededGenerator(seed: 9)
-    var now = Instant(nanoseconds: 12_345_678_901)
+    var now = RunningInstant(nanoseconds: 12_345_678_901)
     var wheel = TimerWheel(now: now)
-    var deadlines: [Instant] = []
+    var deadlines: [RunningInstant] = []
     for index in 0..<2000 {
       let deadline = now + .milliseconds(random.below(random.below(10) == 0 ? 100_000_000 : 60_000))
       deadlines.append(deadline)
@@ -178,8 +178,8 @@ struct TimerWheelTests {
   @Test("A timer can be scheduled for the last possible instant")
   func farthest() {
     var wheel = TimerWheel(now: milliseconds(1))
-    _ = wheel.schedule(TimerKey(1), at: Instant(nanoseconds: .max))
-    wheel.advance(to: Instant(nanoseconds: .max - (1 << 21)))
+    _ = wheel.schedule(TimerKey(1), at: RunningInstant(nanoseconds: .max))
+    wheel.advance(to: RunningInstant(nanoseconds: .max - (1 << 21)))
     #expect(wheel.popDue() == nil)
     #expect(wheel.count == 1 && wheel.nextDeadline != nil)
   }
@@ -192,4 +192,4 @@ extension Array {
   }
 }
 
-private func milliseconds(_ count: Int) -> Instant { .zero + .milliseconds(count) }
+private func milliseconds(_ count: Int) -> RunningInstant { .zero + .milliseconds(count) }

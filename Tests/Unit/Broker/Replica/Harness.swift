@@ -100,6 +100,7 @@ final class Harness {
     now = now + .milliseconds(milliseconds)
     wall.milliseconds += Int64(milliseconds)
     if !isBusy { runBackgroundWork() }
+    replica.listen(for: min(.milliseconds(milliseconds), RunningClock.longestStep))
     edges.heartbeats(for: replica).forEach(receive)
     replica.tick(at: now, wall: wall, into: &output)
     collect()

@@ -109,6 +109,7 @@ final class ReplicaGroupHarness {
   func step() {
     now = now + .milliseconds(10)
     wall.milliseconds += 10
+    for member in members where member.isUp { member.replica!.listen(for: .milliseconds(10)) }
     let arriving = network
     network = []
     for (from, addressed) in arriving {

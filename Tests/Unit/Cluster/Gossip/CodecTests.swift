@@ -141,7 +141,7 @@ struct CodecTests {
       var bytes = good
       for _ in 0...random.below(4) { bytes[random.below(bytes.count)] = UInt8(random.below(256)) }
       if random.below(3) == 0 { bytes.removeLast(random.below(bytes.count)) }
-      let now = Instant.zero + .milliseconds(round)
+      let now = RunningInstant.zero + .milliseconds(round)
       switch round % 3 {
       case 0: node.receive(packet: bytes.span.bytes, from: SimulatedGossip.address(1), at: now, into: &output)
       case 1: node.receive(request: bytes.span.bytes, from: SimulatedGossip.address(1), at: now, into: &output)

@@ -19,7 +19,7 @@ struct ComponentTests {
     let settings = GossipSettings()
     var suspicion = Suspicion(since: .zero, reporter: NodeID(1), members: 100, settings: settings)
     // 4 · log10(100) · 1 s is the minimum, six times that the maximum, with steps of log(c + 1) / log(4) between them.
-    #expect(suspicion.deadline == Instant.zero + .seconds(48))
+    #expect(suspicion.deadline == RunningInstant.zero + .seconds(48))
     let isNew = [1, 2].map { suspicion.confirm(by: NodeID($0)) }
     #expect(isNew == [false, true], "the first reporter does not count as a confirmation")
     #expect(suspicion.deadline.nanoseconds / 1_000_000 == 28_000)

@@ -14,7 +14,7 @@ struct FalsePositiveTests {
 
     static let plain = Variant(name: "plain SWIM", lifeguard: false, forgiving: false)
     static let lifeguard = Variant(name: "Lifeguard", lifeguard: true, forgiving: false)
-    static let forgiving = Variant(name: "Lifeguard with pause compensation", lifeguard: true, forgiving: true)
+    static let forgiving = Variant(name: "Lifeguard with running time", lifeguard: true, forgiving: true)
   }
 
   struct Count: Equatable {
@@ -30,7 +30,7 @@ struct FalsePositiveTests {
   static let pauseLength = TimeSpan.seconds(6)
   static let runLength = TimeSpan.milliseconds(10)
 
-  @Test("Lifeguard declares at most 1/50 as many healthy members dead as plain SWIM, and none with pause compensation")
+  @Test("Lifeguard declares at most 1/50 as many healthy members dead as plain SWIM, and none with running time")
   func ratio() {
     var counts: [Count] = []
     for variant in [Variant.plain, .lifeguard, .forgiving] {
@@ -48,8 +48,8 @@ struct FalsePositiveTests {
   private func run(_ variant: Variant, seed: UInt64, into count: inout Count) {
     var settings = GossipSettings()
     settings.usesLifeguard = variant.lifeguard
-    settings.compensatesForPauses = variant.forgiving
     let sim = SimulatedGossip(seed: seed)
+    sim.stopsClocksInPauses = variant.forgiving
     sim.startConverged(count: Self.nodes, settings: settings)
     sim.run(for: .seconds(5))
     pauseRepeatedly(sim, seed: seed, for: .seconds(90))
@@ -101,7 +101,6 @@ struct FalsePositiveTests {
     #expect(sim.run(for: .seconds(6)) { $0.hasConverged })
     print("back after \((sim.now - returned).milliseconds) ms")
     #expect(sim.hosts[7].node.counters.refutations >= 1)
-    #expect(sim.hosts[7].node.counters.pausesDetected >= 1)
     for (index, host) in sim.hosts.enumerated() where index != 7 {
       for (_, fact) in host.events {
         if case .died(let id) = fact { #expect(id == SimulatedGossip.id(7)) }

@@ -63,7 +63,7 @@ struct MembershipTests {
     let before = sim.hosts[3].node.nextSeedsAt
     sim.run(for: .seconds(5))
     let after = sim.hosts[3].node.nextSeedsAt
-    #expect(after > before && after > sim.now)
+    #expect(after > before && after > sim.time(of: 3))
   }
 
   @Test("A member that restarts after it was declared dead joins again, although it did not store its incarnation")

@@ -28,7 +28,10 @@ final class SimulatedGossip {
   struct Host {
     var node: GossipNode
     var isUp = true
-    var isPaused = false
+    var pausedAt: Instant?
+    var isPaused: Bool { pausedAt != nil }
+    /// For how long its clock has stood still.
+    var pausedTime = TimeSpan.zero
     /// The side of the partition that the node is on.
     var side = 0
     var turn = 0
@@ -41,6 +44,8 @@ final class SimulatedGossip {
   static let connectionRefusedDelay = TimeSpan.milliseconds(500)
 
   var now = Instant.zero
+  /// Without this, the nodes use the monotonic clock, as in the papers.
+  var stopsClocksInPauses = true
   var network = NetworkConditions()
   var hosts: [Host] = []
   var seeds: [GossipAddress] = []
@@ -66,13 +71,17 @@ final class SimulatedGossip {
     return profile
   }
 
+  func time(of index: Int) -> RunningInstant {
+    RunningInstant(nanoseconds: now.nanoseconds - (index < hosts.count ? hosts[index].pausedTime.nanoseconds : 0))
+  }
+
   /// Starts a new node, or restarts an existing one.
   @discardableResult
   func start(_ index: Int? = nil, boot: UInt64 = 1, settings: GossipSettings = GossipSettings()) -> Int {
     let index = index ?? hosts.count
     let node = GossipNode(
       id: Self.id(index), address: Self.address(index), profile: Self.profile(index, boot: boot), settings: settings,
-      seed: random.next(), at: now)
+      seed: random.next(), at: time(of: index))
     if index == hosts.count {
       hosts.append(Host(node: node))
     } else {
@@ -96,7 +105,8 @@ final class SimulatedGossip {
       for other in hosts.indices where other != index {
         let claim = Claim(
           status: .alive, subject: Self.id(other), incarnation: 1, address: Self.address(other))
-        hosts[index].node.apply(claim, profile: Self.profile(other).encodedWithinLimits(), at: now, into: &output)
+        hosts[index].node.apply(
+          claim, profile: Self.profile(other).encodedWithinLimits(), at: time(of: index), into: &output)
       }
       hosts[index].node.queue = GossipQueue()
       hosts[index].node.nextSequence = UInt32(index) << 16
@@ -111,22 +121,26 @@ final class SimulatedGossip {
   }
 
   func pause(_ index: Int) {
-    hosts[index].isPaused = true
+    hosts[index].pausedAt = now
     hosts[index].turn += 1
   }
 
   /// Continues a paused process. It handles the timer before the unread packets, which is the worse order for the
   /// others.
   func resume(_ index: Int) {
-    hosts[index].isPaused = false
+    if let pausedAt = hosts[index].pausedAt.take(), stopsClocksInPauses {
+      var clock = RunningClock(at: pausedAt)
+      clock.advance(to: now)
+      hosts[index].pausedTime.nanoseconds += clock.pausedTime.nanoseconds
+    }
     perform(.tick(node: index, turn: hosts[index].turn))
     let unread = hosts[index].unread
     hosts[index].unread.removeAll()
     for happening in unread { perform(happening) }
   }
 
-  func withNode(_ index: Int, _ body: (inout GossipNode, Instant, inout GossipOutput) -> Void) {
-    body(&hosts[index].node, now, &output)
+  func withNode(_ index: Int, _ body: (inout GossipNode, RunningInstant, inout GossipOutput) -> Void) {
+    body(&hosts[index].node, time(of: index), &output)
     applyOutput(index)
   }
 
@@ -161,18 +175,20 @@ final class SimulatedGossip {
     switch happening {
     case .tick(let index, let turn):
       guard hosts[index].turn == turn, hosts[index].isUp, !hosts[index].isPaused else { return }
-      hosts[index].node.tick(at: now, into: &output)
+      hosts[index].node.tick(at: time(of: index), into: &output)
       applyOutput(index)
     case .packet(let packet, let source):
       guard let index = receiver(packet.to, from: source, happening) else { return }
-      hosts[index].node.receive(packet: packet.bytes.bytes, from: Self.address(source), at: now, into: &output)
+      hosts[index].node.receive(
+        packet: packet.bytes.bytes, from: Self.address(source), at: time(of: index), into: &output)
       applyOutput(index)
     case .request(let stream, let source):
       guard let index = receiver(stream.to, from: source, happening) else {
         schedule(.failure(token: stream.token, to: source), after: Self.connectionRefusedDelay)
         return
       }
-      hosts[index].node.receive(request: stream.bytes.bytes, from: Self.address(source), at: now, into: &output)
+      hosts[index].node.receive(
+        request: stream.bytes.bytes, from: Self.address(source), at: time(of: index), into: &output)
       if let reply = output.streamReply {
         schedule(.reply(reply, token: stream.token, to: source), after: delay())
       } else {
@@ -181,7 +197,7 @@ final class SimulatedGossip {
       applyOutput(index)
     case .reply(let bytes, let token, let index):
       guard isRunning(index, happening) else { return }
-      hosts[index].node.receive(reply: bytes.bytes, of: token, at: now, into: &output)
+      hosts[index].node.receive(reply: bytes.bytes, of: token, at: time(of: index), into: &output)
       applyOutput(index)
     case .failure(let token, let index):
       guard isRunning(index, happening) else { return }
@@ -225,7 +241,7 @@ final class SimulatedGossip {
     let wantsSeeds = output.needsSeeds
     output.removeAll()
     if wantsSeeds {
-      hosts[index].node.join(seeds, at: now, into: &output)
+      hosts[index].node.join(seeds, at: time(of: index), into: &output)
       applyOutput(index)
     } else {
       scheduleTick(index)
@@ -239,8 +255,8 @@ final class SimulatedGossip {
 
   private func scheduleTick(_ index: Int) {
     hosts[index].turn += 1
-    let at = max(now, hosts[index].node.nextTick)
-    schedule(.tick(node: index, turn: hosts[index].turn), after: at - now)
+    let wait = max(.zero, hosts[index].node.nextTick - time(of: index))
+    schedule(.tick(node: index, turn: hosts[index].turn), after: wait)
   }
 
   private func delay() -> TimeSpan {

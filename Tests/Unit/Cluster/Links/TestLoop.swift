@@ -6,7 +6,7 @@ import Core
 
 /// The event loop for port tests: the real poller, and a clock that only the test moves.
 final class TestLoop: LoopControl {
-  private(set) var now = Instant.zero + .seconds(1000)
+  private(set) var runningTime = RunningInstant.zero + .seconds(1000)
   let wallTime = WallTime(milliseconds: 1_760_000_000_000)
   private let poller: EPoller
   private var timers: TimerWheel
@@ -14,7 +14,7 @@ final class TestLoop: LoopControl {
 
   init() throws(SystemError) {
     poller = try EPoller.make(named: "test")
-    timers = TimerWheel(now: now)
+    timers = TimerWheel(now: runningTime)
   }
 
   func watch(_ descriptor: FileDescriptor, _ token: PollToken, _ interest: Interest) throws(SystemError) {
@@ -22,13 +22,13 @@ final class TestLoop: LoopControl {
   }
 
   func unwatch(_ descriptor: FileDescriptor) { poller.unwatch(descriptor) }
-  func schedule(_ key: TimerKey, at deadline: Instant) -> TimerID { timers.schedule(key, at: deadline) }
+  func schedule(_ key: TimerKey, at deadline: RunningInstant) -> TimerID { timers.schedule(key, at: deadline) }
   @discardableResult func cancel(_ timer: TimerID) -> Bool { timers.cancel(timer) }
   func requestImmediateTurn() { mustNotSleep = true }
 
   var timerCount: Int { timers.count }
 
-  func move(by span: TimeSpan) { now = now + span }
+  func move(by span: TimeSpan) { runningTime = runningTime + span }
 
   /// Runs one turn: events from the kernel, then expired timers. Returns false if there were none.
   func events(ready: (PollToken, Readiness) -> Void, expired: (TimerKey) -> Void) -> Bool {
@@ -36,7 +36,7 @@ final class TestLoop: LoopControl {
     mustNotSleep = false
     poller.wait(milliseconds: 0)
     let count = poller.events.count
-    timers.advance(to: now)
+    timers.advance(to: runningTime)
     for event in poller.events { ready(event.token, event.readiness) }
     var due = 0
     while let key = timers.popDue() {

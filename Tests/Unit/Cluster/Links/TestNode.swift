@@ -85,7 +85,8 @@ final class TestNode: LinkHost, GossipHost {
     var profile = MemberProfile(role: .broker, boot: id.value, name: "b\(id.value)")
     profile.cluster = cluster.map { ClusterID($0) }
     let node = GossipNode(
-      id: id, address: GossipAddress(address), profile: profile, settings: settings, seed: id.value, at: loop.now)
+      id: id, address: GossipAddress(address), profile: profile, settings: settings, seed: id.value,
+      at: loop.runningTime)
     let port = GossipPort(
       node: node, secret: key, socket: socket, links: port, loop: loop, host: self,
       random: { [unowned self] in randomBytes() })
@@ -188,8 +189,8 @@ final class TestCluster {
 
   /// Runs for `span` on the nodes' clocks.
   func turn(for span: TimeSpan) {
-    let end = nodes[0].loop.now + span
-    turn(until: { nodes[0].loop.now >= end }, within: span)
+    let end = nodes[0].loop.runningTime + span
+    turn(until: { nodes[0].loop.runningTime >= end }, within: span)
   }
 }
 

@@ -5,14 +5,16 @@ import Testing
 
 @Suite("The path to a broker")
 struct PathWatchTests {
-  private var watch = PathWatch()
-  private var answeredAt = Instant.zero
+  private var watch = PathWatch(at: .zero)
+  private var now = RunningInstant.zero
+  private var answeredAt = RunningInstant.zero
 
   /// Lets time pass, and returns whether the path is unsteady then.
   private mutating func pass(seconds: Int, answers: Bool) -> Bool {
     for _ in 0..<seconds {
-      if answers { answeredAt = answeredAt + .seconds(1) }
-      watch.tick(.seconds(1), answeredAt: answeredAt)
+      now = now + .seconds(1)
+      if answers { answeredAt = now }
+      watch.tick(at: now, answeredAt: answeredAt)
     }
     return watch.isUnsteady
   }

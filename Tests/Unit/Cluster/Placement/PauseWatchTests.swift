@@ -7,18 +7,21 @@ import Testing
 struct PauseWatchTests {
   private var watch = PauseWatch()
   private var now = Instant.zero
+  private var clock = RunningClock(at: .zero)
 
   private mutating func run(seconds: Int) {
     for _ in 0..<20 * seconds {
       now = now + .milliseconds(50)
-      watch.tick(at: now)
+      clock.advance(to: now)
+      watch.tick(at: now, pausedTime: clock.pausedTime)
     }
   }
 
   private mutating func pause(afterSeconds seconds: Int) {
     run(seconds: seconds)
     now = now + .seconds(1)
-    watch.tick(at: now)
+    clock.advance(to: now)
+    watch.tick(at: now, pausedTime: clock.pausedTime)
   }
 
   @Test("The third pause in a row counts, until the node has run for twenty seconds")

@@ -10,6 +10,7 @@ import Testing
 /// An event loop for tests: a real poller with real sockets, and a clock that only tests advance.
 final class FakeLoop: EdgeHost, SocketHost {
   private(set) var instant = Instant.zero + .seconds(1000)
+  private(set) var runningTime = RunningInstant.zero + .seconds(1000)
   private(set) var wallTime = WallTime(milliseconds: 1_760_000_000_000)
   private let poller: EPoller
   private var timers: TimerWheel
@@ -18,7 +19,7 @@ final class FakeLoop: EdgeHost, SocketHost {
 
   init() throws(SystemError) {
     poller = try EPoller.make(named: "test")
-    timers = TimerWheel(now: instant)
+    timers = TimerWheel(now: runningTime)
   }
 
   /// The clients of this loop, and of others that share it.
@@ -76,16 +77,20 @@ final class FakeLoop: EdgeHost, SocketHost {
     FileDescriptor(socket.rawValue).close()
   }
 
-  func schedule(_ key: TimerKey, at deadline: Instant) -> TimerID { timers.schedule(key, at: deadline) }
+  func schedule(_ key: TimerKey, at deadline: RunningInstant) -> TimerID { timers.schedule(key, at: deadline) }
   func cancel(_ timer: TimerID) { timers.cancel(timer) }
   func requestImmediateTurn() { mustNotSleep = true }
 
   var timerCount: Int { timers.count }
 
-  func move(by span: TimeSpan) {
+  func move(by span: TimeSpan) { move(by: span, running: span) }
+  func pause(for span: TimeSpan) { move(by: span, running: min(span, RunningClock.longestStep)) }
+
+  private func move(by span: TimeSpan, running: TimeSpan) {
+    runningTime = runningTime + running
     instant = instant + span
     wallTime.milliseconds += Int64(span.milliseconds)
-    timers.advance(to: instant)
+    timers.advance(to: runningTime)
   }
 
   /// Returns whether the last turn requested another one, and resets the request.

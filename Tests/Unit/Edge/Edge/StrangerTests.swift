@@ -172,7 +172,7 @@ struct StrangerTests {
   func pause() throws {
     let client = try harness.connect()
     harness.advance(by: .seconds(1))
-    harness.loop.move(by: .seconds(20))
+    harness.loop.pause(for: .seconds(20))
     harness.settle()
     client.send(post("/v1/topics/a", "x", try fixture.bearer("writer")))
     harness.settle()

@@ -25,7 +25,7 @@ struct LoopTests {
       story.append("started")
       try! loop.watch(pair.near, PollToken(kind: 1), .connection)
       loop.mailbox.post(1)
-      _ = loop.schedule(TimerKey(1), at: loop.now)
+      _ = loop.schedule(TimerKey(1), at: loop.runningTime)
     }
     application.onReady = { _, readiness in story.append(readiness.contains(.writable) ? "writable" : "other") }
     application.onMessages = { _ in story.append("mail") }
@@ -45,15 +45,15 @@ struct LoopTests {
     let (loop, application) = try makeLoop()
     var expired: [UInt64] = []
     var early = 0
-    var began = Instant.zero
+    var began = RunningInstant.zero
     application.onStart = {
-      began = loop.now
+      began = loop.runningTime
       for delay in [9, 3, 6] { _ = loop.schedule(TimerKey(UInt64(delay)), at: began + .milliseconds(delay)) }
       let cancelled = loop.schedule(TimerKey(1), at: began + .milliseconds(1))
       #expect(loop.cancel(cancelled))
     }
     application.onExpired = { key in
-      if loop.now < began + .milliseconds(Int(key.rawValue)) { early += 1 }
+      if loop.runningTime < began + .milliseconds(Int(key.rawValue)) { early += 1 }
       expired.append(key.rawValue)
       if key.rawValue == 9 { _ = loop.schedule(TimerKey(12), at: began + .milliseconds(12)) }
       if key.rawValue == 12 { loop.stop() }
@@ -62,6 +62,20 @@ struct LoopTests {
     #expect(expired == [3, 6, 9, 12])
     #expect(early == 0)
     #expect(loop.counters.idleTime > .milliseconds(8))
+  }
+
+  @Test("A pause does not use up the time of a timer")
+  func pause() throws {
+    let (loop, application) = try makeLoop()
+    let began = loop.now
+    application.onStart = {
+      _ = loop.schedule(TimerKey(1), at: loop.runningTime + .milliseconds(400))
+      while loop.readClock() - began < .milliseconds(450) {}
+    }
+    application.onExpired = { _ in loop.stop() }
+    loop.run(application)
+    #expect(loop.pausedTime >= .milliseconds(200))
+    #expect(loop.now - began >= .milliseconds(600))
   }
 
   @Test("Unfinished work gets another turn immediately, without a timer, event or message")

@@ -10,16 +10,16 @@ struct MQTTActionOrder {
   static let maximumDelay = TimeSpan.seconds(5)
 
   private var held: [MQTTAction] = []
-  private var heldSince = Instant.zero
+  private var heldSince = RunningInstant.zero
   /// The number of submitted messages and requests without an answer.
   private var messages = 0
   private var requests = 0
 
   /// When the first waiting action is submitted without waiting any longer, or nil if none is waiting.
-  var deadline: Instant? { held.isEmpty ? nil : heldSince + MQTTActionOrder.maximumDelay }
+  var deadline: RunningInstant? { held.isEmpty ? nil : heldSince + MQTTActionOrder.maximumDelay }
 
   mutating func submitMessage(
-    _ request: consuming MQTTPublishRequest, at now: Instant, into output: inout MQTTChannelOutput
+    _ request: consuming MQTTPublishRequest, at now: RunningInstant, into output: inout MQTTChannelOutput
   ) {
     guard held.isEmpty, requests == 0 else { return hold(.publish(request), at: now) }
     messages += 1
@@ -27,18 +27,18 @@ struct MQTTActionOrder {
   }
 
   /// Submits a SUBSCRIBE or UNSUBSCRIBE.
-  mutating func submitRequest(_ action: MQTTAction, at now: Instant, into output: inout MQTTChannelOutput) {
+  mutating func submitRequest(_ action: MQTTAction, at now: RunningInstant, into output: inout MQTTChannelOutput) {
     guard held.isEmpty, messages == 0 else { return hold(action, at: now) }
     requests += 1
     output.actions.append(action)
   }
 
-  mutating func messageAnswered(at now: Instant, into output: inout MQTTChannelOutput) {
+  mutating func messageAnswered(at now: RunningInstant, into output: inout MQTTChannelOutput) {
     messages -= 1
     if !held.isEmpty { release(at: now, into: &output) }
   }
 
-  mutating func requestAnswered(at now: Instant, into output: inout MQTTChannelOutput) {
+  mutating func requestAnswered(at now: RunningInstant, into output: inout MQTTChannelOutput) {
     requests -= 1
     if !held.isEmpty { release(at: now, into: &output) }
   }
@@ -58,12 +58,12 @@ struct MQTTActionOrder {
     releaseAll(into: &output)
   }
 
-  private mutating func hold(_ action: MQTTAction, at now: Instant) {
+  private mutating func hold(_ action: MQTTAction, at now: RunningInstant) {
     if held.isEmpty { heldSince = now }
     held.append(action)
   }
 
-  private mutating func release(at now: Instant, into output: inout MQTTChannelOutput) {
+  private mutating func release(at now: RunningInstant, into output: inout MQTTChannelOutput) {
     var released = 0
     for action in held {
       guard action.isMessage ? requests == 0 : messages == 0 else { break }

@@ -52,7 +52,7 @@ extension MQTTChannel {
   /// Accepts the client. Sends CONNACK, and then the unfinished messages of a resumed session. Does nothing if the
   /// connection has ended.
   public mutating func accept(
-    _ acceptance: MQTTConnectAcceptance, at now: Instant, into output: inout MQTTChannelOutput
+    _ acceptance: MQTTConnectAcceptance, at now: RunningInstant, into output: inout MQTTChannelOutput
   ) {
     guard case .connecting(let connect) = phase else { return }
     let needsIdentifier = connect.version == .v5 && connect.clientIdentifier.isEmpty
@@ -119,7 +119,7 @@ extension MQTTChannel {
   /// Refuses the client. Sends CONNACK with the reason, if the protocol version has a code for it, and closes the
   /// connection. Does nothing if the connection has ended.
   public mutating func refuse(
-    _ reason: MQTTReasonCode, _ text: String? = nil, serverReference: String? = nil, at now: Instant,
+    _ reason: MQTTReasonCode, _ text: String? = nil, serverReference: String? = nil, at now: RunningInstant,
     into output: inout MQTTChannelOutput
   ) {
     guard case .connecting = phase else { return }

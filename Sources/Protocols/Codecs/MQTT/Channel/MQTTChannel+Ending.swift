@@ -4,7 +4,7 @@ public import Core
 
 extension MQTTChannel {
   /// Handles timeouts. Does nothing before `deadline`.
-  public mutating func tick(at now: Instant, into output: inout MQTTChannelOutput) {
+  public mutating func tick(at now: RunningInstant, into output: inout MQTTChannelOutput) {
     // Packets wait for the results of earlier ones, but not longer than this.
     if let orderDeadline = activity?.order.deadline, now >= orderDeadline { active.order.releaseAll(into: &output) }
     guard let inactivityDeadline, now >= inactivityDeadline else { return }
@@ -23,7 +23,7 @@ extension MQTTChannel {
   /// The will becomes due. While a node drains, the caller delays it, because the client should reconnect to another
   /// node.
   public mutating func end(
-    _ reason: MQTTReasonCode, _ text: String? = nil, serverReference: String? = nil, at now: Instant,
+    _ reason: MQTTReasonCode, _ text: String? = nil, serverReference: String? = nil, at now: RunningInstant,
     into output: inout MQTTChannelOutput
   ) {
     switch phase {
@@ -36,7 +36,7 @@ extension MQTTChannel {
 
   /// Handles a connection that ended without DISCONNECT. The will becomes due. Does nothing if the channel is already
   /// closed.
-  public mutating func connectionLost(at now: Instant, into output: inout MQTTChannelOutput) {
+  public mutating func connectionLost(at now: RunningInstant, into output: inout MQTTChannelOutput) {
     if !isClosed { markClosed(into: &output) }
   }
 

@@ -129,7 +129,7 @@ extension MQTTChannel {
 
   /// Reports the result of a message. Acknowledgements are sent in the order of the messages.
   public mutating func published(
-    _ ticket: MQTTTicket, _ outcome: MQTTPublishOutcome, at now: Instant, into output: inout MQTTChannelOutput
+    _ ticket: MQTTTicket, _ outcome: MQTTPublishOutcome, at now: RunningInstant, into output: inout MQTTChannelOutput
   ) {
     let wasPaused = isPaused
     let active = active

@@ -83,7 +83,7 @@ extension MQTTChannel {
 
   /// Reports the reason code for each subscription in the request.
   public mutating func subscribed(
-    _ ticket: MQTTTicket, _ codes: [MQTTReasonCode], _ text: String? = nil, at now: Instant,
+    _ ticket: MQTTTicket, _ codes: [MQTTReasonCode], _ text: String? = nil, at now: RunningInstant,
     into output: inout MQTTChannelOutput
   ) {
     let wasPaused = isPaused
@@ -97,7 +97,7 @@ extension MQTTChannel {
 
   /// Reports the reason code for each filter in the request.
   public mutating func unsubscribed(
-    _ ticket: MQTTTicket, _ codes: [MQTTReasonCode], _ text: String? = nil, at now: Instant,
+    _ ticket: MQTTTicket, _ codes: [MQTTReasonCode], _ text: String? = nil, at now: RunningInstant,
     into output: inout MQTTChannelOutput
   ) {
     let wasPaused = isPaused

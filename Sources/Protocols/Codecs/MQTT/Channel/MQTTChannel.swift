@@ -35,7 +35,7 @@ public struct MQTTChannel: ~Copyable {
   var activity: MQTTChannelActivity?
   var phase = Phase.awaitingConnect
   /// When the client last sent a complete packet, or when the channel last resumed reading.
-  var lastReceived: Instant
+  var lastReceived: RunningInstant
 
   var will = Will.none
   // The order of the following properties avoids padding.
@@ -65,11 +65,11 @@ public struct MQTTChannel: ~Copyable {
   public internal(set) var closeReason: MQTTReasonCode?
 
   /// Creates a channel for a new connection.
-  public init(settings: MQTTChannelSettings, at now: Instant) {
+  public init(settings: MQTTChannelSettings, at now: RunningInstant) {
     self.init(sharing: MQTTSharedSettings(settings), at: now)
   }
 
-  public init(sharing shared: MQTTSharedSettings, at now: Instant) {
+  public init(sharing shared: MQTTSharedSettings, at now: RunningInstant) {
     self.shared = shared
     decoder = MQTTDecoder(serverWith: MQTTLimits(maximumPacketSize: shared.value.maximumPacketSize))
     lastReceived = now
@@ -122,13 +122,13 @@ public struct MQTTChannel: ~Copyable {
 
   /// When to call `tick`: when the client has been silent for too long, or when a waiting packet must not wait any
   /// longer. Do not call `tick` while you have stopped reading for other reasons.
-  public var deadline: Instant? {
+  public var deadline: RunningInstant? {
     guard let held = activity?.order.deadline else { return inactivityDeadline }
     return inactivityDeadline.map { min($0, held) } ?? held
   }
 
   /// The end of the connect timeout, or of 1.5 times the keep-alive ([MQTT-3.1.2-22]).
-  var inactivityDeadline: Instant? {
+  var inactivityDeadline: RunningInstant? {
     switch phase {
     case .awaitingConnect: lastReceived + settings.connectTimeout
     // While the channel is paused, the client cannot prove that it is alive.
@@ -139,7 +139,7 @@ public struct MQTTChannel: ~Copyable {
 
   /// Processes `input` and returns the number of consumed bytes. Pass the remaining bytes again: together with new
   /// ones, or, if the channel is paused, after answering actions.
-  public mutating func receive(_ input: RawSpan, at now: Instant, into output: inout MQTTChannelOutput) -> Int {
+  public mutating func receive(_ input: RawSpan, at now: RunningInstant, into output: inout MQTTChannelOutput) -> Int {
     var offset = 0
     while !isPaused {
       guard !isClosed else { return input.byteCount }
@@ -181,7 +181,7 @@ public struct MQTTChannel: ~Copyable {
   }
 
   /// Restarts the keep-alive after a pause, because the client could not be heard during it.
-  mutating func restartKeepAlive(_ wasPaused: Bool, at now: Instant) {
+  mutating func restartKeepAlive(_ wasPaused: Bool, at now: RunningInstant) {
     if wasPaused, !isPaused { lastReceived = now }
   }
 

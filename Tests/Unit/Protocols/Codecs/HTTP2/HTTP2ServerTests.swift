@@ -35,7 +35,9 @@ struct HTTP2ServerTests {
 
   init() { server = HTTP2Server(application) }
 
-  private func send(_ input: [UInt8], at now: Instant = .zero) { input.withUnsafeBytes { server.receive($0, at: now) } }
+  private func send(_ input: [UInt8], at now: RunningInstant = .zero) {
+    input.withUnsafeBytes { server.receive($0, at: now) }
+  }
   private func frames() -> [RawHTTP2Client.Frame] { client.frames(from: server) }
 
   @Test("A request and its response pass, however the network divides them", arguments: [1, 7, 1 << 20])
@@ -100,7 +102,7 @@ struct HTTP2ServerTests {
 
   @Test("A client that opens and cancels requests without pause is disconnected")
   func rapidReset() {
-    func cancelRequests(_ streams: Range<Int32>, at now: Instant) {
+    func cancelRequests(_ streams: Range<Int32>, at now: RunningInstant) {
       for stream in streams {
         send(RawHTTP2Client.request("GET", "/", on: 2 * stream + 1), at: now)
         send(RawHTTP2Client.frame(.reset, stream: 2 * stream + 1, RawHTTP2Client.bytes(8)), at: now)

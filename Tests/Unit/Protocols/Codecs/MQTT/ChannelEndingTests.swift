@@ -103,7 +103,7 @@ import Testing
     let short = withWill(.v5, keepAlive: 20, settings)
     #expect(short.connectResponse == ChannelResponse([0x20, 3, 0, 0, 0]))
     #expect(withWill(.v5, keepAlive: 0).deadline == nil)
-    #expect(withWill(.v5, keepAlive: 1).deadline == Instant.zero + .milliseconds(1500))
+    #expect(withWill(.v5, keepAlive: 1).deadline == RunningInstant.zero + .milliseconds(1500))
   }
 
   @Test("The keep-alive does not expire while the channel is paused")

@@ -30,7 +30,7 @@ final class ChannelHarness {
   private var channel: MQTTChannel
   private var output = MQTTChannelOutput()
   let version: MQTTVersion
-  var now = Instant.zero
+  var now = RunningInstant.zero
   /// The bytes that the channel has not consumed.
   private(set) var rest: [UInt8] = []
   /// The requests without a result, in their order.
@@ -86,7 +86,7 @@ final class ChannelHarness {
   var isPaused: Bool { channel.isPaused }
   var isClosed: Bool { channel.isClosed }
   var window: Int { channel.window }
-  var deadline: Instant? { channel.deadline }
+  var deadline: RunningInstant? { channel.deadline }
   /// The state with which another connection would resume the session.
   var session: MQTTSessionState {
     var state = MQTTSessionState()

@@ -40,10 +40,12 @@ struct PresenceRegistryTests {
     #expect(reported(member, after: seconds) == expected)
   }
 
-  @Test("After a pause of the node, members get more time to return, but the memory of watches is released")
+  @Test("A pause of the node does not use up a member's time to return, but pauses cannot keep a watch for ever")
   func pause() {
-    for holding in [member, watch] { registry.leave(join(holding, 1), until: .zero + .seconds(1)) }
-    while registry.endLingering(at: .zero + .seconds(2), keepsMembers: true) {}
+    registry.leave(join(member, 1), until: harness.edge.runningTime + .seconds(2))
+    registry.leave(join(watch, 1), until: harness.edge.runningTime + .seconds(1))
+    for _ in 0..<4 { harness.loop.pause(for: .seconds(20)) }
+    while registry.endLingering(at: harness.edge.runningTime) {}
     #expect(registry.groups[member] != nil)
     #expect(registry.groups[watch] == nil)
   }
