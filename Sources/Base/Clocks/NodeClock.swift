@@ -2,6 +2,11 @@ public import Core
 
 /// The time of one node: monotonic time plus an offset that a majority of the brokers' system clocks confirms.
 ///
+/// A time that is ahead does damage that cannot be undone. If a leader's system clock jumps by a day for one second,
+/// it deletes a day of messages, ends sessions, and stamps entries with a time that its shard can never go back from.
+/// A time that is behind only keeps things longer. So no single clock can move the time, a jump must last before it
+/// is adopted, and in doubt the earliest clock counts.
+///
 /// ```
 ///   monotonic time ──────────────▶ + offset ─▶ time
 ///   this node's system clock ──┐      ▲
@@ -68,7 +73,7 @@ public struct NodeClock: Sendable {
 
   /// Creates a clock that starts with the system clock of this node.
   ///
-  /// `slept` is the total time for which the machine was suspended since it was started. Monotonic time does not
+  /// `suspendedTime` is the total time for which the machine was suspended since it was started. Monotonic time does not
   /// include it.
   public init(system: WallTime, at now: Instant, suspendedTime: TimeSpan = .zero) {
     offset = NodeClock.offset(of: system, at: now)
@@ -94,7 +99,11 @@ public struct NodeClock: Sendable {
     let own = NodeClock.offset(of: system, at: now)
     addSuspendedTime(slept)
     if isSettled {
-      let middle = majority(of: peers.map(\.clock) + (isBroker ? [own] : []), among: brokers)
+      // An edge that reaches no majority would drift away. It follows the time of the brokers that serve it.
+      let middle =
+        !isBroker && peers.count * 2 <= brokers
+        ? majority(of: peers.compactMap(\.time), among: peers.count)
+        : majority(of: peers.map(\.clock) + (isBroker ? [own] : []), among: brokers)
       // A broker that was restarted after a jump back does not wait for it. A node that stayed ahead of it would take
       // its new messages for expired.
       if let middle, middle < offset - NodeClock.tolerance,

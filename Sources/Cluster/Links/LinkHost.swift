@@ -4,8 +4,12 @@ public import Wire
 
 /// The owner of a `LinkPort`. It receives links and messages, and may call the port from these methods.
 public protocol LinkHost: AnyObject {
-  /// The current times, which are sent to other nodes when a link opens.
-  var clock: (system: WallTime, agreed: WallTime?) { get }
+  /// The clocks at this moment, for the answer to a ping.
+  var clocks: PeerClocks { get }
+  /// The clock for round trips, at this moment. It counts pauses, and also the time in which the machine was suspended.
+  var uptime: Instant { get }
+  /// A node has answered a ping. It has read its clocks at some time during the round trip.
+  func received(_ clocks: PeerClocks, from node: NodeID, roundTrip: Range<Instant>)
   /// A link is open. If `dialled` is true, this node can `send` to the other one. Otherwise it can only `answer` on
   /// this connection.
   func linked(_ hello: NodeHello, dialled: Bool, connection: ConnectionID)

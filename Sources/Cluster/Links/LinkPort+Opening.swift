@@ -150,7 +150,7 @@ extension LinkPort {
     connection.phase = .greeting
     switch connection.purpose {
     case .accepted: break
-    case .dialled: enqueue(.hello(currentHello), on: connection)
+    case .dialled: enqueue(.hello(own), on: connection)
     case .gossipRequest(let ticket, let request): enqueue(.gossipRequest(ticket: ticket, request), on: connection)
     }
   }

@@ -106,14 +106,17 @@ extension LinkPort {
     case .ping(let stamp):
       // A peer that sends pings but does not read the answers is treated like any slow peer.
       if connection.channel!.queued(.urgent) < settings.urgentBytes {
-        enqueue(.pong(stamp: stamp), on: connection)
+        enqueue(.pong(stamp: stamp, host.clocks), on: connection)
       } else {
         closeSlow(connection)
       }
-    case .pong(let stamp):
+    case .pong(let stamp, let clocks):
       connection.lastPongAt = now
-      let span = now - RunningInstant(nanoseconds: Int64(bitPattern: stamp))
-      if span >= .zero, span <= settings.silenceLimit { connection.roundTrip = span }
+      let askedAt = Instant(nanoseconds: Int64(bitPattern: stamp))
+      let answeredAt = host.uptime
+      guard let dial = connection.dial, askedAt <= answeredAt else { return }
+      if answeredAt - askedAt <= settings.silenceLimit { connection.roundTrip = answeredAt - askedAt }
+      host.received(clocks, from: dial.node, roundTrip: askedAt..<answeredAt)
     case .disconnect(let disconnect): handlePeerDisconnect(disconnect, on: connection)
     case .hello, .gossipRequest, .gossipReply: handleInvalidData(connection, .contradiction)
     case .replica, .heartbeats, .request, .reply, .formation, .order, .statusRequest, .statusReply, .question,
@@ -152,20 +155,13 @@ extension LinkPort {
     }
   }
 
-  var currentHello: NodeHello {
-    var hello = own
-    hello.clock = host.clock.system
-    hello.agreedTime = host.clock.agreed
-    return hello
-  }
-
   private func admit(_ hello: NodeHello, on connection: LinkConnection) {
     switch admission.decide(hello) {
     case .reject(let disconnect): closeWithReason(connection, disconnect, isCounted: true)
     case .accept:
       connection.hello = hello
       if connection.isAccepted {
-        enqueue(.hello(currentHello), on: connection)
+        enqueue(.hello(own), on: connection)
         if let older = incoming[hello.node].flatMap({ connections[$0] }) {
           report(
             .replaced, older,

@@ -86,6 +86,6 @@ extension LinkPort {
 
   func ping(_ connection: LinkConnection) {
     guard connection.channel!.queued(.urgent) < settings.urgentBytes else { return }
-    enqueue(.ping(stamp: UInt64(bitPattern: now.nanoseconds)), on: connection)
+    enqueue(.ping(stamp: UInt64(bitPattern: host.uptime.nanoseconds)), on: connection)
   }
 }

@@ -18,21 +18,16 @@ public struct NodeHello: Hashable, Sendable {
   public var settings: ClusterSettings?
   /// The display name.
   public var name: String
-  /// The node's system clock, if the node reports it.
-  public var clock: WallTime?
-  /// The time of the cluster, if the node knows it.
-  public var agreedTime: WallTime?
 
   /// The versions that this release supports.
-  public static let supportedVersions: ClosedRange<UInt16> = 10...10
+  public static let supportedVersions: ClosedRange<UInt16> = 11...11
   /// The oldest release that supports the lowest of these versions.
   static let oldestRelease = "0.2.0"
 
   public init(
     versions: ClosedRange<UInt16> = NodeHello.supportedVersions, cluster: ClusterID?, node: NodeID, incarnation: UInt64,
     roles: NodeRoles, knowsItIsRemoved: Bool = false, shards: ShardMap? = nil, settings: ClusterSettings? = nil,
-    name: String,
-    clock: WallTime? = nil, agreedTime: WallTime? = nil
+    name: String
   ) {
     self.versions = versions
     self.cluster = cluster
@@ -43,8 +38,6 @@ public struct NodeHello: Hashable, Sendable {
     self.shards = shards
     self.settings = settings
     self.name = name
-    self.clock = clock
-    self.agreedTime = agreedTime
   }
 }
 
@@ -116,7 +109,7 @@ extension NodeHello: Coded {
       versions: lowest...max(lowest, highest), cluster: c.optional(cluster), node: c.value(node),
       incarnation: c.number(incarnation), roles: NodeRoles(rawValue: c.number(roles.rawValue)),
       knowsItIsRemoved: c.flag(knowsItIsRemoved), shards: c.optional(shards), settings: c.optional(settings),
-      name: c.text(name, atMost: WireLimits.nodeName), clock: c.optional(clock), agreedTime: c.optional(agreedTime))
+      name: c.text(name, atMost: WireLimits.nodeName))
     c.require(NodeRoles.all.isSuperset(of: hello.roles), .unknownKind(hello.roles.rawValue))
     return hello
   }

@@ -26,7 +26,10 @@ extension NodeMessage {
     switch self {
     case .hello(let hello): try hello.encode(into: &buffer)
     case .disconnect(let disconnect): try buffer.append(value: disconnect)
-    case .ping(let stamp), .pong(let stamp): buffer.append(littleEndian: stamp)
+    case .ping(let stamp): buffer.append(littleEndian: stamp)
+    case .pong(let stamp, let clocks):
+      buffer.append(littleEndian: stamp)
+      try buffer.append(value: clocks)
     case .replica(_, let message): try message.encode(into: &buffer)
     case .heartbeats(let beats): try buffer.append(beats)
     case .request(_, let request): try request.encode(into: &buffer)
@@ -66,7 +69,7 @@ extension NodeMessage {
     case .hello: self = .hello(try reader.hello())
     case .disconnect: self = .disconnect(try reader.value())
     case .ping: self = .ping(stamp: try reader.u64())
-    case .pong: self = .pong(stamp: try reader.u64())
+    case .pong: self = .pong(stamp: try reader.u64(), try reader.value())
     case .replica:
       guard let shard = frame.shard else { throw .contradiction }
       self = .replica(shard, try reader.replicaMessage(in: payload))

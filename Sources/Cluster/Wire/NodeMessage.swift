@@ -11,7 +11,7 @@ public enum NodeMessage: Sendable {
   case disconnect(NodeDisconnect)
   /// The receiver answers with a `pong` that has the same stamp. The stamp has a meaning only for the sender.
   case ping(stamp: UInt64)
-  case pong(stamp: UInt64)
+  case pong(stamp: UInt64, PeerClocks)
   /// From one replica of a shard to another.
   case replica(ShardID, ReplicaMessage)
   /// The heartbeats and heartbeat replies of all shards between two nodes.

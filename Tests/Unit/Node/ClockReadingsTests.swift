@@ -1,67 +1,59 @@
 import Clocks
 import Core
 import Testing
+import Wire
 
 @testable import Node
 
-@Suite("What a node believes about the clocks of other brokers") struct ClockReadingsTests {
-  private let brokers = [NodeID(1), NodeID(2)]
+@Suite("Reading the clocks of other brokers") struct ClockReadingsTests {
   private var readings = ClockReadings()
 
-  init() {
-    readings.ownOffset = 0
-    for broker in brokers { readings.linked(to: broker, reading: .init(name: "", clock: 0, time: 0), isPrompt: true) }
+  private func uptime(_ milliseconds: Int) -> Instant { Instant.zero + .milliseconds(milliseconds) }
+
+  /// All times are in milliseconds. A correct clock shows the uptime of this node.
+  private mutating func read(_ clock: Int64, during trip: Range<Int>) {
+    let time = WallTime(milliseconds: clock)
+    _ = readings.record(
+      PeerClocks(system: time, agreed: time), of: NodeID(1), named: "broker-1",
+      roundTrip: uptime(trip.lowerBound)..<uptime(trip.upperBound))
   }
 
-  /// The first broker reports. Returns its clock and its time, as the node believes them.
-  private mutating func report(clock: Int64, time: Int64, second: Int = 0) -> [Int64?] {
-    let all = readings.update(
-      with: [brokers[0]: .init(name: "", clock: clock, time: time)], linked: Set(brokers),
-      at: .zero + .seconds(second))
-    return [all[0].clock, all[0].time]
+  private mutating func offsets(at now: Int, suspended: Int = 0) -> [Int64] {
+    let peers = readings.current(at: uptime(now), suspendedTime: .milliseconds(suspended))
+    for peer in peers { #expect(peer.time == peer.clock) }
+    return peers.map(\.clock)
   }
 
-  @Test("A late report is ignored, also if the broker's clock is wrong", arguments: [0, 90_000, -90_000] as [Int64])
-  mutating func late(error: Int64) {
-    #expect(report(clock: error, time: 0) == [error, 0])
-    #expect(report(clock: error - 7000, time: -7000) == [error, 0])
+  @Test("A reading is wrong by at most half its round trip", arguments: [0, 1000, 2000] as [Int64])
+  mutating func knownError(readAt: Int64) {
+    read(readAt, during: 0..<2000)
+    #expect(offsets(at: 2000) == [readAt - 1000])
   }
 
-  @Test("A delay that grows slowly never looks like a jump")
-  mutating func growing() {
-    for delay in stride(from: 0 as Int64, to: 9000, by: 500) { _ = report(clock: -delay, time: -delay) }
-    #expect(report(clock: -9000, time: -9000) == [-2500, -2500])
+  @Test("An answer that has waited for a paused node does not give it its first time")
+  mutating func paused() {
+    read(1, during: 0..<7000)
+    #expect(offsets(at: 7000) == [])
   }
 
-  @Test("A broker that adopts the jump of its clock is believed at once")
-  mutating func adopted() {
-    #expect(report(clock: -7000, time: 0) == [-7000, 0])
-    #expect(report(clock: -7000, time: -7000) == [-7000, -7000])
+  @Test("A slow answer does not replace the last reading, which counts for five seconds")
+  mutating func slow() {
+    read(1, during: 0..<2)
+    read(1001, during: 1000..<3501)
+    #expect(offsets(at: 5000) == [0])
+    #expect(offsets(at: 5001) == [])
   }
 
-  @Test("A broker that follows a restarted one back is believed at once, unless the greeting may be late too")
-  mutating func follows() {
-    readings.linked(to: brokers[1], reading: .init(name: "", clock: -7000), isPrompt: false)
-    #expect(report(clock: -7000, time: -7000) == [0, 0])
-    readings.linked(to: brokers[1], reading: .init(name: "", clock: -7000), isPrompt: true)
-    #expect(report(clock: -7000, time: -7000) == [-7000, -7000])
+  @Test("A broker whose time has really gone back is believed at once")
+  mutating func jump() {
+    read(10_001, during: 10_000..<10_002)
+    read(4001, during: 11_000..<11_002)
+    #expect(offsets(at: 11_002) == [-7000])
   }
 
-  @Test("Reports that stay behind are believed after a minute")
-  mutating func lasting() {
-    for second in 0..<60 { #expect(report(clock: -7000, time: -7000, second: second) == [0, 0]) }
-    #expect(report(clock: -7000, time: -7000, second: 60) == [-7000, -7000])
-  }
-
-  @Test("A second pause does not count towards that minute")
-  mutating func secondPause() {
-    _ = report(clock: -7000, time: -7000)
-    #expect(report(clock: -70_000, time: -70_000, second: 70) == [0, 0])
-  }
-
-  @Test("Without a fresh report, the last one counts, and not the time when the link opened")
-  mutating func silent() {
-    _ = report(clock: 90_000, time: 90_000)
-    #expect(readings.update(with: [:], linked: [brokers[0]], at: .zero).map(\.time) == [90_000])
+  @Test("A reading from before the machine was suspended is not behind afterwards")
+  mutating func suspended() {
+    read(1, during: 0..<2)
+    #expect(offsets(at: 4002, suspended: 4000) == [4000])
   }
 }

@@ -13,7 +13,6 @@ import Testing
     report.connections = random.next() >> 8
     report.publishRate = random.next() >> 8
     report.problems = (0..<random.below(4)).map { "reason \($0) ü" }
-    report.systemTime = WallTime(milliseconds: 1_700_000_000_000)
     report.unreachable = (0..<random.below(3)).map { _ in NodeID(random.next()) }
     report.unsteady = [NodeID(seed)]
     report.shards = (0..<shards).map {
@@ -123,22 +122,6 @@ import Testing
   func possibleSettings() {
     let found = [3, 0, 10].map { (try? ClusterSettings(decoding: ClusterSettings(replicas: $0).encoded())) != nil }
     #expect(found == [true, false, false])
-  }
-
-  @Test("The clock of another node is calculated from its report, whatever the report's age is")
-  func clocks() {
-    var reports = PeerReports()
-    let now = Instant.zero + .seconds(100)
-    var withClock = report(1, shards: 0, seed: 1)
-    withClock.systemTime = WallTime(milliseconds: 10_000_000)
-    withClock.clusterTime = WallTime(milliseconds: 9_000_000)
-    reports.store(encode([(withClock, .seconds(2))]), at: now)
-    reports.store(report(2, shards: 0, seed: 1), at: now)
-    let clocks = reports.clocks(at: now)
-    #expect(clocks.count == 1)
-    #expect(clocks[NodeID(1)]?.system == 9_902_000)
-    #expect(clocks[NodeID(1)]?.time == 8_902_000)
-    #expect(reports.clocks(at: now + PeerReports.maximumAge).isEmpty)
   }
 
   @Test("In a new cluster, every broker stores and leads an equal share of the shards", arguments: [1, 2, 3, 5, 7])

@@ -1,71 +1,40 @@
 internal import Clocks
 internal import Core
+internal import Wire
 
-/// What this node believes about the clocks of the other brokers.
+/// The clocks of the other brokers, read by round trip (Cristian's method).
 ///
-/// A message can wait for a long time in a socket, behind a slow link or for a paused node. Its broker then seems to
-/// have gone back in time. But a delay moves the broker's system clock and its time together, and a real jump moves one
-/// after the other.
+/// A message can wait in a socket for any time, behind a slow link or for a paused node. If brokers simply sent their
+/// times, a node that was paused for a minute would find that all their clocks had gone back by a minute, and follow
+/// them. So the node asks. The broker has read its clocks between the ping and the pong: the middle is wrong by at
+/// most half the round trip, whatever has delayed it.
+///
+/// All instants here are by `LinkHost.uptime`. By the monotonic clock, a pong that has waited for a suspended machine
+/// would look prompt.
 struct ClockReadings {
-  /// A smaller delay, in milliseconds, cannot look like a jump.
-  private static let harmlessDelay = NodeClock.tolerance / 2
+  /// Two readings of correct clocks then differ by at most half of what still counts as agreement.
+  static let longestRoundTrip = TimeSpan.milliseconds(Int(NodeClock.tolerance) / 2)
+  /// A link pings every second. A reading outlasts a few slow answers, or a link that is opened again.
+  static let maximumAge = TimeSpan.seconds(5)
 
-  /// The offset of this node's time. Until that is settled, it is nil, and every reading is believed.
-  var ownOffset: Int64?
-  private var believed: [NodeID: NodeClock.Peer] = [:]
-  private var lateSince: [NodeID: Instant] = [:]
-  private var updatedAt = Instant.zero
-  private var suspendedTime = TimeSpan.zero
+  private var readings: [NodeID: (name: String, clocks: PeerClocks, at: Instant)] = [:]
 
-  /// Monotonic time stands still while the machine is suspended, so all earlier readings are late afterwards.
-  mutating func note(suspendedTime total: TimeSpan) {
-    let missed = Int64(total.milliseconds - suspendedTime.milliseconds)
-    suspendedTime = total
-    guard missed > Self.harmlessDelay else { return }
-    believed = [:]
-    ownOffset? += missed
+  /// Returns false, and ignores the answer, if it has taken too long.
+  mutating func record(_ clocks: PeerClocks, of broker: NodeID, named name: String, roundTrip: Range<Instant>) -> Bool {
+    let duration = roundTrip.upperBound - roundTrip.lowerBound
+    guard duration <= Self.longestRoundTrip else { return false }
+    readings[broker] = (name, clocks, roundTrip.lowerBound + TimeSpan(nanoseconds: duration.nanoseconds / 2))
+    return true
   }
 
-  /// `isPrompt` means that the reading cannot have waited for long.
-  mutating func linked(to broker: NodeID, reading: NodeClock.Peer, isPrompt: Bool) {
-    if isPrompt || !looksLate(reading, from: broker) { believed[broker] = reading }
-  }
-
-  mutating func keep(only brokers: Set<NodeID>) { believed = believed.filter { brokers.contains($0.key) } }
-
-  /// Returns the clocks of the brokers that have reported or are linked.
-  ///
-  /// A report that looks late counts only if a broker is known to use an earlier time, or after `NodeClock.jumpDelay`.
-  mutating func update(with reported: [NodeID: NodeClock.Peer], linked: Set<NodeID>, at now: Instant)
-    -> [NodeClock.Peer]
-  {
-    let late = reported.filter { looksLate($0.value, from: $0.key) }
-    for (broker, reading) in reported where late[broker] == nil { believed[broker] = reading }
-    let brokers = linked.union(reported.keys).sorted()
-    let earliest = ownOffset.map { $0 - NodeClock.tolerance } ?? .min
-    let isConfirmed = readings(of: brokers).contains { $0.timeOrClock < earliest }
-    // A pause of this node is no time in which a broker has stayed behind.
-    let wasPaused = (now - updatedAt).milliseconds >= NodeClock.tolerance
-    updatedAt = now
-    lateSince = lateSince.filter { late[$0.key] != nil && !wasPaused }
-    for (broker, reading) in late {
-      let since = lateSince[broker] ?? now
-      lateSince[broker] = since
-      if isConfirmed || now - since >= NodeClock.jumpDelay { believed[broker] = reading }
+  /// Forgets old readings, and returns the others relative to the monotonic clock, which lacks the suspended time.
+  mutating func current(at uptime: Instant, suspendedTime: TimeSpan) -> [NodeClock.Peer] {
+    readings = readings.filter { uptime - $0.value.at < Self.maximumAge }
+    return readings.sorted { $0.key < $1.key }.map { _, reading in
+      let readAt = Instant(nanoseconds: reading.at.nanoseconds - suspendedTime.nanoseconds)
+      return NodeClock.Peer(
+        name: reading.name, clock: NodeClock.offset(of: reading.clocks.system, at: readAt),
+        time: reading.clocks.agreed.map { NodeClock.offset(of: $0, at: readAt) })
     }
-    return readings(of: brokers)
   }
-
-  private func readings(of brokers: [NodeID]) -> [NodeClock.Peer] { brokers.compactMap { believed[$0] } }
-
-  private func looksLate(_ new: NodeClock.Peer, from broker: NodeID) -> Bool {
-    guard let ownOffset, new.timeOrClock < ownOffset - Self.harmlessDelay else { return false }
-    return abs(new.clockError - (believed[broker]?.clockError ?? 0)) <= Self.harmlessDelay
-  }
-}
-
-extension NodeClock.Peer {
-  fileprivate var timeOrClock: Int64 { time ?? clock }
-  /// No delay changes this.
-  fileprivate var clockError: Int64 { clock - timeOrClock }
 }

@@ -54,7 +54,8 @@ final class ClusterService: LinkHost, GossipHost {
   }
 
   var port: ClusterPort? { peers.port }
-  var clock: (system: WallTime, agreed: WallTime?) { (plan.machine.systemTime(), timekeeper.agreedTime) }
+  var clocks: PeerClocks { timekeeper.clocks }
+  var uptime: Instant { timekeeper.uptime }
   private var members: [Member] { peers.members }
 
   // MARK: Start and stop
@@ -76,7 +77,6 @@ final class ClusterService: LinkHost, GossipHost {
     membership.tick()
     peers.tick()
     fitness.tick()
-    timekeeper.tick()
     port?.tick()
     if saver.saved?.settings != plan.settings.file || saver.saved?.shardMap != peers.shardMap { saveKnowledge() }
   }
@@ -94,8 +94,6 @@ final class ClusterService: LinkHost, GossipHost {
 
   /// Runs once a second.
   func shareReport(_ report: NodeReport) {
-    var report = report
-    report.clusterTime = timekeeper.agreedTime
     peers.share(report)
     timekeeper.compare()
     saveKnowledge()
@@ -124,21 +122,21 @@ final class ClusterService: LinkHost, GossipHost {
     plan.log.info(
       "linked", dialled ? "Connected to \(hello.name)." : "\(hello.name) has connected to this node.",
       ["node": LogValue(hello.node), "name": LogValue(hello.name)])
-    if plan.hasCluster, hello.cluster == plan.cluster { timekeeper.linked(hello, dialled: dialled) }
     settings.linked(hello, dialled: dialled, connection: connection)
     if !dialled { port?.acceptedLinks.append((hello.node, connection)) }
     guard dialled, hello.roles.contains(.broker) else { return }
     guard plan.hasCluster else { return joining.linked(to: hello) }
     guard hello.cluster == plan.cluster else { return }
+    timekeeper.linked(to: hello)
     peers.postToAll(.brokerLink(hello.node, isUp: true))
     peers.reconnectToUnreachable()
     plan.sharedState.statusChanged()
   }
 
   func unlinked(_ node: NodeID, dialled: Bool, connection: ConnectionID) {
-    timekeeper.unlinked(node)
     settings.unlinked(connection)
     if dialled {
+      timekeeper.unlinked(from: node)
       peers.postToAll(.brokerLink(node, isUp: false))
       plan.sharedState.statusChanged()
     } else {
@@ -146,6 +144,10 @@ final class ClusterService: LinkHost, GossipHost {
       guard let removed = port?.remoteEdges.remove(connection), !removed.isEmpty else { return }
       peers.postToAll(.broker(.edgesRemoved(removed)))
     }
+  }
+
+  func received(_ clocks: PeerClocks, from node: NodeID, roundTrip: Range<Instant>) {
+    timekeeper.received(clocks, from: node, roundTrip: roundTrip)
   }
 
   func received(_ message: NodeMessage, from peer: LinkPeer) {

@@ -9,12 +9,11 @@ internal import Placement
 internal import Wire
 
 /// Keeps the node's time. It compares the system clock with those of the brokers, and informs all reactors when the
-/// offset changes. Each node sends its time when a link opens, before any vote, so that no leader uses a clock that is
-/// known to be wrong.
+/// offset changes.
+///
+/// A new link begins with a ping, and its answer is compared at once. So a node knows a broker's clocks before it gets
+/// messages with that broker's time, and a broker that starts does not wait for the next second before it may lead.
 final class Timekeeper {
-  /// The time in which a node accepts and reads the connections that have waited for it.
-  private static let catchUpTime = TimeSpan.milliseconds(200)
-
   /// The brokers that store the same shards as this one; nil until its shards have reported them.
   var voters: Set<NodeID>?
   private let peers: Peers
@@ -22,9 +21,8 @@ final class Timekeeper {
   private var clock: NodeClock
   private var last: (offset: Int64, isUsable: Bool)?
   private var readings = ClockReadings()
-  private var linkedAt: [NodeID: Instant] = [:]
-  private var tickedAt = Instant.zero
-  private var caughtUpAt = Instant.zero
+  /// The brokers of this cluster to which this node has opened a link.
+  private var links: [NodeID: (name: String, hasReading: Bool)] = [:]
 
   init(_ peers: Peers, _ membership: MembershipService) {
     self.peers = peers
@@ -36,54 +34,23 @@ final class Timekeeper {
   private var plan: NodePlan { peers.plan }
   private var now: Instant { peers.now }
 
-  /// It is sent with the system clock, so it is read now too, and not at the start of the turn.
-  var agreedTime: WallTime? { clock.isSettled ? clock.time(at: plan.machine.monotonicTime()) : nil }
-
-  /// Runs every 50 ms.
-  func tick() {
-    if wasPaused { caughtUpAt = now + Self.catchUpTime }
-    tickedAt = now
+  var clocks: PeerClocks {
+    PeerClocks(
+      system: plan.machine.systemTime(), agreed: clock.isSettled ? clock.time(at: plan.machine.monotonicTime()) : nil)
   }
 
-  private var wasPaused: Bool { (now - tickedAt).milliseconds >= NodeClock.tolerance }
+  var uptime: Instant { plan.machine.monotonicTime() + plan.machine.suspendedTime() }
 
-  func linked(_ hello: NodeHello, dialled: Bool) {
-    guard hello.roles.contains(.broker), let clock = hello.clock else { return }
-    linkedAt[hello.node] = now
-    let reading = NodeClock.Peer(
-      name: hello.name, clock: NodeClock.offset(of: clock, at: now),
-      time: hello.agreedTime.map { NodeClock.offset(of: $0, at: now) })
-    // The answer to this node's own greeting has a time limit, but after a pause it can be read before the timer runs.
-    let hasWaited = wasPaused || !dialled && now < caughtUpAt
-    // Until its own time is settled, the node could not tell a greeting that has waited from a clock that is behind.
-    if !hasWaited || self.clock.isSettled {
-      readings.linked(to: hello.node, reading: reading, isPrompt: dialled && !wasPaused)
+  func linked(to broker: NodeHello) { links[broker.node] = (broker.name, false) }
+
+  func unlinked(from node: NodeID) { links[node] = nil }
+
+  func received(_ clocks: PeerClocks, from node: NodeID, roundTrip: Range<Instant>) {
+    guard let link = links[node], readings.record(clocks, of: node, named: link.name, roundTrip: roundTrip) else {
+      return
     }
-    compare()
-  }
-
-  func unlinked(_ node: NodeID) { linkedAt[node] = nil }
-
-  /// Compares the clocks in the latest reports. Runs once a second, and when a link to a broker opens.
-  func compare() {
-    let brokers = brokers
-    var reported: [NodeID: NodeClock.Peer] = [:]
-    let clocks = peers.reports.clocks(at: now)
-    for member in brokers {
-      // An older report can be from before a restart.
-      guard linkedAt[member.id].map({ $0 <= peers.reports.lastHeard(from: member.id) ?? .zero }) ?? true else {
-        continue
-      }
-      if let clock = clocks[member.id] {
-        reported[member.id] = NodeClock.Peer(name: member.profile.name, clock: clock.system, time: clock.time)
-      }
-    }
-    let count = brokerCount
-    let linked = Set(linkedAt.keys)
-    readings.note(suspendedTime: plan.machine.suspendedTime())
-    readings.keep(only: linked.union(brokers.map(\.id)))
-    let others = readings.update(with: reported, linked: linked, at: now)
-    compare(with: others, brokers: count)
+    links[node]?.hasReading = true
+    if !link.hasReading { compare() }
   }
 
   private var brokers: [Member] {
@@ -104,14 +71,17 @@ final class Timekeeper {
     return max(known.count, earlier, voters.isEmpty ? plan.replicas : 0)
   }
 
-  private func compare(with others: [NodeClock.Peer], brokers: Int) {
+  /// Runs once a second, and with the first reading of a link.
+  func compare() {
     let machine = plan.machine
+    let brokers = brokerCount
+    let slept = machine.suspendedTime()
+    let others = readings.current(at: uptime, suspendedTime: slept)
     let isBroker = plan.clusterPlan.isBroker
     let before = (trouble: clock.finding, offset: clock.offset, wasSettled: clock.isSettled)
     clock.compare(
-      system: machine.systemTime(), at: machine.monotonicTime(), slept: machine.suspendedTime(), peers: others,
+      system: machine.systemTime(), at: machine.monotonicTime(), slept: slept, peers: others,
       brokers: brokers, isBroker: isBroker)
-    readings.ownOffset = clock.isSettled ? clock.offset : nil
     let current = (offset: clock.offset, isUsable: clock.isUsable)
     if last == nil || last! != current {
       last = current

@@ -28,7 +28,7 @@ extension NodeReport: Coded {
       deliverRate: c.number(deliverRate),
       problems: c.list(problems, atMost: unlimited, blank: "") { c.text($0, atMost: unlimited) },
       shards: c.list(shards, atMost: unlimited, blank: blank) { $0.coded(by: c, of: node) }, behind: c.number(behind),
-      latencies: latencies.coded(by: c), systemTime: c.value(systemTime), clusterTime: c.optional(clusterTime),
+      latencies: latencies.coded(by: c),
       totals: c.list(totals, atMost: mostNames, blank: ("", 0)) {
         (c.text($0.name, atMost: unlimited), c.number($0.value))
       }, retained: c.number(retained), unreachable: c.nodes(unreachable), fitness: fitness.coded(by: c),

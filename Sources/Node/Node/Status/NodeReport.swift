@@ -51,10 +51,6 @@ struct NodeReport: Sendable {
   /// The number of subscribers that are catching up.
   var behind: UInt64 = 0
   var latencies = LatencyTable()
-  /// The node's system clock when it sent the report.
-  var systemTime = WallTime(milliseconds: 0)
-  /// The agreed time, if there was one.
-  var clusterTime: WallTime?
   /// `PluginReport.totals`, sorted by name.
   var totals: [(name: String, value: UInt64)] = []
   /// The number of current values in the shards that the node leads.

@@ -58,7 +58,6 @@ struct NodeReportBuilder {
     report.notices += Set(reports.flatMap(\.edge.plugins.notices)).sorted().map { "\(plan.configuration.name): \($0)" }
     report.memory = UInt64(plan.configuration.memoryBytes)
     report.fitness = fitness.reported
-    report.systemTime = clock
     report.mapVersion = plan.hasCluster ? reports.map(\.mapVersion).min() : nil
     report.disk = (plan.store?.directory).map {
       NodeReport.Disk(

@@ -1,4 +1,3 @@
-internal import Clocks
 internal import Core
 internal import Gossip
 internal import Placement
@@ -19,8 +18,6 @@ struct PeerReports {
   private struct Entry {
     var report: NodeReport
     var receivedAt: Instant
-    /// The node's clocks, in milliseconds ahead of this node's monotonic time; nil for this node itself.
-    var clock: (system: Int64, time: Int64?)?
   }
 
   private var entries: [NodeID: Entry] = [:]
@@ -57,13 +54,6 @@ struct PeerReports {
     isRecent(node, at: now) && entries[node].map { $0.receivedAt > time } == true
   }
 
-  /// The clocks of all nodes with a fresh report, in milliseconds ahead of this node's monotonic time.
-  func clocks(at now: Instant) -> [NodeID: (system: Int64, time: Int64?)] {
-    entries.values.reduce(into: [:]) { clocks, heard in
-      if now - heard.receivedAt < PeerReports.maximumAge, let clock = heard.clock { clocks[heard.report.node] = clock }
-    }
-  }
-
   /// Stores the report of this node.
   mutating func store(_ report: NodeReport, at now: Instant) {
     guard makeRoom(for: report.node, at: now) else { return }
@@ -81,10 +71,7 @@ struct PeerReports {
       if let known = entries[report.node], known.receivedAt > at { continue }
       guard makeRoom(for: report.node, at: now) else { continue }
       isNews = isNews || entries[report.node].map { !report.hasSameStatus(as: $0.report) } ?? true
-      let clock = (
-        NodeClock.offset(of: report.systemTime, at: at), report.clusterTime.map { NodeClock.offset(of: $0, at: at) }
-      )
-      entries[report.node] = Entry(report: report, receivedAt: at, clock: clock)
+      entries[report.node] = Entry(report: report, receivedAt: at)
     }
     return isNews
   }

@@ -240,6 +240,21 @@ private struct ClockScenario {
     #expect(world.clock.finding == .isOff(by: -hour))
   }
 
+  @Test("An edge that reaches only one of three brokers follows that broker's time, and not its system clock")
+  func edgeWithoutMajority() {
+    var world = ClockScenario(0, hour, hour, hour, isBroker: false)
+    world.run(2)
+    world.others = [0]
+    for time in [nil, hour] {
+      world.settled = [time]
+      world.run(120)
+      #expect(world.error == hour)
+    }
+    world.settled = [0]
+    world.run(1)
+    #expect(world.error == 0)
+  }
+
   @Test("An edge goes back at once when most brokers use an earlier time, but not while they ignore their clocks")
   func edgeFollowsBack() {
     var world = ClockScenario(0, hour, hour, hour, isBroker: false)

@@ -16,10 +16,7 @@ struct LinkTests {
     #expect(!one.port.send(live(1), to: two.id), "messages are not stored while there is no link")
     #expect(cluster.turn { one.isLinked(to: two) && two.events.count == 1 })
     #expect(one.events == [.linked(two.id, dialled: true)] && two.events == [.linked(one.id, dialled: false)])
-    var said = one.port.own
-    said.clock = one.clock.system
-    said.agreedTime = one.clock.agreed
-    #expect(two.hellos[0] == said && one.hellos[0].shards == ShardMap(16))
+    #expect(two.hellos[0] == one.port.own && one.hellos[0].shards == ShardMap(16))
     two.onMessage = { message, peer in two.port.answer(message, on: peer.connection) }
     let sent: [NodeMessage] = [bulk(1), live(2), urgent(3), live(4), bulk(5), urgent(6)]
     for message in sent { #expect(one.port.send(message, to: two.id)) }
@@ -30,6 +27,20 @@ struct LinkTests {
     #expect(one.received.allSatisfy { $0.peer.node == two.id && $0.peer.dialled })
     #expect(!two.port.send(live(7), to: one.id), "a node can only send on links that it opened")
     #expect(one.issues.isEmpty && two.issues.isEmpty)
+  }
+
+  @Test("A pong has the clocks of its node, and its round trip includes a pause of the node that has asked")
+  func clocks() throws {
+    let one = try TestNode(1)
+    let two = try TestNode(2)
+    let cluster = TestCluster(one, two)
+    one.connect(to: two)
+    #expect(cluster.turn { one.isLinked(to: two) })
+    one.pausedTime = .seconds(60)
+    try #require(cluster.turn { one.readings.count == 2 })
+    #expect(one.readings[0].clocks == two.clocks)
+    #expect(one.readings[0].roundTrip >= .seconds(60))
+    #expect(one.readings[1].roundTrip < .seconds(1))
   }
 
   @Test("Two nodes that need each other have a connection in each direction, and the status shows both")

@@ -35,9 +35,10 @@ final class TestNode: LinkHost, GossipHost {
 
   let id: NodeID
   let loop: TestLoop
-  let clock: (system: WallTime, agreed: WallTime?) = (
-    WallTime(milliseconds: 1_760_000_000_000), WallTime(milliseconds: 1_750_000_000_000)
-  )
+  var clocks: PeerClocks { PeerClocks(system: WallTime(milliseconds: Int64(id.value)), agreed: loop.wallTime) }
+  var uptime: Instant { Instant(nanoseconds: loop.runningTime.nanoseconds) + pausedTime }
+  var pausedTime = TimeSpan.zero
+  var readings: [(clocks: PeerClocks, roundTrip: TimeSpan)] = []
   private(set) var port: LinkPort!
   private(set) var gossip: GossipPort?
   var listener: TCPListener?
@@ -131,6 +132,10 @@ final class TestNode: LinkHost, GossipHost {
   func linked(_ hello: NodeHello, dialled: Bool, connection: ConnectionID) {
     events.append(.linked(hello.node, dialled: dialled))
     hellos.append(hello)
+  }
+
+  func received(_ clocks: PeerClocks, from node: NodeID, roundTrip: Range<Instant>) {
+    readings.append((clocks, roundTrip.upperBound - roundTrip.lowerBound))
   }
 
   func unlinked(_ node: NodeID, dialled: Bool, connection: ConnectionID) {

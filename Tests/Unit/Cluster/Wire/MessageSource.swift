@@ -21,7 +21,7 @@ struct MessageSource {
   mutating func allForms() -> [NodeMessage] {
     var messages: [NodeMessage] = [
       .hello(hello()), .hello(NodeHello(cluster: nil, node: node(), incarnation: .max, roles: [], name: "")),
-      .ping(stamp: random.next()), .pong(stamp: random.next()), .gossipRequest(ticket: random.next(), blob()),
+      .ping(stamp: random.next()), .pong(stamp: random.next(), clocks()), .gossipRequest(ticket: random.next(), blob()),
       .gossipReply(ticket: random.next(), blob()), .gossipReply(ticket: random.next(), nil),
       .statusRequest(ticket: random.next(), blob()), .statusReply(ticket: random.next(), Bytes()), .heartbeats([]),
       .heartbeats((0..<1 + random.below(4)).map { _ in heartbeat() }),
@@ -78,8 +78,13 @@ struct MessageSource {
       versions: 1...UInt16(1 + random.below(9)), cluster: cluster(), node: node(), incarnation: random.next(),
       roles: [.broker, .edge], knowsItIsRemoved: random.below(2) == 0,
       shards: random.below(4) == 0 ? nil : ShardMap(1 + random.below(Cursor.maximumPositions)),
-      settings: ClusterSettings(replicas: 1 + random.below(9)), name: "b\(random.below(9))",
-      clock: random.below(3) == 0 ? nil : WallTime(milliseconds: Int64(bitPattern: random.next())))
+      settings: ClusterSettings(replicas: 1 + random.below(9)), name: "b\(random.below(9))")
+  }
+
+  mutating func clocks() -> PeerClocks {
+    PeerClocks(
+      system: WallTime(milliseconds: Int64(bitPattern: random.next())),
+      agreed: random.below(3) == 0 ? nil : WallTime(milliseconds: Int64(bitPattern: random.next())))
   }
 
   mutating func node() -> NodeID { NodeID(random.next()) }
