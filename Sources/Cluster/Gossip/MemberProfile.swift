@@ -31,12 +31,11 @@ public struct MemberProfile: Hashable, Sendable {
     self.name = name
   }
 
-  /// Describes the first text that is too long; nil if there is none.
-  public var problem: String? {
+  /// Throws if a text is too long.
+  public func checkLengths() throws(TextParseError) {
     for (field, text, limit) in texts where text.utf8.count > limit {
-      return "\(field) is \(text.utf8.count) bytes long; the maximum is \(limit)"
+      throw TextParseError("\(field) is \(text.utf8.count) bytes long; the maximum is \(limit)")
     }
-    return nil
   }
 
   static let maximumName = 64

@@ -90,7 +90,7 @@ extension MessageProperties {
 
   /// The event type of a CloudEvent whose publisher has set no other; empty if there is none.
   public var cloudEventType: Bytes {
-    guard self["specversion"] != nil, let type = self["type"], EventType.problem(type.bytes) == nil else {
+    guard self["specversion"] != nil, let type = self["type"], (try? EventType.check(type.bytes)) != nil else {
       return Bytes()
     }
     return type

@@ -121,13 +121,12 @@ public enum EventType {
     type.withUnsafeBytes { type in reserved.withUTF8Buffer { type.starts(with: $0) } }
   }
 
-  /// Returns what is wrong with an event type, or nil. It must be a single line, because server-sent events send it as
-  /// one.
-  public static func problem(_ type: RawSpan) -> String? {
+  /// An event type must be a single line, because server-sent events send it as one.
+  public static func check(_ type: RawSpan) throws(Problem) {
     guard type.byteCount <= RequestLimits.typeLength, isOneLine(type) else {
-      return "An event type must be a single line of at most \(RequestLimits.typeLength) bytes."
+      throw Problem(.badRequest, "An event type must be a single line of at most \(RequestLimits.typeLength) bytes.")
     }
-    return isReserved(type) ? "Event types that begin with 'tidings.' are reserved." : nil
+    if isReserved(type) { throw Problem(.badRequest, "Event types that begin with 'tidings.' are reserved.") }
   }
 
   public static func isOneLine(_ text: RawSpan) -> Bool {

@@ -46,11 +46,11 @@ public protocol Database: AnyObject {
 
 /// Sends JSON to one URL, in order. A server that hangs delays only the posts of this object.
 public protocol WebPoster: AnyObject {
-  /// Why the URL is not valid; nil if it is.
-  var urlProblem: String? { get }
-  /// `then` is called in a later turn, with nil if the status is 2xx. The request may arrive twice. No redirect is
+  /// Throws unless the URL is valid.
+  func checkURL() throws(Problem)
+  /// `then` is called in a later turn, with success if the status is 2xx. The request may arrive twice. No redirect is
   /// followed. The problem is a `badRequest` if the server has said that the content is wrong.
-  func post(_ body: Bytes, headers: [(name: String, value: String)], then: @escaping (Problem?) -> Void)
+  func post(_ body: Bytes, headers: [(name: String, value: String)], then: @escaping (Result<Void, Problem>) -> Void)
   /// Releases the connection when the last post has ended.
   func close()
 }

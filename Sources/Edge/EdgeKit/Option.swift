@@ -24,12 +24,12 @@ public struct Option: Sendable {
   public let help: String
   /// Whether clients notice if two nodes have different values. The status reports that.
   public let mustAgree: Bool
-  /// Returns how to correct a value that its kind allows, but its plug-in does not.
-  public let check: @Sendable (String) -> String?
+  /// Throws how to correct a value that its kind allows, but its plug-in does not.
+  public let check: @Sendable (String) throws(TextParseError) -> Void
 
   public init(
     _ name: String, _ placeholder: String, _ kind: Kind, default defaultText: String, _ help: String,
-    mustAgree: Bool = false, check: @escaping @Sendable (String) -> String? = { _ in nil }
+    mustAgree: Bool = false, check: @escaping @Sendable (String) throws(TextParseError) -> Void = { _ in }
   ) {
     self.check = check
     self.mustAgree = mustAgree

@@ -98,7 +98,7 @@ extension NodeConfiguration {
     case .endpoints: value = try NodeConfiguration.endpoints(text, at: location).map(\.description)
     case .list: value = NodeConfiguration.splitList(text)
     }
-    if let hint = option.check(text) { throw UsageError("\(location) cannot be '\(text)'", hint: hint) }
+    do { try option.check(text) } catch { throw UsageError("\(location) cannot be '\(text)'", hint: error.description) }
     pluginOptions[option.name] = value
   }
 

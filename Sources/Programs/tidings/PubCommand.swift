@@ -71,9 +71,11 @@ enum PubCommand {
       return try publishInput(client, options, arguments, dividesLines: false)
     }
     let message = try readMessage(arguments)
-    if !message.isEmpty || !options.closesTopic, let complaint = options.validationError(for: message.bytes) {
+    do throws(TextParseError) {
+      if !message.isEmpty || !options.closesTopic { try options.check(message.bytes) }
+    } catch {
       throw UsageError(
-        "--content-type \(options.contentType): the message is \(complaint)",
+        "--content-type \(options.contentType): the message is \(error)",
         hint: "correct the message, or leave out --content-type")
     }
     try show(Publisher(client: client).publish(message, options), arguments)

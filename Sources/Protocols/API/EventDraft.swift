@@ -145,7 +145,9 @@ public struct EventDraft {
           nodeMembers.removeAll { $0.name == name }
           nodeMembers.append((name, member))
         case let name:
-          if let problem = event.properties.read(member, named: name, in: input) { return .failure(problem) }
+          do throws(Problem) { try event.properties.read(member, named: name, in: input) } catch {
+            return .failure(error)
+          }
         }
       }
     } catch {
@@ -157,7 +159,7 @@ public struct EventDraft {
     let hasPosition = nodeMembers.contains { $0.name == "position" }
     for (name, member) in nodeMembers
     where isCloudEvent || (!hasPosition && (name == "id" || (name == "time" && event.isStored))) {
-      if let problem = event.properties.read(member, named: name, in: input) { return .failure(problem) }
+      do throws(Problem) { try event.properties.read(member, named: name, in: input) } catch { return .failure(error) }
     }
     do throws(Problem) {
       if isCloudEvent { try event.properties.completeCloudEvent(type: event.type) }
@@ -204,7 +206,9 @@ public struct EventDraft {
       return .failure(Problem(.badRequest, "Invalid topic: \(problem.description)."))
     }
     var event = self
-    if !type.isEmpty, let problem = event.applyType() { return .failure(Problem(.badRequest, "'type': \(problem)")) }
+    do throws(Problem) { if !type.isEmpty { try event.applyType() } } catch {
+      return .failure(Problem(.badRequest, "'type': \(error.detail)"))
+    }
     if event.contentType.isEmpty {
       // JSON that is not a string is published as JSON.
       if isJSON { event.contentType = "application/json" }
@@ -224,23 +228,23 @@ public struct EventDraft {
     return .success(event)
   }
 
-  /// Returns what is wrong with the type, or nil. The reserved types that a publisher can cause have their effect, so
-  /// that they can be published again.
-  private mutating func applyType() -> String? {
+  /// The reserved types that a publisher can cause have their effect, so that they can be published again.
+  private mutating func applyType() throws(Problem) {
     let type = Bytes(self.type)
     func isType(_ name: StaticString) -> Bool {
       type.withUnsafeBytes { bytes in name.withUTF8Buffer { bytes.elementsEqual($0) } }
     }
     guard isType(EventType.closed) || isType(EventType.cleared) || EventType.isAnnouncement(type.bytes) else {
-      return EventType.problem(type.bytes)
+      return try EventType.check(type.bytes)
     }
-    guard payload.isEmpty, !retain else { return "An event of type '\(self.type)' can have neither data nor 'retain'." }
-    if EventType.isAnnouncement(type.bytes) { return nil }
+    guard payload.isEmpty, !retain else {
+      throw Problem(.badRequest, "An event of type '\(self.type)' can have neither data nor 'retain'.")
+    }
+    if EventType.isAnnouncement(type.bytes) { return }
     if isType(EventType.closed) { closesTopic = true } else { clearsValue = true }
     self.type = ""
     contentType = ""
     timeToLive = 0
-    return nil
   }
 
   private static func firstKind(_ input: RawSpan, _ range: Range<Int>) -> JSONKind? {

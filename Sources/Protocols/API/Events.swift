@@ -42,14 +42,12 @@ final class Events {
     let client = request.client
     let method = request.head.method
     var parameters = ReadParameters()
-    try request.parameters { parameters.apply($0, $1) }
+    try request.parameters { name, value throws(Problem) in try parameters.apply(name, value) }
     let body = request.body
-    if method == .post || method == .query, let problem = parameters.parseBody(body.bytes) { throw problem }
+    if method == .post || method == .query { try parameters.parseBody(body.bytes) }
     try client.context.grants.present(parameters.grants, for: client)
     let worker = try parameters.workerOptions()
-    if let problem = parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime) {
-      throw problem
-    }
+    try parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime)
     // No consumer is created for a request that is refused.
     try client.requireAccess(to: parameters.filters)
     try client.checkBudget(for: parameters.filters)

@@ -5,30 +5,25 @@ internal import ShardAPI
 
 /// The properties of an event that a client publishes as JSON.
 extension MessageProperties {
-  /// Reads a member of the event that is no other field of it. Returns what is wrong with the member, or nil.
-  mutating func read(_ member: JSONMember, named name: String, in input: RawSpan) -> Problem? {
-    guard member.kind != .null else { return nil }
-    do throws(Problem) {
-      switch name {
-      case "properties": try add(object: member, in: input)
-      case "responseTopic": responseTopic = try Self.text(member.kind, member.value, of: name, in: input)
-      case "correlationData": correlationData = try Self.text(member.kind, member.value, of: name, in: input)
-      case "correlationData_base64":
-        var data = ByteBuffer()
-        let text = try Self.text(member.kind, member.value, of: name, in: input)
-        guard text.withUnsafeBytes({ Base64.append(decoded: $0, into: &data) }) else {
-          throw Problem(.badRequest, "'\(name)' is not valid base64.")
-        }
-        correlationData = data.freeze()
-      case "token", "access_token", "grant", "grants":
-        throw Problem(
-          .badRequest,
-          "An event cannot have '\(name)', because all its subscribers would get it. Sign in before you publish.")
-      default: try add(member, named: name, in: input)
+  /// Reads a member of the event that is no other field of it.
+  mutating func read(_ member: JSONMember, named name: String, in input: RawSpan) throws(Problem) {
+    guard member.kind != .null else { return }
+    switch name {
+    case "properties": try add(object: member, in: input)
+    case "responseTopic": responseTopic = try Self.text(member.kind, member.value, of: name, in: input)
+    case "correlationData": correlationData = try Self.text(member.kind, member.value, of: name, in: input)
+    case "correlationData_base64":
+      var data = ByteBuffer()
+      let text = try Self.text(member.kind, member.value, of: name, in: input)
+      guard text.withUnsafeBytes({ Base64.append(decoded: $0, into: &data) }) else {
+        throw Problem(.badRequest, "'\(name)' is not valid base64.")
       }
-      return nil
-    } catch {
-      return error
+      correlationData = data.freeze()
+    case "token", "access_token", "grant", "grants":
+      throw Problem(
+        .badRequest,
+        "An event cannot have '\(name)', because all its subscribers would get it. Sign in before you publish.")
+    default: try add(member, named: name, in: input)
     }
   }
 

@@ -18,45 +18,42 @@ struct PresenceParameters {
   /// The topic, if the query is for a single one.
   var topic: Topic? { filters.count == 1 && !filters[0].hasWildcard ? Topic(trusting: filters[0].bytes) : nil }
 
-  mutating func apply(_ name: String, _ value: String) -> Problem? {
+  mutating func apply(_ name: String, _ value: String) throws(Problem) {
     switch name {
     case "topic", "topics":
       guard filters.count < RequestLimits.filters else {
-        return Problem(.badRequest, "A query can have at most \(RequestLimits.filters) filters.")
+        throw Problem(.badRequest, "A query can have at most \(RequestLimits.filters) filters.")
       }
       do throws(TopicError) {
         let filter = try Filter(value)
         if !filters.contains(filter) { filters.append(filter) }
-      } catch { return Problem(.badRequest, "topic: \(error.description).") }
+      } catch { throw Problem(.badRequest, "topic: \(error.description).") }
     case "count":
-      guard value == "true" || value == "false" else { return Problem(.badRequest, "count must be 'true' or 'false'.") }
+      guard value == "true" || value == "false" else { throw Problem(.badRequest, "count must be 'true' or 'false'.") }
       wantsCountOnly = value == "true"
     case "limit":
       guard let count = Int(value), (1...PresenceLimits.listed).contains(count) else {
-        return Problem(.badRequest, "limit must be a number from 1 to \(PresenceLimits.listed).")
+        throw Problem(.badRequest, "limit must be a number from 1 to \(PresenceLimits.listed).")
       }
       limit = count
     case "after":
       // The members of other protocols can have longer names.
       guard let id = PresenceOptions.parseID(value, atMost: PresenceLimits.keyBytes) else {
-        return Problem(.badRequest, PresenceOptions.idRule("after"))
+        throw Problem(.badRequest, PresenceOptions.idRule("after"))
       }
       after = id
     case "access_token", "_": break
-    default: return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
+    default: throw Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
     }
-    return nil
   }
 
-  /// Returns what is wrong with the combination of parameters.
-  var problem: Problem? {
+  func checkCombination() throws(Problem) {
     if filters.isEmpty {
-      return Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.")
+      throw Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.")
     }
     if after != nil, topic == nil {
-      return Problem(.badRequest, "after requires a single topic=TOPIC without wildcards.")
+      throw Problem(.badRequest, "after requires a single topic=TOPIC without wildcards.")
     }
-    return nil
   }
 }
 
@@ -84,8 +81,8 @@ extension PresenceList {
 enum PresenceQuery {
   static func run(_ request: Request) throws(Problem) {
     var parameters = PresenceParameters()
-    try request.parameters { parameters.apply($0, $1) }
-    if let problem = parameters.problem { throw problem }
+    try request.parameters { name, value throws(Problem) in try parameters.apply(name, value) }
+    try parameters.checkCombination()
     let answered = request.onSuccess { (answers: [PresenceAnswer]) throws(Problem) in
       var all = PresenceList.blank
       for answer in answers {

@@ -59,36 +59,35 @@ public struct ReadParameters {
 
   public var query: ReadQuery { ReadQuery(filters: filters, start: start, wantsNewest: wantsNewest) }
 
-  /// Applies one parameter and returns a problem if it is invalid. Unknown names are rejected, because a misspelt
-  /// `cursor` must not silently start at the end.
-  public mutating func apply(_ name: String, _ value: String) -> Problem? {
+  /// Applies one parameter. Unknown names are rejected, because a misspelt `cursor` must not silently
+  /// start at the end.
+  public mutating func apply(_ name: String, _ value: String) throws(Problem) {
     count += 1
     guard count <= RequestLimits.parameters else {
-      return Problem(.badRequest, "A request can have at most \(RequestLimits.parameters) parameters.")
+      throw Problem(.badRequest, "A request can have at most \(RequestLimits.parameters) parameters.")
     }
     switch name {
     case "topic", "topics":
       guard filters.count < RequestLimits.filters else {
-        return Problem(.badRequest, "A subscriber can have at most \(RequestLimits.filters) filters.")
+        throw Problem(.badRequest, "A subscriber can have at most \(RequestLimits.filters) filters.")
       }
       if value.utf8.starts(with: "$share/".utf8) {
-        return Problem(
+        throw Problem(
           .badRequest,
           "Only MQTT writes a shared subscription as '$share/NAME/FILTER'. Use group=NAME and topic=FILTER.")
       }
-      do throws(TopicError) {
-        let filter = try Filter(value)
-        guard knownFilters.insert(filter).inserted else { return nil }
-        filters.append(filter)
-        weight += filter.weight
-        guard weight <= RequestLimits.filterBytes else { return .tooManyFilters }
-      } catch {
-        return Problem(.badRequest, "topic: \(error.description).")
+      let filter: Filter
+      do { filter = try Filter(value) } catch {
+        throw Problem(.badRequest, "topic: \(error.description).")
       }
+      guard knownFilters.insert(filter).inserted else { return }
+      filters.append(filter)
+      weight += filter.weight
+      guard weight <= RequestLimits.filterBytes else { throw .tooManyFilters }
     case "cursor", "lastEventId", "lastEventID", "last-event-id":
-      if value.isEmpty { return nil }
+      if value.isEmpty { return }
       do throws(CursorError) { cursor = try ReadQuery.Start(cursor: value) } catch {
-        return Problem(.badRequest, "\(error.description).")
+        throw Problem(.badRequest, "\(error.description).")
       }
     case "since":
       switch value {
@@ -100,7 +99,7 @@ public struct ReadParameters {
         } else if let span = try? TimeSpan(reading: value) {
           since = .ago(span)
         } else {
-          return Problem(
+          throw Problem(
             .badRequest,
             "since must be 'latest', 'earliest', a duration such as 5m, or an RFC 3339 time, but it is '\(value.prefix(64))'."
           )
@@ -108,87 +107,86 @@ public struct ReadParameters {
       }
     case "last":
       guard let count = Int(value), count >= 0, count <= RequestLimits.last else {
-        return Problem(.badRequest, "last must be a number from 0 to \(RequestLimits.last).")
+        throw Problem(.badRequest, "last must be a number from 0 to \(RequestLimits.last).")
       }
       last = count
     case "consumer":
       guard ReadParameters.isConsumerName(value) else {
-        return Problem(
+        throw Problem(
           .badRequest, "A consumer name must have 1 to 128 characters: letters, digits, '.', '_', '-' and ':'.")
       }
       consumer = value
     case "ack":
       guard value == "auto" || value == "explicit" else {
-        return Problem(.badRequest, "ack must be 'auto' or 'explicit'.")
+        throw Problem(.badRequest, "ack must be 'auto' or 'explicit'.")
       }
       acknowledgesAutomatically = value == "auto"
       hasAck = true
     case "group": group = value
     case "ackWait":
       guard let seconds = Int(value), (1...RequestLimits.ackWaitSeconds).contains(seconds) else {
-        return Problem(.badRequest, "ackWait must be a number of seconds from 1 to \(RequestLimits.ackWaitSeconds).")
+        throw Problem(.badRequest, "ackWait must be a number of seconds from 1 to \(RequestLimits.ackWaitSeconds).")
       }
       ackWait = .seconds(seconds)
     case "attempts":
       guard let count = Int(value), (0...GroupLimits.attempts).contains(count) else {
-        return Problem(.badRequest, "attempts must be a number from 1 to \(GroupLimits.attempts), or 0 for no limit.")
+        throw Problem(.badRequest, "attempts must be a number from 1 to \(GroupLimits.attempts), or 0 for no limit.")
       }
       attempts = count
     case "wait":
       guard let seconds = Int(value.hasSuffix("s") ? String(value.dropLast()) : value), seconds >= 0 else {
-        return Problem(.badRequest, "wait must be a number of seconds.")
+        throw Problem(.badRequest, "wait must be a number of seconds.")
       }
       // Longer values are reduced to the maximum. They may not fit into a `TimeSpan`.
       waitSeconds = min(seconds, RequestLimits.waitSeconds)
     case "round":
-      guard UInt64(value) != nil else { return Problem(.badRequest, "round must be a number of at least 0.") }
+      guard UInt64(value) != nil else { throw Problem(.badRequest, "round must be a number of at least 0.") }
       hasRound = true
     case "limit":
       guard let count = Int(value), count >= 1 else {
-        return Problem(.badRequest, "limit must be a number of at least 1.")
+        throw Problem(.badRequest, "limit must be a number of at least 1.")
       }
       limit = min(count, RequestLimits.eventsPerResponse)
       hasLimit = true
     case "format":
-      guard value == "json" || value == "raw" else { return Problem(.badRequest, "format must be 'json' or 'raw'.") }
+      guard value == "json" || value == "raw" else { throw Problem(.badRequest, "format must be 'json' or 'raw'.") }
       wantsWholeEvents = value == "json"
     case "retained":
       guard value == "true" || value == "false" else {
-        return Problem(.badRequest, "retained must be 'true' or 'false'.")
+        throw Problem(.badRequest, "retained must be 'true' or 'false'.")
       }
       retained = value == "true"
     case "newest":
       guard value == "true" || value == "false" else {
-        return Problem(.badRequest, "newest must be 'true' or 'false'.")
+        throw Problem(.badRequest, "newest must be 'true' or 'false'.")
       }
       wantsNewest = value == "true"
     case "before":
       do throws(CursorError) { before = try Position(parsing: value[...]) } catch {
-        return Problem(
+        throw Problem(
           .badRequest, "before must be the position of a message, such as 3.17, but it is '\(value.prefix(64))'.")
       }
     case "grant", "grants": grants.append(Bytes(value))
-    case "enter": return presence.addTopicToEnter(value)
-    case "presence": return presence.addTopicToWatch(value)
-    case "member": return presence.setMemberID(value)
-    case "memberData": return presence.setMemberData(Bytes(value).bytes)
+    case "enter": try presence.addTopicToEnter(value)
+    case "presence": try presence.addTopicToWatch(value)
+    case "member": try presence.setMemberID(value)
+    case "memberData": try presence.setMemberData(Bytes(value).bytes)
     // Datastar sends the state of its page with every request.
     case "access_token", "_", "datastar":
       break
     default:
-      return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
+      throw Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
     }
-    return nil
   }
 
   /// Parses the parameters of a request about a consumer or a group, and returns `owner`.
   mutating func parse(_ request: Request, accepting names: [String]) throws(Problem) -> Owner? {
     var owner: Owner?
-    try request.parameters { name, value in
-      guard names.contains(name) else { return Problem(unknownParameter: name) }
-      guard name == "owner" else { return apply(name, value) }
+    try request.parameters { name, value throws(Problem) in
+      guard names.contains(name) else { throw Problem(unknownParameter: name) }
+      guard name == "owner" else { return try apply(name, value) }
       owner = Owner(value)
-      return owner == nil ? .invalidOwner : nil
+      if owner == nil { throw .invalidOwner }
     }
     return owner
   }
@@ -233,16 +231,16 @@ public struct ReadParameters {
   }
 
   /// Parses the members of a JSON object. Topics can be arrays.
-  mutating func parseBody(_ body: RawSpan) -> Problem? {
+  mutating func parseBody(_ body: RawSpan) throws(Problem) {
     if let error = JSONValidator.validate(body) {
-      return Problem(.badRequest, "The body is not JSON: \(error.description).")
+      throw Problem(.badRequest, "The body is not JSON: \(error.description).")
     }
-    do throws(JSONError) {
+    do {
       var members = JSONObjectReader(body)
       while let member = try members.next() {
         let name = try JSONText.name(of: member, in: body)
         if name == "memberData" {
-          if let problem = presence.setMemberData(body.extracting(member.value)) { return problem }
+          try presence.setMemberData(body.extracting(member.value))
           continue
         }
         if member.kind == .array,
@@ -250,8 +248,8 @@ public struct ReadParameters {
         {
           var elements = JSONArrayReader(body, in: member.value)
           while let element = try elements.next() {
-            guard element.kind == .string else { return Problem(.badRequest, "'\(name)' must be an array of strings.") }
-            if let problem = apply(name, try JSONText.string(body, element.range)) { return problem }
+            guard element.kind == .string else { throw Problem(.badRequest, "'\(name)' must be an array of strings.") }
+            try apply(name, JSONText.string(body, element.range))
           }
           continue
         }
@@ -260,30 +258,31 @@ public struct ReadParameters {
         case .string: value = try JSONText.string(body, member.value)
         case .number, .boolean: value = body.text(member.value)
         case .null: continue
-        default: return Problem(.badRequest, "'\(name.prefix(64))' must not be an array or an object.")
+        default: throw Problem(.badRequest, "'\(name.prefix(64))' must not be an array or an object.")
         }
-        if let problem = apply(name, value) { return problem }
+        try apply(name, value)
       }
+    } catch let problem as Problem {
+      throw problem
     } catch {
-      return Problem(.badRequest, "The body is not a JSON object: \(error.description).")
+      throw Problem(.badRequest, "The body is not a JSON object: \(error).")
     }
-    return nil
   }
 
   /// Determines the start after all parameters have been parsed. A cursor takes precedence, because reconnecting
   /// clients add it to their original URL.
-  public mutating func resolveStart(lastEventID: String?, now: WallTime) -> Problem? {
-    if let problem = presence.problem { return problem }
+  public mutating func resolveStart(lastEventID: String?, now: WallTime) throws(Problem) {
+    try presence.checkCombination()
     if filters.isEmpty, consumer == nil {
-      return Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.")
+      throw Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.")
     }
     if wantsNewest, consumer != nil {
-      return Problem(.badRequest, "newest and consumer cannot be combined, because a consumer receives every message.")
+      throw Problem(.badRequest, "newest and consumer cannot be combined, because a consumer receives every message.")
     }
     if let lastEventID, !lastEventID.isEmpty {
       let seen = cursor?.seen
       do throws(CursorError) { cursor = try ReadQuery.Start(cursor: lastEventID) } catch {
-        return Problem(.badRequest, "Last-Event-ID: \(error.description).")
+        throw Problem(.badRequest, "Last-Event-ID: \(error.description).")
       }
       // The IDs of events lack the snapshot, but an `EventSource` repeats its URL.
       if case .cursor(var resumed) = cursor, resumed.seen == nil {
@@ -292,15 +291,15 @@ public struct ReadParameters {
       }
     }
     if cursor?.seen != nil, consumer != nil {
-      return Problem(
+      throw Problem(
         .badRequest, "A consumer cannot begin at a cursor of tidings.cursor(). Subscribe without consumer.")
     }
     if let cursor {
       start = cursor
-      return nil
+      return
     }
     if [since != nil, last != nil, retained].filter({ $0 }).count > 1, !(retained && since == .start(.latest)) {
-      return Problem(.badRequest, "since, last and retained cannot be combined. Use only one of them.")
+      throw Problem(.badRequest, "since, last and retained cannot be combined. Use only one of them.")
     }
     if retained {
       start = .current
@@ -309,6 +308,5 @@ public struct ReadParameters {
     } else if let since {
       start = since.start(at: now)
     }
-    return nil
   }
 }

@@ -35,9 +35,9 @@ struct Removals {
 
   private func parameters(of request: Request) throws(Problem) -> (Topic, Position) {
     var given: [String: String] = [:]
-    try request.parameters { name, value in
+    try request.parameters { name, value throws(Problem) in
       given[name] = value
-      return name == "topic" || name == "position" ? nil : Problem(unknownParameter: name)
+      guard name == "topic" || name == "position" else { throw Problem(unknownParameter: name) }
     }
     return try request.message(topic: given["topic"], position: given["position"])
   }

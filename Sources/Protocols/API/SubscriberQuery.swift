@@ -11,10 +11,11 @@ struct SubscriberQuery {
 
   func run(_ request: Request) throws(Problem) {
     var topics: [String] = []
-    try request.parameters { name, value in
+    try request.parameters { name, value throws(Problem) in
       if name == "topic" { topics.append(value) }
-      return ["topic", "access_token", "_"].contains(name)
-        ? nil : Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
+      guard ["topic", "access_token", "_"].contains(name) else {
+        throw Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
+      }
     }
     guard topics.count == 1 else { throw Problem(.badRequest, "Add topic=TOPIC exactly once.") }
     let topic: Topic

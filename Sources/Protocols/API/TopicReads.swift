@@ -102,9 +102,9 @@ final class TopicReads {
   /// `GET /v1/topics`: the names of the stored topics that match. Each response has a page from one shard.
   func listTopics(_ request: Request) throws(Problem) {
     var parameters = ReadParameters()
-    try request.parameters { parameters.apply($0, $1) }
+    try request.parameters { name, value throws(Problem) in try parameters.apply(name, value) }
     try request.edge.grants.present(parameters.grants, for: request.client)
-    if let problem = parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime) { throw problem }
+    try parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime)
     try request.client.requireAccess(to: parameters.filters)
     let cluster = request.edge.settings.cluster
     let shardMap = request.edge.shardMap
@@ -148,7 +148,7 @@ final class TopicReads {
   func readHistory(_ request: Request) throws(Problem) {
     let edge = request.edge
     var parameters = ReadParameters()
-    try request.parameters { parameters.apply($0, $1) }
+    try request.parameters { name, value throws(Problem) in try parameters.apply(name, value) }
     try request.edge.grants.present(parameters.grants, for: request.client)
     guard parameters.presence.isEmpty else { throw Problem(.badRequest, ReadParameters.presenceElsewhere) }
     guard parameters.filters.count == 1, let filter = parameters.filters.first,

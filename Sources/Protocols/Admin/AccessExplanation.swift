@@ -11,17 +11,16 @@ private struct ExplainParameters {
   var action: String?
   var topic: String?
 
-  mutating func apply(_ name: String, _ value: String) -> Problem? {
+  mutating func apply(_ name: String, _ value: String) throws(Problem) {
     switch name {
     case "user": identity.user = value.isEmpty ? nil : value
     case "claim":
-      guard identity.addClaim(value) else { return Problem(.badRequest, "claim must be NAME=VALUE.") }
+      guard identity.addClaim(value) else { throw Problem(.badRequest, "claim must be NAME=VALUE.") }
     case "action": action = value
     case "topic": topic = value
     case "_": break
-    default: return Problem(unknownParameter: name)
+    default: throw Problem(unknownParameter: name)
     }
-    return nil
   }
 }
 
@@ -32,7 +31,7 @@ enum AccessExplanation {
     let client = request.client
     let control = request.edge.accessControl
     var parameters = ExplainParameters()
-    try request.parameters { parameters.apply($0, $1) }
+    try request.parameters { name, value throws(Problem) in try parameters.apply(name, value) }
     guard let action = parameters.action else {
       return request.respond(json: { json in
         json.member("enforced", control != nil)

@@ -49,7 +49,7 @@ enum AccessLists<Row: ListedRow> {
 
   /// Parses a body that is an object with some of these fields.
   static func body(of request: Request, fields: [String]) throws(Problem) -> JSONValue {
-    try request.parameters { name, _ in Problem(unknownParameter: name) }
+    try request.requireNoParameters()
     let bytes = request.body
     guard bytes.count <= maximumBodyBytes else {
       throw Problem(.contentTooLarge, "The body can have at most \(maximumBodyBytes) bytes.")

@@ -67,11 +67,10 @@ public struct AdminPlugin: Plugin {
 
   private static func leave(_ request: Request) throws(Problem) {
     var isConfirmed = false
-    try request.parameters { name, value in
-      guard name == "confirm" else { return Problem(unknownParameter: name) }
-      guard let truth = Bool(value) else { return Problem(.badRequest, "confirm must be true or false.") }
+    try request.parameters { name, value throws(Problem) in
+      guard name == "confirm" else { throw Problem(unknownParameter: name) }
+      guard let truth = Bool(value) else { throw Problem(.badRequest, "confirm must be true or false.") }
       isConfirmed = truth
-      return nil
     }
     try run(.leave(isConfirmed: isConfirmed), request)
   }
@@ -89,15 +88,14 @@ public struct AdminPlugin: Plugin {
   /// Responds when a broker can be stopped safely, or when `wait` is over.
   private static func awaitMaintenance(_ request: Request) throws(Problem) {
     var seconds = 0
-    try request.parameters { name, value in
+    try request.parameters { name, value throws(Problem) in
       guard name == "wait" else {
-        return Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'. Only wait is supported.")
+        throw Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'. Only wait is supported.")
       }
       guard let wanted = Int(value.hasSuffix("s") ? String(value.dropLast()) : value),
         (0...maintenanceWaitSeconds).contains(wanted)
-      else { return Problem(.badRequest, "wait must be a number of seconds from 0 to \(maintenanceWaitSeconds).") }
+      else { throw Problem(.badRequest, "wait must be a number of seconds from 0 to \(maintenanceWaitSeconds).") }
       seconds = wanted
-      return nil
     }
     request.edge.node.awaitMaintenance(
       within: .seconds(seconds), while: { request.isWaiting },

@@ -16,12 +16,12 @@ enum Backup {
   /// so it sets the pace.
   static func readPage(_ request: Request) throws(Problem) {
     var numbers: [String: UInt64] = [:]
-    try request.parameters { name, value in
+    try request.parameters { name, value throws(Problem) in
       guard ["shard", "offset", "state", "expiry", "shards"].contains(name) else {
-        return Problem(unknownParameter: name)
+        throw Problem(unknownParameter: name)
       }
       numbers[name] = UInt64(value)
-      return numbers[name] == nil ? Problem(.badRequest, "'\(name)' must be a number.") : nil
+      if numbers[name] == nil { throw Problem(.badRequest, "'\(name)' must be a number.") }
     }
     let settings = request.edge.settings
     let shard = numbers["shard"] ?? 0

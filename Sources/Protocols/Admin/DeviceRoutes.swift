@@ -46,14 +46,13 @@ enum DeviceRoutes {
 
   static func rotate(_ request: Request) throws(Problem) {
     var grace = TimeSpan.zero
-    try request.parameters { parameter, value in
-      guard parameter == "grace" else { return Problem(unknownParameter: parameter) }
+    try request.parameters { parameter, value throws(Problem) in
+      guard parameter == "grace" else { throw Problem(unknownParameter: parameter) }
       guard let span = try? TimeSpan(reading: value), span <= DeviceChange.longestGrace else {
-        return Problem(
+        throw Problem(
           .badRequest, "'grace' must be a duration of at most \(DeviceChange.longestGrace.text), such as 30m or 24h.")
       }
       grace = span
-      return nil
     }
     let name = try name(in: request)
     let secret = DeviceSecret.generate { request.edge.randomNumber() }
@@ -82,7 +81,7 @@ enum DeviceRoutes {
   }
 
   static func remove(_ request: Request) throws(Problem) {
-    try request.parameters { name, _ in Problem(unknownParameter: name) }
+    try request.requireNoParameters()
     let name = try name(in: request)
     try List.change(.remove(Bytes(name)), "delete device \(name)", request) { device in
       AccessLists<Sighting>.ask(.change(.forget(Bytes(name))), request) { _ in

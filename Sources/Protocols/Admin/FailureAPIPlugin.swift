@@ -39,9 +39,8 @@ private struct FailureRoutes {
       case .webhook(let name):
         let original = copy.withRecord { failure.original(from: $0, data: data) }
         request.send(.show(name: name)) { webhook throws(Problem) in
-          try webhooks.post(original, at: failure.position, to: webhook) { refusal in
-            sent(
-              refusal.map { .failure(Problem(.conflict, "It stays among the failures. \($0.detail)")) } ?? .success(()))
+          try webhooks.post(original, at: failure.position, to: webhook) { result in
+            sent(result.mapError { Problem(.conflict, "It stays among the failures. \($0.detail)") })
           }
         }
       case .group(let name, let owner, let filter):
@@ -77,7 +76,7 @@ private struct FailureRoutes {
   private func find(_ request: Request, then: @escaping (_ copy: Bytes, Failure) throws(Problem) -> Void)
     throws(Problem)
   {
-    try request.parameters { name, _ in Problem(unknownParameter: name) }
+    try request.requireNoParameters()
     guard let position = try? Position(parsing: request.nameAsText()[...]) else {
       throw Problem(.badRequest, "Name a failure by its position in \(Failure.topic), such as 0.17.")
     }

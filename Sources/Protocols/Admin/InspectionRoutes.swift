@@ -17,16 +17,14 @@ struct InspectionRoutes {
   func listTopics(_ request: Request) throws(Problem) {
     var parameters = ReadParameters()
     var order = TopicQuery.Order.name
-    let list = try ListQuery(request) { name, value in
-      guard name == "sort" else {
-        return name == "topic" ? parameters.apply(name, value) : Problem(unknownParameter: name)
-      }
+    let list = try ListQuery(request) { name, value throws(Problem) in
+      if name == "topic" { return try parameters.apply(name, value) }
+      guard name == "sort" else { throw Problem(unknownParameter: name) }
       guard let chosen = TopicQuery.Order.allCases.first(where: { $0.name == value }) else {
-        return Problem(
+        throw Problem(
           .badRequest, "'sort' must be one of \(TopicQuery.Order.allCases.map(\.name).joined(separator: ", ")).")
       }
       order = chosen
-      return nil
     }
     try respond(to: request, list, filters: parameters.filters, prefix: nil, order) { row, json in
       json.member("hasValue", row.summary.hasValue)
@@ -37,13 +35,13 @@ struct InspectionRoutes {
   /// `GET /v1/cluster/tree`.
   func listBranches(_ request: Request) throws(Problem) {
     var prefix = Bytes()
-    let list = try ListQuery(request) { name, value in
-      guard name == "prefix" else { return Problem(unknownParameter: name) }
+    let list = try ListQuery(request) { name, value throws(Problem) in
+      guard name == "prefix" else { throw Problem(unknownParameter: name) }
       prefix = Bytes(value)
       guard prefix.count > Topic.maximumLength || value.utf8.last ?? UInt8(ascii: "/") != UInt8(ascii: "/") else {
-        return nil
+        return
       }
-      return Problem(.badRequest, "'prefix' must be empty, or the beginning of a topic that ends with '/'.")
+      throw Problem(.badRequest, "'prefix' must be empty, or the beginning of a topic that ends with '/'.")
     }
     try respond(to: request, list, filters: [], prefix: prefix, .name) { row, json in
       json.member("topics", Int(clamping: row.summary.topics))
@@ -107,10 +105,10 @@ struct InspectionRoutes {
   private static func lagQuery(_ request: Request, _ kind: OwnedSelection.Kind) throws(Problem) -> LagQuery {
     var selection = OwnedSelection(kind)
     var isByLag = false
-    let list = try ListQuery(request) { name, value in
-      guard name == "sort" else { return selection.apply(name, value) }
+    let list = try ListQuery(request) { name, value throws(Problem) in
+      guard name == "sort" else { return try selection.apply(name, value) }
       isByLag = value == "lag"
-      return isByLag || value == "name" ? nil : Problem(.badRequest, "'sort' must be name or lag.")
+      guard isByLag || value == "name" else { throw Problem(.badRequest, "'sort' must be name or lag.") }
     }
     guard !isByLag || list.after.isEmpty else { throw .invalidPage }
     return LagQuery(selection, search: list.search, after: list.after, limit: list.limit, isByLag: isByLag)

@@ -13,7 +13,7 @@ enum OwnedRoutes {
   /// `GET /v1/owned`.
   static func list(_ request: Request) throws(Problem) {
     var query = OwnedQuery()
-    let list = try ListQuery(request) { query.apply($0, $1) }
+    let list = try ListQuery(request) { name, value throws(Problem) in try query.apply(name, value) }
     guard list.search.isEmpty else { throw Problem(unknownParameter: "search") }
     askAllShards(.list(try query.selection, after: list.after, limit: list.limit), limit: list.limit, request) {
       page, json in
@@ -32,7 +32,7 @@ enum OwnedRoutes {
   /// `DELETE /v1/owned`.
   static func remove(_ request: Request) throws(Problem) {
     var query = OwnedQuery()
-    try request.parameters { query.apply($0, $1) }
+    try request.parameters { name, value throws(Problem) in try query.apply(name, value) }
     let selection = try query.selection
     // A forgotten parameter must not remove the things of all users.
     guard selection.owner != nil || (selection.name != nil && !request.edge.isAccessEnforced) else {
@@ -84,27 +84,25 @@ private struct OwnedQuery {
     }
   }
 
-  mutating func apply(_ parameter: String, _ value: String) -> Problem? {
-    guard parameter == "kind" else { return names.apply(parameter, value) }
+  mutating func apply(_ parameter: String, _ value: String) throws(Problem) {
+    guard parameter == "kind" else { return try names.apply(parameter, value) }
     kind = OwnedSelection.Kind.listed.first { $0.name == value }
-    return nil
   }
 }
 
 extension OwnedSelection {
   /// Applies the parameter `owner` or `name`, and refuses all others.
-  mutating func apply(_ parameter: String, _ value: String) -> Problem? {
+  mutating func apply(_ parameter: String, _ value: String) throws(Problem) {
     switch parameter {
     case "owner":
       owner = Owner(value)
-      return owner == nil ? .invalidOwner : nil
+      if owner == nil { throw .invalidOwner }
     case "name":
       guard value.utf8.count <= Self.maximumNameLength else {
-        return Problem(.badRequest, "'name' is too long. Nothing has such a name.")
+        throw Problem(.badRequest, "'name' is too long. Nothing has such a name.")
       }
       name = Bytes(value)
-      return nil
-    default: return Problem(unknownParameter: parameter)
+    default: throw Problem(unknownParameter: parameter)
     }
   }
 }

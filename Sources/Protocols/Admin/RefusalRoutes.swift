@@ -17,12 +17,13 @@ enum RefusalRoutes {
 
   private static func list(_ request: Request) throws(Problem) {
     var reason: RefusalReason?
-    let query = try ListQuery(request) { name, value in
-      guard name == "reason" else { return Problem(unknownParameter: name) }
+    let query = try ListQuery(request) { name, value throws(Problem) in
+      guard name == "reason" else { throw Problem(unknownParameter: name) }
       reason = RefusalReason.allCases.first { $0.name == value }
-      return reason != nil
-        ? nil
-        : Problem(.badRequest, "'reason' must be one of \(RefusalReason.allCases.map(\.name).joined(separator: ", ")).")
+      guard reason != nil else {
+        throw Problem(
+          .badRequest, "'reason' must be one of \(RefusalReason.allCases.map(\.name).joined(separator: ", ")).")
+      }
     }
     let before = try? EventKey(decoding: query.after)
     guard before != nil || query.after.isEmpty else { throw .invalidPage }

@@ -70,9 +70,9 @@ enum RevocationRoutes {
 
   static func remove(_ request: Request) throws(Problem) {
     var named: [(String, String)] = []
-    try request.parameters { parameter, value in
+    try request.parameters { parameter, value throws(Problem) in
       named.append((parameter, value))
-      return StoredRevocation.Kind(rawValue: parameter) == nil ? Problem(unknownParameter: parameter) : nil
+      if StoredRevocation.Kind(rawValue: parameter) == nil { throw Problem(unknownParameter: parameter) }
     }
     let name = try name(among: named)
     try List.remove(.remove(name), "undo the revocation of \(name.text)", request)

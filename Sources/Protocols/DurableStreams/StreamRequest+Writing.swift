@@ -6,9 +6,10 @@ internal import Streams
 
 /// Creating, extending and closing durable streams.
 extension StreamRequest {
-  /// Why the client may not write this, or nil.
-  private func problem(of write: StreamWrite) -> Problem? {
-    write.fits(in: topic, sender: client.access.sender(on: topic), owner: client.owner) ? nil : StreamWrite.tooLarge
+  private func checkSize(of write: StreamWrite) throws(Problem) {
+    guard write.fits(in: topic, sender: client.access.sender(on: topic), owner: client.owner) else {
+      throw StreamWrite.tooLarge
+    }
   }
 
   // MARK: Appending
@@ -25,12 +26,12 @@ extension StreamRequest {
     request.contentType = headers.contentType
     request.closes = headers.closes
     if headers.producer != nil { request.change.owner = client.owner.bytes }
-    if let problem = request.add(body: body) { return respond(problem) }
+    do { try request.add(body: body) } catch { return respond(error) }
     let isClosingOnly = request.messages.isEmpty
     if isClosingOnly, !body.isEmpty {
       return respond(Problem(.badRequest, "The array is empty. Send at least one message."))
     }
-    if let problem = problem(of: request) { return respond(problem) }
+    do { try checkSize(of: request) } catch { return respond(error) }
     write(request, to: topic) { [unowned self] outcome in
       // Only the stream's shard knows how the stream began, which is a part of its offsets.
       findStatusAsNode(of: topic) { [unowned self] status in finishAppend(headers, isClosingOnly, outcome, status) }
@@ -104,7 +105,10 @@ extension StreamRequest {
     request.closes = headers.closes
     request.messages = first
     request.change.owner = client.quotaOwner.bytes
-    if let problem = request.add(body: body) ?? problem(of: request) { return respond(problem) }
+    do {
+      try request.add(body: body)
+      try checkSize(of: request)
+    } catch { return respond(error) }
     let count = UInt64(request.messages.count)
     writeCreation(request) { last in
       let start = Offset(last.value - min(count, last.value))

@@ -54,26 +54,27 @@ struct StreamWrite {
     return messages.count <= 1 || (messages.count <= StreamLimits.messages && size <= StreamLimits.requestBytes)
   }
 
-  /// Adds the messages of a body. Each element of a JSON array is one. Returns why the body is refused, or nil.
-  mutating func add(body: Bytes) -> Problem? {
-    guard !body.isEmpty else { return nil }
+  /// Adds the messages of a body. Each element of a JSON array is one.
+  mutating func add(body: Bytes) throws(Problem) {
+    guard !body.isEmpty else { return }
     guard StreamFormat(contentType) == .json else {
       messages.append(StreamMessage(body, isJSON: false))
-      return nil
+      return
     }
-    do throws(JSONError) {
+    do {
       let value = try JSONValidator.rangeOfValue(in: body.bytes)
       guard body[value.lowerBound] == UInt8(ascii: "[") else {
         messages.append(StreamMessage(body.slice(value), isJSON: true))
-        return nil
+        return
       }
       var elements = JSONArrayReader(body.bytes)
       while let element = try elements.next() {
-        guard messages.count < StreamLimits.messages else { return StreamWrite.tooLarge }
+        guard messages.count < StreamLimits.messages else { throw StreamWrite.tooLarge }
         messages.append(StreamMessage(body.slice(element.range), isJSON: true))
       }
-    } catch { return Problem(.badRequest, "The body is not JSON: \(error.description).") }
-    return nil
+    } catch let problem as Problem {
+      throw problem
+    } catch { throw Problem(.badRequest, "The body is not JSON: \(error).") }
   }
 
   /// Passes each record to `publish`. The last one contains the change.

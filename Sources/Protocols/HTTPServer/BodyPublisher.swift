@@ -188,7 +188,7 @@ final class BodyPublisher {
   // MARK: Publishing
 
   private func publish(_ payload: Bytes, type: Bytes, _ client: Client) {
-    if EventType.problem(type.bytes) != nil {
+    do throws(Problem) { try EventType.check(type.bytes) } catch {
       return fail(Problem(.badRequest, "An event has an invalid type."))
     }
     guard checkAccess(client) else { return }

@@ -16,20 +16,22 @@ public struct ListQuery {
   /// `other` gets the parameters that only this list has.
   public init(
     _ request: Request,
-    other: (_ name: String, _ value: String) -> Problem? = { name, _ in Problem(unknownParameter: name) }
+    other: (_ name: String, _ value: String) throws(Problem) -> Void = { name, _ throws(Problem) in
+      throw Problem(unknownParameter: name)
+    }
   )
     throws(Problem)
   {
-    try request.parameters { name, value in
-      ["search", "after", "limit"].contains(name) ? apply(name, value) : other(name, value)
+    try request.parameters { name, value throws(Problem) in
+      if ["search", "after", "limit"].contains(name) { try apply(name, value) } else { try other(name, value) }
     }
   }
 
-  private mutating func apply(_ name: String, _ value: String) -> Problem? {
+  private mutating func apply(_ name: String, _ value: String) throws(Problem) {
     switch name {
     case "search":
       guard value.utf8.count <= Self.maximumSearchLength else {
-        return Problem(.badRequest, "'search' can have \(Self.maximumSearchLength) bytes.")
+        throw Problem(.badRequest, "'search' can have \(Self.maximumSearchLength) bytes.")
       }
       search = Bytes(value)
     case "after":
@@ -37,16 +39,15 @@ public struct ListQuery {
       guard Bytes(value).withUnsafeBytes({ Base64.append(decoded: $0, variant: .urlSafe, into: &key) }),
         key.count <= OwnedItem.maximumIDLength
       else {
-        return .invalidPage
+        throw .invalidPage
       }
       after = key.freeze()
     default:
       limit = Int(value) ?? 0
       guard (1...OwnedPage.maximumItems).contains(limit) else {
-        return Problem(.badRequest, "'limit' must be 1 to \(OwnedPage.maximumItems).")
+        throw Problem(.badRequest, "'limit' must be 1 to \(OwnedPage.maximumItems).")
       }
     }
-    return nil
   }
 }
 

@@ -32,8 +32,9 @@ struct PublishHeaders {
       guard span.extracting(type).withUnsafeBytes(UTF8Validator.isValid) else {
         throw Problem(.badRequest, "Tidings-Event must be UTF-8 text.")
       }
-      let problem = EventType.problem(span.extracting(type))
-      if let problem { throw Problem(.badRequest, "Tidings-Event: \(problem)") }
+      do { try EventType.check(span.extracting(type)) } catch {
+        throw Problem(.badRequest, "Tidings-Event: \(error.detail)")
+      }
       self.type = type
     }
     if let key = head.first(.idempotencyKey) {

@@ -88,8 +88,12 @@ public final class Request {
     return false
   }
 
-  /// Decodes the parameters of the query and passes each one to `take`, until one returns a problem.
-  public func parameters(_ take: (_ name: String, _ value: String) -> Problem?) throws(Problem) {
+  public func requireNoParameters() throws(Problem) {
+    try parameters { name, _ throws(Problem) in throw Problem(unknownParameter: name) }
+  }
+
+  /// Decodes the parameters of the query and passes each one to `take`.
+  public func parameters(_ take: (_ name: String, _ value: String) throws(Problem) -> Void) throws(Problem) {
     let span = headSpan
     var pairs = HTTPQuery(session.head.query)
     while let pair = pairs.next(in: span) {
@@ -105,7 +109,7 @@ public final class Request {
       {
         throw Self.missingWildcardProblem(nameText, valueText)
       }
-      if let problem = take(nameText, valueText) { throw problem }
+      try take(nameText, valueText)
     }
   }
 

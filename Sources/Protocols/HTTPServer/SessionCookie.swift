@@ -26,10 +26,11 @@ enum SessionCookie {
         .badRequest, "The token has \(token.count) bytes. Browsers store cookies of up to \(maximumBytes) bytes.")
     }
     var stream: UInt64?
-    try request.parameters { name, value in
+    try request.parameters { name, value throws(Problem) in
       stream = name == "stream" ? UInt64(value) : nil
-      return stream == nil
-        ? Problem(.badRequest, "The only parameter is 'stream', with the value from the event 'auth-expires'.") : nil
+      if stream == nil {
+        throw Problem(.badRequest, "The only parameter is 'stream', with the value from the event 'auth-expires'.")
+      }
     }
     if let stream { edge.node.replaceToken(ofStream: stream, by: token) }
     send(

@@ -41,13 +41,10 @@ extension MQTTSession {
 
   /// Presents the grants in the user properties of CONNECT or SUBSCRIBE. One that is refused costs only the
   /// subscription to its topic.
-  func presentGrants(in properties: MQTTProperties, _ client: Client) -> Problem? {
+  func presentGrants(in properties: MQTTProperties, _ client: Client) throws(Problem) {
     let lists = properties.userProperties(named: "tidings-grant")
-    guard !lists.isEmpty else { return nil }
-    do { try edge.grants.present(list: Bytes(joining: lists.flatMap { [$0, Bytes(",")] }), for: client) } catch {
-      return error
-    }
-    return nil
+    guard !lists.isEmpty else { return }
+    try edge.grants.present(list: Bytes(joining: lists.flatMap { [$0, Bytes(",")] }), for: client)
   }
 
   func presentGrants(published request: MQTTPublishRequest, _ client: Client) {

@@ -80,8 +80,8 @@ extension MQTTService {
     if payload.count > edge.clusterSettings.maximumMessage {
       return (.quotaExceeded, "A message can have at most \(edge.clusterSettings.maximumMessage) bytes.")
     }
-    if let problem = EventType.problem(facts.type.bytes) {
-      return (.implementationSpecificError, "tidings-event: \(problem)")
+    do { try EventType.check(facts.type.bytes) } catch {
+      return (.implementationSpecificError, "tidings-event: \(error.detail)")
     }
     if facts.key.count > RequestLimits.keyLength {
       return (.implementationSpecificError, "tidings-key can have at most \(RequestLimits.keyLength) bytes.")

@@ -51,7 +51,8 @@ extension MQTTSession: Subscriber {
       let codes = request.subscriptions.map { _ in MQTTReasonCode.quotaExceeded }
       return withChannel(client) { $0.subscribed(request.ticket, codes, error.detail, at: edge.runningTime, into: &$1) }
     }
-    let grantProblem = presentGrants(in: request.properties, client)
+    var grantProblem: Problem?
+    do { try presentGrants(in: request.properties, client) } catch { grantProblem = error }
     var codes: [MQTTReasonCode] = []
     let set = client.subscriptions
     var accepted = set.makeRequest()

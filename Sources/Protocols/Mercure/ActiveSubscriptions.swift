@@ -23,13 +23,15 @@ final class ActiveSubscriptions: TopicHolder {
   }
 
   /// Calls `then` when all nodes list the subscriptions, because a page asks for the list as soon as its stream opens.
-  func add(_ selectors: SelectorList, of caller: Caller, _ client: Client, then: @escaping (Problem?) -> Void) {
-    guard caller.hub.tracksSubscriptions else { return then(nil) }
+  func add(
+    _ selectors: SelectorList, of caller: Caller, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
+  ) {
+    guard caller.hub.tracksSubscriptions else { return then(.success(())) }
     let payloads = selectors.all.map { caller.claims.payload(for: $0) ?? Bytes() }
     guard payloads.reduce(0, { $0 + $1.count }) <= MercureLimits.payloadBytes else {
       let detail =
         "The token's payload is kept for each selector, up to \(MercureLimits.payloadBytes) bytes in all. Use fewer selectors."
-      return then(Problem(.badRequest, detail))
+      return then(.failure(Problem(.badRequest, detail)))
     }
     let subscriber = EventID.makeUUID(client.context)
     do throws(Problem) {
@@ -40,8 +42,8 @@ final class ActiveSubscriptions: TopicHolder {
         try rosters.enter(entry, client)
         entries[client.key, default: []].append(entry)
       }
-    } catch { return then(error) }
-    guard let last = entries[client.key]?.last else { return then(nil) }
+    } catch { return then(.failure(error)) }
+    guard let last = entries[client.key]?.last else { return then(.success(())) }
     rosters.confirm(last.topic, client, then: then)
   }
 

@@ -44,10 +44,10 @@ struct Subscribing {
   }
 
   private func enter(_ subscriptions: ActiveSubscriptions, startingAfter offset: Offset?) {
-    subscriptions.add(interest.selectors, of: caller, request.client) { refusal in
+    subscriptions.add(interest.selectors, of: caller, request.client) { result in
       guard request.isWaiting else { return }
       do throws(Problem) {
-        if let refusal { throw refusal }
+        try result.get()
         try begin(after: offset)
       } catch {
         subscriptions.clientEnded(request.client)

@@ -33,7 +33,7 @@ struct Update {
     retry = form["retry"]
     id = form["id"]
     for topic in named where !topics.contains(topic) { topics.append(topic) }
-    if let problem = EventType.problem(type.bytes) { throw Problem(.badRequest, problem) }
+    try EventType.check(type.bytes)
     guard type != Self.reservedType else { throw Problem(.badRequest, "The type 'mercure' is reserved for the hub.") }
     if let retry, !Self.isDelay(retry.bytes) { throw Problem(.badRequest, "'retry' must be a number of milliseconds.") }
     if let id, !EventID.isOfPublisher(id.bytes) { throw Problem(.badRequest, EventID.rule) }

@@ -61,7 +61,7 @@ struct ChannelEvent {
       throw Problem(.badRequest, "Events that begin with pusher: or pusher_internal: are reserved.")
     }
     let type = Bytes(name)
-    if let detail = EventType.problem(type.bytes) { throw Problem(.badRequest, detail) }
+    try EventType.check(type.bytes)
     guard data.count <= PusherLimits.dataBytes || application.allowsLargeEvents else {
       throw Problem(
         .contentTooLarge,

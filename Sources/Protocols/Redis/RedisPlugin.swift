@@ -12,9 +12,10 @@ public struct RedisPlugin: Plugin {
     "redis-prefix", "TEXT", .text, default: "@redis/",
     "what precedes a Redis channel in its topic; with 'none', Redis clients reach all topics, but channels have no common order",
     mustAgree: true,
-    check: { text in
-      guard text != "none", !ChannelPrefix.isValid(text) else { return nil }
-      return "write 'none', or @NAME/ with up to \(ChannelPrefix.nameLength) letters, digits, '-', '_' and '.'"
+    check: { text throws(TextParseError) in
+      guard text != "none", !ChannelPrefix.isValid(text) else { return }
+      throw TextParseError(
+        "write 'none', or @NAME/ with up to \(ChannelPrefix.nameLength) letters, digits, '-', '_' and '.'")
     })
   private static let messageOption = Option(
     "redis-max-message", "SIZE", .size(1024...64 << 20), default: "16MiB, or --max-message if larger",

@@ -79,10 +79,10 @@ final class WebSocketService {
 
   private static func wantsBinary(_ request: Request) throws(Problem) -> Bool {
     var isWanted = false
-    try request.parameters { name, value in
-      guard name == "binary" else { return nil }
+    try request.parameters { name, value throws(Problem) in
+      guard name == "binary" else { return }
       isWanted = value == "true"
-      return isWanted || value == "false" ? nil : Problem(.badRequest, "binary must be 'true' or 'false'.")
+      guard isWanted || value == "false" else { throw Problem(.badRequest, "binary must be 'true' or 'false'.") }
     }
     return isWanted
   }

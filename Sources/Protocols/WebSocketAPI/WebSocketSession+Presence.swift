@@ -44,10 +44,11 @@ extension WebSocketSession {
       }
     }
     let name = options.name(of: client) ?? Bytes()
-    service.presence.apply(options, client) { [self] refusal in
-      if let refusal {
+    service.presence.apply(options, client) { [self] result in
+      if case .failure(let problem) = result {
         return sendError(
-          client, OperationError(code: "presence-full", detail: refusal, refusal: .limit), id: id, reference: reference)
+          client, OperationError(code: "presence-full", detail: problem.detail, refusal: .limit), id: id,
+          reference: reference)
       }
       send("entered", id: id, reference: reference, client) { json in
         json.member("topic", text: topic.bytes)

@@ -30,7 +30,8 @@ extension WebSocketSession: Subscriber {
           guard element.kind == .string else {
             return refuse(Problem(.badRequest, "'\(name)' must be an array of strings."))
           }
-          if let problem = parameters.apply(name, try JSONText.string(text, element.range)) { return refuse(problem) }
+          let value = try JSONText.string(text, element.range)
+          do { try parameters.apply(name, value) } catch { return refuse(error) }
         }
         continue
       }
@@ -41,7 +42,7 @@ extension WebSocketSession: Subscriber {
       case .null: continue
       default: return refuse(Problem(.badRequest, "'\(name.prefix(64))' must not be an array or an object."))
       }
-      if let problem = parameters.apply(name, value) { return refuse(problem) }
+      do { try parameters.apply(name, value) } catch { return refuse(error) }
     }
     if !parameters.presence.isEmpty { return refuse(Problem(.badRequest, ReadParameters.presenceElsewhere)) }
     guard let id, !id.isEmpty else {
@@ -59,7 +60,7 @@ extension WebSocketSession: Subscriber {
         return join(options, id, client)
       }
     } catch { return refuse(error) }
-    if let problem = parameters.resolveStart(lastEventID: nil, now: edge.wallTime) { return refuse(problem) }
+    do { try parameters.resolveStart(lastEventID: nil, now: edge.wallTime) } catch { return refuse(error) }
     if let consumer = parameters.consumer { return subscribe(as: consumer, parameters, id, client) }
     subscribe(to: parameters.query, id, advancing: nil, client)
   }

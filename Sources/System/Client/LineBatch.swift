@@ -31,7 +31,7 @@ struct LineBatch: ~Copyable {
 
   mutating func add(_ line: UnsafeRawBufferPointer, number: Int) -> AddResult {
     guard lineNumbers.count < LineBatch.maximumLines else { return .full }
-    if let reason = options.validationError(for: line.bytes) { return .invalid(reason) }
+    do { try options.check(line.bytes) } catch { return .invalid(error.description) }
     let previousCount = body.count
     if options.linesAreEvents {
       guard append(event: line, number) else { return .invalid("not an event: an event is a JSON object with a topic") }

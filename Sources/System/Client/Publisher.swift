@@ -35,11 +35,11 @@ public struct PublishOptions: Sendable {
   /// Whether payloads are JSON values.
   public var isJSON: Bool { PublishOptions.isJSON(contentType) }
 
-  /// Returns why `payload` is not valid for `contentType`, or nil if it is valid.
-  public func validationError(for payload: RawSpan) -> String? {
-    guard isJSON || linesAreEvents, let error = JSONValidator.validate(payload) else { return nil }
+  /// Throws unless `payload` is valid for `contentType`.
+  public func check(_ payload: RawSpan) throws(TextParseError) {
+    guard isJSON || linesAreEvents, let error = JSONValidator.validate(payload) else { return }
     let line = error.line > 1 ? "line \(error.line), " : ""
-    return "not JSON at \(line)column \(error.column): \(error.explanation)"
+    throw TextParseError("not JSON at \(line)column \(error.column): \(error.explanation)")
   }
 
   /// In a batch, they apply to each message.

@@ -186,10 +186,10 @@ public final class SubscriberCountService {
     listings.list(listing, client, convert: name, limit: Self.limitOfListing, then: then)
   }
 
-  private static func limitOfListing(count: Int, bytes: Int) -> Problem? {
-    guard count > PresenceLimits.listedNames || bytes > PresenceLimits.listedBytes else { return nil }
+  private static func limitOfListing(count: Int, bytes: Int) throws(Problem) {
+    guard count > PresenceLimits.listedNames || bytes > PresenceLimits.listedBytes else { return }
     let limit = "\(PresenceLimits.listedNames) names and \(ByteSize.text(PresenceLimits.listedBytes))"
-    return Problem(.contentTooLarge, "A listing can have at most \(limit). Use a pattern that matches fewer channels.")
+    throw Problem(.contentTooLarge, "A listing can have at most \(limit). Use a pattern that matches fewer channels.")
   }
 
   /// Returns the number of distinct patterns that have subscribers, as far as the client may subscribe to them.

@@ -11,9 +11,9 @@ final class Listings {
     let client: Client
     let owner: Owner
     let listing: Listing
-    /// Returns a problem if the result has become too large.
-    let add: ([HoldingSummary]) -> Problem?
-    let finish: (Problem?) -> Void
+    /// Throws if the result has become too large.
+    let add: ([HoldingSummary]) throws(Problem) -> Void
+    let finish: (Result<Void, Problem>) -> Void
     var shard = 0
     /// It is valid only with that number of shards, because after a split the same leader has its rows in another order.
     var next: (page: Listing, shardCount: Int)?
@@ -29,22 +29,23 @@ final class Listings {
   /// `convert` runs with each page. `limit` gets the number of the items so far, and the bytes of their names.
   func list<Item>(
     _ listing: Listing, _ client: Client, convert: @escaping (HoldingSummary) -> Item?,
-    limit: @escaping (_ count: Int, _ bytes: Int) -> Problem?, then: @escaping (Result<[Item], Problem>) -> Void
+    limit: @escaping (_ count: Int, _ bytes: Int) throws(Problem) -> Void,
+    then: @escaping (Result<[Item], Problem>) -> Void
   ) {
     var items: [Item] = []
     var bytes = 0
     // Pages can repeat a row.
     var known = ByteKeyTable<Bool>()
-    let collector = Collector(client: client, owner: client.owner, listing: listing) { found in
+    let collector = Collector(client: client, owner: client.owner, listing: listing) { found throws(Problem) in
       for summary in found where known[summary.row] == nil {
         guard let item = convert(summary) else { continue }
         known[summary.row] = true
         items.append(item)
         bytes += summary.row.name.count
       }
-      return limit(items.count, bytes)
-    } finish: { problem in
-      if !client.isClosed { then(problem.map { .failure($0) } ?? .success(items)) }
+      try limit(items.count, bytes)
+    } finish: { result in
+      if !client.isClosed { then(result.map { items }) }
     }
     guard var line = waiting.removeValue(forKey: collector.owner) else {
       waiting[collector.owner] = Queue()
@@ -76,21 +77,21 @@ final class Listings {
       let problem = Problem(counting: answer.result.refusal ?? .unknownOutcome)
       // The others would each wait for the same error.
       var line = waiting.removeValue(forKey: collector.owner) ?? Queue()
-      collector.finish(problem)
-      while !line.isEmpty { line.removeFirst().finish(problem) }
+      collector.finish(.failure(problem))
+      while !line.isEmpty { line.removeFirst().finish(.failure(problem)) }
       return
     }
-    let problem = collector.add(found)
+    let result = Result { () throws(Problem) in try collector.add(found) }
     collector.next = next.map { ($0, collector.next?.shardCount ?? 0) }
     if next == nil { collector.shard += 1 }
     // Every shard has all patterns. A split moves rows only to a higher shard, so none is missed.
     let shardCount = collector.listing.kind == .pattern ? 1 : edge.shardMap.count
-    if problem == nil, !collector.client.isClosed, collector.shard < shardCount { return askForPage(collector) }
+    if case .success = result, !collector.client.isClosed, collector.shard < shardCount { return askForPage(collector) }
     if var line = waiting.removeValue(forKey: collector.owner), !line.isEmpty {
       askForPage(line.removeFirst())
       waiting[collector.owner] = line
     }
-    collector.finish(problem)
+    collector.finish(result)
   }
 }
 

@@ -18,46 +18,38 @@ public struct PresenceOptions {
   /// The name under which the client enters: the one that it has chosen, or else that of its user.
   public func name(of client: Client) -> Bytes? { memberID ?? client.access.publicName }
 
-  public mutating func addTopicToEnter(_ text: String) -> Problem? {
-    PresenceOptions.add(text, to: &topicsToEnter, "enter")
+  public mutating func addTopicToEnter(_ text: String) throws(Problem) {
+    try PresenceOptions.add(text, to: &topicsToEnter, "enter")
   }
 
-  public mutating func addTopicToWatch(_ text: String) -> Problem? {
-    PresenceOptions.add(text, to: &topicsToWatch, "presence")
+  public mutating func addTopicToWatch(_ text: String) throws(Problem) {
+    try PresenceOptions.add(text, to: &topicsToWatch, "presence")
   }
 
-  private static func add(_ text: String, to topics: inout [Topic], _ name: String) -> Problem? {
-    do throws(TopicError) {
-      let topic = try Topic(text)
-      if topics.contains(topic) { return nil }
-      guard topics.count < PresenceLimits.connectionTopics else {
-        return Problem(
-          .badRequest, "A connection can use \(name) for at most \(PresenceLimits.connectionTopics) topics.")
-      }
-      topics.append(topic)
-      return nil
-    } catch { return Problem(.badRequest, "\(name): \(error.description).") }
-  }
-
-  public mutating func setMemberID(_ text: String) -> Problem? {
-    guard let id = PresenceOptions.parseID(text) else { return Problem(.badRequest, PresenceOptions.idRule("member")) }
-    self.memberID = id
-    return nil
-  }
-
-  public mutating func setMemberData(_ json: RawSpan) -> Problem? {
-    switch PresenceOptions.parseData(json) {
-    case .success(let data): self.memberData = data
-    case .failure(let problem): return problem
+  private static func add(_ text: String, to topics: inout [Topic], _ name: String) throws(Problem) {
+    let topic: Topic
+    do { topic = try Topic(text) } catch { throw Problem(.badRequest, "\(name): \(error.description).") }
+    if topics.contains(topic) { return }
+    guard topics.count < PresenceLimits.connectionTopics else {
+      throw Problem(
+        .badRequest, "A connection can use \(name) for at most \(PresenceLimits.connectionTopics) topics.")
     }
-    return nil
+    topics.append(topic)
   }
 
-  /// Returns a problem if a parameter is missing that another one requires.
-  public var problem: Problem? {
-    if topicsToEnter.isEmpty, memberID != nil { return Problem(.badRequest, "member=NAME requires enter=TOPIC.") }
-    if topicsToEnter.isEmpty, memberData != nil { return Problem(.badRequest, "memberData requires enter=TOPIC.") }
-    return nil
+  public mutating func setMemberID(_ text: String) throws(Problem) {
+    guard let id = PresenceOptions.parseID(text) else { throw Problem(.badRequest, PresenceOptions.idRule("member")) }
+    self.memberID = id
+  }
+
+  public mutating func setMemberData(_ json: RawSpan) throws(Problem) {
+    memberData = try PresenceOptions.parseData(json).get()
+  }
+
+  /// Throws if a parameter is missing that another one requires.
+  public func checkCombination() throws(Problem) {
+    if topicsToEnter.isEmpty, memberID != nil { throw Problem(.badRequest, "member=NAME requires enter=TOPIC.") }
+    if topicsToEnter.isEmpty, memberData != nil { throw Problem(.badRequest, "memberData requires enter=TOPIC.") }
   }
 
   // MARK: Validation for all transports

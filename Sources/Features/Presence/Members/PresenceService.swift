@@ -9,7 +9,7 @@ internal import ShardAPI
 /// Presence of clients on topics, and notifications about it.
 public final class PresenceService: TopicHolder {
   /// Is told that the client has entered a topic, or why it cannot enter or watch it.
-  public typealias Answer = (_ refusal: String?) -> Void
+  public typealias Answer = (Result<Void, Problem>) -> Void
 
   /// The topics that a connection has entered or watches.
   private final class ConnectionPresence {
@@ -257,7 +257,7 @@ public final class PresenceService: TopicHolder {
       }
     } else if !seat.isConfirmed, registry.reporter.isConfirmed(seat.group.holding) {
       seat.isConfirmed = true
-      seat.answer?(nil)
+      seat.answer?(.success(()))
     }
   }
 
@@ -281,7 +281,7 @@ public final class PresenceService: TopicHolder {
       case .shardFull:
         "The shard of '\(seat.topic)' has no room for more members of yours, or for their data. You did not enter the topic."
       }
-    if let answer = seat.answer { return answer(detail) }
+    if let answer = seat.answer { return answer(.failure(Problem(.tooManyRequests, detail))) }
     let notice = Notice("presence") { json in
       json.member("topic", text: seat.topic.bytes)
       json.member("code", "presence-full")

@@ -46,20 +46,22 @@ public final class RosterService {
   public func leave(_ row: Holding) { reporter.change(row, by: -1) }
 
   /// Calls `then`, possibly at once, when lists on all nodes contain the rows that this event loop has in the topic.
-  public func confirm(_ topic: Topic, _ client: Client, then: @escaping (Problem?) -> Void) {
+  public func confirm(_ topic: Topic, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void) {
     confirm(Filter(topic), until: edge.now + Self.patience, client, then)
   }
 
-  private func confirm(_ filter: Filter, until end: Instant, _ client: Client, _ then: @escaping (Problem?) -> Void) {
+  private func confirm(
+    _ filter: Filter, until end: Instant, _ client: Client, _ then: @escaping (Result<Void, Problem>) -> Void
+  ) {
     let isWaiting = reporter.awaitConfirmation(from: { $0.shards(of: filter) }) { [self] error in
       guard !client.isClosed else { return }
       // After an election, one answer can confirm the rows of a crowd.
       client.runInTurn { [self] in
-        guard let error else { return then(nil) }
-        if edge.now < end { confirm(filter, until: end, client, then) } else { then(Problem(error)) }
+        guard let error else { return then(.success(())) }
+        if edge.now < end { confirm(filter, until: end, client, then) } else { then(.failure(Problem(error))) }
       }
     }
-    if !isWaiting { then(nil) }
+    if !isWaiting { then(.success(())) }
   }
 
   // MARK: Questions
@@ -83,8 +85,8 @@ public final class RosterService {
     _ filter: Filter, _ operation: RosterOperation, _ client: Client, while isWanted: @escaping () -> Bool,
     _ then: @escaping (Result<Roster, Problem>) -> Void
   ) {
-    confirm(filter, until: edge.now + Self.patience, client) { [self] problem in
-      if let problem { return then(.failure(problem)) }
+    confirm(filter, until: edge.now + Self.patience, client) { [self] confirmation in
+      if case .failure(let problem) = confirmation { return then(.failure(problem)) }
       // A page that unsubscribes at once has dropped its grant. Asking now would record a refusal that it has not earned.
       guard isWanted() else { return then(.failure(Problem(.gone, "The subscription has ended."))) }
       let shards = edge.shardMap.shards(of: filter)
@@ -128,8 +130,8 @@ public final class RosterService {
     prefix: Bytes, _ client: Client, convert: @escaping (HoldingSummary) -> Item?,
     then: @escaping (Result<[Item], Problem>) -> Void
   ) {
-    let limit = { (count: Int, bytes: Int) in
-      count * PresenceLimits.listedRowBytes + bytes > PresenceLimits.rosterBytes ? Self.tooLarge : nil
+    let limit = { (count: Int, bytes: Int) throws(Problem) in
+      if count * PresenceLimits.listedRowBytes + bytes > PresenceLimits.rosterBytes { throw Self.tooLarge }
     }
     listings.list(Listing(kind: .roster, prefix: prefix), client, convert: convert, limit: limit, then: then)
   }

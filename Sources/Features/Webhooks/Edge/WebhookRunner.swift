@@ -245,12 +245,15 @@ final class WebhookRunner: ClientProtocol {
     let retry = retries.isTroubled(posts[0].lane) ? 1 : 0
     runningRetries += retry
     running = (running.requests + 1, running.posts + posts.count)
-    poster.post(request.body, headers: request.headers) { [self] problem in
+    poster.post(request.body, headers: request.headers) { [self] result in
       guard let client = self.client else { return poster.close() }
       runningRetries -= retry
       running = (running.requests - 1, running.posts - posts.count)
       idlePosters.append((poster, client.context.now))
-      if let problem { failed(posts, problem, sentAt: sentAt, client) } else { accepted(posts, sentAt: sentAt, client) }
+      switch result {
+      case .success: accepted(posts, sentAt: sentAt, client)
+      case .failure(let problem): failed(posts, problem, sentAt: sentAt, client)
+      }
       advance(client)
     }
   }

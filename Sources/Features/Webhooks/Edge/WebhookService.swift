@@ -58,8 +58,10 @@ public final class WebhookService {
     return true
   }
 
-  /// Posts a message once from this node, beside what the webhook is doing. `then` gets the receiver's refusal, or nil.
-  public func post(_ record: Bytes, at position: Position, to webhook: Webhook, then: @escaping (Problem?) -> Void)
+  /// Posts a message once from this node, beside what the webhook is doing.
+  public func post(
+    _ record: Bytes, at position: Position, to webhook: Webhook, then: @escaping (Result<Void, Problem>) -> Void
+  )
     throws(Problem)
   {
     guard repeats < Self.maximumRepeats else {
@@ -73,10 +75,10 @@ public final class WebhookService {
     let request = try posts.request(to: webhook, formats, at: edge.wallTime)
     let poster = edge.node.webPoster(to: webhook.url)
     repeats += 1
-    poster.post(request.body, headers: request.headers) { [self] problem in
+    poster.post(request.body, headers: request.headers) { [self] result in
       repeats -= 1
       poster.close()
-      then(problem)
+      then(result)
     }
   }
 

@@ -28,11 +28,12 @@ final class PostingThread: WebPoster {
     }
   }
 
-  var urlProblem: String? { if case .failure(let error) = server { error.problem } else { nil } }
+  func checkURL() throws(Problem) {
+    if case .failure(let error) = server { throw Problem(.badRequest, "url: \(error.problem).") }
+  }
 
-  func post(_ body: Bytes, headers: [(name: String, value: String)], then: @escaping (Problem?) -> Void) {
-    let ticket = reactor.pendingAnswers.add(
-      { if case .failure(let problem) = $0 { then(problem) } else { then(nil) } }, on: reactor.index)
+  func post(_ body: Bytes, headers: [(name: String, value: String)], then: @escaping (Result<Void, Problem>) -> Void) {
+    let ticket = reactor.pendingAnswers.add({ then($0.map { _ in }) }, on: reactor.index)
     do {
       let queue = try queue ?? start(server.get())
       self.queue = queue

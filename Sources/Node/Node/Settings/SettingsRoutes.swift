@@ -26,7 +26,7 @@ struct SettingsRoutes: Plugin {
       try SettingsChange(SettingsTransaction(request, plan, saves, status), resetsOthers: true).begin()
     }
     http.add([.get, .head], "/v1/cluster/shards", for: .admin) { request throws(Problem) in
-      try request.parameters { name, _ in Problem(unknownParameter: name) }
+      try request.requireNoParameters()
       status.collect { request.respond(json: $0.writeShardMap) }
     }
     http.add([.post], "/v1/cluster/shards", for: .admin) { request throws(Problem) in
@@ -38,7 +38,7 @@ struct SettingsRoutes: Plugin {
   }
 
   private func show(_ request: Request) throws(Problem) {
-    try request.parameters { name, _ in Problem(unknownParameter: name) }
+    try request.requireNoParameters()
     let settings = plan.settings.current
     request.respond(json: { json in
       json.member("version", Int(settings.version))

@@ -30,19 +30,18 @@ final class SettingsTransaction {
     }
   }
 
-  private func readParameter(_ name: String, _ value: String) -> Problem? {
+  private func readParameter(_ name: String, _ value: String) throws(Problem) {
     switch name {
     case "dry-run", "confirm":
-      guard let truth = Bool(value) else { return Problem(.badRequest, "\(name) must be true or false.") }
+      guard let truth = Bool(value) else { throw Problem(.badRequest, "\(name) must be true or false.") }
       if name == "confirm" { isConfirmed = truth } else { isDryRun = truth }
     case "version":
       guard let number = UInt64(value) else {
-        return Problem(.badRequest, "version must be the number that GET /v1/settings shows.")
+        throw Problem(.badRequest, "version must be the number that GET /v1/settings shows.")
       }
       expectedVersion = number
-    default: return Problem(unknownParameter: name)
+    default: throw Problem(unknownParameter: name)
     }
-    return nil
   }
 
   /// Settings that are lost can only be replaced as a whole.

@@ -39,11 +39,3 @@ enum ShownLimits {
   /// The connections of one device, and its sessions.
   static let partsOfDevice = 10
 }
-
-extension Problem {
-  /// Sets a parameter that is `true` or `false`, or returns why that is not possible.
-  static func setting(_ flag: inout Bool?, named name: String, to value: String) -> Problem? {
-    flag = Bool(value)
-    return flag == nil ? Problem(.badRequest, "'\(name)' must be true or false.") : nil
-  }
-}

@@ -10,18 +10,19 @@ enum ClientRoutes {
   static func list(_ request: Request) throws(Problem) {
     var selection = ClientSelection()
     var nodes = Set<String>?.none
-    let query = try ListQuery(request) { name, value in
+    let query = try ListQuery(request) { name, value throws(Problem) in
       switch name {
       case "node": nodes = [value]
       case "transport": selection.transport = Bytes(value)
       case "topic":
         do throws(TopicError) { selection.topic = try Topic(value) } catch {
-          return Problem(.badRequest, "Invalid topic: \(error.description).")
+          throw Problem(.badRequest, "Invalid topic: \(error.description).")
         }
-      case "behind": return .setting(&selection.isBehind, named: name, to: value)
-      default: return selection.apply(name, value)
+      case "behind":
+        selection.isBehind = Bool(value)
+        if selection.isBehind == nil { throw Problem(.badRequest, "'\(name)' must be true or false.") }
+      default: try selection.apply(name, value)
       }
-      return nil
     }
     selection.search = query.search
     let after = try? ClientID(decoding: query.after)
@@ -75,7 +76,7 @@ enum ClientRoutes {
 
   static func disconnectAll(_ request: Request) throws(Problem) {
     var selection = ClientSelection()
-    try request.parameters { selection.apply($0, $1) }
+    try request.parameters { name, value throws(Problem) in try selection.apply(name, value) }
     let subjects = [("user", selection.user), ("client identifier", selection.clientID), ("name", selection.name)]
       .compactMap { kind, text in
         text.map { "\(kind) \($0.text)" }
@@ -107,7 +108,7 @@ enum ClientRoutes {
   }
 
   private static func id(in request: Request) throws(Problem) -> ClientID {
-    try request.parameters { name, _ in Problem(unknownParameter: name) }
+    try request.requireNoParameters()
     guard let id = ClientID(try request.nameAsText()) else {
       throw Problem(.notFound, "This is not the 'id' of a client. To find a client by its name, use /v1/devices/NAME.")
     }
@@ -124,13 +125,12 @@ enum ClientRoutes {
 }
 
 extension ClientSelection {
-  fileprivate mutating func apply(_ parameter: String, _ value: String) -> Problem? {
+  fileprivate mutating func apply(_ parameter: String, _ value: String) throws(Problem) {
     switch parameter {
     case "user": user = Bytes(value)
     case "clientId": clientID = Bytes(value)
     case "name": name = Bytes(value)
-    default: return Problem(unknownParameter: parameter)
+    default: throw Problem(unknownParameter: parameter)
     }
-    return nil
   }
 }

@@ -55,15 +55,15 @@ final class DeviceList {
   init(_ request: Request) throws(Problem) {
     var order: Order? = .name
     var state: State?
-    query = try ListQuery(request) { name, value in
+    query = try ListQuery(request) { name, value throws(Problem) in
       switch name {
       case "sort":
         order = Order(rawValue: value)
-        return order == nil ? Problem(.badRequest, "'sort' must be name, newest or oldest.") : nil
+        if order == nil { throw Problem(.badRequest, "'sort' must be name, newest or oldest.") }
       case "state":
         state = State(rawValue: value)
-        return state == nil ? Problem(.badRequest, "'state' must be online, offline or revoked.") : nil
-      default: return Problem(unknownParameter: name)
+        if state == nil { throw Problem(.badRequest, "'state' must be online, offline or revoked.") }
+      default: throw Problem(unknownParameter: name)
       }
     }
     after = try? Key(decoding: query.after)

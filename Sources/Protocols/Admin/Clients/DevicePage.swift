@@ -57,10 +57,10 @@ final class DevicePage {
 
   init(_ request: Request) throws(Problem) {
     var owner: Owner?
-    try request.parameters { name, value in
-      guard name == "owner" else { return Problem(unknownParameter: name) }
+    try request.parameters { name, value throws(Problem) in
+      guard name == "owner" else { throw Problem(unknownParameter: name) }
       owner = Owner(value)
-      return owner == nil ? .invalidOwner : nil
+      if owner == nil { throw .invalidOwner }
     }
     let name = try request.name()
     guard (1...ListQuery.maximumSearchLength).contains(name.count) else { throw Self.notFound }

@@ -17,7 +17,7 @@ enum TraceRoutes {
 
   private static func start(_ request: Request) throws(Problem) {
     var wanted = TraceRequest(id: request.edge.randomNumber(), started: request.edge.wallTime)
-    try request.parameters { wanted.apply($0, $1) }
+    try request.parameters { name, value throws(Problem) in try wanted.apply(name, value) }
     guard wanted.namesClients || wanted.topic != nil else {
       throw Problem(.badRequest, "Say what to trace: a client, user, address or topic.")
     }
@@ -40,7 +40,7 @@ enum TraceRoutes {
   }
 
   private static func list(_ request: Request) throws(Problem) {
-    try request.parameters { name, _ in Problem(unknownParameter: name) }
+    try request.requireNoParameters()
     ask(.list, request) { answers in
       request.respond(json: { json in
         json.array("items") { json in
@@ -84,7 +84,7 @@ enum TraceRoutes {
   }
 
   private static func remove(_ request: Request) throws(Problem) {
-    try request.parameters { name, _ in Problem(unknownParameter: name) }
+    try request.requireNoParameters()
     ask(.remove(id: try id(in: request)), request) { answers throws(Problem) in
       try onlyTrace(in: answers)
       request.respond(json: { $0.endList(next: nil, missing: answers.missing) })
@@ -116,28 +116,29 @@ enum TraceRoutes {
 }
 
 extension TraceRequest {
-  fileprivate mutating func apply(_ parameter: String, _ value: String) -> Problem? {
+  fileprivate mutating func apply(_ parameter: String, _ value: String) throws(Problem) {
     switch parameter {
     case "client": client = Bytes(value)
     case "user": user = value
     case "address":
       guard AddressRange(value) != nil else {
-        return Problem(.badRequest, "'address' must be an IP address, or a network such as 10.0.0.0/8.")
+        throw Problem(.badRequest, "'address' must be an IP address, or a network such as 10.0.0.0/8.")
       }
       address = value
     case "topic":
       do throws(TopicError) { topic = try Filter(value) } catch {
-        return Problem(.badRequest, "Invalid filter: \(error.description).")
+        throw Problem(.badRequest, "Invalid filter: \(error.description).")
       }
     case "for":
       guard let span = try? TimeSpan(reading: value), (.seconds(1)...TraceLimits.duration).contains(span) else {
-        return Problem(.badRequest, "'for' must be a duration from 1s to \(TraceLimits.duration.text).")
+        throw Problem(.badRequest, "'for' must be a duration from 1s to \(TraceLimits.duration.text).")
       }
       milliseconds = span.milliseconds
-    default: return Problem(unknownParameter: parameter)
+    default: throw Problem(unknownParameter: parameter)
     }
-    return (1...TraceLimits.nameBytes).contains(value.utf8.count)
-      ? nil : Problem(.badRequest, "'\(parameter)' must have 1 to \(TraceLimits.nameBytes) bytes.")
+    guard (1...TraceLimits.nameBytes).contains(value.utf8.count) else {
+      throw Problem(.badRequest, "'\(parameter)' must have 1 to \(TraceLimits.nameBytes) bytes.")
+    }
   }
 
   fileprivate func write(into json: inout JSONBuilder) {

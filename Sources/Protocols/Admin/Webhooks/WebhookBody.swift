@@ -41,19 +41,19 @@ struct WebhookBody {
           "'url' must begin with http:// or https://, and have at most \(Webhook.maximumURLLength) visible ASCII characters."
         )
       }
-      if let reason = edge.node.webPoster(to: text).urlProblem { throw Problem(.badRequest, "url: \(reason).") }
+      try edge.node.webPoster(to: text).checkURL()
       url = text
     case "topics":
       let texts = value.array?.compactMap(\.string) ?? []
       guard texts.count == value.array?.count, (1...Webhook.maximumFilters).contains(texts.count) else {
         throw Problem(.badRequest, "'topics' must be an array of 1 to \(Webhook.maximumFilters) filters.")
       }
-      for text in texts { if let problem = parameters.apply("topic", text) { throw problem } }
+      for text in texts { try parameters.apply("topic", text) }
     case "since", "cursor":
       guard let text = value.string, !text.isEmpty, !exchange(&hasStart, with: true) else {
         throw Problem(.badRequest, "Give either 'since' or 'cursor', as a string.")
       }
-      if let problem = parameters.apply(name, text) { throw problem }
+      try parameters.apply(name, text)
     case "format":
       guard let text = value.string else { throw Problem(.badRequest, "'format' must be a string.") }
       format = text
@@ -117,7 +117,7 @@ struct WebhookBody {
   func query(_ filters: [Filter], at time: WallTime) throws(Problem) -> ReadQuery {
     var parameters = parameters
     parameters.filters = filters
-    if let problem = parameters.resolveStart(lastEventID: nil, now: time) { throw problem }
+    try parameters.resolveStart(lastEventID: nil, now: time)
     if case .remainingValues = parameters.query.start {
       throw Problem(.badRequest, "A webhook cannot start among the current values.")
     }

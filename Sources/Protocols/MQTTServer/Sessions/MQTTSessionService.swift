@@ -172,11 +172,11 @@ extension MQTTSessionService {
     }
     // `resumeSession` names the topics whose grants are refused. For any other problem, another attempt can keep their
     // messages.
-    if let problem = session.presentGrants(in: connect.properties, client), problem.kind != .forbidden,
-      problem.kind != .unauthorized
-    {
-      return rejectConnect(
-        session, client, problem.kind == .unavailable ? .serverBusy : .quotaExceeded, client.recorded(problem).detail)
+    do { try session.presentGrants(in: connect.properties, client) } catch let problem {
+      if problem.kind != .forbidden, problem.kind != .unauthorized {
+        return rejectConnect(
+          session, client, problem.kind == .unavailable ? .serverBusy : .quotaExceeded, client.recorded(problem).detail)
+      }
     }
     let isAssigned = connect.clientIdentifier.isEmpty
     let identifier = isAssigned ? Bytes("tidings-\(edge.randomNumber().hexadecimal)") : connect.clientIdentifier

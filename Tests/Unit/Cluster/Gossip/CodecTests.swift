@@ -164,7 +164,7 @@ struct CodecTests {
     profile.cluster = ClusterID(0xffff_ffff_ffff)
     profile.bootstrapExpect = 7
     profile.isDraining = true
-    #expect(profile.problem == nil)
+    #expect(throws: Never.self) { try profile.checkLengths() }
     let bytes = profile.encodedWithinLimits()
     #expect(bytes.count <= GossipLimits.profile)
     #expect(try MemberProfile(received: bytes) == profile)
@@ -178,7 +178,9 @@ struct CodecTests {
     }
     #expect(try isRefused(newer + [UInt8](repeating: 0, count: GossipLimits.profile)))
     profile.name += "n"
-    #expect(profile.problem == "the node's name is 65 bytes long; the maximum is 64")
+    #expect(throws: TextParseError("the node's name is 65 bytes long; the maximum is 64")) {
+      try profile.checkLengths()
+    }
   }
 
   private func isRefused(_ bytes: [UInt8]) throws -> Bool {

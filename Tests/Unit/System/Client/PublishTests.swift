@@ -194,10 +194,10 @@ struct PublishTests {
     func add(_ text: String) -> LineBatch.AddResult { Bytes(text).withUnsafeBytes { batch.add($0, number: 1) } }
     #expect(add("{\"a\": [1,\t2]}") == .added)
     #expect(add("{oops}") == .invalid("not JSON at column 2: expected a member name in quotes or '}'"))
-    #expect(options.validationError(for: Bytes("{\"a\": 1}").bytes) == nil)
-    #expect(
-      options.validationError(for: Bytes("[1,\n 2,,]").bytes)?.hasPrefix("not JSON at line 2, column 4: ") == true)
-    #expect(PublishOptions(topic: "t").validationError(for: Bytes("{oops}").bytes) == nil)
+    #expect(throws: Never.self) { try options.check(Bytes("{\"a\": 1}").bytes) }
+    let error = #expect(throws: TextParseError.self) { try options.check(Bytes("[1,\n 2,,]").bytes) }
+    #expect(error?.description.hasPrefix("not JSON at line 2, column 4: ") == true)
+    #expect(throws: Never.self) { try PublishOptions(topic: "t").check(Bytes("{oops}").bytes) }
     let encoded = Bytes(copying: batch.body.bytes).text
     #expect(encoded == #"{"topic":"t","type":"e","datacontenttype":"application/json","data":{"a": [1,2]}}"# + "\n")
     #expect(add(" \"text\"") == .added)

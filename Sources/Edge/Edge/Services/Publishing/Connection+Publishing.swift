@@ -37,7 +37,7 @@ extension Connection {
     message.draft.flags.remove(.sender)
     if access.publicName != nil || !message.draft.sender.isEmpty { message.draft.sender = access.sender(on: topic) }
     if message.payload.byteCount > edge.clusterSettings.maximumMessage { try checkLargePayload(of: message) }
-    if let detail = message.problemOfFields { throw refused(message, Problem(.badRequest, detail)) }
+    do { try message.checkFields() } catch { throw refused(message, error) }
   }
 
   @inline(never) private func checkLargePayload(of message: borrowing NewMessage) throws(Problem) {
@@ -106,14 +106,20 @@ extension Connection {
 }
 
 extension NewMessage {
-  /// What is wrong with the parts besides topic and payload, or nil.
-  @inline(__always) fileprivate var problemOfFields: String? {
+  /// Checks the parts besides topic and payload.
+  @inline(__always) fileprivate func checkFields() throws(Problem) {
     if contentType.byteCount > RequestLimits.contentTypeLength {
-      return "A content type can have at most \(RequestLimits.contentTypeLength) bytes."
+      throw Problem(.badRequest, "A content type can have at most \(RequestLimits.contentTypeLength) bytes.")
     }
-    if key.byteCount > RequestLimits.keyLength { return "A key can have at most \(RequestLimits.keyLength) bytes." }
-    if properties.byteCount + draft.addedLength > Int(UInt16.max) { return MessageProperties.tooLarge.detail }
-    guard !type.isEmpty, let problem = EventType.problem(type) else { return nil }
-    return payload.isEmpty && EventType.isAnnouncement(type) ? nil : problem
+    if key.byteCount > RequestLimits.keyLength {
+      throw Problem(.badRequest, "A key can have at most \(RequestLimits.keyLength) bytes.")
+    }
+    if properties.byteCount + draft.addedLength > Int(UInt16.max) {
+      throw Problem(.badRequest, MessageProperties.tooLarge.detail)
+    }
+    guard !type.isEmpty else { return }
+    do { try EventType.check(type) } catch {
+      guard payload.isEmpty, EventType.isAnnouncement(type) else { throw error }
+    }
   }
 }
