@@ -8,9 +8,9 @@ public struct PostgresPlugin: Plugin {
     "postgres-file", "FILE", .text, default: "none", "publish what a PostgreSQL database commits; the file has its URL")
   private static let topics = Option(
     "postgres-topics", "FILTER,…", .list, default: "none", "the topics to which that database may publish"
-  ) { text in
-    text.split(separator: ",").allSatisfy { (try? Filter(String($0))) != nil }
-      ? nil : "write topic filters: orders/#,chat/#"
+  ) { text throws(TextParseError) in
+    let areFilters = text.split(separator: ",").allSatisfy { (try? Filter(String($0))) != nil }
+    guard areFilters else { throw TextParseError("write topic filters: orders/#,chat/#") }
   }
   public static let options = [file, topics]
   public static let optionsTitle = "PostgreSQL"

@@ -51,9 +51,9 @@ extension Request {
   /// The parameters of `/v1/events` are unknown here too: a client that used them would wait for messages that never
   /// arrive.
   public func refuseParametersOfWebSocket(except known: String? = nil) throws(Problem) {
-    try parameters { name, _ in
-      if name == known || name == "access_token" || name == "_" { return nil }
-      return Problem(
+    try parameters { name, _ throws(Problem) in
+      if name == known || name == "access_token" || name == "_" { return }
+      throw Problem(
         .badRequest,
         "Unknown parameter '\(name.prefix(64))'. On a WebSocket, subscribe with messages instead of parameters.")
     }

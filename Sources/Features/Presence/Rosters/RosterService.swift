@@ -2,8 +2,8 @@ public import Core
 public import EdgeKit
 internal import ShardAPI
 
-/// Enters the clients of one event loop in rosters, and asks for the rosters of the cluster. The protocol checks the
-/// permissions.
+/// Enters the clients of one event loop in rosters, and asks for the rosters of the cluster. The protocol checks who
+/// may `enter` and `search`. The edge checks the other questions.
 ///
 /// No result comes for a client that has gone.
 public final class RosterService {

@@ -124,7 +124,7 @@ public struct WebhookAPIPlugin: Plugin {
 
 extension Request {
   fileprivate func webhookName() throws(Problem) -> String {
-    try parameters { name, _ in Problem(unknownParameter: name) }
+    try requireNoParameters()
     let name = try nameAsText()
     guard ReadParameters.isConsumerName(name) else {
       throw Problem(

@@ -76,9 +76,9 @@ extension ClientCommands {
   /// For the protocols of tests, which have no credentials in their input.
   func signIn(as user: String) throws {
     let token = try #require(try TokenSigner(secret: AccessFixture.secret).sign(claims: Bytes("{\"sub\":\"\(user)\"}")))
-    guard case .accepted(let access) = signIn(with: .token(Bytes(token))) else {
+    guard case .accepted(let access) = context.signIns.signIn(self, with: .token(Bytes(token))) else {
       throw Problem(.unauthorized, "The token was not accepted at once.")
     }
-    try use(access)
+    try context.signIns.use(access, for: self)
   }
 }
