@@ -259,6 +259,25 @@ struct ServiceScenarios {
     }
   }
 
+  @Test("A broker whose replicas have failed gets no shards back until its disk has worked for a while")
+  func probationAfterFailure() {
+    scenario(with: {
+      $0.shards = 3
+      $0.publishers = 1
+    }) { cluster in
+      try cluster.require(200, "GET", "/readyz/cluster")
+      let broker = try cluster.requireLeader()
+      func othersLead() -> Bool { (0..<3).allSatisfy { cluster.leader(of: $0).map { $0.machine !== broker } == true } }
+      // The probe does not take this for a failure.
+      broker.disk.faults = [DiskFault(operation: .sync, cause: .noSpace)]
+      try cluster.wait(until: "others lead") { othersLead() }
+      broker.disk.faults = []
+      try cluster.wait(.seconds(40))
+      #expect(othersLead())
+      try cluster.wait(until: "it leads again", within: .seconds(60)) { !othersLead() }
+    }
+  }
+
   @Test("A standalone node whose disk hangs says that publishing is stopped")
   func standalone() {
     scenario(with: { $0.makeStandalone() }) { cluster in

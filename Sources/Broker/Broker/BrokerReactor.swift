@@ -335,6 +335,7 @@ public final class BrokerReactor {
     hosted.map { shard in
       var status = shard.replica.status
       status.diskWait = max(shard.writeWait, shard.readWait)
+      status.hasFailedLately = shard.outage != nil
       if withGauges { status.gauges = shard.replica.gauges }
       return status
     }

@@ -54,6 +54,8 @@ public struct ReplicaStatus: Sendable, Equatable {
   /// For how long the disk has completed none of the replica's pending writes, or none of its pending reads. The owner
   /// of the replica measures it.
   public var diskWait = TimeSpan.zero
+  /// Whether the disk has recently failed for this replica, or for the one that it replaces. The owner knows that, too.
+  public var hasFailedLately = false
   public var counters: ReplicaCounters
   /// When the last check of all files ended. Before the first one, when the replica was opened.
   public var checkedAt = Instant.zero

@@ -43,6 +43,10 @@ public struct Handicap: Hashable, Comparable, Sendable {
   /// See `PauseWatch`. This keeps shards away, but causes no hand-over: elections take the shards from a broker whose
   /// pauses matter.
   public var keepsPausing = false
+  /// The disk has recently failed for a replica. If it only cannot create files, for example, the probe passes and the
+  /// replica opens again. Balancing would then return the shard to it, and each new segment would cost an election.
+  /// This too only keeps shards away.
+  public var hasFailedLately = false
 
   public init() {}
 
@@ -50,7 +54,7 @@ public struct Handicap: Hashable, Comparable, Sendable {
 
   /// The worst comes first: a bad disk cannot even save a vote, and a slow one still serves everybody.
   private var rank: (Int, Int, Int, Int) {
-    (hasBadDisk ? 1 : 0, unreachedBy, hasSlowDisk ? 1 : 0, keepsPausing ? 1 : 0)
+    (hasBadDisk ? 1 : 0, unreachedBy, hasSlowDisk ? 1 : 0, keepsPausing || hasFailedLately ? 1 : 0)
   }
 }
 

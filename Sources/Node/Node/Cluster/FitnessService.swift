@@ -47,6 +47,7 @@ final class FitnessService {
   private var probedAt: RunningInstant
   /// What the shards have found, although the probe may work.
   private var shardProblem: (disk: BrokerFitness.Disk, text: String)?
+  private var hasFailedLately = false
   private var isSlow = false
   private var repairedProblem: String?
   private var unservedSince: Instant?
@@ -87,6 +88,7 @@ final class FitnessService {
   }
 
   func observe(_ shards: [ReplicaStatus]) {
+    hasFailedLately = shards.contains(where: \.hasFailedLately)
     let limit = hangLimit(atLeast: Self.shardLimit, sharers: shards.count)
     if shards.contains(where: { $0.diskWait > limit }) {
       shardProblem = (.hangs, "hangs: reads or writes of a shard do not end")
@@ -183,6 +185,7 @@ final class FitnessService {
   private func reportHandicap() {
     var handicap = judge.handicap
     handicap.keepsPausing = pauses.keepsPausing
+    handicap.hasFailedLately = hasFailedLately
     let before = exchange(&own.reported.handicap, with: handicap)
     if handicap != before { plan.sharedState.statusChanged() }
     guard handicap.keepsPausing, !before.keepsPausing else { return }

@@ -101,6 +101,7 @@ extension BrokerFitness {
     fitness.handicap.unreachedBy = c.number(handicap.unreachedBy, atMost: unlimited)
     fitness.handicap.hasSlowDisk = c.flag(handicap.hasSlowDisk)
     fitness.handicap.keepsPausing = c.flag(handicap.keepsPausing)
+    fitness.handicap.hasFailedLately = c.flag(handicap.hasFailedLately)
     return fitness
   }
 }
