@@ -8,6 +8,8 @@ import unittest
 from harness.cluster import Cluster
 from harness.node import BINARY, Node, until
 from harness.small_disk import SmallDisk
+from harness.splitting import set_rules, split
+from harness.stored import read
 
 MESSAGE = b"x" * 200_000
 SMALL = ("--shards", "2", "--reactors", "1")
@@ -63,6 +65,33 @@ class StandaloneTests(unittest.TestCase):
             until(lambda: publish(node) == 507, 10, "a refusal")
             wait_for_space(node)
 
+    def test_rule(self):
+        """A new rule frees a disk that has no free byte, although messages that stay lie between those that go"""
+        with SmallDisk(40) as disk, Node(*SMALL, data=disk.data) as node:
+            for number in range(60):
+                node.publish(f"kept/{number}", "1")
+                self.assertEqual(publish(node, f"old/{number}"), 200)
+            disk.fill()
+            until(lambda: publish(node) == 507, 10, "a refusal")
+            set_rules(node, "old/#=1s")
+            wait_for_space(node)
+            self.assertEqual(len(read(node, "kept/#")), 60)
+
+    def test_split(self):
+        """A full log can be split on a disk with the proportions of the chart: 16 parts of retention in 25"""
+        with SmallDisk(500) as disk, Node("--shards", "1", "--retention", "320MiB", data=disk.data) as node:
+            for number in range(1800):
+                self.assertEqual(publish(node, f"old/{number}"), 200)
+            split(node, to=8)
+
+            def is_divided():
+                node.publish("during", "1")
+                return log_bytes(node) < 360 << 20
+
+            until(is_divided, 90, "each shard to erase the messages of the others")
+            for number in range(800, 1800, 25):
+                self.assertEqual(len(read(node, f"old/{number}")), 1)
+
     def test_start(self):
         """A node starts on a disk without a free byte, and a smaller retention makes space"""
         # The start after a crash releases the space of the group log, but `memory` has none.
@@ -108,6 +137,15 @@ class ClusterTests(unittest.TestCase):
         delete(edge)
         wait_for_space(edge)
         until(lambda: max(log_bytes(broker) for broker in cluster.brokers) < 4 << 20, 40, "the space to be free")
+
+    def test_rule(self):
+        """A cluster whose disks are all full accepts a new rule, which frees them"""
+        edge = self.cluster(40, 40, 40).edges[0]
+        edge.publish("kept", "1")
+        until(lambda: publish(edge, "old/0") == 507 and publish(edge, "old/0") == 507, 60, "the disks to be full")
+        set_rules(edge, "old/#=1s")
+        wait_for_space(edge)
+        self.assertEqual(len(read(edge, "kept")), 1)
 
     def test_minority(self):
         """One full disk does not stop a cluster. After a deletion, its broker has space and all messages again"""
