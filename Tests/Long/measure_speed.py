@@ -1,6 +1,6 @@
 #!/usr/bin/python3 -B
 """Measures what `tidings-lab bench` cannot measure alone.
-usage: Tests/Long/measure_speed.py latency | tail | idle | access | subscribing | snapshots | silence | loops | replay
+usage: Tests/Long/measure_speed.py latency | kilobytes | idle | access | subscribing | snapshots | silence | loops | replay
 
 This is not a test; docs/operate/performance.md contains the results.
 """
@@ -27,7 +27,6 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
 from harness.bursts import PAYLOAD, connect, receive, subscribe
 from harness.cluster import Cluster
-from harness.faults import FaultyCluster
 from harness.node import LAB, Node, free_port, until
 
 Node.shards = None
@@ -38,8 +37,8 @@ def bench(node, words):
     return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
 
 
-def print_latency(name, node, seconds=10, load="--subs 1 --rate 1000"):
-    times = bench(node, f"fanout {load} --duration {seconds}s")["deliveryMicroseconds"]
+def print_latency(name, node, seconds=10):
+    times = bench(node, f"fanout --subs 1 --rate 1000 --duration {seconds}s")["deliveryMicroseconds"]
     print(f"{name}: " + ", ".join(f"{key} {times[key] / 1000:.2f} ms" for key in ("p50", "p99", "p999", "max")), flush=True)
 
 
@@ -78,13 +77,22 @@ def latency():
             print_latency(f"3 brokers and 2 edges, {durability}", cluster.edges[0])
 
 
-def tail():
-    """The slowest messages of two minutes, through an edge and three brokers, with syncs that are made slower."""
-    with FaultyCluster(edges=1, shards=1) as cluster:
+def kilobytes():
+    """The bytes per second that three nodes store, with messages of 1 kB."""
+    with Cluster(edges=0, shards=1) as cluster:
         wait_balanced(cluster)
-        for milliseconds in (0, 2, 5):
-            cluster.slow_down_syncs(milliseconds)
-            print_latency(f"syncs take {milliseconds} ms more", cluster.edges[0], 120, "--subs 1 --rate 300 --size 16384 --window 256")
+        rate = bench(cluster.brokers[0], "publish --topics 1000 --pubs 16 --window 64 --size 1024 --duration 5s")["publishesPerSecond"]
+        print(f"three nodes: {rate * 1024 / 1e6:.0f} MB per second")
+
+    def write(megabytes):
+        with tempfile.TemporaryFile(buffering=0) as file:
+            block, began = os.urandom(1_000_000), time.monotonic()
+            for _ in range(megabytes):
+                file.write(block)
+                os.fdatasync(file.fileno())
+            return megabytes / (time.monotonic() - began)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        print(f"three bare writers that sync each MB: {min(pool.map(write, [400] * 3)):.0f} MB per second each")
 
 
 def connect_mqtt(port, number, persistent=False):
@@ -280,7 +288,7 @@ def replay():
 
 
 if __name__ == "__main__":
-    measurements = {each.__name__: each for each in (latency, tail, idle, access, subscribing, snapshots, silence, loops, replay)}
+    measurements = {each.__name__: each for each in (latency, kilobytes, idle, access, subscribing, snapshots, silence, loops, replay)}
     if len(sys.argv) != 2 or sys.argv[1] not in measurements:
         sys.exit(__doc__)
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)

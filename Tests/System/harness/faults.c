@@ -16,6 +16,7 @@ enum { MAXIMUM_PORTS = 8 };
 
 struct faults {
   int sync_milliseconds;
+  int syncs_reach_disk;
   int is_frozen;
   int sync_error;
   int cut_ports[MAXIMUM_PORTS];
@@ -42,16 +43,18 @@ static void wait_for_thaw(void) {
   while (faults->is_frozen) usleep(20000);
 }
 
-// A sync only takes its time, so that other users of the real disk add nothing to it. The page cache survives a kill.
-int fsync(int file) {
+// In tests a sync only takes its time, so that other users of the real disk add nothing to it. The page cache survives a kill.
+static int sync_with(long call, int file) {
   wait_for_thaw();
-  usleep(1000 * faults->sync_milliseconds);
+  if (faults->sync_milliseconds) usleep(1000 * faults->sync_milliseconds);
   int error = faults->sync_error;
-  if (error) errno = error;
-  return error ? -1 : 0;
+  if (!error) return faults->syncs_reach_disk ? (int)syscall(call, file) : 0;
+  errno = error;
+  return -1;
 }
 
-int fdatasync(int file) { return fsync(file); }
+int fsync(int file) { return sync_with(SYS_fsync, file); }
+int fdatasync(int file) { return sync_with(SYS_fdatasync, file); }
 
 #define CHANGES_DISK(result, name, parameters, arguments) \
   result name parameters { \

@@ -7,7 +7,7 @@ import subprocess
 from .cluster import Cluster
 
 # The fields of `struct faults`, as indices of its integers.
-SYNC_MILLISECONDS, IS_FROZEN, SYNC_ERROR, CUT_PORTS = 0, 1, 2, 3
+SYNC_MILLISECONDS, SYNCS_REACH_DISK, IS_FROZEN, SYNC_ERROR, CUT_PORTS = range(5)
 MAXIMUM_PORTS = 8
 
 
@@ -30,9 +30,10 @@ class FaultyCluster(Cluster):
             file.seek(4 * field)
             file.write(struct.pack(f"{len(numbers)}i", *numbers))
 
-    def slow_down_syncs(self, milliseconds):
+    def slow_down_syncs(self, milliseconds, reach_disk=False):
         for broker in self.brokers:
             self._set(broker, SYNC_MILLISECONDS, milliseconds)
+            self._set(broker, SYNCS_REACH_DISK, reach_disk)
 
     def fail_syncs(self, error):
         """`error` is a number from `errno`, or 0 to end the fault."""
