@@ -24,8 +24,9 @@ public struct JSONArrayReader: ~Escapable {
   }
 
   /// Returns the next element, or nil after the last one. Throws if anything but whitespace follows the array.
+  /// If the element is an object, `visit` gets its members, which saves reading it a second time.
   @_lifetime(self: copy self)
-  public mutating func next() throws(JSONError) -> JSONElement? {
+  public mutating func next(visit: JSONMember.Visitor = { _, _ in }) throws(JSONError) -> JSONElement? {
     at = JSONScanner.skipSpace(bytes, from: at)
     switch state {
     case .after: return nil
@@ -47,7 +48,7 @@ public struct JSONArrayReader: ~Escapable {
     }
     guard at < end else { throw JSONError(.endInsideArray, in: bytes, at: at) }
     let start = at
-    at = try JSONScanner.skipValue(bytes, from: start, depth: 1)
+    at = try JSONScanner.skipValue(bytes, from: start, depth: 1, visit: visit)
     return JSONElement(kind: JSONKind(startingWith: bytes.byte(at: start)), range: start..<at)
   }
 

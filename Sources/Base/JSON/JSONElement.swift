@@ -22,6 +22,9 @@ public struct JSONElement: Hashable, Sendable {
 
 /// A member of an object in the input.
 public struct JSONMember: Hashable, Sendable {
+  /// Gets a member while its object is validated, and whether the value is a string with escapes.
+  public typealias Visitor = (JSONMember, _ isEscaped: Bool) -> Void
+
   /// The range of the name without its quotes. Escapes are not decoded.
   public let name: Range<Int>
   public let nameIsEscaped: Bool

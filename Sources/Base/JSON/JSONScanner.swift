@@ -75,6 +75,33 @@ enum JSONScanner {
     }
   }
 
+  /// Does the same, and shows the members to `visit` if the value is an object.
+  static func skipValue(_ bytes: RawSpan, from start: Int, depth: Int, visit: JSONMember.Visitor) throws(JSONError)
+    -> Int
+  {
+    let count = bytes.byteCount
+    var at = start
+    var separator = UInt8(ascii: "{")
+    while at < count, bytes.byte(at: at) == separator {
+      at = skipSpace(bytes, from: at + 1)
+      guard at < count, bytes.byte(at: at) == UInt8(ascii: "\"") else { break }
+      let name = try scanName(bytes, from: at, expecting: .expectedName)
+      guard name.value < count else { break }
+      let kind = JSONKind(startingWith: bytes.byte(at: name.value))
+      let (end, isEscaped) =
+        if kind == .string { try scanString(bytes, from: name.value) } else {
+          (end: try skipValue(bytes, from: name.value, depth: depth + 1), isEscaped: false)
+        }
+      visit(
+        JSONMember(name: name.content, nameIsEscaped: name.isEscaped, kind: kind, value: name.value..<end), isEscaped)
+      at = skipSpace(bytes, from: end)
+      if at < count, bytes.byte(at: at) == UInt8(ascii: "}") { return at + 1 }
+      separator = UInt8(ascii: ",")
+    }
+    // The value has no members, or a mistake that needs its name.
+    return try skipValue(bytes, from: start, depth: depth)
+  }
+
   /// Returns the offset of the first byte at or after `start` that is not whitespace.
   @inline(__always) static func skipSpace(_ bytes: RawSpan, from start: Int) -> Int {
     var at = start

@@ -11,6 +11,13 @@ public enum JSONValidator {
     }
   }
 
+  /// Makes the same check. If the value is an object, `visit` gets its members.
+  public static func isValid(_ bytes: RawSpan, visit: JSONMember.Visitor) -> Bool {
+    let start = JSONScanner.skipSpace(bytes, from: 0)
+    guard let end = try? JSONScanner.skipValue(bytes, from: start, depth: 0, visit: visit) else { return false }
+    return JSONScanner.skipSpace(bytes, from: end) == bytes.byteCount
+  }
+
   /// Makes the same check, and returns where the value is, without the whitespace around it.
   public static func rangeOfValue(in bytes: RawSpan) throws(JSONError) -> Range<Int> {
     let start = JSONScanner.skipSpace(bytes, from: 0)

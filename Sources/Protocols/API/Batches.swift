@@ -8,8 +8,8 @@ internal import ShardAPI
 /// `POST /v1/publish`: a JSON array of events, or one event per line. Each event is published or fails on its own.
 final class Batch {
   private enum Item {
-    case waiting(topic: Bytes)
-    case published(topic: Bytes, ShardID, Offset, WallTime, isDuplicate: Bool)
+    case waiting(topic: Range<Int>)
+    case published(topic: Range<Int>, ShardID, Offset, WallTime, isDuplicate: Bool)
     case failed(Problem)
   }
 
@@ -19,7 +19,7 @@ final class Batch {
   /// What is needed until all events are published.
   private struct Source {
     let body: Bytes
-    let ranges: [Range<Int>]
+    let events: [BatchEvent]
     let isLines: Bool
     let shared: MessageProperties
     var roomForProperties: Int
@@ -28,6 +28,8 @@ final class Batch {
 
   private let request: Request
   private var items: [Item] = []
+  /// The items point into this. Slices of the body would keep all of it in memory until the last result.
+  private var topics = ByteBuffer()
   /// The events without a result.
   private var remaining: Int
 
@@ -46,26 +48,27 @@ final class Batch {
       type.map {
         MediaType.matches("application/x-ndjson", $0, in: span) || MediaType.matches("application/jsonl", $0, in: span)
       } ?? false
-    let ranges = try events(in: body.bytes, isLines: isLines)
+    let events = try findEvents(in: body.bytes, isLines: isLines)
     let shared = try request.properties()
     // Each record repeats the headers, and the name of an array for each element. So a small request could become
     // records of any size.
     let roomForProperties = body.count + RequestLimits.unansweredBytes
-    guard shared.size * ranges.count <= roomForProperties else { throw propertiesTooLarge }
+    guard shared.size * events.count <= roomForProperties else { throw propertiesTooLarge }
     let source = Source(
-      body: body, ranges: ranges, isLines: isLines, shared: shared, roomForProperties: roomForProperties)
-    try client.admitRequest { Batch(request, count: ranges.count).publishRest(of: source) }
+      body: body, events: events, isLines: isLines, shared: shared, roomForProperties: roomForProperties)
+    try client.admitRequest { Batch(request, count: events.count).publishRest(of: source) }
   }
 
   /// The client's further input waits for the rest, so its next request neither overtakes it nor changes the user.
   private func publishRest(of source: Source) {
     var source = source
     let client = request.client
-    while items.count < source.ranges.count {
+    while items.count < source.events.count {
       publishStep(of: &source)
-      guard items.count < source.ranges.count, client.yieldTurn() else { continue }
+      guard items.count < source.events.count, client.yieldTurn() else { continue }
       if source.memory == nil {
-        client.reserve(source.body.count + source.ranges.count * MemoryLayout<Item>.stride, in: &source.memory)
+        let eventBytes = MemoryLayout<Item>.stride + MemoryLayout<BatchEvent>.stride
+        client.reserve(source.body.count + source.events.count * eventBytes, in: &source.memory)
       }
       let rest = source
       return client.runInTurn { self.publishRest(of: rest) }
@@ -74,11 +77,11 @@ final class Batch {
   }
 
   private func publishStep(of source: inout Source) {
-    let step = items.count..<min(source.ranges.count, items.count + Self.eventsPerStep)
+    let step = items.count..<min(source.events.count, items.count + Self.eventsPerStep)
     let first = request.edge.requestNumbers.reserve(step.count)
     var waiting = 0
-    for (index, range) in source.ranges[step].enumerated() {
-      let item = publishEvent(at: range, of: &source, as: first &+ UInt32(index))
+    for (index, event) in source.events[step].enumerated() {
+      let item = publish(event, of: &source, as: first &+ UInt32(index))
       if case .waiting = item { waiting += 1 } else { remaining -= 1 }
       items.append(item)
     }
@@ -89,19 +92,33 @@ final class Batch {
     }
   }
 
-  private func publishEvent(at range: Range<Int>, of source: inout Source, as number: UInt32) -> Item {
+  private func publish(_ event: BatchEvent, of source: inout Source, as number: UInt32) -> Item {
     let body = source.body
-    switch source.roomForProperties < 0
-      ? .failure(Self.propertiesTooLarge)
-      : EventDraft.decode(body.bytes, range, isLine: source.isLines, defaults: source.shared)
-    {
-    case .failure(let problem):
+    let start = topics.count
+    do throws(Problem) {
+      if source.shared.isEmpty, source.roomForProperties >= 0,
+        try event.publishIfPlain(from: body.bytes, by: request.client, as: number)
+      {
+        topics.append(body.bytes.extracting(event.topic))
+      } else {
+        let draft = try decode(event, of: &source)
+        try draft.publish(by: request.client, as: number)
+        topics.append(draft.topic)
+      }
+    } catch { return .failed(error) }
+    return .waiting(topic: start..<topics.count)
+  }
+
+  private func decode(_ event: BatchEvent, of source: inout Source) throws(Problem) -> EventDraft {
+    let body = source.body
+    do throws(Problem) {
+      guard source.roomForProperties >= 0 else { throw Self.propertiesTooLarge }
+      let draft = try EventDraft.decode(body.bytes, event.range, isLine: source.isLines, defaults: source.shared).get()
+      source.roomForProperties -= draft.properties.size
+      return draft
+    } catch {
       request.edge.counters.publishErrors += 1
-      return .failed(request.client.recorded(problem))
-    case .success(let event):
-      source.roomForProperties -= event.properties.size
-      do throws(Problem) { try event.publish(by: request.client, as: number) } catch { return .failed(error) }
-      return .waiting(topic: event.topic)
+      throw request.client.recorded(error)
     }
   }
 
@@ -109,30 +126,34 @@ final class Batch {
     Problem(.contentTooLarge, "The properties of this batch are too large in total. Split it.")
   }
 
-  /// Finds the events in the body.
-  private static func events(in body: RawSpan, isLines: Bool) throws(Problem) -> [Range<Int>] {
-    var ranges: [Range<Int>] = []
-    if isLines {
-      var lines = JSONLinesReader(body)
-      while ranges.count <= RequestLimits.batch, let line = lines.next() { ranges.append(line.range) }
-    } else {
-      if let error = JSONValidator.validate(body) {
-        throw Problem(.badRequest, "The body is not JSON: \(error.description).")
-      }
-      let first = body.withUnsafeBytes { $0.first { $0 > 0x20 } }
-      if first == UInt8(ascii: "{") { return [0..<body.byteCount] }
-      guard first == UInt8(ascii: "[") else {
-        throw Problem(.badRequest, "The body must be a JSON array, or one event per line as application/x-ndjson.")
-      }
-      do throws(JSONError) {
+  private static func findEvents(in body: RawSpan, isLines: Bool) throws(Problem) -> [BatchEvent] {
+    var events: [BatchEvent] = []
+    let first = body.withUnsafeBytes { $0.first { $0 > 0x20 } }
+    do throws(JSONError) {
+      if isLines {
+        var lines = JSONLinesReader(body)
+        while events.count <= RequestLimits.batch, let line = lines.next() {
+          events.append(BatchEvent(line: line.range, of: body))
+        }
+      } else if first == UInt8(ascii: "[") {
         var elements = JSONArrayReader(body)
-        while ranges.count <= RequestLimits.batch, let element = try elements.next() { ranges.append(element.range) }
-      } catch { throw Problem(.badRequest, "The body is not JSON: \(error.description).") }
+        while events.count <= RequestLimits.batch {
+          var event = BatchEvent()
+          guard let element = try elements.next(visit: { event.add($0, isEscaped: $1, in: body) }) else { break }
+          event.range = element.range
+          events.append(event)
+        }
+      } else {
+        events = [BatchEvent(range: try JSONValidator.rangeOfValue(in: body))]
+      }
+    } catch { throw Problem(.badRequest, "The body is not JSON: \(error.description).") }
+    guard isLines || first == UInt8(ascii: "[") || first == UInt8(ascii: "{") else {
+      throw Problem(.badRequest, "The body must be a JSON array, or one event per line as application/x-ndjson.")
     }
-    guard ranges.count <= RequestLimits.batch else {
+    guard events.count <= RequestLimits.batch else {
       throw Problem(.contentTooLarge, "A batch can have at most \(RequestLimits.batch) messages. Split it.")
     }
-    return ranges
+    return events
   }
 
   /// Handles the result of one message. Returns false if it has one already.
@@ -160,6 +181,7 @@ final class Batch {
   /// the errors.
   private func respond() {
     var failures = 0
+    let topics = topics.withUnsafeBytes { Bytes(copying: $0) }
     let renderer = request.edge.renderer
     let body = Bytes.object { json in
       json.array("results") { json in
@@ -168,7 +190,8 @@ final class Batch {
           case .waiting: preconditionFailure("a batch finished before all of its messages")
           case .published(let topic, let shard, let offset, let time, let isDuplicate):
             json.value(nil) { buffer in
-              renderer.appendPublished(topic.bytes, shard, offset, time, isDuplicate: isDuplicate, into: &buffer)
+              renderer.appendPublished(
+                topics.bytes.extracting(topic), shard, offset, time, isDuplicate: isDuplicate, into: &buffer)
             }
           case .failed(let problem):
             failures += 1

@@ -7,7 +7,7 @@ import sys
 import tempfile
 import unittest
 
-from harness.bursts import BURST, PAYLOAD, connect, http, mqtt, receive, subscribe
+from harness.bursts import BURST, PAYLOAD, batch, connect, http, mqtt, receive, subscribe
 from harness.mqtt import wire
 from harness.node import Node, free_port
 from harness.websocket import WebSocket
@@ -80,6 +80,11 @@ class Allocations(unittest.TestCase):
         count = self.node.allocations(http(self.node, [f"each/{number}" for number in range(BURST)]))
         print(f"  allocations for {BURST} publishes to 16 shards: {count:.0f}")
         self.assertLess(count, 16 * 10)
+
+    def test_plain_events(self):
+        """The plain events of a batch are not copied one by one"""
+        few, many = (self.node.allocations(batch(self.node, ["one"] * count)) for count in (BURST, 2 * BURST))
+        self.assertLess(many - few, BURST)
 
     def test_publishes(self):
         """Publishes that arrive together share their allocations"""

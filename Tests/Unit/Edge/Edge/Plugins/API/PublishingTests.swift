@@ -94,6 +94,27 @@ struct PublishingTests {
     #expect(record.payload.elementsEqual([0xff, 0xff]) && record.flags == [.retain])
   }
 
+  @Test(
+    "A plain event of a batch is stored or refused like one that is decoded",
+    arguments: [
+      #""data":"é""#, #""data":"""#, #""data" : {"a":"\n"} "#, #""data":"a\nb""#, #""type":"t","data":null"#,
+      #""data":1,"data":2"#, #""type":"tidings.x","data":1"#, #""key":1,"data":1"#,
+    ], [false, true])
+  func plainEvents(members: String, isLine: Bool) throws {
+    func records(adding member: String) throws -> [String] {
+      let harness = try EdgeHarness()
+      let event = "{\"topic\":\"p\",\(members)\(member)}"
+      let type = isLine ? "application/x-ndjson" : "application/json"
+      let client = try harness.connect(
+        sending: post("/v1/publish", isLine ? "\n " + event : "[\(event)]", "Content-Type: \(type)"))
+      #expect(client.responses().first?.status == 200)
+      return harness.shard(of: "p").log.map {
+        "\($0.view.flags) \([$0.view.type, $0.view.contentType, $0.view.payload].map { Array($0) })"
+      }
+    }
+    #expect(try records(adding: "") == records(adding: ",\"retain\":false"))
+  }
+
   @Test("A batch is discarded after its client has disconnected and its messages have been published")
   func batchOfClosedConnection() throws {
     let harness = try EdgeHarness()
