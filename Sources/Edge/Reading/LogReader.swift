@@ -3,16 +3,26 @@ public import ShardAPI
 
 /// Reads messages for one client at the client's own pace.
 ///
+/// A client that returns after an hour is far behind, and may read slowly. A queue of its messages would grow without
+/// limit, so the edge keeps only cursors, and fetches the next messages when the client has space. After an edge has
+/// failed, thousands of clients return at once, and have missed only seconds. They would flood the shards with reads,
+/// so the reader uses what the feeds have pushed recently if that goes back far enough.
+///
+/// The connection can break after any message, and the client then resumes from the positions that it has seen. So
+/// **no message may be delivered whose position covers one that the client still lacks**. That is simple for one
+/// subscription in one shard. Most of the reader exists because a client can have several subscriptions with different
+/// starts, and because the halves of a split shard share their old positions.
+///
+/// The reader advances in rounds, and each asks the same three questions:
+///
 /// ```
-///   pages ──▶ receive ─┐                  ┌─▶ send(Read)
-///   feeds, space ─▶ advance ─▶ LogReader ─┼─▶ deliver, deliverCurrent, report, announceStart
-///                                         └─▶ Outcome
+///   ReadSchedule ──────────▶ SourceFinder ────────────────▶ Delivery ─────▶ client
+///   Which cursors are next?  Where are their messages?  │   Which does the client accept?
+///                                                       └─▶ PendingReads ─▶ shards ─▶ receive
 /// ```
 ///
-/// It reads from the recently pushed messages if they go back far enough, and from the shards otherwise, and only as
-/// much as the client accepts. It has no clock and no connection: it only sees its `ReaderClient`.
-///
-/// A client can have several subscriptions, each with its own cursor. They are read together where they are level.
+/// It has no clock and no connection: it only sees its `ReaderClient`. The client looks at `cursors` while it writes a
+/// message, so never call it from a method that is mutating them.
 open class LogReader {
   /// A request to a shard.
   public struct Read {
@@ -38,8 +48,8 @@ open class LogReader {
   }
 
   public final var cursors: [SubscriptionCursor]
-  /// Whether the reader uses the feeds. A single response does not, so that a client that has published reads its own
-  /// message.
+  /// Whether the reader uses the feeds. A poll that does not wait asks the shards instead: its client may have just
+  /// published a message that the feed has not brought yet.
   public final var followsFeeds = false
   /// Whether every shard pushes all messages that the client wants. Set it before `advance`.
   public final var isFeedLive = false
@@ -47,11 +57,11 @@ open class LogReader {
   public final var cacheReads = 0
   /// Whether the response has reached its limit of messages or bytes. The client sets it.
   public final var limitReached = false
-  /// Whether another reader has taken over its cursors. A client may cause that when it is told a start.
+  /// Whether another reader has taken over its cursors. A client that is told a start can subscribe again within that
+  /// call. If this reader continued afterwards, both would deliver the same messages.
   public final var isReplaced = false
-  final var pendingReads: [(number: UInt32, cursors: AlignedCursors, isProbe: Bool)] = []
-  /// Pages from before a split, each for the least advanced cursors of its shard. For lookups only.
-  final var inheritedPages: [ShardID: ReadReply.Page] = [:]
+  private var pendingReads = PendingReads()
+  private var inheritedPages = InheritedPages()
 
   public init(cursors: [SubscriptionCursor]) { self.cursors = cursors }
 
@@ -61,11 +71,17 @@ open class LogReader {
 
   public final var isWaitingForPages: Bool { !pendingReads.isEmpty }
 
+  /// Whether this is the number of a read whose page the reader waits for.
+  public final func waits(forRead number: UInt32) -> Bool { pendingReads[number] != nil }
+
+  /// Whether the cursors belong to the subscriptions of a WebSocket or MQTT client, rather than to one HTTP request.
+  public final var hasSubscriptions: Bool { cursors.haveNames }
+
+  /// Whether the offset in every shard is known.
+  public final var isResolved: Bool { cursors.areResolved }
+
   /// The shards of all subscriptions, sorted and without duplicates.
-  public final var shards: [ShardID] {
-    if cursors.count == 1 { return cursors[0].shardCursors.map(\.shard) }
-    return Set(cursors.flatMap { $0.shardCursors.map(\.shard) }).sorted()
-  }
+  public final var shards: [ShardID] { cursors.shards }
 
   /// The reader's cursor for `shards`. If several subscriptions share a shard, the least advanced one counts, so that
   /// nothing is skipped.
@@ -73,7 +89,7 @@ open class LogReader {
     if cursors.count == 1, cursors[0].shardCursors.count == shards.count {
       return cursors[0].shardCursors.map(\.offset)
     }
-    let least = leastOffsets
+    let least = cursors.leastOffsets
     return shards.map { least[$0] ?? .zero }
   }
 
@@ -86,29 +102,17 @@ open class LogReader {
     return (positions(\.known), positions(\.due))
   }
 
-  final var leastOffsets: [ShardID: Offset] {
-    Dictionary(cursors.lazy.flatMap(\.shardCursors).map { ($0.shard, $0.offset) }, uniquingKeysWith: min)
-  }
-
-  /// Whether the messages of all shards are merged into the order in which they were published. Clients with several
-  /// subscriptions receive one shard after the other instead, because each subscription has its own position.
-  final var mergesShards: Bool {
-    cursors.count == 1 && cursors[0].shardCursors.count > 1 && (cursors[0].isAnnounced || !hasSubscriptions)
+  /// The position up to which current values were delivered; nil if none remain.
+  public final var valuesPosition: Position? {
+    cursors.first?.shardCursors.lazy.compactMap { cursor in cursor.values.map { Position(cursor.shard, $0.after) } }
+      .first
   }
 
   /// The size of the pages that were read and not delivered completely.
   public final var heldBytes: Int {
-    let inherited = inheritedPages.values.reduce(0) { $0 + $1.byteCount }
-    return cursors.reduce(inherited) { sum, cursor in
+    cursors.reduce(inheritedPages.byteCount) { sum, cursor in
       cursor.shardCursors.indices.reduce(sum) { $0 + Int(cursor.shardCursors[$1].heldBytes) }
     }
-  }
-
-  /// Removes the pages that can be read again, while the client accepts nothing.
-  public final func dropPages() {
-    guard pendingReads.isEmpty else { return }
-    inheritedPages = [:]
-    for index in cursors.indices { cursors[index].dropPages() }
   }
 
   /// What the subscriptions want of a topic.
@@ -134,18 +138,48 @@ open class LogReader {
     }
   }
 
-  /// Whether the offset in every shard is known.
-  public final var isResolved: Bool {
-    cursors.allSatisfy { cursor in cursor.shardCursors.allSatisfy { $0.phase == .ready } }
-  }
-
-  /// Whether no shard needs a read to find out its start.
-  final var hasKnownStarts: Bool {
+  /// Whether every shard pushes all messages that the subscriptions want.
+  public final func areFiltersLive(in feeds: FeedClients) -> Bool {
     cursors.allSatisfy { cursor in
-      cursor.shardCursors.allSatisfy { shardCursor in
-        if case .start(let start) = shardCursor.phase { start == .earliest } else { true }
+      cursor.shardCursors.allSatisfy { part in
+        feeds[part.shard].areAllFiltersLive
+          || feeds[part.shard].coverage(of: part.filters) != nil
+            && cursor.index.map { $0.coverage(in: part.shard, feeds) != nil } ?? true
       }
     }
+  }
+
+  // MARK: Changes by the client
+
+  /// For a client that has written several records in one step; see `ReaderClient.deliverAll`.
+  public final func move(_ aligned: AlignedCursors, to offset: Offset) { cursors.move(aligned, to: offset) }
+
+  /// Marks the subscriptions whose start can be announced now, and returns their indices.
+  public final func announceStarts() -> [Int] { cursors.announceStarts() }
+
+  /// Moves the subscriptions that are level with the `SubscriptionIndex` into it. Without `keepingNames`, they become a
+  /// plain set of filters.
+  public final func indexLevelCursors(keepingNames: Bool, _ feeds: FeedClients) {
+    // A pending read finds its cursors by their slots, which this would change.
+    guard cursors.count > 1 || cursors.first?.index == nil, isFeedLive, pendingReads.isEmpty, isResolved else { return }
+    cursors.indexLevelOnes(keepingNames: keepingNames, feeds)
+  }
+
+  /// Removes the pages that can be read again, while the client accepts nothing.
+  public final func dropPages() {
+    guard pendingReads.isEmpty else { return }
+    inheritedPages = InheritedPages()
+    for index in cursors.indices { cursors[index].dropPages() }
+  }
+
+  /// A read has failed. The client decides whether the reader continues.
+  public final func abandonReads() { pendingReads = PendingReads() }
+
+  /// Continues with a newer map. The replies to earlier reads are ignored, so call `advance` afterwards.
+  public final func split(from old: ShardMap, to new: ShardMap) {
+    abandonReads()
+    inheritedPages = InheritedPages()
+    cursors.split(from: old, to: new)
   }
 
   // MARK: Advancing
@@ -153,249 +187,174 @@ open class LogReader {
   /// Advances as far as possible without waiting: through recent pushes, up to a read, or to the end. Call it whenever
   /// the client has space, or something that the reader waited for has happened.
   public final func advance(for client: any ReaderClient) -> Outcome {
-    guard pendingReads.isEmpty, !client.isFull, !requestNextStart(client) else { return .waiting }
-    // A client must not get a cursor before it has all current values.
+    guard pendingReads.isEmpty, !client.isFull else { return .waiting }
+    if let (slot, start) = cursors.firstUnknownStart {
+      request(cursors.alone(slot), start, client)
+      return .waiting
+    }
+    // The announcement contains a cursor. A client that resumed with it would never get the remaining current values.
     if !hasSubscriptions, let index = cursors.first?.shardCursors.firstIndex(where: { $0.values != nil }) {
-      deliverValues(0, index, client)
+      continueValues(at: CursorSlot(0, index), client)
       return limitReached ? .responseFull : .waiting
     }
     _ = client.announceStart()
-    if isReplaced { return .waiting }
-    let outcome = advanceInherited(client) ?? advanceShards(client)
-    if case .caughtUp = outcome { _ = client.announceStart() }
-    return outcome
-  }
-
-  /// Requests the next unknown start offset. Returns true if there was one.
-  ///
-  /// All shards must know their start before any of them is read. A cursor that was sent earlier would lack some
-  /// shards, and a reader that resumed with it would receive messages that it did not ask for. A shard that starts at
-  /// the oldest message can wait: a missing shard in a cursor means the same.
-  private func requestNextStart(_ client: any ReaderClient) -> Bool {
-    for cursorIndex in cursors.indices {
-      for shardIndex in cursors[cursorIndex].shardCursors.indices {
-        guard case .start(let start) = cursors[cursorIndex].shardCursors[shardIndex].phase,
-          start != .earliest || hasSubscriptions
-        else { continue }
-        let shard = cursors[cursorIndex].shardCursors[shardIndex].shard
-        request(AlignedCursors(shard: shard, cursorIndex: cursorIndex, shardIndex: shardIndex), start, client)
-        return true
+    var schedule = ReadSchedule(client.feeds, isFeedLive: isFeedLive)
+    var result = Round.Result.advanced
+    while !isReplaced {
+      let space = ReadSchedule.Space(isFull: client.isFull, limitReached: limitReached)
+      switch schedule.next(after: result, space, &cursors) {
+      case .run(let round): result = run(round, client)
+      case .announce: result = client.announceStart() ? .advanced : .stopped
+      case .probe(let slot):
+        request(cursors.alone(slot), .after(cursors[slot].offset), for: .probe, client)
+        return .waiting
+      case .announceAndWait:
+        if client.announceStart() { client.continueReading() }
+        return .waiting
+      case .end(.caughtUp):
+        assert(isResolved && pendingReads.isEmpty, "a client that joins the live stream now would miss messages")
+        _ = client.announceStart()
+        return .caughtUp
+      case .end(let outcome): return outcome
       }
-    }
-    return false
-  }
-
-  final func request(
-    _ aligned: AlignedCursors, _ start: ReadStart, isProbe: Bool = false, maximumBytes: Int? = nil,
-    _ client: any ReaderClient
-  ) {
-    var filters = filters(of: aligned)
-    if let index = cursors[aligned.cursorIndex].index, !aligned.isReadWithoutIndex {
-      filters += index.filters(in: aligned.shard)
-    }
-    let known = aligned.others.reduce(cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].known) {
-      min($0, cursors[$1.cursorIndex].shardCursors[$1.shardIndex].known)
-    }
-    let due = cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex].due
-    let read = Read(
-      shard: aligned.shard, start: start, filters: filters,
-      maximumBytes: maximumBytes ?? client.readingLimits.pageBytes, isProbe: isProbe,
-      known: start == .after(offset(of: aligned)) && known > offset(of: aligned) ? known : .zero,
-      due: due > offset(of: aligned) ? due : .zero)
-    pendingReads.append((client.send(read), aligned, isProbe))
-  }
-
-  /// How far the reader advanced in one shard.
-  private enum Progress {
-    /// It is level with the shard's feed or, for a response, with the end of the shard.
-    case atEnd
-    /// It waits for something else, for example another cursor.
-    case waiting
-    /// It has sent a read, or the client accepts no more.
-    case stopped
-  }
-
-  /// Advances in every shard.
-  private func advanceShards(_ client: any ReaderClient) -> Outcome {
-    if mergesShards { return advanceMerged(client) }
-    if cursors.areJoinedByNewOnes { deliverPushesInOrder(client) }
-    var hasArrived = true
-    let shards = hasSubscriptions ? shards : []
-    for index in 0..<(hasSubscriptions ? shards.count : cursors[0].shardCursors.count) {
-      // This must be checked before the next read: a full response accepts no more messages, however many there are.
-      if limitReached { return .responseFull }
-      let progress =
-        hasSubscriptions
-        ? advance(in: shards[index], client)
-        : advance(
-          AlignedCursors(shard: cursors[0].shardCursors[index].shard, cursorIndex: 0, shardIndex: index), client)
-      switch progress {
-      case .atEnd: break
-      case .waiting: hasArrived = false
-      case .stopped: return limitReached ? .responseFull : .waiting
-      }
-      if client.isFull { return .waiting }
-    }
-    if !hasArrived, hasSubscriptions, client.announceStart() { client.continueReading() }
-    return hasArrived ? .caughtUp : .waiting
-  }
-
-  /// Reads a shard for several subscriptions. The least advanced ones are read first, up to the next one, and then
-  /// together. So the positions that a client receives never decrease, and the cursor that it derives from them is
-  /// valid for all its subscriptions.
-  private func advance(in shard: ShardID, _ client: any ReaderClient) -> Progress {
-    let end = client.feeds[shard].upTo
-    for (cursorIndex, shardIndex) in shardCursors(in: shard) {
-      let current = cursors[cursorIndex].shardCursors[shardIndex]
-      if current.phase == .awaitsLive {
-        if isFeedLive { cursors[cursorIndex].start(shardIndex, at: end) }
-      } else if current.phase == .ready, current.offset > end, !current.isAtEnd,
-        leastAdvancedCursors(in: shard)?.contains(cursorIndex) == false
-      {
-        // This cursor is ahead of the feed and might never be read. Only the shard knows whether its offset exists.
-        request(
-          AlignedCursors(shard: shard, cursorIndex: cursorIndex, shardIndex: shardIndex), .after(current.offset),
-          isProbe: true, client)
-        return .stopped
-      }
-    }
-    while let aligned = leastAdvancedCursors(in: shard) {
-      // No messages of a subscription are read before its start has been announced.
-      guard aligned.allSatisfy({ cursors[$0.cursorIndex].isAnnounced }) else { return .waiting }
-      let progress = advance(aligned, client)
-      guard case .atEnd = progress else { return progress }
-      guard let ceiling = aligned.ceiling else { return isResolved(in: shard) ? .atEnd : .waiting }
-      guard offset(of: aligned) >= ceiling else { return .waiting }
-      if client.isFull { return .stopped }
     }
     return .waiting
   }
 
-  private func advance(_ aligned: AlignedCursors, _ client: any ReaderClient) -> Progress {
-    switch nextStep(aligned, client) {
-    case .atEnd: return .atEnd
-    case .waiting: return .waiting
-    case .deliverValues(let cursorIndex, let shardIndex):
-      deliverValues(cursorIndex, shardIndex, client)
+  /// Finds the next messages in each shard of the round. Delivers them if all are at hand, and reads the missing ones
+  /// otherwise: the earliest message could be among those.
+  private func run(_ round: Round, _ client: any ReaderClient) -> Round.Result {
+    assert(pendingReads.isEmpty, "cursors must not move while a page for their offset is on its way")
+    let finder = SourceFinder(client.feeds, followsFeeds: followsFeeds, isFeedLive: isFeedLive)
+    var supply = Supply()
+    for index in 0..<round.shardCount(cursors) {
+      let aligned = round.aligned(index, cursors)
+      let source =
+        if case .inherited = round { inheritedPages.source(for: aligned, cursors) } else {
+          finder.source(for: aligned, &cursors)
+        }
+      switch (round, source) {
+      case (_, .pushes): supply.add(aligned, page: nil)
+      case (.mergedPushes, _), (_, .atEnd): break
+      case (_, .page(let slot)): supply.add(aligned, page: slot)
+      case (_, .shard(let start, let purpose)): supply.addMissing(aligned, start, purpose)
+      case (_, .waiting): supply.addWaiting()
+      case (_, .values(let slot)):
+        continueValues(at: slot, client)
+        return .stopped
+      }
+    }
+    guard supply.missing.isEmpty else {
+      requestMissing(of: supply, in: round, client)
+      return .reading
+    }
+    return deliver(supply, in: round, client)
+  }
+
+  private func deliver(_ supply: Supply, in round: Round, _ client: any ReaderClient) -> Round.Result {
+    guard let first = supply.first else { return supply.resultWhenDelivered }
+    let delivery = Delivery(from: self, to: client)
+    switch (round, supply.page) {
+    case (.inherited(let shards), _):
+      var merge = inheritedPages.merge(shards, &cursors)
+      defer { inheritedPages.keepRest(of: merge, &cursors) }
+      return delivery.deliver(&merge) ? .advanced : .stopped
+    case (.single, let slot?):
+      delivery.deliverHeldPage(at: slot, upTo: first.ceiling)
       return .stopped
-    case .deliverPage(let cursorIndex, let shardIndex):
-      deliverHeldPage(cursorIndex, shardIndex, upTo: aligned.ceiling, client)
-      return .stopped
-    case .deliverPushes:
+    case (.mergedPushes, _):
+      return supply.count > 1 && delivery.deliverMerged(supply.all) ? .advanced : .waiting
+    case (.single, nil), (.merged, _):
       _ = client.announceStart()
-      return !isReplaced && deliverPushes(aligned, client) ? .atEnd : .stopped
-    case .read(let start):
-      request(aligned, start, client)
-      return .stopped
-    case .readWithoutIndex:
-      var aligned = aligned
-      aligned.isReadWithoutIndex = true
-      request(aligned, .after(offset(of: aligned)), client)
-      return .stopped
+      if isReplaced { return .stopped }
+      if supply.count > 1 || supply.page != nil { return delivery.deliverMerged(supply.all) ? .advanced : .stopped }
+      // Usually a single shard has new messages. Then there is nothing to merge.
+      return delivery.deliverPushes(first) ? supply.resultWhenDelivered : .stopped
     }
   }
 
-  /// What the reader can do next in one shard.
-  enum NextStep {
-    case atEnd
-    /// The feed or the shard must advance first.
-    case waiting
-    /// A page that one of the cursors holds.
-    case deliverPage(cursorIndex: Int, shardIndex: Int)
-    case deliverValues(cursorIndex: Int, shardIndex: Int)
-    /// Recently pushed messages.
-    case deliverPushes
-    case read(ReadStart)
-    /// The recent pushes lack messages of the new subscriptions only.
-    case readWithoutIndex
-  }
-
-  /// Decides what to do next, and moves the cursors past what contains no messages.
-  final func nextStep(_ aligned: AlignedCursors, _ client: any ReaderClient) -> NextStep {
-    if let (cursorIndex, shardIndex) = firstWithValues(among: aligned) {
-      return .deliverValues(cursorIndex: cursorIndex, shardIndex: shardIndex)
-    }
-    if let (cursorIndex, shardIndex) = aligned.first(where: {
-      cursors[$0.cursorIndex].shardCursors[$0.shardIndex].heldPage != nil
-    }), let page = cursors[cursorIndex].shardCursors[shardIndex].heldPage {
-      guard page.pieces.allSatisfy(\.isEmpty) else {
-        return .deliverPage(cursorIndex: cursorIndex, shardIndex: shardIndex)
-      }
-      cursors[cursorIndex].shardCursors[shardIndex].finishPage()
-    }
-    let current = cursors[aligned.cursorIndex].shardCursors[aligned.shardIndex]
-    switch current.phase {
-    case .start(let start): return .read(start)
-    case .awaitsLive:
-      guard followsFeeds else { return .read(.latest) }
-      guard isFeedLive else { return .waiting }
-      let end = client.feeds[aligned.shard].upTo
-      move(aligned, to: end)
-      cursors[aligned.cursorIndex].start(aligned.shardIndex, at: end)
-      return .atEnd
-    case .ready:
-      guard followsFeeds else { return current.isAtEnd ? .atEnd : .read(.after(current.offset)) }
-      let feeds = client.feeds
-      let end = feeds[aligned.shard].upTo
-      if let index = cursors[aligned.cursorIndex].index {
-        guard let start = index.coverage(in: aligned.shard, feeds) else {
-          return current.isAtEnd ? .waiting : .read(.after(current.offset))
-        }
-        if current.offset >= start, current.offset <= end { return nextStep(withIndex: aligned, feeds) }
-      } else if !isFeedLive,
-        !(cursors.areJoinedByNewOnes && feeds[aligned.shard].covers(filters(of: aligned), after: current.offset))
-      {
-        return current.isAtEnd ? .waiting : .read(.after(current.offset))
-      } else if current.offset <= end, feeds[aligned.shard].covers(filters(of: aligned), after: current.offset) {
-        if feeds[aligned.shard].cache.hasPushes(after: current.offset) { return .deliverPushes }
-        move(aligned, to: min(end, aligned.ceiling ?? end))
-        return .atEnd
-      }
-      // The cursor is ahead of the feed: the messages up to it are still on their way to this edge.
-      return current.isAtEnd && current.offset > end ? .waiting : .read(.after(current.offset))
+  /// Delivers the current values at hand, or reads their next page.
+  private func continueValues(at slot: CursorSlot, _ client: any ReaderClient) {
+    if let start = cursors[slot].values?.nextRead(upTo: cursors[slot].offset) {
+      request(cursors.alone(slot), start, client)
+    } else {
+      Delivery(from: self, to: client).deliverValues(at: slot)
     }
   }
 
-  /// Delivers recently pushed messages. Returns whether all of them were delivered.
-  final func deliverPushes(_ aligned: AlignedCursors, _ client: any ReaderClient) -> Bool {
-    cacheReads += 1
-    let feeds = client.feeds
-    let upTo = feeds[aligned.shard].upTo
-    let end = min(upTo, aligned.ceiling ?? upTo)
-    let filters = filters(of: aligned)
-    let index = cursors[aligned.cursorIndex].index
-    var isAtEnd = true
-    let cache = feeds[aligned.shard].cache
-    cache.forEach(after: offset(of: aligned)) { record in
-      if record.offset > end { return false }
-      if client.isFull {
-        isAtEnd = false
-        return false
-      }
-      if isWanted(record, aligned.shard, filters, index, client) {
-        guard deliver(record, aligned, client) else {
-          isAtEnd = false
-          return false
-        }
-      }
-      move(aligned, to: record.offset)
-      return true
+  // MARK: Reading from the shards
+
+  private func requestMissing(of supply: Supply, in round: Round, _ client: any ReaderClient) {
+    // With a full page from each of 64 shards, one client would hold 16 MiB. So the shards share the size of one.
+    let limits = client.readingLimits
+    let share = max(limits.pageBytes / (supply.missing.count + supply.count), limits.smallestPageBytes)
+    let size = if case .single = round { limits.pageBytes } else { share }
+    for (aligned, start, purpose) in supply.missing {
+      request(aligned, start, for: purpose, maximumBytes: size, client)
     }
-    if isAtEnd, offset(of: aligned) < end { move(aligned, to: end) }
-    return isAtEnd
+    guard case .merged = round else { return }
+    // The pages end at about the same time. If each were replaced only then, each would cost its own round trip.
+    for aligned in supply.all where cursors[0].dropPage(aligned.first.part, ifSmallerThan: size / 2) {
+      request(aligned, .after(cursors.offset(of: aligned)), maximumBytes: size, client)
+    }
   }
 
-  /// Recent pushes also contain messages for other subscribers, and records that nobody may see.
-  final func isWanted(
-    _ record: RecordView, _ shard: ShardID, _ filters: [Filter], _ index: SubscriptionIndex?, _ client: any ReaderClient
+  private func request(
+    _ aligned: AlignedCursors, _ start: ReadStart, for purpose: ReadPurpose = .messages, maximumBytes: Int? = nil,
+    _ client: any ReaderClient
+  ) {
+    var filters = cursors.filters(of: aligned)
+    if let index = cursors.index(of: aligned), purpose != .withoutIndex { filters += index.filters(in: aligned.shard) }
+    let offset = cursors.offset(of: aligned)
+    // A loss that is old news for one subscription can be a gap for another that began earlier.
+    let known = aligned.reduce(Offset(.max)) { min($0, cursors[$1].known) }
+    let due = cursors[aligned.first].due
+    let read = Read(
+      shard: aligned.shard, start: start, filters: filters,
+      maximumBytes: maximumBytes ?? client.readingLimits.pageBytes, isProbe: purpose == .probe,
+      known: start == .after(offset) && known > offset ? known : .zero, due: due > offset ? due : .zero)
+    let number = client.send(read)
+    pendingReads.add(number, aligned, purpose)
+  }
+
+  /// Handles the reply to a read.
+  public final func receive(_ page: ReadReply.Page, forRead number: UInt32, _ client: any ReaderClient) {
+    guard let (aligned, purpose) = pendingReads.remove(number) else { return }
+    let slot = aligned.first
+    assert(cursors[slot].shard == aligned.shard, "cursors must keep their slots while a read is pending")
+    let delivery = Delivery(from: self, to: client)
+    let start = cursors[slot].start
+    cursors[slot.cursor].update(slot.part, from: page)
+    if page.isCurrentValues { return client.continueReading() }
+    if let start {
+      delivery.reportForeignCursor(of: slot.cursor)
+      if cursors.postpone(page, from: start, at: slot) { return client.continueReading() }
+    } else if let gap = page.gap, purpose != .inherited {
+      delivery.report(gap, aligned)
+    }
+    switch purpose {
+    case .inherited: inheritedPages.store(page, of: aligned.shard)
+    case .probe: cursors[slot].isAtEnd = true
+    case .messages, .withoutIndex:
+      _ = client.announceStart()
+      if isReplaced { return }
+      if purpose == .withoutIndex { return delivery.deliverAmongPushes(page, aligned) }
+      guard cursors.mergeShards else { return delivery.deliver(page, aligned) }
+      cursors[slot].heldPage = page
+    }
+    client.continueReading()
+  }
+
+  /// Delivers about `limit` bytes from the start of a page, and removes them from it. The reader still waits for the
+  /// rest. Returns false, and delivers nothing, if the page must be passed to `receive`: it is small enough, or cannot
+  /// be divided for this client.
+  public final func receivePart(
+    of page: inout ReadReply.Page, limit: Int, forRead number: UInt32, _ client: any ReaderClient
   ) -> Bool {
-    (index?.matches(record.topic) == true || filters.contains { $0.matches(record.topic) }) && !record.isSilent
-      && !record.isExpired(at: client.time(of: record, shard))
-  }
-
-  /// Returns false, and writes nothing, if the client accepts no more now.
-  final func deliver(_ record: RecordView, _ aligned: AlignedCursors, _ client: any ReaderClient) -> Bool {
-    if cursors.count > 1, isDeliveredByOthers(record, aligned) { return true }
-    return client.deliver(record, aligned)
+    guard let (aligned, purpose) = pendingReads[number], purpose != .probe, cursors.count == 1, !cursors.mergeShards,
+      isResolved, page.gap == nil, !page.isCurrentValues, page.byteCount > limit
+    else { return false }
+    _ = client.announceStart()
+    return Delivery(from: self, to: client).deliverPart(of: &page, limit: limit, aligned)
   }
 }

@@ -54,7 +54,8 @@ public struct FeedClient {
   private(set) var liveFilterCount = 0
   /// No filter is live from a higher offset.
   private var highestLiveFrom = Offset.zero
-  /// The filters that have got their first subscriber or lost their last one. `change` looks what that comes to.
+  /// The filters that have got their first subscriber or lost their last one. A client that reconnects does both
+  /// within one turn, so `change` decides only afterwards whether the shard must be told.
   private var changed = Queue<Filter>()
   /// After an interruption, the filters below this index are still to be requested again. A hundred thousand of them
   /// would take too long for one turn.
@@ -117,7 +118,8 @@ public struct FeedClient {
 
   /// The maximum number of filters in one change. The rest follows with the next change.
   public static let filtersPerChange = 1000
-  /// Further changes wait. They would pile up while the shard has no leader, which would then get them in one turn.
+  /// With this many unanswered filters, further changes wait. Otherwise they would pile up in the router during an
+  /// election, and the new leader would have to add all of them in one long turn.
   private static let unansweredFilters = 4 * filtersPerChange
 
   /// The next change to send to the shard, if any. The reply has the same ticket.
@@ -126,7 +128,7 @@ public struct FeedClient {
     let ticket = nextTicket()
     var change = InterestChange(add: [], remove: [], restarts: restarts, seen: upTo)
     requestAgain(in: &change, ticket)
-    // A removal moves a row of the table, so it must wait for the end of that pass.
+    // `requestAgain` walks the table by index. A removal moves a row, so a filter could be requested twice.
     if unrequested == 0 { addChanged(to: &change, ticket) }
     guard !change.add.isEmpty || !change.remove.isEmpty else { return nil }
     restarts = false
@@ -134,7 +136,9 @@ public struct FeedClient {
     return ShardRequest(edge: edge, ticket: ticket, .interest(change))
   }
 
-  /// It stops only before a filter to request, so the last reply of the pass is still to come.
+  /// A catch-up can end only after this pass, and the edge checks that when a reply arrives. If only filters of the other
+  /// half were left for the last change, nothing would be sent, and no reply would come. So it stops only before a
+  /// filter that it must request.
   private mutating func requestAgain(in change: inout InterestChange, _ ticket: Ticket) {
     while unrequested > 0 {
       let index = unrequested - 1

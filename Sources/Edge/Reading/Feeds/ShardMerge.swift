@@ -7,39 +7,16 @@ internal import ShardAPI
 public struct ShardMerge {
   private struct Source {
     let shard: ShardID
-    let pieces: [Bytes]
     /// Whether the shard has no more records than these.
     let isComplete: Bool
-    /// The index of the piece that contains `record`.
-    var piece = 0
-    /// The number of bytes before `record` in its piece.
-    var position = 0
-    /// The next record, or nil at the end.
-    var record: RecordView?
+    var records: RecordQueue
     var order: PublishOrder
 
-    init?(shard: ShardID, pieces: [Bytes], isComplete: Bool) {
-      self.shard = shard
-      self.pieces = pieces
-      self.isComplete = isComplete
-      guard let first = pieces.firstIndex(where: { !$0.isEmpty }) else { return nil }
-      piece = first
-      let record = RecordView(trusting: pieces[first].readPointer)
-      self.record = record
-      order = PublishOrder(record)
-    }
+    var record: RecordView? { records.first }
 
     mutating func advance() {
-      guard let current = record else { return }
-      position += current.length
-      while position >= pieces[piece].count {
-        position = 0
-        piece += 1
-        guard piece < pieces.count else { return record = nil }
-      }
-      let next = RecordView(trusting: pieces[piece].readPointer + position)
-      record = next
-      order = PublishOrder(next)
+      records.removeFirst()
+      if let record { order = PublishOrder(record) }
     }
   }
 
@@ -59,7 +36,9 @@ public struct ShardMerge {
   /// Adds the records of a shard. Each piece contains complete records. `isComplete` is false if the shard has more
   /// records than these.
   public mutating func add(_ pieces: [Bytes], of shard: ShardID, isComplete: Bool = true) {
-    if let source = Source(shard: shard, pieces: pieces, isComplete: isComplete) { sources.append(source) }
+    let records = RecordQueue(pieces)
+    guard let first = records.first else { return }
+    sources.append(Source(shard: shard, isComplete: isComplete, records: records, order: PublishOrder(first)))
   }
 
   /// Calls `body` for each record, in order, until it returns false.
@@ -79,8 +58,6 @@ public struct ShardMerge {
 
   /// The records of a shard that were not visited.
   public func unvisited(of shard: ShardID) -> [Bytes] {
-    guard let source = sources.first(where: { $0.shard == shard }), source.record != nil else { return [] }
-    let current = source.pieces[source.piece]
-    return [current.slice(source.position..<current.count)] + source.pieces[(source.piece + 1)...]
+    sources.first { $0.shard == shard }?.records.rest ?? []
   }
 }

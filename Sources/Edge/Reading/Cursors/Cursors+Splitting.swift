@@ -1,15 +1,6 @@
 public import Core
 internal import ShardAPI
 
-extension LogReader {
-  /// Continues with a newer map. The replies to earlier reads are ignored, so call `advance` afterwards.
-  public final func split(from old: ShardMap, to new: ShardMap) {
-    abandonReads()
-    inheritedPages = [:]
-    cursors.split(from: old, to: new)
-  }
-}
-
 extension [LogReader.SubscriptionCursor] {
   /// Gives each subscription a position in the shards that have its topics now.
   public mutating func split(from old: ShardMap, to new: ShardMap) {
@@ -20,7 +11,7 @@ extension [LogReader.SubscriptionCursor] {
 extension LogReader.SubscriptionCursor {
   fileprivate mutating func split(from old: ShardMap, to new: ShardMap) {
     index?.use(new)
-    // Members of an audience keep only their starts.
+    // While a client is in a live stream, its audience has the offsets, and this cursor has only the starts.
     let isReduced = shardCursors.isEmpty
     let before = isReduced ? old.shards(of: filters) : shardCursors.map(\.shard)
     let starts = zip(before, startOffsets).flatMap { new.successors(of: Position($0, $1), since: old.count) }
@@ -37,12 +28,13 @@ extension LogReader.ShardCursor {
     guard new.epoch(of: shard) >= old.count else { return [self] }
     return new.successors(of: Position(shard, offset), since: old.count).map { position in
       let half = ShardHalf(position.shard, in: new)
-      var part = Self(shard: half.shard, filters: filters.filter(half.overlaps), offset: position.offset, phase: phase)
-      part.known = new.offset(of: half.shard, in: Cursor(cluster: .blank, positions: [Position(shard, known)]))
+      let known = new.offset(of: half.shard, in: Cursor(cluster: .blank, positions: [Position(shard, known)]))
+      var part = Self(
+        shard: half.shard, filters: filters.filter(half.overlaps), offset: position.offset, phase: phase, known: known)
       part.heldPage = heldPage
       part.heldPage?.pieces.keep(half)
       part.values = values
-      part.values?.pieces.keep(half)
+      part.values?.keep(half)
       return part
     }
   }
@@ -58,7 +50,7 @@ extension ShardMap {
 
 extension [Bytes] {
   /// Removes the records of other shards.
-  fileprivate mutating func keep(_ half: ShardHalf) {
+  mutating func keep(_ half: ShardHalf) {
     var kept = ByteBuffer()
     for piece in self {
       piece.withUnsafeBytes { bytes in

@@ -22,7 +22,7 @@ extension LogReader {
     public var wantsNewest = false
     /// Further subscriptions at these offsets. Only the first cursor of a reader can have them.
     public internal(set) var index: SubscriptionIndex?
-    /// One word for both, because they are rare.
+    /// An edge has a cursor for each subscription, and few have either of these. So they share one pointer.
     @OnDemand private var rare: (foreignCursor: String?, storedCursor: StoredCursor?)?
 
     /// Set if the client's cursor belongs to another cluster. This gap is reported first.
@@ -90,9 +90,43 @@ extension LogReader {
     }
 
     mutating func start(_ shardIndex: Int, at offset: Offset) {
+      assert(shardCursors[shardIndex].phase != .ready, "a second start would skip or repeat messages")
       shardCursors[shardIndex].offset = offset
       shardCursors[shardIndex].phase = .ready
       startOffsets[shardIndex] = offset
+    }
+
+    /// Takes over all that a page says apart from its messages and its gap.
+    mutating func update(_ shardIndex: Int, from page: ReadReply.Page) {
+      if let wanted = shardCursors[shardIndex].start {
+        start(shardIndex, at: page.startOffset)
+        shardCursors[shardIndex].known = page.committed
+        // The last messages of each topic are not a contiguous range. Another subscription that wants a message in
+        // between must not leave it to this one.
+        if case .last = wanted { startOffsets[shardIndex] = page.upTo }
+      }
+      shardCursors[shardIndex].update(from: page)
+    }
+
+    var position: Cursor { Cursor(cluster: .blank, positions: shardCursors.map { Position($0.shard, $0.offset) }) }
+
+    /// This subscription, or those of its index that have lost messages.
+    func subscriptions(concernedBy gap: ReadGap, in shard: ShardID) -> [(name: String, positions: [Position])] {
+      let position = position
+      guard let indexed = index?.subscriptions(in: shard), !indexed.isEmpty else {
+        return [(subscriptionID, position.positions)]
+      }
+      let concerned = indexed.filter { gap.filters.isEmpty || $0.filters.contains(where: gap.filters.contains) }
+      return concerned.map { ($0.name, $0.shards.map { Position($0, position[$0]) }) }
+    }
+
+    /// Removes the rest of a page if it can be read again, together with more messages. Returns whether it did.
+    mutating func dropPage(_ shardIndex: Int, ifSmallerThan size: Int) -> Bool {
+      guard let page = shardCursors[shardIndex].heldPage, page.upTo < page.committed, page.byteCount < size,
+        shardCursors[shardIndex].offset >= startOffsets[shardIndex]
+      else { return false }
+      shardCursors[shardIndex].heldPage = nil
+      return true
     }
 
     /// Removes the pages that can be read again. The last messages of each topic cannot.
@@ -115,18 +149,18 @@ extension LogReader {
     public var offset: Offset
     public var phase: Phase
     /// See `Cursor`.
-    var known: Offset
-    var due = Offset.zero
+    public fileprivate(set) var known: Offset
+    fileprivate(set) var due = Offset.zero
     /// Whether the last read reached the end of the committed log.
     public var isAtEnd = false
     /// Whether nothing can follow the last page, because its topics are closed.
-    public var isLast = false
-    /// One word for both, because they are rare.
+    public private(set) var isLast = false
+    /// An edge has a cursor for each subscription, and few have either of these. So they share one pointer.
     @OnDemand private var held: (page: ReadReply.Page?, values: PendingValues?)?
 
     /// A page that was read and not delivered completely: the other shards do not know their start yet, or the messages
     /// are being merged.
-    public var heldPage: ReadReply.Page? {
+    public internal(set) var heldPage: ReadReply.Page? {
       get { held?.page }
       set { hold(newValue, values) }
     }
@@ -139,7 +173,7 @@ extension LogReader {
 
     private mutating func hold(_ page: ReadReply.Page?, _ values: PendingValues?) {
       held = page == nil && values == nil ? nil : (page, values)
-      let valueBytes = values?.pieces.reduce(0) { $0 + $1.count } ?? 0
+      let valueBytes = values?.byteCount ?? 0
       heldBytes = UInt32(clamping: valueBytes + (page?.byteCount ?? 0))
     }
 
@@ -168,12 +202,22 @@ extension LogReader {
       start == nil ? page.gap?.to ?? offset : page.startOffset
     }
 
-    /// All messages of the page were delivered, or it had none.
-    mutating func finishPage() {
-      guard let page = heldPage else { return }
+    fileprivate mutating func update(from page: ReadReply.Page) {
+      isLast = page.isLast
+      // While a rule keeps deleting, each page names a later loss. A reader that adopted each would never reach one.
+      if due <= page.upTo { due = page.lossAhead }
+      guard page.isCurrentValues else { return }
+      values = PendingValues(page, after: values?.after ?? .zero)
+      isAtEnd = offset == page.committed
+    }
+
+    /// Moves to the end of the held page if it has no messages left. Returns whether it did.
+    mutating func finishPageIfEmpty() -> Bool {
+      guard let page = heldPage, page.pieces.allSatisfy(\.isEmpty) else { return false }
       heldPage = nil
       offset = max(offset, page.upTo)
       isAtEnd = page.upTo >= page.committed
+      return true
     }
   }
 
@@ -181,14 +225,43 @@ extension LogReader {
   /// offsets.
   public struct PendingValues {
     /// The offset of the last value that was delivered.
-    public internal(set) var after: Offset
-    var pieces: [Bytes] = []
+    public private(set) var after: Offset
+    private var pieces: [Bytes] = []
     /// Whether the shard has values after those in `pieces`.
-    var hasMore = true
+    private var hasMore = true
 
     public init(after: Offset) { self.after = after }
 
-    /// A last page is kept, so that a few values are exactly those at the subscription's start.
+    fileprivate init?(_ page: ReadReply.Page, after: Offset) {
+      if page.pieces.isEmpty { return nil }
+      self.after = after
+      pieces = page.pieces
+      hasMore = page.hasMoreValues
+    }
+
+    var byteCount: Int { pieces.reduce(0) { $0 + $1.count } }
+    var isFinished: Bool { pieces.isEmpty && !hasMore }
+
+    /// Nil while values are at hand.
+    func nextRead(upTo start: Offset) -> ReadStart? { pieces.isEmpty ? .values(after: after, upTo: start) : nil }
+
+    /// Passes the values at hand to `accept` until it returns false. Returns whether it has accepted all.
+    mutating func deliver(to accept: (RecordView) -> Bool) -> Bool {
+      let page = pieces
+      let isAccepted = page.allRecordsSatisfy { record in
+        guard record.offset > after else { return true }
+        guard accept(record) else { return false }
+        after = record.offset
+        return true
+      }
+      if isAccepted { pieces = [] }
+      return isAccepted
+    }
+
+    mutating func keep(_ half: ShardHalf) { pieces.keep(half) }
+
+    /// A page that is read again lacks the values that were replaced meanwhile. Most subscriptions have only one page,
+    /// so the last page is kept, and they get exactly the values at their start.
     mutating func dropIfIncomplete() { if hasMore { pieces = [] } }
   }
 
@@ -263,15 +336,6 @@ public struct StoredCursor {
     self.name = name
     self.acknowledgesAutomatically = acknowledgesAutomatically
     self.acknowledged = acknowledged
-  }
-}
-
-extension [LogReader.SubscriptionCursor] {
-  /// Whether all subscriptions but the first start with new messages, and wait for their feeds. The first one continues
-  /// as if it were alone.
-  var areJoinedByNewOnes: Bool {
-    count > 1 && self[0].isAnnounced
-      && dropFirst().allSatisfy { cursor in cursor.shardCursors.allSatisfy { $0.phase == .awaitsLive } }
   }
 }
 

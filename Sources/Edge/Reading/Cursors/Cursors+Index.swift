@@ -1,0 +1,57 @@
+internal import Core
+internal import ShardAPI
+
+/// A client with many subscriptions has a cursor only for each new one. The others are in the `SubscriptionIndex` of
+/// its first cursor.
+extension Cursors {
+  /// See `LogReader.indexLevelCursors`.
+  mutating func indexLevelOnes(keepingNames: Bool, _ feeds: FeedClients) {
+    assert(dropFirst().allSatisfy { $0.index == nil }, "only the first cursor has an index")
+    let least = leastOffsets
+    var rest = exchange(&self, with: [])
+    var common = rest.first?.index == nil ? Element(SubscriptionIndex(feeds.shardMap)) : rest.removeFirst()
+    rest.removeAll { cursor in
+      guard common.canInclude(cursor, least, feeds) else { return false }
+      common.include(cursor, keepingName: keepingNames, feeds)
+      return true
+    }
+    self = common.shardCursors.isEmpty ? rest : [common] + rest
+  }
+}
+
+extension LogReader.SubscriptionCursor {
+  fileprivate init(_ index: SubscriptionIndex) {
+    self.init(filters: [], subscriptionID: "index", shardCursors: [])
+    self.index = index
+    isAnnounced = true
+  }
+
+  /// A subscription with a stored cursor keeps its own offsets, and the index does not know which ones want only the
+  /// newest messages.
+  fileprivate func canInclude(_ other: Self, _ least: [ShardID: Offset], _ feeds: FeedClients) -> Bool {
+    guard other.isAnnounced, other.storedCursor == nil, !other.wantsNewest else { return false }
+    return zip(other.shardCursors, other.startOffsets).allSatisfy { part, start in
+      guard part.heldPage == nil, part.values == nil, part.offset >= start, part.offset == least[part.shard] else {
+        return false
+      }
+      guard let own = shardCursors.first(where: { $0.shard == part.shard }) else { return true }
+      // If it joined before the offset from which its filters are pushed, the recent pushes would no longer cover the
+      // index. The next read would then carry thousands of filters.
+      return own.offset == part.offset && own.heldPage == nil
+        && part.filters.allSatisfy { feeds[part.shard].liveFrom($0).map { $0 <= part.offset } ?? false }
+    }
+  }
+
+  fileprivate mutating func include(_ other: Self, keepingName: Bool, _ feeds: FeedClients) {
+    index?.insert(other, keepingName: keepingName, feeds)
+    for part in other.shardCursors {
+      let at = shardCursors.firstIndex { $0.shard >= part.shard } ?? shardCursors.count
+      if at == shardCursors.count || shardCursors[at].shard != part.shard {
+        shardCursors.insert(LogReader.ShardCursor(shard: part.shard, filters: [], offset: part.offset), at: at)
+        startOffsets.insert(.zero, at: at)
+      }
+      assert(shardCursors[at].offset == part.offset, "joining at another offset would skip or repeat messages")
+      if !keepingName { startOffsets[at] = part.offset }
+    }
+  }
+}

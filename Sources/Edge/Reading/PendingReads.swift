@@ -1,0 +1,34 @@
+internal import Core
+
+/// What the reader does with the reply to a read.
+enum ReadPurpose {
+  case messages
+  /// It only finds out whether the offset of a cursor exists.
+  case probe
+  /// The page is for new subscriptions. Those in the `SubscriptionIndex` get their messages from the recent pushes.
+  case withoutIndex
+  /// The page is from before a split, and goes to `InheritedPages`.
+  case inherited
+}
+
+/// The reads whose pages a reader waits for.
+struct PendingReads {
+  typealias Entry = (aligned: AlignedCursors, purpose: ReadPurpose)
+
+  private var reads: [(number: UInt32, entry: Entry)] = []
+
+  var isEmpty: Bool { reads.isEmpty }
+
+  subscript(number: UInt32) -> Entry? { reads.first { $0.number == number }?.entry }
+
+  mutating func add(_ number: UInt32, _ aligned: AlignedCursors, _ purpose: ReadPurpose) {
+    assert(
+      !reads.contains { $0.entry.aligned.shard == aligned.shard }, "two pages of one shard could arrive in any order")
+    reads.append((number, (aligned, purpose)))
+  }
+
+  /// Returns nil for a read that was abandoned.
+  mutating func remove(_ number: UInt32) -> Entry? {
+    reads.firstIndex { $0.number == number }.map { reads.remove(at: $0).entry }
+  }
+}
