@@ -39,6 +39,7 @@ struct PublishQueue {
     if lastListed < lastNumber { listNewBatches() }
     guard let (number, entry) = table[ticket] else { return nil }
     let batch = batches.lowerBound { $0.number < number }
+    assert(batches[batch].number == number, "the table lists only batches that are in the queue")
     return batches[batch].isOpen(entry.index) ? (batch, entry) : nil
   }
 
@@ -75,8 +76,9 @@ struct PublishQueue {
 
   private mutating func release(_ batch: RoutedBatch) {
     bytes -= batch.bytes
+    assert(bytes >= 0 && (bytes == 0 || !isEmpty), "a wrong size would refuse publishes for ever, or never")
     guard batch.number <= lastListed else { return }
-    // A ticket that was answered can be in use again.
+    // A publish that was answered before the rest of its batch has freed its ticket. A later batch can have it now.
     batch.forEachEntry { ticket, _ in if table[ticket]?.batchNumber == batch.number { table[ticket] = nil } }
     if table.isEmpty { table = [:] }
   }

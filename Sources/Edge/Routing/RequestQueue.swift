@@ -1,8 +1,8 @@
 internal import Core
 internal import ShardAPI
 
-/// The other unanswered requests of a route, oldest first. Tens of thousands can wait for an election, so neither a
-/// reply nor a new request searches them.
+/// The unanswered requests of a route that are not publishes, oldest first. Tens of thousands can wait for an
+/// election, so neither a reply nor a new request searches them.
 struct RequestQueue {
   /// Larger tables are freed when the queue is empty.
   private static let keptCapacity = 1024
@@ -56,10 +56,13 @@ struct RequestQueue {
   private mutating func release(_ routed: RoutedRequest) {
     let ticket = routed.request.ticket
     if !routed.isSignal, var same = numbers.removeValue(forKey: ticket) {
-      same.remove(at: same.lowerBound { $0 < routed.number })
+      let position = same.lowerBound { $0 < routed.number }
+      assert(same[position] == routed.number, "each request is listed under its ticket, or its reply would be lost")
+      same.remove(at: position)
       if !same.isEmpty { numbers[ticket] = same }
     }
     let left = count(of: routed.request.payer) - 1
+    assert(left >= 0, "each request counts for its payer exactly once")
     counts[routed.request.payer] = left > 0 ? left : nil
     guard counts.isEmpty, numbers.capacity > Self.keptCapacity else { return }
     numbers = [:]

@@ -22,8 +22,9 @@ struct ShardRoute {
   var epoch: Epoch
   /// Since when the router knows a split of the shard that the edge has not adopted. Nothing is sent meanwhile.
   var outdatedSince: Instant?
-  /// Until a new shard has a leader, it gets one batch at a time. A broker that refuses one because it has no replica
-  /// yet cannot remember to refuse the next.
+  /// Until a new shard has a leader, it gets one batch at a time. A broker without a replica refuses the first
+  /// batch, and has no place to remember that. If its replica began just then, it would store the second batch before
+  /// the first is repeated.
   var isNewborn = false
   var leader: NodeID?
   /// Until this time, the router waits for a connection to the known leader.
@@ -58,6 +59,12 @@ struct ShardRoute {
       || requests.hasRequest(sentTo: nil) || unstored.isWaiting || attachment?.hasSignal == true
   }
 
+  /// Whether replies or pushes of this broker can be on their way.
+  func awaits(_ broker: NodeID) -> Bool {
+    feedBroker == broker || attachment?.broker == broker || publishes.hasBatch(sentTo: broker)
+      || requests.hasRequest(sentTo: broker)
+  }
+
   mutating func markLeaderless(at now: Instant) {
     if leaderlessSince == nil { leaderlessSince = now }
   }
@@ -67,7 +74,8 @@ struct ShardRoute {
     refusedBy.clear()
   }
 
-  /// Whether the shard has had no leader for longer than an election takes, or a birth.
+  /// Whether the shard has had no leader for longer than an election takes. A new shard gets more time, because its
+  /// replicas must be created first.
   func isLeaderless(at now: Instant, _ settings: RouterSettings) -> Bool {
     leaderlessSince.map { now - $0 >= (isNewborn ? settings.requestTimeout : settings.electionTimeout) } ?? false
   }
@@ -123,7 +131,7 @@ struct ShardRoute {
     }
     for index in requests.indices
     where resends && requests[index].sentTo != nil && now - requests[index].sentAt >= settings.brokerTimeout {
-      // An attachment notices by itself that a request is missing.
+      // Attached requests are numbered. If one is missing, the attachment ends, and all are sent again in order.
       if !requests[index].isAttached { requests[index].sentTo = nil }
     }
     return refused
@@ -189,6 +197,7 @@ struct RoutedBatch {
   var unansweredCount: Int { batch.entries.count - firstOpen.index - answeredEarly.count }
 
   mutating func send(to broker: NodeID, at now: Instant) -> ShardRequest {
+    assert(sentTo == nil, "an earlier attempt must be requeued, which notes that it may have succeeded")
     refusedCount = 0
     sentTo = broker
     sentAt = now
@@ -200,6 +209,7 @@ struct RoutedBatch {
 
   /// The unanswered entries of one half after a split, if it has any.
   func entries(of half: ShardHalf) -> RoutedBatch? {
+    assert(sentTo == nil, "a reply of the parent would not find the entries that move to its child")
     var part = self
     part.batch = batch.filter { index, record in isOpen(index) && half.has(topic: record.topic) }
     part.bytes = part.batch.records.count
@@ -250,7 +260,8 @@ struct RoutedBatch {
       return PublishResult(ticket: result.ticket, outcome: .refused(.unknownOutcome))
     }
     guard case .duplicate(let offset, let time) = result.outcome, isUncertain, hasOwnKey(entry) else { return result }
-    // The first message is an earlier attempt of this router, because no one else knows the key.
+    // The edge has made this key, so the original is an attempt whose reply was lost. The client has published only
+    // once, and must not be told of a duplicate.
     return PublishResult(ticket: result.ticket, outcome: .accepted(offset, time))
   }
 
@@ -267,6 +278,7 @@ struct RoutedBatch {
   }
 
   private mutating func markAnswered(_ entry: Entry) {
+    assert(isOpen(entry.index), "each publish gets exactly one result")
     guard entry.index == firstOpen.index else { return answeredEarly.formUnion([entry.index]) }
     repeat {
       firstOpen = next(after: firstOpen)

@@ -23,11 +23,13 @@ extension ShardRouter {
       schedule(shard.index)
     case .unstoredAnswer(let shard, let refusal?):
       routes[shard.index].unstored.distrust(broker)
-      // A new leader that waits for the feeds accepts everything else. The next tick asks it again.
+      // A new leader refuses unstored messages until the edges have opened their feeds. It serves all other requests,
+      // so they must not be delayed. The next tick asks it again.
       if refusal != .electing { redirect(shard.index, refusal, from: broker, at: now, into: &output) }
     case .newLeader(let leader, let shard):
       guard leader == broker else { return }
-      // What the route has learned before the election is void, also if this broker has led before.
+      // The same broker can win again. `setLeader` then sees no change, and the route would go on refusing publishes
+      // as if there were no leader.
       routes[shard.index].clearLeaderless()
       routes[shard.index].unstored.distrust(broker)
       routes[shard.index].nextAttemptAt = now
@@ -100,7 +102,7 @@ extension ShardRouter {
     for result in results[accepted...] {
       guard let (batch, entry) = routes[index].publishes.find(result.ticket) else { continue }
       if case .refused(let refusal) = result.outcome, isWorthRetrying(refusal) {
-        // This is the reply to an earlier attempt, and does not apply to the last one.
+        // A former leader can refuse late, when the batch is already on its way to the new one.
         guard routes[index].publishes[batch].sentTo == broker else { continue }
         routes[index].publishes[batch].countRefusal(refusal)
         later = refusal
@@ -135,8 +137,9 @@ extension ShardRouter {
     if let refusal, isWorthRetrying(refusal) {
       guard routes[index].requests[position].sentTo == broker else { return }
       routes[index].requests[position].sentTo = nil
+      assert(routes[index].requests[position].openAttempts > 0, "a request that was sent has an open attempt")
       if refusal != .unknownOutcome { routes[index].requests[position].openAttempts -= 1 }
-      // Repeated alone, it would follow later requests.
+      // Attached requests must keep their order, and this one would now follow later ones. A new attachment repeats all.
       if routes[index].requests[position].isAttached { detach(index, into: &output) }
       return redirect(index, refusal, from: broker, at: now, into: &output)
     }
@@ -157,7 +160,8 @@ extension ShardRouter {
       // another broker.
       routes[index].leader = nil
     }
-    // A broker that has no room has not looked at the request, so it says nothing about an earlier attempt.
+    // Say a first attempt was stored and its reply was lost, and now the second is refused for lack of room. That
+    // refusal would make the client believe that nothing has changed.
     let isUncertain =
       (refusal == .diskFull || refusal == .overloaded) && pending.openAttempts > 1 && pending.failure == .unknownOutcome
     output.replies.append(isUncertain ? pending.request.refused(.unknownOutcome, by: ShardID(index)) : reply)

@@ -24,6 +24,7 @@ struct RouteAttachment {
   func contains(_ stamp: Attachment.Stamp?) -> Bool { stamp?.generation == nextPush.generation }
 
   mutating func takeSignal(for leader: NodeID) -> ShardRequest? {
+    assert(broker == nil || broker == leader, "an attachment ends before another broker gets its signals")
     guard hasSignal else { return nil }
     let signal: Attachment.Signal =
       broker == nil ? .attach : .heartbeat(receivedBytes: UInt32(clamping: unconfirmedBytes))

@@ -35,6 +35,7 @@ extension ShardRouter {
 
   /// Divides what waits for the parent, and returns the map with its child. The edge opens both feeds.
   public mutating func adoptSplit(at now: Instant, into output: inout RouterOutput) -> ShardMap {
+    assert(routes.count == map.count && isFollowingSplit, "splits are adopted one at a time, after they are known")
     let child = map.count
     let split = newestMap.splits[child - 1]
     let parent = split.parent.index
@@ -48,7 +49,8 @@ extension ShardRouter {
     if old.attachment != nil {
       routes[child].attachment = RouteAttachment(Attachment.Stamp(edge: identity), address: address)
     }
-    // Refusals would make the outcome of publishes uncertain. `newLeader` ends the wait.
+    // The child may have no leader yet. Trying one broker after the other would leave attempts whose outcome is
+    // uncertain, so its requests wait until `newLeader` arrives.
     if newestMap.version < map.version { routes[child].nextAttemptAt = now + Epoch.answerTimeout }
     routes[parent].nextAttemptAt = now
     routes[parent].feed = .ended
@@ -72,7 +74,8 @@ extension ShardRouter {
     learn(end.map, at: now, into: &output)
   }
 
-  private func isOutdated(_ index: Int) -> Bool { newestMap.epoch(of: ShardID(index)) >= map.count }
+  /// Whether the shard has a split that the edge has not adopted.
+  func isOutdated(_ index: Int) -> Bool { newestMap.epoch(of: ShardID(index)) >= map.count }
 
   private mutating func divideRequests(of parent: ShardID, into output: inout RouterOutput) {
     var requests = exchange(&routes[parent.index].requests, with: RequestQueue())
@@ -95,13 +98,8 @@ extension ShardRouter {
 }
 
 extension ShardRoute {
-  /// Whether replies or pushes of this broker can be on their way.
-  fileprivate func awaits(_ broker: NodeID) -> Bool {
-    feedBroker == broker || attachment?.broker == broker || publishes.hasBatch(sentTo: broker)
-      || requests.hasRequest(sentTo: broker)
-  }
-
-  /// The broker will not execute what it has not answered.
+  /// The broker has ended the epoch, and will not execute what it has not answered. So unlike after a lost link, these
+  /// publishes have certainly not been stored.
   fileprivate mutating func takeBack(from broker: NodeID) {
     for index in publishes.indices where publishes[index].sentTo == broker { publishes[index].takeBack() }
     requeueAll(from: broker)

@@ -85,6 +85,7 @@ public struct ShardRouter: ~Copyable {
       if routes[index].feedBroker == broker { endFeed(index, .notLeader(nil), into: &output) }
       if routes[index].attachment?.broker == broker { detach(index, into: &output) }
       if routes[index].leader == broker { routes[index].leader = nil }
+      assert(!routes[index].awaits(broker), "nothing may wait for a broker that cannot answer")
       schedule(index)
     }
   }
@@ -92,7 +93,7 @@ public struct ShardRouter: ~Copyable {
   /// Sets the leader of a shard, as reported by a reliable source.
   public mutating func setLeader(_ leader: NodeID, of shard: ShardID, at now: Instant, into output: inout RouterOutput)
   {
-    // The leader of a newer shard also sends `newLeader`, which waits for the edge.
+    // The edge has not adopted the split that creates this shard. It will find the leader in `earlyReplies` then.
     guard shard.index < routes.count else { return }
     routes[shard.index].leaderReachableBy = now + settings.linkTimeout
     changeLeader(shard.index, to: leader, into: &output)
@@ -196,8 +197,10 @@ public struct ShardRouter: ~Copyable {
       return
     }
     let shard = ShardID(index)
-    // After a correct guess, nobody names the leader. And the earlier one does not report the end of a feed that has no
-    // filters.
+    assert(brokers.contains(leader), "a request without a link would be lost unnoticed")
+    assert(!isOutdated(index), "nothing is sent to a split shard until its requests are divided")
+    // The feed can still be at a former leader, which does not report its end if it has no filters. If `target` has
+    // guessed the new leader, no refusal ends it either, and new filters would never be sent.
     if let feedOn = routes[index].feedBroker, feedOn != leader { endFeed(index, .notLeader(leader), into: &output) }
     if routes[index].feedBroker == nil, let first = routes[index].changes.first {
       routes[index].feedBroker = leader
@@ -281,7 +284,7 @@ public struct ShardRouter: ~Copyable {
       for index in routes.indices { routes[index].attachment?.isHeartbeatDue = true }
     }
     for index in routes.indices where routes[index].isBusy {
-      // A link loses nothing, so the only broker is just slow.
+      // A link loses nothing. If the only broker has not answered, it is slow, and repeating would add to its load.
       for refused in routes[index].refuseExpired(at: now, resends: brokers.count > 1, settings) {
         counters.timedOut += 1
         output.replies.append(refused)
@@ -321,7 +324,8 @@ public struct RouterSettings: Sendable {
   public var maximumHeldBytes = 16 << 20
   /// The maximum number of other unanswered requests of one shard; see `Payer.hasRoom`.
   public var maximumRequests = 16_384
-  /// A shard may also use its equal part of these, so that few shards take a burst as many would.
+  /// With only the limits above, a cluster with one shard would refuse a burst that one with 16 shards accepts. So these
+  /// are divided among the shards, and each may use its part if that is larger.
   public var sharedHeldBytes = 0
   public var sharedRequests = 0
   public var reads = ReadWindow()
@@ -330,7 +334,7 @@ public struct RouterSettings: Sendable {
   /// How long publishes wait for a shard without a leader, so that an election can finish. After that they are refused
   /// immediately, except for one at a time.
   public var electionTimeout = TimeSpan.milliseconds(2500)
-  /// How long that one publish waits.
+  /// How long the publish waits that tests whether such a shard has a leader again.
   public var probeTimeout = TimeSpan.milliseconds(500)
   /// How long one broker has to answer before another one is tried.
   public var brokerTimeout = TimeSpan.seconds(3)

@@ -62,6 +62,7 @@ struct UnstoredRoute {
       }
       if !results.isEmpty { output.replies.append(.published(shard, results)) }
     }
+    assert(isWaiting || waitingBytes == 0, "a wrong size would refuse unstored messages for ever")
     guard leader == nil || unconfirmedBytes >= Self.window / 4 else { return }
     if let question, question.broker == broker, now - question.at < settings.linkTimeout { return }
     question = (broker, now, unconfirmedBytes)
