@@ -73,14 +73,20 @@ extension Cursor: Coded {
   public static let blanks = [Cursor(cluster: ClusterID(0))]
 
   public func coded(by c: Coder) -> Cursor {
-    let cluster = c.value(cluster)
-    let positions = c.list(positions, atMost: Cursor.maximumPositions, blank: Position(.blank, .zero)) {
-      Position(c.value($0.shard), Offset(c.number($0.offset.value)))
+    Cursor(cluster: c.value(cluster), positions: c.positions(positions))
+  }
+}
+
+extension Coder {
+  /// At most one position for each shard, in ascending order.
+  public func positions(_ positions: [Position]) -> [Position] {
+    let positions = list(positions, atMost: Cursor.maximumPositions, blank: Position(.blank, .zero)) {
+      Position(value($0.shard), Offset(number($0.offset.value)))
     }
-    c.require(
+    require(
       zip(positions, positions.dropFirst()).allSatisfy { $0.shard < $1.shard },
       .invalid("cursor positions out of order"))
-    return Cursor(cluster: cluster, positions: positions)
+    return positions
   }
 }
 

@@ -48,6 +48,13 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
     }
   }
 
+  /// The same cursor with another `known`.
+  public func knowing(_ known: [Position]) -> Cursor {
+    var cursor = self
+    cursor.known = known
+    return cursor
+  }
+
   /// Marks the message at `position` as seen. A position never moves backwards.
   public mutating func advance(to position: Position) {
     if self[position.shard] < position.offset { self[position.shard] = position.offset }

@@ -97,10 +97,12 @@ public struct ShardContext<Table: FeatureTable> {
   }
 
   /// Reads committed messages. `then` is never called before the feature has returned from the current call.
+  /// For `known`, see `ReadRequest`.
   public func read(
-    _ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void
+    _ filters: [Filter], after offset: Offset, known: Offset = .zero, maximumBytes: Int,
+    then: @escaping (Result<LogPage, ShardError>) -> Void
   ) {
-    host.read(filters, after: offset, maximumBytes: maximumBytes, then: then)
+    host.read(filters, after: offset, known: known, maximumBytes: maximumBytes, then: then)
   }
 
   public typealias Completion = (Result<Table.Outcome, ShardError>) -> Void
@@ -181,5 +183,6 @@ package protocol FeatureHost: ShardContents {
   func append(change: Bytes, to topic: Bytes)
   func afterProposals(then: @escaping (ShardError?) -> Void)
   func read(
-    _ filters: [Filter], after offset: Offset, maximumBytes: Int, then: @escaping (Result<LogPage, ShardError>) -> Void)
+    _ filters: [Filter], after offset: Offset, known: Offset, maximumBytes: Int,
+    then: @escaping (Result<LogPage, ShardError>) -> Void)
 }

@@ -6,9 +6,9 @@ public import ShardAPI
 public enum ConsumerOperation: Sendable {
   case show(name: String)
   /// Creates the consumer if it does not exist, and returns the consumer.
-  case open(name: String, filters: [Filter], cursor: Cursor)
-  /// Moves the cursor. It moves back only with `reset`.
-  case acknowledge(name: String, cursor: Cursor, reset: Bool)
+  case open(name: String, filters: [Filter], cursor: Cursor, known: [Position] = [])
+  /// Moves the cursor. It moves back only with `reset`, which also replaces `Consumer.known`.
+  case acknowledge(name: String, cursor: Cursor, reset: Bool, known: [Position] = [])
   case delete(name: String)
 }
 
@@ -23,13 +23,18 @@ public struct Consumer: Sendable, Hashable {
   public var name: String
   public var filters: [Filter]
   public var cursor: Cursor
+  /// `Cursor.known` of its start. It is kept apart, because the cursors that clients acknowledge do not have it.
+  public var known: [Position]
   public var created: WallTime
   public var updated: WallTime
 
-  public init(name: String, filters: [Filter], cursor: Cursor, created: WallTime, updated: WallTime) {
+  public init(
+    name: String, filters: [Filter], cursor: Cursor, known: [Position] = [], created: WallTime, updated: WallTime
+  ) {
     self.name = name
     self.filters = filters
     self.cursor = cursor
+    self.known = known
     self.created = created
     self.updated = updated
   }
@@ -75,14 +80,15 @@ extension ConsumerOperation: FeatureValue {
 
   public var home: RequestHome? {
     switch self {
-    case .show(let name), .open(let name, _, _), .acknowledge(let name, _, _), .delete(let name): .name(Bytes(name))
+    case .show(let name), .open(let name, _, _, _), .acknowledge(let name, _, _, _), .delete(let name):
+      .name(Bytes(name))
     }
   }
 
   public var requiredAccess: RequiredAccess {
     switch self {
-    case .open(let name, let filters, _): .owner(of: Bytes(name), reading: filters, Self.wording)
-    case .show(let name), .acknowledge(let name, _, _), .delete(let name):
+    case .open(let name, let filters, _, _): .owner(of: Bytes(name), reading: filters, Self.wording)
+    case .show(let name), .acknowledge(let name, _, _, _), .delete(let name):
       .owner(of: Bytes(name), reading: [], Self.wording)
     }
   }
@@ -90,7 +96,7 @@ extension ConsumerOperation: FeatureValue {
   public var effect: FeatureEffect {
     switch self {
     case .show: .reads
-    case .open, .acknowledge(_, _, reset: true): .writes
+    case .open, .acknowledge(_, _, reset: true, _): .writes
     case .acknowledge, .delete: .releases
     }
   }
@@ -98,10 +104,12 @@ extension ConsumerOperation: FeatureValue {
   public func coded(by c: Coder) -> Self {
     switch self {
     case .show(let name): c.kind(0, .show(name: c.name(name)))
-    case .open(let name, let filters, let cursor):
-      c.kind(1, .open(name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor)))
-    case .acknowledge(let name, let cursor, let reset):
-      c.kind(2, .acknowledge(name: c.name(name), cursor: c.value(cursor), reset: c.flag(reset)))
+    case .open(let name, let filters, let cursor, let known):
+      c.kind(
+        1, .open(name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor), known: c.positions(known)))
+    case .acknowledge(let name, let cursor, let reset, let known):
+      c.kind(
+        2, .acknowledge(name: c.name(name), cursor: c.value(cursor), reset: c.flag(reset), known: c.positions(known)))
     case .delete(let name): c.kind(3, .delete(name: c.name(name)))
     }
   }
@@ -113,7 +121,8 @@ extension Consumer: FeatureValue {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor), created: c.value(created),
+      name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor), known: c.positions(known),
+      created: c.value(created),
       updated: c.value(updated))
   }
 }

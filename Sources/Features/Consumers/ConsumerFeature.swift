@@ -12,7 +12,7 @@ public final class ConsumerFeature: ShardFeature {
 
   /// The last acknowledgement of each consumer. Later ones of the same turn are merged into it, so that frequent
   /// acknowledgements by many subscribers need only one small entry. For lookups only.
-  private var mergeable: [String: (proposal: Proposal, cursor: Cursor, reset: Bool)] = [:]
+  private var mergeable: [String: (proposal: Proposal, cursor: Cursor, reset: Bool, known: [Position])] = [:]
 
   public init() {}
 
@@ -22,22 +22,18 @@ public final class ConsumerFeature: ShardFeature {
     case .show(let name):
       // A client that acknowledges and then requests the consumer must see its acknowledgement.
       shard.afterProposals { refusal in reply(refusal.map { .failure($0) } ?? shard.table.find(name)) }
-    case .open(let name, _, _):
+    case .open(let name, _, _, _):
       mergeable[name] = nil
       shard.propose(operation, by: requester, then: reply)
-    case .acknowledge(let name, let cursor, let reset):
+    case .acknowledge(let name, let cursor, let reset, let known):
       if !reset, var earlier = mergeable[name], earlier.cursor.cluster == cursor.cluster {
         for position in cursor.positions { earlier.cursor.advance(to: position) }
         mergeable[name] = earlier
-        if shard.amend(
-          earlier.proposal, to: .acknowledge(name: name, cursor: earlier.cursor, reset: earlier.reset), then: reply)
-        {
-          return
-        }
+        let merged = ConsumerOperation.acknowledge(
+          name: name, cursor: earlier.cursor, reset: earlier.reset, known: earlier.known)
+        if shard.amend(earlier.proposal, to: merged, then: reply) { return }
       }
-      mergeable[name] = shard.propose(.acknowledge(name: name, cursor: cursor, reset: reset), then: reply).map {
-        ($0, cursor, reset)
-      }
+      mergeable[name] = shard.propose(operation, then: reply).map { ($0, cursor, reset, known) }
     case .delete(let name):
       mergeable[name] = nil
       shard.propose(operation, for: .removal, then: reply)

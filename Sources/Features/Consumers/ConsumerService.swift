@@ -65,7 +65,9 @@ public final class ConsumerService {
       switch start {
       case .failure(let problem): then(.failure(problem))
       case .success(let cursor):
-        request(.open(name: name, filters: query.filters, cursor: cursor), named: name, client) { result in
+        let open = ConsumerOperation.open(
+          name: name, filters: query.filters, cursor: cursor.knowing([]), known: cursor.known)
+        request(open, named: name, client) { result in
           // The rules or the client's token may have changed since its request.
           then(
             result.flatMap { consumer in
@@ -95,7 +97,7 @@ public final class ConsumerService {
 
 extension Consumer {
   /// How a client continues as this consumer.
-  public var query: ReadQuery { ReadQuery(filters: filters, start: .cursor(cursor)) }
+  public var query: ReadQuery { ReadQuery(filters: filters, start: .cursor(cursor.knowing(known))) }
 
   public func storedCursor(acknowledgingAutomatically: Bool) -> StoredCursor {
     StoredCursor(name: name, acknowledgesAutomatically: acknowledgingAutomatically, acknowledged: cursor)

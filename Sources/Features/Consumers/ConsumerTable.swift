@@ -21,15 +21,17 @@ public struct ConsumerTable: RowTable {
   > {
     switch command {
     case .show(let name): return find(name)
-    case .open(let name, let filters, let cursor):
+    case .open(let name, let filters, let cursor, let known):
       guard let existing = rows[name] else {
-        return rows.insert(Consumer(name: name, filters: filters, cursor: cursor, created: time, updated: time))
+        return rows.insert(
+          Consumer(name: name, filters: filters, cursor: cursor, known: known, created: time, updated: time))
       }
       return Set(existing.filters) == Set(filters) ? .success(existing) : .failure(.consumerDiffers)
-    case .acknowledge(let name, let cursor, let reset):
+    case .acknowledge(let name, let cursor, let reset, let known):
       rows.update(name) { consumer in
         // Edges accept only cursors of their cluster.
         if reset { consumer.cursor = cursor } else { consumer.cursor.cluster = cursor.cluster }
+        if reset { consumer.known = known }
         for position in cursor.positions { consumer.cursor.advance(to: position) }
         consumer.updated = time
       }

@@ -16,6 +16,8 @@ public struct GroupProgress: Sendable, Hashable {
   public internal(set) var expiry: UInt32 = 0
   /// The sessions that have received messages with QoS 2, sorted by offset.
   public internal(set) var claims: [GroupClaim] = []
+  /// The entry that has last reset the group. What was deleted before it is no gap; see `Cursor.known`.
+  var known = Offset.zero
 
   /// The session that has claimed the message at `offset`. O(log claims).
   public func owner(of offset: Offset) -> UInt64? {
@@ -85,6 +87,7 @@ public struct GroupTable: RowTable {
     case .reset(let group, let cursor):
       rows.update(group) { progress in
         progress = progress.moved(to: min(cursor, offset))
+        progress.known = offset
         progress.updated = time
       }
     }

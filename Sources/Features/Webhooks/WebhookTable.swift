@@ -55,7 +55,10 @@ extension Webhook: Row {
     let start = new.progress.cursor
     progress.cursor = Cursor(cluster: start.cluster, positions: start.positions.map { kept[$0.shard] ?? $0 })
     progress.failures = 0
-    if moves { progress.waitingSince = nil }
+    if moves {
+      progress.waitingSince = nil
+      progress.known = new.progress.known
+    }
     url = new.url
     filters = new.filters
     format = new.format

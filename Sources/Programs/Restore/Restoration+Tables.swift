@@ -19,6 +19,7 @@ extension Restoration {
       for consumer in source.state.tables[ConsumerTable.self].all { copy(consumer) }
       for var webhook in source.state.tables[WebhookTable.self].all {
         webhook.progress.cursor = cursor(of: webhook.filters, after: webhook.progress.cursor)
+        webhook.progress.known = known(webhook.progress.known)
         _ = targets[Webhook.shard.index].add(webhook, to: WebhookTable.self)
       }
       let sessions = source.state.tables[SessionTable.self]
@@ -100,9 +101,15 @@ extension Restoration {
     return Cursor(cluster: cluster, positions: positions)
   }
 
+  /// An offset beyond the end of a new log would hide real gaps later.
+  private func known(_ old: [Position]) -> [Position] {
+    keepsPositions ? cursor(of: [], after: Cursor(cluster: cluster, positions: old)).positions : []
+  }
+
   private func copy(_ old: Consumer) {
     var consumer = old
     consumer.cursor = cursor(of: old.filters, after: old.cursor)
+    consumer.known = known(old.known)
     _ = targets[shard(storing: Bytes(old.name))].add(consumer, to: ConsumerTable.self)
   }
 

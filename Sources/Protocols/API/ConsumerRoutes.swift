@@ -56,7 +56,9 @@ struct ConsumerRoutes {
     try withConsumer(request, of: owner) { [parameters] stored in
       send(.show(name: stored), stored, request) { consumer throws(Problem) in
         try parameters.findReset(of: consumer.filters, request) { cursor in
-          send(.acknowledge(name: stored, cursor: cursor, reset: true), stored, request) { consumer in
+          let reset = ConsumerOperation.acknowledge(
+            name: stored, cursor: cursor.knowing([]), reset: true, known: cursor.known)
+          send(reset, stored, request) { consumer in
             record("reset", stored, request.client)
             request.respond(json: { $0.members(of: consumer) })
           }

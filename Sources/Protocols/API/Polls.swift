@@ -91,7 +91,7 @@ final class Polls {
   private static func respond(with result: PollResult, to poll: PendingPoll) {
     let (request, waits) = (poll.request, poll.waits)
     let edge = request.edge
-    let (cursor, body) = result.rendered ?? render(result, poll.seen, edge.renderer)
+    let (cursor, body) = result.rendered ?? render(result, poll, edge.renderer)
     result.rendered = (cursor, body)
     let isInHead = cursor.count <= longestCursorInHead
     let isEmpty = isInHead && result.count == 0 && result.gap == nil && !result.hasEnded
@@ -115,7 +115,7 @@ final class Polls {
     }
   }
 
-  private static func render(_ result: PollResult, _ seen: DatabaseSnapshot?, _ renderer: EventRenderer) -> (
+  private static func render(_ result: PollResult, _ poll: PendingPoll, _ renderer: EventRenderer) -> (
     cursor: Bytes, body: SharedBody
   ) {
     var cursor = renderer.text(of: result.positions, namingAll: !result.isLive)
@@ -123,8 +123,9 @@ final class Polls {
       cursor = Bytes(cursor.text + ReadQuery.Start.valuesMark + position.description)
     } else {
       var notes = Cursor(cluster: .blank)
-      (notes.known, notes.due) = result.notes
-      notes.seen = seen
+      // The next poll of a consumer continues from what is stored, not from this cursor.
+      if poll.cursor == nil { (notes.known, notes.due) = result.notes }
+      notes.seen = poll.seen
       var longer = ByteBuffer()
       longer.append(cursor)
       notes.writeNotes(into: &longer)

@@ -10,6 +10,7 @@ from harness.cluster import Cluster, is_balanced
 from harness.node import Node, until
 from harness.splitting import set_rules
 from harness.stored import JSON, read, run, succeed
+from harness.webhook_load import receiver
 
 
 def publish_all(node, topics, data="x"):
@@ -129,6 +130,55 @@ def test_a_gap_is_true_and_comes_once():
         for filter, start, expected in [("%23", "since=earliest", 0), ("%23", f"cursor={before}", 1), ("audit/%23", f"cursor={before}", 0)]:
             events, gaps = pages(node, f"topic={filter}&limit=70", start)
             assert (len(events), len(gaps)) == (1000, expected), (filter, start)
+
+
+def expire_between_kept_messages(node):
+    publish_all(node, ["audit/1", "other"] * 3 + ["audit/1"])
+    until(lambda: not read(node, "other") and not node.json("/v1/topics?topic=other")["topics"], 30, "the other topic to expire")
+
+
+@pytest.mark.parametrize("kind", ["new consumer", "consumer", "group"])
+def test_a_stored_reader_is_told_only_of_losses_after_its_start(kind):
+    query = "topic=%23&limit=2&" + ("group=all&wait=1" if kind == "group" else "consumer=all&since=earliest&ack=auto")
+
+    def poll():
+        page = json.loads(node.get(f"/v1/events?{query}")[2] or "{}")
+        positions = [event["position"] for event in page.get("events", [])]
+        if kind == "group" and positions:
+            assert node.request("POST", "/v1/groups/all/ack?topic=%23", json.dumps({"positions": positions}), JSON)[0] == 204
+        return ["gap"] * ("gap" in page or "gaps" in page) + ["message"] * len(positions)
+
+    def count_gaps():
+        got = []
+        until(lambda: got.extend(poll()) or got.count("message") == 4, 30, "the kept messages")
+        return got.count("gap")
+
+    with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node:
+        if kind != "new consumer":
+            assert not poll()
+        if kind == "group":
+            # The edge stays a member for a while after a poll, and would be given the messages before they expire.
+            node.terminate()
+            node.start()
+        expire_between_kept_messages(node)
+        if kind != "new consumer":
+            reset = f"/v1/{kind}s/all/reset?since=earliest" + ("&topic=%23" if kind == "group" else "")
+            until(lambda: node.request("POST", reset)[0] < 300, 30, "the reset")
+        assert count_gaps() == 0
+        node.terminate()
+        node.start()
+        expire_between_kept_messages(node)
+        assert count_gaps() == 1
+
+
+def test_a_webhook_is_not_told_of_losses_before_its_start():
+    with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node, receiver() as (url, accepted):
+        expire_between_kept_messages(node)
+        for method, count in [("POST", 4), ("PUT", 8)]:
+            body = json.dumps({"url": url, "topics": ["audit/#", "other"], "since": "earliest"})
+            assert node.request(method, "/v1/webhooks/all", body)[0] < 300
+            until(lambda: len(accepted) >= count, 20, "the posts")
+            assert [event.get("topic") for _, event in accepted] == ["audit/1"] * count
 
 
 def test_a_chat_outlives_a_flood():

@@ -149,7 +149,7 @@ extension LogReader {
     public var offset: Offset
     public var phase: Phase
     /// See `Cursor`.
-    public fileprivate(set) var known: Offset
+    fileprivate(set) var known: Offset
     fileprivate(set) var due = Offset.zero
     /// Whether the last read reached the end of the committed log.
     public var isAtEnd = false
@@ -200,6 +200,11 @@ extension LogReader {
     /// The offset after which the messages begin, according to the reply to `firstRead`.
     public func startOffset(with page: ReadReply.Page) -> Offset {
       start == nil ? page.gap?.to ?? offset : page.startOffset
+    }
+
+    /// `Cursor.known` for this shard, according to the reply to `firstRead`.
+    public func known(with page: ReadReply.Page) -> Offset {
+      start == nil ? min(known, page.committed) : page.committed
     }
 
     fileprivate mutating func update(from page: ReadReply.Page) {

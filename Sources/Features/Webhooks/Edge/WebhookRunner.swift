@@ -135,7 +135,7 @@ final class WebhookRunner: ClientProtocol {
 
   private func subscribe(_ client: Client) {
     hasCaughtUp = false
-    let query = ReadQuery(filters: webhook.filters, start: .cursor(queue.end))
+    let query = ReadQuery(filters: webhook.filters, start: .cursor(queue.end.knowing(progress.known)))
     do { try client.subscribe(to: query, as: .individual, advancing: nil) } catch { failReading(error, client) }
   }
 

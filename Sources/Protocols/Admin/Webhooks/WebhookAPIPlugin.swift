@@ -106,7 +106,8 @@ public struct WebhookAPIPlugin: Plugin {
       try request.findStart(of: body, filters) { start throws(Problem) in
         // The old cursor can be from before a split, and then does not list all shards that it counts for.
         let kept = Set(body.hasStart ? [] : request.edge.shardMap.shards(of: old.filters))
-        let progress = request.progress(of: filters) { kept.contains($0) ? old.progress.cursor : start.cursor }
+        var progress = request.progress(of: filters) { kept.contains($0) ? old.progress.cursor : start.cursor }
+        progress.known = start.known
         var new = Webhook(
           name: name, url: body.url ?? old.url, filters: filters,
           secret: body.wantsNewSecret ? request.newSecret() : old.secret, revision: request.edge.randomNumber(),

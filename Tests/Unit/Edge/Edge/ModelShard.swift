@@ -345,15 +345,17 @@ final class ModelShard {
     }
     switch operation {
     case .show(let name): answer(consumers[name].map { .success($0) } ?? .failure(.noSuchConsumer))
-    case .open(let name, let filters, let cursor):
+    case .open(let name, let filters, let cursor, let known):
       let consumer =
-        consumers[name] ?? Consumer(name: name, filters: filters, cursor: cursor, created: wall, updated: wall)
+        consumers[name]
+        ?? Consumer(name: name, filters: filters, cursor: cursor, known: known, created: wall, updated: wall)
       consumers[name] = consumer
       answer(.success(consumer))
-    case .acknowledge(let name, let cursor, let reset):
+    case .acknowledge(let name, let cursor, let reset, let known):
       guard var consumer = consumers[name] else { return answer(.failure(.noSuchConsumer)) }
       if reset {
         consumer.cursor = cursor
+        consumer.known = known
       } else {
         for position in cursor.positions { consumer.cursor.advance(to: position) }
       }

@@ -28,25 +28,31 @@ extension Connection {
   func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, Problem>) -> Void) {
     do { try edge.check(query.start) } catch { return then(.failure(error)) }
     let shardCount = edge.shardMap.count
-    findStart(in: edge.makeCursor(for: query).shardCursors[...], after: []) { [unowned self] result in
+    findStart(in: edge.makeCursor(for: query).shardCursors[...], after: Cursor(cluster: cluster)) {
+      [unowned self] result in
       if edge.shardMap.count == shardCount { then(result) } else { findStart(of: query, then: then) }
     }
   }
 
   /// Asks one shard after the other, so that only one page is on its way.
   private func findStart(
-    in rest: ArraySlice<LogReader.ShardCursor>, after found: [Position],
+    in rest: ArraySlice<LogReader.ShardCursor>, after found: Cursor,
     then: @escaping (Result<Cursor, Problem>) -> Void
   ) {
     guard let next = rest.first else {
-      return then(.success(Cursor(cluster: cluster, positions: edge.shardMap.cursorPositions(found))))
+      let start = Cursor(cluster: cluster, positions: edge.shardMap.cursorPositions(found.positions))
+      return then(.success(start.knowing(found.known)))
     }
     let request = ReadRequest(filters: next.filters, start: next.firstRead, maximumBytes: readingLimits.pageBytes)
     // The client learns only offsets, so it needs no permission.
     send(.read(request), to: next.shard) { [unowned self] reply in
       switch reply.page {
       case .success(let page):
-        findStart(in: rest.dropFirst(), after: found + [Position(next.shard, next.startOffset(with: page))], then: then)
+        var found = found
+        found[next.shard] = next.startOffset(with: page)
+        let known = next.known(with: page)
+        if known > found[next.shard] { found.known.append(Position(next.shard, known)) }
+        findStart(in: rest.dropFirst(), after: found, then: then)
       case .failure(let error): then(.failure(error))
       }
     }
